@@ -87,9 +87,9 @@ struct Crowd {
 
 impl Crowd {
     fn on_redis() -> Self {
-        let stage = Fixture::<Redis>::new();
-        let store = kit::open(&stage.server().unix_url()).0;
-        Self { store, key: kit::key("job"), redis: Some(stage), _directory: None }
+        let fixture = Fixture::<Redis>::new();
+        let store = kit::open(&fixture.server().unix_url()).0;
+        Self { store, key: kit::key("job"), redis: Some(fixture), _directory: None }
     }
 
     fn on_disk() -> Self {
@@ -97,14 +97,17 @@ impl Crowd {
         Self { store: kit::open(&directory.url()).0, key: kit::key("job"), redis: None, _directory: Some(directory) }
     }
 
-    fn ask(&mut self, claim: u32, limit: Limit, wait: bool) -> AcquireResult {
+    fn request(&mut self, claim: u32, limit: Limit, wait: bool) -> AcquireResult {
         self.store.enrol(id(claim.into()));
-        let ask = AcquireRequest { limit, ttl_ms: 3_600_000, ..kit::ask(claim.into(), wait) };
-        self.store.ask(&self.key, &ask, ample()).unwrap()
+        let request = AcquireRequest { limit, ttl_ms: 3_600_000, ..kit::ask(claim.into(), wait) };
+        self.store.ask(&self.key, &request, ample()).unwrap()
     }
 
     fn acquire(&mut self, claim: u32, limit: Limit) {
-        assert!(matches!(self.ask(claim, limit, true), AcquireResult::Granted { .. }), "too slow: a heartbeat expired");
+        assert!(
+            matches!(self.request(claim, limit, true), AcquireResult::Granted { .. }),
+            "too slow: a heartbeat expired"
+        );
     }
 
     fn renew(&mut self, claim: u32) {
@@ -121,7 +124,7 @@ impl Crowd {
     }
 
     fn cpu(&self) -> Duration {
-        let worker = self.redis.as_ref().map_or_else(Pid::this, |stage| stage.server().pid());
+        let worker = self.redis.as_ref().map_or_else(Pid::this, |fixture| fixture.server().pid());
         // The kernel brings another process's clock up to date only when that process sleeps.
         until("the server is idle", || worker == Pid::this() || kit::state(&worker.to_string()) == Some('S'));
         ClockId::pid_cpu_clock_id(worker).unwrap().now().unwrap().into()
@@ -144,7 +147,7 @@ fn operations(mut crowd: Crowd, size: u32, limit: Limit) -> [String; 4] {
         release.push(crowd.cost(|crowd| crowd.release(oldest)));
         acquire.push(crowd.cost(|crowd| crowd.acquire(oldest + size, limit)));
         renew.push(crowd.cost(|crowd| crowd.renew(oldest + size / 2)));
-        busy.push(crowd.cost(|crowd| crowd.ask(u32::MAX, Limit::EXCLUSIVE, false)));
+        busy.push(crowd.cost(|crowd| crowd.request(u32::MAX, Limit::EXCLUSIVE, false)));
     }
     [release, acquire, renew, busy].map(median)
 }
@@ -152,21 +155,21 @@ fn operations(mut crowd: Crowd, size: u32, limit: Limit) -> [String; 4] {
 /// Passes an exclusive lock down a queue that stays `size` long.
 fn grants(mut crowd: Crowd, size: u32) -> [String; 2] {
     for claim in 0..=size {
-        crowd.ask(claim, Limit::EXCLUSIVE, true);
+        crowd.request(claim, Limit::EXCLUSIVE, true);
         // Keep the head's heartbeat alive, however long the queue takes to fill.
-        crowd.ask(claim.min(1), Limit::EXCLUSIVE, true);
+        crowd.request(claim.min(1), Limit::EXCLUSIVE, true);
     }
     let [mut grant, mut join] = [const { Vec::new() }; 2];
     for holder in 0..ROUNDS {
-        crowd.ask(holder + 2, Limit::EXCLUSIVE, true);
+        crowd.request(holder + 2, Limit::EXCLUSIVE, true);
         grant.push(crowd.cost(|crowd| {
             crowd.release(holder);
             crowd.acquire(holder + 1, Limit::EXCLUSIVE);
         }));
-        join.push(crowd.cost(|crowd| crowd.ask(holder + size + 1, Limit::EXCLUSIVE, true)));
+        join.push(crowd.cost(|crowd| crowd.request(holder + size + 1, Limit::EXCLUSIVE, true)));
     }
     assert!(
-        matches!(crowd.ask(u32::MAX, Limit::SHARED, true), AcquireResult::Waiting { position, .. } if position > size as usize)
+        matches!(crowd.request(u32::MAX, Limit::SHARED, true), AcquireResult::Waiting { position, .. } if position > size as usize)
     );
     [grant, join].map(median)
 }
@@ -177,32 +180,32 @@ fn requests(server: &Server) -> f64 {
 
 /// Queues real runs behind a holder, counts their requests while they wait, then drains the queue.
 fn fleet(options: &[&str]) -> Option<[String; 4]> {
-    let stage = Fixture::<Redis>::new();
+    let fixture = Fixture::<Redis>::new();
     let hosts: Vec<_> = (0..HOSTS).map(|_| Fixture::<Machine>::boot()).collect::<Option<_>>()?;
-    let holder = stage.holder_until_go(&[]);
+    let holder = fixture.holder_until_go(&[]);
     let args = [options, &["-q", "--", "sleep", "0.02"]].concat();
     let all = HOSTS * WAITERS_PER_HOST;
     let mut runs = Vec::new();
-    let queued = || stage.look("job").queue.len();
+    let queued = || fixture.look("job").queue.len();
     while runs.len() < all {
-        runs.extend(hosts.iter().map(|host| host.hosting(stage.run("job", &args)).start()));
+        runs.extend(hosts.iter().map(|host| host.hosting(fixture.run("job", &args)).start()));
         let at_home = || hosts.iter().map(|host| host.look("job").queue.len()).sum::<usize>();
         until("all are queued", || queued() + at_home() == runs.len());
     }
     let in_queue = queued();
-    let before = requests(stage.server());
+    let before = requests(fixture.server());
     let began = BootInstant::now();
     std::thread::sleep(2 * rlock::timing::LONGEST_REFRESH);
-    let held = requests(stage.server());
+    let held = requests(fixture.server());
     let freed = BootInstant::now();
-    stage.go();
+    fixture.go();
     for run in runs.into_iter().chain([holder]) {
         run.done().code(0);
     }
     Some([
         in_queue.to_string(),
         format!("{:.0}", (held - before) / freed.since(began).as_secs_f64()),
-        format!("{:.1}", (requests(stage.server()) - held) / all as f64),
+        format!("{:.1}", (requests(fixture.server()) - held) / all as f64),
         format!("{:.1} s", BootInstant::now().since(freed).as_secs_f64()),
     ])
 }

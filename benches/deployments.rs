@@ -1,5 +1,5 @@
-//! What each way of running Redis costs, as ratios within one run: `cargo bench --bench deployments`. A number after `--`
-//! sets the runs per row. All servers are on this host, so the ratios show work, not distance.
+//! What each way of running Redis costs, as ratios within one run: `cargo bench --bench deployments`. A number after
+//! `--` sets the runs per row. All servers are on this host, so the ratios show work, not distance.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints, and panics on errors")]
 

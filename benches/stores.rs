@@ -28,11 +28,11 @@ const SETTLING: Duration = Duration::from_millis(300);
 /// How long waiters get to arrive where the store cannot show them.
 const ARRIVING: Duration = Duration::from_secs(2);
 
-/// Runs these words under the lock `job`.
+/// Runs these arguments under the lock `job`.
 type Wrapper<'a> = &'a dyn Fn(&[&str]) -> Cmd;
 /// Waits for a command to succeed.
 type Join<'a> = Box<dyn FnOnce() + 'a>;
-/// Starts these words under the lock `job`.
+/// Starts these arguments under the lock `job`.
 type Contender<'a> = &'a dyn Fn(&[&str]) -> Join<'a>;
 
 fn main() {
@@ -42,13 +42,15 @@ fn main() {
     for name in if named.is_empty() { &all[..] } else { &named } {
         match name.as_str() {
             "consul" => {
-                let stage = Fixture::<kit::ConsulPrefix>::new();
-                let lock = ["lock", "-shell=false", &format!("{}/job", stage.place.prefix)];
-                compare(&stage, "consul lock", &|words| stage.place.agent.client(&[&lock, words].concat()));
+                let fixture = Fixture::<kit::ConsulPrefix>::new();
+                let lock = ["lock", "-shell=false", &format!("{}/job", fixture.place.prefix)];
+                compare(&fixture, "consul lock", &|args| fixture.place.agent.client(&[&lock, args].concat()));
             }
             "etcd" => {
-                let stage = Fixture::<Etcd>::new();
-                compare(&stage, "etcdctl lock", &|words| stage.place.client(&[&["lock", "job", "--"], words].concat()));
+                let fixture = Fixture::<Etcd>::new();
+                compare(&fixture, "etcdctl lock", &|args| {
+                    fixture.place.client(&[&["lock", "job", "--"], args].concat())
+                });
             }
             "zk" | "zk-cold" => curator(name == "zk-cold"),
             _ => panic!("no store is called {name}; name etcd, zk, zk-cold or consul"),
@@ -56,57 +58,57 @@ fn main() {
     }
 }
 
-fn compare<P: Place>(stage: &Fixture<P>, name: &str, theirs: Wrapper<'_>) {
-    uncontended(stage, name, RUNS, theirs);
-    contended(stage, name, ROUNDS, &|words| start(stage, theirs(words)));
+fn compare<P: Place>(fixture: &Fixture<P>, name: &str, theirs: Wrapper<'_>) {
+    uncontended(fixture, name, RUNS, theirs);
+    contended(fixture, name, ROUNDS, &|args| start(fixture, theirs(args)));
 }
 
 fn curator(is_cold: bool) {
-    let stage = Fixture::<ZooKeeper>::new();
-    let mut lock = ZooKeeper::curator(stage.dir.path());
-    lock.extend([format!("127.0.0.1:{}", stage.place.port), format!("{}/job", stage.place.chroot)]);
+    let fixture = Fixture::<ZooKeeper>::new();
+    let mut lock = ZooKeeper::curator(fixture.dir.path());
+    lock.extend([format!("127.0.0.1:{}", fixture.place.port), format!("{}/job", fixture.place.chroot)]);
     let lock: Vec<_> = lock.iter().map(String::as_str).collect();
-    let cold = |words: &[&str]| stage.through("java", &[&lock, words].concat());
+    let cold = |args: &[&str]| fixture.through("java", &[&lock, args].concat());
     let mut java = Command::new("java");
-    java.args(&lock).current_dir(stage.dir.path()).env("LC_ALL", "C").stdin(Stdio::piped()).stdout(Stdio::piped());
+    java.args(&lock).current_dir(fixture.dir.path()).env("LC_ALL", "C").stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut java = Killed(java.spawn().unwrap());
     let codes = RefCell::new(BufReader::new(java.0.stdout.take().unwrap()).lines());
-    let warm: Contender<'_> = &|words| {
-        writeln!(java.0.stdin.as_ref().unwrap(), "{}", words.join("\t")).unwrap();
+    let warm: Contender<'_> = &|args| {
+        writeln!(java.0.stdin.as_ref().unwrap(), "{}", args.join("\t")).unwrap();
         Box::new(|| assert_eq!(codes.borrow_mut().next().unwrap().unwrap(), "0"))
     };
     // The server is a JVM too, and the two send it different requests.
     for _ in 0..WARM_UP / WAITERS {
-        let both = (0..WAITERS).flat_map(|_| [warm(&["true"]), start(&stage, rlock(&stage, &["true"]))]);
+        let both = (0..WAITERS).flat_map(|_| [warm(&["true"]), start(&fixture, rlock(&fixture, &["true"]))]);
         both.collect::<Vec<_>>().into_iter().for_each(|join| join());
     }
     if is_cold {
-        contended(&stage, "Curator, a JVM each", 1, &|words| start(&stage, cold(words)));
+        contended(&fixture, "Curator, a JVM each", 1, &|args| start(&fixture, cold(args)));
     } else {
-        uncontended(&stage, "Curator, a JVM each", ROUNDS, &cold);
-        contended(&stage, "Curator, one warm JVM", ROUNDS, warm);
+        uncontended(&fixture, "Curator, a JVM each", ROUNDS, &cold);
+        contended(&fixture, "Curator, one warm JVM", ROUNDS, warm);
     }
 }
 
-fn rlock<P: Place>(stage: &Fixture<P>, words: &[&str]) -> Cmd {
-    stage.run("job", &[&["-q", "--"], words].concat())
+fn rlock<P: Place>(fixture: &Fixture<P>, args: &[&str]) -> Cmd {
+    fixture.run("job", &[&["-q", "--"], args].concat())
 }
 
-fn flock<P: Place>(stage: &Fixture<P>, words: &[&str]) -> Cmd {
-    stage.through("flock", &[&["job"], words].concat())
+fn flock<P: Place>(fixture: &Fixture<P>, args: &[&str]) -> Cmd {
+    fixture.through("flock", &[&["job"], args].concat())
 }
 
-fn start<P: Place>(stage: &Fixture<P>, mut command: Cmd) -> Join<'static> {
-    command.0.current_dir(stage.dir.path());
+fn start<P: Place>(fixture: &Fixture<P>, mut command: Cmd) -> Join<'static> {
+    command.0.current_dir(fixture.dir.path());
     let run = command.env("LC_ALL", "C").start();
     Box::new(|| {
         run.done().code(0);
     })
 }
 
-fn uncontended<P: Place>(stage: &Fixture<P>, name: &str, runs: usize, theirs: Wrapper<'_>) {
+fn uncontended<P: Place>(fixture: &Fixture<P>, name: &str, runs: usize, theirs: Wrapper<'_>) {
     row(&format!("{name}: `true`"), runs, || {
-        [flock(stage, &["true"]), theirs(&["true"]), rlock(stage, &["true"])].map(|mut command| {
+        [flock(fixture, &["true"]), theirs(&["true"]), rlock(fixture, &["true"])].map(|mut command| {
             let began = BootInstant::now();
             assert!(command.0.output().unwrap().status.success());
             vec![BootInstant::now().since(began).as_secs_f64()]
@@ -114,21 +116,21 @@ fn uncontended<P: Place>(stage: &Fixture<P>, name: &str, runs: usize, theirs: Wr
     });
 }
 
-fn contended<P: Place>(stage: &Fixture<P>, name: &str, rounds: usize, theirs: Contender<'_>) {
+fn contended<P: Place>(fixture: &Fixture<P>, name: &str, rounds: usize, theirs: Contender<'_>) {
     let arrive = || {
-        if !stage.can().ordered {
+        if !fixture.can().ordered {
             return thread::sleep(ARRIVING);
         }
         until("all wait", || {
-            let look = stage.look("job");
-            look.queue.len() + look.foreign_queue.len() == WAITERS
+            let status = fixture.look("job");
+            status.queue.len() + status.foreign_queue.len() == WAITERS
         });
     };
     row(&format!("{name}: hand-over, {WAITERS} waiters"), rounds, || {
         [
-            hand_overs(stage, &|words| start(stage, flock(stage, words)), || ()),
-            hand_overs(stage, theirs, arrive),
-            hand_overs(stage, &|words| start(stage, rlock(stage, words)), arrive),
+            hand_overs(fixture, &|args| start(fixture, flock(fixture, args)), || ()),
+            hand_overs(fixture, theirs, arrive),
+            hand_overs(fixture, &|args| start(fixture, rlock(fixture, args)), arrive),
         ]
     });
 }
@@ -145,19 +147,19 @@ fn row(title: &str, rounds: usize, round: impl Fn() -> [Vec<f64>; 3]) {
 }
 
 /// The seconds from the end of each command to the start of the next.
-fn hand_overs<P: Place>(stage: &Fixture<P>, contender: Contender<'_>, arrive: impl Fn()) -> Vec<f64> {
+fn hand_overs<P: Place>(fixture: &Fixture<P>, contender: Contender<'_>, arrive: impl Fn()) -> Vec<f64> {
     let start = |role| contender(&["bash", "-c", SECTION, role]);
-    stage.fifo("go");
-    stage.write("times", "");
+    fixture.fifo("go");
+    fixture.write("times", "");
     let mut runs = vec![start("first")];
-    stage.written("times");
+    fixture.written("times");
     runs.extend((0..WAITERS).map(|_| start("next")));
     arrive();
     thread::sleep(SETTLING);
-    stage.go();
+    fixture.go();
     for join in runs {
         join();
     }
-    let times: Vec<f64> = stage.lines("times").iter().map(|line| line.parse().unwrap()).collect();
+    let times: Vec<f64> = fixture.lines("times").iter().map(|line| line.parse().unwrap()).collect();
     times[1..].chunks_exact(2).map(|gap| gap[1] - gap[0]).collect()
 }

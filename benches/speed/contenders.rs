@@ -53,18 +53,18 @@ impl Contender {
 }
 
 /// All contenders, flock first.
-pub(crate) struct Field {
+pub(crate) struct Setup {
     pub contenders: Vec<Contender>,
     pub redis: Server,
     pub dir: tempfile::TempDir,
 }
 
-impl Field {
+impl Setup {
     pub(crate) fn gather(options: &Options) -> Self {
         let older: Vec<_> = options.older.iter().map(|name| (name, programs::older_rlock(name))).collect();
-        let mut field = Self { contenders: Vec::new(), redis: Server::start(), dir: tempfile::tempdir().unwrap() };
-        let dir = &field.dir.path().to_owned();
-        field.enter("flock", "`flock`", Some((Tool::Flock, programs::in_path("flock").expect("flock is installed"))));
+        let mut setup = Self { contenders: Vec::new(), redis: Server::start(), dir: tempfile::tempdir().unwrap() };
+        let dir = &setup.dir.path().to_owned();
+        setup.enter("flock", "`flock`", Some((Tool::Flock, programs::in_path("flock").expect("flock is installed"))));
 
         let mut on_both_stores = |name: &str, title: &str, program: &dyn Fn() -> Option<PathBuf>| {
             let program = LazyCell::new(program);
@@ -72,7 +72,7 @@ impl Field {
                 let name = format!("{name}-{}", store.to_lowercase());
                 if options.wants(&name) {
                     let tool = if name.starts_with("floor") { Tool::Floor } else { Tool::Rlock };
-                    field.enter(&name, &format!("{title}, {store}"), program.clone().map(|program| (tool, program)));
+                    setup.enter(&name, &format!("{title}, {store}"), program.clone().map(|program| (tool, program)));
                 }
             }
         };
@@ -93,18 +93,18 @@ impl Field {
         }
 
         if options.wants("bash") {
-            field.enter("bash", "bash + `redis-cli`", Some(Tool::Bash).zip(programs::in_path("redis-cli")));
+            setup.enter("bash", "bash + `redis-cli`", Some(Tool::Bash).zip(programs::in_path("redis-cli")));
         }
         if options.wants("etcdctl") {
             let tool = Etcd::start_in(dir).map(|etcd| Tool::Etcdctl(etcd.into()));
-            field.enter("etcdctl", "`etcdctl lock`", tool.zip(programs::in_path("etcdctl")));
+            setup.enter("etcdctl", "`etcdctl lock`", tool.zip(programs::in_path("etcdctl")));
         }
         if options.wants("consul") {
             let agent = programs::has_consul().then(|| ConsulAgent::with(&serde_json::json!({})));
             let program = agent.as_ref().map(|agent| agent.client(&[]).0.get_program().into());
-            field.enter("consul", "`consul lock`", agent.map(Tool::Consul).zip(program));
+            setup.enter("consul", "`consul lock`", agent.map(Tool::Consul).zip(program));
         }
-        field
+        setup
     }
 
     fn enter(&mut self, name: &str, title: &str, found: Option<(Tool, PathBuf)>) {
@@ -148,8 +148,8 @@ impl Lock<'_> {
         })
     }
 
-    /// Runs `words` under the lock, in the field's directory.
-    pub(crate) fn wrap(&self, words: &[&str]) -> Command {
+    /// Runs `args` under the lock, in the setup's directory.
+    pub(crate) fn wrap(&self, args: &[&str]) -> Command {
         let key = self.key.as_str();
         let socket = self.socket.as_deref().unwrap_or("-");
         let mut command = Command::new(if matches!(self.tool, Tool::Bash) { Path::new("bash") } else { self.program });
@@ -166,7 +166,7 @@ impl Lock<'_> {
             }
             Tool::Bash => command.args(["-c", SCRIPT]).arg(self.program).args([socket, key]),
         };
-        command.args(words).current_dir(self.program.parent().unwrap()).stdin(Stdio::null()).stdout(Stdio::null());
+        command.args(args).current_dir(self.program.parent().unwrap()).stdin(Stdio::null()).stdout(Stdio::null());
         command
     }
 }

@@ -1,4 +1,5 @@
-//! A long cable to Redis. Unlike the tests' proxy, it delays messages side by side and costs nothing while idle.
+//! A proxy that adds latency to Redis. Unlike the tests' proxy, it delays messages side by side and costs nothing while
+//! idle.
 
 use std::io::{Read as _, Write as _};
 use std::net::Shutdown;

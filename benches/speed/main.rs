@@ -16,7 +16,7 @@ use std::process::ExitCode;
 use clap::{Parser, ValueEnum};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use contenders::Field;
+use contenders::Setup;
 use table::Table;
 
 /// Prints the table and the aims on stdout, and each copy's own figures on stderr.
@@ -68,18 +68,18 @@ fn main() -> ExitCode {
     // Redis inherits the limit, and needs two connections for each waiter.
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
-    let field = Field::gather(&options);
-    let mut table = Table::new(&field.contenders);
+    let setup = Setup::gather(&options);
+    let mut table = Table::new(&setup.contenders);
     for part in if options.parts.is_empty() { Part::value_variants() } else { &options.parts } {
         match part {
-            Part::Wrap => table.add(measure::wraps(&field, options.samples)),
+            Part::Wrap => table.add(measure::wraps(&setup, options.samples)),
             Part::HandOver => {
                 for waiters in &options.waiters {
-                    table.add(measure::hand_overs(&field, waiters.get(), options.samples));
+                    table.add(measure::hand_overs(&setup, waiters.get(), options.samples));
                 }
             }
-            Part::Delay => table.add(measure::delayed_hand_overs(&field, options.samples)),
-            Part::Memory => table.add(measure::memory(&field)),
+            Part::Delay => table.add(measure::delayed_hand_overs(&setup, options.samples)),
+            Part::Memory => table.add(measure::memory(&setup)),
         }
     }
     table.print();

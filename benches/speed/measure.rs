@@ -13,7 +13,7 @@ use nix::time::ClockId;
 use nix::unistd::Pid;
 use rlock::clock::BootInstant;
 
-use crate::contenders::{COPIES, Field, Lock};
+use crate::contenders::{COPIES, Lock, Setup};
 use crate::delay;
 use crate::table::{Figure, Samples};
 
@@ -29,12 +29,12 @@ const SHORT_QUEUE: usize = 20;
 const SETTLING: Duration = Duration::from_millis(150);
 
 /// Calls `measure(row, copy, round)` for every copy of every contender in each round, in random order.
-fn sample(field: &Field, rounds: usize, mut measure: impl FnMut(usize, usize, usize) -> Vec<(Figure, f64)>) -> Samples {
+fn sample(setup: &Setup, rounds: usize, mut measure: impl FnMut(usize, usize, usize) -> Vec<(Figure, f64)>) -> Samples {
     let mut samples = Samples::new();
-    for (round, turn) in kit::interleaved(rounds.max(1), field.contenders.len() * COPIES) {
+    for (round, turn) in kit::interleaved(rounds.max(1), setup.contenders.len() * COPIES) {
         let row = turn / COPIES;
         let copy = turn % COPIES;
-        if round % SLOW_SHARE == 0 || !field.contenders[row].is_slow() {
+        if round % SLOW_SHARE == 0 || !setup.contenders[row].is_slow() {
             for (figure, value) in measure(row, copy, round) {
                 samples.entry((figure, row)).or_default()[copy].push(value);
             }
@@ -43,7 +43,7 @@ fn sample(field: &Field, rounds: usize, mut measure: impl FnMut(usize, usize, us
     samples
 }
 
-pub(crate) fn wraps(field: &Field, percent: usize) -> Samples {
+pub(crate) fn wraps(setup: &Setup, percent: usize) -> Samples {
     // A process that outlives its wrapper becomes our child, so that its CPU time counts too.
     nix::sys::prctl::set_child_subreaper(true).unwrap();
     let servers = children("self");
@@ -58,30 +58,30 @@ pub(crate) fn wraps(field: &Field, percent: usize) -> Samples {
         }
         vec![(Figure::Wall, wall), (Figure::Cpu, children_cpu_ms() - cpu)]
     };
-    sample(field, WRAPS * percent / 100, |row, copy, round| {
+    sample(setup, WRAPS * percent / 100, |row, copy, round| {
         run(commands.entry((row, copy, round % KEYS)).or_insert_with(|| {
             // The first run creates files and loads scripts.
-            let mut command = field.lock(row, copy, &field.redis.socket()).wrap(&["true"]);
+            let mut command = setup.lock(row, copy, &setup.redis.socket()).wrap(&["true"]);
             run(&mut command);
             command
         }))
     })
 }
 
-pub(crate) fn hand_overs(field: &Field, waiters: usize, percent: usize) -> Samples {
-    let requests = || ["eval", "evalsha", "blpop"].map(|name| field.redis.calls(name)).iter().sum::<u64>() as f64;
-    let server_ms = || ms(ClockId::pid_cpu_clock_id(field.redis.pid()).unwrap().now().unwrap().into());
+pub(crate) fn hand_overs(setup: &Setup, waiters: usize, percent: usize) -> Samples {
+    let requests = || ["eval", "evalsha", "blpop"].map(|name| setup.redis.calls(name)).iter().sum::<u64>() as f64;
+    let server_ms = || ms(ClockId::pid_cpu_clock_id(setup.redis.pid()).unwrap().now().unwrap().into());
     // 7 queues of 20, 3 of 100 and 1 of 1000.
     let rounds = (1000 / waiters).isqrt().clamp(1, 7);
-    sample(field, rounds * percent / 100, |row, copy, _| {
-        if field.contenders[row].is_slow() && waiters > SHORT_QUEUE {
+    sample(setup, rounds * percent / 100, |row, copy, _| {
+        if setup.contenders[row].is_slow() && waiters > SHORT_QUEUE {
             return Vec::new();
         }
-        let lock = field.lock(row, copy, &field.redis.socket());
-        let queue = Queue::fill(field, &lock, waiters);
+        let lock = setup.lock(row, copy, &setup.redis.socket());
+        let queue = Queue::fill(setup, &lock, waiters);
         let before = (requests(), server_ms());
         let mut totals = vec![(Figure::HandOver(waiters), queue.drain_ms())];
-        if field.contenders[row].uses_redis() && lock.url().is_some() {
+        if setup.contenders[row].uses_redis() && lock.url().is_some() {
             totals.push((Figure::ServerCpu(waiters), server_ms() - before.1));
             totals.push((Figure::Requests(waiters), requests() - before.0));
         }
@@ -89,24 +89,24 @@ pub(crate) fn hand_overs(field: &Field, waiters: usize, percent: usize) -> Sampl
     })
 }
 
-pub(crate) fn delayed_hand_overs(field: &Field, percent: usize) -> Samples {
-    let socket = delay::before(field.redis.socket());
-    sample(field, 3 * percent / 100, |row, copy, _| {
-        if !field.contenders[row].uses_redis() {
+pub(crate) fn delayed_hand_overs(setup: &Setup, percent: usize) -> Samples {
+    let socket = delay::before(setup.redis.socket());
+    sample(setup, 3 * percent / 100, |row, copy, _| {
+        if !setup.contenders[row].uses_redis() {
             return Vec::new();
         }
         let round_trip = ms(delay::round_trip(&socket));
         // The last waiter's release hands nothing over.
-        let total = Queue::fill(field, &field.lock(row, copy, &socket), SHORT_QUEUE).drain_ms() - round_trip;
+        let total = Queue::fill(setup, &setup.lock(row, copy, &socket), SHORT_QUEUE).drain_ms() - round_trip;
         vec![(Figure::RoundTrip, round_trip), (Figure::Delayed, total / SHORT_QUEUE as f64 / round_trip)]
     })
 }
 
-pub(crate) fn memory(field: &Field) -> Samples {
-    sample(field, 1, |row, copy, _| {
-        let queue = Queue::fill(field, &field.lock(row, copy, &field.redis.socket()), 0);
+pub(crate) fn memory(setup: &Setup) -> Samples {
+    sample(setup, 1, |row, copy, _| {
+        let queue = Queue::fill(setup, &setup.lock(row, copy, &setup.redis.socket()), 0);
         let kib = wrapper_pss_kib(&queue.runs[0].0.id().to_string());
-        assert!(!queue.drain_ms().is_nan(), "{} failed", field.contenders[row].name);
+        assert!(!queue.drain_ms().is_nan(), "{} failed", setup.contenders[row].name);
         vec![(Figure::Memory, kib / 1024.0)]
     })
 }
@@ -119,8 +119,8 @@ struct Queue {
 }
 
 impl Queue {
-    fn fill(field: &Field, lock: &Lock<'_>, waiters: usize) -> Self {
-        let path = field.dir.path().join(&lock.key).with_extension("fifo");
+    fn fill(setup: &Setup, lock: &Lock<'_>, waiters: usize) -> Self {
+        let path = setup.dir.path().join(&lock.key).with_extension("fifo");
         nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let mut runs = vec![Killed(lock.wrap(&["cat", path.to_str().unwrap()]).spawn().unwrap())];
         let fifo = until("it holds", || File::options().write(true).custom_flags(libc::O_NONBLOCK).open(&path).ok());
@@ -134,7 +134,9 @@ impl Queue {
             let mut store = kit::open(&url).0;
             let key = kit::key(&lock.key);
             // The records of a much older commit may be unreadable.
-            until("all are queued", || !store.look(&key, kit::ample()).is_ok_and(|look| look.queue.len() < waiters));
+            until("all are queued", || {
+                !store.look(&key, kit::ample()).is_ok_and(|status| status.queue.len() < waiters)
+            });
         }
         sleep(SETTLING);
         Self { runs, fifo }

@@ -42,7 +42,7 @@ pub(crate) fn older_rlock(name: &str) -> PathBuf {
     if Path::new(name).is_file() {
         return name.into();
     }
-    let git = |words: &[&str]| Command::new("git").args(["-C", CHECKOUT]).args(words).output().unwrap().stdout;
+    let git = |args: &[&str]| Command::new("git").args(["-C", CHECKOUT]).args(args).output().unwrap().stdout;
     let commit = String::from_utf8(git(&["rev-parse", "--verify", &format!("{name}^{{commit}}")])).unwrap();
     if commit.is_empty() {
         let line = format!("--older {name} is neither a file nor a commit; see `git log`\n");

@@ -114,9 +114,9 @@ impl<'a> Table<'a> {
 
     fn print_aims(&self, figures: &BTreeSet<Figure>) {
         let ours = || self.rows.iter().zip(0..).filter(|(contender, _)| contender.name.starts_with("rlock"));
-        let aim = |title: &str, judge: &dyn Fn(&Contender, usize) -> ValueAndAim| {
-            if ours().any(|(contender, row)| judge(contender, row).is_some()) {
-                line(title, ours().map(|(contender, row)| verdict(judge(contender, row))));
+        let aim = |title: &str, evaluate: &dyn Fn(&Contender, usize) -> ValueAndAim| {
+            if ours().any(|(contender, row)| evaluate(contender, row).is_some()) {
+                line(title, ours().map(|(contender, row)| verdict(evaluate(contender, row))));
             }
         };
         if ours().next().is_some() {

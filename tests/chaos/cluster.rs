@@ -7,28 +7,28 @@ use nix::sys::signal::Signal;
 
 use crate::plan::{HOSTS, ServerFault};
 
-pub(crate) struct Trio {
+pub(crate) struct Cluster {
     cluster: Box<dyn Ensemble>,
     /// By host. Each host lists another member first.
-    pub(crate) lines: Vec<Vec<Proxy>>,
+    pub(crate) proxies: Vec<Vec<Proxy>>,
     /// The member that the current fault has hit.
     victim: usize,
 }
 
-impl Trio {
+impl Cluster {
     pub(crate) fn start(scheme: &str, dir: &Path) -> Self {
         // Whatever runs in the world's own directory at the end counts as left behind.
         let dir = dir.join("cluster");
         std::fs::create_dir(&dir).unwrap();
         let cluster = kit::ensemble(scheme, &dir);
-        let lines =
+        let proxies =
             (0..HOSTS).map(|host| cluster.ports().into_iter().cycle().skip(host).take(3).map(Proxy::before).collect());
-        Self { lines: lines.collect(), cluster, victim: 0 }
+        Self { proxies: proxies.collect(), cluster, victim: 0 }
     }
 
     /// The URL for a host, or for an observer, which bypasses the proxies.
     pub(crate) fn url(&self, host: Option<usize>) -> String {
-        let proxies = host.map(|host| self.lines[host].iter().map(Proxy::port).collect());
+        let proxies = host.map(|host| self.proxies[host].iter().map(Proxy::port).collect());
         self.cluster.url_of(&proxies.unwrap_or_else(|| self.cluster.ports()))
     }
 

@@ -25,7 +25,7 @@ pub(crate) const ROLE: &str = "--inside";
 const CHILD: &str = "--child";
 
 /// The environment variable that names the directory of the history and the witness files.
-pub(crate) const PLACE: &str = "RLOCK_TEST_PLACE";
+pub(crate) const WORLD_DIR: &str = "RLOCK_TEST_PLACE";
 /// The history's file name.
 pub(crate) const HISTORY: &str = "history";
 /// This file appears when the faults are over; commands that start later need not last.
@@ -74,16 +74,16 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    pub(crate) fn random(dice: &mut Random, run: usize, keys: Vec<usize>, limit: usize) -> Self {
+    pub(crate) fn random(random: &mut Random, run: usize, keys: Vec<usize>, limit: usize) -> Self {
         // Some commands outlast a lease that is not renewed.
-        let lasts = if dice.one_in(4) { dice.ms(1_000, 7_000) } else { dice.ms(10, 250) };
-        let on_term = dice.pick(&[OnTerm::Obeys, OnTerm::Cleans, OnTerm::Ignores]);
-        let family = dice.pick(&[Family::Alone, Family::Child, Family::Child, Family::Session]);
+        let lasts = if random.one_in(4) { random.ms(1_000, 7_000) } else { random.ms(10, 250) };
+        let on_term = random.pick(&[OnTerm::Obeys, OnTerm::Cleans, OnTerm::Ignores]);
+        let family = random.pick(&[Family::Alone, Family::Child, Family::Child, Family::Session]);
         Self { run, keys, limit, on_term, family, lasts }
     }
 
     /// The command line to pass to rlock. That of a nested rlock may follow it.
-    pub(crate) fn words(&self) -> Vec<String> {
+    pub(crate) fn args(&self) -> Vec<String> {
         self.line(ROLE)
     }
 
@@ -100,12 +100,12 @@ impl Job {
         self.keys.iter().map(ToString::to_string).collect()
     }
 
-    fn read(words: &[OsString]) -> Self {
-        let number = |at: usize| words[at].to_str().unwrap().parse::<u64>().unwrap();
+    fn read(args: &[OsString]) -> Self {
+        let number = |at: usize| args[at].to_str().unwrap().parse::<u64>().unwrap();
         let index = |at: usize| usize::try_from(number(at)).unwrap();
         Self {
             run: index(0),
-            keys: words[5].as_encoded_bytes().iter().map(|digit| usize::from(digit - b'0')).collect(),
+            keys: args[5].as_encoded_bytes().iter().map(|digit| usize::from(digit - b'0')).collect(),
             limit: index(1),
             on_term: [OnTerm::Obeys, OnTerm::Cleans, OnTerm::Ignores][index(2)],
             family: [Family::Alone, Family::Child, Family::Session, Family::Nested, Family::NestedLeft][index(3)],
@@ -115,13 +115,13 @@ impl Job {
 }
 
 /// Runs as the command or as its child, if the command line says so.
-pub(crate) fn main(words: &[OsString]) -> Option<ExitCode> {
-    let role = words.get(1)?.to_str()?;
+pub(crate) fn main(args: &[OsString]) -> Option<ExitCode> {
+    let role = args.get(1)?.to_str()?;
     let is_first = role == ROLE;
     if !is_first && role != CHILD {
         return None;
     }
-    let (own, nested) = words[2..].split_at(6);
+    let (own, nested) = args[2..].split_at(6);
     let job = Job::read(own);
     if is_first {
         first(&job, nested);
@@ -131,8 +131,8 @@ pub(crate) fn main(words: &[OsString]) -> Option<ExitCode> {
     Some(ExitCode::SUCCESS)
 }
 
-fn place() -> std::path::PathBuf {
-    std::env::var_os(PLACE).unwrap().into()
+fn world_dir() -> std::path::PathBuf {
+    std::env::var_os(WORLD_DIR).unwrap().into()
 }
 
 /// One process's handle on the history.
@@ -144,7 +144,7 @@ struct Log {
 
 impl Log {
     fn start(who: &'static str, run: usize, keys: &str) -> Self {
-        let file = OpenOptions::new().append(true).create(true).open(place().join(HISTORY)).unwrap();
+        let file = OpenOptions::new().append(true).create(true).open(world_dir().join(HISTORY)).unwrap();
         let mut log = Self { file, who, run };
         log.append(BootInstant::now(), &format!("start:{} {run} {who}{keys}", std::process::id()));
         log
@@ -187,7 +187,7 @@ fn first(job: &Job, nested: &[OsString]) {
     let mut child = start_child(job, &witness);
     let nested = start_nested(job, nested);
     let mut awaited = if job.family == Family::Nested { nested } else { None };
-    let mut end = BootInstant::now() + if place().join(CALM).exists() { EVERY } else { job.lasts };
+    let mut end = BootInstant::now() + if world_dir().join(CALM).exists() { EVERY } else { job.lasts };
     while BootInstant::now() < end || awaited.as_mut().is_some_and(|rlock| rlock.try_wait().unwrap().is_none()) {
         thread::sleep(EVERY);
         log.write("beat");
@@ -207,7 +207,7 @@ fn first(job: &Job, nested: &[OsString]) {
 /// Logs the trees that are alive under one of the job's keys, and locks the job's own witness file.
 fn witness(job: &Job, log: &mut Log) -> Flock<File> {
     let now = BootInstant::now();
-    let folder = place().join("witnesses");
+    let folder = world_dir().join("witnesses");
     let own = job.digits();
     fs::create_dir_all(&folder).unwrap();
     for entry in fs::read_dir(&folder).unwrap() {
@@ -220,16 +220,16 @@ fn witness(job: &Job, log: &mut Log) -> Flock<File> {
     }
     // Lock the file before the others can find it: one of them could be stopped while it probes.
     let name = format!("{} {own}", job.run);
-    let lock = Flock::lock(File::create(place().join(&name)).unwrap(), FlockArg::LockExclusive).unwrap();
-    fs::rename(place().join(&name), folder.join(&name)).unwrap();
+    let lock = Flock::lock(File::create(world_dir().join(&name)).unwrap(), FlockArg::LockExclusive).unwrap();
+    fs::rename(world_dir().join(&name), folder.join(&name)).unwrap();
     lock
 }
 
 fn start_nested(job: &Job, line: &[OsString]) -> Option<Child> {
-    let (program, words) = line.split_first()?;
+    let (program, args) = line.split_first()?;
     // It may outlive the pipes of the outer run.
-    let stderr = File::create(place().join(format!("stderr inside {}", job.run))).unwrap();
-    Some(Command::new(program).args(words).stderr(stderr).spawn().unwrap())
+    let stderr = File::create(world_dir().join(format!("stderr inside {}", job.run))).unwrap();
+    Some(Command::new(program).args(args).stderr(stderr).spawn().unwrap())
 }
 
 fn start_child(job: &Job, witness: &File) -> Option<Child> {

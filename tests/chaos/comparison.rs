@@ -1,7 +1,7 @@
 //! Compares rlock, `etcdctl lock` and `flock` under the same faults, by what their commands logged.
 //!
-//! `cargo test --test chaos side_by_side -- --ignored` prints the table. Every cell has a server, an 8 s command that obeys TERM
-//! and has a background child, and a second wrapper that waits for the same lock.
+//! `cargo test --test chaos side_by_side -- --ignored` prints the table. Every cell has a server, an 8 s command that
+//! obeys TERM and has a background child, and a second wrapper that waits for the same lock.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
@@ -14,7 +14,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rlock::clock::BootInstant;
 
-use crate::command::{Family, HISTORY, Job, OnTerm, PLACE};
+use crate::command::{Family, HISTORY, Job, OnTerm, WORLD_DIR};
 use crate::history;
 
 /// The lease in seconds, for the tools that have one.
@@ -33,7 +33,7 @@ enum Tool {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Harm {
+enum WrapperFault {
     CutOff,
     Signal(Signal),
 }
@@ -44,15 +44,15 @@ const TOOLS: [(Tool, &str); 4] = [
     (Tool::Etcdctl, "`etcdctl lock`"),
     (Tool::Flock, "`flock`"),
 ];
-const HARMS: [(Harm, &str); 4] = [
-    (Harm::CutOff, "its server is cut off for longer than the lease"),
-    (Harm::Signal(Signal::SIGTERM), "TERM"),
-    (Harm::Signal(Signal::SIGKILL), "KILL"),
-    (Harm::Signal(Signal::SIGSTOP), "STOP for longer than the lease, then CONT"),
+const FAULTS: [(WrapperFault, &str); 4] = [
+    (WrapperFault::CutOff, "its server is cut off for longer than the lease"),
+    (WrapperFault::Signal(Signal::SIGTERM), "TERM"),
+    (WrapperFault::Signal(Signal::SIGKILL), "KILL"),
+    (WrapperFault::Signal(Signal::SIGSTOP), "STOP for longer than the lease, then CONT"),
 ];
 
 /// What one wrapper's command and the next one's did.
-struct Seen {
+struct Observation {
     /// From the fault to the last log line of the command or its child.
     ran: Duration,
     /// The command ran to completion.
@@ -86,7 +86,7 @@ fn wrapper(tool: Tool, port: Option<u16>, dir: &Path, job: &Job) -> Command {
             command
         }
     };
-    command.args(job.words()).env(PLACE, dir).current_dir(dir);
+    command.args(job.args()).env(WORLD_DIR, dir).current_dir(dir);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command
 }
@@ -96,7 +96,7 @@ fn lives(dir: &Path) -> Vec<history::Life> {
     history::read(&text[..text.rfind('\n').map_or(0, |at| at + 1)])
 }
 
-fn see(tool: Tool, harm: Harm) -> Seen {
+fn observe(tool: Tool, fault: WrapperFault) -> Observation {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let redis = (tool == Tool::RlockRedis).then(Server::start);
@@ -121,16 +121,16 @@ fn see(tool: Tool, harm: Harm) -> Seen {
     thread::sleep(Duration::from_millis(500));
     let pid = Pid::from_raw(i32::try_from(holder.id()).unwrap());
     let injected_at = BootInstant::now();
-    match harm {
-        Harm::CutOff => proxy.as_ref().unwrap().set(Way::Lost, Way::Lost),
-        Harm::Signal(signal) => kill(pid, signal).unwrap(),
+    match fault {
+        WrapperFault::CutOff => proxy.as_ref().unwrap().set(Way::Lost, Way::Lost),
+        WrapperFault::Signal(signal) => kill(pid, signal).unwrap(),
     }
     thread::sleep(WATCHED);
     let all = lives(dir);
     let of = |run: usize| all.iter().find(|life| life.run == run);
     let first = of(0).unwrap();
     let together = history::overlaps(&all).first().map(|overlap| overlap.to.since(overlap.from));
-    if harm == Harm::Signal(Signal::SIGSTOP) {
+    if fault == WrapperFault::Signal(Signal::SIGSTOP) {
         kill(pid, Signal::SIGCONT).unwrap();
     }
     let status = within(Duration::from_secs(2), || holder.try_wait().unwrap());
@@ -140,7 +140,7 @@ fn see(tool: Tool, harm: Harm) -> Seen {
         let _ = child.wait();
     }
     let next = of(1).map(|life| life.from.since(injected_at));
-    Seen { ran: first.to.since(injected_at), has_ended: first.has_ended, next, status, together }
+    Observation { ran: first.to.since(injected_at), has_ended: first.has_ended, next, status, together }
 }
 
 /// Kills the commands that still run.
@@ -154,11 +154,11 @@ fn kill_leftovers(dir: &Path) {
     }
 }
 
-fn cell(harm: Harm, seen: &Seen) -> String {
-    let Seen { ran, has_ended, next, status, together } = seen;
+fn cell(fault: WrapperFault, seen: &Observation) -> String {
+    let Observation { ran, has_ended, next, status, together } = seen;
     let seconds = |time: &Duration| format!("{:.1} s", time.as_secs_f64());
     let exit = match status.map(|status| (status.code(), status.signal())) {
-        _ if harm == Harm::Signal(Signal::SIGKILL) => String::new(),
+        _ if fault == WrapperFault::Signal(Signal::SIGKILL) => String::new(),
         Some((Some(code), _)) => format!(", exit {code}"),
         Some((None, Some(signal))) => format!(", dies of {}", Signal::try_from(signal).unwrap()),
         _ => ", does not end".into(),
@@ -173,19 +173,19 @@ fn cell(harm: Harm, seen: &Seen) -> String {
 /// Prints the table, and checks that rlock's commands never overlap.
 pub(crate) fn side_by_side() {
     let rows = thread::scope(|scope| {
-        let row = |harm: Harm| {
+        let row = |fault: WrapperFault| {
             TOOLS.map(|(tool, _)| {
                 let has_server = matches!(tool, Tool::RlockRedis | Tool::Etcdctl);
-                (harm != Harm::CutOff || has_server).then(|| scope.spawn(move || see(tool, harm)))
+                (fault != WrapperFault::CutOff || has_server).then(|| scope.spawn(move || observe(tool, fault)))
             })
         };
-        let started = HARMS.map(|(harm, _)| row(harm));
+        let started = FAULTS.map(|(fault, _)| row(fault));
         started.map(|row| row.map(|cell| cell.map(|cell| cell.join().unwrap())))
     });
     let head = format!("| fault in the holder's wrapper | {} |", TOOLS.map(|(_, name)| name).join(" | "));
     let mut table = vec![head, format!("|---{}|", "|---".repeat(TOOLS.len()))];
-    for ((harm, name), row) in HARMS.iter().zip(&rows) {
-        let cells = row.each_ref().map(|seen| seen.as_ref().map_or("—".into(), |seen| cell(*harm, seen)));
+    for ((fault, name), row) in FAULTS.iter().zip(&rows) {
+        let cells = row.each_ref().map(|seen| seen.as_ref().map_or("—".into(), |seen| cell(*fault, seen)));
         table.push(format!("| {name} | {} |", cells.join(" | ")));
     }
     println!("\n{}\n", table.join("\n"));

@@ -98,7 +98,7 @@ fn started(word: &str, run: usize, at: BootInstant) -> Life {
 }
 
 /// The lives under the key of `life` at its start, itself included.
-pub(crate) fn company<'a>(lives: &'a [Life], life: &Life) -> Vec<&'a Life> {
+pub(crate) fn concurrent<'a>(lives: &'a [Life], life: &Life) -> Vec<&'a Life> {
     lives.iter().filter(|other| other.key == life.key && (other.from..=other.to).contains(&life.from)).collect()
 }
 
@@ -111,11 +111,11 @@ pub(crate) fn claims(lives: &[&Life]) -> usize {
 pub(crate) fn overlaps(lives: &[Life]) -> Vec<Overlap> {
     let is_excess = |lives: &[&Life]| lives.iter().any(|life| life.limit < claims(lives));
     let overlap = |life: &Life| {
-        let mut company = company(lives, life);
-        company.sort_by_key(|life| life.to);
-        let last = (0..company.len()).rfind(|ended| is_excess(&company[*ended..]))?;
-        let runs = company.iter().map(|life| life.run).collect();
-        Some(Overlap { runs, key: life.key, from: life.from, to: company[last].to })
+        let mut concurrent = concurrent(lives, life);
+        concurrent.sort_by_key(|life| life.to);
+        let last = (0..concurrent.len()).rfind(|ended| is_excess(&concurrent[*ended..]))?;
+        let runs = concurrent.iter().map(|life| life.run).collect();
+        Some(Overlap { runs, key: life.key, from: life.from, to: concurrent[last].to })
     };
     lives.iter().filter_map(overlap).collect()
 }

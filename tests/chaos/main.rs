@@ -4,10 +4,11 @@
 //! one local store with its own file system). Connections lose, hold, delay or drip data, one way or both, or are cut.
 //! The server is frozen, restarted (with its data, without, or rolled back), paused, flushed, full, demoted or slow,
 //! evicts keys, forgets scripts, revokes permissions or has its clock stepped. rlock, keeper, command and process group
-//! get STOP, CONT, TERM and KILL. The disk fills up. Where the server restarts or is promoted, runs have the default grace.
+//! get STOP, CONT, TERM and KILL. The disk fills up. Where the server restarts or is promoted, runs have the default
+//! grace.
 //!
-//! With `RLOCK_ENSEMBLE` the store is a cluster of three (`cluster.rs`): its leader is frozen, killed or cut off from its
-//! peers, a follower is killed, or all are restarted.
+//! With `RLOCK_ENSEMBLE` the store is a cluster of three (`cluster.rs`): its leader is frozen, killed or cut off from
+//! its peers, a follower is killed, or all are restarted.
 //!
 //! Worlds take turns at being exclusive, mixed, all permits, and readers with writers. In each, some runs name several
 //! keys in any order, some use `--local-first` with their host's own `/run`, and some start a nested run on their keys.
@@ -15,7 +16,7 @@
 //!
 //! `plan.rs` is the schedule, `store.rs` the store, `world.rs` runs the schedule, `command.rs` is the command,
 //! `history.rs` checks its log, `traffic.rs` records requests, `stalls.rs` measures the machine, `checker.rs` decides
-//! whether the faults explain the rest, `planted.rs` tests the judge, and `comparison.rs` compares other wrappers.
+//! whether the faults explain the rest, `planted.rs` tests the checker, and `comparison.rs` compares other wrappers.
 //!
 //! ```sh
 //! cargo test --test chaos                                         # the tests of the checker, and two worlds
@@ -30,8 +31,8 @@
 //!
 //! More claims' commands under one key than the smallest of their limits, background children included; a command that
 //! runs without one of its claims; a token that does not grow or is not the store's; an unexplained exit status; a
-//! command that ran although rlock says otherwise; an overtaken waiter; a run that reaches the server before its turn on
-//! its host; a nested run that is refused or fails to adopt; a claim that outlives its run; a run that hangs.
+//! command that ran although rlock says otherwise; an overtaken waiter; a run that reaches the server before its turn
+//! on its host; a nested run that is refused or fails to adopt; a claim that outlives its run; a run that hangs.
 //!
 //! An exit status needs a cause that the harness recorded for that run at that time (`checker/causes.rs`); what rlock
 //! prints excuses nothing. A lost lease is a violation if the faults and the measured delays in its last ttl add up to
@@ -42,10 +43,10 @@
 //!
 //! * After a flush or a restart that loses writes, a holder may overlap with another run for the rest of its lease, or
 //!   lose that lease, but only if the other's request came before any from the holder or from a waiter that had seen it
-//!   (`checker/losses.rs`). These cases are counted apart: a new run within a second of a flush; a holder that was cut off,
-//!   stopped or starved since the flush or through the grace; a key that `--hold-at-least` keeps. Eviction excuses no
-//!   overlap.
-//! * A paused run whose lease has expired may resume with an old token if the server has lost the key's number.
+//!   (`checker/losses.rs`). These cases are counted apart: a new run within a second of a flush; a holder that was cut
+//!   off, stopped or starved since the flush or through the grace; a key that `--hold-at-least` keeps. Eviction excuses
+//!   no overlap.
+//! * A paused run whose lease has expired may resume with an old token if the server has lost the key's token.
 //! * No data is lost with a clock that steps back, since even tokens are then not promised to grow.
 //! * rlock or its keeper must get to run. Both are taken out only on Redis, and only if the command has no child.
 //! * The first process is never killed without its child: rlock does not wait for the children of a finished run.
@@ -63,7 +64,7 @@
 //! | the later keys of a set are taken shared | token regressions: 5 in 45 grants |
 //! | `--local-first` does nothing | too many of one host at the server: once in 170 grants |
 //! | an owner does not wait for its adopters | an overlap, and a command without its claim, in 162 grants |
-//! | no drop after a wait that got no answer | not here for certain; `tests/faults/late_requests.rs`: an ask that arrives late enqueues its dead run |
+//! | no release after a wait that got no answer | not here for certain; `tests/faults/late_requests.rs`: an acquire request that arrives late enqueues its dead run |
 
 #![allow(clippy::unwrap_used, reason = "a test ends where something is not as it must be")]
 #![allow(clippy::print_stdout, reason = "figures, and what was left out")]
@@ -92,8 +93,8 @@ use std::time::Duration;
 use libtest_mimic::{Arguments, Failed, Trial};
 use rlock::clock::BootInstant;
 
-use plan::{Backend, HOSTS, Jobs, Line, Plan, ServerFault, What};
-use stats::Figures;
+use plan::{Backend, FaultKind, HOSTS, Jobs, NetworkFault, Plan, ServerFault};
+use stats::Stats;
 
 /// Worlds run in parallel, since a run mostly waits.
 const LANES: u64 = 4;
@@ -108,8 +109,8 @@ const BACKENDS: [Backend; 5] =
 static ENSEMBLE: LazyLock<Option<String>> = LazyLock::new(|| env::var("RLOCK_ENSEMBLE").ok());
 
 fn main() -> ExitCode {
-    let words: Vec<_> = env::args_os().collect();
-    if let Some(code) = command::main(&words) {
+    let args: Vec<_> = env::args_os().collect();
+    if let Some(code) = command::main(&args) {
         return code;
     }
     let trials = vec![
@@ -155,15 +156,15 @@ fn worlds(seconds: u64, lanes: u64, may_mount: bool) {
     println!("RLOCK_SEED={seed} RLOCK_SECONDS={seconds}");
     let end = BootInstant::now() + Duration::from_secs(seconds);
     let next = AtomicU64::new(only.unwrap_or(0));
-    let sum = Mutex::new(Figures::default());
+    let sum = Mutex::new(Stats::default());
     thread::scope(|scope| {
         for _ in 0..only.map_or(lanes, |_| 1) {
             scope.spawn(|| {
                 loop {
                     let world = next.fetch_add(1, Ordering::Relaxed);
-                    let figures = play(seed, world, may_mount);
+                    let stats = play(seed, world, may_mount);
                     let mut sum = sum.lock().unwrap();
-                    sum.add(figures);
+                    sum.add(stats);
                     if seconds > 10 * SECONDS && world % 50 == 49 {
                         println!("so far: {sum}");
                     }
@@ -183,31 +184,31 @@ fn worlds(seconds: u64, lanes: u64, may_mount: bool) {
     assert!(sum.left_out.is_empty() || !may_mount, "some faults were not injected");
 }
 
-fn play(seed: u64, world: u64, may_mount: bool) -> Figures {
+fn play(seed: u64, world: u64, may_mount: bool) -> Stats {
     let backend = BACKENDS[usize::try_from(world).unwrap() % BACKENDS.len()];
     let backend = ENSEMBLE.as_deref().map_or(backend, Backend::Ensemble);
     let plan = Plan { may_mount, ..Plan::new(seed, world, backend, LASTS) };
     if kit::env_number("RLOCK_WORLD").is_some() {
         println!("{:#?}", plan.faults.iter().map(|fault| format!("{fault:?}")).collect::<Vec<_>>());
     }
-    let past = world::play(plan);
-    let figures = checker::judge(&past);
-    if !figures.is_clean() {
-        println!("RLOCK_SEED={seed} RLOCK_WORLD={world} is kept in {}\n{figures}", past.keep().display());
+    let recording = world::play(plan);
+    let stats = checker::check(&recording);
+    if !stats.is_clean() {
+        println!("RLOCK_SEED={seed} RLOCK_WORLD={world} is kept in {}\n{stats}", recording.keep().display());
     }
-    figures
+    stats
 }
 
 /// Plays four worlds in parallel, again and again until they show what they are for: a stall can keep the commands
 /// from running when the faults come. The findings of every round count.
-fn few(plan: impl Fn(u64) -> Plan + Sync, is_shown: impl Fn(&Figures) -> bool) -> Figures {
+fn few(plan: impl Fn(u64) -> Plan + Sync, is_shown: impl Fn(&Stats) -> bool) -> Stats {
     let end = BootInstant::now() + OVERTIME;
-    let mut sum = Figures::default();
+    let mut sum = Stats::default();
     while !is_shown(&sum) {
         assert!(BootInstant::now() < end, "these worlds do not show what they are for: {sum}");
         thread::scope(|scope| {
             let plan = &plan;
-            let start = |world| scope.spawn(move || checker::judge(&world::play(plan(world))));
+            let start = |world| scope.spawn(move || checker::check(&world::play(plan(world))));
             let worlds: Vec<_> = (0..4).map(start).collect();
             for world in worlds {
                 sum.add(world.join().unwrap());
@@ -218,30 +219,34 @@ fn few(plan: impl Fn(u64) -> Plan + Sync, is_shown: impl Fn(&Figures) -> bool) -
 }
 
 fn is_detected(plan: impl Fn(u64) -> Plan + Sync) {
-    few(plan, Figures::shows_broken_exclusion);
+    few(plan, Stats::shows_broken_exclusion);
 }
 
 fn clock_step() {
     // Each step expires every lease.
-    let step = |at| (What::Server(ServerFault::ClockForward(10_000)), at, 10);
+    let step = |at| (FaultKind::Server(ServerFault::ClockForward(10_000)), at, 10);
     is_detected(|world| Plan::only(world, Backend::Stepped, &[step(1_000), step(2_000), step(3_000), step(4_000)]));
 }
 
 /// Applies these faults to every host but the first.
-fn elsewhere(faults: &[(Line, u64, u64)]) -> Vec<(What, u64, u64)> {
-    let of = |host: usize| faults.iter().map(move |(how, at, lasts)| (What::Line { host, how: *how }, *at, *lasts));
+fn elsewhere(faults: &[(NetworkFault, u64, u64)]) -> Vec<(FaultKind, u64, u64)> {
+    let of =
+        |host: usize| faults.iter().map(move |(how, at, lasts)| (FaultKind::Network { host, how: *how }, *at, *lasts));
     (1..HOSTS).flat_map(of).collect()
 }
 
 fn warn_only() {
-    let faults = elsewhere(&[(Line::LostLost, 1_000, 5_000)]);
+    let faults = elsewhere(&[(NetworkFault::LostLost, 1_000, 5_000)]);
     is_detected(|world| Plan { jobs: Jobs::Warned, ..Plan::only(world, Backend::Server, &faults) });
 }
 
 /// A lease counts from the time of the request, not of the reply.
 fn late_answers() {
-    let faults =
-        elsewhere(&[(Line::Late(150), 500, 2_500), (Line::Late(400), 3_000, 3_000), (Line::LostLost, 6_000, 5_000)]);
+    let faults = elsewhere(&[
+        (NetworkFault::Late(150), 500, 2_500),
+        (NetworkFault::Late(400), 3_000, 3_000),
+        (NetworkFault::LostLost, 6_000, 5_000),
+    ]);
     let plan = |world| Plan { jobs: Jobs::Stubborn, ..Plan::only(world, Backend::Server, &faults) };
     let sum = few(plan, |sum| sum.lost > sum.lost_when_busy.len());
     assert!(sum.is_clean(), "{sum}");
@@ -249,7 +254,7 @@ fn late_answers() {
 
 /// Random worlds seldom let a paused command resume: an exclusive waiter nearly always takes its key.
 fn pauses() {
-    let faults = elsewhere(&[(Line::LostLost, 1_500, 4_500)]);
+    let faults = elsewhere(&[(NetworkFault::LostLost, 1_500, 4_500)]);
     let plan = |world| {
         let limits: &[usize] = if world % 2 == 0 { &[history::SHARED] } else { &[1, 2, 3] };
         Plan {

@@ -57,14 +57,14 @@ pub(crate) enum Jobs {
 pub(crate) struct Fault {
     pub(crate) at: Duration,
     pub(crate) lasts: Duration,
-    pub(crate) what: What,
+    pub(crate) what: FaultKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum What {
-    Line {
+pub(crate) enum FaultKind {
+    Network {
         host: usize,
-        how: Line,
+        how: NetworkFault,
     },
     Server(ServerFault),
     /// A signal for one run, which `pick` selects.
@@ -83,7 +83,7 @@ pub(crate) enum What {
 
 /// A fault between a host and the server. The first word applies to requests, the second to replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Line {
+pub(crate) enum NetworkFault {
     LostLost,
     LostOpen,
     OpenLost,
@@ -151,11 +151,11 @@ pub(crate) enum Sig {
     Term,
 }
 
-impl What {
+impl FaultKind {
     /// The fault's name in the summary, without its parameters.
     pub(crate) fn kind(&self) -> String {
         let name = match self {
-            Self::Line { how, .. } => format!("line {how:?}"),
+            Self::Network { how, .. } => format!("network {how:?}"),
             Self::Server(how) => format!("server {how:?}"),
             Self::Process { target, how, .. } => format!("{how:?} {target:?}"),
             Self::FullDisk => "full disk".into(),
@@ -169,7 +169,7 @@ impl What {
     pub(crate) fn is_instant(&self) -> bool {
         use ServerFault::{ClientKill, ClockBack, ClockForward, FlushAll, ScriptFlush};
         match self {
-            Self::Line { how, .. } => *how == Line::Cut,
+            Self::Network { how, .. } => *how == NetworkFault::Cut,
             Self::Server(how) => {
                 matches!(how, ClientKill | ScriptFlush | FlushAll | ClockBack(_) | ClockForward(_))
             }
@@ -178,10 +178,13 @@ impl What {
         }
     }
 
-    /// Whether the fault may lose messages for good, including a waiter's drop.
+    /// Whether the fault may lose messages for good, including a waiter's release.
     pub(crate) fn loses(&self) -> bool {
         match self {
-            Self::Line { how, .. } => matches!(how, Line::LostLost | Line::LostOpen | Line::OpenLost | Line::Cut),
+            Self::Network { how, .. } => matches!(
+                how,
+                NetworkFault::LostLost | NetworkFault::LostOpen | NetworkFault::OpenLost | NetworkFault::Cut
+            ),
             // A paused server discards the requests of clients that disconnect meanwhile.
             Self::Server(how) => !matches!(how, ServerFault::Freeze | ServerFault::ScriptFlush),
             Self::Process { .. } | Self::FullDisk | Self::Busy | Self::Stalled => true,
@@ -193,7 +196,7 @@ impl What {
         matches!(self, Self::Server(ServerFault::FlushAll | ServerFault::RestartEmpty | ServerFault::Rollback(_)))
     }
 
-    /// Whether it forgets anything, such as a queue or a key's number.
+    /// Whether it forgets anything, such as a queue or a key's token.
     pub(crate) fn loses_data(&self) -> bool {
         self.loses_claims() || *self == Self::Server(ServerFault::Eviction)
     }
@@ -212,7 +215,9 @@ impl What {
         use ServerFault::{ClientPause, ClockBack, ClockForward, FlushAll, Freeze, ScriptFlush};
         match self {
             // The proxy finishes a delay that it has begun.
-            Self::Line { how, .. } => self.loses() || matches!(how, Line::Drip | Line::Slow(1_000..)),
+            Self::Network { how, .. } => {
+                self.loses() || matches!(how, NetworkFault::Drip | NetworkFault::Slow(1_000..))
+            }
             Self::Server(how) => {
                 !matches!(how, Freeze | ClientPause | ScriptFlush | FlushAll | ClockBack(_) | ClockForward(_))
             }
@@ -225,8 +230,8 @@ impl What {
     pub(crate) fn keeps_from_renewing(&self) -> bool {
         match self {
             // Even a new connection's round trips fit into one try.
-            Self::Line { how: Line::Slow(..=5), .. } => false,
-            Self::Line { .. } | Self::FullDisk | Self::Busy | Self::Stalled => true,
+            Self::Network { how: NetworkFault::Slow(..=5), .. } => false,
+            Self::Network { .. } | Self::FullDisk | Self::Busy | Self::Stalled => true,
             // Renewals work on a full or flushed server, and a clock that steps back only lengthens leases.
             Self::Server(how) => {
                 use ServerFault::{ClockBack, ClockForward, Eviction, FlushAll, OutOfMemory};
@@ -239,15 +244,15 @@ impl What {
 
 impl Plan {
     pub(crate) fn new(seed: u64, world: u64, backend: Backend, lasts: Duration) -> Self {
-        let mut dice = Random::of(&[seed, world]);
-        let mut faults = processes(&mut dice, lasts);
+        let mut random = Random::of(&[seed, world]);
+        let mut faults = processes(&mut random, lasts);
         match backend {
-            Backend::Directory => faults.extend(disk(&mut dice, lasts)),
+            Backend::Directory => faults.extend(disk(&mut random, lasts)),
             Backend::Server | Backend::Stepped | Backend::Ensemble(_) => {
                 for host in 0..HOSTS {
-                    faults.extend(lines(&mut dice, lasts, host));
+                    faults.extend(network_faults(&mut random, lasts, host));
                 }
-                faults.extend(server_faults(&mut dice, lasts, backend));
+                faults.extend(server_faults(&mut random, lasts, backend));
             }
         }
         faults.sort_by_key(|fault| fault.at);
@@ -256,7 +261,7 @@ impl Plan {
     }
 
     /// A plan with just these faults, each with its start and duration in milliseconds.
-    pub(crate) fn only(world: u64, backend: Backend, faults: &[(What, u64, u64)]) -> Self {
+    pub(crate) fn only(world: u64, backend: Backend, faults: &[(FaultKind, u64, u64)]) -> Self {
         let ms = Duration::from_millis;
         let mut faults: Vec<Fault> =
             faults.iter().map(|(what, at, lasts)| Fault { at: ms(*at), lasts: ms(*lasts), what: *what }).collect();
@@ -284,7 +289,7 @@ impl Plan {
 
     /// Whether the server has a `volatile-*` policy.
     pub(crate) fn evicts(&self) -> bool {
-        self.faults.iter().any(|fault| fault.what == What::Server(ServerFault::Eviction))
+        self.faults.iter().any(|fault| fault.what == FaultKind::Server(ServerFault::Eviction))
     }
 
     /// The `number`th run.
@@ -292,16 +297,16 @@ impl Plan {
         if let Some(given) = self.given.get(number) {
             return given.clone();
         }
-        let mut dice = Random::of(&[self.seed, self.world, number as u64]);
-        let key = dice.index(KEYS.len());
-        let mut host = dice.index(HOSTS);
-        let mut ttl = dice.pick(&[2, 3, 3, 4, 5]);
-        let wait = dice.pick(&[Wait::Forever, Wait::Forever, Wait::Forever, Wait::Forever, Wait::Limited, Wait::Not]);
-        let on_lost = if dice.one_in(4) { "kill" } else { "terminate" };
+        let mut random = Random::of(&[self.seed, self.world, number as u64]);
+        let key = random.index(KEYS.len());
+        let mut host = random.index(HOSTS);
+        let mut ttl = random.pick(&[2, 3, 3, 4, 5]);
+        let wait = random.pick(&[Wait::Forever, Wait::Forever, Wait::Forever, Wait::Forever, Wait::Limited, Wait::Not]);
+        let on_lost = if random.one_in(4) { "kill" } else { "terminate" };
         let on_lost = if self.jobs == Jobs::Warned { "warn" } else { on_lost };
-        let mut max_runtime = dice.one_in(12).then_some(Duration::from_secs(1));
-        let hold_at_least = (dice.one_in(12) && self.backend.can().detached).then_some(Duration::from_millis(500));
-        let mut job = Job::random(&mut dice, number, vec![key], 1);
+        let mut max_runtime = random.one_in(12).then_some(Duration::from_secs(1));
+        let hold_at_least = (random.one_in(12) && self.backend.can().detached).then_some(Duration::from_millis(500));
+        let mut job = Job::random(&mut random, number, vec![key], 1);
         match self.jobs {
             Jobs::Any => {}
             // The first three runs are on a host that is cut off; the later ones are not.
@@ -317,7 +322,7 @@ impl Plan {
                 job.on_term = OnTerm::Ignores;
             }
         }
-        let pause = dice.ms(5, 60);
+        let pause = random.ms(5, 60);
         let ttl = Duration::from_secs(ttl);
         let plain = RunPlan {
             host,
@@ -333,121 +338,127 @@ impl Plan {
             nested: None,
             pause,
         };
-        if self.is_varied { plain.varied(&mut dice, self) } else { plain }
+        if self.is_varied { plain.varied(&mut random, self) } else { plain }
     }
 }
 
-/// Line faults of one host, one after the other.
-fn lines(dice: &mut Random, end: Duration, host: usize) -> Vec<Fault> {
-    let faults = series(dice, end, (300, 3_000), |dice| {
-        let how = match dice.below(11) {
-            0 => Line::LostLost,
-            1 => Line::LostOpen,
-            2 => Line::OpenLost,
-            3 => Line::HeldHeld,
-            4 => Line::HeldOpen,
-            5 => Line::OpenHeld,
-            6 => Line::Slow(dice.pick(&[5, 40, 150, 1_500])),
-            7 => Line::Drip,
-            8 => Line::Cut,
-            _ => return (What::Line { host, how: Line::Late(150) }, dice.ms(9_000, 12_000)),
+/// Network faults of one host, one after the other.
+fn network_faults(random: &mut Random, end: Duration, host: usize) -> Vec<Fault> {
+    let faults = series(random, end, (300, 3_000), |random| {
+        let how = match random.below(11) {
+            0 => NetworkFault::LostLost,
+            1 => NetworkFault::LostOpen,
+            2 => NetworkFault::OpenLost,
+            3 => NetworkFault::HeldHeld,
+            4 => NetworkFault::HeldOpen,
+            5 => NetworkFault::OpenHeld,
+            6 => NetworkFault::Slow(random.pick(&[5, 40, 150, 1_500])),
+            7 => NetworkFault::Drip,
+            8 => NetworkFault::Cut,
+            _ => return (FaultKind::Network { host, how: NetworkFault::Late(150) }, random.ms(9_000, 12_000)),
         };
-        (What::Line { host, how }, short_or_long(dice))
+        (FaultKind::Network { host, how }, short_or_long(random))
     });
-    // A slow line earns a longer timeout. Replies then use all of it, and a total loss tests the deadline that the last
-    // of them set.
+    // A slow network earns a longer timeout. Replies then use all of it, and a total loss tests the deadline that the
+    // last of them set.
     let parts = faults.into_iter().flat_map(|fault| {
-        let What::Line { how: Line::Late(_), .. } = fault.what else { return vec![fault] };
-        let part = |how: Line, at: u32, lasts: u32| {
+        let FaultKind::Network { how: NetworkFault::Late(_), .. } = fault.what else { return vec![fault] };
+        let part = |how: NetworkFault, at: u32, lasts: u32| {
             let quarter = fault.lasts / 4;
-            Fault { at: fault.at + quarter * at, lasts: quarter * lasts, what: What::Line { host, how } }
+            Fault { at: fault.at + quarter * at, lasts: quarter * lasts, what: FaultKind::Network { host, how } }
         };
-        vec![part(Line::Late(150), 0, 1), part(Line::Late(400), 1, 1), part(Line::LostLost, 2, 2)]
+        vec![
+            part(NetworkFault::Late(150), 0, 1),
+            part(NetworkFault::Late(400), 1, 1),
+            part(NetworkFault::LostLost, 2, 2),
+        ]
     });
     parts.collect()
 }
 
 /// Faults of the server, one after the other.
-fn server_faults(dice: &mut Random, end: Duration, backend: Backend) -> Vec<Fault> {
+fn server_faults(random: &mut Random, end: Duration, backend: Backend) -> Vec<Fault> {
     if let Backend::Ensemble(_) = backend {
         use ServerFault::{FollowerKilled, Freeze, LeaderCutOff, LeaderKilled, Restart};
         let all = [Freeze, LeaderCutOff, LeaderKilled, FollowerKilled, Restart];
-        return series(dice, end, (2_000, 4_000), |dice| (What::Server(dice.pick(&all)), short_or_long(dice)));
+        return series(random, end, (2_000, 4_000), |random| {
+            (FaultKind::Server(random.pick(&all)), short_or_long(random))
+        });
     }
     let is_stepped = backend == Backend::Stepped;
-    let evicts = !is_stepped && dice.one_in(3);
-    series(dice, end, (500, 3_000), |dice| {
+    let evicts = !is_stepped && random.one_in(3);
+    series(random, end, (500, 3_000), |random| {
         use ServerFault::{
             ClientKill, ClientPause, ClockBack, ClockForward, Demoted, Eviction, FlushAll, Freeze, OutOfMemory,
             Restart, RestartEmpty, RightsTaken, Rollback, ScriptFlush, SlowScript,
         };
-        let lasts = short_or_long(dice);
-        if is_stepped && dice.one_in(2) {
+        let lasts = short_or_long(random);
+        if is_stepped && random.one_in(2) {
             // The smallest margin is 22 ms; a step has no effect after the longest lease.
-            let back = dice.pick(&[30, 500, 5_000]);
+            let back = random.pick(&[30, 500, 5_000]);
             let (how, lasts) =
-                if dice.one_in(2) { (ClockBack(back), 10) } else { (ClockForward(dice.pick(&[5, 15])), 5_500) };
-            return (What::Server(how), Duration::from_millis(lasts));
+                if random.one_in(2) { (ClockBack(back), 10) } else { (ClockForward(random.pick(&[5, 15])), 5_500) };
+            return (FaultKind::Server(how), Duration::from_millis(lasts));
         }
         let outages = [Freeze, Freeze, Restart, ClientKill, ClientPause];
         let full = if evicts { Eviction } else { OutOfMemory };
         let mut all = [&outages[..], &[ScriptFlush, SlowScript, full, RightsTaken, Demoted]].concat();
         // No loss of data if the clock steps back: a lost token is then not promised to come back larger.
         if !is_stepped {
-            let rollback = Rollback(dice.pick(&[3, 15, 80]));
+            let rollback = Rollback(random.pick(&[3, 15, 80]));
             all.extend([FlushAll, FlushAll, FlushAll, RestartEmpty, RestartEmpty, rollback, rollback]);
         }
         if evicts {
             all.extend([Eviction; 8]);
         }
-        let how = dice.pick(&all);
+        let how = random.pick(&all);
         let lasts = match how {
             ClientKill | ScriptFlush | FlushAll => Duration::from_millis(10),
             // No holder would survive a long one.
-            RestartEmpty | Rollback(_) => dice.ms(20, 700),
+            RestartEmpty | Rollback(_) => random.ms(20, 700),
             // Redis serves nothing else meanwhile, and the script cannot be killed.
             SlowScript => lasts.min(Duration::from_millis(1_500)),
             _ => lasts,
         };
-        (What::Server(how), lasts)
+        (FaultKind::Server(how), lasts)
     })
 }
 
 /// Signals to processes.
-fn processes(dice: &mut Random, end: Duration) -> Vec<Fault> {
+fn processes(random: &mut Random, end: Duration) -> Vec<Fault> {
     use Target::{All, Both, Command, Group, Keeper, Nested, Rlock};
-    let signals = series(dice, end, (50, 360), |dice| {
-        let how = dice.pick(&[Sig::Stop, Sig::Stop, Sig::Kill, Sig::Kill, Sig::Kill, Sig::Term, Sig::Cont]);
-        let target = dice.pick(&[Rlock, Rlock, Keeper, Keeper, Command, Command, Both, Group, All, Nested, Nested]);
-        let what = What::Process { pick: dice.bits(), target, how };
+    let signals = series(random, end, (50, 360), |random| {
+        let how = random.pick(&[Sig::Stop, Sig::Stop, Sig::Kill, Sig::Kill, Sig::Kill, Sig::Term, Sig::Cont]);
+        let target = random.pick(&[Rlock, Rlock, Keeper, Keeper, Command, Command, Both, Group, All, Nested, Nested]);
+        let what = FaultKind::Process { pick: random.bits(), target, how };
         // These faults may overlap.
         (what, Duration::ZERO)
     });
-    signals.into_iter().map(|signal| Fault { lasts: short_or_long(dice), ..signal }).collect()
+    signals.into_iter().map(|signal| Fault { lasts: short_or_long(random), ..signal }).collect()
 }
 
-fn disk(dice: &mut Random, end: Duration) -> Vec<Fault> {
-    series(dice, end, (1_500, 5_000), |dice| (What::FullDisk, short_or_long(dice)))
+fn disk(random: &mut Random, end: Duration) -> Vec<Fault> {
+    series(random, end, (1_500, 5_000), |random| (FaultKind::FullDisk, short_or_long(random)))
 }
 
 /// Either short enough for a lease to survive, or longer than a lease.
-fn short_or_long(dice: &mut Random) -> Duration {
-    if dice.one_in(2) { dice.ms(2_000, 6_500) } else { dice.ms(20, 700) }
+fn short_or_long(random: &mut Random) -> Duration {
+    if random.one_in(2) { random.ms(2_000, 6_500) } else { random.ms(20, 700) }
 }
 
 /// Consecutive faults, separated by a pause from this range of milliseconds.
 fn series(
-    dice: &mut Random,
+    random: &mut Random,
     end: Duration,
     pause: (u64, u64),
-    mut next: impl FnMut(&mut Random) -> (What, Duration),
+    mut next: impl FnMut(&mut Random) -> (FaultKind, Duration),
 ) -> Vec<Fault> {
     let mut faults = Vec::new();
-    let mut at = dice.ms(pause.0, pause.1);
+    let mut at = random.ms(pause.0, pause.1);
     while at < end {
-        let (what, lasts) = next(dice);
+        let (what, lasts) = next(random);
         faults.push(Fault { at, lasts, what });
-        at += lasts + dice.ms(pause.0, pause.1);
+        at += lasts + random.ms(pause.0, pause.1);
     }
     faults
 }
@@ -499,39 +510,39 @@ impl RunPlan {
         }
     }
 
-    fn varied(mut self, dice: &mut Random, plan: &Plan) -> Self {
-        for _ in 0..dice.pick(&[0, 0, 0, 0, 1, 1, 2]) {
-            self.typed_keys.push(dice.index(KEYS.len()));
+    fn varied(mut self, random: &mut Random, plan: &Plan) -> Self {
+        for _ in 0..random.pick(&[0, 0, 0, 0, 1, 1, 2]) {
+            self.typed_keys.push(random.index(KEYS.len()));
         }
         self.job.keys = (0..KEYS.len()).filter(|key| self.typed_keys.contains(key)).collect();
-        self.job.limit = dice.pick(plan.limits);
-        self.is_local_first = dice.one_in(3);
-        if dice.one_in(3) {
+        self.job.limit = random.pick(plan.limits);
+        self.is_local_first = random.one_in(3);
+        if random.one_in(3) {
             // Only a command that outlasts its lease is ever paused.
             self.on_lost = "pause";
-            self.job.lasts = self.job.lasts.max(self.ttl * dice.pick(&[0, 1, 2]));
+            self.job.lasts = self.job.lasts.max(self.ttl * random.pick(&[0, 1, 2]));
         }
-        if dice.one_in(5) {
-            self.nested = Some(Box::new(self.inner(dice, plan.backend)));
-            self.job.family = dice.pick(&[Family::Nested, Family::NestedLeft, Family::NestedLeft]);
-            if dice.one_in(2) {
+        if random.one_in(5) {
+            self.nested = Some(Box::new(self.inner(random, plan.backend)));
+            self.job.family = random.pick(&[Family::Nested, Family::NestedLeft, Family::NestedLeft]);
+            if random.one_in(2) {
                 // The owner's end races with the adopter's start.
-                self.job.lasts = Duration::from_millis(dice.pick(&[0, 5, 15]));
+                self.job.lasts = Duration::from_millis(random.pick(&[0, 5, 15]));
             }
         }
-        if plan.has_grace && plan.backend == Backend::Server && dice.one_in(10) {
+        if plan.has_grace && plan.backend == Backend::Server && random.one_in(10) {
             self.store_timeout = Some(GRACE * 2 / 3);
         }
         self
     }
 
     /// A run that may adopt one or all of this run's claims.
-    fn inner(&self, dice: &mut Random, backend: Backend) -> Self {
-        let keys = if dice.one_in(2) { self.job.keys.clone() } else { vec![dice.pick(&self.job.keys)] };
+    fn inner(&self, random: &mut Random, backend: Backend) -> Self {
+        let keys = if random.one_in(2) { self.job.keys.clone() } else { vec![random.pick(&self.job.keys)] };
         let less = if backend.can().limits == Limits::Any { SHARED } else { self.job.limit };
-        let limit = dice.pick(&[self.job.limit, self.job.limit, less]);
-        let job = Job::random(dice, self.job.run + NESTED, keys.clone(), limit);
-        let ttl = Duration::from_secs(dice.pick(&[2, 5]));
+        let limit = random.pick(&[self.job.limit, self.job.limit, less]);
+        let job = Job::random(random, self.job.run + NESTED, keys.clone(), limit);
+        let ttl = Duration::from_secs(random.pick(&[2, 5]));
         // A run that comes too late to adopt is an orphan, and must end by itself.
         Self { typed_keys: keys, ttl, wait: Wait::Limited, max_runtime: None, hold_at_least: None, job, ..self.clone() }
     }
@@ -563,42 +574,42 @@ impl RunPlan {
     }
 
     /// rlock's arguments, beginning with those that name the `store`.
-    pub(crate) fn words(&self, store: &[String]) -> Vec<String> {
+    pub(crate) fn args(&self, store: &[String]) -> Vec<String> {
         let limit = format!("{}ms", WAIT.as_millis());
         let wait: &[&str] = match self.wait {
             Wait::Forever => &[],
             Wait::Limited => &["-w", &limit],
             Wait::Not => &["-n"],
         };
-        let mut words = store.to_vec();
-        words.extend(["run".into(), "-q".into(), "--ttl".into(), format!("{}s", self.ttl.as_secs())]);
-        words.extend(self.typed_keys.iter().flat_map(|key| ["-k", KEYS[*key]]).map(str::to_owned));
-        words.push(match self.job.limit {
+        let mut args = store.to_vec();
+        args.extend(["run".into(), "-q".into(), "--ttl".into(), format!("{}s", self.ttl.as_secs())]);
+        args.extend(self.typed_keys.iter().flat_map(|key| ["-k", KEYS[*key]]).map(str::to_owned));
+        args.push(match self.job.limit {
             1 => "-x".into(),
             SHARED => "-s".into(),
             permits => format!("--permits={permits}"),
         });
         if self.is_local_first {
-            words.push("--local-first".into());
+            args.push("--local-first".into());
         }
-        words.extend(wait.iter().map(ToString::to_string));
-        words.extend(["--report".into(), self.report()]);
-        words.extend(["--on-lost", self.on_lost].map(str::to_owned));
+        args.extend(wait.iter().map(ToString::to_string));
+        args.extend(["--report".into(), self.report()]);
+        args.extend(["--on-lost", self.on_lost].map(str::to_owned));
         let bounds = [
             ("--max-runtime", self.max_runtime),
             ("--hold-at-least", self.hold_at_least),
             ("--store-timeout", self.store_timeout),
         ];
         for (name, time) in bounds.into_iter().filter_map(|(name, time)| Some((name, time?))) {
-            words.extend([name.to_owned(), format!("{}ms", time.as_millis())]);
+            args.extend([name.to_owned(), format!("{}ms", time.as_millis())]);
         }
-        words.push("--".into());
-        words.extend(self.job.words());
+        args.push("--".into());
+        args.extend(self.job.args());
         if let Some(nested) = &self.nested {
-            words.push(kit::binary().to_str().unwrap().into());
-            words.extend(nested.words(store));
+            args.push(kit::binary().to_str().unwrap().into());
+            args.extend(nested.args(store));
         }
-        words
+        args
     }
 
     pub(crate) fn skip_local_level(&mut self) {

@@ -10,8 +10,8 @@ use std::time::Duration;
 use rlock::clock::BootInstant;
 
 const SLEEP: Duration = Duration::from_millis(10);
-/// A sleep or a look that takes this long is recorded. A request and its reply wake about five threads in turn, and
-/// the shortest timeout is 133 ms.
+/// A sleep or an inspection that takes this long is recorded. A request and its reply wake about five threads in turn,
+/// and the shortest timeout is 133 ms.
 pub(crate) const SLOW: Duration = Duration::from_millis(35);
 
 static STALLS: Mutex<Vec<(BootInstant, BootInstant)>> = Mutex::new(Vec::new());

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 #[derive(Debug, Default)]
-pub(crate) struct Figures {
+pub(crate) struct Stats {
     pub(crate) worlds: usize,
     pub(crate) runs: usize,
     pub(crate) grants: usize,
@@ -25,7 +25,7 @@ pub(crate) struct Figures {
     pub(crate) left_out: BTreeSet<String>,
 }
 
-impl Figures {
+impl Stats {
     pub(crate) fn add(&mut self, other: Self) {
         self.worlds += other.worlds;
         self.runs += other.runs;
@@ -65,7 +65,7 @@ impl Figures {
     }
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for Stats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |counts: &BTreeMap<String, usize>| {
             counts.iter().map(|(name, count)| format!("{name} {count}")).collect::<Vec<_>>().join(", ")

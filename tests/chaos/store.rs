@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use kit::{Cmd, Proxy, Server, Way, rlock, until};
 
-use crate::cluster::Trio;
-use crate::plan::{Backend, Fault, GRACE, HOSTS, Line, Plan, ServerFault, What};
+use crate::cluster::Cluster;
+use crate::plan::{Backend, Fault, FaultKind, GRACE, HOSTS, NetworkFault, Plan, ServerFault};
 use crate::traffic::Traffic;
 
 /// Panics unless [`on_host`] works here: only root may mount, and not in every container.
@@ -36,16 +36,16 @@ pub(crate) fn on_host(command: Cmd, dir: &Path, host: usize) -> Cmd {
     ])
 }
 
-pub(crate) enum Place {
-    Server(Box<Site>),
+pub(crate) enum TestStore {
+    Server(Box<ProxiedRedis>),
     Directory(Disk),
-    Ensemble(Trio),
+    Ensemble(Cluster),
 }
 
 /// A server and each host's proxy to it.
-pub(crate) struct Site {
+pub(crate) struct ProxiedRedis {
     server: Server,
-    lines: Vec<Proxy>,
+    proxies: Vec<Proxy>,
     /// The offset of the server's clock in milliseconds; `None` if the clock cannot be set.
     clock: Option<i64>,
 }
@@ -56,11 +56,11 @@ pub(crate) struct Disk {
     is_mounted: bool,
 }
 
-impl Place {
+impl TestStore {
     pub(crate) fn start(plan: &Plan, dir: &Path, traffic: &Traffic) -> Self {
         match plan.backend {
             Backend::Directory => return Self::Directory(Disk::new(dir, plan.may_mount)),
-            Backend::Ensemble(scheme) => return Self::Ensemble(Trio::start(scheme, dir)),
+            Backend::Ensemble(scheme) => return Self::Ensemble(Cluster::start(scheme, dir)),
             Backend::Server | Backend::Stepped => {}
         }
         fs::write(dir.join("pw"), "pw").unwrap();
@@ -79,15 +79,15 @@ impl Place {
             await_end_of_grace(&server);
         }
         let hosts = (0..HOSTS).map(|_| traffic.proxy(server.port())).collect();
-        Self::Server(Box::new(Site { server, lines: hosts, clock: own_clock.then_some(0) }))
+        Self::Server(Box::new(ProxiedRedis { server, proxies: hosts, clock: own_clock.then_some(0) }))
     }
 
     /// The arguments before `run` for this host.
-    pub(crate) fn words(&self, host: usize) -> Vec<String> {
+    pub(crate) fn args(&self, host: usize) -> Vec<String> {
         let url = match self {
-            Self::Server(site) => site.lines[host].url().replace("//", "//app@"),
+            Self::Server(redis_server) => redis_server.proxies[host].url().replace("//", "//app@"),
             Self::Directory(disk) => return vec!["--url".into(), disk.url()],
-            Self::Ensemble(trio) => return vec!["--url".into(), trio.url(Some(host))],
+            Self::Ensemble(ensemble) => return vec!["--url".into(), ensemble.url(Some(host))],
         };
         ["--url", &url, "--password-file", "pw"].map(str::to_owned).into()
     }
@@ -95,53 +95,55 @@ impl Place {
     /// The URL for an observer, which bypasses the proxies.
     pub(crate) fn url(&self) -> String {
         match self {
-            Self::Server(site) => site.server.unix_url(),
+            Self::Server(redis_server) => redis_server.server.unix_url(),
             Self::Directory(disk) => disk.url(),
-            Self::Ensemble(trio) => trio.url(None),
+            Self::Ensemble(ensemble) => ensemble.url(None),
         }
     }
 
     pub(crate) fn begin(&mut self, fault: &Fault) {
         match (self, fault.what) {
-            (place, What::Line { host, how }) => place.lines(host).iter().for_each(|line| disturb(line, how)),
-            (Self::Ensemble(trio), What::Server(how)) => trio.begin(how),
-            (Self::Server(site), What::Server(how)) => site.begin(how, fault.lasts),
-            (Self::Directory(disk), What::FullDisk) => disk.fill(),
+            (store, FaultKind::Network { host, how }) => {
+                store.proxies(host).iter().for_each(|proxy| disturb(proxy, how))
+            }
+            (Self::Ensemble(ensemble), FaultKind::Server(how)) => ensemble.begin(how),
+            (Self::Server(redis_server), FaultKind::Server(how)) => redis_server.begin(how, fault.lasts),
+            (Self::Directory(disk), FaultKind::FullDisk) => disk.fill(),
             _ => {}
         }
     }
 
-    pub(crate) fn end(&mut self, what: What) {
+    pub(crate) fn end(&mut self, what: FaultKind) {
         match (self, what) {
             // The next fault follows at once and sets the proxy.
-            (_, What::Line { how: Line::Late(_), .. }) => {}
-            (place, What::Line { host, .. }) => {
-                place.lines(host).iter().for_each(|line| line.set(Way::Open, Way::Open));
+            (_, FaultKind::Network { how: NetworkFault::Late(_), .. }) => {}
+            (store, FaultKind::Network { host, .. }) => {
+                store.proxies(host).iter().for_each(|proxy| proxy.set(Way::Open, Way::Open));
             }
-            (Self::Ensemble(trio), What::Server(how)) => trio.end(how),
-            (Self::Server(site), What::Server(how)) => site.end(how),
-            (Self::Directory(disk), What::FullDisk) => disk.empty(),
+            (Self::Ensemble(ensemble), FaultKind::Server(how)) => ensemble.end(how),
+            (Self::Server(redis_server), FaultKind::Server(how)) => redis_server.end(how),
+            (Self::Directory(disk), FaultKind::FullDisk) => disk.empty(),
             _ => {}
         }
     }
 
-    /// Ends late replies too, which otherwise last until the line's next fault.
-    pub(crate) fn open_lines(&self) {
-        (0..HOSTS).flat_map(|host| self.lines(host)).for_each(|line| line.set(Way::Open, Way::Open));
+    /// Ends late replies too, which otherwise last until the proxy's next fault.
+    pub(crate) fn open_proxies(&self) {
+        (0..HOSTS).flat_map(|host| self.proxies(host)).for_each(|proxy| proxy.set(Way::Open, Way::Open));
     }
 
-    fn lines(&self, host: usize) -> &[Proxy] {
+    fn proxies(&self, host: usize) -> &[Proxy] {
         match self {
-            Self::Server(site) => &site.lines[host..=host],
-            Self::Ensemble(trio) => &trio.lines[host],
+            Self::Server(redis_server) => &redis_server.proxies[host..=host],
+            Self::Ensemble(ensemble) => &ensemble.proxies[host],
             Self::Directory(_) => &[],
         }
     }
 
     /// The server's keys without a TTL. There must be none, except pins that still have a claim.
     pub(crate) fn keys_without_ttl(&self, evicts: bool) -> Vec<String> {
-        let Self::Server(site) = self else { return Vec::new() };
-        let mut redis = site.server.connect();
+        let Self::Server(redis_server) = self else { return Vec::new() };
+        let mut redis = redis_server.server.connect();
         let keys: Vec<String> = redis::cmd("KEYS").arg("*").query(&mut redis).expect("KEYS");
         let mut left = |key: &String| redis::cmd("PTTL").arg(key).query::<i64>(&mut redis).expect("PTTL");
         let lasting: Vec<_> = keys.into_iter().filter(|key| left(key) == -1).collect();
@@ -150,12 +152,13 @@ impl Place {
     }
 
     /// Whether this fault can be injected here.
-    pub(crate) fn can(&self, what: What) -> bool {
+    pub(crate) fn can(&self, what: FaultKind) -> bool {
         match (self, what) {
-            (Self::Directory(disk), What::FullDisk) => disk.is_mounted,
-            (Self::Server(site), What::Server(ServerFault::ClockBack(_) | ServerFault::ClockForward(_))) => {
-                site.clock.is_some()
-            }
+            (Self::Directory(disk), FaultKind::FullDisk) => disk.is_mounted,
+            (
+                Self::Server(redis_server),
+                FaultKind::Server(ServerFault::ClockBack(_) | ServerFault::ClockForward(_)),
+            ) => redis_server.clock.is_some(),
             _ => true,
         }
     }
@@ -170,26 +173,26 @@ fn await_end_of_grace(server: &Server) {
     });
 }
 
-fn disturb(line: &Proxy, how: Line) {
-    line.forget_the_lost();
+fn disturb(proxy: &Proxy, how: NetworkFault) {
+    proxy.forget_the_lost();
     let (to_server, to_client) = match how {
-        Line::LostLost => (Way::Lost, Way::Lost),
-        Line::LostOpen => (Way::Lost, Way::Open),
-        Line::OpenLost => (Way::Open, Way::Lost),
-        Line::HeldHeld => (Way::Held, Way::Held),
-        Line::HeldOpen => (Way::Held, Way::Open),
-        Line::OpenHeld => (Way::Open, Way::Held),
-        Line::Slow(ms) => (Way::Slow(Duration::from_millis(ms)), Way::Slow(Duration::from_millis(ms))),
-        Line::Late(ms) => (Way::Open, Way::Slow(Duration::from_millis(ms))),
-        Line::Drip => (Way::Open, Way::Drip(Duration::from_millis(30))),
-        Line::Cut => return line.cut(),
+        NetworkFault::LostLost => (Way::Lost, Way::Lost),
+        NetworkFault::LostOpen => (Way::Lost, Way::Open),
+        NetworkFault::OpenLost => (Way::Open, Way::Lost),
+        NetworkFault::HeldHeld => (Way::Held, Way::Held),
+        NetworkFault::HeldOpen => (Way::Held, Way::Open),
+        NetworkFault::OpenHeld => (Way::Open, Way::Held),
+        NetworkFault::Slow(ms) => (Way::Slow(Duration::from_millis(ms)), Way::Slow(Duration::from_millis(ms))),
+        NetworkFault::Late(ms) => (Way::Open, Way::Slow(Duration::from_millis(ms))),
+        NetworkFault::Drip => (Way::Open, Way::Drip(Duration::from_millis(30))),
+        NetworkFault::Cut => return proxy.cut(),
     };
-    line.set(to_server, to_client);
+    proxy.set(to_server, to_client);
 }
 
-impl Site {
-    fn tell(&self, words: &[&str]) {
-        redis::cmd(words[0]).arg(&words[1..]).exec(&mut self.server.connect()).unwrap();
+impl ProxiedRedis {
+    fn execute(&self, args: &[&str]) {
+        redis::cmd(args[0]).arg(&args[1..]).exec(&mut self.server.connect()).unwrap();
     }
 
     fn begin(&mut self, how: ServerFault, lasts: Duration) {
@@ -199,13 +202,13 @@ impl Site {
             ServerFault::Restart => self.server.stop(),
             ServerFault::RestartEmpty => self.stop_and_forget(usize::MAX),
             ServerFault::Rollback(scripts) => self.stop_and_forget(scripts),
-            ServerFault::ClientKill => self.tell(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]),
-            ServerFault::ClientPause => self.tell(&["CLIENT", "PAUSE", &ms]),
-            ServerFault::ScriptFlush => self.tell(&["SCRIPT", "FLUSH"]),
-            ServerFault::FlushAll => self.tell(&["FLUSHALL"]),
-            ServerFault::OutOfMemory | ServerFault::Eviction => self.tell(&["CONFIG", "SET", "maxmemory", "1"]),
-            ServerFault::RightsTaken => self.tell(&["ACL", "SETUSER", "app", "-evalsha", "-eval", "-blpop"]),
-            ServerFault::Demoted => self.tell(&["REPLICAOF", "127.0.0.1", &kit::free_port().to_string()]),
+            ServerFault::ClientKill => self.execute(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]),
+            ServerFault::ClientPause => self.execute(&["CLIENT", "PAUSE", &ms]),
+            ServerFault::ScriptFlush => self.execute(&["SCRIPT", "FLUSH"]),
+            ServerFault::FlushAll => self.execute(&["FLUSHALL"]),
+            ServerFault::OutOfMemory | ServerFault::Eviction => self.execute(&["CONFIG", "SET", "maxmemory", "1"]),
+            ServerFault::RightsTaken => self.execute(&["ACL", "SETUSER", "app", "-evalsha", "-eval", "-blpop"]),
+            ServerFault::Demoted => self.execute(&["REPLICAOF", "127.0.0.1", &kit::free_port().to_string()]),
             ServerFault::ClockBack(ms) => self.step(-i64::try_from(ms).unwrap()),
             ServerFault::ClockForward(ms) => self.step(i64::try_from(ms).unwrap()),
             ServerFault::LeaderKilled | ServerFault::LeaderCutOff | ServerFault::FollowerKilled => unreachable!(),
@@ -225,9 +228,9 @@ impl Site {
         match how {
             ServerFault::Freeze => self.server.thaw(),
             ServerFault::Restart | ServerFault::RestartEmpty | ServerFault::Rollback(_) => self.server.restart(),
-            ServerFault::OutOfMemory | ServerFault::Eviction => self.tell(&["CONFIG", "SET", "maxmemory", "0"]),
-            ServerFault::RightsTaken => self.tell(&["ACL", "SETUSER", "app", "+@all"]),
-            ServerFault::Demoted => self.tell(&["REPLICAOF", "NO", "ONE"]),
+            ServerFault::OutOfMemory | ServerFault::Eviction => self.execute(&["CONFIG", "SET", "maxmemory", "0"]),
+            ServerFault::RightsTaken => self.execute(&["ACL", "SETUSER", "app", "+@all"]),
+            ServerFault::Demoted => self.execute(&["REPLICAOF", "NO", "ONE"]),
             _ => {}
         }
     }

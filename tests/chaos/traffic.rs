@@ -22,7 +22,7 @@ pub(crate) struct Exchange {
     pub(crate) op: String,
     pub(crate) claim: String,
     pub(crate) ttl: Duration,
-    /// The limit of an ask or a renewal; the milliseconds for which a finish keeps the key.
+    /// The limit of an acquire request or a renewal; the milliseconds for which a finish keeps the key.
     pub(crate) amount: usize,
     /// The holders that the request vouches for.
     pub(crate) vouches: Vec<String>,

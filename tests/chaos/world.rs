@@ -1,4 +1,4 @@
-//! Plays one world: starts rlocks, injects the planned faults, and records everything for the judge.
+//! Plays one world: starts rlocks, injects the planned faults, and records everything for the checker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::process::CommandExt as _;
@@ -18,18 +18,18 @@ use rlock::registry::Url;
 use rlock::store::Options;
 use serde_json::Value;
 
-use crate::command::{CALM, HISTORY, OnTerm, PLACE};
-use crate::plan::{Backend, Fault, HOSTS, Jobs, KEYS, Line, Plan, RunPlan, Sig, Target, What};
+use crate::command::{CALM, HISTORY, OnTerm, WORLD_DIR};
+use crate::plan::{Backend, Fault, FaultKind, HOSTS, Jobs, KEYS, NetworkFault, Plan, RunPlan, Sig, Target};
 use crate::stalls::{self, SLOW};
-use crate::store::{Place, on_host, require_mounts};
+use crate::store::{TestStore, on_host, require_mounts};
 use crate::traffic::{Exchange, Traffic};
 
 /// Runs at a time.
 const AT_ONCE: usize = 10;
 /// How often the keys are sampled.
-const LOOK: Duration = Duration::from_millis(100);
-/// How long a look may take.
-const LOOK_LIMIT: Duration = Duration::from_millis(150);
+const SAMPLE_EVERY: Duration = Duration::from_millis(100);
+/// How long an inspection may take.
+const SAMPLE_LIMIT: Duration = Duration::from_millis(150);
 /// If a 10 ms sleep takes this long, the machine was busy.
 const PAUSED: Duration = Duration::from_millis(120);
 /// The least time between two faults of the server.
@@ -40,7 +40,7 @@ pub(crate) struct Recording {
     pub(crate) plan: Plan,
     pub(crate) runs: Vec<EndedRun>,
     pub(crate) faults: Vec<Applied>,
-    /// The spans in which a sleep or a look was [`SLOW`]. The long ones are also among the faults.
+    /// The spans in which a sleep or an inspection was [`SLOW`]. The long ones are also among the faults.
     pub(crate) delays: Vec<(BootInstant, BootInstant)>,
     pub(crate) samples: Vec<Sample>,
     pub(crate) exchanges: Vec<Exchange>,
@@ -101,20 +101,20 @@ fn report(dir: &Path, run: &RunPlan) -> Value {
 /// A fault as it actually happened.
 #[derive(Debug)]
 pub(crate) struct Applied {
-    pub(crate) what: What,
+    pub(crate) what: FaultKind,
     /// The run that was signalled, if any.
     pub(crate) run: Option<usize>,
     pub(crate) from: BootInstant,
     pub(crate) to: BootInstant,
 }
 
-/// An observer's look at a key.
+/// An observer's inspection at a key.
 #[derive(Debug)]
 pub(crate) struct Sample {
     pub(crate) key: usize,
     pub(crate) from: BootInstant,
     pub(crate) to: BootInstant,
-    /// Each holder's claim and number.
+    /// Each holder's claim and token.
     pub(crate) holders: BTreeMap<String, u64>,
     pub(crate) queue: Vec<String>,
 }
@@ -146,7 +146,7 @@ struct Run {
 
 pub(crate) struct World {
     plan: Plan,
-    place: Place,
+    store: TestStore,
     dir: tempfile::TempDir,
     began: BootInstant,
     runs: Vec<Run>,
@@ -157,7 +157,7 @@ pub(crate) struct World {
     faults: Vec<Applied>,
     restarts: Vec<BootInstant>,
     /// Active faults: their end, the processes to resume, and their index in `faults`.
-    lasting: Vec<(BootInstant, What, Vec<Pid>, usize)>,
+    lasting: Vec<(BootInstant, FaultKind, Vec<Pid>, usize)>,
     left_out: BTreeSet<String>,
     wrong: Vec<String>,
 }
@@ -174,13 +174,13 @@ pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording 
     stalls::watch();
     let dir = tempfile::Builder::new().prefix("rlock-world-").tempdir().unwrap();
     let traffic = Traffic::default();
-    let place = Place::start(&plan, dir.path(), &traffic);
-    let url = place.url();
+    let store = TestStore::start(&plan, dir.path(), &traffic);
+    let url = store.url();
     let is_over = AtomicBool::new(false);
     let began = BootInstant::now();
     let mut world = World {
         plan,
-        place,
+        store,
         dir,
         began,
         runs: Vec::new(),
@@ -195,7 +195,7 @@ pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording 
         wrong: Vec::new(),
     };
     let (samples, mut delays) = thread::scope(|scope| {
-        let samples = scope.spawn(|| look(&url, &is_over));
+        let samples = scope.spawn(|| sample_keys(&url, &is_over));
         // The scope waits for the observer, so it must end after a panic too.
         let played = catch_unwind(AssertUnwindSafe(|| {
             script(&mut world);
@@ -207,11 +207,12 @@ pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording 
     });
     let stalled = stalls::since(began);
     let busy = stalled.iter().filter(|(from, to)| to.since(*from) > PAUSED);
-    world.faults.extend(busy.map(|&(from, to)| Applied { what: What::Busy, run: None, from, to }));
+    world.faults.extend(busy.map(|&(from, to)| Applied { what: FaultKind::Busy, run: None, from, to }));
     delays.extend(stalled);
-    // The scheduler may wake a sleeper on time while it starves those that work; then a look succeeds past its limit.
-    let starved = samples.iter().filter(|sample| sample.to.since(sample.from) > LOOK_LIMIT + PAUSED);
-    world.faults.extend(starved.map(|&Sample { from, to, .. }| Applied { what: What::Busy, run: None, from, to }));
+    // The scheduler may wake a sleeper on time while it starves those that work; then an inspection succeeds past its
+    // limit.
+    let starved = samples.iter().filter(|sample| sample.to.since(sample.from) > SAMPLE_LIMIT + PAUSED);
+    world.faults.extend(starved.map(|&Sample { from, to, .. }| Applied { what: FaultKind::Busy, run: None, from, to }));
     if matches!(world.plan.backend, Backend::Ensemble(_)) {
         world.faults.extend(cluster_stalls(&samples, &world.faults));
     }
@@ -234,28 +235,28 @@ pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording 
     }
 }
 
-/// The spans in which all three members missed a look, unless a planned fault covers them. A cluster can starve while
-/// this process runs on time, and can have a leader long before it serves.
+/// The spans in which all three members missed an inspection, unless a planned fault covers them. A cluster can starve
+/// while this process runs on time, and can have a leader long before it serves.
 fn cluster_stalls(samples: &[Sample], faults: &[Applied]) -> Vec<Applied> {
-    let least = LOOK + LOOK_LIMIT * 3;
-    let planned = || faults.iter().filter(|fault| matches!(fault.what, What::Server(_)));
+    let least = SAMPLE_EVERY + SAMPLE_LIMIT * 3;
+    let planned = || faults.iter().filter(|fault| matches!(fault.what, FaultKind::Server(_)));
     let gaps = samples.windows(2).map(|pair| (pair[0].to, pair[1].from));
     gaps.filter(|&(from, to)| to.since(from) >= least)
         .filter(|&(from, to)| !planned().any(|fault| fault.from < from + least && to < fault.to + least))
-        .map(|(from, to)| Applied { what: What::Stalled, run: None, from, to })
+        .map(|(from, to)| Applied { what: FaultKind::Stalled, run: None, from, to })
         .collect()
 }
 
-/// Samples the keys until the world ends. Also returns the spans of the slow looks: a server can wait for its disk
-/// while every thread here runs on time.
-fn look(url: &str, is_over: &AtomicBool) -> (Vec<Sample>, Vec<(BootInstant, BootInstant)>) {
+/// Samples the keys until the world ends. Also returns the spans of the slow inspections: a server can wait for its
+/// disk while every thread here runs on time.
+fn sample_keys(url: &str, is_over: &AtomicBool) -> (Vec<Sample>, Vec<(BootInstant, BootInstant)>) {
     let mut store = Url::parse(url).unwrap().open(&Options::default(), &Cancel::new().unwrap());
     let mut samples = Vec::new();
     let mut slow = Vec::new();
     while !is_over.load(Ordering::Relaxed) {
         for (key, name) in KEYS.into_iter().enumerate() {
             let from = BootInstant::now();
-            let seen = store.look(&Key::parse(name).unwrap(), from + LOOK_LIMIT);
+            let seen = store.look(&Key::parse(name).unwrap(), from + SAMPLE_LIMIT);
             let to = BootInstant::now();
             if to.since(from) > SLOW {
                 slow.push((from, to));
@@ -265,7 +266,7 @@ fn look(url: &str, is_over: &AtomicBool) -> (Vec<Sample>, Vec<(BootInstant, Boot
             let queue = seen.queue.iter().map(|entry| entry.id.to_string()).collect();
             samples.push(Sample { key, from, to, holders, queue });
         }
-        thread::sleep(LOOK);
+        thread::sleep(SAMPLE_EVERY);
     }
     (samples, slow)
 }
@@ -294,7 +295,7 @@ impl World {
 
     /// On a busy machine a server fault may begin and end late, and the next one needs a server that answers.
     fn must_wait(&self, fault: &Fault) -> bool {
-        let of_server = |what: What| matches!(what, What::Server(_));
+        let of_server = |what: FaultKind| matches!(what, FaultKind::Server(_));
         let is_recent = |last: &Applied| of_server(last.what) && BootInstant::now() < last.to + RECOVERY;
         of_server(fault.what)
             && (self.lasting.iter().any(|(_, what, ..)| of_server(*what)) || self.faults.iter().any(is_recent))
@@ -308,7 +309,7 @@ impl World {
             self.left_out.insert("local first".into());
             plan.skip_local_level();
         }
-        let mut command = rlock(plan.words(&self.place.words(plan.host))).env(PLACE, self.dir.path());
+        let mut command = rlock(plan.args(&self.store.args(plan.host))).env(WORLD_DIR, self.dir.path());
         if self.plan.has_grace {
             command = command.with_default_grace();
         }
@@ -350,13 +351,13 @@ impl World {
     }
 
     pub(crate) fn inject(&mut self, fault: &Fault) {
-        if !self.place.can(fault.what) {
+        if !self.store.can(fault.what) {
             self.left_out.insert(fault.what.kind());
             return;
         }
         let from = BootInstant::now();
         let to = if fault.what.is_instant() { from } else { from + fault.lasts };
-        let (run, stopped) = if let What::Process { pick, target, how } = fault.what {
+        let (run, stopped) = if let FaultKind::Process { pick, target, how } = fault.what {
             let is_remote = self.plan.backend != Backend::Directory;
             let Some(run) = self.choose(pick, target).filter(|run| run.may_signal(target, how, is_remote)) else {
                 return;
@@ -364,8 +365,8 @@ impl World {
             let Some(stopped) = run.signal(target, how) else { return };
             (Some(run.number), stopped)
         } else {
-            self.place.begin(fault);
-            if let What::Line { host, .. } = fault.what {
+            self.store.begin(fault);
+            if let FaultKind::Network { host, .. } = fault.what {
                 self.end_late_replies(host);
             }
             (None, Vec::new())
@@ -374,10 +375,11 @@ impl World {
         self.faults.push(Applied { what: fault.what, run, from, to: to.max(BootInstant::now()) });
     }
 
-    /// Late replies last until the line is next set, which may be later than planned.
+    /// Late replies last until the proxy is next set, which may be later than planned.
     fn end_late_replies(&mut self, of_host: usize) {
-        let is_of_host = |fault: &&mut Applied| matches!(fault.what, What::Line { host, .. } if host == of_host);
-        if let Some(Applied { what: What::Line { how: Line::Late(_), .. }, to, .. }) =
+        let is_of_host =
+            |fault: &&mut Applied| matches!(fault.what, FaultKind::Network { host, .. } if host == of_host);
+        if let Some(Applied { what: FaultKind::Network { how: NetworkFault::Late(_), .. }, to, .. }) =
             self.faults.iter_mut().rfind(is_of_host)
         {
             *to = BootInstant::now();
@@ -394,7 +396,7 @@ impl World {
             if what.restarts() {
                 self.restarts.push(BootInstant::now());
             }
-            self.place.end(what);
+            self.store.end(what);
             self.faults[at].to = BootInstant::now().max(self.faults[at].from);
         }
     }
@@ -420,12 +422,12 @@ impl World {
     /// Ends all faults, waits for all runs, and checks that they leave nothing behind.
     fn end(&mut self) {
         self.undo(|_| true);
-        self.place.open_lines();
+        self.store.open_proxies();
         (0..HOSTS).for_each(|host| self.end_late_replies(host));
         std::fs::write(self.dir.path().join(CALM), "").unwrap();
         if self.plan.jobs != Jobs::Any {
             // These commands are long, and have served their purpose.
-            let what = What::Process { pick: 0, target: Target::Rlock, how: Sig::Term };
+            let what = FaultKind::Process { pick: 0, target: Target::Rlock, how: Sig::Term };
             for run in &self.runs {
                 let from = BootInstant::now();
                 run.running.signal(Signal::SIGTERM);
@@ -458,7 +460,7 @@ impl World {
         if gone.is_none() {
             self.wrong.push("processes are left behind".into());
         }
-        for key in self.place.keys_without_ttl(self.plan.evicts()) {
+        for key in self.store.keys_without_ttl(self.plan.evicts()) {
             self.wrong.push(format!("{key} has no TTL"));
         }
     }

@@ -6,25 +6,26 @@ use rlock::timing;
 use crate::Fixture;
 
 /// Counts all of rlock's requests.
-fn requests(stage: &Fixture) -> u64 {
-    ["eval", "evalsha", "blpop"].iter().map(|command| stage.server().calls(command)).sum()
+fn requests(fixture: &Fixture) -> u64 {
+    ["eval", "evalsha", "blpop"].iter().map(|command| fixture.server().calls(command)).sum()
 }
 
-/// Passes a key through `waiters` runs; returns the requests per hand-over, less `refreshes` for each second of waiting.
+/// Passes a key through `waiters` runs; returns the requests per hand-over, less `refreshes` for each second of
+/// waiting.
 fn requests_per_hand_over(waiters: usize, refreshes: f64) -> f64 {
-    let stage = Fixture::new();
-    let holder = stage.holder_until_go(&["--ttl", "60s"]);
+    let fixture = Fixture::new();
+    let holder = fixture.holder_until_go(&["--ttl", "60s"]);
     let args = ["-q", "--ttl", "60s", "--", "sh", "-c", "read up rest < /proc/uptime; echo $up >> started"];
-    let running: Vec<_> = (1..=waiters).map(|at| stage.waiter("job", at, &args)).collect();
-    let before = requests(&stage);
+    let running: Vec<_> = (1..=waiters).map(|at| fixture.waiter("job", at, &args)).collect();
+    let before = requests(&fixture);
     let freed = rlock::clock::BootInstant::now().since_boot();
-    stage.go();
+    fixture.go();
     for run in running.into_iter().chain([holder]) {
         run.done().is(0, "");
     }
-    let all = requests(&stage) - before;
+    let all = requests(&fixture) - before;
 
-    let waited: f64 = stage
+    let waited: f64 = fixture
         .lines("started")
         .iter()
         .map(|up| Duration::from_secs_f64(up.parse().unwrap()).saturating_sub(freed).as_secs_f64())
@@ -56,28 +57,28 @@ fn long_every_hand_over_costs_two_requests_or_three() {
 
 #[test]
 fn on_a_busy_key_only_a_claim_that_may_come_back_gets_a_lasting_tombstone() {
-    let stage = Fixture::single();
+    let fixture = Fixture::single();
     let gone = "job:rlock1:gone:{job}";
     for other in 0..rlock::claim::MANY_TRACES {
-        stage.redis::<()>(&["ZADD", gone, "9000000000000", &other.to_string()]);
+        fixture.redis::<()>(&["ZADD", gone, "9000000000000", &other.to_string()]);
     }
     let in_an_hour = (rlock::clock::wall_ms() + 3_600_000).to_string();
-    let long = || stage.redis::<usize>(&["ZCOUNT", gone, &in_an_hour, "(9000000000000"]);
+    let long = || fixture.redis::<usize>(&["ZCOUNT", gone, &in_an_hour, "(9000000000000"]);
     // A server that is slow to answer makes a run unsure, so one quick try is enough.
     until("owners leave brief tombstones", || {
         let before = long();
-        stage.run("job", &["--ttl=24h", "true"]).done().code(0);
-        let claim = stage.rlock(["acquire", "-kjob", "--ttl=24h"]).done().code(0).stdout;
-        stage.rlock(["release", claim.trim()]).done().code(0);
+        fixture.run("job", &["--ttl=24h", "true"]).done().code(0);
+        let claim = fixture.rlock(["acquire", "-kjob", "--ttl=24h"]).done().code(0).stdout;
+        fixture.rlock(["release", claim.trim()]).done().code(0);
         long() == before
     });
     let before = long();
-    let holder = stage.holder("job", &["--ttl=24h", "-c", "echo in > in; sleep 100"]);
-    stage.written("in");
-    stage.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
+    let holder = fixture.holder("job", &["--ttl=24h", "-c", "echo in > in; sleep 100"]);
+    fixture.written("in");
+    fixture.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
     holder.done().code(79);
     assert_eq!(long(), before + 1);
-    let proxy = Proxy::on_requests(stage.server().port(), |nth, _| if nth == 1 { Fate::Drop } else { Fate::Pass });
-    stage.run("job", &["--url", &proxy.url(), "--ttl=24h", "true"]).done().code(0);
+    let proxy = Proxy::on_requests(fixture.server().port(), |nth, _| if nth == 1 { Fate::Drop } else { Fate::Pass });
+    fixture.run("job", &["--url", &proxy.url(), "--ttl=24h", "true"]).done().code(0);
     assert_eq!(long(), before + 2);
 }

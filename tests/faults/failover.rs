@@ -19,13 +19,13 @@ enum Fault {
 trait Replicated: Place + Sized {
     const REPLICAS: [usize; 2];
 
-    fn stage() -> Fixture<Self>;
+    fn fixture() -> Fixture<Self>;
     fn nodes(&mut self) -> &mut [Server];
     fn hand_over(&self);
     fn isolate(&self);
 
     /// Injects the fault, and returns the new master.
-    fn suffer(&mut self, fault: Fault) -> &Server {
+    fn inject(&mut self, fault: Fault) -> &Server {
         match fault {
             Fault::Planned => self.hand_over(),
             Fault::Killed => self.nodes()[0].stop(),
@@ -40,7 +40,7 @@ trait Replicated: Place + Sized {
 impl Replicated for Sentinel {
     const REPLICAS: [usize; 2] = [1, 2];
 
-    fn stage() -> Fixture<Self> {
+    fn fixture() -> Fixture<Self> {
         Fixture::at(Self::with_failover())
     }
 
@@ -60,7 +60,7 @@ impl Replicated for Sentinel {
 impl Replicated for Cluster {
     const REPLICAS: [usize; 2] = [3, 6];
 
-    fn stage() -> Fixture<Self> {
+    fn fixture() -> Fixture<Self> {
         Fixture::at(Self::with_failover())
     }
 
@@ -69,9 +69,9 @@ impl Replicated for Cluster {
     }
 
     fn hand_over(&self) {
-        let heir = &self.servers()[3];
+        let successor = &self.servers()[3];
         // The masters ignore a candidate whose role or epoch has not got around yet.
-        let id = heir.query::<String>(&["CLUSTER", "MYID"]);
+        let id = successor.query::<String>(&["CLUSTER", "MYID"]);
         let info = ["CLUSTER", "INFO"];
         let epoch = |node: &Server| {
             node.query::<String>(&info).lines().find(|line| line.contains("current_epoch")).map(str::to_owned)
@@ -82,12 +82,12 @@ impl Replicated for Cluster {
                 .any(|line| line.starts_with(&id) && line.contains(" slave "))
         };
         until("the cluster has settled", || {
-            self.servers()[..3].iter().all(|node| knows(node) && epoch(node) == epoch(heir))
+            self.servers()[..3].iter().all(|node| knows(node) && epoch(node) == epoch(successor))
         });
         // Redis gives up after 5 s and does not retry. The rest of the wait lets the paused clients renew.
         until("the replica takes over", || {
-            heir.query::<()>(&["CLUSTER", "FAILOVER"]);
-            kit::within(std::time::Duration::from_secs(12), || heir.is_master())
+            successor.query::<()>(&["CLUSTER", "FAILOVER"]);
+            kit::within(std::time::Duration::from_secs(12), || successor.is_master())
         });
     }
 
@@ -98,33 +98,35 @@ impl Replicated for Cluster {
 
 const WAITERS: usize = 20;
 /// Records an overlap, which the kernel detects, and then its first argument and its token; then runs its second.
-const JUDGED: &str = r#"exec 9>>judge; flock -n 9 || echo $1 >> overlaps; echo $1 $RLOCK_TOKEN >> served; eval "$2""#;
+const DETECTS_OVERLAP: &str =
+    r#"exec 9>>judge; flock -n 9 || echo $1 >> overlaps; echo $1 $RLOCK_TOKEN >> served; eval "$2""#;
 
 /// Starts a holder that runs until [`Fixture::go`], and the waiters behind it.
-fn crowd<P: Place>(stage: &Fixture<P>, options: &[&str]) -> Vec<Running> {
-    stage.fifo("go");
+fn crowd<P: Place>(fixture: &Fixture<P>, options: &[&str]) -> Vec<Running> {
+    fixture.fifo("go");
     let start = |at: usize| {
-        let command = ["-q", "--", "sh", "-c", JUDGED, "sh", &at.to_string(), if at == 0 { "read x < go" } else { "" }];
-        let run = stage.waiter("job", at, &[options, &command].concat());
-        stage.written("served");
+        let command =
+            ["-q", "--", "sh", "-c", DETECTS_OVERLAP, "sh", &at.to_string(), if at == 0 { "read x < go" } else { "" }];
+        let run = fixture.waiter("job", at, &[options, &command].concat());
+        fixture.written("served");
         run
     };
     (0..=WAITERS).map(start).collect()
 }
 
 /// Ends the holder's command; all must succeed, one at a time, in order and with growing tokens.
-fn is_served_in_order<P: Place>(stage: &Fixture<P>, mut runs: Vec<Running>) {
+fn is_served_in_order<P: Place>(fixture: &Fixture<P>, mut runs: Vec<Running>) {
     assert!(!runs[0].is_over(), "{:?}", runs.remove(0).done());
-    assert_eq!(stage.lines("served").len(), 1);
-    stage.go();
+    assert_eq!(fixture.lines("served").len(), 1);
+    fixture.go();
     for run in runs {
         run.done().code(0);
     }
     let pair = |line: &String| {
         line.split_once(' ').map(|(at, token)| (at.parse::<usize>().unwrap(), token.parse::<u64>().unwrap()))
     };
-    let (order, tokens): (Vec<_>, Vec<_>) = stage.lines("served").iter().filter_map(pair).unzip();
-    assert_eq!((order, stage.lines("overlaps")), ((0..=WAITERS).collect(), vec![]));
+    let (order, tokens): (Vec<_>, Vec<_>) = fixture.lines("served").iter().filter_map(pair).unzip();
+    assert_eq!((order, fixture.lines("overlaps")), ((0..=WAITERS).collect(), vec![]));
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
 
@@ -136,27 +138,30 @@ fn renews_on(master: &Server) {
 }
 
 fn a_replicated_lock_survives<P: Replicated>(fault: Fault, replicas: &str) {
-    let mut stage = P::stage();
-    let runs = crowd(&stage, &["--ttl", "24s", "--kill-after", "1s", "--wait-replicas", replicas]);
-    stage.place.nodes()[0].await_replicas(2);
-    renews_on(stage.place.suffer(fault));
-    is_served_in_order(&stage, runs);
+    let mut fixture = P::fixture();
+    let runs = crowd(&fixture, &["--ttl", "24s", "--kill-after", "1s", "--wait-replicas", replicas]);
+    fixture.place.nodes()[0].await_replicas(2);
+    renews_on(fixture.place.inject(fault));
+    is_served_in_order(&fixture, runs);
 }
 
 /// The price of asynchronous replication, as rlock-redis(7) describes it.
 fn an_unreplicated_lock_is_granted_twice<P: Replicated>() {
-    let mut stage = P::stage();
-    stage.place.nodes()[0].cut_replicas();
-    stage.run("job", &["-q", "--wait-replicas", "1", "--", "touch", "ran"]).done().says(69, &["0 of the 1 replicas"]);
-    let first = stage.holder("job", &["--ttl", "10m", "--", "sh", "-c", JUDGED, "sh", "first", OBEYS]);
-    let pid = stage.written("pid");
-    let token = stage.held("job").number;
+    let mut fixture = P::fixture();
+    fixture.place.nodes()[0].cut_replicas();
+    fixture.run("job", &["-q", "--wait-replicas", "1", "--", "touch", "ran"]).done().says(69, &["0 of the 1 replicas"]);
+    let first = fixture.holder("job", &["--ttl", "10m", "--", "sh", "-c", DETECTS_OVERLAP, "sh", "first", OBEYS]);
+    let pid = fixture.written("pid");
+    let token = fixture.held("job").number;
     // Or it might reach the new master first, and restore its claim.
     first.signal(Signal::SIGSTOP);
-    stage.place.suffer(Fault::Killed);
-    stage.run("job", &["--", "sh", "-c", JUDGED, "sh", "second", "echo $RLOCK_TOKEN > token"]).done().code(0);
-    assert!(is_alive(&pid) && stage.lines("overlaps") == ["second"] && !stage.path("ran").exists());
-    assert!(stage.written("token").parse::<u64>().unwrap() > token);
+    fixture.place.inject(Fault::Killed);
+    fixture
+        .run("job", &["--", "sh", "-c", DETECTS_OVERLAP, "sh", "second", "echo $RLOCK_TOKEN > token"])
+        .done()
+        .code(0);
+    assert!(is_alive(&pid) && fixture.lines("overlaps") == ["second"] && !fixture.path("ran").exists());
+    assert!(fixture.written("token").parse::<u64>().unwrap() > token);
     first.signal(Signal::SIGCONT);
     first.done().code(79);
 }
@@ -164,10 +169,11 @@ fn an_unreplicated_lock_is_granted_twice<P: Replicated>() {
 /// Four clients take turns every 50 ms through a failover. Returns how many commands overlapped another.
 #[expect(clippy::print_stdout, reason = "the long form reports its figures")]
 fn overlaps_in_heavy_traffic<P: Replicated>(fault: Fault, replicas: &str, grace: &str) -> usize {
-    let mut stage = P::stage();
+    let mut fixture = P::fixture();
     let is_over = AtomicBool::new(false);
-    let args = ["-q", "--ttl", "6s", "--wait-replicas", replicas, "--", "sh", "-c", JUDGED, "sh", "x", "sleep 0.05"];
-    let starter = stage.starter();
+    let args =
+        ["-q", "--ttl", "6s", "--wait-replicas", replicas, "--", "sh", "-c", DETECTS_OVERLAP, "sh", "x", "sleep 0.05"];
+    let starter = fixture.starter();
     let end = rlock::clock::BootInstant::now() + kit::PATIENCE;
     let client = || {
         let mut failures = Vec::new();
@@ -179,16 +185,16 @@ fn overlaps_in_heavy_traffic<P: Replicated>(fault: Fault, replicas: &str, grace:
     };
     let failed: Vec<_> = thread::scope(|scope| {
         let clients = [(); 4].map(|()| scope.spawn(client));
-        until("the key has passed a few times", || stage.lines("served").len() > 10);
-        stage.place.suffer(fault);
-        let before = stage.lines("served").len();
-        until("it passes again", || stage.lines("served").len() > before + 100);
+        until("the key has passed a few times", || fixture.lines("served").len() > 10);
+        fixture.place.inject(fault);
+        let before = fixture.lines("served").len();
+        until("it passes again", || fixture.lines("served").len() > before + 100);
         is_over.store(true, Ordering::Relaxed);
         clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
     });
     let name = std::any::type_name::<P>();
-    let runs = stage.lines("served").len();
-    let overlaps = stage.lines("overlaps").len();
+    let runs = fixture.lines("served").len();
+    let overlaps = fixture.lines("overlaps").len();
     let options = format!("--wait-replicas {replicas} --recovery-grace {grace}");
     println!("{name}, {fault:?}, {options}: {runs} runs, {overlaps} overlaps, failures {failed:?}");
     overlaps
@@ -262,38 +268,38 @@ fn long_a_key_that_passes_during_a_failover_overlaps_only_where_the_manual_says_
 #[test]
 #[ignore = "slow: takes 7 s"]
 fn resharding_keeps_the_holder_and_the_queue() {
-    let stage = Fixture::<Cluster>::new();
-    let runs = crowd(&stage, &["--ttl", "9s"]);
+    let fixture = Fixture::<Cluster>::new();
+    let runs = crowd(&fixture, &["--ttl", "9s"]);
     for (from, to) in [(0, 1), (1, 2)] {
-        stage.place.migrate("job", from, to).finish();
-        renews_on(&stage.place.servers()[to]);
+        fixture.place.migrate("job", from, to).finish();
+        renews_on(&fixture.place.servers()[to]);
     }
     // The last migration stays open, so the key passes by ASK.
-    let migration = stage.place.migrate("job", 2, 0);
+    let migration = fixture.place.migrate("job", 2, 0);
     migration.remaining().iter().for_each(|name| migration.carry(name));
-    is_served_in_order(&stage, runs);
+    is_served_in_order(&fixture, runs);
 }
 
 #[test]
 fn keys_on_three_masters_are_taken_in_order_and_any_can_be_force_released() {
-    let stage = Fixture::<Cluster>::new();
-    let blocker = stage.holder("b", &["--", "sleep", "60"]);
-    let run = stage.waiter("b", 1, &["-k", "c", "-k", "a", "-q", "--ttl", "10m", "--", "sh", "-c", OBEYS]);
-    assert!(stage.is_held("a") && stage.look("c").is_unknown());
+    let fixture = Fixture::<Cluster>::new();
+    let blocker = fixture.holder("b", &["--", "sleep", "60"]);
+    let run = fixture.waiter("b", 1, &["-k", "c", "-k", "a", "-q", "--ttl", "10m", "--", "sh", "-c", OBEYS]);
+    assert!(fixture.is_held("a") && fixture.look("c").is_unknown());
     blocker.signal(Signal::SIGTERM);
-    stage.written("pid");
-    assert_eq!(stage.rlock(["list", "--json"]).done().json().len(), 3);
-    stage.rlock(["force-release", "b", "--yes", "-w", "10s"]).done().code(0);
+    fixture.written("pid");
+    assert_eq!(fixture.rlock(["list", "--json"]).done().json().len(), 3);
+    fixture.rlock(["force-release", "b", "--yes", "-w", "10s"]).done().code(0);
     run.done().tells(79, &["`b`"]);
-    assert_eq!(stage.keys(), [""; 0]);
-    stage.run("a{}b", &["--", "true"]).done().says(64, &["hash tag", "`{tag}`"]);
+    assert_eq!(fixture.keys(), [""; 0]);
+    fixture.run("a{}b", &["--", "true"]).done().says(64, &["hash tag", "`{tag}`"]);
 }
 
 /// With renewals, a wake-up connection, and the connections to the sentinels.
 fn fits_in_16_descriptors<P: Replicated>() {
-    let mut stage = Fixture::<P>::new();
-    stage.through("sh", &["-c", r#"ulimit -n 16; exec "$R" run -k job --ttl 6s -- sleep 5"#]).done().is(0, "");
-    assert!(stage.place.nodes()[0].calls("hello") > 0);
+    let mut fixture = Fixture::<P>::new();
+    fixture.through("sh", &["-c", r#"ulimit -n 16; exec "$R" run -k job --ttl 6s -- sleep 5"#]).done().is(0, "");
+    assert!(fixture.place.nodes()[0].calls("hello") > 0);
 }
 
 #[test]
@@ -301,11 +307,11 @@ fn a_run_fits_in_16_descriptors() {
     both(fits_in_16_descriptors::<Sentinel>, fits_in_16_descriptors::<Cluster>);
 }
 
-fn the_advised_command_removes<P: Place>(stage: &Fixture<P>, master: &Server) {
+fn the_advised_command_removes<P: Place>(fixture: &Fixture<P>, master: &Server) {
     master.query::<()>(&["RPUSH", "a", "x"]);
-    let advice = stage.rlock(["force-release", "a", "--yes", "--now"]).done().stderr;
+    let advice = fixture.rlock(["force-release", "a", "--yes", "--now"]).done().stderr;
     let command = &advice[advice.find("redis-cli -u").expect(&advice)..advice.rfind(')').expect(&advice)];
-    stage.through("sh", &["-c", command]).done().is(0, "1\n");
+    fixture.through("sh", &["-c", command]).done().is(0, "1\n");
 }
 
 #[test]

@@ -8,22 +8,22 @@ use serde_json::Value;
 use crate::{Fixture, in_parallel};
 
 /// The holder's id and the queue: everything that a late request could change.
-fn state(stage: &Fixture) -> (Option<Value>, Vec<String>) {
-    let value: Option<String> = stage.redis(&["GET", "job"]);
+fn state(fixture: &Fixture) -> (Option<Value>, Vec<String>) {
+    let value: Option<String> = fixture.redis(&["GET", "job"]);
     let id = value.map(|text| serde_json::from_str::<Value>(&text).unwrap()["id"].clone());
-    (id, stage.redis(&["ZRANGE", "job:rlock1:queue:{job}", "0", "-1"]))
+    (id, fixture.redis(&["ZRANGE", "job:rlock1:queue:{job}", "0", "-1"]))
 }
 
 /// A stall may part a late request from the release behind it. What that left would last longer than this waits.
 #[track_caller]
-fn returns_to(stage: &Fixture, expected: &(Option<Value>, Vec<String>)) {
-    within(Duration::from_secs(3), || state(stage) == *expected);
-    assert_eq!(state(stage), *expected);
+fn returns_to(fixture: &Fixture, expected: &(Option<Value>, Vec<String>)) {
+    within(Duration::from_secs(3), || state(fixture) == *expected);
+    assert_eq!(state(fixture), *expected);
 }
 
 /// Delivers the held requests, and waits until the server has executed them.
-fn deliver(stage: &Fixture, proxy: &Proxy) {
-    let count = || stage.server().calls("eval") + stage.server().calls("evalsha");
+fn deliver(fixture: &Fixture, proxy: &Proxy) {
+    let count = || fixture.server().calls("eval") + fixture.server().calls("evalsha");
     let before = count();
     proxy.set(Way::Open, Way::Open);
     until("something late arrives", || count() > before);
@@ -40,109 +40,109 @@ fn deliver(stage: &Fixture, proxy: &Proxy) {
 
 #[test]
 #[ignore = "slow: takes 8 s"]
-fn an_ask_that_arrives_after_its_run_gave_up_admits_and_removes_nobody() {
+fn an_acquire_that_arrives_after_its_run_gave_up_admits_and_removes_nobody() {
     in_parallel([(&["-n"][..], false), (&["-w", "1s"], true), (&[], false), (&[], true)], |(wait, refuses)| {
         for held in [false, true] {
-            let stage = Fixture::new();
-            let proxy = Proxy::before(stage.server().port());
+            let fixture = Fixture::new();
+            let proxy = Proxy::before(fixture.server().port());
             proxy.set(Way::Held, Way::Open);
             let holder = held.then(|| {
-                let holder = stage.holder("job", &["--ttl", "10m", "--", "sleep", "100"]);
-                (holder, stage.waiter("job", 1, &["--", "true"]))
+                let holder = fixture.holder("job", &["--ttl", "10m", "--", "sleep", "100"]);
+                (holder, fixture.waiter("job", 1, &["--", "true"]))
             });
-            let before = state(&stage);
+            let before = state(&fixture);
             let args = [wait, &["--store-timeout", "2s", "--", "touch", "ran"]].concat();
-            let run = stage.run("job", &args).env("RLOCK_URL", proxy.url()).start();
+            let run = fixture.run("job", &args).env("RLOCK_URL", proxy.url()).start();
             if refuses {
-                // This forces the drop onto the connection that carries the ask.
+                // This forces the release onto the connection that carries the acquire request.
                 until("it has asked", || proxy.made() > 0);
                 proxy.refuse();
             }
             run.done().says(69, &["tried for"]);
-            deliver(&stage, &proxy);
+            deliver(&fixture, &proxy);
             println!("{wait:?}, refuses: {refuses}, held: {held}");
-            returns_to(&stage, &before);
-            assert!(!stage.path("ran").exists());
+            returns_to(&fixture, &before);
+            assert!(!fixture.path("ran").exists());
             drop(holder);
         }
     });
 }
 
 #[test]
-fn an_ask_that_arrives_after_its_run_was_told_to_stop_leaves_nothing() {
-    let stage = Fixture::new();
-    let proxy = Proxy::before(stage.server().port());
+fn an_acquire_that_arrives_after_its_run_was_told_to_stop_leaves_nothing() {
+    let fixture = Fixture::new();
+    let proxy = Proxy::before(fixture.server().port());
     proxy.set(Way::Held, Way::Open);
-    let run = stage.run("job", &["--", "touch", "ran"]).env("RLOCK_URL", proxy.url()).start();
+    let run = fixture.run("job", &["--", "touch", "ran"]).env("RLOCK_URL", proxy.url()).start();
     until("it has asked", || proxy.made() > 0);
     run.signal(Signal::SIGTERM);
     run.done().died(Signal::SIGTERM);
-    deliver(&stage, &proxy);
-    returns_to(&stage, &(None, vec![]));
-    assert!(!stage.path("ran").exists());
+    deliver(&fixture, &proxy);
+    returns_to(&fixture, &(None, vec![]));
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 #[ignore = "slow: takes 8 s"]
 fn a_renewal_that_arrives_after_the_end_revives_nothing() {
     in_parallel([(false, false), (false, true), (true, false), (true, true)], |(next, refuses)| {
-        let stage = Fixture::new();
-        let proxy = Proxy::before(stage.server().port());
+        let fixture = Fixture::new();
+        let proxy = Proxy::before(fixture.server().port());
         let args = ["--ttl", "6s", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"];
-        let run = stage.run("job", &args).env("RLOCK_URL", proxy.url()).start();
-        stage.written("pid");
+        let run = fixture.run("job", &args).env("RLOCK_URL", proxy.url()).start();
+        fixture.written("pid");
         // From then on, the next request is the renewal.
-        until("it has checked its key", || stage.redis::<String>(&["CLIENT", "LIST"]).contains(" cmd=get "));
+        until("it has checked its key", || fixture.redis::<String>(&["CLIENT", "LIST"]).contains(" cmd=get "));
         proxy.set(Way::Held, Way::Open);
         if refuses {
             proxy.refuse();
         }
         run.done().code(79);
-        until("the key has expired", || !stage.redis::<bool>(&["EXISTS", "job"]));
+        until("the key has expired", || !fixture.redis::<bool>(&["EXISTS", "job"]));
         let next = next.then(|| {
-            let next = stage.run("job", &["--ttl", "10m", "--", "sleep", "100"]).start();
-            (stage.value("job"), next)
+            let next = fixture.run("job", &["--ttl", "10m", "--", "sleep", "100"]).start();
+            (fixture.value("job"), next)
         });
-        deliver(&stage, &proxy);
+        deliver(&fixture, &proxy);
         match next {
-            None => returns_to(&stage, &(None, vec![])),
-            Some((held, _next)) => assert_eq!(stage.value("job"), held),
+            None => returns_to(&fixture, &(None, vec![])),
+            Some((held, _next)) => assert_eq!(fixture.value("job"), held),
         }
     });
 }
 
 #[test]
 fn a_release_whose_reply_is_lost_succeeds_silently() {
-    let stage = Fixture::new();
-    let proxy = Proxy::before(stage.server().port());
+    let fixture = Fixture::new();
+    let proxy = Proxy::before(fixture.server().port());
     let args = ["--report", "report", "--", "sh", "-c", "echo in > in; while ! [ -e stop ]; do sleep 0.01; done"];
-    let run = stage.run("job", &args).env("RLOCK_URL", proxy.url()).start();
-    stage.written("in");
+    let run = fixture.run("job", &args).env("RLOCK_URL", proxy.url()).start();
+    fixture.written("in");
     proxy.set(Way::Open, Way::Lost);
-    stage.write("stop", "");
-    until("it is released", || !stage.redis::<bool>(&["EXISTS", "job"]));
+    fixture.write("stop", "");
+    until("it is released", || !fixture.redis::<bool>(&["EXISTS", "job"]));
     // The first try's reply is lost; the retry's gets through.
     proxy.set(Way::Open, Way::Open);
     run.done().is(0, "");
-    let report = stage.report();
+    let report = fixture.report();
     assert_eq!((&report["outcome"], &report["why"]), (&"ran".into(), &Value::Null), "{report}");
 }
 
 #[test]
 fn a_command_that_ends_while_a_renewal_is_under_way_is_released_without_a_false_alarm() {
-    let stage = Fixture::new();
-    let proxy = Proxy::before(stage.server().port());
+    let fixture = Fixture::new();
+    let proxy = Proxy::before(fixture.server().port());
     let line = "echo in > in; while ! [ -e stop ]; do sleep 0.01; done";
     let args = ["--ttl", "15s", "--report", "report", "--", "sh", "-c", line];
-    let run = stage.run("job", &args).env("RLOCK_URL", proxy.url()).start();
-    stage.written("in");
+    let run = fixture.run("job", &args).env("RLOCK_URL", proxy.url()).start();
+    fixture.written("in");
     // A renewal every 5 s, with 150 ms of latency each way.
     proxy.set(Way::Slow(Duration::from_millis(150)), Way::Slow(Duration::from_millis(150)));
-    let renewals = stage.server().calls("evalsha");
-    until("a renewal has arrived", || stage.server().calls("evalsha") > renewals);
-    stage.write("stop", "");
+    let renewals = fixture.server().calls("evalsha");
+    until("a renewal has arrived", || fixture.server().calls("evalsha") > renewals);
+    fixture.write("stop", "");
     run.done().is(0, "");
-    assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
-    let report = stage.report();
+    assert!(!fixture.redis::<bool>(&["EXISTS", "job"]));
+    let report = fixture.report();
     assert_eq!((&report["outcome"], &report["why"]), (&"ran".into(), &Value::Null), "{report}");
 }

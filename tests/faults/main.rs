@@ -32,7 +32,7 @@ fn in_parallel<T: Send>(cases: impl IntoIterator<Item = T>, test: impl Fn(T) + S
 }
 
 /// Waits until the holder of `job` has renewed its lease.
-fn await_renewal(stage: &Fixture) {
-    let before = stage.value("job");
-    kit::until("the lease is renewed", || stage.value("job") != before);
+fn await_renewal(fixture: &Fixture) {
+    let before = fixture.value("job");
+    kit::until("the lease is renewed", || fixture.value("job") != before);
 }

@@ -13,23 +13,23 @@ const NEXT: &str = "for name in first child session; do \
     grep -qs '^State:.[^ZX]' /proc/$(cat $name)/status && echo $name >> alive; done; echo next > next";
 
 /// Starts a run that connects through the proxy.
-fn behind(stage: &Fixture, proxy: &Proxy, args: &[&str]) -> Running {
-    stage.run("job", args).env("RLOCK_URL", proxy.url()).start()
+fn behind(fixture: &Fixture, proxy: &Proxy, args: &[&str]) -> Running {
+    fixture.run("job", args).env("RLOCK_URL", proxy.url()).start()
 }
 
 /// A holder that is cut off for good, and the next waiter, which is not.
 fn cut_off_for_good(to_server: Way, to_client: Way) -> Done {
-    let stage = Fixture::new();
-    let proxy = Proxy::before(stage.server().port());
-    let holder = behind(&stage, &proxy, &["--ttl", "6s", "--report", "report", "--", "sh", "-c", &stubborn_tree()]);
-    let pids = ["first", "child", "session"].map(|name| stage.written(name));
-    let next = stage.waiter("job", 1, &["-q", "--", "sh", "-c", NEXT]);
+    let fixture = Fixture::new();
+    let proxy = Proxy::before(fixture.server().port());
+    let holder = behind(&fixture, &proxy, &["--ttl", "6s", "--report", "report", "--", "sh", "-c", &stubborn_tree()]);
+    let pids = ["first", "child", "session"].map(|name| fixture.written(name));
+    let next = fixture.waiter("job", 1, &["-q", "--", "sh", "-c", NEXT]);
     proxy.set(to_server, to_client);
-    stage.written("next");
-    assert_eq!(stage.lines("alive"), Vec::<String>::new(), "the key has passed and they run");
+    fixture.written("next");
+    assert_eq!(fixture.lines("alive"), Vec::<String>::new(), "the key has passed and they run");
     assert!(!pids.iter().any(|pid| is_alive(pid)));
     next.done().is(0, "");
-    let report = until("the report is written", || stage.lines("report").pop());
+    let report = until("the report is written", || fixture.lines("report").pop());
     let report: Value = serde_json::from_str(&report).unwrap();
     assert_eq!((&report["outcome"], &report["code"]), (&"lost".into(), &79.into()), "{report}");
     let done = holder.done();
@@ -37,8 +37,8 @@ fn cut_off_for_good(to_server: Way, to_client: Way) -> Done {
     proxy.set(Way::Open, Way::Open);
     let free = BootInstant::now() + Duration::from_millis(500);
     until("half a second has passed", || {
-        let held: Option<String> = stage.redis(&["GET", "job"]);
-        // A late renewal may retake the free key until the drop behind it arrives.
+        let held: Option<String> = fixture.redis(&["GET", "job"]);
+        // A late renewal may retake the free key until the release behind it arrives.
         BootInstant::now() >= free && held.is_none()
     });
     done
@@ -75,18 +75,18 @@ fn a_holder_is_dead_before_the_key_passes_however_it_is_cut_off() {
 #[test]
 #[ignore = "slow: takes 7 s"]
 fn a_keeper_that_is_killed_after_the_loss_does_not_hide_it() {
-    let stage = Fixture::new();
-    let proxy = Proxy::before(stage.server().port());
+    let fixture = Fixture::new();
+    let proxy = Proxy::before(fixture.server().port());
     let line = "trap 'echo got > got' TERM; echo in > in; while :; do sleep 0.01; done";
     let args = ["--ttl", "9s", "--kill-after", "3s", "--report", "report", "--", "sh", "-c", line];
-    let holder = behind(&stage, &proxy, &args);
-    stage.written("in");
+    let holder = behind(&fixture, &proxy, &args);
+    fixture.written("in");
     proxy.set(Way::Lost, Way::Lost);
-    stage.written("got");
+    fixture.written("got");
     let keeper = holder.keeper();
     send(&keeper, Signal::SIGKILL);
     holder.done().code(79);
-    let report = stage.report();
+    let report = fixture.report();
     assert_eq!((&report["outcome"], &report["code"]), (&"lost".into(), &79.into()), "{report}");
     assert!(report["why"].as_str().unwrap().contains("the lease is lost"), "{report}");
 }
@@ -95,23 +95,23 @@ fn a_keeper_that_is_killed_after_the_loss_does_not_hide_it() {
 fn does_not_notice_a_cut_of(time: Duration) {
     let cuts = [(Way::Lost, Way::Lost), (Way::Held, Way::Held), (Way::Open, Way::Lost), (Way::Held, Way::Open)];
     in_parallel(cuts, |(to_server, to_client)| {
-        let stage = Fixture::new();
-        let proxy = Proxy::before(stage.server().port());
-        stage.fifo("go");
+        let fixture = Fixture::new();
+        let proxy = Proxy::before(fixture.server().port());
+        fixture.fifo("go");
         let held = BootInstant::now();
-        let holder = behind(&stage, &proxy, &["--ttl", "9s", "--report", "report", "-c", "read x < go"]);
-        stage.value("job");
+        let holder = behind(&fixture, &proxy, &["--ttl", "9s", "--report", "report", "-c", "read x < go"]);
+        fixture.value("job");
         // The worst time for a cut to begin is just before the renewal, 3 s after the grant.
         sleep((held + Duration::from_millis(2_800)).left());
         proxy.set(to_server, to_client);
         sleep(time);
         proxy.set(Way::Open, Way::Open);
-        await_renewal(&stage);
-        stage.go();
+        await_renewal(&fixture);
+        fixture.go();
         holder.done().is(0, "");
-        let report = stage.report();
+        let report = fixture.report();
         assert_eq!((&report["outcome"], &report["why"]), (&"ran".into(), &Value::Null), "{report}");
-        assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
+        assert!(!fixture.redis::<bool>(&["EXISTS", "job"]));
     });
 }
 
@@ -130,27 +130,27 @@ fn long_a_cut_just_below_the_tolerance_is_not_noticed() {
 /// The first of two waiters loses its connection as the key is released. Returns how long it took to start, and the
 /// order in which the two ran.
 fn release_to_a_dead_connection() -> (Duration, Vec<String>) {
-    let stage = Fixture::new();
-    let proxy = Proxy::before(stage.server().port());
-    let holder = stage.holder_until_go(&[]);
-    let first = behind(&stage, &proxy, &["--", "sh", "-c", "echo first >> order; echo in > in"]);
-    stage.waiting("job", 1);
-    let second = stage.waiter("job", 2, &["--", "sh", "-c", "echo second >> order"]);
-    until("both listen", || stage.server().listeners() == 3);
+    let fixture = Fixture::new();
+    let proxy = Proxy::before(fixture.server().port());
+    let holder = fixture.holder_until_go(&[]);
+    let first = behind(&fixture, &proxy, &["--", "sh", "-c", "echo first >> order; echo in > in"]);
+    fixture.waiting("job", 1);
+    let second = fixture.waiter("job", 2, &["--", "sh", "-c", "echo second >> order"]);
+    until("both listen", || fixture.server().listeners() == 3);
     proxy.set(Way::Lost, Way::Lost);
-    until("the line is dead", || stage.server().listeners() <= 3);
-    stage.go();
+    until("the connection is dead", || fixture.server().listeners() <= 3);
+    fixture.go();
     let freed = BootInstant::now();
     // Later connections work again.
     sleep(Duration::from_millis(50));
     proxy.set(Way::Open, Way::Open);
-    stage.written("in");
+    fixture.written("in");
     let took = BootInstant::now().since(freed);
 
     for run in [holder, first, second] {
         run.done().code(0);
     }
-    (took, stage.lines("order"))
+    (took, fixture.lines("order"))
 }
 
 /// A stall may cost the waiter its window, so one quick try is enough.
@@ -164,46 +164,46 @@ fn a_connection_that_dies_during_a_wait_costs_a_refresh_and_no_place() {
 
 #[test]
 fn a_holder_whose_connection_broke_still_notices_force_release_at_once() {
-    let stage = Fixture::new();
-    let proxy = Proxy::before(stage.server().port());
+    let fixture = Fixture::new();
+    let proxy = Proxy::before(fixture.server().port());
     let line = "trap 'echo TERM > got; exit 0' TERM; echo in > in; while :; do sleep 0.05; done";
-    let holder = behind(&stage, &proxy, &["--ttl", "10m", "--", "sh", "-c", line]);
-    stage.written("in");
-    until("it listens", || stage.server().listeners() == 1);
+    let holder = behind(&fixture, &proxy, &["--ttl", "10m", "--", "sh", "-c", line]);
+    fixture.written("in");
+    until("it listens", || fixture.server().listeners() == 1);
     proxy.cut();
     let asked = BootInstant::now();
-    stage.rlock(["force-release", "job", "--yes"]).done().code(0);
+    fixture.rlock(["force-release", "job", "--yes"]).done().code(0);
     let took = BootInstant::now().since(asked);
     assert!(took < Duration::from_secs(10), "the holder noticed after {took:?}");
-    assert_eq!(stage.written("got"), "TERM");
+    assert_eq!(fixture.written("got"), "TERM");
     holder.done().code(79);
 }
 
 /// With a store timeout of a second, each command must give up within `limit`.
 fn gives_up_on_a_server_that_drips(limit: Duration) {
-    let stage = Fixture::new();
-    let proxy = Proxy::before(stage.server().port());
+    let fixture = Fixture::new();
+    let proxy = Proxy::before(fixture.server().port());
     for way in [Way::Drip(Duration::from_millis(30)), Way::Held, Way::Lost] {
         proxy.set(Way::Open, way);
         for args in [&["run", "-k", "job", "-n", "--", "touch", "ran"][..], &["run", "-k", "job", "--", "touch", "ran"]]
         {
             let began = BootInstant::now();
             let args = [&args[..3], &["--store-timeout", "1s"], &args[3..]].concat();
-            stage.rlock(args).env("RLOCK_URL", proxy.url()).done().says(69, &["did not answer in time", "tried for"]);
+            fixture.rlock(args).env("RLOCK_URL", proxy.url()).done().says(69, &["did not answer in time", "tried for"]);
             let took = BootInstant::now().since(began);
             assert!(took < limit, "{way:?}: it took {took:?}");
         }
         for command in ["inspect", "ttl"] {
             let args = [command, "job", "--store-timeout", "1s"];
             let began = BootInstant::now();
-            stage.rlock(args).env("RLOCK_URL", proxy.url()).done().says(69, &["did not answer in time"]);
+            fixture.rlock(args).env("RLOCK_URL", proxy.url()).done().says(69, &["did not answer in time"]);
             assert!(BootInstant::now().since(began) < limit);
         }
     }
-    assert!(!stage.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
     proxy.set(Way::Open, Way::Open);
-    until("no claim remains", || !stage.redis::<bool>(&["EXISTS", "job"]));
-    assert!(stage.server().calls("evalsha") > 0);
+    until("no claim remains", || !fixture.redis::<bool>(&["EXISTS", "job"]));
+    assert!(fixture.server().calls("evalsha") > 0);
 }
 
 #[test]
@@ -223,11 +223,11 @@ fn long_a_server_that_drips_is_69_within_700_ms_of_the_store_timeout() {
 fn a_ttl_too_short_for_the_latency_warns_once_but_a_single_slow_reply_does_not() {
     let slow = Way::Slow(Duration::from_millis(70));
     in_parallel([true, false], |always| {
-        let stage = Fixture::new();
-        let proxy = Proxy::before(stage.server().port());
+        let fixture = Fixture::new();
+        let proxy = Proxy::before(fixture.server().port());
         proxy.set(slow, slow);
-        let run = behind(&stage, &proxy, &["--ttl", "12s", "--", "sh", "-c", "echo in > in; sleep 15"]);
-        stage.written("in");
+        let run = behind(&fixture, &proxy, &["--ttl", "12s", "--", "sh", "-c", "echo in > in; sleep 15"]);
+        fixture.written("in");
         if !always {
             proxy.set(Way::Open, Way::Open);
         }

@@ -31,8 +31,8 @@ fn everywhere(servers: &[Server]) {
     promptly("all servers have the claim", || servers.iter().all(|server| lease(server).is_some()));
 }
 
-fn redis(server: &Server, words: &[&str]) {
-    redis::Cmd::new().arg(words).exec(&mut server.connect()).unwrap();
+fn redis(server: &Server, args: &[&str]) {
+    redis::Cmd::new().arg(args).exec(&mut server.connect()).unwrap();
 }
 
 /// A proxy for each server, and the URL through them.
@@ -52,7 +52,7 @@ fn shortages(mut done: Done) -> (String, Done) {
 
 /// Five servers, of which `count` fail just after a renewal.
 struct Outage {
-    stage: Fixture<Quorum<5>>,
+    fixture: Fixture<Quorum<5>>,
     proxies: Vec<Proxy>,
     holder: Running,
     /// The end of the last lease that all five have.
@@ -62,27 +62,27 @@ struct Outage {
 impl Outage {
     /// The command must write `started`.
     fn begin(count: usize, fault: Fault, args: &[&str], started: &str) -> Self {
-        let mut stage = Fixture::<Quorum<5>>::new();
-        let (proxies, url) = proxied(stage.place.servers());
-        stage.fifo("go");
-        let holder = stage.run("job", args).env("RLOCK_URL", url).start();
-        everywhere(stage.place.servers());
-        stage.written(started);
-        let first = lease(&stage.place.servers()[4]);
-        let end_ms = until("it is renewed", || lease(&stage.place.servers()[4]).filter(|end| Some(*end) > first));
-        for (server, proxy) in stage.place.servers_mut().iter_mut().zip(&proxies).take(count) {
+        let mut fixture = Fixture::<Quorum<5>>::new();
+        let (proxies, url) = proxied(fixture.place.servers());
+        fixture.fifo("go");
+        let holder = fixture.run("job", args).env("RLOCK_URL", url).start();
+        everywhere(fixture.place.servers());
+        fixture.written(started);
+        let first = lease(&fixture.place.servers()[4]);
+        let end_ms = until("it is renewed", || lease(&fixture.place.servers()[4]).filter(|end| Some(*end) > first));
+        for (server, proxy) in fixture.place.servers_mut().iter_mut().zip(&proxies).take(count) {
             match fault {
                 Fault::Killed => server.stop(),
                 Fault::Frozen => server.freeze(),
                 Fault::CutOff => proxy.set(Way::Lost, Way::Lost),
             }
         }
-        Self { stage, proxies, holder, end_ms }
+        Self { fixture, proxies, holder, end_ms }
     }
 
     /// The processes whose pids are in these files must be dead when the lease ends.
     fn ends_the_command(self, files: &[&str]) {
-        let pids: Vec<_> = files.iter().map(|name| self.stage.written(name)).collect();
+        let pids: Vec<_> = files.iter().map(|name| self.fixture.written(name)).collect();
         until("the lease is over", || rlock::clock::wall_ms() >= self.end_ms);
         assert!(!pids.iter().any(|pid| is_alive(pid)));
         assert!(self.holder.done().code(79).stderr.contains("no majority of 5 servers"));
@@ -95,15 +95,15 @@ const FAULTS: [Fault; 3] = [Fault::Killed, Fault::Frozen, Fault::CutOff];
 fn losing_two_of_five_disturbs_nothing() {
     in_parallel(FAULTS, |fault| {
         let args = ["--ttl", "6s", "-c", "echo > began; read x < go"];
-        let Outage { stage, proxies, holder, end_ms } = Outage::begin(2, fault, &args, "began");
-        until("that lease is over", || lease(&stage.place.servers()[4]) > Some(end_ms + 6000));
-        shortages(stage.run("job", &["-n", "true"]).done()).1.says(75, &["is held by"]);
-        stage.go();
+        let Outage { fixture, proxies, holder, end_ms } = Outage::begin(2, fault, &args, "began");
+        until("that lease is over", || lease(&fixture.place.servers()[4]) > Some(end_ms + 6000));
+        shortages(fixture.run("job", &["-n", "true"]).done()).1.says(75, &["is held by"]);
+        fixture.go();
         let (warnings, rest) = shortages(holder.done());
         rest.is(0, "");
         let named: Vec<_> = proxies.iter().map(|proxy| warnings.matches(&(proxy.url() + " ")).count()).collect();
         assert!(named == [1, 1, 0, 0, 0] || !matches!(fault, Fault::Killed), "{warnings}");
-        shortages(stage.run("job", &["-n", "true"]).done()).1.is(0, "");
+        shortages(fixture.run("job", &["-n", "true"]).done()).1.is(0, "");
     });
 }
 
@@ -128,13 +128,13 @@ fn long_losing_three_of_five_kills_a_stubborn_tree_before_its_lease() {
 #[ignore = "slow: takes 20 s"]
 fn ten_contenders_all_get_their_turn() {
     for frozen in [0, 2] {
-        let stage = Fixture::<Quorum<5>>::new();
-        let servers = stage.place.servers();
-        let starter = stage.starter();
+        let fixture = Fixture::<Quorum<5>>::new();
+        let servers = fixture.place.servers();
+        let starter = fixture.starter();
         let turns = kit::env_number("RLOCK_TURNS").unwrap_or(3);
         servers[..frozen].iter().for_each(Server::freeze);
         // With a limit, each vote and each write-back reads the uptime, which the server counts.
-        let url = stage.place.bare_url() + "?quorum-max-ttl=6s";
+        let url = fixture.place.bare_url() + "?quorum-max-ttl=6s";
         let args = ["-q", "--ttl", "6s", "-c", GUARDED];
         let run = || shortages(starter.run("job", &args).env("RLOCK_URL", &url).done()).1.is(0, "");
         run();
@@ -142,17 +142,17 @@ fn ten_contenders_all_get_their_turn() {
         in_parallel(0..10, |_| (0..turns).for_each(|_| run()));
         let tries = (servers[4].calls("info") - before).saturating_sub(10 * turns);
         println!("{frozen} frozen: {tries} tries for {} grants", 10 * turns);
-        let tokens: Vec<u64> = stage.lines("tokens").iter().map(|line| line.parse().expect(line)).collect();
+        let tokens: Vec<u64> = fixture.lines("tokens").iter().map(|line| line.parse().expect(line)).collect();
         assert!(tokens.len() as u64 == 10 * turns + 1 && tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
     }
 }
 
 #[test]
 fn of_several_that_do_not_wait_exactly_one_wins() {
-    let stage = Fixture::<Quorum<3>>::new();
-    stage.place.servers()[0].freeze();
+    let fixture = Fixture::<Quorum<3>>::new();
+    fixture.place.servers()[0].freeze();
     for name in ["a", "b", "c", "d"] {
-        let runs = [(); 6].map(|()| stage.rlock(["acquire", "-n", "-k", name]).start());
+        let runs = [(); 6].map(|()| fixture.rlock(["acquire", "-n", "-k", name]).start());
         let mut codes = runs.map(|run| run.done().status.code().unwrap());
         codes.sort_unstable();
         assert_eq!(codes, [0, 75, 75, 75, 75, 75]);
@@ -161,26 +161,26 @@ fn of_several_that_do_not_wait_exactly_one_wins() {
 
 #[test]
 fn a_frozen_server_finds_the_release_when_it_thaws() {
-    let stage = Fixture::<Quorum<3>>::new();
-    let holder = stage.holder_until_go(&[]);
-    let servers = stage.place.servers();
+    let fixture = Fixture::<Quorum<3>>::new();
+    let holder = fixture.holder_until_go(&[]);
+    let servers = fixture.place.servers();
     everywhere(servers);
     servers[0].freeze();
-    stage.go();
+    fixture.go();
     holder.done().is(0, "");
-    stage.run("job", &["-n", "true"]).done().is(0, "");
+    fixture.run("job", &["-n", "true"]).done().is(0, "");
     servers[0].thaw();
     promptly("no server has the claim", || servers.iter().all(|server| on(server).is_free()));
 }
 
 #[test]
 fn a_distant_server_outvotes_a_leftover() {
-    let stage = Fixture::<Quorum<3>>::new();
-    let (proxies, url) = proxied(stage.place.servers());
+    let fixture = Fixture::<Quorum<3>>::new();
+    let (proxies, url) = proxied(fixture.place.servers());
     let slow = Way::Slow(Duration::from_millis(40));
-    redis(&stage.place.servers()[0], &["SET", "job", "leftover"]);
+    redis(&fixture.place.servers()[0], &["SET", "job", "leftover"]);
     proxies[2].set(slow, slow);
-    stage.run("job", &["-qn", "true"]).env("RLOCK_URL", url).done().is(0, "");
+    fixture.run("job", &["-qn", "true"]).env("RLOCK_URL", url).done().is(0, "");
 }
 
 /// Waits until this server has seen `count` more renewals.
@@ -194,27 +194,27 @@ fn renewals(server: &Server, count: usize) {
 #[test]
 #[ignore = "slow: takes 10 s"]
 fn a_distant_server_stands_in_for_a_near_one() {
-    let mut stage = Fixture::<Quorum<3>>::new();
+    let mut fixture = Fixture::<Quorum<3>>::new();
     // A round trip of 500 ms, where a try among the near servers gets 6 s / 15 = 400 ms.
-    let (proxies, url) = proxied(stage.place.servers());
+    let (proxies, url) = proxied(fixture.place.servers());
     let slow = Way::Slow(Duration::from_millis(250));
     proxies[2].set(slow, slow);
-    stage.fifo("go");
-    let mut holder = stage.run("job", &["--ttl", "6s", "-c", "read x < go"]).env("RLOCK_URL", url).start();
-    let end_ms = until("the distant server has the claim", || lease(&stage.place.servers()[2]));
-    stage.place.servers_mut()[0].stop();
+    fixture.fifo("go");
+    let mut holder = fixture.run("job", &["--ttl", "6s", "-c", "read x < go"]).env("RLOCK_URL", url).start();
+    let end_ms = until("the distant server has the claim", || lease(&fixture.place.servers()[2]));
+    fixture.place.servers_mut()[0].stop();
     until("that lease is over", || rlock::clock::wall_ms() > end_ms);
     assert!(!holder.is_over(), "{}", holder.done().stderr);
-    stage.go();
+    fixture.go();
     holder.done().code(0);
 }
 
 #[test]
 #[ignore = "slow: takes 15 s"]
 fn a_frozen_server_does_not_use_up_the_descriptors() {
-    let stage = Fixture::<Quorum<3>>::new();
-    let holder = stage.holder_until_go(&["--ttl", "6s"]);
-    let servers = stage.place.servers();
+    let fixture = Fixture::<Quorum<3>>::new();
+    let holder = fixture.holder_until_go(&["--ttl", "6s"]);
+    let servers = fixture.place.servers();
     let descriptors = || std::fs::read_dir(format!("/proc/{}/fd", holder.pid())).unwrap().count();
     renewals(&servers[1], 2);
     let healthy = descriptors();
@@ -222,7 +222,7 @@ fn a_frozen_server_does_not_use_up_the_descriptors() {
     renewals(&servers[1], 5);
     // Two that are kept, one that listened and one that renews, in place of two.
     promptly("few descriptors are open", || descriptors() <= healthy + 2);
-    stage.go();
+    fixture.go();
     holder.done().code(0);
     servers[0].thaw();
     promptly("the release has arrived", || {
@@ -233,62 +233,63 @@ fn a_frozen_server_does_not_use_up_the_descriptors() {
 
 #[test]
 fn a_claim_acquired_on_a_bare_majority_survives_the_loss_of_a_server() {
-    let mut stage = Fixture::<Quorum<3>>::new();
-    stage.place.servers_mut()[0].stop();
+    let mut fixture = Fixture::<Quorum<3>>::new();
+    fixture.place.servers_mut()[0].stop();
     let [renewed, adopted, overtaken] =
-        ["a", "b", "c"].map(|name| stage.rlock(["acquire", "-k", name]).done().code(0).stdout);
-    stage.place.servers_mut()[0].restart();
-    stage.place.servers()[1].freeze();
-    stage.rlock(["renew", "--store-timeout", "20s", renewed.trim()]).done().is(0, "");
-    stage.run("b", &["-n", "true"]).env("RLOCK_CLAIM", adopted.trim()).done().is(0, "");
+        ["a", "b", "c"].map(|name| fixture.rlock(["acquire", "-k", name]).done().code(0).stdout);
+    fixture.place.servers_mut()[0].restart();
+    fixture.place.servers()[1].freeze();
+    fixture.rlock(["renew", "--store-timeout", "20s", renewed.trim()]).done().is(0, "");
+    fixture.run("b", &["-n", "true"]).env("RLOCK_CLAIM", adopted.trim()).done().is(0, "");
     // A later token on the server that lacks the claim: another may have held the key.
-    stage.run("c", &["true"]).env("RLOCK_URL", stage.place.servers()[0].url()).done().is(0, "");
-    stage.rlock(["renew", "--store-timeout", "1s", overtaken.trim()]).done().code(69);
+    fixture.run("c", &["true"]).env("RLOCK_URL", fixture.place.servers()[0].url()).done().is(0, "");
+    fixture.rlock(["renew", "--store-timeout", "1s", overtaken.trim()]).done().code(69);
 }
 
 #[test]
 #[ignore = "slow: takes 10 s"]
 fn new_servers_sit_out_and_say_so() {
-    let stage = Fixture::<Quorum<3>>::new();
-    let url = stage.place.bare_url();
-    let run = |wait| stage.run("job", &["-q", wait, "--store-timeout", "2s", "true"]).env("RLOCK_URL", &url).done();
+    let fixture = Fixture::<Quorum<3>>::new();
+    let url = fixture.place.bare_url();
+    let run = |wait| fixture.run("job", &["-q", wait, "--store-timeout", "2s", "true"]).env("RLOCK_URL", &url).done();
     run("-n").says(69, &["has just started", "add ?quorum-max-ttl=0"]);
     run("-w3").says(69, &["has just started", "add ?quorum-max-ttl=0"]);
-    stage.place.servers().iter().for_each(|server| redis(server, &["ACL", "SETUSER", "default", "-info"]));
+    fixture.place.servers().iter().for_each(|server| redis(server, &["ACL", "SETUSER", "default", "-info"]));
     run("-w60").says(77, &["ACL SETUSER default +info"]);
-    stage.run("job", &["true"]).done().is(0, "");
+    fixture.run("job", &["true"]).done().is(0, "");
 }
 
 #[test]
 #[ignore = "slow: takes 25 s"]
 fn a_sit_out_counts_against_the_wait_but_a_dead_majority_does_not() {
-    let mut stage = Fixture::<Quorum<3>>::new();
-    let url = stage.place.bare_url() + "?quorum-max-ttl=8s";
-    let starter = stage.starter();
+    let mut fixture = Fixture::<Quorum<3>>::new();
+    let url = fixture.place.bare_url() + "?quorum-max-ttl=8s";
+    let starter = fixture.starter();
     let options = ["-q", "-w", "10m", "--ttl", "8s", "--store-timeout", "3s", "true"];
     let run = || starter.run("job", &options).env("RLOCK_URL", &url).done();
     run().is(0, "");
     // One has a vote, one sits out and one is dead.
-    stage.place.servers_mut()[1].restart();
-    stage.place.servers_mut()[2].stop();
+    fixture.place.servers_mut()[1].restart();
+    fixture.place.servers_mut()[2].stop();
     shortages(run()).1.is(0, "");
-    stage.place.servers_mut()[1].restart();
-    stage.place.servers_mut()[0].stop();
+    fixture.place.servers_mut()[1].restart();
+    fixture.place.servers_mut()[0].stop();
     run().says(69, &["no majority", "cannot be reached"]);
 }
 
 #[test]
 fn a_short_run_names_a_dead_minority_in_one_line() {
-    let mut stage = Fixture::<Quorum<5>>::new();
-    stage.place.servers_mut()[..2].iter_mut().for_each(Server::stop);
+    let mut fixture = Fixture::<Quorum<5>>::new();
+    fixture.place.servers_mut()[..2].iter_mut().for_each(Server::stop);
     for command in [&["run", "-nk", "job", "true"][..], &["acquire", "-sk", "job"]] {
         // No run waits for a minority, so on a busy host one may end before it has heard from them.
         let warning = until("a run names both", || {
-            let (warnings, rest) = shortages(stage.rlock(command).done().code(0));
+            let (warnings, rest) = shortages(fixture.rlock(command).done().code(0));
             assert_eq!(rest.stderr, "");
             warnings.contains("2 servers short").then_some(warnings)
         });
-        let named = stage.place.servers().iter().map(|server| warning.contains(&(server.url() + " cannot be reached")));
+        let named =
+            fixture.place.servers().iter().map(|server| warning.contains(&(server.url() + " cannot be reached")));
         assert_eq!((warning.lines().count(), named.collect()), (1, vec![true, true, false, false, false]), "{warning}");
     }
 }
@@ -296,82 +297,82 @@ fn a_short_run_names_a_dead_minority_in_one_line() {
 #[test]
 #[ignore = "slow: takes 10 s"]
 fn a_slow_minority_is_not_named_but_one_that_stays_silent_is() {
-    let stage = Fixture::<Quorum<5>>::new();
-    let servers = stage.place.servers();
+    let fixture = Fixture::<Quorum<5>>::new();
+    let servers = fixture.place.servers();
     let (proxies, url) = proxied(servers);
     proxies[0].set(Way::Slow(Duration::from_millis(50)), Way::Open);
     servers[1].freeze();
-    stage.run("job", &["-n", "true"]).env("RLOCK_URL", &url).done().is(0, "");
+    fixture.run("job", &["-n", "true"]).env("RLOCK_URL", &url).done().is(0, "");
     let script = r#""$R" run -k job --ttl 9s -c 'until [ -s err ]; do sleep 0.05; done' 2> err"#;
-    stage.through("sh", &["-c", script]).env("RLOCK_URL", &url).done().is(0, "");
+    fixture.through("sh", &["-c", script]).env("RLOCK_URL", &url).done().is(0, "");
     let warning = format!("rlock: the quorum is one server short: {} did not answer in time", proxies[1].url());
-    assert_eq!(stage.lines("err"), [warning]);
+    assert_eq!(fixture.lines("err"), [warning]);
 }
 
 #[test]
 #[ignore = "slow: takes 10 s"]
 fn restarted_servers_take_the_holder_back_and_elect_no_rival() {
-    let mut stage = Fixture::<Quorum<3>>::new();
-    let url = stage.place.bare_url() + "?quorum-max-ttl=9s";
-    let starter = stage.starter();
+    let mut fixture = Fixture::<Quorum<3>>::new();
+    let url = fixture.place.bare_url() + "?quorum-max-ttl=9s";
+    let starter = fixture.starter();
     let run = |args: &[&str]| starter.run("job", &[&["-q", "--ttl", "9s"], args].concat()).env("RLOCK_URL", &url);
-    stage.fifo("go");
+    fixture.fifo("go");
     let holder = run(&["-c", "echo > began; read x < go"]).start();
-    stage.written("began");
-    stage.place.servers_mut()[..2].iter_mut().for_each(Server::restart);
+    fixture.written("began");
+    fixture.place.servers_mut()[..2].iter_mut().for_each(Server::restart);
     run(&["-n", "true"]).done().says(75, &["is held by"]);
-    everywhere(stage.place.servers());
-    stage.go();
+    everywhere(fixture.place.servers());
+    fixture.go();
     // It may have caught a server while that was down.
     shortages(holder.done()).1.is(0, "");
 }
 
 #[test]
 fn renew_copies_an_acquired_claim_to_a_server_that_lacks_it() {
-    let mut stage = Fixture::<Quorum<3>>::new();
-    stage.place.servers_mut()[0].stop();
-    let claim = stage.rlock(["acquire", "-k", "job"]).done().code(0).stdout;
-    stage.place.servers_mut()[0].restart();
-    stage.rlock(["renew", claim.trim()]).done().is(0, "");
-    everywhere(stage.place.servers());
-    stage.run("job", &["-n", "true"]).env("RLOCK_CLAIM", claim.trim()).done().is(0, "");
-    stage.rlock(["release", claim.trim()]).done().is(0, "");
-    promptly("no server has the claim", || stage.place.servers().iter().all(|server| on(server).is_free()));
+    let mut fixture = Fixture::<Quorum<3>>::new();
+    fixture.place.servers_mut()[0].stop();
+    let claim = fixture.rlock(["acquire", "-k", "job"]).done().code(0).stdout;
+    fixture.place.servers_mut()[0].restart();
+    fixture.rlock(["renew", claim.trim()]).done().is(0, "");
+    everywhere(fixture.place.servers());
+    fixture.run("job", &["-n", "true"]).env("RLOCK_CLAIM", claim.trim()).done().is(0, "");
+    fixture.rlock(["release", claim.trim()]).done().is(0, "");
+    promptly("no server has the claim", || fixture.place.servers().iter().all(|server| on(server).is_free()));
 }
 
 #[test]
 fn every_kind_of_run_works_without_one_server() {
-    let stage = Fixture::<Quorum<3>>::new();
-    stage.place.servers()[1].freeze();
-    let reader = stage.holder_until_go(&["-s"]);
-    stage.run("job", &["-ns", "true"]).done().is(0, "");
-    stage.run("job", &["-qw", "0.3", "-k", "a", "true"]).done().says(75, &["`job`", "gave up"]);
+    let fixture = Fixture::<Quorum<3>>::new();
+    fixture.place.servers()[1].freeze();
+    let reader = fixture.holder_until_go(&["-s"]);
+    fixture.run("job", &["-ns", "true"]).done().is(0, "");
+    fixture.run("job", &["-qw", "0.3", "-k", "a", "true"]).done().says(75, &["`job`", "gave up"]);
     let rlock = kit::binary().display().to_string();
-    let set = stage.run("job", &["-q", "-k", "a", "--", &rlock, "run", "-nk", "a", "true"]).start();
-    stage.held("a");
-    stage.go();
+    let set = fixture.run("job", &["-q", "-k", "a", "--", &rlock, "run", "-nk", "a", "true"]).start();
+    fixture.held("a");
+    fixture.go();
     reader.done().is(0, "");
     set.done().is(0, "");
-    stage.run("quorum:kept", &["-q", "--local-first", "true"]).done().is(0, "");
-    stage.run("quorum:kept", &["--hold-at-least", "1m", "true"]).done().is(0, "");
-    assert_eq!(stage.keys(), ["quorum:kept"]);
+    fixture.run("quorum:kept", &["-q", "--local-first", "true"]).done().is(0, "");
+    fixture.run("quorum:kept", &["--hold-at-least", "1m", "true"]).done().is(0, "");
+    assert_eq!(fixture.keys(), ["quorum:kept"]);
 }
 
 #[test]
-fn the_commands_that_look_show_every_server() {
-    let mut stage = Fixture::<Quorum<5>>::new();
-    stage.place.servers_mut()[0].stop();
-    let servers = stage.place.servers();
+fn the_commands_that_inspect_show_every_server() {
+    let mut fixture = Fixture::<Quorum<5>>::new();
+    fixture.place.servers_mut()[0].stop();
+    let servers = fixture.place.servers();
     redis(&servers[1], &["SET", "job", "other"]);
-    let holder = stage.holder("job", &["-c", OBEYS]);
-    stage.written("pid");
-    assert!(stage.rlock(["list"]).done().stdout.ends_with("unknown,foreign,held,held,held\n"));
+    let holder = fixture.holder("job", &["-c", OBEYS]);
+    fixture.written("pid");
+    assert!(fixture.rlock(["list"]).done().stdout.ends_with("unknown,foreign,held,held,held\n"));
     for command in ["inspect", "ttl"] {
-        let json = stage.rlock([command, "--json", "job"]).done().code(0).json().remove(0);
+        let json = fixture.rlock([command, "--json", "job"]).done().code(0).json().remove(0);
         assert_eq!([0, 1, 4].map(|at| &json["servers"][at]["state"]), ["unknown", "foreign", "held"]);
     }
-    for words in [&["inspect", "job"][..], &["ttl", "job"], &["force-release", "--yes", "-w", "5", "job"]] {
-        let done = stage.rlock(words).done().code(0);
+    for args in [&["inspect", "job"][..], &["ttl", "job"], &["force-release", "--yes", "-w", "5", "job"]] {
+        let done = fixture.rlock(args).done().code(0);
         let text = done.stdout + &done.stderr;
         assert!(servers.iter().all(|server| text.contains(&(server.url() + ": "))), "{text}");
     }
@@ -380,24 +381,24 @@ fn the_commands_that_look_show_every_server() {
 
 #[test]
 fn a_foreign_lock_on_a_majority_is_respected_and_can_be_removed() {
-    let stage = Fixture::<Quorum<3>>::new();
-    stage.place.servers()[1..].iter().for_each(|server| redis(server, &["SET", "job", "other"]));
-    stage.run("job", &["-n", "true"]).done().says(75, &["another program"]);
-    let waiter = stage.run("job", &["-q", "true"]).start();
-    stage.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
+    let fixture = Fixture::<Quorum<3>>::new();
+    fixture.place.servers()[1..].iter().for_each(|server| redis(server, &["SET", "job", "other"]));
+    fixture.run("job", &["-n", "true"]).done().says(75, &["another program"]);
+    let waiter = fixture.run("job", &["-q", "true"]).start();
+    fixture.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
     waiter.done().is(0, "");
 }
 
 #[test]
 fn a_minority_that_refuses_the_login_is_warned_of() {
-    let stage = Fixture::<Quorum<3>>::new();
-    redis(&stage.place.servers()[0], &["CONFIG", "SET", "requirepass", "x"]);
+    let fixture = Fixture::<Quorum<3>>::new();
+    redis(&fixture.place.servers()[0], &["CONFIG", "SET", "requirepass", "x"]);
     let holder =
-        stage.through("sh", &["-c", r#""$R" run -k job --ttl 6s -c 'until [ -s err ]; do sleep 0.05; done' 2> err"#]);
+        fixture.through("sh", &["-c", r#""$R" run -k job --ttl 6s -c 'until [ -s err ]; do sleep 0.05; done' 2> err"#]);
     holder.done().is(0, "");
-    assert!(matches!(&stage.lines("err")[..], [line] if line.contains("wants a login")));
-    redis(&stage.place.servers()[1], &["CONFIG", "SET", "requirepass", "x"]);
-    stage.run("job", &["true"]).done().says(77, &["wants a login"]);
+    assert!(matches!(&fixture.lines("err")[..], [line] if line.contains("wants a login")));
+    redis(&fixture.place.servers()[1], &["CONFIG", "SET", "requirepass", "x"]);
+    fixture.run("job", &["true"]).done().says(77, &["wants a login"]);
 }
 
 #[test]

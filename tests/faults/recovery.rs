@@ -15,8 +15,8 @@ use self::round::{Round, Tally, repeat};
 const KEYS: [&str; 4] = ["{job}0", "{job}1", "{job}2", "{job}3"];
 
 /// Starts an exclusive holder on each key.
-fn holders<P: Place>(stage: &Fixture<P>) -> Round {
-    let mut round = Round::new(stage);
+fn holders<P: Place>(fixture: &Fixture<P>) -> Round {
+    let mut round = Round::new(fixture);
     for key in KEYS {
         round.hold(key, &[], "-x", key);
     }
@@ -32,33 +32,33 @@ fn rivals(round: &mut Round) {
 }
 
 /// Kills the server, and starts it without its data a second later.
-fn crash(stage: &mut crate::Fixture) {
+fn crash(fixture: &mut crate::Fixture) {
     // A holder tries again no sooner than a second after its grant, which would be just as the server is back.
     thread::sleep(Duration::from_secs(1));
-    stage.stop();
+    fixture.stop();
     thread::sleep(Duration::from_secs(1));
-    stage.restart();
+    fixture.restart();
 }
 
-fn flush(stage: &mut crate::Fixture) {
-    stage.redis::<()>(&["FLUSHALL"]);
+fn flush(fixture: &mut crate::Fixture) {
+    fixture.redis::<()>(&["FLUSHALL"]);
 }
 
 fn with_waiters(fault: fn(&mut crate::Fixture)) -> Tally {
-    let mut stage = crate::Fixture::single();
-    let mut round = holders(&stage);
+    let mut fixture = crate::Fixture::single();
+    let mut round = holders(&fixture);
     rivals(&mut round);
-    round.await_waiters(stage.server());
-    fault(&mut stage);
-    round.finish(stage.server())
+    round.await_waiters(fixture.server());
+    fault(&mut fixture);
+    round.finish(fixture.server())
 }
 
 fn restart_before_new_runs() -> Tally {
-    let mut stage = crate::Fixture::single();
-    let mut round = holders(&stage);
-    crash(&mut stage);
+    let mut fixture = crate::Fixture::single();
+    let mut round = holders(&fixture);
+    crash(&mut fixture);
     rivals(&mut round);
-    round.finish(stage.server())
+    round.finish(fixture.server())
 }
 
 /// Fills the cache with keys that have a TTL, until each of the locks has been evicted.
@@ -89,12 +89,12 @@ fn turn_over(server: &Server) {
 
 fn eviction() -> Tally {
     let config = ["maxmemory 4mb", "maxmemory-policy volatile-lru", "notify-keyspace-events Ke"];
-    let stage = crate::Fixture::on(Server::with(&config));
-    let mut round = holders(&stage);
-    turn_over(stage.server());
+    let fixture = crate::Fixture::on(Server::with(&config));
+    let mut round = holders(&fixture);
+    turn_over(fixture.server());
     rivals(&mut round);
-    turn_over(stage.server());
-    round.finish(stage.server())
+    turn_over(fixture.server());
+    round.finish(fixture.server())
 }
 
 fn promoted<'a>(replicas: &[&'a Server]) -> &'a Server {
@@ -104,10 +104,10 @@ fn promoted<'a>(replicas: &[&'a Server]) -> &'a Server {
 /// The master dies, and its replicas know nothing of the locks. Half of the rivals wait already; the others arrive
 /// after the promotion.
 fn lagging_replica<P: Place>(place: P, servers: fn(&mut P) -> &mut [Server], replicas: [usize; 2]) -> Tally {
-    let mut stage = Fixture::at(place);
-    servers(&mut stage.place)[0].cut_replicas();
-    let mut round = holders(&stage);
-    let servers = servers(&mut stage.place);
+    let mut fixture = Fixture::at(place);
+    servers(&mut fixture.place)[0].cut_replicas();
+    let mut round = holders(&fixture);
+    let servers = servers(&mut fixture.place);
     let (early, late) = KEYS.split_at(KEYS.len() / 2);
     for key in early {
         round.contend(key, &[], "-x", key);
@@ -124,15 +124,15 @@ fn lagging_replica<P: Place>(place: P, servers: fn(&mut P) -> &mut [Server], rep
 /// The holders start just after the promotion, and their rivals once every sentinel names the new master. rlock asks
 /// the first two sentinels, so it learns nothing from a `leader` that is the third.
 fn planned_failover(leader: usize) -> Tally {
-    let stage = Fixture::<Sentinel>::new();
-    let servers = stage.place.servers();
+    let fixture = Fixture::<Sentinel>::new();
+    let servers = fixture.place.servers();
     // Otherwise the grace after the servers' start would cover the failover.
-    stage.run("other", &["-q", "--", "true"]).with_default_grace().done().code(0);
+    fixture.run("other", &["-q", "--", "true"]).with_default_grace().done().code(0);
     servers[0].await_replicas(2);
-    stage.place.fail_over_by(leader);
+    fixture.place.fail_over_by(leader);
     let master = promoted(&[&servers[1], &servers[2]]);
-    let mut round = holders(&stage);
-    until("the sentinels agree", || (0..3).all(|sentinel| stage.place.master_of(sentinel) != 0));
+    let mut round = holders(&fixture);
+    until("the sentinels agree", || (0..3).all(|sentinel| fixture.place.master_of(sentinel) != 0));
     rivals(&mut round);
     round.finish(master)
 }
@@ -162,12 +162,12 @@ fn no_command_overlaps_and_no_holder_is_stopped_in_a_failover() {
 #[test]
 fn acquire_takes_no_grant_from_a_master_that_any_sentinel_is_replacing() {
     let is_on_the_new_master = |_| {
-        let stage = Fixture::<Sentinel>::new();
-        let servers = stage.place.servers();
+        let fixture = Fixture::<Sentinel>::new();
+        let servers = fixture.place.servers();
         servers[0].await_replicas(2);
-        stage.place.fail_over_by(2);
+        fixture.place.fail_over_by(2);
         let master = promoted(&[&servers[1], &servers[2]]);
-        stage.rlock(["acquire", "-q", "-k", "job"]).done().code(0);
+        fixture.rlock(["acquire", "-q", "-k", "job"]).done().code(0);
         master.query::<bool>(&["EXISTS", "job"])
     };
     assert!((0..3).any(is_on_the_new_master));

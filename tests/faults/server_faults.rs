@@ -9,21 +9,21 @@ use serde_json::Value;
 use crate::{Fixture, await_renewal};
 
 /// Injects a fault while one run holds for 5 s and another waits; neither may notice.
-fn is_not_noticed(mut stage: Fixture, what: &str, meanwhile: impl FnOnce(&mut Fixture)) {
+fn is_not_noticed(mut fixture: Fixture, what: &str, meanwhile: impl FnOnce(&mut Fixture)) {
     let holder =
-        stage.run("job", &["--ttl", "9s", "--report", "report", "--", "sh", "-c", "echo in > in; sleep 5"]).start();
-    stage.written("in");
-    let token = token(&stage.value("job"));
-    let waiter = stage.waiter("job", 1, &["-q", "--", "sh", "-c", "echo $RLOCK_TOKEN > next"]);
-    meanwhile(&mut stage);
+        fixture.run("job", &["--ttl", "9s", "--report", "report", "--", "sh", "-c", "echo in > in; sleep 5"]).start();
+    fixture.written("in");
+    let token = token(&fixture.value("job"));
+    let waiter = fixture.waiter("job", 1, &["-q", "--", "sh", "-c", "echo $RLOCK_TOKEN > next"]);
+    meanwhile(&mut fixture);
     for done in [holder.done(), waiter.done()] {
         assert_eq!((done.status.code(), done.stderr.as_str()), (Some(0), ""), "{what}: {done:?}");
     }
-    assert!(stage.written("next").parse::<u64>().unwrap() > token, "{what}");
-    let report = stage.report();
+    assert!(fixture.written("next").parse::<u64>().unwrap() > token, "{what}");
+    let report = fixture.report();
     assert_eq!((&report["outcome"], &report["why"]), (&"ran".into(), &Value::Null), "{what}: {report}");
-    let left: Vec<String> = stage.redis(&["KEYS", "job:rlock1:[qwh]*"]);
-    assert_eq!((stage.redis::<bool>(&["EXISTS", "job"]), left), (false, vec![]), "{what}");
+    let left: Vec<String> = fixture.redis(&["KEYS", "job:rlock1:[qwh]*"]);
+    assert_eq!((fixture.redis::<bool>(&["EXISTS", "job"]), left), (false, vec![]), "{what}");
 }
 
 fn token(value: &str) -> u64 {
@@ -36,91 +36,94 @@ fn brief_server_faults_go_unnoticed() {
         let case = |what, config: &'static [&str], fault: fn(&mut Fixture)| {
             scope.spawn(move || is_not_noticed(Fixture::on(Server::with(config)), what, fault));
         };
-        case("all connections are closed repeatedly", &[], |stage| {
+        case("all connections are closed repeatedly", &[], |fixture| {
             for _ in 0..60 {
-                stage.redis::<()>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
+                fixture.redis::<()>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
                 sleep(Duration::from_millis(50));
             }
         });
-        case("the script is flushed repeatedly", &[], |stage| {
+        case("the script is flushed repeatedly", &[], |fixture| {
             for _ in 0..300 {
-                stage.redis::<()>(&["SCRIPT", "FLUSH"]);
+                fixture.redis::<()>(&["SCRIPT", "FLUSH"]);
                 sleep(Duration::from_millis(10));
             }
         });
-        case("out of memory", &[], |stage| stage.redis(&["CONFIG", "SET", "maxmemory", "1"]));
-        case("clients are paused", &[], |stage| stage.redis(&["CLIENT", "PAUSE", "2500"]));
-        case("a slow script", &["lua-time-limit 20"], |stage| {
+        case("out of memory", &[], |fixture| fixture.redis(&["CONFIG", "SET", "maxmemory", "1"]));
+        case("clients are paused", &[], |fixture| fixture.redis(&["CLIENT", "PAUSE", "2500"]));
+        case("a slow script", &["lua-time-limit 20"], |fixture| {
             let slow = "local t = redis.call('TIME')[1] + 3; while tonumber(redis.call('TIME')[1]) < t do end";
-            stage.redis::<Option<String>>(&["EVAL", slow, "0"]);
+            fixture.redis::<Option<String>>(&["EVAL", slow, "0"]);
         });
-        case("a replica for a while", &[], |stage| {
-            stage.redis::<()>(&["REPLICAOF", "127.0.0.1", &kit::free_port().to_string()]);
+        case("a replica for a while", &[], |fixture| {
+            fixture.redis::<()>(&["REPLICAOF", "127.0.0.1", &kit::free_port().to_string()]);
             sleep(Duration::from_millis(2_500));
-            stage.redis::<()>(&["REPLICAOF", "NO", "ONE"]);
+            fixture.redis::<()>(&["REPLICAOF", "NO", "ONE"]);
         });
         case("killed and restarted with its data", &["appendonly yes", "appendfsync always"], Fixture::restart);
     });
 }
 
 /// Waits until the server has refused another login or command, with this word in its log.
-fn await_refusal(stage: &Fixture, word: &str) {
-    stage.redis::<()>(&["ACL", "LOG", "RESET"]);
-    until("the holder is refused", || format!("{:?}", stage.redis::<redis::Value>(&["ACL", "LOG"])).contains(word));
+fn await_refusal(fixture: &Fixture, word: &str) {
+    fixture.redis::<()>(&["ACL", "LOG", "RESET"]);
+    until("the holder is refused", || format!("{:?}", fixture.redis::<redis::Value>(&["ACL", "LOG"])).contains(word));
 }
 
 #[test]
 fn a_briefly_revoked_permission_goes_unnoticed() {
-    let stage = Fixture::new();
-    stage.redis::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all"]);
-    stage.secret("pw", "pw");
-    let url = format!("redis://app@127.0.0.1:{}", stage.server().port());
+    let fixture = Fixture::new();
+    fixture.redis::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all"]);
+    fixture.secret("pw", "pw");
+    let url = format!("redis://app@127.0.0.1:{}", fixture.server().port());
     let login = ["--url", &url, "--password-file", "pw"];
-    stage.fifo("go");
+    fixture.fifo("go");
     let args = ["run", "-k", "job", "--ttl", "12s", "--", "sh", "-c", "echo in > in; read x < go"];
-    let holder = stage.rlock(login.iter().chain(&args)).start();
-    stage.written("in");
-    stage.redis::<()>(&["ACL", "SETUSER", "app", "-evalsha", "-eval", "-blpop"]);
-    stage.rlock(login.iter().chain(&["run", "-k", "job", "-n", "--", "true"])).done().says(77, &["app", "ACL SETUSER"]);
-    await_refusal(&stage, "evalsha");
-    stage.redis::<()>(&["ACL", "SETUSER", "app", "+@all"]);
-    await_renewal(&stage);
-    stage.go();
+    let holder = fixture.rlock(login.iter().chain(&args)).start();
+    fixture.written("in");
+    fixture.redis::<()>(&["ACL", "SETUSER", "app", "-evalsha", "-eval", "-blpop"]);
+    fixture
+        .rlock(login.iter().chain(&["run", "-k", "job", "-n", "--", "true"]))
+        .done()
+        .says(77, &["app", "ACL SETUSER"]);
+    await_refusal(&fixture, "evalsha");
+    fixture.redis::<()>(&["ACL", "SETUSER", "app", "+@all"]);
+    await_renewal(&fixture);
+    fixture.go();
     holder.done().is(0, "");
-    assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
+    assert!(!fixture.redis::<bool>(&["EXISTS", "job"]));
 }
 
 #[test]
 fn a_new_password_is_read_from_the_file_while_the_lock_is_held() {
-    let stage = Fixture::new();
-    stage.redis::<()>(&["CONFIG", "SET", "requirepass", "old"]);
-    stage.secret("pw", "old\n");
+    let fixture = Fixture::new();
+    fixture.redis::<()>(&["CONFIG", "SET", "requirepass", "old"]);
+    fixture.secret("pw", "old\n");
     let args = ["--password-file", "pw", "run", "-k", "job", "--ttl", "12s", "--"];
-    stage.fifo("go");
-    let holder = stage.rlock(args.iter().chain(&["sh", "-c", "echo in > in; read x < go"])).start();
-    stage.written("in");
-    stage.redis::<()>(&["CONFIG", "SET", "requirepass", "new"]);
-    stage.redis::<()>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
-    stage.rlock(args.iter().chain(&["true"])).done().says(77, &["refuses the login", "password file"]);
-    await_refusal(&stage, "auth");
-    stage.secret("pw", "new\n");
-    await_renewal(&stage);
-    stage.go();
+    fixture.fifo("go");
+    let holder = fixture.rlock(args.iter().chain(&["sh", "-c", "echo in > in; read x < go"])).start();
+    fixture.written("in");
+    fixture.redis::<()>(&["CONFIG", "SET", "requirepass", "new"]);
+    fixture.redis::<()>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
+    fixture.rlock(args.iter().chain(&["true"])).done().says(77, &["refuses the login", "password file"]);
+    await_refusal(&fixture, "auth");
+    fixture.secret("pw", "new\n");
+    await_renewal(&fixture);
+    fixture.go();
     holder.done().is(0, "");
-    assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
+    assert!(!fixture.redis::<bool>(&["EXISTS", "job"]));
 }
 
 /// The run must end within `slack` of its lease.
 fn a_demoted_server_ends_the_run(slack: Duration) {
-    let stage = Fixture::new();
-    let holder = stage.run("job", &["--ttl", "9s", "--", "sh", "-c", OBEYS]).start();
-    stage.written("pid");
-    let lease = Duration::from_millis(stage.redis(&["PTTL", "job"]));
+    let fixture = Fixture::new();
+    let holder = fixture.run("job", &["--ttl", "9s", "--", "sh", "-c", OBEYS]).start();
+    fixture.written("pid");
+    let lease = Duration::from_millis(fixture.redis(&["PTTL", "job"]));
     let demoted = BootInstant::now();
-    stage.redis::<()>(&["REPLICAOF", "127.0.0.1", &kit::free_port().to_string()]);
+    fixture.redis::<()>(&["REPLICAOF", "127.0.0.1", &kit::free_port().to_string()]);
     holder.done().after_a_warning().tells(79, &["`job`", "READONLY"]);
     assert!(BootInstant::now().since(demoted) < lease + slack);
-    stage.run("job", &["-n", "--store-timeout", "2s", "--", "true"]).done().says(69, &["READONLY", "server"]);
+    fixture.run("job", &["-n", "--store-timeout", "2s", "--", "true"]).done().says(69, &["READONLY", "server"]);
 }
 
 #[test]
@@ -137,12 +140,12 @@ fn long_a_demoted_server_ends_the_run_within_a_second_of_its_lease() {
 
 #[test]
 fn a_holder_restores_its_claim_at_once_after_an_empty_restart() {
-    let mut stage = Fixture::new();
-    let holder = stage.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
-    stage.written("pid");
-    let token_before = token(&stage.value("job"));
-    stage.restart();
-    let value = within(Duration::from_secs(15), || stage.redis::<Option<String>>(&["GET", "job"]));
+    let mut fixture = Fixture::new();
+    let holder = fixture.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
+    fixture.written("pid");
+    let token_before = token(&fixture.value("job"));
+    fixture.restart();
+    let value = within(Duration::from_secs(15), || fixture.redis::<Option<String>>(&["GET", "job"]));
     assert_eq!(value.map(|value| token(&value)), Some(token_before), "the next renewal is due after 200 s");
     holder.signal(Signal::SIGTERM);
     // Without a grace nothing proves that the key stayed free.
@@ -151,42 +154,42 @@ fn a_holder_restores_its_claim_at_once_after_an_empty_restart() {
 
 #[test]
 fn a_server_that_came_back_with_another_holder_stops_the_command_at_once() {
-    let mut stage = Fixture::new();
-    let holder = stage.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
-    stage.written("pid");
-    stage.server_mut().stop();
-    stage.restart();
+    let mut fixture = Fixture::new();
+    let holder = fixture.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
+    fixture.written("pid");
+    fixture.server_mut().stop();
+    fixture.restart();
     // The first writer after the restart gets the key; usually that is the test.
-    let taken: Option<String> = stage.redis(&["SET", "job", "theirs", "NX"]);
+    let taken: Option<String> = fixture.redis(&["SET", "job", "theirs", "NX"]);
     if taken.is_none() {
-        stage.redis::<()>(&["SET", "job", "theirs"]);
-        stage.redis::<()>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
+        fixture.redis::<()>(&["SET", "job", "theirs"]);
+        fixture.redis::<()>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
     }
     let lost = BootInstant::now();
     holder.done().tells(79, &["`job`", "the key is now"]);
     assert!(BootInstant::now().since(lost) < Duration::from_secs(15), "the next renewal is due after 200 s");
-    assert_eq!(stage.redis::<String>(&["GET", "job"]), "theirs");
+    assert_eq!(fixture.redis::<String>(&["GET", "job"]), "theirs");
 }
 
 #[test]
 fn force_release_now_is_noticed_at_once() {
-    let stage = Fixture::new();
-    let holder = stage.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
-    stage.written("pid");
+    let fixture = Fixture::new();
+    let holder = fixture.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
+    fixture.written("pid");
     let asked = BootInstant::now();
-    stage.rlock(["force-release", "job", "--yes", "--now"]).done().says(0, &["was held by", "two may run"]);
+    fixture.rlock(["force-release", "job", "--yes", "--now"]).done().says(0, &["was held by", "two may run"]);
     holder.done().tells(79, &["`job`"]);
     assert!(BootInstant::now().since(asked) < Duration::from_secs(15), "the next renewal is due after 200 s");
-    assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
+    assert!(!fixture.redis::<bool>(&["EXISTS", "job"]));
 }
 
 #[test]
 fn a_side_key_of_the_wrong_type_is_named() {
     for side in ["queue", "gone", "token"] {
-        let stage = Fixture::new();
-        stage.redis::<()>(&["RPUSH", &format!("job:rlock1:{side}:{{job}}"), "x"]);
-        stage.run("job", &["--", "touch", "ran"]).done().says(78, &["job:rlock1:", "WRONGTYPE", "remove"]);
-        assert!(!stage.redis::<bool>(&["EXISTS", "job"]) && !stage.path("ran").exists());
+        let fixture = Fixture::new();
+        fixture.redis::<()>(&["RPUSH", &format!("job:rlock1:{side}:{{job}}"), "x"]);
+        fixture.run("job", &["--", "touch", "ran"]).done().says(78, &["job:rlock1:", "WRONGTYPE", "remove"]);
+        assert!(!fixture.redis::<bool>(&["EXISTS", "job"]) && !fixture.path("ran").exists());
     }
 }
 
@@ -196,19 +199,19 @@ fn every_side_key_may_be_lost() {
     std::thread::scope(|scope| {
         for side in ["queue", "waiters", "holders", "token", "gone", "log"] {
             scope.spawn(move || {
-                let stage = Fixture::new();
+                let fixture = Fixture::new();
                 let line =
                     r#"exec 9>>judge; flock -n 9 || echo overlap >> bad; echo $RLOCK_TOKEN >> tokens; eval "$1""#;
                 let args = |work| ["-q", "--ttl", "6s", "--", "sh", "-c", line, "sh", work];
-                stage.fifo("go");
-                let holder = stage.holder("job", &args("read x < go"));
-                let waiters = [1, 2, 3].map(|at| stage.waiter("job", at, &args("sleep 0.2")));
+                fixture.fifo("go");
+                let holder = fixture.holder("job", &args("read x < go"));
+                let waiters = [1, 2, 3].map(|at| fixture.waiter("job", at, &args("sleep 0.2")));
                 // The losses span a renewal and the first hand-overs.
                 for round in 0..12 {
                     if round == 10 {
-                        stage.go();
+                        fixture.go();
                     }
-                    stage.redis::<()>(&["DEL", &format!("job:rlock1:{side}:{{job}}")]);
+                    fixture.redis::<()>(&["DEL", &format!("job:rlock1:{side}:{{job}}")]);
                     sleep(Duration::from_millis(250));
                 }
                 for run in waiters.into_iter().chain([holder]) {
@@ -217,10 +220,10 @@ fn every_side_key_may_be_lost() {
                     let is_excused = |line: &str| side == "gone" && line.contains("has lost the lock `job`");
                     assert!(done.stderr.lines().all(is_excused), "{side}: {done:?}");
                 }
-                assert!(!stage.path("bad").exists(), "{side}");
-                let tokens: Vec<u64> = stage.lines("tokens").iter().map(|line| line.parse().unwrap()).collect();
+                assert!(!fixture.path("bad").exists(), "{side}");
+                let tokens: Vec<u64> = fixture.lines("tokens").iter().map(|line| line.parse().unwrap()).collect();
                 assert!(tokens.len() == 4 && tokens.windows(2).all(|pair| pair[0] < pair[1]), "{side}: {tokens:?}");
-                assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
+                assert!(!fixture.redis::<bool>(&["EXISTS", "job"]));
             });
         }
     });

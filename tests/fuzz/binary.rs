@@ -5,7 +5,7 @@ use std::process::{Command, Output, Stdio};
 
 use proptest::prelude::*;
 
-use crate::replies::{Liar, Lie};
+use crate::replies::{CannedReply, FakeServer};
 use crate::{SECRET, config, mutated};
 
 /// Runs `rlock` in an otherwise empty environment.
@@ -32,7 +32,7 @@ fn lines(output: &Output) -> Vec<String> {
 }
 
 /// An almost valid argument.
-fn word() -> impl Strategy<Value = String> {
+fn argument() -> impl Strategy<Value = String> {
     let secret = format!(
         "(redis|valkey|unix|local|redis\\+unix|rediss|etcd):(//)?([a-z%0-9]{{0,5}}:{SECRET}@)?[a-z0-9:/.?=&%#\\[\\]-]{{0,20}}"
     );
@@ -70,21 +70,21 @@ proptest! {
 
     /// The command does not exist, so a valid command line exits with 127 before contacting a store.
     #[test]
-    fn any_argument_is_handled(place in 0..8_usize, word in word()) {
+    fn any_argument_is_handled(place in 0..8_usize, argument in argument()) {
         let options = ["--url", "-k", "--ttl", "--wait", "--label", "--signal", "--kill-after"];
         // In any other option a URL is just an invalid value, which the error quotes.
-        let word = if matches!(place, 0 | 7) { word } else { word.replace(SECRET, "pass") };
-        let own = options.get(place).map(|option| format!("{option}={word}"));
+        let argument = if matches!(place, 0 | 7) { argument } else { argument.replace(SECRET, "pass") };
+        let own = options.get(place).map(|option| format!("{option}={argument}"));
         let own = own.map(|own| own.replacen("-k=", "-k", 1));
         let args: Vec<&str> = ["run", "-kjob"].into_iter().chain(own.as_deref()).chain(["--", "/proc/no/such"]).collect();
         // A second key would not replace the first.
         let args: Vec<_> = args.into_iter().filter(|arg| place != 1 || *arg != "-kjob").collect();
-        let from = if word.len() % 2 == 0 { "RLOCK_URL" } else { "RLOCK_CLAIM" };
-        let environment = [(from, word.as_str())];
+        let from = if argument.len() % 2 == 0 { "RLOCK_URL" } else { "RLOCK_CLAIM" };
+        let environment = [(from, argument.as_str())];
         let output = rlock(&args, if place == 7 { &environment } else { &[] });
-        let said = lines(&output);
+        let messages = lines(&output);
         prop_assert!(matches!(output.status.code(), Some(64 | 78 | 127)), "{:?} {:?}", args, output);
-        prop_assert_eq!(said.len(), 1, "{:?} {:?}", args, output);
+        prop_assert_eq!(messages.len(), 1, "{:?} {:?}", args, output);
     }
 
     #[test]
@@ -95,27 +95,27 @@ proptest! {
         // Override any report that the file names with one that cannot be created.
         let config = ["run", "--config", path.to_str().unwrap(), "--report=/proc/no/such/report", "-kjob", "--", "/proc/no/such"];
         let output = rlock(&config, &[]);
-        let said = lines(&output);
+        let messages = lines(&output);
         prop_assert!(matches!(output.status.code(), Some(64 | 73 | 78)), "{:?}", output);
-        prop_assert_eq!(said.len(), 1, "{:?}", output);
+        prop_assert_eq!(messages.len(), 1, "{:?}", output);
     }
 }
 
 /// rlock must not trust an announced length: it reports the bad reply even with only 64 MiB of address space.
 #[test]
 fn an_announced_length_takes_no_memory() {
-    let liar = Liar::start();
-    let url = format!("redis://127.0.0.1:{}", liar.port);
+    let server = FakeServer::start();
+    let url = format!("redis://127.0.0.1:{}", server.port);
     for length in ["2147483647", "4294967296", "1099511627776", "9223372036854775807", "-5"] {
         for kind in "$*=!%~|>".chars() {
             let bytes = format!("{kind}{length}\r\n").into_bytes();
-            liar.set(Lie { bytes, chunk: 99, hangs_up: true });
+            server.set(CannedReply { bytes, chunk: 99, hangs_up: true });
             let args =
                 ["--as=67108864", env!("CARGO_BIN_EXE_rlock"), "inspect", "job", "--url", &url, "--store-timeout=0.1"];
             let output = Command::new("prlimit").args(args).env("RLOCK_CONFIG", "/dev/null").output().unwrap();
-            let said = lines(&output);
+            let messages = lines(&output);
             assert!(matches!(output.status.code(), Some(69 | 78)), "{kind}{length}: {output:?}");
-            assert_eq!(said.len(), 1, "{kind}{length}: {output:?}");
+            assert_eq!(messages.len(), 1, "{kind}{length}: {output:?}");
         }
     }
 }

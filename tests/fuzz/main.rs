@@ -85,6 +85,6 @@ fn assert_printable(text: &str) {
 fn assert_one_short_line(text: &str) {
     assert!(!text.is_empty() && !text.contains('\n'), "{text:?}");
     // Messages are printed escaped, which must not inflate them.
-    let said = rlock::text::escape(text);
-    assert!(said.chars().count() < 2000, "{} characters: {said:.200}", said.chars().count());
+    let escaped = rlock::text::escape(text);
+    assert!(escaped.chars().count() < 2000, "{} characters: {escaped:.200}", escaped.chars().count());
 }

@@ -19,44 +19,44 @@ use crate::{SECRET, assert_one_short_line, assert_printable, config, entry, muta
 const TOLERANCE: Duration = Duration::from_secs(10);
 
 /// A server that gives the same reply to every request.
-pub(crate) struct Liar {
+pub(crate) struct FakeServer {
     pub(crate) port: u16,
-    lie: Arc<Mutex<Lie>>,
+    reply: Arc<Mutex<CannedReply>>,
 }
 
 /// The reply, the size of each write, and whether to hang up afterwards.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Lie {
+pub(crate) struct CannedReply {
     pub(crate) bytes: Vec<u8>,
     pub(crate) chunk: usize,
     pub(crate) hangs_up: bool,
 }
 
-impl Liar {
+impl FakeServer {
     pub(crate) fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let lie = Arc::<Mutex<Lie>>::default();
-        let shared = Arc::clone(&lie);
+        let reply = Arc::<Mutex<CannedReply>>::default();
+        let shared = Arc::clone(&reply);
         thread::spawn(move || {
             for client in listener.incoming() {
-                let lie = Arc::clone(&shared);
-                thread::spawn(move || converse(client.unwrap(), &lie));
+                let reply = Arc::clone(&shared);
+                thread::spawn(move || converse(client.unwrap(), &reply));
             }
         });
-        Self { port, lie }
+        Self { port, reply }
     }
 
-    pub(crate) fn set(&self, lie: Lie) {
-        *self.lie.lock().unwrap() = lie;
+    pub(crate) fn set(&self, reply: CannedReply) {
+        *self.reply.lock().unwrap() = reply;
     }
 }
 
-fn converse(mut client: TcpStream, lie: &Mutex<Lie>) {
+fn converse(mut client: TcpStream, reply: &Mutex<CannedReply>) {
     let mut buffer = vec![0; 64 << 10];
     while let Ok(1..) = client.read(&mut buffer) {
-        let lie = lie.lock().unwrap().clone();
-        if lie.bytes.chunks(lie.chunk.max(1)).any(|part| client.write_all(part).is_err()) || lie.hangs_up {
+        let reply = reply.lock().unwrap().clone();
+        if reply.bytes.chunks(reply.chunk.max(1)).any(|part| client.write_all(part).is_err()) || reply.hangs_up {
             return;
         }
     }
@@ -98,9 +98,9 @@ fn value() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// One reply, or several in a row as for a transaction.
-fn answer() -> impl Strategy<Value = Vec<u8>> {
+fn replies() -> impl Strategy<Value = Vec<u8>> {
     let queued = format!("+OK\r\n{}", "+QUEUED\r\n".repeat(9));
-    let looked = (number(), "none|string|hash|x", number(), entry(), number(), vec(entry(), 0..3)).prop_map(
+    let status = (number(), "none|string|hash|x", number(), entry(), number(), vec(entry(), 0..3)).prop_map(
         move |(time, kind, left, held, count, waiters)| {
             let all = waiters.iter().flat_map(bulk).collect::<Vec<_>>();
             let many = [format!("*{}\r\n", waiters.len()).as_bytes(), &all].concat();
@@ -114,16 +114,16 @@ fn answer() -> impl Strategy<Value = Vec<u8>> {
         2 => vec(any::<u8>(), 0..300),
         6 => value(),
         3 => vec(value(), 2..12).prop_map(|all| all.concat()),
-        4 => looked,
+        4 => status,
         1 => (prop::sample::select(b"*%~|>".to_vec()), 1..4000_usize)
             .prop_map(|(kind, depth)| format!("{}1\r\n", char::from(kind)).repeat(depth).into_bytes()),
     ]
 }
 
-fn lie() -> impl Strategy<Value = Lie> {
+fn reply() -> impl Strategy<Value = CannedReply> {
     let chunk = prop_oneof![4 => Just(1 << 20), 1 => 1..9_usize];
-    let parts = (mutated(answer()), chunk, prop::bool::weighted(0.8));
-    parts.prop_map(|(bytes, chunk, hangs_up)| Lie { bytes, chunk, hangs_up })
+    let parts = (mutated(replies()), chunk, prop::bool::weighted(0.8));
+    parts.prop_map(|(bytes, chunk, hangs_up)| CannedReply { bytes, chunk, hangs_up })
 }
 
 /// From now on, allocating an announced length aborts the process.
@@ -136,24 +136,24 @@ fn every_request(store: &mut dyn Store) -> Vec<StoreError> {
     let key = key("k");
     let mut all = Vec::new();
     let mut check = |what, request: &mut dyn FnMut(BootInstant) -> Option<StoreError>| {
-        let by = after(10);
-        all.extend(request(by));
+        let deadline = after(10);
+        all.extend(request(deadline));
         assert!(
-            BootInstant::now().since(by) < TOLERANCE,
+            BootInstant::now().since(deadline) < TOLERANCE,
             "{what} overran its deadline by {:?}",
-            BootInstant::now().since(by)
+            BootInstant::now().since(deadline)
         );
     };
     let shown =
         Foreign { kind: "string".into(), what: String::new(), value: vec![], left: None, seen: vec![b"x".to_vec()] };
-    check("ask", &mut |by| store.ask(&key, &ask(1, true), by).err());
-    check("renew", &mut |by| store.renew(&key, &renew(1), by).err());
-    check("wait", &mut |by| store.hears(&key, id(1), by).err());
-    check("look", &mut |by| store.look(&key, by).err());
-    check("condemn", &mut |by| store.condemn(&key, id(1), TTL, by).err());
-    check("remove", &mut |by| store.remove_foreign(&key, &shown, by).err());
-    check("finish", &mut |by| store.finish(&key, id(1), TTL, TTL, by).err());
-    check("drop", &mut |by| store.drop_claim(&key, id(1), TTL, by).err());
+    check("ask", &mut |deadline| store.ask(&key, &ask(1, true), deadline).err());
+    check("renew", &mut |deadline| store.renew(&key, &renew(1), deadline).err());
+    check("wait", &mut |deadline| store.hears(&key, id(1), deadline).err());
+    check("look", &mut |deadline| store.look(&key, deadline).err());
+    check("condemn", &mut |deadline| store.condemn(&key, id(1), TTL, deadline).err());
+    check("remove", &mut |deadline| store.remove_foreign(&key, &shown, deadline).err());
+    check("finish", &mut |deadline| store.finish(&key, id(1), TTL, TTL, deadline).err());
+    check("drop", &mut |deadline| store.drop_claim(&key, id(1), TTL, deadline).err());
     // A listing takes many requests, and this server may never run out of keys.
     let mut left = 50;
     let listed = store.list(None, Duration::from_millis(10), &mut |_| {
@@ -168,13 +168,13 @@ proptest! {
     #![proptest_config(config(1000))]
 
     #[test]
-    fn any_reply_is_handled(lie in lie(), login: bool) {
-        thread_local!(static LIAR: Liar = Liar::start());
+    fn any_reply_is_handled(reply in reply(), login: bool) {
+        thread_local!(static SERVER: FakeServer = FakeServer::start());
         bound_memory();
-        LIAR.with(|liar| {
-            liar.set(lie);
+        SERVER.with(|server| {
+            server.set(reply);
             let userinfo = if login { format!(":{SECRET}@") } else { String::new() };
-            let (mut store, _) = open(&format!("redis://{userinfo}127.0.0.1:{}", liar.port));
+            let (mut store, _) = open(&format!("redis://{userinfo}127.0.0.1:{}", server.port));
             for error in every_request(&mut *store) {
                 let check = if login { assert_printable } else { assert_one_short_line };
                 check(&error.to_string());

@@ -11,10 +11,10 @@ pub(crate) enum Bug {
     DeadlineFromReply,
     /// An unanswered request extends the deadline.
     DeadlineFromUnanswered,
-    /// A claim asks again after its drop.
+    /// A claim asks again after its release.
     IdUsedAgain,
-    /// A wait ends without its drop.
-    NoDrop,
+    /// A wait ends without its release.
+    NoRelease,
     /// A release frees the key no matter who holds it.
     ReleaseOfAnybody,
     /// Signals reach only the command's first process.
@@ -27,7 +27,7 @@ pub(crate) enum Bug {
     RenewAfterRelease,
     /// The server wakes no waiter, and no waiter polls.
     NoWakeUp,
-    /// A drop leaves no tombstone.
+    /// A release leaves no tombstone.
     NoTombstone,
     /// A paused command is continued without a renewal.
     ResumeUnrenewed,
@@ -38,13 +38,13 @@ const CAUGHT_BY: [(Bug, &str); 12] = [
     (Bug::ResumeUnrenewed, "resumed after its lease"),
     (Bug::DeadlineFromReply, "deadline later than its lease"),
     (Bug::DeadlineFromUnanswered, "deadline later than its lease"),
-    (Bug::IdUsedAgain, "uses its id after its drop"),
-    (Bug::NoDrop, "got the key after its run ended"),
+    (Bug::IdUsedAgain, "uses its id after its release"),
+    (Bug::NoRelease, "got the key after its run ended"),
     (Bug::ReleaseOfAnybody, "was removed by Drop"),
     (Bug::SignalToOnePid, "runs without a lease"),
     (Bug::NoKeeper, "died after its lease"),
     (Bug::HeartbeatIgnored, "was free"),
-    (Bug::RenewAfterRelease, "uses its id after its drop"),
+    (Bug::RenewAfterRelease, "uses its id after its release"),
     (Bug::NoWakeUp, "was free"),
     (Bug::NoTombstone, "got the key after its run ended"),
 ];

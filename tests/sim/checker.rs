@@ -24,20 +24,20 @@ pub(crate) struct Claim {
     paused: bool,
     /// Removed by `force-release --now`, or lost with the store's data: the promises do not cover it.
     exempt: bool,
-    /// Condemned or removed by an operator.
+    /// Revoked or removed by an operator.
     pub(crate) forced: bool,
-    /// The rank and time of its first ask that the store queued.
+    /// The rank and time of its first acquire request that the store queued.
     queued: Option<(u64, Time)>,
     granted: bool,
-    /// The store answered its own ask with a grant.
+    /// The store answered its own acquire request with a grant.
     confirmed: bool,
     /// Stopped, cut off, forced or signalled, so the fairness laws do not cover it.
     pub(crate) disturbed: bool,
     killed: bool,
     exited: bool,
-    drop_sent: bool,
-    drop_arrived: bool,
-    /// The number of a claim that was restored while this one held. It dates from before a loss of data.
+    release_sent: bool,
+    release_arrived: bool,
+    /// The token of a claim that was restored while this one held. It dates from before a loss of data.
     joined_by: u64,
     /// One of its messages arrives twice, which TCP would never allow.
     pub(crate) duplicated: bool,
@@ -45,7 +45,7 @@ pub(crate) struct Claim {
 
 impl Claim {
     fn is_live(&self) -> bool {
-        !self.exited && !self.killed && !self.drop_sent
+        !self.exited && !self.killed && !self.release_sent
     }
 
     fn deserves(&self, key: usize) -> bool {
@@ -75,7 +75,7 @@ pub(crate) struct Counts {
     /// Lost leases, by cause.
     pub(crate) late: u64,
     pub(crate) gone: u64,
-    pub(crate) condemned: u64,
+    pub(crate) revoked: u64,
     /// Waiters overtaken by a later arrival.
     pub(crate) passed: u64,
     /// Live waiters that lost their place because the window or the heartbeat expired.
@@ -102,7 +102,7 @@ impl Counts {
         self.resumes += other.resumes;
         self.late += other.late;
         self.gone += other.gone;
-        self.condemned += other.condemned;
+        self.revoked += other.revoked;
         self.passed += other.passed;
         self.missed += other.missed;
         self.hand_overs += other.hand_overs;
@@ -141,7 +141,7 @@ impl Checker {
         let claims = plan.owners.iter().map(|spec| Claim { key: spec.key, limit: spec.limit, ..Claim::default() });
         Self {
             is_strict,
-            max_idle: MAX_IDLE + 20 * plan.leg + if is_strict { 0 } else { LOSS_ALLOWANCE },
+            max_idle: MAX_IDLE + 20 * plan.latency + if is_strict { 0 } else { LOSS_ALLOWANCE },
             claims: claims.collect(),
             keys: vec![Key::default(); plan.keys],
             counts: Counts { owners: plan.owners.len() as u64, ..Counts::default() },
@@ -162,7 +162,7 @@ impl Checker {
     pub(crate) fn on_op(&mut self, server: &Server, by: usize, op: &Op, old: &State, events: &[Event]) {
         let key = self.claims[by].key;
         let state = &server.keys[key];
-        let is_drop = matches!(op, Op::Drop { .. });
+        let is_release = matches!(op, Op::Drop { .. });
         self.check_removals(server, by, op, old);
         for event in events {
             let at = server::claim(event.entry.id);
@@ -177,20 +177,20 @@ impl Checker {
                 EventKind::Lost => self.count_if_missed(at),
                 _ => {}
             }
-            if is_drop && event.what == EventKind::Served {
+            if is_release && event.what == EventKind::Served {
                 self.keys[key].released_at = Some(self.now);
             }
         }
-        self.claims[by].drop_arrived |= is_drop;
+        self.claims[by].release_arrived |= is_release;
         // A restore may have come between the sending of `force-release --now` and its arrival.
-        self.claims[by].exempt |= is_drop && self.claims[by].forced && !self.claims[by].drop_sent;
+        self.claims[by].exempt |= is_release && self.claims[by].forced && !self.claims[by].release_sent;
         if matches!(op, Op::Ask(_)) && find(&state.queue, by).is_some() {
             self.last_rank += 1;
             self.claims[by].queued.get_or_insert((self.last_rank, self.now));
         }
     }
 
-    /// The server has answered a request about `key`, an operation or a look.
+    /// The server has answered a request about `key`, an operation or an inspection.
     pub(crate) fn on_reply(&mut self, state: &State, key: usize) {
         for at in 0..self.claims.len() {
             let claim = &self.claims[at];
@@ -244,7 +244,7 @@ impl Checker {
     }
 
     fn check_grant(&mut self, at: usize, entry: &Entry) {
-        let Claim { key, queued, exited, drop_sent, drop_arrived, duplicated, .. } = self.claims[at];
+        let Claim { key, queued, exited, release_sent, release_arrived, duplicated, .. } = self.claims[at];
         self.counts.grants += 1;
         self.claims[at].granted = true;
         if entry.limit.is_exclusive() {
@@ -252,7 +252,7 @@ impl Checker {
             let last = std::mem::replace(&mut self.keys[key].granted_token, entry.number);
             self.require(entry.number > last, format_args!("token {} of {at} is not above {last}", entry.number));
         }
-        let is_unavoidable = (drop_sent || duplicated) && !drop_arrived;
+        let is_unavoidable = (release_sent || duplicated) && !release_arrived;
         self.require(!exited || is_unavoidable, format_args!("{at} got the key after its run ended"));
         let waiters = self.claims.iter().filter(|other| other.deserves(key) && !other.granted);
         let passed = waiters.filter_map(|other| other.queued).filter(|other| queued.is_none_or(|own| *other < own));
@@ -261,7 +261,7 @@ impl Checker {
         self.require(passed == 0 || !self.is_strict, format_args!("{at} overtook {passed} earlier waiters"));
     }
 
-    /// The server answered the claim's own ask with a grant, which ends the key's idle time.
+    /// The server answered the claim's own acquire request with a grant, which ends the key's idle time.
     pub(crate) fn on_confirm(&mut self, state: &State, at: usize) {
         let Claim { key, confirmed, .. } = self.claims[at];
         let was_idle = !confirmed && state.holders.iter().all(|held| !self.claims[server::claim(held.id)].confirmed);
@@ -294,16 +294,16 @@ impl Checker {
 /// The owners' side.
 impl Checker {
     pub(crate) fn on_send(&mut self, by: usize, op: &Op) {
-        let is_reuse = self.claims[by].drop_sent && matches!(op, Op::Ask(_) | Op::Renew(_));
-        self.require(!is_reuse, format_args!("{by} uses its id after its drop: {op:?}"));
-        self.claims[by].drop_sent |= matches!(op, Op::Drop { .. });
+        let is_reuse = self.claims[by].release_sent && matches!(op, Op::Ask(_) | Op::Renew(_));
+        self.require(!is_reuse, format_args!("{by} uses its id after its release: {op:?}"));
+        self.claims[by].release_sent |= matches!(op, Op::Drop { .. });
     }
 
     /// The owner believes that it holds the key until `deadline`.
     pub(crate) fn on_deadline(&mut self, at: usize, deadline: Time, server: &Server) {
-        let Claim { key, exempt, drop_sent, .. } = self.claims[at];
+        let Claim { key, exempt, release_sent, .. } = self.claims[at];
         let expiry = find(&server.keys[key].holders, at).map_or(0, |held| server.clock.when_wall_ms(held.until_ms));
-        let is_moot = exempt || drop_sent || deadline <= self.now;
+        let is_moot = exempt || release_sent || deadline <= self.now;
         self.require(is_moot || deadline <= expiry, format_args!("{at} has a deadline later than its lease"));
     }
 
@@ -388,7 +388,7 @@ impl Checker {
             claim.exempt |= find(&server.keys[claim.key].holders, at).is_some();
             // The queue and the tombstones are lost too.
             claim.queued = None;
-            claim.drop_arrived = false;
+            claim.release_arrived = false;
         }
     }
 

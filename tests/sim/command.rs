@@ -9,7 +9,7 @@ use rlock::timing;
 use crate::bug::Bug;
 use crate::clock::{MS, Time};
 use crate::plan::LATE;
-use crate::world::{Happening, World};
+use crate::world::{SimEvent, World};
 
 pub(crate) const TERM: i32 = 15;
 pub(crate) const KILL: i32 = 9;
@@ -28,7 +28,7 @@ pub(crate) enum Command {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Keeper {
     pub(crate) is_gone: bool,
-    pub(crate) instants: Option<Deadlines>,
+    pub(crate) deadlines: Option<Deadlines>,
     pub(crate) has_signalled: bool,
     pub(crate) has_killed: bool,
     pub(crate) rule: Option<PauseRule>,
@@ -38,18 +38,18 @@ pub(crate) struct Keeper {
     /// The instant that the timer is set to during a pause.
     pub(crate) armed: Option<BootInstant>,
     /// What the command would have done had it not been paused.
-    pub(crate) postponed: Vec<Happening>,
+    pub(crate) postponed: Vec<SimEvent>,
 }
 
 impl World {
     pub(crate) fn arm(&mut self, owner: usize) {
         let keeper = &self.owners[owner].keeper;
-        let Some(instants) = keeper.instants else { return };
-        let signal_at = if keeper.has_signalled { None } else { instants.signal_at };
-        let next = signal_at.unwrap_or(instants.kill_at) + timing::KEEPER_LATER;
-        let next = keeper.rule.map_or(next, |rule| rule.next_at(instants));
+        let Some(deadlines) = keeper.deadlines else { return };
+        let signal_at = if keeper.has_signalled { None } else { deadlines.signal_at };
+        let next = signal_at.unwrap_or(deadlines.kill_at) + timing::KEEPER_LATER;
+        let next = keeper.rule.map_or(next, |rule| rule.next_at(deadlines));
         let late = self.random.below(LATE);
-        self.at(self.when(owner, next) + late, Happening::Keeper(owner));
+        self.at(self.when(owner, next) + late, SimEvent::Keeper(owner));
     }
 
     pub(crate) fn keeper(&mut self, owner: usize) {
@@ -58,22 +58,22 @@ impl World {
         if one.keeper.is_gone || !one.runs() || self.bug == Some(Bug::NoKeeper) {
             return;
         }
-        let Some(instants) = one.keeper.instants else { return };
+        let Some(deadlines) = one.keeper.deadlines else { return };
         if let Some(rule) = one.keeper.rule {
-            return self.steer(owner, rule, instants);
+            return self.steer(owner, rule, deadlines);
         }
         let is_due = |at: BootInstant| now >= at + timing::KEEPER_LATER;
-        if is_due(instants.kill_at) && !one.keeper.has_killed {
+        if is_due(deadlines.kill_at) && !one.keeper.has_killed {
             one.keeper.has_killed = true;
             self.kill(owner);
-        } else if !one.keeper.has_signalled && instants.signal_at.is_some_and(is_due) {
+        } else if !one.keeper.has_signalled && deadlines.signal_at.is_some_and(is_due) {
             one.keeper.has_signalled = true;
             self.signal(owner, TERM);
             self.arm(owner);
         } else {
             return;
         }
-        self.after(0, Happening::Hears(owner, Input::KeeperActed));
+        self.after(0, SimEvent::Receives(owner, Input::KeeperActed));
     }
 
     pub(crate) fn spawn(&mut self, owner: usize) {
@@ -82,39 +82,39 @@ impl World {
         if one.keeper.is_gone {
             return;
         }
-        if one.keeper.instants.is_some_and(|instants| now >= instants.signal_at.unwrap_or(instants.kill_at)) {
-            self.after(0, Happening::Hears(owner, Input::KeeperActed));
+        if one.keeper.deadlines.is_some_and(|deadlines| now >= deadlines.signal_at.unwrap_or(deadlines.kill_at)) {
+            self.after(0, SimEvent::Receives(owner, Input::KeeperActed));
             return;
         }
         one.command = Command::Runs;
-        self.checker.on_command_start(owner, one.number);
+        self.checker.on_command_start(owner, one.token);
         let work = self.plan.owners[owner].work;
         let soon = self.random.below(LATE);
-        self.after(work, Happening::Dead(owner, ChildStatus::Code(0)));
-        self.after(soon, Happening::Hears(owner, Input::Started));
+        self.after(work, SimEvent::Dead(owner, ChildStatus::Code(0)));
+        self.after(soon, SimEvent::Receives(owner, Input::Started));
         self.arm(owner);
         if !self.owners[owner].rlock_lives {
             self.kill(owner);
         }
     }
 
-    pub(crate) fn signal(&mut self, owner: usize, number: i32) {
+    pub(crate) fn signal(&mut self, owner: usize, signal: i32) {
         if self.owners[owner].keeper.is_paused {
             self.checker.require_lease(owner, &self.server, "was signalled in a pause");
         }
         if let Some(exits_in) = self.plan.owners[owner].exits_in {
-            self.after(exits_in, Happening::Dead(owner, ChildStatus::Signal(number)));
+            self.after(exits_in, SimEvent::Dead(owner, ChildStatus::Signal(signal)));
         }
     }
 
     pub(crate) fn kill(&mut self, owner: usize) {
         let dies_in = self.plan.owners[owner].dies_in;
-        self.after(dies_in, Happening::Dead(owner, ChildStatus::Signal(KILL)));
+        self.after(dies_in, SimEvent::Dead(owner, ChildStatus::Signal(KILL)));
     }
 
-    pub(crate) fn dead(&mut self, owner: usize, ending: ChildStatus) {
+    pub(crate) fn dead(&mut self, owner: usize, status: ChildStatus) {
         let one = &mut self.owners[owner];
-        let killed = ending == ChildStatus::Signal(KILL);
+        let killed = status == ChildStatus::Signal(KILL);
         let one_pid = self.bug == Some(Bug::SignalToOnePid);
         if one.command == Command::Orphans && killed && !one_pid {
             self.orphans_dead(owner);
@@ -125,14 +125,14 @@ impl World {
         }
         one.command = Command::Orphans;
         let tells = !one.keeper.is_gone;
-        if matches!(ending, ChildStatus::Code(_)) || killed && !one_pid {
+        if matches!(status, ChildStatus::Code(_)) || killed && !one_pid {
             self.orphans_dead(owner);
         } else {
-            self.after(self.plan.owners[owner].rest, Happening::OrphansDead(owner));
+            self.after(self.plan.owners[owner].rest, SimEvent::OrphansDead(owner));
         }
         if tells {
             let soon = self.random.below(MS);
-            self.after(soon, Happening::Hears(owner, Input::Ended(ending)));
+            self.after(soon, SimEvent::Receives(owner, Input::Ended(status)));
         }
     }
 
@@ -155,7 +155,7 @@ impl World {
         one.was_stopped |= time > 0;
         self.checker.claims[owner].disturbed |= time > 0;
         // On resuming, rlock checks the time first.
-        self.at(until, Happening::Main(owner));
+        self.at(until, SimEvent::Main(owner));
     }
 
     pub(crate) fn kill_rlock(&mut self, owner: usize) {
@@ -166,11 +166,11 @@ impl World {
         one.rlock_lives = false;
         let turn = one.turn;
         self.checker.on_kill(owner);
-        self.after(MS, Happening::Unlisten(owner, turn, false));
+        self.after(MS, SimEvent::Unlisten(owner, turn, false));
         // The keeper notices at once; without a keeper the first process dies with its parent.
         let soon = self.random.below(LATE);
         let dies_in = self.plan.owners[owner].dies_in;
-        self.after(soon + dies_in, Happening::Dead(owner, ChildStatus::Signal(KILL)));
+        self.after(soon + dies_in, SimEvent::Dead(owner, ChildStatus::Signal(KILL)));
     }
 
     pub(crate) fn kill_keeper(&mut self, owner: usize) {
@@ -181,12 +181,12 @@ impl World {
         }
         one.keeper.is_gone = true;
         self.checker.claims[owner].disturbed = true;
-        self.after(MS, Happening::Hears(owner, Input::KeeperGone));
+        self.after(MS, SimEvent::Receives(owner, Input::KeeperGone));
     }
 
     pub(crate) fn term(&mut self, owner: usize) {
         self.checker.claims[owner].disturbed = true;
         let input = Input::Signal { number: TERM, from_terminal: false, from_command: false };
-        self.after(0, Happening::Hears(owner, input));
+        self.after(0, SimEvent::Receives(owner, input));
     }
 }

@@ -1,11 +1,11 @@
-//! The carrier's side of the connection: what it waits for, and how each wait ends.
+//! The worker's side of the connection: what it waits for, and how each wait ends.
 
 use std::time::Duration;
 
 use rlock::claim::{AcquireResult, Op, OpResult};
 use rlock::clock::BootInstant;
-use rlock::lock::claimant::Heard;
-use rlock::store::{self, KeyStatus, StoreError};
+use rlock::lock::claimant;
+use rlock::store::{ConnectionState, KeyStatus, StoreError};
 use rlock::timing;
 
 use crate::owner::Owner;
@@ -20,7 +20,7 @@ const LONGEST_BLOCK: Duration = Duration::from_millis(800);
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
     Op(Op),
-    Look,
+    Inspect,
     /// BLPOP on the claim's wake list.
     Listen(Duration),
 }
@@ -28,8 +28,8 @@ pub(crate) enum Call {
 /// The server's reply.
 #[derive(Clone, Debug)]
 pub(crate) enum Response {
-    Said(OpResult),
-    Looked,
+    Op(OpResult),
+    Status,
     WakeUp(bool),
 }
 
@@ -45,28 +45,28 @@ pub(crate) enum Woken {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Waits {
     /// The reply to a request.
-    Answer { sent: BootInstant },
+    Reply { sent: BootInstant },
     /// A wake-up, in BLPOP.
     WakeUp { until: BootInstant },
     /// The remainder of such a wait, too short for a BLPOP.
     Remainder { until: BootInstant },
-    /// An instant, or an order.
+    /// An instant, or a command.
     Rest,
 }
 
 /// A claim's end of a connection to the server.
 #[derive(Default)]
-pub(crate) struct Line {
+pub(crate) struct Connection {
     pub(crate) is_up: bool,
     round_trips: [Option<Duration>; 2],
-    /// The position that the last ask found, and when it was answered.
+    /// The position that the last acquire request found, and when it was answered.
     queued: Option<(usize, BootInstant)>,
 }
 
-impl Line {
-    pub(crate) fn shown(&self) -> store::Line {
+impl Connection {
+    pub(crate) fn shown(&self) -> ConnectionState {
         let round_trip = self.round_trips.into_iter().flatten().min();
-        store::Line { round_trip, is_up: self.is_up, ..store::Line::default() }
+        ConnectionState { round_trip, is_up: self.is_up, ..ConnectionState::default() }
     }
 
     /// The BLPOP that fits into `left`, unless it would be too short.
@@ -81,32 +81,33 @@ impl Line {
 
 impl Owner {
     /// Tells the claimant how its wait ended. If the wait continues, returns its end instead.
-    pub(crate) fn hear(&mut self, now: BootInstant, woken: Woken, is_blind: bool) -> Option<BootInstant> {
+    pub(crate) fn handle_result(&mut self, now: BootInstant, woken: Woken, is_blind: bool) -> Option<BootInstant> {
         let Some(claimant) = &mut self.claimant else { return None };
         let is_cancelled = matches!(woken, Woken::Failed(StoreError::Cancelled));
         if !matches!(self.waits, Waits::Rest | Waits::Remainder { .. }) {
-            self.line.is_up = !matches!(woken, Woken::Failed(_));
+            self.connection.is_up = !matches!(woken, Woken::Failed(_));
         }
         let rest = if is_blind { |_, _| Duration::from_secs(24 * 3600) } else { timing::rest_in_crowd };
         match (self.waits, woken) {
-            (Waits::Answer { sent }, Woken::Response(response, round_trip)) => {
-                self.line.round_trips = [Some(round_trip), self.line.round_trips[0]];
-                self.line.queued = match response {
-                    Response::Said(OpResult::Ask(AcquireResult::Waiting { position, .. })) => Some((position, now)),
+            (Waits::Reply { sent }, Woken::Response(response, round_trip)) => {
+                self.connection.round_trips = [Some(round_trip), self.connection.round_trips[0]];
+                self.connection.queued = match response {
+                    Response::Op(OpResult::Ask(AcquireResult::Waiting { position, .. })) => Some((position, now)),
                     _ => None,
                 };
                 let heard = match response {
-                    Response::Said(said) => Heard::Said(said),
-                    _ => Heard::Look(KeyStatus::default()),
+                    Response::Op(result) => claimant::Response::Said(result),
+                    _ => claimant::Response::Look(KeyStatus::default()),
                 };
-                claimant.heard((sent, now), &self.line.shown(), rest, Ok(heard));
+                claimant.heard((sent, now), &self.connection.shown(), rest, Ok(heard));
             }
-            (Waits::Answer { sent }, Woken::Failed(error)) => {
-                claimant.heard((sent, now), &self.line.shown(), rest, Err(error));
+            (Waits::Reply { sent }, Woken::Failed(error)) => {
+                claimant.heard((sent, now), &self.connection.shown(), rest, Err(error));
             }
             (Waits::WakeUp { until }, Woken::Response(Response::WakeUp(false), _)) => {
-                let is_due = self.line.queued.is_some_and(|(_, answered)| now >= answered + timing::EARLY_REFRESH);
-                if !is_due || self.line.listen(until.since(now)).is_some() {
+                let is_due =
+                    self.connection.queued.is_some_and(|(_, answered)| now >= answered + timing::EARLY_REFRESH);
+                if !is_due || self.connection.listen(until.since(now)).is_some() {
                     return Some(until);
                 }
                 claimant.listened(now, until, Ok(true));
@@ -119,8 +120,8 @@ impl Owner {
             (Waits::Rest, _) | (_, Woken::Time) => {}
         }
         if is_cancelled {
-            self.is_fired = false;
-            claimant.interrupted(self.orders.pop_front(), now);
+            self.is_cancel_fired = false;
+            claimant.interrupted(self.commands.pop_front(), now);
         }
         None
     }

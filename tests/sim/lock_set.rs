@@ -1,10 +1,10 @@
-//! Runs that claim several keys, each on its own store, using the real party, claimants and rule. Runs are exclusive,
-//! shared or permits; some take their host's local level first; some adopt the claims of a run with another ttl, whose
-//! gate is modelled. Messages are lost, stores freeze, runs are killed and claims are condemned.
+//! Runs that claim several keys, each on its own store, using the real lock set, claimants and rule. Runs are
+//! exclusive, shared or permits; some take their host's local level first; some adopt the claims of a run with another
+//! ttl, whose claim file is modelled. Messages are lost, stores freeze, runs are killed and claims are revoked.
 //!
-//! The laws: a running command holds every key of its set; no start exceeds a limit; tokens grow on every key; a command
-//! starts with over half its lease left; a set that loses a member before the start ends promptly; every set ends.
-//! Without faults, a run is at the server only while it holds its local level, and nothing is left behind.
+//! The laws: a running command holds every key of its set; no start exceeds a limit; tokens grow on every key; a
+//! command starts with over half its lease left; a set that loses a member before the start ends promptly; every set
+//! ends. Without faults, a run is at the server only while it holds its local level, and nothing is left behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,7 +31,7 @@ const SOON: u64 = 4000;
 /// More turns than this mean a livelock: at 15 ms each, enough for 100 commands of 9 s in a row.
 const MAX_TURNS: u64 = 60_000;
 
-/// A bug planted between the party and its run.
+/// A bug planted between the lock set and its run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
     /// The latest member's deadline counts instead of the earliest.
@@ -41,7 +41,7 @@ enum Bug {
     /// The other keys are kept when one is not obtained.
     OthersKept,
     /// A member's loss is ignored while another member still waits.
-    LossUnheard,
+    LossIgnored,
     /// The command starts however old the others' leases are.
     StaleStart,
     /// Keys are taken in the order in which they were named.
@@ -72,10 +72,10 @@ struct Set {
     ttl: Duration,
     /// The run whose command started this one.
     outer: Option<usize>,
-    /// The ttl and the members' numbers that the grant announced.
+    /// The ttl and the members' tokens that the grant announced.
     granted_ttl: Duration,
-    numbers: Vec<u64>,
-    party: LockSet,
+    tokens: Vec<u64>,
+    lock_set: LockSet,
     /// Set by the grant.
     deadline: Option<BootInstant>,
     work_until: BootInstant,
@@ -98,8 +98,8 @@ impl Set {
     }
 
     fn adoption(&self, store: usize) -> Option<Adoption> {
-        let number = *self.numbers.get(self.members.iter().position(|(own, _)| *own == store)?)?;
-        Some(Adoption { id: self.claim(store)?, number, ttl_ms: ms(self.ttl), has_owner: true, is_enough: true })
+        let token = *self.tokens.get(self.members.iter().position(|(own, _)| *own == store)?)?;
+        Some(Adoption { id: self.claim(store)?, number: token, ttl_ms: ms(self.ttl), has_owner: true, is_enough: true })
     }
 }
 
@@ -145,7 +145,7 @@ fn play(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
     };
     for _ in 0..MAX_TURNS {
         if world.sets.len() >= SETS && world.sets.iter().all(|set| set.is_over) {
-            // If messages are lost, a claim that could not be dropped expires with its lease.
+            // If messages are lost, a claim that could not be released expires with its lease.
             let left = world.states.iter().find(|state| !state.holders.is_empty() || !state.queue.is_empty());
             return match left {
                 Some(state) if !has_faults => Err(format!("{state:?} remains")),
@@ -213,8 +213,8 @@ impl World {
         stores.extend(keys);
         let released_last = if self.bug == Some(Bug::LevelsTogether) { 0 } else { first_level };
         let is_sorted = !matches!(self.bug, Some(Bug::Unsorted | Bug::LevelByLevel));
-        let party = LockSet::of(stores.len(), STORE_TIMEOUT).with_first_level(released_last);
-        let party = party.sorted_by(|at| is_sorted.then_some(stores[at] % KEYS));
+        let lock_set = LockSet::of(stores.len(), STORE_TIMEOUT).with_first_level(released_last);
+        let lock_set = lock_set.sorted_by(|at| is_sorted.then_some(stores[at] % KEYS));
         let limit = outer.map_or(self.random.pick(self.limits), |outer| self.sets[outer].limit);
         let ttl = Duration::from_secs(self.random.pick(if outer.is_some() { &[2, 5, 30] } else { &[3, 5, 5] }));
         let wait = self.random.pick(&[None, None, Some(Duration::from_secs(2)), Some(Duration::ZERO)]);
@@ -223,20 +223,20 @@ impl World {
             let limit = Limit::of(if place > 0 && self.bug == Some(Bug::LimitOfFirstOnly) { 0 } else { limit });
             let record = String::new();
             let queues = wait != Some(Duration::ZERO);
-            let ask = AcquireRequest { id, limit, ttl_ms: ms(ttl), process: true, wait: queues, record };
-            let terms = ClaimConfig { ask, wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
-            let begin = if place == party.first() { Claimant::new } else { Claimant::ahead };
-            (store, begin(terms, now).adopting(outer.and_then(|outer| self.sets[outer].adoption(store))))
+            let request = AcquireRequest { id, limit, ttl_ms: ms(ttl), process: true, wait: queues, record };
+            let config = ClaimConfig { ask: request, wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
+            let begin = if place == lock_set.first() { Claimant::new } else { Claimant::ahead };
+            (store, begin(config, now).adopting(outer.and_then(|outer| self.sets[outer].adoption(store))))
         };
         let members: Vec<_> = stores.into_iter().enumerate().map(member).collect();
         self.sets.push(Set {
-            party,
+            lock_set,
             first_level,
             limit,
             ttl,
             outer,
             granted_ttl: ttl,
-            numbers: Vec::new(),
+            tokens: Vec::new(),
             is_lost: false,
             deadlines: vec![now; members.len()],
             members,
@@ -264,8 +264,8 @@ impl World {
             return Ok(());
         }
         self.sets[one].is_released = true;
-        let wants = self.sets[one].party.order(ClaimCommand::release(deadline, now, None));
-        self.carry_out(one, wants)
+        let actions = self.sets[one].lock_set.order(ClaimCommand::release(deadline, now, None));
+        self.carry_out(one, actions)
     }
 
     /// One turn of a run: its main thread first, then one step for each member.
@@ -273,7 +273,7 @@ impl World {
         let now = at(self.now_ms);
         self.release_if_due(one)?;
         for member in 0..self.sets[one].members.len() {
-            let line = ConnectionState {
+            let connection = ConnectionState {
                 round_trip: Some(Duration::from_millis(1)),
                 is_up: true,
                 now_ms: self.now_ms,
@@ -281,76 +281,76 @@ impl World {
             };
             let is_called = self.random.one_in(4);
             let (_, claimant) = &mut self.sets[one].members[member];
-            match claimant.next(now, &line) {
+            match claimant.next(now, &connection) {
                 ClaimAction::Send(request, _) => {
-                    let reply = self.ask(self.sets[one].members[member].0, request);
+                    let reply = self.respond(self.sets[one].members[member].0, request);
                     let took = if reply.is_err() { Duration::from_millis(300) } else { Duration::ZERO };
                     let (_, claimant) = &mut self.sets[one].members[member];
-                    claimant.heard((now, now + took), &line, timing::rest, reply);
+                    claimant.heard((now, now + took), &connection, timing::rest, reply);
                 }
                 ClaimAction::Listen(until) if is_called => claimant.listened(now, until, Ok(true)),
                 _ => {}
             }
-            self.hear(one, member)?;
+            self.handle_result(one, member)?;
             self.check_levels(one)?;
         }
         Ok(())
     }
 
     /// The store's reply. Either the request or the reply may be lost.
-    fn ask(&mut self, store: usize, request: Request) -> StoreResult<Response> {
+    fn respond(&mut self, store: usize, request: Request) -> StoreResult<Response> {
         let is_frozen = self.frozen_until[store] > self.now_ms;
         let is_lost = is_frozen || self.has_faults && self.random.one_in(30);
         let arrives = !(is_frozen || is_lost && self.random.one_in(2));
-        let heard = match request {
+        let response = match request {
             Request::Op(op) if arrives => {
                 Response::Said(self.states[store].at((1_000_000 + self.now_ms) * 1000).obey(&op))
             }
             _ => Response::Look(KeyStatus::default()),
         };
-        if is_lost { Err(StoreError::Indeterminate("lost".into())) } else { Ok(heard) }
+        if is_lost { Err(StoreError::Indeterminate("lost".into())) } else { Ok(response) }
     }
 
-    fn hear(&mut self, one: usize, member: usize) -> Result<(), String> {
+    fn handle_result(&mut self, one: usize, member: usize) -> Result<(), String> {
         let now = at(self.now_ms);
-        for news in self.sets[one].members[member].1.news() {
+        for event in self.sets[one].members[member].1.news() {
             let set = &mut self.sets[one];
-            if let ClaimEvent::Granted { sent, left, .. } | ClaimEvent::Renewed { sent, left, .. } = news {
+            if let ClaimEvent::Granted { sent, left, .. } | ClaimEvent::Renewed { sent, left, .. } = event {
                 set.deadlines[member] = deadline(sent, left, set.ttl);
             }
-            let is_loss = matches!(news, ClaimEvent::Lost(..)) && set.deadline.is_none();
+            let is_loss = matches!(event, ClaimEvent::Lost(..)) && set.deadline.is_none();
             if is_loss {
                 set.lost_at.get_or_insert(self.now_ms);
             }
             if self.bug == Some(Bug::StartsWithOne)
-                && matches!(news, ClaimEvent::Granted { .. })
+                && matches!(event, ClaimEvent::Granted { .. })
                 && set.deadline.is_none()
             {
                 set.deadline = Some(set.deadlines[member]);
                 set.work_until = now + set.ttl;
             }
-            let is_end = matches!(news, ClaimEvent::NotObtained(_));
-            if is_loss && self.bug == Some(Bug::LossUnheard) {
+            let is_end = matches!(event, ClaimEvent::NotObtained(_));
+            if is_loss && self.bug == Some(Bug::LossIgnored) {
                 continue;
             }
             let told = if self.bug == Some(Bug::StaleStart) { at(0) } else { now };
-            let mut wants = set.party.heard(member, news, told);
+            let mut actions = set.lock_set.heard(member, event, told);
             if is_end && self.bug == Some(Bug::OthersKept) {
-                wants.retain(|want| !matches!(want, LockSetAction::Order(..)));
+                actions.retain(|action| !matches!(action, LockSetAction::Order(..)));
             }
-            self.carry_out(one, wants)?;
+            self.carry_out(one, actions)?;
         }
         Ok(())
     }
 
-    fn carry_out(&mut self, one: usize, wants: Vec<LockSetAction>) -> Result<(), String> {
+    fn carry_out(&mut self, one: usize, actions: Vec<LockSetAction>) -> Result<(), String> {
         let now = at(self.now_ms);
-        for want in wants {
+        for action in actions {
             let set = &mut self.sets[one];
-            match want {
-                LockSetAction::Order(member, order) => {
-                    set.members[member].1.interrupted(Some(order), now);
-                    self.hear(one, member)?;
+            match action {
+                LockSetAction::Order(member, command) => {
+                    set.members[member].1.interrupted(Some(command), now);
+                    self.handle_result(one, member)?;
                 }
                 LockSetAction::Tell(_, ClaimEvent::Granted { sent, left, ttl, .. }) => {
                     let ends = deadline(sent, left, ttl);
@@ -359,7 +359,7 @@ impl World {
                     }
                     set.deadline = Some(ends);
                     set.granted_ttl = ttl;
-                    set.numbers = set.party.numbers();
+                    set.tokens = set.lock_set.numbers();
                     set.work_until = now + Duration::from_millis(1 + self.random.below(9000));
                     self.check_start(one)?;
                 }
@@ -397,7 +397,7 @@ impl World {
             }
             let is_adopted = set.outer.is_some_and(|outer| self.sets[outer].claim(*store) == Some(claimant.id()));
             if set.limit == 1 {
-                let token = set.numbers[if self.bug == Some(Bug::TokenOfFirst) { 0 } else { member }];
+                let token = set.tokens[if self.bug == Some(Bug::TokenOfFirst) { 0 } else { member }];
                 let last = std::mem::replace(&mut self.tokens[*store], token);
                 if token < last || (token == last) != is_adopted {
                     return Err(format!("{one} has token {token} after {last} in store {store}"));
@@ -481,12 +481,12 @@ fn all_keys_or_none_are_held_over_several_stores() {
 }
 
 #[test]
-fn every_bug_of_a_party_is_caught() {
+fn every_bug_of_a_lock_set_is_caught() {
     for (bug, law) in [
         (Bug::LastDeadline, "deadline beyond a lease"),
         (Bug::StartsWithOne, "acts without its key"),
         (Bug::OthersKept, "does not end"),
-        (Bug::LossUnheard, "outlives a lost member"),
+        (Bug::LossIgnored, "outlives a lost member"),
         (Bug::StaleStart, "starts with"),
         (Bug::Unsorted, "does not end"),
         (Bug::LevelByLevel, "does not end"),
@@ -504,20 +504,20 @@ fn every_bug_of_a_party_is_caught() {
 /// Three renewals of 400 ms take longer than a third of 3 s, so one of the leases is always overdue.
 #[test]
 fn a_set_that_is_never_fresh_gives_up() {
-    let mut party = LockSet::of(3, STORE_TIMEOUT);
+    let mut lock_set = LockSet::of(3, STORE_TIMEOUT);
     let ttl = Duration::from_secs(3);
     let gave_up = (0..100).zip((0..3).cycle()).find_map(|(turn, member)| {
         let sent = at(turn * 400);
         let now = at(turn * 400 + 400);
         let granted = ClaimEvent::Granted { number: 1, sent, left: ttl, ttl };
-        let news = if turn < 3 { granted } else { ClaimEvent::Renewed { sent, left: ttl, restored: false } };
-        matches!(party.heard(member, news, now)[..], [LockSetAction::Order(_, ClaimCommand::Release { .. }), _, _])
+        let event = if turn < 3 { granted } else { ClaimEvent::Renewed { sent, left: ttl, restored: false } };
+        matches!(lock_set.heard(member, event, now)[..], [LockSetAction::Order(_, ClaimCommand::Release { .. }), _, _])
             .then_some(now)
     });
     let now = at(3 * 400) + STORE_TIMEOUT;
     assert_eq!(gave_up, Some(now));
     let told: Vec<_> =
-        (0..3).flat_map(|member| party.heard(member, ClaimEvent::Released(Release::Done), now)).collect();
+        (0..3).flat_map(|member| lock_set.heard(member, ClaimEvent::Released(Release::Done), now)).collect();
     assert!(
         matches!(told[..], [LockSetAction::Tell(_, ClaimEvent::NotObtained(AcquireFailure::Silent { .. }))]),
         "{told:?}"

@@ -1,5 +1,5 @@
 //! The simulator: thousands of owners (runs of rlock) with simulated time, network and stores. Faults are injected and
-//! the laws are checked at every step. `rule.rs` tests the rule alone, `recovery.rs` a store that loses data.
+//! the laws are checked at every step. `rule.rs` tests the locking rule alone, `recovery.rs` a store that loses data.
 //!
 //! | | |
 //! |---|---|
@@ -11,12 +11,12 @@
 //!
 //! # What is real
 //!
-//! The server runs `claim.rs`. Each owner runs the real `hold/claimant.rs` and the real decisions of the main thread
-//! (`run/supervisor.rs`, `hold/lease.rs`). All are pure, so a seed runs on one thread in one fixed order.
+//! The server runs `claim.rs`. Each owner runs the real `lock/claimant.rs` and the real decisions of the main thread
+//! (`run/supervisor.rs`, `lock/lease.rs`). All are pure, so a seed runs on one thread in one fixed order.
 //!
 //! The rest is modelled: the network; the server's clock, health and wake lists; the connections of `store/redis`
-//! (dialling, round trips, the drop that follows unanswered requests); the event loop; the keeper; the command and its
-//! descendants. The local store, which learns of deaths from the kernel, is not simulated.
+//! (dialling, round trips, the release that follows unanswered requests); the event loop; the keeper; the command and
+//! its descendants. The local store, which learns of deaths from the kernel, is not simulated.
 //!
 //! # Faults
 //!
@@ -35,7 +35,7 @@
 //! - A claim leaves only by expiry, its own request or force. No waiter is overtaken (enforced if no message is lost).
 //! - A free key with a live waiter is granted within 14 s + 1 % + a few round trips (4 s more if messages are lost),
 //!   counted from the last death in the queue or the end of a server outage.
-//! - No id is used after its drop, and no run gets the key after it has ended. Every run ends; everything expires.
+//! - No id is used after its release, and no run gets the key after it has ended. Every run ends; everything expires.
 //!
 //! A claim is exempt while the server has lost it, and after `force-release --now`; there are no other exemptions.
 //!
@@ -51,14 +51,14 @@
 //! |---|---|---|---|
 //! | deadline from the reply: grant | `wait.rs` | 947 | deadline |
 //! | deadline from the reply: renewal | `hold.rs` | 629 | deadline |
-//! | deadline from the last unanswered ask | `hold.rs` | 630 | deadline |
-//! | no drop at the end of a wait | `wait.rs` | 854 | no grant after a run ends |
-//! | interrupted ask leaves no trace | `wait.rs` | 12 | the same |
-//! | unanswered ask leaves no trace | `wait.rs` | 35 | the same |
+//! | deadline from the last unanswered acquire request | `hold.rs` | 630 | deadline |
+//! | no release at the end of a wait | `wait.rs` | 854 | no grant after a run ends |
+//! | interrupted acquire request leaves no trace | `wait.rs` | 12 | the same |
+//! | unanswered acquire request leaves no trace | `wait.rs` | 35 | the same |
 //! | release without owner check | `claim.rs` | 2,938 | no removal by others |
 //! | heartbeat ignored | `claim.rs` | 200 | everything expires; 14 s |
-//! | renew after release | `hold.rs` | 3,994 | no id after its drop |
-//! | id used again after its drop | `worker.rs` | 1,548 | no id after its drop |
+//! | renew after release | `hold.rs` | 3,994 | no id after its release |
+//! | id used again after its release | `worker.rs` | 1,548 | no id after its release |
 //! | wake-up lost: refresh of a minute | `wait.rs` | 24 | no overtaking; 14 s |
 //! | wake-up lost: none sent, refresh of a minute | `claim.rs`, `wait.rs` | 87 | 14 s; no overtaking |
 //! | no tombstone | `claim.rs` | 244 | no grant after a run ends |
@@ -66,11 +66,11 @@
 //! | no slack | `lease.rs` | 56 | dead when its lease ends |
 //! | holders' limits ignored | `claim.rs` | 1,362 | limits |
 //! | loss undone after the signal | `lease.rs` | 10 | dead within the grace |
-//! | restored over a later number | `claim.rs` | 43 | restored |
-//! | number without the clock floor | `claim.rs` | 172 | tokens grow |
+//! | restored over a later token | `claim.rs` | 43 | restored |
+//! | token without the clock floor | `claim.rs` | 172 | tokens grow |
 //! | a reply of "gone" is ignored | `hold.rs` | 163 | dead within the grace |
 //! | restored passes waiters | `claim.rs` | 7 | restored |
-//! | a drop frees before the tree is dead | `supervisor.rs` | 420 | runs, so holds |
+//! | a release frees before the tree is dead | `supervisor.rs` | 420 | runs, so holds |
 //! | released on the first signal | `supervisor.rs` | 835 | runs, so holds |
 //! | the head of the queue is skipped | `claim.rs` | 121 | no overtaking |
 //!

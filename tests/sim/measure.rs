@@ -1,6 +1,6 @@
 //! Measures how the constants of `timing.rs` perform: needlessly lost leases, hand-over time, and lost queue places.
-//! `RLOCK_MEASURE=n cargo test --test sim measure -- --include-ignored --nocapture` measures the current values; `tests/sim/tune.sh`
-//! compares them with others. The tables below come from `tune.sh 6`.
+//! `RLOCK_MEASURE=n cargo test --test sim measure -- --include-ignored --nocapture` measures the current values;
+//! `tests/sim/tune.sh` compares them with others. The tables below come from `tune.sh 6`.
 //!
 //! # The lease
 //!
@@ -160,8 +160,8 @@ fn measure_a_thousand() {
             counts.missed,
             counts.commands,
         );
-        // Beside its drop and its confirmation, a waiter may send 0.6 requests a second while half of the queue drains:
-        // three in all if a hand-over takes 3.3 ms.
+        // Beside its release and its confirmation, a waiter may send 0.6 requests a second while half of the queue
+        // drains: three in all if a hand-over takes 3.3 ms.
         let most = 2.0 + 0.6 * seconds(counts.hand_over_ns) / float(more.unwrap_or(1)) / 2.0;
         assert!(lost_ppm > 0 || counts.missed == 0 && requests <= most, "{counts:?}");
     }

@@ -1,4 +1,4 @@
-//! Messages between an owner's carrier and the server, and how they get lost, delayed or duplicated.
+//! Messages between an owner's worker and the server, and how they get lost, delayed or duplicated.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use rlock::store::StoreError;
 use crate::clock::{MS, S, Time, nanos};
 use crate::connection::{Call, Response, Woken};
 use crate::server::Health;
-use crate::world::{Happening, World};
+use crate::world::{SimEvent, World};
 
 /// The longest delay of a late or duplicated message; far shorter than a tombstone lasts.
 const LATE: Time = 15 * S;
@@ -25,8 +25,8 @@ pub(crate) struct Message {
     pub(crate) sent: Time,
 }
 
-/// A carrier's outstanding request.
-pub(crate) struct Asked {
+/// A worker's outstanding request.
+pub(crate) struct PendingRequest {
     pub(crate) call: Call,
     /// When it reaches the server: empty if it is lost, `None` if it has not been sent yet.
     pub(crate) arrives: Option<Vec<Time>>,
@@ -34,9 +34,9 @@ pub(crate) struct Asked {
 
 impl World {
     /// Draws a one-way latency.
-    pub(crate) fn leg(&mut self) -> Time {
-        let leg = self.plan.leg;
-        leg + if self.random.one_in(4) { self.random.skewed(leg) } else { self.random.below(leg / 4 + 1) }
+    pub(crate) fn latency(&mut self) -> Time {
+        let latency = self.plan.latency;
+        latency + if self.random.one_in(4) { self.random.skewed(latency) } else { self.random.below(latency / 4 + 1) }
     }
 
     /// When a message sent now, `to` the server or from it, arrives: never, once or twice.
@@ -44,7 +44,7 @@ impl World {
         let now = self.now;
         let (cut_to, cut_from) = self.owners[owner].cut;
         let cut_until = if to { cut_to } else { cut_from };
-        let mut first = now + self.leg();
+        let mut first = now + self.latency();
         if cut_until > now {
             // TCP retransmits when the link is back, unless it has given up by then.
             if self.random.one_in(2) {
@@ -66,14 +66,14 @@ impl World {
         arrivals
     }
 
-    /// Sends a request in the carrier's current turn, dialling first if necessary.
+    /// Sends a request in the worker's current turn, dialling first if necessary.
     pub(crate) fn request(&mut self, owner: usize, call: Call, connected: bool) {
         let turn = self.owners[owner].turn;
         if let Call::Op(op) = &call {
             self.checker.on_send(owner, op);
         }
-        self.owners[owner].asked = Some(Asked { call: call.clone(), arrives: None });
-        let fired = self.owners[owner].is_fired;
+        self.owners[owner].pending = Some(PendingRequest { call: call.clone(), arrives: None });
+        let fired = self.owners[owner].is_cancel_fired;
         if connected {
             self.transmit(owner, turn, call);
         } else if !fired {
@@ -82,14 +82,14 @@ impl World {
             let back = self.arrivals(owner, false);
             if self.server.health == Health::Down {
                 let refused = Woken::Failed(StoreError::Indeterminate("refused".into()));
-                let time = self.leg() + self.leg();
-                self.after(time, Happening::Woken(owner, turn, refused));
+                let time = self.latency() + self.latency();
+                self.after(time, SimEvent::Woken(owner, turn, refused));
             } else if let (Some(there), Some(back)) = (there.first(), back.first()) {
-                self.at(there + (back - self.now), Happening::Dialled(owner, turn, call));
+                self.at(there + (back - self.now), SimEvent::Dialled(owner, turn, call));
             }
         }
         if fired {
-            self.after(0, Happening::Woken(owner, turn, Woken::Failed(StoreError::Cancelled)));
+            self.after(0, SimEvent::Woken(owner, turn, Woken::Failed(StoreError::Cancelled)));
         }
     }
 
@@ -103,16 +103,16 @@ impl World {
         let arrivals = self.arrivals(owner, true);
         let message = Message { claim: owner, turn: Some(turn), call, sent: self.now };
         for at in &arrivals {
-            self.at(*at, Happening::Arrives(message.clone()));
+            self.at(*at, SimEvent::Arrives(message.clone()));
         }
-        if let Some(asked) = &mut self.owners[owner].asked {
-            asked.arrives = Some(arrivals);
+        if let Some(pending) = &mut self.owners[owner].pending {
+            pending.arrives = Some(arrivals);
         }
     }
 
-    /// The carrier gives up on a reply. An unanswered drop is also sent down every earlier unanswered connection.
+    /// The worker gives up on a reply. An unanswered release is also sent down every earlier unanswered connection.
     pub(crate) fn unanswered(&mut self, owner: usize, turn: u64) {
-        let Some(Asked { call, arrives }) = self.owners[owner].asked.take() else { return };
+        let Some(PendingRequest { call, arrives }) = self.owners[owner].pending.take() else { return };
         let Some(arrives) = arrives.or_else(|| matches!(call, Call::Op(Op::Drop { .. })).then(Vec::new)) else {
             return;
         };
@@ -120,15 +120,15 @@ impl World {
             Call::Listen(_) => {
                 if let Some(at) = self.arrivals(owner, true).first() {
                     let after_it = arrives.iter().max().map_or(*at, |came| (came + 1).max(*at));
-                    self.at(after_it, Happening::Unlisten(owner, turn, false));
+                    self.at(after_it, SimEvent::Unlisten(owner, turn, false));
                 }
             }
-            Call::Look => {}
+            Call::Inspect => {}
             Call::Op(Op::Drop { .. }) => {
                 for before in std::mem::take(&mut self.owners[owner].unanswered) {
-                    let at = (before + 1).max(self.now + self.plan.leg);
+                    let at = (before + 1).max(self.now + self.plan.latency);
                     let message = Message { claim: owner, turn: None, call: call.clone(), sent: self.now };
-                    self.at(at, Happening::Arrives(message));
+                    self.at(at, SimEvent::Arrives(message));
                 }
                 self.owners[owner].unanswered.extend(arrives.iter().max());
             }
@@ -141,9 +141,9 @@ impl World {
             Health::Frozen => self.backlog.push(message),
             Health::Down => {
                 if let Some(turn) = message.turn {
-                    let time = self.leg();
+                    let time = self.latency();
                     let reset = Woken::Failed(StoreError::Indeterminate("reset".into()));
-                    self.after(time, Happening::Woken(message.claim, turn, reset));
+                    self.after(time, SimEvent::Woken(message.claim, turn, reset));
                 }
             }
             Health::Up => self.serve(message),
@@ -156,24 +156,24 @@ impl World {
         if let Call::Listen(time) = call {
             let Some(turn) = turn else { return };
             if self.server.listen(self.now, claim, turn) {
-                self.answer(claim, Some(turn), &Response::WakeUp(true), sent);
+                self.respond(claim, Some(turn), &Response::WakeUp(true), sent);
             } else {
                 let time = nanos(time) + self.random.below(TICK);
-                self.after(time, Happening::Unlisten(claim, turn, true));
+                self.after(time, SimEvent::Unlisten(claim, turn, true));
             }
             return;
         }
         let key = self.plan.owners[claim].key;
         let (response, events) = if let Call::Op(op) = &call {
             let old = self.server.keys[key].clone();
-            let (said, events) = self.server.operate(self.now, key, op.clone());
+            let (result, events) = self.server.operate(self.now, key, op.clone());
             self.checker.on_op(&self.server, claim, op, &old, &events);
-            (Response::Said(said), events)
+            (Response::Op(result), events)
         } else {
-            (Response::Looked, Vec::new())
+            (Response::Status, Vec::new())
         };
         self.checker.on_reply(&self.server.keys[key], key);
-        if matches!(response, Response::Said(OpResult::Ask(AcquireResult::Granted { .. }))) {
+        if matches!(response, Response::Op(OpResult::Ask(AcquireResult::Granted { .. }))) {
             self.checker.on_confirm(&self.server.keys[key], claim);
         }
         if self.trace {
@@ -182,24 +182,24 @@ impl World {
         }
         for event in &events {
             if let Some((who, turn)) = self.server.wake(self.now, event) {
-                self.answer(who, Some(turn), &Response::WakeUp(true), self.now);
+                self.respond(who, Some(turn), &Response::WakeUp(true), self.now);
             }
         }
-        self.answer(claim, turn, &response, sent);
+        self.respond(claim, turn, &response, sent);
     }
 
-    pub(crate) fn unlisten(&mut self, owner: usize, turn: u64, answers: bool) {
+    pub(crate) fn unlisten(&mut self, owner: usize, turn: u64, responds: bool) {
         let was_listening = self.server.unlisten(owner, turn);
-        if was_listening && answers && self.server.health == Health::Up {
-            self.answer(owner, Some(turn), &Response::WakeUp(false), self.now);
+        if was_listening && responds && self.server.health == Health::Up {
+            self.respond(owner, Some(turn), &Response::WakeUp(false), self.now);
         }
     }
 
-    fn answer(&mut self, owner: usize, turn: Option<u64>, response: &Response, sent: Time) {
+    fn respond(&mut self, owner: usize, turn: Option<u64>, response: &Response, sent: Time) {
         let Some(turn) = turn else { return };
         for at in self.arrivals(owner, false) {
             let round_trip = Duration::from_nanos(at - sent);
-            self.at(at, Happening::Woken(owner, turn, Woken::Response(response.clone(), round_trip)));
+            self.at(at, SimEvent::Woken(owner, turn, Woken::Response(response.clone(), round_trip)));
         }
     }
 }

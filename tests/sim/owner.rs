@@ -1,4 +1,4 @@
-//! An owner: one simulated rlock process, with the real decisions of its main thread and its carrier.
+//! An owner: one simulated rlock process, with the real decisions of its main thread and its worker.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,24 +18,24 @@ use rlock::timing;
 use crate::bug::Bug;
 use crate::clock::{MS, Time, nanos};
 use crate::command::{Command, Keeper, TERM};
-use crate::connection::{Call, Line, Response, Waits, Woken};
-use crate::network::Asked;
+use crate::connection::{Call, Connection, Response, Waits, Woken};
+use crate::network::PendingRequest;
 use crate::plan::{LATE, Spec};
 use crate::server;
-use crate::world::{Happening, World};
+use crate::world::{SimEvent, World};
 
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Owner {
     pub(crate) claimant: Option<Claimant>,
     pub(crate) waits: Waits,
-    pub(crate) line: Line,
-    /// The carrier's cancel has fired: an order is pending.
-    pub(crate) is_fired: bool,
-    pub(crate) orders: VecDeque<ClaimCommand>,
-    news: Vec<ClaimEvent>,
-    /// Counts the carrier's waits, so that a wake-up for an earlier one is ignored.
+    pub(crate) connection: Connection,
+    /// The worker's cancel has fired: a command is pending.
+    pub(crate) is_cancel_fired: bool,
+    pub(crate) commands: VecDeque<ClaimCommand>,
+    events: Vec<ClaimEvent>,
+    /// Counts the worker's waits, so that a wake-up for an earlier one is ignored.
     pub(crate) turn: u64,
-    pub(crate) asked: Option<Asked>,
+    pub(crate) pending: Option<PendingRequest>,
     /// When the unanswered requests reach the server.
     pub(crate) unanswered: Vec<Time>,
     /// Until when messages to the server, and from it, are cut off.
@@ -47,7 +47,7 @@ pub(crate) struct Owner {
     pub(crate) machine_stopped_until: Time,
     pub(crate) keeper: Keeper,
     pub(crate) command: Command,
-    pub(crate) number: u64,
+    pub(crate) token: u64,
     pub(crate) is_over: bool,
     claim_is_over: bool,
     pub(crate) was_stopped: bool,
@@ -58,12 +58,12 @@ impl Owner {
         Self {
             claimant: None,
             waits: Waits::Rest,
-            line: Line::default(),
-            is_fired: false,
-            orders: VecDeque::new(),
-            news: Vec::new(),
+            connection: Connection::default(),
+            is_cancel_fired: false,
+            commands: VecDeque::new(),
+            events: Vec::new(),
             turn: 0,
-            asked: None,
+            pending: None,
             unanswered: Vec::new(),
             cut: (0, 0),
             run: Supervisor::new(Policy {
@@ -80,7 +80,7 @@ impl Owner {
             machine_stopped_until: 0,
             keeper: Keeper { rule: spec.lease.on_lost.pause_at_most().map(PauseRule::new), ..Keeper::default() },
             command: Command::NotYet,
-            number: 0,
+            token: 0,
             is_over: false,
             claim_is_over: false,
             was_stopped: false,
@@ -102,13 +102,13 @@ impl World {
     }
 
     /// When the process that `what` concerns resumes, if it is stopped.
-    pub(crate) fn stopped_until(&self, what: &Happening) -> Option<Time> {
+    pub(crate) fn stopped_until(&self, what: &SimEvent) -> Option<Time> {
         let (owner, is_rlock) = match what {
-            Happening::Woken(owner, ..) | Happening::Main(owner) | Happening::Hears(owner, _) => (*owner, true),
-            Happening::Keeper(owner)
-            | Happening::Spawn(owner)
-            | Happening::Dead(owner, _)
-            | Happening::OrphansDead(owner) => (*owner, false),
+            SimEvent::Woken(owner, ..) | SimEvent::Main(owner) | SimEvent::Receives(owner, _) => (*owner, true),
+            SimEvent::Keeper(owner)
+            | SimEvent::Spawn(owner)
+            | SimEvent::Dead(owner, _)
+            | SimEvent::OrphansDead(owner) => (*owner, false),
             _ => return None,
         };
         let owner = &self.owners[owner];
@@ -116,7 +116,7 @@ impl World {
         (until > self.now).then_some(until)
     }
 
-    fn ask(&self, owner: usize) -> AcquireRequest {
+    fn acquire_request(&self, owner: usize) -> AcquireRequest {
         let spec = &self.plan.owners[owner];
         let ttl_ms = nanos(spec.lease.ttl) / MS;
         let wait = spec.wait != Some(Duration::ZERO);
@@ -131,17 +131,22 @@ impl World {
     }
 
     pub(crate) fn begin(&mut self, owner: usize) {
-        let ask = self.ask(owner);
+        let acquire_request = self.acquire_request(owner);
         let spec = &self.plan.owners[owner];
         if !self.owners[owner].rlock_lives {
             return;
         }
-        let terms = ClaimConfig { ask, wait: spec.wait, store_timeout: spec.store_timeout, store: "sim".into() };
-        self.owners[owner].claimant = Some(Claimant::new(terms, self.boot(owner)));
+        let config = ClaimConfig {
+            ask: acquire_request,
+            wait: spec.wait,
+            store_timeout: spec.store_timeout,
+            store: "sim".into(),
+        };
+        self.owners[owner].claimant = Some(Claimant::new(config, self.boot(owner)));
         self.resume(owner, None);
     }
 
-    /// Ends the carrier's wait, unless that turn is already over.
+    /// Ends the worker's wait, unless that turn is already over.
     pub(crate) fn wake(&mut self, owner: usize, turn: u64, woken: Woken) {
         if self.owners[owner].turn != turn || !self.owners[owner].rlock_lives {
             return;
@@ -149,10 +154,10 @@ impl World {
         if matches!(woken, Woken::Failed(_)) {
             self.unanswered(owner, turn);
         }
-        self.owners[owner].asked = None;
+        self.owners[owner].pending = None;
         if matches!(
             woken,
-            Woken::Response(Response::Said(OpResult::Renew(RenewResult::Gone | RenewResult::Condemned)), _)
+            Woken::Response(Response::Op(OpResult::Renew(RenewResult::Gone | RenewResult::Condemned)), _)
         ) {
             self.expect_death(owner);
         }
@@ -165,47 +170,47 @@ impl World {
         loop {
             let one = &mut self.owners[owner];
             one.turn += 1;
-            let rests = woken.take().and_then(|woken| one.hear(now, woken, is_blind));
+            let rests = woken.take().and_then(|woken| one.handle_result(now, woken, is_blind));
             let Some(claimant) = &mut one.claimant else { return };
-            let due = rests.map_or_else(|| claimant.next(now, &one.line.shown()), ClaimAction::Listen);
-            one.news.extend(claimant.news());
+            let due = rests.map_or_else(|| claimant.next(now, &one.connection.shown()), ClaimAction::Listen);
+            one.events.extend(claimant.news());
             let turn = one.turn;
-            let is_up = one.line.is_up;
-            let is_fired = one.is_fired;
+            let is_up = one.connection.is_up;
+            let is_cancel_fired = one.is_cancel_fired;
             match due {
                 ClaimAction::Send(Request::Op(Op::Drop { .. }), _)
-                    if self.bug == Some(Bug::NoDrop) && one.number == 0 =>
+                    if self.bug == Some(Bug::NoRelease) && one.token == 0 =>
                 {
-                    one.waits = Waits::Answer { sent: now };
+                    one.waits = Waits::Reply { sent: now };
                     woken = Some(Woken::Failed(StoreError::Indeterminate("not sent".into())));
                     continue;
                 }
-                ClaimAction::Send(request, by) => {
-                    one.waits = Waits::Answer { sent: now };
-                    let call = if let Request::Op(op) = request { Call::Op(op) } else { Call::Look };
-                    self.send(owner, call, by, is_up);
+                ClaimAction::Send(request, deadline) => {
+                    one.waits = Waits::Reply { sent: now };
+                    let call = if let Request::Op(op) = request { Call::Op(op) } else { Call::Inspect };
+                    self.send(owner, call, deadline, is_up);
                 }
                 ClaimAction::Listen(until) => {
-                    if let Some(call) = one.line.listen(until.since(now)) {
+                    if let Some(call) = one.connection.listen(until.since(now)) {
                         one.waits = Waits::WakeUp { until };
                         self.send(owner, call, until, is_up);
                         break;
                     }
                     one.waits = Waits::Remainder { until };
-                    if until <= now || is_fired {
+                    if until <= now || is_cancel_fired {
                         woken = Some(if until <= now { Woken::Time } else { Woken::Failed(StoreError::Cancelled) });
                         continue;
                     }
-                    self.at(self.when(owner, until), Happening::Woken(owner, turn, Woken::Time));
+                    self.at(self.when(owner, until), SimEvent::Woken(owner, turn, Woken::Time));
                 }
-                ClaimAction::Rest(_) | ClaimAction::Await if is_fired => {
+                ClaimAction::Rest(_) | ClaimAction::Await if is_cancel_fired => {
                     one.waits = Waits::Rest;
                     woken = Some(Woken::Failed(StoreError::Cancelled));
                     continue;
                 }
                 ClaimAction::Rest(until) => {
                     one.waits = Waits::Rest;
-                    self.at(self.when(owner, until), Happening::Woken(owner, turn, Woken::Time));
+                    self.at(self.when(owner, until), SimEvent::Woken(owner, turn, Woken::Time));
                 }
                 ClaimAction::Await => one.waits = Waits::Rest,
                 ClaimAction::Over => one.claim_is_over = true,
@@ -213,33 +218,33 @@ impl World {
             break;
         }
         let soon = self.random.below(MS);
-        self.after(soon, Happening::Main(owner));
+        self.after(soon, SimEvent::Main(owner));
     }
 
-    fn send(&mut self, owner: usize, call: Call, by: BootInstant, is_up: bool) {
+    fn send(&mut self, owner: usize, call: Call, deadline: BootInstant, is_up: bool) {
         let late = Woken::Failed(StoreError::Indeterminate("no answer in time".into()));
         let turn = self.owners[owner].turn;
-        self.at(self.when(owner, by), Happening::Woken(owner, turn, late));
+        self.at(self.when(owner, deadline), SimEvent::Woken(owner, turn, late));
         self.request(owner, call, is_up);
     }
 
-    fn order(&mut self, owner: usize, order: ClaimCommand) {
+    fn send_command(&mut self, owner: usize, command: ClaimCommand) {
         let one = &mut self.owners[owner];
-        one.orders.push_back(order);
-        one.is_fired = true;
+        one.commands.push_back(command);
+        one.is_cancel_fired = true;
         let turn = one.turn;
-        self.after(0, Happening::Woken(owner, turn, Woken::Failed(StoreError::Cancelled)));
+        self.after(0, SimEvent::Woken(owner, turn, Woken::Failed(StoreError::Cancelled)));
     }
 
-    /// The main thread checks the deadline first, then the carrier's news.
+    /// The main thread checks the deadline first, then the worker's events.
     pub(crate) fn main(&mut self, owner: usize) {
         if !self.owners[owner].rlock_lives || self.owners[owner].is_over {
             return;
         }
         self.feed(owner, Input::Tick);
-        let news = std::mem::take(&mut self.owners[owner].news);
-        for one in news {
-            if let Some(input) = self.input_for(owner, one) {
+        let events = std::mem::take(&mut self.owners[owner].events);
+        for event in events {
+            if let Some(input) = self.input_for(owner, event) {
                 self.feed(owner, input);
             }
         }
@@ -254,12 +259,12 @@ impl World {
         }
     }
 
-    fn input_for(&mut self, owner: usize, news: ClaimEvent) -> Option<Input> {
+    fn input_for(&mut self, owner: usize, event: ClaimEvent) -> Option<Input> {
         let now = self.boot(owner);
         let counted_from = |sent| if self.bug == Some(Bug::DeadlineFromReply) { now } else { sent };
-        Some(match news {
-            ClaimEvent::Granted { number, sent, left, .. } => {
-                self.owners[owner].number = number;
+        Some(match event {
+            ClaimEvent::Granted { number: token, sent, left, .. } => {
+                self.owners[owner].token = token;
                 Input::Granted { sent: counted_from(sent), left }
             }
             ClaimEvent::Renewed { sent, left, .. } => Input::Renewed { sent: counted_from(sent), left },
@@ -273,7 +278,7 @@ impl World {
             }
             ClaimEvent::Lost(loss, _) => {
                 self.checker.counts.gone += u64::from(loss == Loss::Gone);
-                self.checker.counts.condemned += u64::from(loss != Loss::Gone);
+                self.checker.counts.revoked += u64::from(loss != Loss::Gone);
                 Input::Lost(loss)
             }
             ClaimEvent::Released(_) => Input::Released,
@@ -303,7 +308,7 @@ impl World {
             self.owners[owner].tick_at = wake_at;
             if let Some(at) = wake_at {
                 let late = self.random.below(LATE);
-                self.at(self.when(owner, at) + late, Happening::Main(owner));
+                self.at(self.when(owner, at) + late, SimEvent::Main(owner));
             }
         }
     }
@@ -311,21 +316,21 @@ impl World {
     fn carry_out(&mut self, owner: usize, todo: Action, now: BootInstant) -> Option<Input> {
         let soon = self.random.below(LATE);
         match todo {
-            Action::GiveUp => self.order(owner, ClaimCommand::give_up(now)),
-            Action::Spawn => self.after(soon, Happening::Spawn(owner)),
-            Action::ArmKeeper(instants) => {
-                self.owners[owner].keeper.instants = instants;
+            Action::GiveUp => self.send_command(owner, ClaimCommand::give_up(now)),
+            Action::Spawn => self.after(soon, SimEvent::Spawn(owner)),
+            Action::ArmKeeper(deadlines) => {
+                self.owners[owner].keeper.deadlines = deadlines;
                 self.arm(owner);
                 if self.owners[owner].keeper.rule.is_some() {
-                    self.after(soon, Happening::Keeper(owner));
+                    self.after(soon, SimEvent::Keeper(owner));
                 }
             }
-            Action::Forward(number) | Action::SignalTree(number) => self.signal(owner, number),
+            Action::Forward(signal) | Action::SignalTree(signal) => self.signal(owner, signal),
             Action::CheckPause => return (!self.owners[owner].keeper.is_paused).then_some(Input::NotPaused),
             Action::KillTree { .. } => {
                 let dies_in = self.plan.owners[owner].dies_in;
                 self.kill(owner);
-                self.after(dies_in, Happening::Hears(owner, Input::Killed { all: true }));
+                self.after(dies_in, SimEvent::Receives(owner, Input::Killed { all: true }));
             }
             Action::CountSurvivors | Action::CheckTree => {
                 let sees = self.owners[owner].runs() && self.bug != Some(Bug::SignalToOnePid);
@@ -348,11 +353,11 @@ impl World {
             Action::Release { keep_until } => {
                 self.owners[owner].keeper.is_gone = true;
                 let deadline = self.owners[owner].run.lease().map_or(now, Lease::deadline);
-                self.order(owner, ClaimCommand::release(deadline, now, keep_until));
+                self.send_command(owner, ClaimCommand::release(deadline, now, keep_until));
             }
             Action::Abandon | Action::LeaveToKeeper => {
                 self.owners[owner].keeper.is_gone = true;
-                self.order(owner, ClaimCommand::Leave);
+                self.send_command(owner, ClaimCommand::Leave);
             }
             Action::Finish(_) => self.finish(owner),
         }
@@ -364,8 +369,8 @@ impl World {
     fn expect_death(&mut self, owner: usize) {
         let lease = self.plan.owners[owner].lease;
         let time = nanos(lease.grace + timing::slack(lease.ttl, 0));
-        let look = nanos(timing::FIRST_PAUSE * 4);
-        self.after(time + time / 100 + look + 3 * LATE, Happening::MustBeDead(owner));
+        let inspection = nanos(timing::FIRST_PAUSE * 4);
+        self.after(time + time / 100 + inspection + 3 * LATE, SimEvent::MustBeDead(owner));
     }
 
     pub(crate) fn must_be_dead(&mut self, owner: usize) {
@@ -376,11 +381,11 @@ impl World {
     fn finish(&mut self, owner: usize) {
         self.owners[owner].is_over = true;
         self.checker.on_exit(owner);
-        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = self.ask(owner);
-        let number = self.owners[owner].number;
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = self.acquire_request(owner);
+        let token = self.owners[owner].token;
         let stray = match self.bug {
-            Some(Bug::RenewAfterRelease) if number != 0 => {
-                Op::Renew(rlock::claim::RenewRequest { id, limit, ttl_ms, process, number: Some(number), record })
+            Some(Bug::RenewAfterRelease) if token != 0 => {
+                Op::Renew(rlock::claim::RenewRequest { id, limit, ttl_ms, process, number: Some(token), record })
             }
             Some(Bug::IdUsedAgain) => Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait: true, record }),
             _ => return,

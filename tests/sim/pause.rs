@@ -12,16 +12,16 @@ use crate::clock::{Time, nanos};
 use crate::command::KILL;
 use crate::plan::{Kind, Plan};
 use crate::seeds::play;
-use crate::world::{Happening, World};
+use crate::world::{SimEvent, World};
 
 impl World {
-    pub(crate) fn steer(&mut self, owner: usize, mut rule: PauseRule, instants: Deadlines) {
+    pub(crate) fn steer(&mut self, owner: usize, mut rule: PauseRule, deadlines: Deadlines) {
         let now = self.boot(owner);
         let one = &mut self.owners[owner];
         if one.keeper.has_killed || !one.rlock_lives {
             return;
         }
-        let mut step = rule.next(instants, now);
+        let mut step = rule.next(deadlines, now);
         if let PauseStep::Stop(_) = step {
             let takes = if self.random.one_in(10) { Time::MAX / 2 } else { self.plan.owners[owner].dies_in };
             let has_halted = self.now >= *one.keeper.halts_at.get_or_insert(self.now + takes);
@@ -30,7 +30,7 @@ impl World {
                 self.checker.on_pause(owner, &self.server);
             }
             rule.saw(if has_halted { &FreezeStatus::Halted } else { &FreezeStatus::Moving(None) }, now, now);
-            if self.bug == Some(Bug::ResumeUnrenewed) && now > instants.kill_at + self.plan.owners[owner].lease.ttl {
+            if self.bug == Some(Bug::ResumeUnrenewed) && now > deadlines.kill_at + self.plan.owners[owner].lease.ttl {
                 step = PauseStep::Run;
             }
         }
@@ -38,11 +38,11 @@ impl World {
         if step == PauseStep::Kill {
             one.keeper.has_killed = true;
             self.kill(owner);
-            return self.after(0, Happening::Hears(owner, Input::KeeperActed));
+            return self.after(0, SimEvent::Receives(owner, Input::KeeperActed));
         }
         // There is one timer, however many renewals woke the keeper.
-        if one.keeper.armed.is_none_or(|at| at <= now || rule.next_at(instants) < at) {
-            one.keeper.armed = Some(rule.next_at(instants));
+        if one.keeper.armed.is_none_or(|at| at <= now || rule.next_at(deadlines) < at) {
+            one.keeper.armed = Some(rule.next_at(deadlines));
             self.arm(owner);
         }
         if step == PauseStep::Run {
@@ -55,7 +55,7 @@ impl World {
         one.keeper.halts_at = None;
         if one.keeper.is_paused {
             one.keeper.is_paused = false;
-            self.checker.on_resume(owner, one.number, &self.server);
+            self.checker.on_resume(owner, one.token, &self.server);
             for what in std::mem::take(&mut one.keeper.postponed) {
                 let work_left = self.random.below(self.plan.owners[owner].work + 1);
                 self.after(work_left, what);
@@ -64,10 +64,10 @@ impl World {
     }
 
     /// Postpones whatever a paused command would do, except dying of KILL.
-    pub(crate) fn unless_paused(&mut self, what: Happening) -> Option<Happening> {
+    pub(crate) fn unless_paused(&mut self, what: SimEvent) -> Option<SimEvent> {
         match what {
-            Happening::Dead(_, ChildStatus::Signal(KILL)) => Some(what),
-            Happening::Dead(owner, _) | Happening::OrphansDead(owner) if self.owners[owner].keeper.is_paused => {
+            SimEvent::Dead(_, ChildStatus::Signal(KILL)) => Some(what),
+            SimEvent::Dead(owner, _) | SimEvent::OrphansDead(owner) if self.owners[owner].keeper.is_paused => {
                 self.owners[owner].keeper.postponed.push(what);
                 None
             }
@@ -76,7 +76,8 @@ impl World {
     }
 }
 
-/// Few random worlds reach a pause. Here every command may pause and outlasts its ttl, and half have a key to themselves.
+/// Few random worlds reach a pause. Here every command may pause and outlasts its ttl, and half have a key to
+/// themselves.
 #[test]
 fn no_law_breaks_where_everybody_pauses() {
     let seeds = kit::env_number("RLOCK_SEEDS").unwrap_or(4000).div_ceil(10);

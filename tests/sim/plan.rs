@@ -26,7 +26,7 @@ pub(crate) enum Kind {
 
 /// A fault.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Act {
+pub(crate) enum Fault {
     StopRlock { owner: usize, time: Time },
     StopMachine { owner: usize, time: Time },
     KillRlock { owner: usize },
@@ -65,11 +65,11 @@ pub(crate) struct Plan {
     pub(crate) owners: Vec<Spec>,
     pub(crate) server: Clock,
     /// One-way latency.
-    pub(crate) leg: Time,
+    pub(crate) latency: Time,
     pub(crate) lost_ppm: u64,
     pub(crate) late_ppm: u64,
     pub(crate) twice_ppm: u64,
-    pub(crate) acts: Vec<(Time, Act)>,
+    pub(crate) faults: Vec<(Time, Fault)>,
 }
 
 /// Two clocks that far from the true one, in opposite directions, are 1 % apart.
@@ -98,15 +98,15 @@ impl Plan {
         let ttls = random.pick(&[&[2_u64, 3][..], &[5], &[2, 5, 10], &[10], &[30], &[5, 30]]);
         let least = ttls.iter().min().copied().unwrap_or(2) * S;
         // A ttl lasts at least 125 round trips.
-        let leg = random.pick(&[MS / 20, MS / 5, MS, 5 * MS, 20 * MS, 40 * MS]).min(least / 250);
+        let latency = random.pick(&[MS / 20, MS / 5, MS, 5 * MS, 20 * MS, 40 * MS]).min(least / 250);
         // From a burst, as when cron fires, to a trickle.
         let every = random.pick(&[20 * MS, 300 * MS, 1500 * MS]);
         let span = count * random.between(every / 4, every);
         let limits = random.pick(&[&[1_u32][..], &[1], &[0, 1], &[3], &[1, 0, 2, 3], &[2, 5]]);
         let owners = Vec::new();
-        let acts = Vec::new();
+        let faults = Vec::new();
         let server = clock(random, 0);
-        let mut plan = Self { kind, keys, owners, server, leg, lost_ppm: 0, late_ppm: 0, twice_ppm: 0, acts };
+        let mut plan = Self { kind, keys, owners, server, latency, lost_ppm: 0, late_ppm: 0, twice_ppm: 0, faults };
         for _ in 0..count {
             let key = random.index(keys);
             let limit = random.pick(limits);
@@ -115,7 +115,7 @@ impl Plan {
         }
         plan.disturb(random, span);
         if let Some(ahead) = clock_step {
-            plan.acts.extend((0..3).map(|_| (random.below(span), Act::SetClock { ahead })));
+            plan.faults.extend((0..3).map(|_| (random.below(span), Fault::SetClock { ahead })));
         }
         plan
     }
@@ -128,10 +128,10 @@ impl Plan {
         let lease = Lease { ttl, grace: timing::grace(ttl), on_lost: OnLost::Terminate };
         spec = Spec { limit: 1, lease, wait: None, work: 3600 * S, dies_in: 0, rest: 0, ..spec };
         plan.keys = 20;
-        plan.leg = MS / 5;
+        plan.latency = MS / 5;
         plan.lost_ppm = lost_ppm;
         plan.owners = (0..plan.keys).map(|key| Spec { key, ..spec.clone() }).collect();
-        plan.acts.clear();
+        plan.faults.clear();
         plan
     }
 
@@ -140,7 +140,7 @@ impl Plan {
         let mut plan = Self::steady(seed, ttl_s, lost_ppm);
         let random = &mut Random::new(seed);
         for _ in 0..30 {
-            plan.acts.push((random.below(3600 * S), Act::FreezeServer { time: random.skewed(S) }));
+            plan.faults.push((random.below(3600 * S), Fault::FreezeServer { time: random.skewed(S) }));
         }
         plan
     }
@@ -156,7 +156,7 @@ impl Plan {
             let born = random.below(5 * S);
             plan.owners.push(Spec { key: 0, work: 50 * MS, born, ..spec.clone() });
             if random.one_in(20) {
-                plan.acts.push((born + random.below(10 * S), Act::KillRlock { owner }));
+                plan.faults.push((born + random.below(10 * S), Fault::KillRlock { owner }));
             }
         }
         plan
@@ -168,7 +168,7 @@ impl Plan {
         let random = &mut Random::new(seed ^ 1);
         for owner in (0..plan.owners.len()).step_by(2) {
             let at = plan.owners[owner].born + random.below(10 * S);
-            plan.acts.push((at, Act::StopRlock { owner, time: random.skewed(S) }));
+            plan.faults.push((at, Fault::StopRlock { owner, time: random.skewed(S) }));
         }
         plan
     }
@@ -177,14 +177,14 @@ impl Plan {
     pub(crate) fn deserted(seed: u64) -> Self {
         let mut plan = Self::crowd(seed, 0);
         let random = &mut Random::new(seed ^ 2);
-        plan.acts.clear();
+        plan.faults.clear();
         plan.owners.truncate(20);
         let last = plan.owners.len() - 1;
         for (owner, spec) in plan.owners.iter_mut().enumerate() {
             spec.born = (owner as u64) * 50 * MS;
             spec.work = if owner == 0 { 5 * S } else { 50 * MS };
             if owner != 0 && owner != last {
-                plan.acts.push((4 * S + random.below(S), Act::KillRlock { owner }));
+                plan.faults.push((4 * S + random.below(S), Fault::KillRlock { owner }));
             }
         }
         plan
@@ -197,10 +197,10 @@ impl Plan {
         let random = &mut Random::new(seed);
         let release = 6 * S + random.below(5 * S);
         plan.keys = 1;
-        plan.leg = MS / 20;
+        plan.latency = MS / 20;
         plan.owners = vec![Spec { born: 0, work: release, ..spec.clone() }];
         plan.owners.extend((0..1000).map(|at| Spec { born: 2 * S + at * 3 * MS, work, ..spec.clone() }));
-        plan.acts = (1..=dead).map(|owner| (release - random.below(S), Act::KillRlock { owner })).collect();
+        plan.faults = (1..=dead).map(|owner| (release - random.below(S), Fault::KillRlock { owner })).collect();
         plan
     }
 
@@ -268,7 +268,7 @@ impl Plan {
         if self.kind != Kind::Quiet && random.one_in(2) {
             for _ in 0..random.between(1, 3) {
                 let key = random.index(self.keys);
-                self.acts.push((random.below(span + 5 * S), Act::Force { key, now: random.one_in(3) }));
+                self.faults.push((random.below(span + 5 * S), Fault::Force { key, now: random.one_in(3) }));
             }
         }
     }
@@ -288,32 +288,33 @@ impl Plan {
             let mut at = || spec.born + random.skewed(4 * S);
             let times = [at(), at(), at(), at(), at(), at()];
             if random.percent(deaths) {
-                self.acts.push((times[0], Act::KillRlock { owner }));
+                self.faults.push((times[0], Fault::KillRlock { owner }));
             } else if let Some((at, share)) = host
                 && random.percent(share)
             {
-                self.acts.push((at, Act::KillRlock { owner }));
+                self.faults.push((at, Fault::KillRlock { owner }));
             }
             if random.one_in(15) {
-                self.acts.push((times[1], Act::Term { owner }));
+                self.faults.push((times[1], Fault::Term { owner }));
             }
             if stopped && random.one_in(3) {
                 let time =
                     if random.one_in(2) { random.skewed(nanos(spec.lease.ttl)) } else { random.skewed(300 * MS) };
-                self.acts.push((times[2], Act::StopRlock { owner, time }));
+                self.faults.push((times[2], Fault::StopRlock { owner, time }));
             }
             if stopped && random.one_in(3) {
                 let keeps = 3 * LATE + nanos(timing::KEEPER_LATER) + spec.dies_in;
                 let time = random.below(nanos(timing::slack(spec.lease.ttl, 0)).saturating_sub(keeps));
-                self.acts.push((times[3], Act::StopMachine { owner, time }));
+                self.faults.push((times[3], Fault::StopMachine { owner, time }));
             }
             if stopped && random.one_in(12) {
-                self.acts.push((times[4], Act::KillKeeper { owner }));
+                self.faults.push((times[4], Fault::KillKeeper { owner }));
             }
             if cut && random.one_in(3) {
                 let both = random.below(3);
-                let act = Act::Cut { owner, time: random.skewed(3 * S).min(20 * S), to: both != 1, from: both != 2 };
-                self.acts.push((times[5], act));
+                let fault =
+                    Fault::Cut { owner, time: random.skewed(3 * S).min(20 * S), to: both != 1, from: both != 2 };
+                self.faults.push((times[5], fault));
             }
         }
     }
@@ -321,15 +322,15 @@ impl Plan {
     fn disturb_server(&mut self, random: &mut Random, span: Time) {
         if random.one_in(8) {
             // Longer than most owners' store timeout.
-            self.acts.push((random.below(span), Act::RestartServer { time: 60 * S, loses: false }));
+            self.faults.push((random.below(span), Fault::RestartServer { time: 60 * S, loses: false }));
         }
         for _ in 0..random.between(1, 4) {
             let at = random.below(span + 10 * S);
             let long = random.pick(&[100 * MS, S, 4 * S]);
             let time = random.skewed(long).min(15 * S);
-            self.acts.push(match random.below(3) {
-                0 => (at, Act::RestartServer { time, loses: random.one_in(2) }),
-                _ => (at, Act::FreezeServer { time }),
+            self.faults.push(match random.below(3) {
+                0 => (at, Fault::RestartServer { time, loses: random.one_in(2) }),
+                _ => (at, Fault::FreezeServer { time }),
             });
         }
     }

@@ -1,9 +1,10 @@
 //! One key on a server that is flushed, evicts, restarts empty and fails over to a lagging replica.
 //!
-//! The server runs `kit::recovery`, which `tests/store/lua_parity/losses.rs` compares with the script. Each client has the real
-//! `Claimant` and `Witnesses`; a holder reads its key once a second, as one without tracking does. Clients are exclusive,
-//! shared or permits; they may pause, adopt, keep the key after their command, or `acquire` it without a process. They
-//! are killed and cut off, and their messages are lost and delayed. `laws.rs` has the laws and what is exempt from them.
+//! The server runs `kit::recovery`, which `tests/store/lua_parity/losses.rs` compares with the script. Each client has
+//! the real `Claimant` and `Witnesses`; a holder reads its key once a second, as one without tracking does. Clients are
+//! exclusive, shared or permits; they may pause, adopt, keep the key after their command, or `acquire` it without a
+//! process. They are killed and cut off, and their messages are lost and delayed. `laws.rs` has the laws and what is
+//! exempt from them.
 //!
 //! | | |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! The rule on its own: every small history, many random ones, and those that once went wrong.
+//! The locking rule on its own: every small history, many random ones, and those that once went wrong.
 
 mod explore;
 mod histories;

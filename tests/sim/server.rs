@@ -1,4 +1,4 @@
-//! The server: the real rule for each key, its own clock, and the wake lists.
+//! The server: the real locking rule for each key, its own clock, and the wake lists.
 
 use rlock::claim::{ClaimId, Event, EventKind, Op, OpResult, State};
 use rlock::timing;

@@ -1,4 +1,4 @@
-//! One world: a queue of happenings, processed in time order until it is empty.
+//! One world: a queue of events, processed in time order until it is empty.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +13,17 @@ use crate::clock::{MS, Time, seconds};
 use crate::connection::{Call, Woken};
 use crate::network::Message;
 use crate::owner::Owner;
-use crate::plan::{Act, Plan};
+use crate::plan::{Fault, Plan};
 use crate::server::{Health, Server};
 
 /// More events than this mean a livelock.
 const MAX_EVENTS: u64 = 5_000_000;
 
-/// The first field is the owner; a `u64` is the turn of its carrier.
+/// The first field is the owner; a `u64` is the turn of its worker.
 #[derive(Debug)]
-pub(crate) enum Happening {
+pub(crate) enum SimEvent {
     Born(usize),
-    /// The carrier's wait ends.
+    /// The worker's wait ends.
     Woken(usize, u64, Woken),
     /// A connection is established.
     Dialled(usize, u64, Call),
@@ -31,10 +31,10 @@ pub(crate) enum Happening {
     Arrives(Message),
     /// A BLPOP times out (true) or its connection closes (false).
     Unlisten(usize, u64, bool),
-    /// The main thread checks the time and the carrier's news.
+    /// The main thread checks the time and the worker's events.
     Main(usize),
     /// The main thread receives an input.
-    Hears(usize, Input),
+    Receives(usize, Input),
     /// The keeper checks the time.
     Keeper(usize),
     /// The keeper receives the order to start the command.
@@ -45,7 +45,7 @@ pub(crate) enum Happening {
     OrphansDead(usize),
     /// The grace after a lost lease is over.
     MustBeDead(usize),
-    Fault(Act),
+    Fault(Fault),
     ServerUp,
 }
 
@@ -58,10 +58,10 @@ pub(crate) struct World {
     pub(crate) owners: Vec<Owner>,
     pub(crate) checker: Checker,
     pub(crate) bug: Option<Bug>,
-    /// Print every happening.
+    /// Print every event.
     pub(crate) trace: bool,
     /// Sorted by time, then by order of scheduling.
-    queue: BTreeMap<(Time, u64), Happening>,
+    queue: BTreeMap<(Time, u64), SimEvent>,
     order: u64,
     outages: u32,
 }
@@ -88,21 +88,21 @@ pub(crate) fn play(plan: Plan, seed: u64, bug: Option<Bug>, trace: bool) -> (Cou
 }
 
 impl World {
-    pub(crate) fn after(&mut self, time: Time, what: Happening) {
+    pub(crate) fn after(&mut self, time: Time, what: SimEvent) {
         self.at(self.now + time, what);
     }
 
-    pub(crate) fn at(&mut self, at: Time, what: Happening) {
+    pub(crate) fn at(&mut self, at: Time, what: SimEvent) {
         self.order += 1;
         self.queue.insert((at.max(self.now), self.order), what);
     }
 
     fn run(&mut self) {
         for owner in 0..self.owners.len() {
-            self.at(self.plan.owners[owner].born, Happening::Born(owner));
+            self.at(self.plan.owners[owner].born, SimEvent::Born(owner));
         }
-        for (at, act) in std::mem::take(&mut self.plan.acts) {
-            self.at(at, Happening::Fault(act));
+        for (at, fault) in std::mem::take(&mut self.plan.faults) {
+            self.at(at, SimEvent::Fault(fault));
         }
         while let Some(((at, _), what)) = self.queue.pop_first() {
             self.now = at;
@@ -117,7 +117,7 @@ impl World {
         self.checker.on_end(&mut self.server);
     }
 
-    fn dispatch(&mut self, what: Happening) {
+    fn dispatch(&mut self, what: SimEvent) {
         // A stopped process catches up when it resumes.
         if let Some(until) = self.stopped_until(&what) {
             self.at(until, what);
@@ -128,38 +128,38 @@ impl World {
             println!("{:.6} {what:?}", seconds(self.now));
         }
         match what {
-            Happening::Born(owner) => self.begin(owner),
-            Happening::Woken(owner, turn, woken) => self.wake(owner, turn, woken),
-            Happening::Dialled(owner, turn, call) => self.dialled(owner, turn, call),
-            Happening::Arrives(message) => self.arrives(message),
-            Happening::Unlisten(owner, turn, answers) => self.unlisten(owner, turn, answers),
-            Happening::Main(owner) => self.main(owner),
-            Happening::Hears(owner, input) => self.receive(owner, input),
-            Happening::Keeper(owner) => self.keeper(owner),
-            Happening::Spawn(owner) => self.spawn(owner),
-            Happening::Dead(owner, ending) => self.dead(owner, ending),
-            Happening::OrphansDead(owner) => self.orphans_dead(owner),
-            Happening::MustBeDead(owner) => self.must_be_dead(owner),
-            Happening::Fault(act) => self.fault(act),
-            Happening::ServerUp => self.server_up(),
+            SimEvent::Born(owner) => self.begin(owner),
+            SimEvent::Woken(owner, turn, woken) => self.wake(owner, turn, woken),
+            SimEvent::Dialled(owner, turn, call) => self.dialled(owner, turn, call),
+            SimEvent::Arrives(message) => self.arrives(message),
+            SimEvent::Unlisten(owner, turn, responds) => self.unlisten(owner, turn, responds),
+            SimEvent::Main(owner) => self.main(owner),
+            SimEvent::Receives(owner, input) => self.receive(owner, input),
+            SimEvent::Keeper(owner) => self.keeper(owner),
+            SimEvent::Spawn(owner) => self.spawn(owner),
+            SimEvent::Dead(owner, status) => self.dead(owner, status),
+            SimEvent::OrphansDead(owner) => self.orphans_dead(owner),
+            SimEvent::MustBeDead(owner) => self.must_be_dead(owner),
+            SimEvent::Fault(fault) => self.fault(fault),
+            SimEvent::ServerUp => self.server_up(),
         }
     }
 
-    fn fault(&mut self, act: Act) {
-        match act {
-            Act::StopRlock { owner, time } => self.stop(owner, time, false),
-            Act::StopMachine { owner, time } => self.stop(owner, time, true),
-            Act::KillRlock { owner } => self.kill_rlock(owner),
-            Act::KillKeeper { owner } => self.kill_keeper(owner),
-            Act::Term { owner } => self.term(owner),
-            Act::Cut { owner, time, to, from } => {
+    fn fault(&mut self, fault: Fault) {
+        match fault {
+            Fault::StopRlock { owner, time } => self.stop(owner, time, false),
+            Fault::StopMachine { owner, time } => self.stop(owner, time, true),
+            Fault::KillRlock { owner } => self.kill_rlock(owner),
+            Fault::KillKeeper { owner } => self.kill_keeper(owner),
+            Fault::Term { owner } => self.term(owner),
+            Fault::Cut { owner, time, to, from } => {
                 self.checker.claims[owner].disturbed = true;
                 let until = self.now + time;
-                let line = &mut self.owners[owner].cut;
-                *line = (if to { until } else { line.0 }, if from { until } else { line.1 });
+                let cut = &mut self.owners[owner].cut;
+                *cut = (if to { until } else { cut.0 }, if from { until } else { cut.1 });
             }
-            Act::FreezeServer { time } => self.outage(Health::Frozen, time),
-            Act::RestartServer { time, loses } => {
+            Fault::FreezeServer { time } => self.outage(Health::Frozen, time),
+            Fault::RestartServer { time, loses } => {
                 if loses {
                     self.checker.on_data_loss(&self.server);
                 }
@@ -167,8 +167,8 @@ impl World {
                 self.backlog.clear();
                 self.outage(Health::Down, time);
             }
-            Act::SetClock { ahead } => self.server.clock.ahead += ahead,
-            Act::Force { key, now } => self.force(key, now),
+            Fault::SetClock { ahead } => self.server.clock.ahead += ahead,
+            Fault::Force { key, now } => self.force(key, now),
         }
     }
 
@@ -178,7 +178,7 @@ impl World {
         // A claimant that has never had a reply allows a try as much time as it has already spent failing, so a request
         // lost at the end of an outage doubles the outage.
         self.checker.on_outage(self.now + 2 * time);
-        self.after(time, Happening::ServerUp);
+        self.after(time, SimEvent::ServerUp);
     }
 
     fn server_up(&mut self) {
@@ -190,7 +190,7 @@ impl World {
         self.checker.on_outage(self.now);
         for message in std::mem::take(&mut self.backlog) {
             let behind = self.random.below(MS / 10);
-            self.after(behind, Happening::Arrives(message));
+            self.after(behind, SimEvent::Arrives(message));
         }
     }
 
@@ -202,6 +202,6 @@ impl World {
         let call = Call::Op(if at_once { Op::Drop { id, ttl_ms } } else { Op::Condemn { id, ttl_ms } });
         self.checker.on_force(claim, at_once);
         let message = Message { claim, turn: None, call, sent: self.now };
-        self.after(self.plan.leg, Happening::Arrives(message));
+        self.after(self.plan.latency, SimEvent::Arrives(message));
     }
 }

@@ -17,7 +17,7 @@ use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewRequest, RenewResu
 use rlock::clock::BootInstant;
 use serde_json::{Value, json};
 
-use crate::support::{Steps as _, runs};
+use crate::support::{StoreExt as _, runs};
 
 type Fixture = kit::Fixture<ConsulPrefix>;
 
@@ -73,30 +73,30 @@ fn a_waiter_does_not_get_the_room_that_it_saw_once_another_has_taken_it() {
 #[ignore = "needs consul"]
 fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
     for kind in ["-x", "--permits=2"] {
-        let stage = Fixture::new();
+        let fixture = Fixture::new();
         let sent = Arc::new(Mutex::new(Vec::new()));
         let log = Arc::clone(&sent);
-        let proxy = Proxy::on_requests(stage.place.agent.port, move |_, chunk| {
+        let proxy = Proxy::on_requests(fixture.place.agent.port, move |_, chunk| {
             log.lock().unwrap().push(String::from_utf8_lossy(chunk).into_owned());
             Fate::Pass
         });
-        let url = consul_url(&[proxy.port()], &stage.place.prefix);
+        let url = consul_url(&[proxy.port()], &fixture.place.prefix);
         // A run that takes a while also listens, and one that a stall delays repeats a request.
         until("a run makes five requests", || {
             sent.lock().unwrap().clear();
-            stage.run("job", &[kind, "--url", &url, "true"]).done().is(0, "");
+            fixture.run("job", &[kind, "--url", &url, "true"]).done().is(0, "");
             sent.lock().unwrap().iter().filter(|request| !request.contains("&wait=")).count() == 5
         });
         let sent = sent.lock().unwrap();
         let replay = || {
             for request in sent.iter().filter(|request| request.starts_with("PUT /v1/txn")) {
-                let reply = stage.place.agent.call("PUT", "txn", request.split_once("\r\n\r\n").unwrap().1);
+                let reply = fixture.place.agent.call("PUT", "txn", request.split_once("\r\n\r\n").unwrap().1);
                 assert!(reply["Errors"].is_array(), "{request}");
             }
         };
         replay();
-        assert_nothing_is_left(&stage.place);
-        let _next = stage.holder_until_go(&[kind]);
+        assert_nothing_is_left(&fixture.place);
+        let _next = fixture.holder_until_go(&[kind]);
         replay();
     }
 }
@@ -104,7 +104,7 @@ fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
 #[test]
 #[ignore = "needs consul"]
 fn a_run_survives_the_loss_of_any_reply_and_any_transient_error() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let errors = [
         "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n",
         "HTTP/1.1 408 \r\nContent-Length: 0\r\n\r\n",
@@ -114,68 +114,68 @@ fn a_run_survives_the_loss_of_any_reply_and_any_transient_error() {
     for (nth, error) in (0..5).flat_map(|nth| errors.map(Some).into_iter().chain([None]).map(move |error| (nth, error)))
     {
         let count = AtomicUsize::new(0);
-        let port = stage.place.agent.port;
+        let port = fixture.place.agent.port;
         let fate = move |bad| if count.fetch_add(1, Ordering::Relaxed) == nth { bad } else { Fate::Pass };
         let proxy = match error {
             Some(error) => Proxy::on_requests(port, move |_, _| fate(Fate::Reply(error))),
             None => Proxy::on_replies(port, move |_| fate(Fate::Close)),
         };
-        let url = consul_url(&[kit::free_port(), proxy.port()], &stage.place.prefix);
-        stage.run("job", &["-qn", "--url", &url, "echo", "ran"]).done().is(0, "ran\n");
-        assert_eq!(stage.place.stored(), Value::Null, "{nth} {error:?}");
+        let url = consul_url(&[kit::free_port(), proxy.port()], &fixture.place.prefix);
+        fixture.run("job", &["-qn", "--url", &url, "echo", "ran"]).done().is(0, "ran\n");
+        assert_eq!(fixture.place.stored(), Value::Null, "{nth} {error:?}");
     }
 }
 
 #[test]
 #[ignore = "needs consul"]
 fn a_run_that_gives_up_after_an_unanswered_grant_leaves_no_ghost() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let replies = AtomicUsize::new(0);
     // The read and the session are answered.
-    let proxy = Proxy::on_replies(stage.place.agent.port, move |_| {
+    let proxy = Proxy::on_replies(fixture.place.agent.port, move |_| {
         if replies.fetch_add(1, Ordering::Relaxed) < 2 { Fate::Pass } else { Fate::Drop }
     });
-    let url = consul_url(&[proxy.port()], &stage.place.prefix);
-    stage.run("job", &["--store-timeout=4s", "--url", &url, "true"]).done().code(69);
-    kit::promptly("the key is free", || !stage.is_held("job"));
+    let url = consul_url(&[proxy.port()], &fixture.place.prefix);
+    fixture.run("job", &["--store-timeout=4s", "--url", &url, "true"]).done().code(69);
+    kit::promptly("the key is free", || !fixture.is_held("job"));
 }
 
 #[test]
 #[ignore = "needs consul"]
 fn a_waiter_whose_session_ends_starts_over() {
-    let stage = Fixture::new();
-    let mut holder = open(&stage.url()).0;
+    let fixture = Fixture::new();
+    let mut holder = open(&fixture.url()).0;
     holder.acquire("job", 1);
-    let waiter = stage.waiter("job", 1, &["-q", "touch", "ran"]);
+    let waiter = fixture.waiter("job", 1, &["-q", "touch", "ran"]);
     let end_session = || {
-        let own = stage.place.sessions("job").into_iter().find(|(_, pid)| *pid == waiter.pid().to_string());
-        destroy(&stage.place, &own.unwrap().0);
+        let own = fixture.place.sessions("job").into_iter().find(|(_, pid)| *pid == waiter.pid().to_string());
+        destroy(&fixture.place, &own.unwrap().0);
     };
     end_session();
-    stage.waiting("job", 1);
-    assert!(!stage.path("ran").exists());
+    fixture.waiting("job", 1);
+    assert!(!fixture.path("ran").exists());
     end_session();
     holder.release("job", 1);
     waiter.done().is(0, "");
-    assert_nothing_is_left(&stage.place);
+    assert_nothing_is_left(&fixture.place);
 }
 
 #[test]
 #[ignore = "needs consul"]
 fn the_lock_delay_keeps_the_place_of_a_holder_whose_session_ends_early() {
     let case = |kind| {
-        let stage = Fixture::new();
-        let url = stage.url().replace("delay=0s", "delay=8s");
-        let holder = stage.run("job", &[kind, "--ttl=1h", "--url", &url, "-c", OBEYS]).start();
-        stage.written("pid");
+        let fixture = Fixture::new();
+        let url = fixture.url().replace("delay=0s", "delay=8s");
+        let holder = fixture.run("job", &[kind, "--ttl=1h", "--url", &url, "-c", OBEYS]).start();
+        fixture.written("pid");
         let ended = BootInstant::now();
-        destroy(&stage.place, &stage.place.sessions("job")[0].0);
+        destroy(&fixture.place, &fixture.place.sessions("job")[0].0);
         holder.done().tells(79, &["`job`"]);
-        stage.run("job", &["-n", "true"]).done().says(75, &["lock delay", "at most"]);
-        let _other_permit = (kind != "-x").then(|| stage.holder_until_go(&["-n", kind]));
-        stage.run("job", &["-q", kind, "true"]).done().is(0, "");
+        fixture.run("job", &["-n", "true"]).done().says(75, &["lock delay", "at most"]);
+        let _other_permit = (kind != "-x").then(|| fixture.holder_until_go(&["-n", kind]));
+        fixture.run("job", &["-q", kind, "true"]).done().is(0, "");
         assert!(BootInstant::now().since(ended) >= Duration::from_secs(8), "{kind}");
-        assert!(kind != "-x" || stage.place.stored().is_null());
+        assert!(kind != "-x" || fixture.place.stored().is_null());
     };
     std::thread::scope(|scope| {
         for kind in ["-x", "--permits=2"] {
@@ -218,14 +218,14 @@ fn one_lock_delay_among_many_dead_holders_keeps_out_every_other_limit() {
         put(&format!("{dir}/.lock?flags=16210313421097356768"), json!({"Limit": 91, "Holders": holders}));
         destroy(&place, session);
         let mut store = open(&place.url()).0;
-        let is_free = store.see("job").is_free();
+        let is_free = store.inspect("job").is_free();
         for limit in [1, 2] {
-            let answer = store.ask(
+            let result = store.ask(
                 &key("job"),
                 &AcquireRequest { limit: Limit::of(limit), ..ask(limit.into(), false) },
                 ample(),
             );
-            assert_eq!([matches!(answer, Ok(AcquireResult::Granted { .. })), is_free], [!has_delay; 2], "{answer:?}");
+            assert_eq!([matches!(result, Ok(AcquireResult::Granted { .. })), is_free], [!has_delay; 2], "{result:?}");
             if !has_delay {
                 store.release("job", limit.into());
             }
@@ -266,10 +266,10 @@ fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
         let place = ConsulPrefix::start();
         let [mut store, mut other] = runs(&place.url());
         let job = key("job");
-        let token = expect!(store.ask(&job, &AcquireRequest { limit, ..ask(1, false) }, ample()), Ok(AcquireResult::Granted { number, .. }) => number);
+        let token = expect!(store.ask(&job, &AcquireRequest { limit, ..ask(1, false) }, ample()), Ok(AcquireResult::Granted { number: token, .. }) => token);
         other.renew(&job, &RenewRequest { ttl_ms: 90_000, ..kit::renew(1) }, ample()).unwrap();
         expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { left_ms: 90_000, .. }));
-        assert_eq!((store.see("job").holders[0].number, place.sessions("job").len()), (token, 1));
+        assert_eq!((store.inspect("job").holders[0].number, place.sessions("job").len()), (token, 1));
         let end = BootInstant::now() + Duration::from_millis(298);
         store.finish(&job, id(1), Duration::from_millis(300), TTL, ample()).unwrap();
         assert_eq!(store.try_renew("job", 1), Ok(RenewResult::Gone));
@@ -288,8 +288,8 @@ fn two_spellings_of_a_path_are_one_key() {
 #[test]
 #[ignore = "needs consul"]
 fn what_consul_cannot_do_is_refused_with_the_way_out() {
-    let stage = Fixture::new();
-    let _holder = stage.holder_until_go(&["--permits=3"]);
+    let fixture = Fixture::new();
+    let _holder = fixture.holder_until_go(&["--permits=3"]);
     for (line, code, part) in [
         ("run -k job --permits=2 true", 78, "give --permits 3"),
         ("run -k job -s true", 78, "omit --shared"),
@@ -300,19 +300,19 @@ fn what_consul_cannot_do_is_refused_with_the_way_out() {
         ("run -k job --ttl=61s --url consul://h true", 78, "?node="),
         ("list --url consul://h?lock-delay=2m", 64, "from 0s to 1m"),
         ("list --url consul://secret@h", 64, "--password-file"),
-        (&format!("run -k a --url {}&node=none true", stage.url()), 78, "register"),
+        (&format!("run -k a --url {}&node=none true", fixture.url()), 78, "register"),
     ] {
-        stage.rlock(line.split(' ')).done().says(code, &[part]);
+        fixture.rlock(line.split(' ')).done().says(code, &[part]);
     }
-    let shown = stage.rlock(["inspect", "-v", "job"]).done().code(0).stdout;
+    let shown = fixture.rlock(["inspect", "-v", "job"]).done().code(0).stdout;
     assert!(
         ["no order", "/job/.lock\n", "0xe0f69a2baa414de0", "lock delay"].iter().all(|part| shown.contains(part)),
         "{shown}"
     );
     // The first words of Consul 1.21.5 for a name with a colon.
     let refusal = "HTTP/1.1 500 \r\nContent-Length: 16\r\n\r\ninvalid key name";
-    let proxy = Proxy::on_requests(stage.place.agent.port, move |_, _| Fate::Reply(refusal));
-    stage.run("job:backup", &["--url", &consul_url(&[proxy.port()], ""), "true"]).done().says(78, &["job/backup"]);
+    let proxy = Proxy::on_requests(fixture.place.agent.port, move |_, _| Fate::Reply(refusal));
+    fixture.run("job:backup", &["--url", &consul_url(&[proxy.port()], ""), "true"]).done().says(78, &["job/backup"]);
 }
 
 #[test]

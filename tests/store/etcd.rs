@@ -14,7 +14,7 @@ use kit::{Calls as _, Etcd, Fate, Place as _, Proxy, TTL, ample, etcd_url, id, k
 use rlock::claim::{AcquireResult, RenewRequest, RenewResult};
 use rlock::store::ClaimOutcome;
 
-use crate::support::{Steps as _, runs};
+use crate::support::{StoreExt as _, runs};
 
 type Fixture = kit::Fixture<Etcd>;
 
@@ -30,17 +30,17 @@ fn ticket(name: &str, claim: u64) -> String {
 #[test]
 #[ignore = "needs etcd"]
 fn a_refused_try_writes_no_key_and_a_run_leaves_nothing() {
-    let stage = Fixture::new();
-    let holder = stage.holder_until_go(&["-kj"]);
-    let before = revision(&stage.place);
-    assert_eq!(stage.held("job").number, before);
+    let fixture = Fixture::new();
+    let holder = fixture.holder_until_go(&["-kj"]);
+    let before = revision(&fixture.place);
+    assert_eq!(fixture.held("job").number, before);
     for kind in ["-x", "-s", "--permits=2"] {
-        stage.run("job", &["-n", kind, "true"]).done().says(75, &["held by"]);
+        fixture.run("job", &["-n", kind, "true"]).done().says(75, &["held by"]);
     }
-    assert_eq!(revision(&stage.place), before);
-    stage.go();
+    assert_eq!(revision(&fixture.place), before);
+    fixture.go();
     holder.done().is(0, "");
-    assert_eq!([stage.place.tell("get --prefix j"), stage.place.tell("lease list")], ["", "found 0 leases\n"]);
+    assert_eq!([fixture.place.tell("get --prefix j"), fixture.place.tell("lease list")], ["", "found 0 leases\n"]);
 }
 
 #[test]
@@ -61,20 +61,20 @@ fn data_and_longer_keys_under_a_key_do_not_hold_it() {
 #[test]
 #[ignore = "needs etcd"]
 fn the_lease_in_force_is_told_and_can_grow() {
-    let stage = Fixture::new();
-    let done = stage.rlock(["acquire", "-k", "job", "--ttl", "20.5"]).done();
+    let fixture = Fixture::new();
+    let done = fixture.rlock(["acquire", "-k", "job", "--ttl", "20.5"]).done();
     assert!(done.status.success() && done.stderr.contains("a lease of 21s, not 20.5s"), "{done:?}");
-    let token = stage.held("job").number;
-    stage.rlock(["renew", "--ttl", "1h", done.stdout.trim()]).done().is(0, "");
-    assert!(stage.left("job").as_secs() > 3500 && stage.held("job").number == token);
-    stage.rlock(["release", done.stdout.trim()]).done().is(0, "");
-    assert!(!stage.is_held("job"));
-    stage.rlock(["history", "job"]).done().says(78, &["keeps no log"]);
+    let token = fixture.held("job").number;
+    fixture.rlock(["renew", "--ttl", "1h", done.stdout.trim()]).done().is(0, "");
+    assert!(fixture.left("job").as_secs() > 3500 && fixture.held("job").number == token);
+    fixture.rlock(["release", done.stdout.trim()]).done().is(0, "");
+    assert!(!fixture.is_held("job"));
+    fixture.rlock(["history", "job"]).done().says(78, &["keeps no log"]);
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn a_drop_on_the_wrong_key_leaves_the_claim_alone() {
+fn a_release_on_the_wrong_key_leaves_the_claim_alone() {
     let etcd = Etcd::start();
     let [mut holder, mut other] = runs(&etcd.url());
     holder.acquire("job", 1);
@@ -101,17 +101,17 @@ fn a_waiter_whose_entry_vanished_starts_over() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn a_holder_hears_that_any_of_its_keys_was_deleted() {
-    let stage = Fixture::new();
+fn a_holder_notices_that_any_of_its_keys_was_deleted() {
+    let fixture = Fixture::new();
     // The first key has a watch; the last is polled.
     for name in ["a", "e"] {
         let script = format!("echo >{name}; exec sleep 600");
-        let run = stage.run("a", &["-kb", "-kc", "-kd", "-ke", "--ttl", "1h", "-c", &script]).start();
-        stage.written(name);
-        until("it watches", || stage.place.metric("etcd_debugging_mvcc_watcher_total") == Some(3));
-        stage.place.tell(&format!("del --prefix {name}/"));
+        let run = fixture.run("a", &["-kb", "-kc", "-kd", "-ke", "--ttl", "1h", "-c", &script]).start();
+        fixture.written(name);
+        until("it watches", || fixture.place.metric("etcd_debugging_mvcc_watcher_total") == Some(3));
+        fixture.place.tell(&format!("del --prefix {name}/"));
         run.done().code(79);
-        stage.place.tell("del --from-key a");
+        fixture.place.tell("del --from-key a");
     }
 }
 
@@ -135,7 +135,7 @@ fn late_requests_revive_nothing() {
     for request in late {
         let mut stream = TcpStream::connect(("127.0.0.1", etcd.port)).unwrap();
         stream.write_all(&request).and_then(|()| stream.read_exact(&mut [0])).unwrap();
-        assert!(store.see("job").is_unknown());
+        assert!(store.inspect("job").is_unknown());
     }
     assert_eq!(store.try_acquire("job", 1), Ok(AcquireResult::Gone));
 }
@@ -150,20 +150,20 @@ fn a_late_revocation_does_not_end_a_later_grant() {
     first.release("job", 1);
     second.acquire("job", 2);
     etcd.client(&["lease", "revoke", &ticket("", 2)[1..]]).done();
-    assert!(!first.see("job").is_free());
+    assert!(!first.inspect("job").is_free());
 }
 
 #[test]
 #[ignore = "needs etcd"]
 fn a_lease_of_an_hour_begins_with_the_grant() {
-    let stage = Fixture::new();
-    let holder = stage.holder_until_go(&[]);
-    let waiter = stage.rlock(["acquire", "-q", "-k", "job", "--ttl=1h"]).start();
-    stage.waiting("job", 1);
-    stage.go();
+    let fixture = Fixture::new();
+    let holder = fixture.holder_until_go(&[]);
+    let waiter = fixture.rlock(["acquire", "-q", "-k", "job", "--ttl=1h"]).start();
+    fixture.waiting("job", 1);
+    fixture.go();
     holder.done().code(0);
     assert_eq!(waiter.done().code(0).stderr, "");
-    assert!(stage.left("job").as_secs() > 3500);
+    assert!(fixture.left("job").as_secs() > 3500);
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
         ("revoked", RenewResult::Condemned),
     ];
     for (claim, (name, wanted)) in (1..).zip(cases) {
-        let number = paused.acquire(name, claim.into());
+        let token = paused.acquire(name, claim.into());
         etcd.tell(&format!("lease revoke {}", &ticket("", claim)[1..]));
         match name {
             "taken" => {
@@ -195,15 +195,15 @@ fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
             _ => {}
         }
         let renew =
-            RenewRequest { number: Some(number), record: r#""pause_at_most_ms":9"#.into(), ..kit::renew(claim.into()) };
+            RenewRequest { number: Some(token), record: r#""pause_at_most_ms":9"#.into(), ..kit::renew(claim.into()) };
         assert_eq!(paused.renew(&key(name), &renew, ample()), Ok(wanted), "{name}");
-        assert_eq!(other.see(name).holders.pop().map(|held| held.number), (wanted == restored).then_some(number));
+        assert_eq!(other.inspect(name).holders.pop().map(|held| held.number), (wanted == restored).then_some(token));
     }
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn odd_replies_to_any_request_mean_look_again() {
+fn odd_replies_to_any_request_mean_try_again() {
     const REPLIES: [&str; 6] = [
         "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n",
         "HTTP/1.1 408 Timeout\r\nContent-Length: 2\r\n\r\n{}",
@@ -212,18 +212,19 @@ fn odd_replies_to_any_request_mean_look_again() {
         "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}",
         "HTTP/1.1 200 OK\r\nContent-Length: 29\r\n\r\n{\"result\":{\"canceled\":true}}\n",
     ];
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let count = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&count);
-    let proxy = Proxy::on_requests(stage.place.port, move |_, request| match counted.fetch_add(1, Ordering::Relaxed) {
-        at if at % 5 == 0 || request.starts_with(b"POST /v3/watch") => Fate::Reply(REPLIES[at / 5 % REPLIES.len()]),
-        _ => Fate::Pass,
-    });
-    let holder = stage.holder_until_go(&[]);
-    let waiter = stage.run("job", &["-q", "touch", "ran"]).env("RLOCK_URL", etcd_url(&[proxy.port()])).start();
+    let proxy =
+        Proxy::on_requests(fixture.place.port, move |_, request| match counted.fetch_add(1, Ordering::Relaxed) {
+            at if at % 5 == 0 || request.starts_with(b"POST /v3/watch") => Fate::Reply(REPLIES[at / 5 % REPLIES.len()]),
+            _ => Fate::Pass,
+        });
+    let holder = fixture.holder_until_go(&[]);
+    let waiter = fixture.run("job", &["-q", "touch", "ran"]).env("RLOCK_URL", etcd_url(&[proxy.port()])).start();
     until("each reply was given", || count.load(Ordering::Relaxed) > 5 * REPLIES.len());
-    assert!(!stage.path("ran").exists() && stage.look("job").queue.len() == 1);
-    stage.go();
+    assert!(!fixture.path("ran").exists() && fixture.look("job").queue.len() == 1);
+    fixture.go();
     holder.done().code(0);
     waiter.done().code(0);
 }
@@ -231,46 +232,46 @@ fn odd_replies_to_any_request_mean_look_again() {
 #[test]
 #[ignore = "needs etcd"]
 fn a_late_release_finds_its_rivals_in_the_revisions() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for (name, own, other, code) in
         [("a", "-x", "-s", 79), ("b", "-s", "-s", 0), ("c", "--permits=2", "-s", 0), ("compacted", "-s", "-x", 79)]
     {
-        let claim = stage.rlock(["acquire", "-k", name, own]).done().code(0).stdout;
-        stage.place.tell(&format!("del --prefix {name}/"));
+        let claim = fixture.rlock(["acquire", "-k", name, own]).done().code(0).stdout;
+        fixture.place.tell(&format!("del --prefix {name}/"));
         if name == "compacted" {
-            stage.place.tell(&format!("compact {}", revision(&stage.place)));
+            fixture.place.tell(&format!("compact {}", revision(&fixture.place)));
         }
-        stage.run(name, &[other, "true"]).done().is(0, "");
-        stage.rlock(["release", claim.trim()]).done().says(code, &["longer --ttl"]);
-        stage.rlock(["release", claim.trim()]).done().is(0, "");
+        fixture.run(name, &[other, "true"]).done().is(0, "");
+        fixture.rlock(["release", claim.trim()]).done().says(code, &["longer --ttl"]);
+        fixture.rlock(["release", claim.trim()]).done().is(0, "");
     }
 }
 
 #[test]
 #[ignore = "needs etcd"]
 fn another_host_tells_a_release_from_any_other_end() {
-    let stage = Fixture::new();
-    let acquire = || stage.rlock(["acquire", "-k", "job"]).done().code(0).stdout;
+    let fixture = Fixture::new();
+    let acquire = || fixture.rlock(["acquire", "-k", "job"]).done().code(0).stdout;
     let released = acquire();
-    stage.rlock(["release", released.trim()]).done().is(0, "");
+    fixture.rlock(["release", released.trim()]).done().is(0, "");
     let revoked = acquire();
-    stage.rlock(["force-release", "--yes", "job"]).done().code(0);
+    fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
     let expired = acquire();
     // The tombstones end too.
-    stage.place.tell("del --prefix job");
-    let mut store = open(&stage.place.url()).0;
+    fixture.place.tell("del --prefix job");
+    let mut store = open(&fixture.place.url()).0;
     let verdicts = [&released, &revoked, &expired].map(|claim| {
         store.retrace(&key("job"), id(u128::from_str_radix(&claim[..32], 16).unwrap()), None, ample()).unwrap().unwrap()
     });
     let [overtaken, alone] = [true, false].map(|was_overtaken| ClaimOutcome::Expired { was_overtaken });
     assert_eq!(verdicts, [ClaimOutcome::Released, overtaken, alone]);
-    stage.place.tell(&format!("compact {}", revision(&stage.place)));
-    stage.rlock(["release", expired.trim()]).done().says(79, &["no longer shows how"]);
+    fixture.place.tell(&format!("compact {}", revision(&fixture.place)));
+    fixture.rlock(["release", expired.trim()]).done().says(79, &["no longer shows how"]);
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn an_unanswered_ask_leaves_time_to_renew_the_other_keys() {
+fn an_unanswered_acquire_leaves_time_to_renew_the_other_keys() {
     let etcd = Etcd::start();
     let proxy = Proxy::before(etcd.port);
     let mut store = open(&etcd_url(&[proxy.port()])).0;

@@ -10,7 +10,7 @@ use rlock::history::{History, LogEntry, LogEvent, MOST_ENTRIES, Retention, RunRe
 use rlock::registry::Url;
 use rlock::store::{Options, SearchEvent, Store};
 
-use crate::support::Steps as _;
+use crate::support::StoreExt as _;
 
 fn note(claim: u128, result: RunResult) -> LogEntry {
     let event = if result == ForceReleased { LogEvent::Condemned } else { LogEvent::Finished };
@@ -40,12 +40,12 @@ fn history(store: &mut dyn Store) -> History {
 pub(crate) fn the_log_counts_each_run_once(url: &str) {
     let store = &mut *open(url).0;
     kit::needs!(kit::keeps_log(store));
-    // The note of an ask that is granted is not logged.
+    // The note of an acquire request that is granted is not logged.
     send(store, &Op::Ask(ask(1, false)), Busy);
     send(store, &Op::Ask(ask(2, false)), Busy);
     finish(store, 1, Succeeded);
     store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 2000, ..ask(3, false) }), ample()).unwrap();
-    until("the lease has expired", || store.see("job").is_free());
+    until("the lease has expired", || store.inspect("job").is_free());
     store.acquire("job", 4);
     expect!(history(store).totals.runs.get(&Lost), Some(1));
     finish(store, 3, Lost);
@@ -73,9 +73,9 @@ fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
     for url in [directory.url(), server.url()] {
         let store = &mut *open(&url).0;
         store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..ask(1, false) }), ample()).unwrap();
-        until("the lease has expired", || store.see("job").is_free());
-        let number = Some(store.see("job").number);
-        store.obey(&key("job"), &Op::Renew(RenewRequest { number, ..kit::renew(1) }), ample()).unwrap();
+        until("the lease has expired", || store.inspect("job").is_free());
+        let token = Some(store.inspect("job").number);
+        store.obey(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew(1) }), ample()).unwrap();
         finish(store, 1, Succeeded);
         assert_eq!(history(store).totals.runs, [(Succeeded, 1)].into(), "{url}");
     }
@@ -88,11 +88,11 @@ fn a_run_that_was_counted_as_lost_is_not_counted_again_after_it_resumes() {
     for url in [directory.url(), server.url()] {
         let store = &mut *open(&url).0;
         store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..ask(1, false) }), ample()).unwrap();
-        until("the lease has expired", || store.see("job").is_free());
+        until("the lease has expired", || store.inspect("job").is_free());
         // Any other claim's request finds the expired lease.
         finish(store, 2, Busy);
-        let number = Some(store.see("job").number);
-        store.obey(&key("job"), &Op::Renew(RenewRequest { number, ..kit::renew(1) }), ample()).unwrap();
+        let token = Some(store.inspect("job").number);
+        store.obey(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew(1) }), ample()).unwrap();
         finish(store, 1, Succeeded);
         let totals = history(store).totals;
         assert_eq!(totals.runs, [(Busy, 1), (Lost, 1)].into(), "{url}");
@@ -115,7 +115,7 @@ fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
     for name in ["job", "quarterly"] {
         File::open(log(name)).unwrap().set_modified(SystemTime::now() - days(50)).unwrap();
     }
-    // The drop of this id sweeps.
+    // The release of this id sweeps.
     store.acquire("other", 256);
     store.release("other", 256);
     assert_eq!(["job", "quarterly", "other"].map(|name| log(name).exists()), [false, true, true]);

@@ -17,20 +17,20 @@ use kit::{promptly, record};
 use rlock::claim::ClaimId;
 use rlock::store::Store;
 
-use crate::support::{Steps as _, is_misconfigured};
+use crate::support::{StoreExt as _, is_misconfigured};
 
 const HOUR_MS: u64 = 3_600_000;
 
 /// A temporary directory for a local store.
-struct Place {
+struct LocalDir {
     dir: tempfile::TempDir,
 }
 
-impl Place {
+impl LocalDir {
     fn new() -> Self {
-        let place = Self::missing();
-        kit::group::deploy(&place.root());
-        place
+        let local = Self::missing();
+        kit::group::deploy(&local.root());
+        local
     }
 
     /// The store's directory does not exist yet, in any deployment.
@@ -76,7 +76,7 @@ impl Place {
         promptly("the claim's descriptor is closed", || open().is_err());
     }
 
-    /// Asserts that an ask for `job` fails with a configuration error that has all these parts.
+    /// Asserts that an acquire request for `job` fails with a configuration error that has all these parts.
     #[track_caller]
     fn refuses(&self, parts: &[&str]) {
         for part in parts {

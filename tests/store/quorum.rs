@@ -1,8 +1,8 @@
 //! Explores the quorum's protocol: the real decisions and the real script, on the test's clock, under a scheduler that
 //! loses, repeats and delays messages and restarts servers without their data. Each server is one key of a real server.
 //!
-//! The laws: holders exclude each other; and while no data is lost, a majority has each holder until its deadline, tokens
-//! grow, and no claim is renewed after a later one. `RLOCK_SEED` is the first seed, `RLOCK_SEEDS` their number.
+//! The laws: holders exclude each other; and while no data is lost, a majority has each holder until its deadline,
+//! tokens grow, and no claim is renewed after a later one. `RLOCK_SEED` is the first seed, `RLOCK_SEEDS` their number.
 
 use std::time::Duration;
 
@@ -31,13 +31,13 @@ enum Phase {
 }
 
 struct Client {
-    ask: AcquireRequest,
+    request: AcquireRequest,
     contender: Contender,
     phase: Phase,
     token: u64,
     round: u64,
     sent: BootInstant,
-    by: BootInstant,
+    deadline: BootInstant,
     replies: Vec<Option<StoreResult<OpResult>>>,
 }
 
@@ -47,8 +47,8 @@ struct Message {
     client: usize,
     server: usize,
     round: u64,
-    motion: Broadcast,
-    said: Option<OpResult>,
+    broadcast: Broadcast,
+    result: Option<OpResult>,
 }
 
 struct Voter {
@@ -111,17 +111,17 @@ fn no_schedule_breaks_the_laws() {
 fn a_late_undo_spares_a_claim_that_was_renewed() {
     let server = Server::start();
     let mut store = kit::open(&server.url()).0;
-    let ask = ask(1, false);
+    let request = ask(1, false);
     let mut contender = Contender::new(Duration::ZERO, BEGINNING);
-    let vote = contender.vote(&ask, Duration::ZERO);
-    let (_, write_back) = contender.write_back(&ask, 7, BEGINNING);
-    let undo = contender.undo(&ask, BEGINNING).unwrap();
+    let vote = contender.vote(&request, Duration::ZERO);
+    let (_, write_back) = contender.write_back(&request, 7, BEGINNING);
+    let undo = contender.undo(&request, BEGINNING).unwrap();
     let renewal = contender.renewal(&kit::renew(1), BEGINNING);
-    for (name, motions, holds) in [
+    for (name, broadcasts, holds) in [
         ("renewed", [&write_back, &renewal, &write_back, &undo], true),
         ("undone", [&vote, &write_back, &undo, &write_back], false),
     ] {
-        for (op, ballot) in motions {
+        for (op, ballot) in broadcasts {
             store.vote(&key(name), op, ballot, kit::ample()).unwrap();
         }
         assert_eq!(store.look(&key(name), kit::ample()).unwrap().is_free(), !holds, "{name}");
@@ -161,7 +161,7 @@ impl World<'_> {
         self.servers[server] = self.voter(self.now);
         // Connections do not outlive their server.
         for messages in [&mut self.network, &mut self.stuck] {
-            messages.retain(|one| one.server != server || one.said.is_some());
+            messages.retain(|one| one.server != server || one.result.is_some());
         }
     }
 
@@ -172,12 +172,21 @@ impl World<'_> {
 
     fn client(&mut self) -> Client {
         let limit = if self.rng.one_in(5) { Limit::SHARED } else { Limit::EXCLUSIVE };
-        let ask = AcquireRequest { limit, ttl_ms: TTL_MS, ..ask(self.rng.bits().into(), false) };
+        let request = AcquireRequest { limit, ttl_ms: TTL_MS, ..ask(self.rng.bits().into(), false) };
         let contender = Contender::new(Duration::from_millis(TTL_MS), self.now);
-        Client { ask, contender, phase: Phase::Idle, token: 0, round: 0, sent: self.now, by: self.now, replies: vec![] }
+        Client {
+            request,
+            contender,
+            phase: Phase::Idle,
+            token: 0,
+            round: 0,
+            sent: self.now,
+            deadline: self.now,
+            replies: vec![],
+        }
     }
 
-    fn send(&mut self, client: usize, phase: Phase, motion: &Broadcast) {
+    fn send(&mut self, client: usize, phase: Phase, broadcast: &Broadcast) {
         let one = &mut self.clients[client];
         let round = self.rng.bits();
         let count = self.servers.len();
@@ -189,19 +198,19 @@ impl World<'_> {
             client,
             server,
             round,
-            motion: motion.clone(),
-            said: None,
+            broadcast: broadcast.clone(),
+            result: None,
         }));
     }
 
     /// The client begins something, or loses patience.
     fn act(&mut self, at: usize) {
         let one = &mut self.clients[at];
-        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = one.ask.clone();
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = one.request.clone();
         match one.phase {
             Phase::Idle => {
-                one.by = try_ends(self.now);
-                let vote = one.contender.vote(&one.ask, Duration::ZERO);
+                one.deadline = try_ends(self.now);
+                let vote = one.contender.vote(&one.request, Duration::ZERO);
                 self.send(at, Phase::Voting, &vote);
             }
             Phase::Holding if self.rng.one_in(2) => {
@@ -209,11 +218,11 @@ impl World<'_> {
                 self.clients[at] = self.client();
             }
             Phase::Holding => {
-                one.by = self.now + Duration::from_millis(600);
-                // An adopter renews without the number.
+                one.deadline = self.now + Duration::from_millis(600);
+                // An adopter renews without the token.
                 let number = self.rng.percent(70).then_some(one.token);
                 let renewal =
-                    one.contender.renewal(&RenewRequest { id, limit, ttl_ms, process, number, record }, one.by);
+                    one.contender.renewal(&RenewRequest { id, limit, ttl_ms, process, number, record }, one.deadline);
                 self.send(at, Phase::Renewing, &renewal);
             }
             _ if self.rng.percent(70) => {}
@@ -223,16 +232,16 @@ impl World<'_> {
     }
 
     fn undo(&mut self, at: usize) {
-        let undo = self.clients[at].contender.undo(&self.clients[at].ask, self.now).unwrap();
+        let undo = self.clients[at].contender.undo(&self.clients[at].request, self.now).unwrap();
         self.send(at, Phase::Idle, &undo);
     }
 
     fn deliver(&mut self, message: Message) {
-        if message.said.is_some() {
-            return self.hear(message);
+        if message.result.is_some() {
+            return self.receive(message);
         }
         let Voter { key, started, ahead } = &self.servers[message.server];
-        let (op, ballot) = &message.motion;
+        let (op, ballot) = &message.broadcast;
         let uptime = self.now.since_boot().as_secs() - started.since_boot().as_secs();
         let call = Call::of_ballot(key, op, ballot).logging(Retention { entries: 0, ..Retention::default() }, None);
         let call = call.with(&uptime).with(&us(self.now.since_boot() + *ahead));
@@ -241,20 +250,20 @@ impl World<'_> {
         if matches!(op, Op::Drop { .. }) {
             self.check_majority(message.client);
         }
-        self.network.extend(reply.map(|reply| Message { said: Some(reply.said), ..message }));
+        self.network.extend(reply.map(|reply| Message { result: Some(reply.said), ..message }));
     }
 
-    fn hear(&mut self, Message { client: at, server, round, said, .. }: Message) {
+    fn receive(&mut self, Message { client: at, server, round, result, .. }: Message) {
         let one = &mut self.clients[at];
-        if round != one.round || self.now >= one.by {
+        if round != one.round || self.now >= one.deadline {
             return;
         }
-        one.replies[server] = said.map(Ok);
+        one.replies[server] = result.map(Ok);
         match (one.phase, tally::election(&one.replies), tally::renewal(&one.replies)) {
             (Phase::Voting, Some(Election::Won(proposed)), _) => {
-                let motion;
-                (one.token, motion) = one.contender.write_back(&one.ask, proposed, self.now);
-                self.send(at, Phase::WritingBack, &motion);
+                let broadcast;
+                (one.token, broadcast) = one.contender.write_back(&one.request, proposed, self.now);
+                self.send(at, Phase::WritingBack, &broadcast);
             }
             (Phase::WritingBack | Phase::Renewing, _, Some(RenewResult::Renewed { .. })) => self.leased(at),
             (Phase::Voting, Some(_), _) | (Phase::WritingBack, _, Some(_)) => self.undo(at),
@@ -268,12 +277,12 @@ impl World<'_> {
         one.contender.leased(one.sent, TTL_MS);
         let is_new = u64::from(std::mem::replace(&mut one.phase, Phase::Holding) == Phase::WritingBack);
         self.grants += is_new;
-        if one.ask.limit.is_exclusive() && !self.loses_data {
+        if one.request.limit.is_exclusive() && !self.loses_data {
             assert!(one.token >= self.last_token + is_new, "RLOCK_SEED={seed}: an old token");
             self.last_token = one.token;
         }
         let holders: Vec<_> = self.clients.iter().filter(|one| one.contender.holds(self.now)).collect();
-        assert!(holders.iter().all(|one| one.ask.limit.allows(holders.len())), "RLOCK_SEED={seed}: an overlap");
+        assert!(holders.iter().all(|one| one.request.limit.allows(holders.len())), "RLOCK_SEED={seed}: an overlap");
         self.check_majority(at);
         // The worst moment to lose data.
         for server in 0..self.servers.len() {
@@ -284,17 +293,17 @@ impl World<'_> {
     }
 
     fn check_majority(&mut self, at: usize) {
-        let Client { ask, contender, .. } = &self.clients[at];
+        let Client { request, contender, .. } = &self.clients[at];
         if self.loses_data || !contender.holds(self.now) {
             return;
         }
         let copies = self.servers.iter().filter(|Voter { key, ahead, .. }| {
             let mut reads = redis::pipe();
-            reads.get(key.as_str()).hget(script::side_key(key, "holders"), ask.id.to_string());
+            reads.get(key.as_str()).hget(script::side_key(key, "holders"), request.id.to_string());
             let texts: Vec<Option<String>> = reads.query(self.redis).unwrap();
             let mut entries = texts.iter().flatten().filter_map(|text| script::parse_entry(text));
             entries.any(|held| {
-                held.id == ask.id
+                held.id == request.id
                     && !contender.holds(BootInstant::at(Duration::from_millis(held.until_ms - ms(*ahead))))
             })
         });

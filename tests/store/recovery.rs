@@ -9,7 +9,7 @@ use rlock::history::LogEvent;
 use rlock::store::redis::script::side_key;
 use rlock::store::{Recovery, Store, StoreError, StoreResult};
 
-use crate::support::{Steps as _, run};
+use crate::support::{StoreExt as _, run};
 
 const JOB: &str = "job";
 const HOUR: Duration = Duration::from_secs(3600);
@@ -26,8 +26,8 @@ fn side(name: &str) -> String {
     side_key(&key(JOB), name)
 }
 
-fn query<T: FromRedisValue>(server: &Server, words: &[&str]) -> T {
-    redis::Cmd::new().arg(words).query(&mut server.connect()).unwrap()
+fn query<T: FromRedisValue>(server: &Server, args: &[&str]) -> T {
+    redis::Cmd::new().arg(args).query(&mut server.connect()).unwrap()
 }
 
 fn keys_without_ttl(server: &Server) -> Vec<String> {
@@ -43,13 +43,13 @@ fn evict_all(server: &Server) {
     }
 }
 
-fn ask_with(store: &mut dyn Store, claim: u128, limit: u32, wait: bool) -> AcquireResult {
+fn acquire_with(store: &mut dyn Store, claim: u128, limit: u32, wait: bool) -> AcquireResult {
     store.ask(&key(JOB), &AcquireRequest { limit: Limit::of(limit), ..ask(claim, wait) }, ample()).unwrap()
 }
 
 #[track_caller]
 fn share(store: &mut dyn Store, claim: u128, limit: u32) {
-    expect!(ask_with(store, claim, limit, false), AcquireResult::Granted { .. });
+    expect!(acquire_with(store, claim, limit, false), AcquireResult::Granted { .. });
 }
 
 #[track_caller]
@@ -58,7 +58,7 @@ fn reclaims(store: &mut dyn Store, claim: u128) {
 }
 
 #[track_caller]
-fn is_put_off(reply: StoreResult<impl std::fmt::Debug>) {
+fn is_deferred(reply: StoreResult<impl std::fmt::Debug>) {
     expect!(reply, Err(StoreError::Unavailable(text)) if text.contains("--recovery-grace"));
 }
 
@@ -78,10 +78,10 @@ fn pinned_holders_outlast_the_eviction_of_every_key_with_a_ttl() {
         for claim in 1..=limit {
             share(store, claim.into(), limit);
         }
-        let holders = store.see(JOB).holders;
+        let holders = store.inspect(JOB).holders;
         assert_eq!(keys_without_ttl(&server), [side("pins")]);
         evict_all(&server);
-        expect!(ask_with(store, 3, limit, false), AcquireResult::Busy { holders: found, .. } => assert_eq!(found, holders));
+        expect!(acquire_with(store, 3, limit, false), AcquireResult::Busy { holders: found, .. } => assert_eq!(found, holders));
         assert!(query::<i64>(&server, &["PTTL", JOB]) > 0, "other clients see a key with a TTL");
         for claim in 1..=limit {
             expect!(store.try_renew(JOB, claim.into()), Ok(RenewResult::Renewed { restored: false, .. }));
@@ -110,8 +110,8 @@ fn a_shared_holder_whose_token_was_evicted_is_not_taken_for_overtaken() {
     store.release(JOB, 1);
     share(store, 2, 0);
     run(&server, &["DEL", &side("token")]);
-    until("the token's millisecond has passed", || store.see(JOB).now_ms > token / 1000);
-    expect!(ask_with(store, 3, 0, false), AcquireResult::Granted { number: 0, .. });
+    until("the token's millisecond has passed", || store.inspect(JOB).now_ms > token / 1000);
+    expect!(acquire_with(store, 3, 0, false), AcquireResult::Granted { number: 0, .. });
     store.try_renew(JOB, 2).unwrap();
     run(&server, &["DEL", JOB]);
     expect!(store.try_acquire(JOB, 4), Ok(AcquireResult::Busy { count: 2, .. }));
@@ -141,7 +141,7 @@ fn every_key_has_a_ttl_under_any_other_policy() {
     store.enqueue(JOB, 2);
     run(&server, &["FLUSHALL"]);
     store.enqueue(JOB, 2);
-    is_put_off(open(&server, HOUR).ask(&key(JOB), &AcquireRequest { limit: Limit::SHARED, ..ask(3, false) }, ample()));
+    is_deferred(open(&server, HOUR).ask(&key(JOB), &AcquireRequest { limit: Limit::SHARED, ..ask(3, false) }, ample()));
     assert_eq!(query::<u64>(&server, &["EXISTS", &side("awaited"), &side("promoted")]), 2);
     assert_eq!(keys_without_ttl(&server), [""; 0]);
 }
@@ -154,14 +154,14 @@ fn a_server_that_has_just_started_only_lets_holders_reclaim() {
     let new = &mut *open(&server, HOUR);
     let token = holder.acquire(JOB, 1);
     server.restart();
-    is_put_off(new.try_acquire(JOB, 2));
+    is_deferred(new.try_acquire(JOB, 2));
     assert_eq!(new.recovery(), Some(Recovery::Grace));
     until("the holder has noticed", || !holder.is_up());
     reclaims(holder, 1);
     assert_eq!(holder.recovery(), None, "nobody else can have held the key");
     expect!(new.try_acquire(JOB, 2), Ok(AcquireResult::Busy { holders, .. }) => assert_eq!(holders[0].number, token));
     holder.release(JOB, 1);
-    is_put_off(new.try_acquire(JOB, 2));
+    is_deferred(new.try_acquire(JOB, 2));
     server.step_clock(4 * HOUR_MS);
     assert!(new.acquire(JOB, 2) > token);
 }
@@ -173,9 +173,9 @@ fn a_promotion_starts_a_grace() {
     let store = &mut *open(&server, HOUR);
     store.acquire("before", 1);
     promote(&server);
-    is_put_off(store.try_acquire(JOB, 2));
+    is_deferred(store.try_acquire(JOB, 2));
     server.step_clock(2 * HOUR_MS + HOUR_MS / 2);
-    is_put_off(store.try_acquire(JOB, 2));
+    is_deferred(store.try_acquire(JOB, 2));
     server.step_clock(3 * HOUR_MS + HOUR_MS / 2);
     store.acquire(JOB, 2);
 }
@@ -186,7 +186,7 @@ fn a_server_that_has_written_much_since_its_promotion_has_no_grace() {
     server.step_clock(HOUR_MS);
     promote(&server);
     let store = &mut *open(&server, Duration::from_secs(3));
-    is_put_off(store.try_acquire("early", 1));
+    is_deferred(store.try_acquire("early", 1));
     // As if over a long time: these writes do not raise the rate of input.
     run(&server, &["EVAL", "redis.call('SET', KEYS[1], string.rep('x', 8000000))", "1", "cache"]);
     store.acquire(JOB, 2);
@@ -215,14 +215,14 @@ fn holders_that_no_waiter_could_name_are_awaited_too() {
         }
         store.enqueue(JOB, 11);
         run(&server, &["FLUSHALL"]);
-        expect!(ask_with(store, 11, 1, true), AcquireResult::Waiting { count: 8, .. });
+        expect!(acquire_with(store, 11, 1, true), AcquireResult::Waiting { count: 8, .. });
         for claim in 1..=returning {
             reclaims(store, claim);
         }
         for claim in 1..=returning {
             store.release(JOB, claim);
         }
-        assert_eq!(matches!(ask_with(store, 11, 1, true), AcquireResult::Granted { .. }), is_free, "{returning}");
+        assert_eq!(matches!(acquire_with(store, 11, 1, true), AcquireResult::Granted { .. }), is_free, "{returning}");
     }
 }
 
@@ -234,7 +234,7 @@ fn a_shared_holder_reclaims_its_lost_hash_and_the_others_are_awaited() {
     share(store, 2, 2);
     run(&server, &["DEL", &side("holders")]);
     reclaims(store, 1);
-    expect!(ask_with(store, 3, 2, false), AcquireResult::Busy { count: 1, .. });
+    expect!(acquire_with(store, 3, 2, false), AcquireResult::Busy { count: 1, .. });
     reclaims(store, 2);
 }
 
@@ -245,10 +245,10 @@ fn a_grant_that_was_served_past_a_missing_holder_is_withdrawn_for_good() {
     store.acquire(JOB, 1);
     store.enqueue(JOB, 2);
     run(&server, &["DEL", JOB]);
-    // The newcomer's ask serves claim 2, which it then takes for the holder.
+    // The newcomer's acquire request serves claim 2, which it then takes for the holder.
     for (claim, holder) in [(3, 2), (2, 1), (3, 1), (2, 1)] {
-        let answer = ask_with(store, claim, 1, true);
-        expect!(answer, AcquireResult::Waiting { holders, .. } => assert_eq!(holders[0].id, id(holder), "{claim}"));
+        let result = acquire_with(store, claim, 1, true);
+        expect!(result, AcquireResult::Waiting { holders, .. } => assert_eq!(holders[0].id, id(holder), "{claim}"));
     }
     run(&server, &["DEL", JOB]);
     reclaims(store, 1);
@@ -261,13 +261,13 @@ fn a_permit_without_a_process_is_put_back_and_leaves_the_others_free() {
     let acquired = AcquireRequest { limit: Limit::of(2), process: false, ttl_ms: 86_400_000, ..ask(1, false) };
     store.ask(&key(JOB), &acquired, ample()).unwrap();
     share(store, 2, 2);
-    expect!(ask_with(store, 3, 2, true), AcquireResult::Waiting { count: 2, .. });
+    expect!(acquire_with(store, 3, 2, true), AcquireResult::Waiting { count: 2, .. });
     run(&server, &["FLUSHALL"]);
-    expect!(ask_with(store, 3, 2, true), AcquireResult::Waiting { count: 2, .. });
+    expect!(acquire_with(store, 3, 2, true), AcquireResult::Waiting { count: 2, .. });
     store.release(JOB, 2);
     server.step_clock(HOUR_MS);
     share(store, 4, 2);
-    expect!(ask_with(store, 5, 2, false), AcquireResult::Busy { count: 2, .. });
+    expect!(acquire_with(store, 5, 2, false), AcquireResult::Busy { count: 2, .. });
 }
 
 #[test]
@@ -293,11 +293,11 @@ fn an_expiry_or_a_release_is_no_loss() {
     store.acquire(JOB, 1);
     store.enqueue(JOB, 2);
     store.release(JOB, 1);
-    let number = Some(store.acquire(JOB, 2));
+    let token = Some(store.acquire(JOB, 2));
     store.enqueue(JOB, 3);
     server.step_clock(HOUR_MS);
     // The client still counts on its lease, like one whose request was delayed.
-    let late = store.renew(&key(JOB), &RenewRequest { number, ..renew(2) }, ample());
+    let late = store.renew(&key(JOB), &RenewRequest { number: token, ..renew(2) }, ample());
     expect!(late, Ok(RenewResult::Renewed { restored: true, .. }));
     assert_eq!(store.recovery(), None);
     server.step_clock(2 * HOUR_MS);
@@ -320,5 +320,5 @@ fn after_a_rollback_a_permit_displaces_the_holder_that_had_left_and_not_one_with
     until("the holder has noticed", || !store.is_up());
     store.set_recovery_grace(HOUR);
     reclaims(store, 3);
-    assert_eq!(store.see(JOB).holders.iter().map(|held| held.id).collect::<Vec<_>>(), [id(1), id(3)]);
+    assert_eq!(store.inspect(JOB).holders.iter().map(|held| held.id).collect::<Vec<_>>(), [id(1), id(3)]);
 }

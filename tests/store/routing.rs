@@ -8,7 +8,7 @@ use kit::{Certificates, Server};
 use rlock::claim::RenewResult;
 use rlock::store::Store;
 
-use crate::support::Steps as _;
+use crate::support::StoreExt as _;
 
 /// The lines with which a server speaks only TLS, to clients and to its peers.
 fn only_tls(certificates: &Certificates) -> String {
@@ -32,10 +32,10 @@ fn requests(servers: &[Server], work: impl FnOnce()) -> Vec<String> {
         let clients: String = server.query(&["CLIENT", "LIST"]);
         let log: Vec<Vec<redis::Value>> = server.query(&["SLOWLOG", "GET", "10000"]);
         log.into_iter().rev().filter_map(move |entry| {
-            let words: Vec<Vec<u8>> = redis::from_redis_value_ref(&entry[3]).unwrap();
+            let args: Vec<Vec<u8>> = redis::from_redis_value_ref(&entry[3]).unwrap();
             let from = format!(" addr={} ", redis::from_redis_value_ref::<String>(&entry[4]).unwrap());
             let is_app = clients.lines().any(|client| client.contains(&from) && client.contains("user=app"));
-            is_app.then(|| String::from_utf8_lossy(&words[0]).into_owned())
+            is_app.then(|| String::from_utf8_lossy(&args[0]).into_owned())
         })
     };
     servers.iter().flat_map(of_app).collect()

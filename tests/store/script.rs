@@ -15,7 +15,7 @@ fn job() -> Key {
     Key::parse("job:backup").expect("a key")
 }
 
-fn ask(id: ClaimId, limit: Limit) -> Op {
+fn acquire_op(id: ClaimId, limit: Limit) -> Op {
     Op::Ask(AcquireRequest { id, limit, ..kit::ask(0, true) })
 }
 
@@ -23,7 +23,7 @@ fn renew(id: ClaimId) -> Op {
     Op::Renew(RenewRequest { id, ..kit::renew(0) })
 }
 
-const fn drop_claim(id: ClaimId) -> Op {
+const fn release_op(id: ClaimId) -> Op {
     Op::Drop { id, ttl_ms: 30_000 }
 }
 
@@ -31,33 +31,33 @@ fn run(connection: &mut Connection, key: &Key, op: &Op) -> RedisResult<Value> {
     Call::of(key, op).by_text().query(connection)
 }
 
-fn said(connection: &mut Connection, key: &Key, op: &Op) -> OpResult {
+fn result_of(connection: &mut Connection, key: &Key, op: &Op) -> OpResult {
     script::read(op, &run(connection, key, op).expect("an answer")).expect("a valid reply").said
 }
 
-fn set(connection: &mut Connection, words: &[&str]) {
+fn set(connection: &mut Connection, args: &[&str]) {
     let mut command = Cmd::new();
-    command.arg(words).exec(connection).unwrap_or_else(|error| panic!("{words:?}: {error}"));
+    command.arg(args).exec(connection).unwrap_or_else(|error| panic!("{args:?}: {error}"));
 }
 
 /// One of each operation on `key`, with a hand-over and shared holders.
 fn everything(connection: &mut Connection, key: &Key) {
-    let granted = said(connection, key, &ask(FIRST, Limit::EXCLUSIVE));
+    let granted = result_of(connection, key, &acquire_op(FIRST, Limit::EXCLUSIVE));
     expect!(granted, OpResult::Ask(AcquireResult::Granted { number: 1_700_000_000_000_000.., left_ms: 30_000 }));
-    let waiting = said(connection, key, &ask(SECOND, Limit::SHARED));
+    let waiting = result_of(connection, key, &acquire_op(SECOND, Limit::SHARED));
     expect!(waiting, OpResult::Ask(AcquireResult::Waiting { position: 1, count: 1, .. }));
-    let renewed = said(connection, key, &renew(FIRST));
+    let renewed = result_of(connection, key, &renew(FIRST));
     assert_eq!(renewed, OpResult::Renew(RenewResult::Renewed { left_ms: 30_000, restored: false }));
-    let condemned = said(connection, key, &Op::Condemn { id: FIRST, ttl_ms: 30_000 });
-    expect!(condemned, OpResult::Condemn(RevokeResult::Marked { .. }));
-    expect!(said(connection, key, &drop_claim(FIRST)), OpResult::Drop(ReleaseResult::Held(_)));
+    let revoked = result_of(connection, key, &Op::Condemn { id: FIRST, ttl_ms: 30_000 });
+    expect!(revoked, OpResult::Condemn(RevokeResult::Marked { .. }));
+    expect!(result_of(connection, key, &release_op(FIRST)), OpResult::Drop(ReleaseResult::Held(_)));
     for id in [FIRST, SECOND] {
         let woken: u64 = redis::cmd("LLEN").arg(script::wake_key(key, id)).query(connection).expect("LLEN");
         assert_eq!(woken, 1, "{id}");
     }
     let events: u64 = redis::cmd("XLEN").arg(script::side_key(key, "log")).query(connection).expect("XLEN");
     assert_eq!(events, 4, "acquired, condemned, released, acquired");
-    let finished = said(connection, key, &Op::Finish { id: SECOND, left_ms: 0, ttl_ms: 30_000 });
+    let finished = result_of(connection, key, &Op::Finish { id: SECOND, left_ms: 0, ttl_ms: 30_000 });
     expect!(finished, OpResult::Renew(RenewResult::Renewed { left_ms: 0, .. }));
     let left: u64 = redis::cmd("EXISTS").arg(key.as_str()).query(connection).expect("EXISTS");
     assert_eq!(left, 0);
@@ -70,12 +70,12 @@ fn it_needs_no_more_than_the_keys_of_its_lock() {
     let commands = "+eval +time +type +strlen +get +set +del +pttl +pexpire +pexpireat +hget +hset +hdel +hvals +hlen \
                     +zadd +zrem +zrank +zscore +zcard +zrange +zrevrange +zremrangebyscore +rpush +xadd \
                     +llen +xlen +exists";
-    let mut words = vec!["ACL", "SETUSER", "default", "resetkeys", "~job:*", "-@all"];
-    words.extend(commands.split_whitespace());
-    set(&mut connection, &words);
+    let mut args = vec!["ACL", "SETUSER", "default", "resetkeys", "~job:*", "-@all"];
+    args.extend(commands.split_whitespace());
+    set(&mut connection, &args);
     everything(&mut connection, &job());
     everything(&mut connection, &Key::parse("job:{tag}").expect("a key"));
-    let refused = run(&mut connection, &Key::parse("other").expect("a key"), &ask(FIRST, Limit::SHARED));
+    let refused = run(&mut connection, &Key::parse("other").expect("a key"), &acquire_op(FIRST, Limit::SHARED));
     assert_eq!(refused.expect_err("no permission").code(), Some("NOPERM"));
 }
 
@@ -84,11 +84,11 @@ fn a_refused_log_or_wake_up_undoes_nothing() {
     let server = Server::start();
     let mut connection = server.connect();
     set(&mut connection, &["ACL", "SETUSER", "default", "-xadd", "-rpush"]);
-    run(&mut connection, &job(), &ask(FIRST, Limit::EXCLUSIVE)).expect("granted");
-    run(&mut connection, &job(), &ask(SECOND, Limit::EXCLUSIVE)).expect("waiting");
-    run(&mut connection, &job(), &drop_claim(FIRST)).expect("dropped");
+    run(&mut connection, &job(), &acquire_op(FIRST, Limit::EXCLUSIVE)).expect("granted");
+    run(&mut connection, &job(), &acquire_op(SECOND, Limit::EXCLUSIVE)).expect("waiting");
+    run(&mut connection, &job(), &release_op(FIRST)).expect("dropped");
     expect!(
-        said(&mut connection, &job(), &ask(SECOND, Limit::EXCLUSIVE)),
+        result_of(&mut connection, &job(), &acquire_op(SECOND, Limit::EXCLUSIVE)),
         OpResult::Ask(AcquireResult::Granted { .. })
     );
 }
@@ -106,16 +106,16 @@ fn it_runs_in_a_cluster() {
 }
 
 #[test]
-fn renew_and_drop_work_when_out_of_memory() {
+fn renew_and_release_work_when_out_of_memory() {
     let server = Server::start();
     let mut connection = server.connect();
-    run(&mut connection, &job(), &ask(FIRST, Limit::EXCLUSIVE)).expect("granted");
-    run(&mut connection, &job(), &ask(SECOND, Limit::EXCLUSIVE)).expect("waiting");
+    run(&mut connection, &job(), &acquire_op(FIRST, Limit::EXCLUSIVE)).expect("granted");
+    run(&mut connection, &job(), &acquire_op(SECOND, Limit::EXCLUSIVE)).expect("waiting");
     set(&mut connection, &["CONFIG", "SET", "maxmemory", "1"]);
     let refused = redis::cmd("SET").arg("other").arg(1).exec(&mut connection).expect_err("no memory");
     assert_eq!(refused.code(), Some("OOM"));
     run(&mut connection, &job(), &renew(FIRST)).expect("renewed");
-    run(&mut connection, &job(), &drop_claim(FIRST)).expect("dropped");
+    run(&mut connection, &job(), &release_op(FIRST)).expect("dropped");
     let value: String = redis::cmd("GET").arg("job:backup").query(&mut connection).expect("GET");
     assert_eq!(script::parse_entry(&value).expect("an entry").id, SECOND);
 }
@@ -126,9 +126,9 @@ fn a_replica_says_so_on_every_path() {
     let mut connection = server.connect();
     set(&mut connection, &["REPLICAOF", "127.0.0.1", &kit::free_port().to_string()]);
     for op in [
-        ask(FIRST, Limit::EXCLUSIVE),
+        acquire_op(FIRST, Limit::EXCLUSIVE),
         renew(FIRST),
-        drop_claim(FIRST),
+        release_op(FIRST),
         Op::Finish { id: FIRST, left_ms: 0, ttl_ms: 30_000 },
         Op::Condemn { id: FIRST, ttl_ms: 30_000 },
     ] {
@@ -143,15 +143,15 @@ fn expiry_follows_the_servers_clock() {
     let server = Server::start();
     let mut connection = server.connect();
     let (seconds, _): (u64, u64) = redis::cmd("TIME").query(&mut connection).expect("TIME");
-    let reply = run(&mut connection, &job(), &ask(FIRST, Limit::EXCLUSIVE)).expect("granted");
-    let told = script::read(&ask(FIRST, Limit::EXCLUSIVE), &reply).expect("a valid reply");
+    let reply = run(&mut connection, &job(), &acquire_op(FIRST, Limit::EXCLUSIVE)).expect("granted");
+    let told = script::read(&acquire_op(FIRST, Limit::EXCLUSIVE), &reply).expect("a valid reply");
     assert!((seconds * 1000..seconds * 1000 + 60_000).contains(&told.now_ms));
     let expiry = crate::support::with_expiry("return expiry(KEYS[1])");
     let ends: u64 = redis::cmd("EVAL").arg(expiry).arg(1).arg("job:backup").query(&mut connection).expect("the expiry");
     assert_eq!(ends, told.now_ms + 30_000);
     set(&mut connection, &["SET", "job:other", "somebody", "PX", "20000"]);
     let other = Key::parse("job:other").expect("a key");
-    let waiting = said(&mut connection, &other, &ask(FIRST, Limit::SHARED));
+    let waiting = result_of(&mut connection, &other, &acquire_op(FIRST, Limit::SHARED));
     expect!(waiting, OpResult::Ask(AcquireResult::Waiting { lapse_ms: Some(1..=20_000), count: 0, .. }));
 }
 
@@ -161,8 +161,8 @@ fn the_log_keeps_its_last_entries() {
     let mut connection = server.connect();
     for bits in 1..=40 {
         let id = ClaimId::from_bits(bits);
-        run(&mut connection, &job(), &ask(id, Limit::EXCLUSIVE)).expect("granted");
-        run(&mut connection, &job(), &drop_claim(id)).expect("dropped");
+        run(&mut connection, &job(), &acquire_op(id, Limit::EXCLUSIVE)).expect("granted");
+        run(&mut connection, &job(), &release_op(id)).expect("dropped");
     }
     let log = script::side_key(&job(), "log");
     let events: u64 = redis::cmd("XLEN").arg(&log).query(&mut connection).expect("XLEN");
@@ -175,14 +175,19 @@ fn commands_in_a_crowd(size: u32) -> u64 {
     let mut connection = server.connect();
     let limit = Limit::of(size);
     let first_waiter = kit::id(u128::from(size) + 1);
-    let crowd = (1..=2 * size).map(|bits| Call::of(&job(), &ask(kit::id(bits.into()), limit)).by_name());
+    let crowd = (1..=2 * size).map(|bits| Call::of(&job(), &acquire_op(kit::id(bits.into()), limit)).by_name());
     set(&mut connection, &["SCRIPT", "LOAD", script::SOURCE]);
     crowd.fold(&mut redis::pipe(), redis::Pipeline::add_command).exec(&mut connection).expect("a crowd");
     set(&mut connection, &["CONFIG", "RESETSTAT"]);
-    for op in [ask(kit::id(0), limit), renew(FIRST), Op::Condemn { id: FIRST, ttl_ms: 30_000 }, drop_claim(FIRST)] {
-        said(&mut connection, &job(), &op);
+    for op in
+        [acquire_op(kit::id(0), limit), renew(FIRST), Op::Condemn { id: FIRST, ttl_ms: 30_000 }, release_op(FIRST)]
+    {
+        result_of(&mut connection, &job(), &op);
     }
-    expect!(said(&mut connection, &job(), &ask(first_waiter, limit)), OpResult::Ask(AcquireResult::Granted { .. }));
+    expect!(
+        result_of(&mut connection, &job(), &acquire_op(first_waiter, limit)),
+        OpResult::Ask(AcquireResult::Granted { .. })
+    );
     let stats: redis::InfoDict = redis::cmd("INFO").arg("stats").query(&mut connection).expect("INFO");
     assert_eq!(server.calls("hvals"), 0, "an operation read a whole hash");
     stats.get("total_commands_processed").expect("a count")
@@ -199,14 +204,14 @@ fn an_index_that_disagrees_with_the_holders_is_rebuilt() {
     let mut connection = server.connect();
     let holders = script::side_key(&job(), "holders");
     for id in [FIRST, SECOND] {
-        said(&mut connection, &job(), &ask(id, Limit::SHARED));
+        result_of(&mut connection, &job(), &acquire_op(id, Limit::SHARED));
     }
     let entry: String = Cmd::hget(&holders, FIRST.to_string()).query(&mut connection).expect("HGET");
     // An unreadable holder makes the key foreign, which a reply shows as no holders.
     for (text, holding) in [(entry.replace(r#""limit":0"#, r#""limit":2"#), 2), ("?".into(), 0), (entry, 3)] {
         set(&mut connection, &["HSET", &holders, &FIRST.to_string(), &text]);
-        said(&mut connection, &job(), &ask(kit::id(3), Limit::SHARED));
-        let writer = said(&mut connection, &job(), &ask(kit::id(4), Limit::EXCLUSIVE));
+        result_of(&mut connection, &job(), &acquire_op(kit::id(3), Limit::SHARED));
+        let writer = result_of(&mut connection, &job(), &acquire_op(kit::id(4), Limit::EXCLUSIVE));
         expect!(writer, OpResult::Ask(AcquireResult::Waiting { count, .. }) if count == holding);
     }
 }

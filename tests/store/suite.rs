@@ -1,4 +1,5 @@
-//! What every store must do behind the port. A test of an optional feature asks the store whether it has that feature.
+//! What every store must do behind the `Store` trait. A test of an optional feature asks the store whether it has that
+//! feature.
 
 use std::thread;
 
@@ -7,16 +8,17 @@ use rlock::claim::{AcquireRequest, AcquireResult, Entry, Limit, RenewResult, Rev
 use rlock::store::{Requirement, Store, StoreError};
 
 use crate::history::{the_log_counts_each_run_once, the_totals_outlast_a_flood_of_entries};
-use crate::support::{Steps as _, WAKE_UP, runs};
+use crate::support::{StoreExt as _, WAKE_UP, runs};
 
-/// Runs each test on a fresh [`kit::Place`] of this type. A test that is missing from the list is reported as dead code.
+/// Runs each test on a fresh [`kit::Place`] of this type. A test that is missing from the list is reported as dead
+/// code.
 macro_rules! suite {
     ($name:ident, $place:ty $(, $ignore:meta)?) => {
         suite!(@each $name, $place, cfg_attr(true, test $(, $ignore)?);
-            a_look_shows_the_holder_and_the_queue
+            inspecting_shows_the_holder_and_the_queue
             every_key_can_be_held_found_and_released
             a_release_wakes_only_the_next_waiter
-            a_condemned_holder_is_woken_and_cannot_renew
+            a_revoked_holder_is_woken_and_cannot_renew
             wake_ups_come_sooner_than_a_refresh
             one_store_waits_for_several_claims_on_several_keys
             a_limit_admits_that_many_holders
@@ -52,18 +54,18 @@ fn supports(store: &dyn Store, limit: Limit, detached: bool) -> bool {
     store.can().refusal(Requirement::Claim { limit, ttl: TTL, detached, replicas: 0 }).is_none()
 }
 
-fn a_look_shows_the_holder_and_the_queue(url: &str) {
+fn inspecting_shows_the_holder_and_the_queue(url: &str) {
     let mut store = open(url).0;
-    let free = store.see("job");
+    let free = store.inspect("job");
     assert!(free.is_free() && free.queue.is_empty() && free.number == 0 && free.now_ms > 1_700_000_000_000);
     let token = store.acquire("job", 1);
     let (positions, queue) =
         if store.can().ordered { ([1, 2, 3], vec![id(2), id(3), id(4)]) } else { ([0; 3], vec![]) };
     assert_eq!([2, 3, 4].map(|claim| store.enqueue("job", claim)), positions);
-    let look = store.see("job");
+    let status = store.inspect("job");
     let ids = |entries: &[Entry]| entries.iter().map(|entry| entry.id).collect::<Vec<_>>();
-    assert_eq!((ids(&look.holders), ids(&look.queue)), (vec![id(1)], queue));
-    assert_eq!((look.number, &look.holders[0].record), (token, &ask(1, false).record));
+    assert_eq!((ids(&status.holders), ids(&status.queue)), (vec![id(1)], queue));
+    assert_eq!((status.number, &status.holders[0].record), (token, &ask(1, false).record));
 }
 
 fn every_key_can_be_held_found_and_released(url: &str) {
@@ -73,7 +75,7 @@ fn every_key_can_be_held_found_and_released(url: &str) {
     let sorted = [".", "a b/c", "a*b?[c]\\d", "a{b}c", "it's \"quoted\"", &long, "schlüssel-鍵", "{tag}", &wide];
     for (claim, name) in (1..).zip(sorted) {
         store.acquire(name, claim);
-        expect!(&store.see(name).holders[..], [held] if held.id == id(claim));
+        expect!(&store.inspect(name).holders[..], [held] if held.id == id(claim));
     }
     assert_eq!(store.names(None), sorted);
     assert_eq!(store.names(Some("*o*")), ["it's \"quoted\""]);
@@ -98,14 +100,14 @@ fn a_release_wakes_only_the_next_waiter(url: &str) {
     assert!(first.acquire("job", 2) > token);
 }
 
-fn a_condemned_holder_is_woken_and_cannot_renew(url: &str) {
+fn a_revoked_holder_is_woken_and_cannot_renew(url: &str) {
     let [mut holder, mut other] = runs(url);
     kit::needs!(other.can().condemn);
     holder.acquire("job", 1);
     expect!(other.condemn(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Marked { .. }));
     holder.is_woken("job", 1);
     assert_eq!(holder.try_renew("job", 1), Ok(RenewResult::Condemned));
-    assert_eq!(other.see("job").condemned, [id(1)]);
+    assert_eq!(other.inspect("job").condemned, [id(1)]);
 }
 
 /// A stall can delay any wake-up, but a store that sends none is slow in every try.
@@ -147,7 +149,7 @@ fn one_store_waits_for_several_claims_on_several_keys(url: &str) {
     }
     assert_eq!(ours.wait(&all, after(50)), Ok(None));
     if !ours.can().ordered {
-        // The waiters poll, and the holder beside them must still hear of its condemnation.
+        // The waiters poll, and the holder beside them must still hear of its revocation.
         other.condemn(&key("a"), id(1), TTL, ample()).unwrap();
         kit::promptly("the holder is woken", || ours.wait(&all, after(20)) == Ok(Some(id(1))));
         other.release("c", 13);
@@ -179,8 +181,8 @@ fn a_limit_admits_that_many_holders(url: &str) {
         if supports(&*store, limit, false) {
             let answers =
                 (1..=3).map(|claim| store.ask(&key(name), &AcquireRequest { limit, ..ask(claim, false) }, ample()));
-            let granted = answers.filter(|answer| matches!(answer, Ok(AcquireResult::Granted { .. }))).count();
-            assert_eq!((granted, store.see(name).holders.len()), (holders, holders), "{name}");
+            let granted = answers.filter(|result| matches!(result, Ok(AcquireResult::Granted { .. }))).count();
+            assert_eq!((granted, store.inspect(name).holders.len()), (holders, holders), "{name}");
         }
     }
 }
@@ -191,7 +193,7 @@ fn a_detached_claim_outlives_its_store(url: &str) {
     holder.acquire("job", 1);
     expect!(holder.finish(&key("job"), id(1), TTL, TTL, ample()), Ok(RenewResult::Renewed { .. }));
     drop(holder);
-    assert!(!other.see("job").is_free());
+    assert!(!other.inspect("job").is_free());
 }
 
 fn a_cancel_ends_a_wait_and_every_request_until_cleared(url: &str) {

@@ -36,7 +36,7 @@ macro_rules! expect {
     };
 }
 
-pub(crate) trait Steps: Store {
+pub(crate) trait StoreExt: Store {
     /// Asks without waiting.
     fn try_acquire(&mut self, name: &str, claim: u128) -> StoreResult<AcquireResult> {
         self.ask(&key(name), &ask(claim, false), ample())
@@ -49,7 +49,7 @@ pub(crate) trait Steps: Store {
     /// Returns the token.
     #[track_caller]
     fn acquire(&mut self, name: &str, claim: u128) -> u64 {
-        expect!(self.try_acquire(name, claim), Ok(AcquireResult::Granted { number, .. }) => number)
+        expect!(self.try_acquire(name, claim), Ok(AcquireResult::Granted { number: token, .. }) => token)
     }
 
     /// Returns the position in the queue, from 1.
@@ -64,7 +64,7 @@ pub(crate) trait Steps: Store {
     }
 
     #[track_caller]
-    fn see(&mut self, name: &str) -> KeyStatus {
+    fn inspect(&mut self, name: &str) -> KeyStatus {
         self.look(&key(name), ample()).unwrap()
     }
 
@@ -102,7 +102,7 @@ pub(crate) trait Steps: Store {
     }
 }
 
-impl Steps for dyn Store + '_ {}
+impl StoreExt for dyn Store + '_ {}
 
 /// One store for each of the claims 1 to `N`, with that claim enrolled, as `N` runs would have them.
 pub(crate) fn runs<const N: usize>(url: &str) -> [Box<dyn Store>; N] {
@@ -119,14 +119,14 @@ pub(crate) fn is_misconfigured(reply: StoreResult<impl Debug>, part: &str) {
 }
 
 /// A reply's variant, without its data.
-pub(crate) fn kind(said: &OpResult) -> String {
-    format!("{said:?}").chars().take_while(|c| *c != ' ').collect()
+pub(crate) fn kind(result: &OpResult) -> String {
+    format!("{result:?}").chars().take_while(|c| *c != ' ').collect()
 }
 
 /// Runs a Redis command that must succeed.
 #[track_caller]
-pub(crate) fn run(server: &kit::Server, words: &[&str]) {
-    redis::Cmd::new().arg(words).exec(&mut server.connect()).unwrap();
+pub(crate) fn run(server: &kit::Server, args: &[&str]) {
+    redis::Cmd::new().arg(args).exec(&mut server.connect()).unwrap();
 }
 
 /// Gives a Lua script the function `expiry(key)`, which is PEXPIRETIME. Before Redis 7, a PTTL within a known

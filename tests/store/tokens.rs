@@ -2,7 +2,7 @@
 
 use kit::{Directory, Place as _, Server, open, until};
 
-use crate::support::{Steps as _, run};
+use crate::support::{StoreExt as _, run};
 
 /// Each claim queues behind the holder and gets the key by its release. `RLOCK_HAND_OVERS` overrides `count`.
 fn hand_over_many_times(url: &str, count: u64) {
@@ -51,7 +51,7 @@ fn grow_despite(url: &str, remembers: bool, mut disturb: impl FnMut()) {
     let mut last = 0;
     for claim in 1..=10 {
         let mut store = open(url).0;
-        assert_eq!(store.see("job").number, if remembers { last } else { 0 });
+        assert_eq!(store.inspect("job").number, if remembers { last } else { 0 });
         let token = store.acquire("job", claim);
         assert!(token > last, "{token} after {last}");
         last = token;

@@ -6,7 +6,7 @@ use kit::{Calls as _, Directory, Place as _, Server, ample, id, key, record};
 use rlock::claim::{AcquireRequest, AcquireResult, MANY_TRACES, Op, RenewRequest, RenewResult};
 use rlock::store::Store;
 
-use crate::support::Steps as _;
+use crate::support::StoreExt as _;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -23,16 +23,19 @@ fn churn(store: &mut dyn Store, jobs: usize, minutes: usize, mut skip: impl FnMu
         }
         let id = id(claim);
         let ttl_ms = 0;
-        let last_word = if nth % 2 == 0 { Op::Drop { id, ttl_ms } } else { Op::Finish { id, left_ms: 0, ttl_ms } };
-        store.obey(&job, &last_word, ample()).unwrap();
+        let ending = if nth % 2 == 0 { Op::Drop { id, ttl_ms } } else { Op::Finish { id, left_ms: 0, ttl_ms } };
+        store.obey(&job, &ending, ample()).unwrap();
         if nth % (jobs / minutes / 6) == 0 {
             skip();
         }
     }
-    let number = Some(store.see("job").number);
+    let token = Some(store.inspect("job").number);
     for claim in [0, jobs as u128] {
         assert_eq!(store.ask(&job, &ask(claim), ample()), Ok(AcquireResult::Gone));
-        assert_eq!(store.renew(&job, &RenewRequest { number, ..kit::renew(claim) }, ample()), Ok(RenewResult::Gone));
+        assert_eq!(
+            store.renew(&job, &RenewRequest { number: token, ..kit::renew(claim) }, ample()),
+            Ok(RenewResult::Gone)
+        );
     }
 }
 

@@ -11,35 +11,35 @@ use kit::{after, ample, ask, id, key, open, promptly, until};
 use rlock::claim::{AcquireRequest, AcquireResult, RenewResult};
 use rlock::store::{Store, StoreError};
 
-use crate::support::{Steps as _, runs};
+use crate::support::{StoreExt as _, runs};
 
 type Fixture = kit::Fixture<ZooKeeper>;
 
 /// Asks with a lease of four seconds.
-fn ask_briefly(store: &mut dyn Store, name: &str, claim: u128) -> AcquireResult {
+fn acquire_briefly(store: &mut dyn Store, name: &str, claim: u128) -> AcquireResult {
     store.ask(&key(name), &AcquireRequest { ttl_ms: 4000, ..ask(claim, true) }, ample()).unwrap()
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn a_create_whose_response_is_lost_makes_one_node() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     // Only the response to a create has a slash before the name.
     let is_created = |chunk: &[u8]| chunk.windows(4).any(|part| part == b"/_c_");
     let proxy =
-        Proxy::on_replies(stage.place.port, move |chunk| if is_created(chunk) { Fate::Close } else { Fate::Pass });
-    let mut store = open(&stage.place.url_at(proxy.port())).0;
+        Proxy::on_replies(fixture.place.port, move |chunk| if is_created(chunk) { Fate::Close } else { Fate::Pass });
+    let mut store = open(&fixture.place.url_at(proxy.port())).0;
     expect!(store.try_acquire("job", 1), Err(StoreError::Indeterminate(_)));
-    assert_eq!(stage.held("job").number, store.acquire("job", 1));
+    assert_eq!(fixture.held("job").number, store.acquire("job", 1));
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn a_late_create_is_followed_by_the_end_of_its_session() {
-    let stage = Fixture::new();
-    let proxy = Proxy::before(stage.place.port);
-    let mut late = open(&stage.place.url_at(proxy.port())).0;
-    let mut other = open(&stage.url()).0;
+    let fixture = Fixture::new();
+    let proxy = Proxy::before(fixture.place.port);
+    let mut late = open(&fixture.place.url_at(proxy.port())).0;
+    let mut other = open(&fixture.url()).0;
     other.acquire("job", 1);
     late.acquire("first", 2);
     proxy.set(Way::Held, Way::Open);
@@ -48,19 +48,19 @@ fn a_late_create_is_followed_by_the_end_of_its_session() {
         late.drop_claim(&key(name), id(claim), TTL, after(0)).unwrap_err();
     }
     proxy.set(Way::Open, Way::Open);
-    promptly("the session has ended", || !stage.is_held("first"));
-    assert_eq!(stage.look("job").queue, []);
+    promptly("the session has ended", || !fixture.is_held("first"));
+    assert_eq!(fixture.look("job").queue, []);
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn after_its_session_a_holder_is_lost_and_a_waiter_starts_over() {
-    let stage = Fixture::new();
-    let [mut holder, mut waiter, mut next] = runs(&stage.url());
-    expect!(ask_briefly(&mut *holder, "job", 1), AcquireResult::Granted { left_ms: 4000, .. });
-    expect!(ask_briefly(&mut *waiter, "job", 2), AcquireResult::Waiting { position: 1, .. });
+    let fixture = Fixture::new();
+    let [mut holder, mut waiter, mut next] = runs(&fixture.url());
+    expect!(acquire_briefly(&mut *holder, "job", 1), AcquireResult::Granted { left_ms: 4000, .. });
+    expect!(acquire_briefly(&mut *waiter, "job", 2), AcquireResult::Waiting { position: 1, .. });
     next.enqueue("job", 3);
-    until("both sessions have expired", || stage.held("job").id == id(3));
+    until("both sessions have expired", || fixture.held("job").id == id(3));
     assert_eq!(until("an answer", || holder.try_renew("job", 1).ok()), RenewResult::Gone);
     let again = until("an answer", || waiter.ask(&key("job"), &ask(2, true), ample()).ok());
     expect!(again, AcquireResult::Waiting { position: 1, .. });
@@ -68,81 +68,81 @@ fn after_its_session_a_holder_is_lost_and_a_waiter_starts_over() {
     next.drop_claim(&key("job"), id(2), TTL, ample()).unwrap();
     next.release("job", 3);
     waiter.wakes("job", 2);
-    assert_eq!(ask_briefly(&mut *waiter, "job", 2), AcquireResult::Gone);
+    assert_eq!(acquire_briefly(&mut *waiter, "job", 2), AcquireResult::Gone);
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn an_adopter_keeps_the_key_when_its_owners_session_ends() {
-    let stage = Fixture::new();
-    let [mut owner, mut adopter, mut other] = runs(&stage.url());
-    let token = expect!(ask_briefly(&mut *owner, "job", 1), AcquireResult::Granted { number, .. } => number);
-    ask_briefly(&mut *owner, "witness", 9);
+    let fixture = Fixture::new();
+    let [mut owner, mut adopter, mut other] = runs(&fixture.url());
+    let token = expect!(acquire_briefly(&mut *owner, "job", 1), AcquireResult::Granted { number: token, .. } => token);
+    acquire_briefly(&mut *owner, "witness", 9);
     other.enqueue("job", 3);
     expect!(adopter.try_renew("job", 1), Ok(RenewResult::Renewed { left_ms: 30_000, .. }));
-    stage.freed("witness");
-    assert_eq!((stage.held("job").number, other.enqueue("job", 3)), (token, 1));
+    fixture.freed("witness");
+    assert_eq!((fixture.held("job").number, other.enqueue("job", 3)), (token, 1));
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn a_condemned_claim_ends_although_its_session_lives_on() {
-    let stage = Fixture::new();
-    let [mut holder, mut other] = runs(&stage.url());
-    ask_briefly(&mut *holder, "job", 1);
-    ask_briefly(&mut *holder, "kept", 2);
+fn a_revoked_claim_ends_although_its_session_lives_on() {
+    let fixture = Fixture::new();
+    let [mut holder, mut other] = runs(&fixture.url());
+    acquire_briefly(&mut *holder, "job", 1);
+    acquire_briefly(&mut *holder, "kept", 2);
     other.condemn(&key("job"), id(1), TTL, ample()).unwrap();
     assert_eq!(holder.try_renew("job", 1), Ok(RenewResult::Condemned));
-    promptly("the key is free", || holder.try_renew("kept", 2).is_ok() && !stage.is_held("job"));
-    assert!(stage.is_held("kept"));
+    promptly("the key is free", || holder.try_renew("kept", 2).is_ok() && !fixture.is_held("job"));
+    assert!(fixture.is_held("kept"));
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn a_grant_waits_for_no_write_and_that_write_hides_no_eviction() {
-    for is_condemned in [true, false] {
-        let stage = Fixture::new();
+    for is_revoked in [true, false] {
+        let fixture = Fixture::new();
         let barrier = Arc::new(Mutex::new(()));
         let writes = Arc::clone(&barrier);
-        let proxy = Proxy::on_requests(stage.place.port, move |_, chunk| {
+        let proxy = Proxy::on_requests(fixture.place.port, move |_, chunk| {
             if chunk.windows(6).any(|part| part == b"ttl_ms") {
                 // Blocks while the test holds the lock.
                 let _guard = writes.lock();
             }
             Fate::Pass
         });
-        let mut next = open(&stage.place.url_at(proxy.port())).0;
-        let mut other = open(&stage.url()).0;
+        let mut next = open(&fixture.place.url_at(proxy.port())).0;
+        let mut other = open(&fixture.url()).0;
         other.acquire("job", 1);
         next.enqueue("job", 2);
         let no_writes = barrier.lock();
         other.release("job", 1);
-        assert_eq!(next.acquire("job", 2), stage.held("job").number);
-        if is_condemned {
+        assert_eq!(next.acquire("job", 2), fixture.held("job").number);
+        if is_revoked {
             other.condemn(&key("job"), id(2), TTL, ample()).unwrap();
         } else {
             other.release("job", 2);
         }
         drop(no_writes);
         next.wakes("job", 2);
-        assert_eq!(next.try_renew("job", 2), Ok(if is_condemned { RenewResult::Condemned } else { RenewResult::Gone }));
+        assert_eq!(next.try_renew("job", 2), Ok(if is_revoked { RenewResult::Condemned } else { RenewResult::Gone }));
     }
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn a_key_is_the_same_with_and_without_its_first_slash() {
-    let stage = Fixture::new();
-    let keys = stage.run("/b", &["-n", "-kb", "-k/c", "-ka", "printenv", "RLOCK_KEY"]).done().code(0).stdout;
+    let fixture = Fixture::new();
+    let keys = fixture.run("/b", &["-n", "-kb", "-k/c", "-ka", "printenv", "RLOCK_KEY"]).done().code(0).stdout;
     assert_eq!(keys, "a\nb\nc\n");
-    stage.run("a", &["--", env!("CARGO_BIN_EXE_rlock"), "run", "-nk/a", "true"]).done().is(0, "");
+    fixture.run("a", &["--", env!("CARGO_BIN_EXE_rlock"), "run", "-nk/a", "true"]).done().is(0, "");
 }
 
 #[test]
 fn what_zookeeper_lacks_is_refused_before_it_is_asked() {
     let claim = format!("{}@job", id(1));
-    for words in [&["acquire", "-k", "job"][..], &["renew", &claim], &["release", &claim]] {
-        kit::rlock(words).env("RLOCK_URL", "zk://127.0.0.1:1").done().says(78, &["session", "use `run`"]);
+    for args in [&["acquire", "-k", "job"][..], &["renew", &claim], &["release", &claim]] {
+        kit::rlock(args).env("RLOCK_URL", "zk://127.0.0.1:1").done().says(78, &["session", "use `run`"]);
     }
     kit::rlock(["history", "job", "--url", "zk://127.0.0.1:1"]).done().says(78, &["keeps no log"]);
 }
@@ -150,14 +150,14 @@ fn what_zookeeper_lacks_is_refused_before_it_is_asked() {
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn the_nodes_of_a_user_can_be_read_by_all_and_changed_by_that_user() {
-    let stage = Fixture::new();
-    let url = |login: &str| stage.url().replace("://", &format!("://{login}@"));
+    let fixture = Fixture::new();
+    let url = |login: &str| fixture.url().replace("://", &format!("://{login}@"));
     open(&url("ann:right")).0.acquire("job", 1);
-    assert_eq!(stage.keys(), ["job"]);
-    let force = |login| stage.rlock(["force-release", "job", "--now", "--yes"]).env("RLOCK_URL", url(login)).done();
+    assert_eq!(fixture.keys(), ["job"]);
+    let force = |login| fixture.rlock(["force-release", "job", "--now", "--yes"]).env("RLOCK_URL", url(login)).done();
     force("ann:wrong").says(77, &["denies access"]);
     force("ann").says(78, &["--password-file"]);
-    stage.run("other/job", &["--", "true"]).done().says(77, &["denies access"]);
+    fixture.run("other/job", &["--", "true"]).done().says(77, &["denies access"]);
     force("ann:right").code(0);
 }
 
@@ -177,9 +177,9 @@ fn a_server_with_tls_and_short_sessions() {
     );
     let _server = ZkServer::with(dir.path(), &lines);
     let url = format!("zks://127.0.0.1:{port}?{}", certificates.query(""));
-    let rlock = |words: &[&str]| kit::rlock(words).env("RLOCK_URL", &url).done();
-    let checkup = rlock(&["doctor"]).code(1).stdout;
-    assert!(checkup.contains("30s becomes 6") && checkup.contains("standalone"), "{checkup}");
+    let rlock = |args: &[&str]| kit::rlock(args).env("RLOCK_URL", &url).done();
+    let report = rlock(&["doctor"]).code(1).stdout;
+    assert!(report.contains("30s becomes 6") && report.contains("standalone"), "{report}");
     let done = rlock(&["run", "-k", "job", "--", "sleep", "7"]).code(0);
     // A cold JVM may be slow enough for a second warning.
     assert_eq!(done.stderr.matches("a lease of 6s, not 30s").count(), 1, "{done:?}");

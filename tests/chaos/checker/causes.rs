@@ -9,10 +9,10 @@ use nix::libc::{SIGKILL, SIGTERM};
 use rlock::clock::BootInstant;
 use rlock::timing;
 
-use super::{AFTERMATH, Judge};
+use super::{AFTERMATH, Checker};
 use crate::history::SHARED;
 use crate::plan::Target::{All, Both, Command, Group, Keeper, Nested, Rlock};
-use crate::plan::{NESTED, RunPlan, ServerFault, Sig, Target, WAIT, Wait, What};
+use crate::plan::{FaultKind, NESTED, RunPlan, ServerFault, Sig, Target, WAIT, Wait};
 use crate::world::{Applied, EndedRun, Sample};
 
 /// The targets that include rlock itself.
@@ -38,7 +38,7 @@ struct Attempt<'a> {
     to: BootInstant,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Checker<'a> {
     pub(super) fn is_exit_explained(&self, run: &EndedRun) -> bool {
         let has_report = !run.report.is_null();
         let life = self.life(run.number);
@@ -67,7 +67,7 @@ impl<'a> Judge<'a> {
         let Some(attempt) = self.nested_attempt(outer, nested) else { return true };
         let got = |how| self.was_sent(outer, how, &[Rlock, Both, Group, All, Nested]);
         let was_ended = !outer.done.status.success() || got(Sig::Kill) || got(Sig::Term);
-        match self.past.report(nested)["code"].as_i64() {
+        match self.recording.report(nested)["code"].as_i64() {
             // `nested_run_adopts` checks these.
             Some(0 | 64 | 70 | 79) => true,
             None | Some(71 | 137 | 143) => was_ended,
@@ -79,13 +79,13 @@ impl<'a> Judge<'a> {
 
     /// `None` if the outer command never ran. Without a report, the attempt ends with the outer run.
     fn nested_attempt<'b>(&self, outer: &'b EndedRun, plan: &'b RunPlan) -> Option<Attempt<'b>> {
-        let to = self.past.nested_ends.get(&plan.job.run).map_or(outer.to, |at| *at);
+        let to = self.recording.nested_ends.get(&plan.job.run).map_or(outer.to, |at| *at);
         Some(Attempt { outer, plan, from: self.life(outer.number)?.from, to })
     }
 
     fn was_sent(&self, run: &EndedRun, signal: Sig, targets: &[Target]) -> bool {
-        self.past.faults.iter().filter(|fault| fault.run == Some(run.number)).any(|fault| match fault.what {
-            What::Process { target, how, .. } => how == signal && targets.contains(&target),
+        self.recording.faults.iter().filter(|fault| fault.run == Some(run.number)).any(|fault| match fault.what {
+            FaultKind::Process { target, how, .. } => how == signal && targets.contains(&target),
             _ => false,
         })
     }
@@ -102,13 +102,13 @@ impl<'a> Judge<'a> {
             (69, _) => self.store_failed(attempt),
             (75, Wait::Not) => self.was_contended(attempt),
             (75, Wait::Limited) => has_waited && self.was_contended(attempt),
-            (77, _) => self.met(attempt).any(|fault| fault.what == What::Server(ServerFault::RightsTaken)),
+            (77, _) => self.met(attempt).any(|fault| fault.what == FaultKind::Server(ServerFault::RightsTaken)),
             _ => false,
         }
     }
 
-    /// One failed request can end a limited wait or a short `--store-timeout`, and a grace can outlast the latter. Other
-    /// runs retry for longer than any fault lasts, unless their grants keep coming too late.
+    /// One failed request can end a limited wait or a short `--store-timeout`, and a grace can outlast the latter.
+    /// Other runs retry for longer than any fault lasts, unless their grants keep coming too late.
     fn store_failed(&self, attempt: Attempt) -> bool {
         let outage = self.outage(attempt.outer, attempt.from, attempt.to).with_delays;
         let has_timed_out = attempt.plan.store_timeout.is_some_and(|limit| attempt.to.since(attempt.from) >= limit);
@@ -122,24 +122,27 @@ impl<'a> Judge<'a> {
     }
 
     /// Whether one of the keys had enough other claims to keep this one out: those that the observer saw, and those of
-    /// the runs that lived meanwhile, since a claim can come and go between two looks. An awaited holder keeps all out.
+    /// the runs that lived meanwhile, since a claim can come and go between two inspections. An awaited holder keeps
+    /// all out.
     fn was_contended(&self, attempt: Attempt) -> bool {
         let own = &attempt.plan.job;
-        let report = self.past.report(attempt.plan);
+        let report = self.recording.report(attempt.plan);
         let is_own = |claim: &str| {
             report["claims"].as_array().into_iter().flatten().any(|it| it["claim"] == claim && it["adopted"] == false)
         };
         own.keys.iter().any(|key| {
-            let looks = || self.past.samples.iter().filter(|sample| sample.key == *key);
-            let since =
-                looks().rfind(|look| look.to < attempt.from).map_or(BootInstant::at(Duration::ZERO), |look| look.from);
+            let samples = || self.recording.samples.iter().filter(|sample| sample.key == *key);
+            let since = samples()
+                .rfind(|sample| sample.to < attempt.from)
+                .map_or(BootInstant::at(Duration::ZERO), |sample| sample.from);
             let mut limits = BTreeMap::new();
             for other in self.attempts().filter(|other| other.plan.job.keys.contains(key)) {
                 if other.plan.job.run != own.run && other.from <= attempt.to && since <= self.may_claim_until(other) {
                     limits.insert(other.plan.job.run.to_string(), other.plan.job.limit);
                 }
             }
-            let seen = looks().filter(|look| since <= look.from && look.from <= attempt.to).flat_map(Sample::claims);
+            let seen =
+                samples().filter(|sample| since <= sample.from && sample.from <= attempt.to).flat_map(Sample::claims);
             for claim in seen.filter(|claim| !is_own(claim)) {
                 // A run that was killed while it waited has told nobody its claim, which may be exclusive.
                 let (name, limit) =
@@ -153,13 +156,13 @@ impl<'a> Judge<'a> {
 
     fn attempts(&self) -> impl Iterator<Item = Attempt<'a>> {
         let nested = |outer: &'a EndedRun| self.nested_attempt(outer, outer.plan.nested.as_deref()?);
-        self.past.runs.iter().map(Attempt::of).chain(self.past.runs.iter().filter_map(nested))
+        self.recording.runs.iter().map(Attempt::of).chain(self.recording.runs.iter().filter_map(nested))
     }
 
     /// The number and limit of the run that owns this claim.
     fn owner(&self, claim: &str) -> Option<(usize, usize)> {
         let ran = self.lives.iter().find(|life| life.claim == claim).map(|life| (life.run, life.limit));
-        let reported = || self.past.runs.iter().find(|run| run.claims().any(|own| own == claim));
+        let reported = || self.recording.runs.iter().find(|run| run.claims().any(|own| own == claim));
         ran.or_else(|| reported().map(|run| (run.number, run.plan.job.limit)))
     }
 
@@ -172,16 +175,16 @@ impl<'a> Judge<'a> {
         end + attempt.plan.hold_at_least.unwrap_or_default()
     }
 
-    /// Whether `--max-runtime` can have passed. It counts from a grant, which came after the last look that found the
-    /// run still without one of its keys.
+    /// Whether `--max-runtime` can have passed. It counts from a grant, which came after the last inspection that found
+    /// the run still without one of its keys.
     fn overran(&self, run: &EndedRun) -> bool {
         let Some(limit) = run.plan.max_runtime else { return false };
         let life = self.life(run.number);
         // Later on, a claim may be missing because it was lost or has expired.
         let lost = self.met(Attempt::of(run)).filter(|fault| fault.what.loses_claims()).map(|fault| fault.from);
         let by = lost.fold(life.map_or(run.from, |life| life.from), BootInstant::min);
-        let waited = |look: &&Sample| look.to < by && run.claims().any(|claim| look.queues(claim));
-        let due = self.past.samples.iter().rfind(waited).map_or(run.from, |look| look.from) + limit;
+        let waited = |sample: &&Sample| sample.to < by && run.claims().any(|claim| sample.queues(claim));
+        let due = self.recording.samples.iter().rfind(waited).map_or(run.from, |sample| sample.from) + limit;
         // rlock waits for a nested run, and may be late to hear of an exit.
         let ended = life.filter(|life| life.has_ended && run.plan.nested.is_none()).map(|life| life.to);
         let was_in_time = ended.is_some_and(|at| due.since(at) > self.outage(run, at, due).with_delays + limit / 2);
@@ -198,7 +201,7 @@ impl<'a> Judge<'a> {
         let nested = run.plan.nested.as_deref().and_then(|nested| self.nested_attempt(run, nested));
         self.was_sent(run, Sig::Term, RLOCK)
             || nested.is_some_and(|nested| nested.to >= from)
-            || self.met(Attempt { from, ..Attempt::of(run) }).any(|fault| fault.what == What::Busy)
+            || self.met(Attempt { from, ..Attempt::of(run) }).any(|fault| fault.what == FaultKind::Busy)
     }
 
     pub(super) fn outage(&self, run: &EndedRun, from: BootInstant, to: BootInstant) -> Outage {
@@ -206,10 +209,10 @@ impl<'a> Judge<'a> {
         let retry = timing::try_limit(run.plan.ttl, None, true) * 2;
         let faults = self.faults(run, from, to).into_iter().filter(|fault| fault.what.keeps_from_renewing());
         let (measured, injected): (Vec<_>, Vec<_>) =
-            faults.partition(|fault| matches!(fault.what, What::Busy | What::Stalled));
+            faults.partition(|fault| matches!(fault.what, FaultKind::Busy | FaultKind::Stalled));
         let span = |fault: &&Applied| (fault.from, fault.to + retry);
         // A short delay is a sample of the load, which every thread on a request's way meets in turn.
-        let delays = self.past.delays.iter().map(|&(from, to)| (from, to + retry.min(to.since(from) * 3)));
+        let delays = self.recording.delays.iter().map(|&(from, to)| (from, to + retry.min(to.since(from) * 3)));
         let all = injected.iter().chain(&measured).map(span).chain(delays);
         let within = |(begin, end): (BootInstant, BootInstant)| (begin.max(from), end.min(to));
         Outage {

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use rlock::clock::BootInstant;
 
-use super::{AFTERMATH, Judge};
+use super::{AFTERMATH, Checker};
 use crate::history::{Life, Overlap};
-use crate::plan::{GRACE, NESTED, ServerFault, Sig, What};
+use crate::plan::{FaultKind, GRACE, NESTED, ServerFault, Sig};
 use crate::traffic::Exchange;
 use crate::world::{Applied, EndedRun, Sample};
 
@@ -24,14 +24,14 @@ pub(crate) const CUT_OFF: &str = "a holder out of reach with no waiter";
 pub(crate) const NO_PROCESS: &str = "a claim without a process or a waiter";
 pub(crate) const PAUSED: &str = "a paused run whose successor was forgotten";
 
-impl<'a> Judge<'a> {
+impl<'a> Checker<'a> {
     /// The flushes, and the restarts that lost writes. Eviction must lose no claim.
     pub(super) fn losses(&self) -> impl Iterator<Item = &'a Applied> + use<'a> {
-        self.past.faults.iter().filter(|fault| fault.what.loses_claims())
+        self.recording.faults.iter().filter(|fault| fault.what.loses_claims())
     }
 
     fn calls_of<'b>(&self, claim: &'b str) -> impl Iterator<Item = &'a Exchange> + use<'a, 'b> {
-        self.past.exchanges.iter().filter(move |call| call.claim == claim)
+        self.recording.exchanges.iter().filter(move |call| call.claim == claim)
     }
 
     /// The request that was granted before this loss.
@@ -46,20 +46,20 @@ impl<'a> Judge<'a> {
 
     /// From when the server may grant again.
     fn reopens(&self, loss: &Applied) -> BootInstant {
-        let restart = self.past.restarts.iter().find(|at| (loss.from..=loss.to).contains(at));
+        let restart = self.recording.restarts.iter().find(|at| (loss.from..=loss.to).contains(at));
         restart.map_or(loss.from, |at| *at + GRACE)
     }
 
-    /// Whether the sender of `call` knew of the holder: it says so, or it was told in its last reply and nothing kept it
-    /// from listening.
+    /// Whether the sender of `call` knew of the holder: it says so, or it was told in its last reply and nothing kept
+    /// it from listening.
     fn is_witness(&self, call: &Exchange, holder: &str) -> bool {
         let told = || {
             let before = self.calls_of(&call.claim).take_while(|before| before.sent < call.sent).last()?;
             let reply = before.reply.as_ref().filter(|reply| reply.status == "waiting")?;
-            let waiter = self.past.runs.iter().find(|run| run.claims().any(|claim| claim == call.claim))?;
-            let is_disturbance = |fault: &&Applied| !matches!(fault.what, What::Server(_));
+            let waiter = self.recording.runs.iter().find(|run| run.claims().any(|claim| claim == call.claim))?;
+            let is_disturbance = |fault: &&Applied| !matches!(fault.what, FaultKind::Server(_));
             let has_listened = !self.faults(waiter, before.sent, reply.at).iter().any(is_disturbance)
-                && !self.past.delays.iter().any(|(from, to)| *from < call.sent && before.sent < *to);
+                && !self.recording.delays.iter().any(|(from, to)| *from < call.sent && before.sent < *to);
             Some(has_listened && call.op == "ask" && reply.holders.iter().any(|named| named == holder))
         };
         call.vouches_for(holder) || told() == Some(true)
@@ -68,7 +68,7 @@ impl<'a> Judge<'a> {
     /// The earliest time at which another claim can have taken the key of `held`, if that was before the server heard
     /// of `held` again.
     fn first_opening(&self, held: &Exchange, loss: &Applied) -> Option<BootInstant> {
-        let calls = || self.past.exchanges.iter().filter(|call| call.key == held.key && call.latest() > loss.from);
+        let calls = || self.recording.exchanges.iter().filter(|call| call.key == held.key && call.latest() > loss.from);
         let defends = |call: &&Exchange| call.claim == held.claim || self.is_witness(call, &held.claim);
         let answered = calls().filter(|call| call.sent > loss.to && call.reply.is_some() && !call.is_failed_adoption());
         let defended = answered.filter(defends).map(Exchange::latest).min();
@@ -78,7 +78,7 @@ impl<'a> Judge<'a> {
         let is_new = |call: &Exchange| call.op == "ask" || (call.op == "renew" && !call.vouches_for(&call.claim));
         let conflicts = |call: &Exchange| !(call.is_shared() && held.is_shared());
         // After a rollback, the queue may have rivals that have not asked since.
-        let has_queue = matches!(loss.what, What::Server(ServerFault::Rollback(_)));
+        let has_queue = matches!(loss.what, FaultKind::Server(ServerFault::Rollback(_)));
         let rival = others().find(|call| has_queue || (is_new(call) && conflicts(call)))?;
         // Any request serves the queue.
         let reopens = self.reopens(loss);
@@ -94,15 +94,18 @@ impl<'a> Judge<'a> {
         let held = self.grant_before(claim, loss)?;
         let opening = self.first_opening(held, loss).filter(|at| *at <= by)?;
         let silent = opening.since(loss.to);
-        if silent < NOTICE && loss.what == What::Server(ServerFault::FlushAll) && !self.is_hindered(run, loss, opening)
+        if silent < NOTICE
+            && loss.what == FaultKind::Server(ServerFault::FlushAll)
+            && !self.is_hindered(run, loss, opening)
         {
             return Some(RIGHT_AFTER_FLUSH);
         }
         let faults = self.faults(run, loss.from, opening);
         // A connection that has lost data stays silent after the fault, until a read times out.
-        let has_dead_line = faults.iter().any(|fault| matches!(fault.what, What::Line { .. }) && fault.what.loses());
-        let notice = if has_dead_line { NOTICE * 2 } else { NOTICE };
-        let was_killed = faults.iter().any(|fault| matches!(fault.what, What::Process { how: Sig::Kill, .. }));
+        let has_dead_connection =
+            faults.iter().any(|fault| matches!(fault.what, FaultKind::Network { .. }) && fault.what.loses());
+        let notice = if has_dead_connection { NOTICE * 2 } else { NOTICE };
+        let was_killed = faults.iter().any(|fault| matches!(fault.what, FaultKind::Process { how: Sig::Kill, .. }));
         (was_killed || silent < self.outage(run, loss.to, opening).with_delays + notice).then_some(CUT_OFF)
     }
 
@@ -122,7 +125,7 @@ impl<'a> Judge<'a> {
         lives.find_map(|life| self.unprotected(life, *from, *to))
     }
 
-    /// `life` has a smaller token than `before`, which it follows. Only the key's number tells a paused run that it was
+    /// `life` has a smaller token than `before`, which it follows. Only the key's token tells a paused run that it was
     /// overtaken, and eviction loses that too.
     pub(super) fn excuse_for_regression(&self, before: &Life, life: &Life) -> Option<&'static str> {
         let granted = self.calls_of(&before.claim).find(|call| call.got("granted"))?;
@@ -130,8 +133,9 @@ impl<'a> Judge<'a> {
             let resumes = |call: &Exchange| call.op == "renew" && call.got("renewed") && !call.vouches_for(&call.claim);
             self.calls_of(&life.claim).any(|call| resumes(call) && loss.from < call.latest() && call.sent < life.from)
         };
-        let mut forgot = self.past.faults.iter().filter(|fault| fault.what.loses_data() && granted.sent < fault.to);
-        let was_paused = self.past.plan.run(life.run % NESTED).may_pause() && forgot.any(resumed_after);
+        let mut forgot =
+            self.recording.faults.iter().filter(|fault| fault.what.loses_data() && granted.sent < fault.to);
+        let was_paused = self.recording.plan.run(life.run % NESTED).may_pause() && forgot.any(resumed_after);
         self.unprotected(life, life.from, life.from).or(was_paused.then_some(PAUSED))
     }
 
@@ -156,7 +160,7 @@ impl<'a> Judge<'a> {
     /// Whether a claim of `outer` was missing from the server at some time in which its nested run may have asked.
     pub(super) fn was_missing_for_nested(&self, outer: &EndedRun) -> bool {
         let Some(began) = self.life(outer.number).map(|life| life.from) else { return false };
-        let ended = self.past.nested_ends.get(&(outer.number + NESTED)).map_or(outer.to + AFTERMATH, |at| *at);
+        let ended = self.recording.nested_ends.get(&(outer.number + NESTED)).map_or(outer.to + AFTERMATH, |at| *at);
         let asked_by = self.life(outer.number + NESTED).map_or(ended, |life| life.from);
         let mut claims = self.lives.iter().filter(|life| life.run == outer.number).map(|life| &life.claim);
         claims.any(|claim| {
@@ -167,7 +171,7 @@ impl<'a> Judge<'a> {
 
     /// Whether, at some time of this span, the key was closed for a holder that a waiter had put back after a loss.
     pub(super) fn was_awaiting(&self, key: usize, from: BootInstant, to: BootInstant) -> bool {
-        let calls = self.past.exchanges.iter().filter(|call| call.key == key);
+        let calls = self.recording.exchanges.iter().filter(|call| call.key == key);
         let mut recent = calls.filter(|call| call.sent < to && from < call.latest() + LONGEST_TTL);
         recent.any(|call| {
             let is_awaited = |holder: &String, loss: &Applied| {
@@ -175,7 +179,7 @@ impl<'a> Judge<'a> {
                 let answers = |own: &Exchange| own.reply.is_some() && loss.to.max(call.latest()) < own.sent;
                 was_there && !self.calls_of(holder).any(|own| answers(own) && own.latest() < from)
             };
-            let mut losses = self.past.faults.iter().filter(|it| it.what.loses_data() && it.from < call.latest());
+            let mut losses = self.recording.faults.iter().filter(|it| it.what.loses_data() && it.from < call.latest());
             losses.any(|loss| call.vouches.iter().any(|holder| *holder != call.claim && is_awaited(holder, loss)))
         })
     }
@@ -183,13 +187,13 @@ impl<'a> Judge<'a> {
     /// Whether the key was in a grace at some time of this span. That of a promotion begins with the key's first
     /// request, and again if the record of that is lost.
     pub(super) fn was_in_grace(&self, key: usize, from: BootInstant, to: BootInstant) -> bool {
-        let is_promotion = |fault: &Applied| fault.what == What::Server(ServerFault::Demoted);
+        let is_promotion = |fault: &Applied| fault.what == FaultKind::Server(ServerFault::Demoted);
         let follows_promotion =
-            |fault: &Applied| self.past.faults.iter().any(|it| is_promotion(it) && it.to < fault.to);
+            |fault: &Applied| self.recording.faults.iter().any(|it| is_promotion(it) && it.to < fault.to);
         let begins =
             |fault: &&Applied| fault.what.begins_grace() || (fault.what.loses_data() && follows_promotion(fault));
-        self.past.faults.iter().filter(begins).filter(|fault| fault.from < to).any(|fault| {
-            let mut calls = self.past.exchanges.iter().filter(|call| call.key == key && call.sent > fault.to);
+        self.recording.faults.iter().filter(begins).filter(|fault| fault.from < to).any(|fault| {
+            let mut calls = self.recording.exchanges.iter().filter(|call| call.key == key && call.sent > fault.to);
             // A server counts its uptime in whole seconds.
             calls.find(|call| call.reply.is_some()).is_none_or(|first| from < first.latest() + GRACE + NOTICE)
         })
@@ -197,7 +201,7 @@ impl<'a> Judge<'a> {
 
     /// Nobody gets a key that `--hold-at-least` keeps, unless a loss frees it before a waiter puts it back.
     pub(super) fn kept_keys_stay_closed(&mut self) {
-        let exchanges = &self.past.exchanges;
+        let exchanges = &self.recording.exchanges;
         for finish in exchanges.iter().filter(|call| call.op == "finish" && call.got("renewed")) {
             let Some(held) = self.calls_of(&finish.claim).find(|call| call.got("granted")) else { continue };
             // A repeated finish cannot lengthen the first.
@@ -209,9 +213,9 @@ impl<'a> Judge<'a> {
             let Some(grant) = grants.find(|call| call.got("granted") && call.claim != held.claim) else { continue };
             let frees = |loss: &Applied| self.first_opening(held, loss).is_some_and(|at| at <= grant.latest());
             if self.losses().filter(|loss| finish.sent < loss.to).any(frees) {
-                self.figures.excuse("overlaps", NO_PROCESS);
+                self.stats.excuse("overlaps", NO_PROCESS);
             } else {
-                self.figures.overlaps.push(format!("{grant:?} despite {finish:?}"));
+                self.stats.overlaps.push(format!("{grant:?} despite {finish:?}"));
             }
         }
     }

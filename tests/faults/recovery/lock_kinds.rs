@@ -9,8 +9,8 @@ use super::round::{Round, Tally, await_blocked, is_queued, repeat};
 use super::{crash, flush};
 use crate::Fixture;
 
-fn holders(stage: &Fixture) -> Round {
-    let mut round = Round::new(stage);
+fn holders(fixture: &Fixture) -> Round {
+    let mut round = Round::new(fixture);
     for _ in 0..3 {
         round.hold("shared", &["-s"], "-s", "shared");
     }
@@ -35,20 +35,20 @@ fn rivals(round: &mut Round) {
 }
 
 fn with_waiters(fault: fn(&mut Fixture)) -> Tally {
-    let mut stage = Fixture::single();
-    let mut round = holders(&stage);
+    let mut fixture = Fixture::single();
+    let mut round = holders(&fixture);
     rivals(&mut round);
-    round.await_waiters(stage.server());
-    fault(&mut stage);
-    round.finish(stage.server())
+    round.await_waiters(fixture.server());
+    fault(&mut fixture);
+    round.finish(fixture.server())
 }
 
 fn restart_before_new_runs() -> Tally {
-    let mut stage = Fixture::single();
-    let mut round = holders(&stage);
-    crash(&mut stage);
+    let mut fixture = Fixture::single();
+    let mut round = holders(&fixture);
+    crash(&mut fixture);
     rivals(&mut round);
-    round.finish(stage.server())
+    round.finish(fixture.server())
 }
 
 #[test]
@@ -63,17 +63,19 @@ fn shared_locks_permits_several_keys_adopters_and_pausing_runs_reclaim_too() {
 
 /// `take` leaves a claim on `job` that has no process, and `end` ends it.
 fn is_put_back_by_a_waiter(fault: fn(&mut Fixture), take: &[&str], end: &[&str]) {
-    let mut stage = Fixture::single();
-    let claim = stage.rlock(take).with_default_grace().done().code(0).stdout;
-    let held = stage.held("job");
-    let mut waiter = stage.run("job", &["--", "touch", "ran"]).with_default_grace().start();
-    await_blocked(stage.server(), 1);
-    fault(&mut stage);
-    until("the waiter has asked again", || is_queued(stage.server(), &Key::parse("job").unwrap()) || waiter.is_over());
-    assert_eq!(stage.look("job").holders, [held]);
-    stage.run("job", &["-n", "--", "touch", "ran"]).with_default_grace().done().code(75);
-    assert!(!stage.path("ran").exists());
-    stage.rlock(end.iter().copied().chain(claim.lines())).with_default_grace().done().code(0);
+    let mut fixture = Fixture::single();
+    let claim = fixture.rlock(take).with_default_grace().done().code(0).stdout;
+    let held = fixture.held("job");
+    let mut waiter = fixture.run("job", &["--", "touch", "ran"]).with_default_grace().start();
+    await_blocked(fixture.server(), 1);
+    fault(&mut fixture);
+    until("the waiter has asked again", || {
+        is_queued(fixture.server(), &Key::parse("job").unwrap()) || waiter.is_over()
+    });
+    assert_eq!(fixture.look("job").holders, [held]);
+    fixture.run("job", &["-n", "--", "touch", "ran"]).with_default_grace().done().code(75);
+    assert!(!fixture.path("ran").exists());
+    fixture.rlock(end.iter().copied().chain(claim.lines())).with_default_grace().done().code(0);
     waiter.done().code(0);
 }
 

@@ -10,9 +10,9 @@ use rlock::key::Key;
 use rlock::store::redis::script::side_key;
 
 /// Takes one of the files in `$2` with flock(1) in mode `$1`, or records an overlap. Ends with its input.
-const JUDGED: &str = r#"for file in $2; do exec 9>>"judge$file"; flock -n $1 9 && break; done || echo "$2" >> overlaps
+const DETECTS_OVERLAP: &str = r#"for file in $2; do exec 9>>"judge$file"; flock -n $1 9 && break; done || echo "$2" >> overlaps
     echo >> started; read x; exit 7"#;
-/// The exit code of [`JUDGED`].
+/// The exit code of [`DETECTS_OVERLAP`].
 const OWN_CODE: i32 = 7;
 /// How many rounds of one case run at once.
 const AT_ONCE: usize = 3;
@@ -36,12 +36,14 @@ pub(super) struct Round {
 }
 
 impl Round {
-    pub(super) fn new<P: Place>(stage: &Fixture<P>) -> Self {
-        Self { starter: stage.starter(), dir: stage.path(""), holders: Vec::new(), rivals: Vec::new() }
+    pub(super) fn new<P: Place>(fixture: &Fixture<P>) -> Self {
+        Self { starter: fixture.starter(), dir: fixture.path(""), holders: Vec::new(), rivals: Vec::new() }
     }
 
     fn run(&self, key: &str, options: &[&str], mode: &str, files: &str) -> Cmd {
-        self.starter.run(key, &[options, &["--", "sh", "-c", JUDGED, "sh", mode, files]].concat()).with_default_grace()
+        self.starter
+            .run(key, &[options, &["--", "sh", "-c", DETECTS_OVERLAP, "sh", mode, files]].concat())
+            .with_default_grace()
     }
 
     /// Starts a run whose command lasts until [`Round::finish`].

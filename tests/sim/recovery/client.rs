@@ -6,14 +6,14 @@ use std::time::Duration;
 use kit::recovery::Outcome;
 use rlock::claim::{AcquireRequest, Limit, Op};
 use rlock::clock::BootInstant;
-use rlock::lock::claimant::{Adoption, ClaimAction, ClaimConfig, Claimant, Heard, Request};
+use rlock::lock::claimant::{self, Adoption, ClaimAction, ClaimConfig, Claimant, Request};
 use rlock::lock::message::{ClaimCommand, ClaimEvent, Release};
 use rlock::store::redis::recovery::{Reclaim, WitnessKind, Witnesses};
 use rlock::store::{ConnectionState, Recovery, StoreError, StoreResult};
 use rlock::timing;
 
 use super::plan::Role;
-use super::world::{Bug, CLOCK, Happening, Message, Response, World, boot, duration};
+use super::world::{Bug, CLOCK, Message, Response, SimEvent, World, boot, duration};
 use crate::clock::{MS, S, Time};
 use crate::server;
 
@@ -45,7 +45,7 @@ pub(super) struct Client {
     epoch: u32,
     command: Command,
     deadline: Time,
-    number: u64,
+    token: u64,
     is_killed: bool,
 }
 
@@ -58,11 +58,11 @@ impl World {
             _ if owner.is_killed => return,
             Role::Adopts(_) if owner.command != Command::Runs => return,
             Role::Adopts(at) => {
-                Some(Adoption { id: server::id(at), number: owner.number, ttl_ms, has_owner: true, is_enough: true })
+                Some(Adoption { id: server::id(at), number: owner.token, ttl_ms, has_owner: true, is_enough: true })
             }
             _ => None,
         };
-        let ask = AcquireRequest {
+        let request = AcquireRequest {
             id: server::id(client),
             limit: Limit::of(spec.limit),
             ttl_ms,
@@ -70,51 +70,51 @@ impl World {
             wait: spec.wait != Some(Duration::ZERO),
             record: String::new(),
         };
-        let terms = ClaimConfig { ask, wait: spec.wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
-        self.clients[client].claimant = Some(Claimant::new(terms, boot(self.now)).adopting(adoption));
+        let config = ClaimConfig { ask: request, wait: spec.wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
+        self.clients[client].claimant = Some(Claimant::new(config, boot(self.now)).adopting(adoption));
         self.proceed(client);
     }
 
-    fn line(&self, client: usize) -> ConnectionState {
-        let round_trip = Some(duration(3 * self.plan.leg));
+    fn connection(&self, client: usize) -> ConnectionState {
+        let round_trip = Some(duration(3 * self.plan.latency));
         let now_ms = CLOCK.wall_us(self.now) / 1000;
         ConnectionState { round_trip, is_up: self.clients[client].epoch != 0, now_ms, ..ConnectionState::default() }
     }
 
-    /// Acts on the claimant's news, and begins what is due.
+    /// Acts on the claimant's events, and begins what is due.
     fn proceed(&mut self, client: usize) {
-        for news in self.clients[client].claimant.as_mut().map(Claimant::news).unwrap_or_default() {
-            self.take_news(client, &news);
+        for event in self.clients[client].claimant.as_mut().map(Claimant::news).unwrap_or_default() {
+            self.handle_event(client, &event);
         }
-        let line = self.line(client);
+        let connection = self.connection(client);
         let one = &mut self.clients[client];
         one.turn += 1;
         one.listens_until = None;
         let turn = one.turn;
         let Some(claimant) = &mut one.claimant else { return };
-        match claimant.next(boot(self.now), &line) {
-            ClaimAction::Send(request, by) => {
+        match claimant.next(boot(self.now), &connection) {
+            ClaimAction::Send(request, deadline) => {
                 one.op = if let Request::Op(op) = request { Some(op) } else { None };
                 one.sent = self.now;
                 let witness = one.op.as_ref().and_then(|op| one.witnesses.of(op.id(), boot(self.now))).cloned();
                 let message = Message { client, turn, op: one.op.clone(), witness, sent: self.now, epoch: self.epoch };
                 self.send(message);
-                self.at(CLOCK.when_boot(by), Happening::Responded(client, turn, Response::Failed));
+                self.at(CLOCK.when_boot(deadline), SimEvent::Responded(client, turn, Response::Failed));
             }
             ClaimAction::Listen(until) => {
                 one.listens_until = Some(until);
                 let holds = one.command != Command::NotYet;
                 let at = CLOCK.when_boot(until).min(if holds { self.now + CHECK_EVERY } else { Time::MAX });
-                self.at(at, Happening::Listened(client, turn));
+                self.at(at, SimEvent::Listened(client, turn));
             }
-            ClaimAction::Rest(until) => self.at(CLOCK.when_boot(until), Happening::Rested(client, turn)),
+            ClaimAction::Rest(until) => self.at(CLOCK.when_boot(until), SimEvent::Rested(client, turn)),
             ClaimAction::Await | ClaimAction::Over => {}
         }
     }
 
     fn send(&mut self, message: Message) {
         if let Some(at) = self.arrival(message.client) {
-            self.at(at, Happening::Arrives(message));
+            self.at(at, SimEvent::Arrives(message));
         }
     }
 
@@ -154,20 +154,25 @@ impl World {
         self.clients[client].epoch = if matches!(response, Response::Failed) { 0 } else { self.epoch };
         let (recovery, reply) = match response {
             Response::Done(outcome, now_ms) => self.take_reply(client, *outcome, now_ms),
-            Response::Looked(look) => (None, Ok(Heard::Look(*look))),
+            Response::Status(status) => (None, Ok(claimant::Response::Look(*status))),
             Response::Failed => (None, Err(StoreError::Indeterminate("no answer".into()))),
         };
-        let line = self.line(client);
+        let connection = self.connection(client);
         let one = &mut self.clients[client];
         if let Some(claimant) = &mut one.claimant {
             claimant.recovering(recovery);
-            claimant.heard((boot(one.sent), boot(self.now)), &line, timing::rest_in_crowd, reply);
+            claimant.heard((boot(one.sent), boot(self.now)), &connection, timing::rest_in_crowd, reply);
         }
         self.proceed(client);
     }
 
-    fn take_reply(&mut self, client: usize, outcome: Outcome, now_ms: u64) -> (Option<Recovery>, StoreResult<Heard>) {
-        let Outcome { said, mut envelope, .. } = outcome;
+    fn take_reply(
+        &mut self,
+        client: usize,
+        outcome: Outcome,
+        now_ms: u64,
+    ) -> (Option<Recovery>, StoreResult<claimant::Response>) {
+        let Outcome { said: result, mut envelope, .. } = outcome;
         if envelope.put_off_ms > 0 {
             return (Some(Recovery::Grace), Err(StoreError::Unavailable("put off".into())));
         }
@@ -176,28 +181,28 @@ impl World {
         }
         let one = &mut self.clients[client];
         let op = one.op.as_ref().expect("an operation");
-        let heard = one.witnesses.heard(op, boot(one.sent), now_ms, &envelope, said.clone());
-        self.laws.on_heard(server::claim(op.id()), &said, &heard);
+        let reported = one.witnesses.heard(op, boot(one.sent), now_ms, &envelope, result.clone());
+        self.laws.on_result(server::claim(op.id()), &result, &reported);
         let recovery = (envelope.reclaim == Reclaim::Unproven).then_some(Recovery::UnprovenReclaim);
-        (recovery, Ok(Heard::Said(heard)))
+        (recovery, Ok(claimant::Response::Said(reported)))
     }
 
-    fn take_news(&mut self, client: usize, news: &ClaimEvent) {
+    fn handle_event(&mut self, client: usize, event: &ClaimEvent) {
         let spec = self.plan.clients[client];
         let is_adopter = matches!(spec.role, Role::Adopts(_));
-        match *news {
+        match *event {
             ClaimEvent::Granted { .. } if is_adopter => {
                 self.clients[client].command = Command::Runs;
                 self.laws.count("adopters");
             }
             ClaimEvent::NotAdopted | ClaimEvent::Lost(..) if is_adopter => self.clients[client].claimant = None,
-            ClaimEvent::Granted { number, sent, left, .. } => self.start(client, number, sent, left),
+            ClaimEvent::Granted { number: token, sent, left, .. } => self.start(client, token, sent, left),
             ClaimEvent::Renewed { sent, left, .. } if !is_adopter => {
                 self.extend(client, sent, left);
                 let one = &mut self.clients[client];
                 if one.command == Command::Paused && self.now < one.deadline {
                     one.command = Command::Runs;
-                    self.laws.on_resume(client, one.number, one.deadline);
+                    self.laws.on_resume(client, one.token, one.deadline);
                 } else if one.command == Command::Runs {
                     self.laws.on_renewed(client, one.deadline);
                 }
@@ -212,23 +217,23 @@ impl World {
         let ttl = duration(self.plan.clients[client].ttl);
         let deadline = CLOCK.when_boot((sent + left.min(ttl)).before(timing::margin(ttl)));
         self.clients[client].deadline = deadline.max(self.clients[client].deadline);
-        self.at(deadline, Happening::Deadline(client));
+        self.at(deadline, SimEvent::Deadline(client));
     }
 
-    fn start(&mut self, client: usize, number: u64, sent: BootInstant, left: Duration) {
+    fn start(&mut self, client: usize, token: u64, sent: BootInstant, left: Duration) {
         let spec = self.plan.clients[client];
         self.extend(client, sent, left);
         let one = &mut self.clients[client];
         one.command = Command::Runs;
-        one.number = number;
+        one.token = token;
         if spec.role == Role::Acquires {
             one.claimant = None;
             self.laws.count("acquired");
         }
-        self.laws.on_start(client, number, one.deadline);
-        self.at(self.now + spec.work, Happening::WorkDone(client));
+        self.laws.on_start(client, token, one.deadline);
+        self.at(self.now + spec.work, SimEvent::WorkDone(client));
         if let Some(adopter) = self.adopter(client) {
-            self.at(self.now + self.plan.births[adopter], Happening::Born(adopter));
+            self.at(self.now + self.plan.births[adopter], SimEvent::Born(adopter));
         }
     }
 
@@ -238,7 +243,7 @@ impl World {
 
     pub(super) fn work_done(&mut self, client: usize) {
         match (self.clients[client].command, self.plan.clients[client].role) {
-            (Command::Paused, _) => self.at(self.now + 5 * S, Happening::WorkDone(client)),
+            (Command::Paused, _) => self.at(self.now + 5 * S, SimEvent::WorkDone(client)),
             (Command::Runs, Role::Acquires) => {
                 self.end_command(client, false);
                 let op = Some(Op::Drop { id: server::id(client), ttl_ms: 0 });
@@ -262,7 +267,7 @@ impl World {
             self.laws.on_late(client);
             if role == Role::Pauses {
                 one.command = Command::Paused;
-                return self.at(self.now + LONGEST_PAUSE, Happening::Deadline(client));
+                return self.at(self.now + LONGEST_PAUSE, SimEvent::Deadline(client));
             }
         } else if one.command != Command::Paused || self.now < one.deadline + LONGEST_PAUSE {
             return;
@@ -283,9 +288,9 @@ impl World {
         self.end_command(client, keep.is_some());
         let now = boot(self.now);
         let one = &mut self.clients[client];
-        let order = ClaimCommand::release(boot(one.deadline), now, keep.map(|time| now + duration(time)));
+        let command = ClaimCommand::release(boot(one.deadline), now, keep.map(|time| now + duration(time)));
         if let Some(claimant) = &mut one.claimant {
-            claimant.interrupted(Some(order), now);
+            claimant.interrupted(Some(command), now);
         }
     }
 

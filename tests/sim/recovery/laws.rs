@@ -11,8 +11,9 @@
 //! That must never happen during a grace, to a pinned holder, or after a witness has named the holder. Otherwise it
 //! needs one of the [`EXCUSES`], which are counted apart.
 //!
-//! Two more limits are counted. A permit is refused if a waiter has put back a holder that had left, and the server then
-//! evicts `awaited`. A paused claim with token 0 is not told of a loss once another run has stored that number again.
+//! Two more limits are counted. A permit is refused if a waiter has put back a holder that had left, and the server
+//! then evicts `awaited`. A paused claim with token 0 is not told of a loss once another run has stored that token
+//! again.
 
 use std::collections::BTreeMap;
 use std::fmt::Arguments;
@@ -178,7 +179,7 @@ impl Laws {
 
     pub(super) fn on_outcome(&mut self, keys: &Keys, message: &Message, op: &Op, outcome: &Outcome) {
         let by = server::claim(op.id());
-        let Outcome { said, envelope, events } = outcome;
+        let Outcome { said: result, envelope, events } = outcome;
         for event in
             events.iter().filter(|it| matches!(it.what, EventKind::Acquired | EventKind::Served | EventKind::Restored))
         {
@@ -187,19 +188,19 @@ impl Laws {
         let is_recovering = envelope.awaited_ms > 0 || envelope.put_off_ms > 0;
         let shows_loss = is_recovering || envelope.reclaim != Reclaim::None;
         self.require(!shows_loss || self.last_loss.is_some(), format_args!("{op:?} looks like a loss"));
-        match (said, &message.witness) {
+        match (result, &message.witness) {
             (OpResult::Ask(AcquireResult::Granted { .. }), Some(witness)) => self.check_witness(keys, by, witness),
             (OpResult::Renew(RenewResult::Gone), Some(witness)) if witness.kind == WitnessKind::Own => {
                 self.check_refusal(keys, by, witness);
             }
             _ => {}
         }
-        if let (Op::Renew(renew), OpResult::Renew(RenewResult::Renewed { .. })) = (op, said) {
-            // A paused claim with token 0 cannot tell a number that was lost from one that was never raised.
+        if let (Op::Renew(renew), OpResult::Renew(RenewResult::Renewed { .. })) = (op, result) {
+            // A paused claim with token 0 cannot tell a token that was lost from one that was never raised.
             self.check_told(by, envelope.reclaim, renew.number == Some(0) && message.witness.is_none());
         }
         if let OpResult::Ask(AcquireResult::Granted { left_ms, .. })
-        | OpResult::Renew(RenewResult::Renewed { left_ms, .. }) = said
+        | OpResult::Renew(RenewResult::Renewed { left_ms, .. }) = result
         {
             self.note_lease(by, *left_ms, envelope.reclaim);
         }
@@ -209,7 +210,8 @@ impl Laws {
     /// The server has granted the key to `by`. Marks the holders that this passes over, if they have an excuse.
     fn note_grant(&mut self, keys: &Keys, by: usize) {
         self.claims[by].granted_at = self.now;
-        // A server that went back to when the holder still waited passes it over by serving it anew, with another token.
+        // A server that went back to when the holder still waited passes it over by serving it anew, with another
+        // token.
         if self.claims[by].limit == 1 && self.now < self.claims[by].acts_until {
             let excuse = self.excuse(keys, by);
             self.claims[by].passed_over.extend(excuse.map(|excuse| (by, excuse)));
@@ -229,8 +231,8 @@ impl Laws {
         let lost_at = *claim.losses.last()?;
         let is_in_grace = self.up_at.is_some_and(|up_at| self.now < up_at + self.grace);
         // To a waiter, a kept claim that is evicted without its tombstone looks released.
-        let is_buried = keys.state.traces.iter().any(|trace| trace.id == server::id(at));
-        if is_in_grace || claim.is_pinned || self.now < claim.named_until && !is_buried {
+        let has_tombstone = keys.state.traces.iter().any(|trace| trace.id == server::id(at));
+        if is_in_grace || claim.is_pinned || self.now < claim.named_until && !has_tombstone {
             None
         } else if !claim.has_process {
             Some(NO_PROCESS)
@@ -314,10 +316,10 @@ impl Laws {
 
 /// The clients' side.
 impl Laws {
-    /// The client has turned what the server `said` into what it `heard`.
-    pub(super) fn on_heard(&mut self, at: usize, said: &OpResult, heard: &OpResult) {
+    /// The client has turned what the server `result` into what it `reported`.
+    pub(super) fn on_result(&mut self, at: usize, result: &OpResult, reported: &OpResult) {
         let gone = OpResult::Renew(RenewResult::Gone);
-        if *heard == gone && *said != gone {
+        if *reported == gone && *result != gone {
             self.require(self.claims[at].unproven >= 5, format_args!("the healthy holder {at} gives up"));
             self.count("holders stopped after five unproven reclaims");
         }

@@ -58,9 +58,9 @@ pub(super) struct Plan {
     pub(super) grace: Time,
     pub(super) is_volatile: bool,
     /// One-way latency.
-    pub(super) leg: Time,
+    pub(super) latency: Time,
     /// How many messages are lost, and how many delayed.
-    pub(super) mishap_ppm: u64,
+    pub(super) fault_ppm: u64,
 }
 
 impl Plan {
@@ -71,8 +71,8 @@ impl Plan {
             faults: Vec::new(),
             grace: random.pick(&[3 * S, 3 * S, 10 * S]),
             is_volatile: random.one_in(3),
-            leg: random.pick(&[MS / 5, 2 * MS, 10 * MS]),
-            mishap_ppm: random.pick(&[0, 0, 20_000]),
+            latency: random.pick(&[MS / 5, 2 * MS, 10 * MS]),
+            fault_ppm: random.pick(&[0, 0, 20_000]),
         };
         let is_crowd = random.one_in(20);
         let count = if is_crowd { 13 } else { random.between(2, 7) };

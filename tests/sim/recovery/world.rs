@@ -1,4 +1,4 @@
-//! The server, the network, and the queue of happenings.
+//! The server, the network, and the queue of events.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(super) enum Bug {
 pub(super) struct Message {
     pub(super) client: usize,
     pub(super) turn: u64,
-    /// `None` for a look.
+    /// `None` for an inspection.
     pub(super) op: Option<Op>,
     pub(super) witness: Option<Witness>,
     pub(super) sent: Time,
@@ -46,13 +46,13 @@ pub(super) struct Message {
 pub(super) enum Response {
     /// With the server's time in milliseconds.
     Done(Box<Outcome>, u64),
-    Looked(Box<KeyStatus>),
+    Status(Box<KeyStatus>),
     Failed,
 }
 
 /// The first field is the client; a `u64` is its turn.
 #[derive(Debug)]
-pub(super) enum Happening {
+pub(super) enum SimEvent {
     Born(usize),
     Arrives(Message),
     Responded(usize, u64, Response),
@@ -79,7 +79,7 @@ pub(super) struct World {
     random: Random,
     replica: Keys,
     storm_until: Time,
-    queue: BTreeMap<(Time, u64), Happening>,
+    queue: BTreeMap<(Time, u64), SimEvent>,
     order: u64,
     is_traced: bool,
 }
@@ -120,7 +120,7 @@ pub(super) fn play(seed: u64, bug: Option<Bug>, is_traced: bool) -> (Counts, Opt
 }
 
 impl World {
-    pub(super) fn at(&mut self, at: Time, what: Happening) {
+    pub(super) fn at(&mut self, at: Time, what: SimEvent) {
         self.order += 1;
         self.queue.insert((at.max(self.now), self.order), what);
     }
@@ -133,11 +133,11 @@ impl World {
     fn run(&mut self) {
         for client in 0..self.clients.len() {
             if self.claim(client) == client {
-                self.at(self.plan.births[client], Happening::Born(client));
+                self.at(self.plan.births[client], SimEvent::Born(client));
             }
         }
         for (at, fault) in std::mem::take(&mut self.plan.faults) {
-            self.at(at, Happening::Fault(fault));
+            self.at(at, SimEvent::Fault(fault));
         }
         while let Some(((at, _), what)) = self.queue.pop_first() {
             self.now = at;
@@ -146,18 +146,18 @@ impl World {
             if self.laws.broken.is_some() {
                 return;
             }
-            if self.is_traced && !matches!(what, Happening::Responded(..)) {
+            if self.is_traced && !matches!(what, SimEvent::Responded(..)) {
                 println!("{:.4} {what:?}", seconds(at));
             }
             match what {
-                Happening::Born(client) => self.begin(client),
-                Happening::Arrives(message) => self.serve(&message),
-                Happening::Responded(client, turn, response) => self.responded(client, turn, response),
-                Happening::Rested(client, turn) => self.rested(client, turn),
-                Happening::Listened(client, turn) => self.listened(client, turn),
-                Happening::WorkDone(client) => self.work_done(client),
-                Happening::Deadline(client) => self.deadline(client),
-                Happening::Fault(fault) => self.fault(fault),
+                SimEvent::Born(client) => self.begin(client),
+                SimEvent::Arrives(message) => self.serve(&message),
+                SimEvent::Responded(client, turn, response) => self.responded(client, turn, response),
+                SimEvent::Rested(client, turn) => self.rested(client, turn),
+                SimEvent::Listened(client, turn) => self.listened(client, turn),
+                SimEvent::WorkDone(client) => self.work_done(client),
+                SimEvent::Deadline(client) => self.deadline(client),
+                SimEvent::Fault(fault) => self.fault(fault),
             }
         }
     }
@@ -192,9 +192,9 @@ impl World {
 
     /// When a message to or from `client` arrives, if it does.
     pub(super) fn arrival(&mut self, client: usize) -> Option<Time> {
-        let at = self.now + self.plan.leg + self.random.below(self.plan.leg);
-        let is_lost = self.clients[client].cut_until > self.now || self.random.ppm(self.plan.mishap_ppm);
-        let is_late = self.random.ppm(self.plan.mishap_ppm);
+        let at = self.now + self.plan.latency + self.random.below(self.plan.latency);
+        let is_lost = self.clients[client].cut_until > self.now || self.random.ppm(self.plan.fault_ppm);
+        let is_late = self.random.ppm(self.plan.fault_ppm);
         if is_lost || is_late {
             self.laws.on_disturbance(self.claim(client), self.now);
         }
@@ -208,17 +208,17 @@ impl World {
             Some(op) => self.operate(message, op),
             None => {
                 let state = self.keys.state.clone();
-                let look = KeyStatus {
+                let status = KeyStatus {
                     holders: state.holders,
                     queue: state.queue,
                     number: state.number,
                     ..KeyStatus::default()
                 };
-                Response::Looked(Box::new(look))
+                Response::Status(Box::new(status))
             }
         };
         if let Some(at) = self.arrival(message.client) {
-            self.at(at, Happening::Responded(message.client, message.turn, response));
+            self.at(at, SimEvent::Responded(message.client, message.turn, response));
         }
     }
 
@@ -243,7 +243,7 @@ impl World {
             if self.clients[client].listens_until.is_some()
                 && let Some(at) = self.arrival(client)
             {
-                self.at(at, Happening::Listened(client, self.clients[client].turn));
+                self.at(at, SimEvent::Listened(client, self.clients[client].turn));
             }
         }
         if self.now < self.storm_until {

@@ -1,5 +1,5 @@
 //! Explores every history of a few claims at message level: late, repeated and lost requests, lost replies, clients
-//! that stop at any point, condemnations and forced releases. Each operation must obey the laws and must not remove a
+//! that stop at any point, revocations and forced releases. Each operation must obey the laws and must not remove a
 //! holder whose own deadline has not passed.
 //!
 //! `RLOCK_EXPLORE=n` adds `n` to every nonzero budget; even 1 takes very long.
@@ -18,12 +18,12 @@ const START_MS: u64 = 1_000_000_000;
 /// How many more times each thing may happen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Budget {
-    asks: u8,
+    acquires: u8,
     renews: u8,
-    drops: u8,
+    releases: u8,
     finishes: u8,
-    condemns: u8,
-    /// Drops by an operator (`force-release --now`).
+    revocations: u8,
+    /// Releases by an operator (`force-release --now`).
     forces: u8,
     /// The store loses its holders.
     evictions: u8,
@@ -38,13 +38,13 @@ struct Budget {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Phase {
     New,
-    Asking,
+    Acquiring,
     Holding,
     /// Has learned of its loss; the command may run until the deadline.
     Lost,
     /// The command has ended and the finish is sent; it may be retried.
     Finished,
-    /// The command has ended and the drop is sent.
+    /// The command has ended and the release is sent.
     Done,
 }
 
@@ -56,7 +56,7 @@ struct Client {
     phase: Phase,
     /// Its deadline: send time + min(left, ttl).
     until_ms: u64,
-    number: u64,
+    token: u64,
     /// Forced out or evicted, so the promise no longer applies.
     forced: bool,
 }
@@ -102,9 +102,9 @@ impl World {
         for entry in holders.into_iter().chain(&self.store.queue) {
             (entry.id, entry.number, entry.since_ms, entry.until_ms, entry.process).hash(&mut hasher);
         }
-        let mut traces: Vec<_> = self.store.traces.iter().map(|t| (t.id, t.until_ms, t.condemned)).collect();
-        traces.sort();
-        traces.hash(&mut hasher);
+        let mut tombstones: Vec<_> = self.store.traces.iter().map(|t| (t.id, t.until_ms, t.condemned)).collect();
+        tombstones.sort();
+        tombstones.hash(&mut hasher);
         hasher.finish()
     }
 
@@ -155,45 +155,42 @@ impl World {
 
     /// The operations that the client's phase allows.
     fn ops(&self, client: usize) -> impl Iterator<Item = Op> {
-        let Client { phase, wait, until_ms, limit, process, number, .. } = self.clients[client];
+        let Client { phase, wait, until_ms, limit, process, token, .. } = self.clients[client];
         let id = id(client);
         let limit = Limit::of(limit);
         let ttl_ms = TTL_MS;
-        let asks = matches!(phase, Phase::New | Phase::Asking);
+        let acquires = matches!(phase, Phase::New | Phase::Acquiring);
         let holds = phase == Phase::Holding && until_ms > self.now_ms;
         let ops = [
-            (asks, Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait, record: String::new() })),
-            (
-                holds,
-                Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: Some(number), record: String::new() }),
-            ),
+            (acquires, Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait, record: String::new() })),
+            (holds, Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: Some(token), record: String::new() })),
             (holds || phase == Phase::Finished, Op::Finish { id, left_ms: 3_000, ttl_ms }),
-            (matches!(phase, Phase::Asking | Phase::Holding | Phase::Lost), Op::Drop { id, ttl_ms }),
+            (matches!(phase, Phase::Acquiring | Phase::Holding | Phase::Lost), Op::Drop { id, ttl_ms }),
         ];
         ops.into_iter().filter_map(|(is_allowed, op)| is_allowed.then_some(op))
     }
 
     fn send(&self, client: usize, op: &Op) -> Option<Self> {
         let (mut world, phase) = match op {
-            Op::Ask(_) => (self.spend(|budget| &mut budget.asks)?, Phase::Asking),
+            Op::Ask(_) => (self.spend(|budget| &mut budget.acquires)?, Phase::Acquiring),
             Op::Renew(_) => (self.spend(|budget| &mut budget.renews)?, Phase::Holding),
-            Op::Drop { .. } => (self.spend(|budget| &mut budget.drops)?, Phase::Done),
+            Op::Drop { .. } => (self.spend(|budget| &mut budget.releases)?, Phase::Done),
             Op::Finish { .. } => (self.spend(|budget| &mut budget.finishes)?, Phase::Finished),
-            Op::Condemn { .. } => unreachable!("only operators condemn"),
+            Op::Condemn { .. } => unreachable!("only operators revoke"),
         };
         world.clients[client].phase = phase;
         Some(world)
     }
 
-    /// Adds the worlds in which an operator condemns or removes the client's claim.
+    /// Adds the worlds in which an operator revokes or removes the client's claim.
     fn operator(&self, client: usize, all: &mut Vec<(String, Self)>) -> Result<(), String> {
         let id = id(client);
         let ttl_ms = TTL_MS;
         let request = |op| Request { client, op, sent_ms: self.now_ms };
-        if let Some(mut world) = self.spend(|budget| &mut budget.condemns) {
-            // Condemning a claim that has no process removes it.
+        if let Some(mut world) = self.spend(|budget| &mut budget.revocations) {
+            // Revoking a claim that has no process removes it.
             world.clients[client].forced |= self.store.holders.iter().any(|held| held.id == id && !held.process);
-            all.push((format!("{client} is condemned"), world.deliver(&request(Op::Condemn { id, ttl_ms }), false)?));
+            all.push((format!("{client} is revoked"), world.deliver(&request(Op::Condemn { id, ttl_ms }), false)?));
         }
         if let Some(mut world) = self.spend(|budget| &mut budget.forces) {
             world.clients[client].forced = true;
@@ -202,22 +199,22 @@ impl World {
         Ok(())
     }
 
-    /// The request arrives; its reply reaches the client only if `heard`.
-    fn deliver(mut self, request: &Request, heard: bool) -> Result<Self, String> {
+    /// The request arrives; its reply reaches the client only if `is_received`.
+    fn deliver(mut self, request: &Request, is_received: bool) -> Result<Self, String> {
         let before = self.store.clone();
-        let said = self.store.at(self.now_ms * 1000).obey(&request.op);
+        let result = self.store.at(self.now_ms * 1000).obey(&request.op);
         if let Some(law) = laws::broken(&before, &self.store, &request.op, self.now_ms) {
             return Err(format!("{law}: {request:?} at {} turned {before:#?} into {:#?}", self.now_ms, self.store));
         }
         let is_renewal = matches!(request.op, Op::Renew(_));
         let client = &mut self.clients[request.client];
-        if heard && !client.has_ended() {
+        if is_received && !client.has_ended() {
             let mut holds = |left_ms: u64| client.until_ms = client.until_ms.max(request.sent_ms + left_ms.min(TTL_MS));
-            match said {
-                OpResult::Ask(AcquireResult::Granted { number, left_ms }) => {
+            match result {
+                OpResult::Ask(AcquireResult::Granted { number: token, left_ms }) => {
                     holds(left_ms);
-                    client.number = number;
-                    if client.phase == Phase::Asking {
+                    client.token = token;
+                    if client.phase == Phase::Acquiring {
                         client.phase = Phase::Holding;
                     }
                 }
@@ -250,8 +247,8 @@ impl World {
 /// Visits every reachable world.
 fn explore(clients: &[Client], mut budget: Budget) {
     let more = u8::try_from(kit::env_number("RLOCK_EXPLORE").unwrap_or(0)).expect("a small number");
-    let Budget { asks, renews, drops, finishes, condemns, forces, evictions, late, lost, .. } = &mut budget;
-    for count in [asks, renews, drops, finishes, condemns, forces, evictions, late, lost] {
+    let Budget { acquires, renews, releases, finishes, revocations, forces, evictions, late, lost, .. } = &mut budget;
+    for count in [acquires, renews, releases, finishes, revocations, forces, evictions, late, lost] {
         *count += if *count > 0 { more } else { 0 };
     }
     let mut seen = HashSet::new();
@@ -273,29 +270,37 @@ fn explore(clients: &[Client], mut budget: Budget) {
 }
 
 const EXCLUSIVE: Client =
-    Client { limit: 1, wait: true, process: true, phase: Phase::New, until_ms: 0, number: 0, forced: false };
+    Client { limit: 1, wait: true, process: true, phase: Phase::New, until_ms: 0, token: 0, forced: false };
 const SHARED: Client = Client { limit: 0, ..EXCLUSIVE };
 
 fn budget() -> Budget {
-    Budget { asks: 3, renews: 1, drops: 1, late: 1, lost: 1, ticks: vec![(3_000, 2), (11_000, 1)], ..Budget::default() }
+    Budget {
+        acquires: 3,
+        renews: 1,
+        releases: 1,
+        late: 1,
+        lost: 1,
+        ticks: vec![(3_000, 2), (11_000, 1)],
+        ..Budget::default()
+    }
 }
 
 #[test]
 #[ignore = "slow: takes 10 s"]
 fn two_exclusive() {
-    explore(&[EXCLUSIVE; 2], Budget { asks: 4, late: 2, ..budget() });
+    explore(&[EXCLUSIVE; 2], Budget { acquires: 4, late: 2, ..budget() });
 }
 
 #[test]
 #[ignore = "slow: takes 10 s"]
 fn three_exclusive() {
-    explore(&[EXCLUSIVE; 3], Budget { asks: 4, lost: 0, ..budget() });
+    explore(&[EXCLUSIVE; 3], Budget { acquires: 4, lost: 0, ..budget() });
 }
 
 #[test]
 #[ignore = "slow: takes 10 s"]
 fn shared_and_exclusive() {
-    explore(&[SHARED, EXCLUSIVE, SHARED], Budget { asks: 4, lost: 0, ..budget() });
+    explore(&[SHARED, EXCLUSIVE, SHARED], Budget { acquires: 4, lost: 0, ..budget() });
 }
 
 #[test]
@@ -304,14 +309,14 @@ fn permits_with_losses() {
 }
 
 #[test]
-fn condemned_and_forced() {
-    explore(&[EXCLUSIVE; 2], Budget { condemns: 1, forces: 1, lost: 0, ..budget() });
+fn revoked_and_forced() {
+    explore(&[EXCLUSIVE; 2], Budget { revocations: 1, forces: 1, lost: 0, ..budget() });
 }
 
 #[test]
 #[ignore = "slow: takes 10 s"]
-fn finished_and_condemned() {
-    let budget = Budget { finishes: 2, condemns: 1, ticks: vec![(3_000, 2), (70_000, 1)], ..budget() };
+fn finished_and_revoked() {
+    let budget = Budget { finishes: 2, revocations: 1, ticks: vec![(3_000, 2), (70_000, 1)], ..budget() };
     explore(&[Client { process: false, ..EXCLUSIVE }, EXCLUSIVE], budget);
 }
 

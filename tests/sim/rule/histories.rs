@@ -1,4 +1,4 @@
-//! Regression tests: histories that earlier versions of the rule got wrong.
+//! Regression tests: histories that earlier versions of the locking rule got wrong.
 
 use rlock::claim::{
     AcquireRequest, AcquireResult, ClaimId, Entry, EventKind, Limit, ReleaseResult, RenewRequest, RenewResult,
@@ -33,7 +33,7 @@ impl Store {
         self.now_ms += ms;
     }
 
-    fn asks(&mut self, id: ClaimId, wait: bool) -> AcquireResult {
+    fn acquires(&mut self, id: ClaimId, wait: bool) -> AcquireResult {
         let limit = self.limit;
         let ttl_ms = self.ttl_ms;
         let record = String::new();
@@ -41,26 +41,26 @@ impl Store {
     }
 
     fn granted(&mut self, id: ClaimId) -> u64 {
-        match self.asks(id, true) {
-            AcquireResult::Granted { number, .. } => number,
+        match self.acquires(id, true) {
+            AcquireResult::Granted { number: token, .. } => token,
             other => panic!("{id} got {other:?}"),
         }
     }
 
     fn waits(&mut self, id: ClaimId, place: usize) {
-        let answer = self.asks(id, true);
-        assert!(matches!(answer, AcquireResult::Waiting { position, .. } if position == place), "{answer:?}");
+        let result = self.acquires(id, true);
+        assert!(matches!(result, AcquireResult::Waiting { position, .. } if position == place), "{result:?}");
     }
 
-    fn renews(&mut self, id: ClaimId, number: u64) -> RenewResult {
+    fn renews(&mut self, id: ClaimId, token: u64) -> RenewResult {
         let limit = self.limit;
         let ttl_ms = self.ttl_ms;
-        let number = Some(number);
-        let renew = RenewRequest { id, limit, ttl_ms, process: true, number, record: String::new() };
+        let token = Some(token);
+        let renew = RenewRequest { id, limit, ttl_ms, process: true, number: token, record: String::new() };
         self.state.at(self.now_ms * 1000).renew(&renew)
     }
 
-    fn drops(&mut self, id: ClaimId) -> ReleaseResult {
+    fn releases(&mut self, id: ClaimId) -> ReleaseResult {
         self.state.at(self.now_ms * 1000).drop_claim(id, self.ttl_ms)
     }
 
@@ -68,7 +68,7 @@ impl Store {
         self.state.at(self.now_ms * 1000).finish(id, left_ms, self.ttl_ms)
     }
 
-    fn condemned(&mut self, id: ClaimId) -> RevokeResult {
+    fn revoked(&mut self, id: ClaimId) -> RevokeResult {
         self.state.at(self.now_ms * 1000).condemn(id, self.ttl_ms)
     }
 
@@ -87,75 +87,75 @@ fn restored(ttl_ms: u64) -> RenewResult {
 }
 
 #[test]
-fn r1_a_late_renewal_after_a_finish_restores_nothing() {
+fn a_late_renewal_after_a_finish_restores_nothing() {
     let mut store = Store::exclusive();
-    let number = store.granted(A);
+    let token = store.granted(A);
     assert_eq!(store.finishes(A, 5_000), RenewResult::Renewed { left_ms: 5_000, restored: false });
     store.pass(5_001);
-    assert_eq!(store.renews(A, number), RenewResult::Gone);
+    assert_eq!(store.renews(A, token), RenewResult::Gone);
     assert!(store.holders().is_empty());
 }
 
 #[test]
-fn r2_a_renewal_in_flight_does_not_restore_a_condemned_and_evicted_claim() {
+fn a_renewal_in_flight_does_not_restore_a_revoked_and_evicted_claim() {
     let mut store = Store::exclusive();
-    let number = store.granted(A);
-    assert_eq!(store.condemned(A), RevokeResult::Marked { left_ms: TTL });
+    let token = store.granted(A);
+    assert_eq!(store.revoked(A), RevokeResult::Marked { left_ms: TTL });
     store.evicted();
-    assert_eq!(store.renews(A, number), RenewResult::Condemned);
+    assert_eq!(store.renews(A, token), RenewResult::Condemned);
     // The mark also applies to a claim that the store does not currently know.
     let mut store = Store::exclusive();
-    let number = store.granted(A);
+    let token = store.granted(A);
     store.evicted();
-    assert_eq!(store.condemned(A), RevokeResult::Unknown);
-    assert_eq!(store.renews(A, number), RenewResult::Condemned);
+    assert_eq!(store.revoked(A), RevokeResult::Unknown);
+    assert_eq!(store.renews(A, token), RenewResult::Condemned);
     store.pass(TTL + 60_000);
-    assert_eq!(store.renews(A, number), restored(TTL));
+    assert_eq!(store.renews(A, token), restored(TTL));
 }
 
 #[test]
-fn r3_permits_are_all_restored() {
+fn permits_are_all_restored() {
     let mut store = Store::with(Limit::of(3), TTL);
-    let numbers = [A, B, C].map(|id| store.granted(id));
+    let tokens = [A, B, C].map(|id| store.granted(id));
     store.evicted();
-    for (id, number) in [A, B, C].into_iter().zip(numbers) {
-        assert_eq!(store.renews(id, number), restored(TTL));
+    for (id, token) in [A, B, C].into_iter().zip(tokens) {
+        assert_eq!(store.renews(id, token), restored(TTL));
     }
     assert_eq!(store.holders(), [A, B, C]);
 }
 
 #[test]
-fn r4_a_tombstone_outlives_a_lease_of_an_hour() {
+fn a_tombstone_outlives_a_lease_of_an_hour() {
     let mut store = Store::with(Limit::EXCLUSIVE, HOUR);
-    let number = store.granted(A);
-    assert!(matches!(store.drops(A), ReleaseResult::Held(_)));
+    let token = store.granted(A);
+    assert!(matches!(store.releases(A), ReleaseResult::Held(_)));
     for _ in 0..59 {
         store.pass(61_000);
-        assert_eq!(store.renews(A, number), RenewResult::Gone);
-        assert_eq!(store.asks(A, true), AcquireResult::Gone);
+        assert_eq!(store.renews(A, token), RenewResult::Gone);
+        assert_eq!(store.acquires(A, true), AcquireResult::Gone);
     }
-    // The dropped lease is longer than the ttl that the drop states.
+    // The released lease is longer than the ttl that the release states.
     let mut store = Store::with(Limit::EXCLUSIVE, HOUR);
-    let number = store.granted(A);
+    let token = store.granted(A);
     store.ttl_ms = 2_000;
-    store.drops(A);
+    store.releases(A);
     store.pass(HOUR);
-    assert_eq!(store.renews(A, number), RenewResult::Gone);
+    assert_eq!(store.renews(A, token), RenewResult::Gone);
 }
 
 #[test]
-fn r5_a_drop_blocks_a_late_ask_that_does_not_wait() {
+fn a_release_blocks_a_late_acquire_that_does_not_wait() {
     let mut store = Store::exclusive();
     store.granted(B);
-    assert!(matches!(store.asks(A, false), AcquireResult::Busy { .. }), "its second ask; the first is late");
-    assert_eq!(store.drops(A), ReleaseResult::Unknown);
-    store.drops(B);
-    assert_eq!(store.asks(A, false), AcquireResult::Gone, "the first ask arrives");
+    assert!(matches!(store.acquires(A, false), AcquireResult::Busy { .. }), "its second request; the first is late");
+    assert_eq!(store.releases(A), ReleaseResult::Unknown);
+    store.releases(B);
+    assert_eq!(store.acquires(A, false), AcquireResult::Gone, "the first request arrives");
     assert!(store.holders().is_empty());
 }
 
 #[test]
-fn r6_asking_again_keeps_the_place() {
+fn acquiring_again_keeps_the_place() {
     let mut store = Store::exclusive();
     store.granted(A);
     store.waits(B, 1);
@@ -165,21 +165,21 @@ fn r6_asking_again_keeps_the_place() {
         store.waits(B, 1);
         store.waits(C, 2);
     }
-    store.drops(A);
+    store.releases(A);
     assert_eq!(store.holders(), [B]);
     store.waits(C, 1);
 }
 
 #[test]
-fn r7_the_remaining_lease_may_exceed_the_requested_ttl() {
+fn the_remaining_lease_may_exceed_the_requested_ttl() {
     let mut store = Store::exclusive();
-    let number = store.granted(A);
+    let token = store.granted(A);
     store.ttl_ms = 2_000;
-    assert_eq!(store.renews(A, number), RenewResult::Renewed { left_ms: TTL, restored: false });
+    assert_eq!(store.renews(A, token), RenewResult::Renewed { left_ms: TTL, restored: false });
     // The longest ttl ever requested bounds the lease, even if the clock is set back.
     store.now_ms -= HOUR;
-    assert_eq!(store.renews(A, number), RenewResult::Renewed { left_ms: TTL, restored: false });
-    assert!(matches!(store.asks(A, true), AcquireResult::Granted { left_ms, .. } if left_ms == TTL));
+    assert_eq!(store.renews(A, token), RenewResult::Renewed { left_ms: TTL, restored: false });
+    assert!(matches!(store.acquires(A, true), AcquireResult::Granted { left_ms, .. } if left_ms == TTL));
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn setting_the_clock_back_extends_no_lease_and_no_heartbeat() {
         store.waits(D, place);
         store.pass(TTL / 6);
     }
-    assert!(matches!(store.asks(D, true), AcquireResult::Granted { .. }));
+    assert!(matches!(store.acquires(D, true), AcquireResult::Granted { .. }));
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn setting_the_clock_back_leaves_a_finished_lease_unchanged() {
     store.granted(A);
     assert_eq!(store.finishes(A, HOUR), RenewResult::Renewed { left_ms: HOUR, restored: false });
     store.now_ms -= HOUR;
-    assert!(matches!(store.asks(B, true), AcquireResult::Waiting { lapse_ms: Some(left), .. } if left == 2 * HOUR));
+    assert!(matches!(store.acquires(B, true), AcquireResult::Waiting { lapse_ms: Some(left), .. } if left == 2 * HOUR));
 }
 
 #[test]
@@ -230,25 +230,25 @@ fn a_repeated_finish_neither_shortens_nor_extends_the_lease() {
 }
 
 #[test]
-fn finishing_a_condemned_claim_drops_it() {
+fn finishing_a_revoked_claim_releases_it() {
     let mut store = Store::exclusive();
     store.granted(A);
     store.waits(B, 1);
-    store.condemned(A);
+    store.revoked(A);
     assert_eq!(store.finishes(A, 20_000), RenewResult::Condemned);
     assert_eq!(store.holders(), [B]);
 }
 
 #[test]
-fn a_condemned_holder_keeps_its_lease_but_cannot_renew() {
+fn a_revoked_holder_keeps_its_lease_but_cannot_renew() {
     let mut store = Store::exclusive();
-    let number = store.granted(A);
+    let token = store.granted(A);
     store.waits(B, 1);
     store.pass(9_000);
-    assert_eq!(store.condemned(A), RevokeResult::Marked { left_ms: TTL - 9_000 });
+    assert_eq!(store.revoked(A), RevokeResult::Marked { left_ms: TTL - 9_000 });
     store.waits(B, 1);
-    assert_eq!(store.renews(A, number), RenewResult::Condemned);
-    assert_eq!(store.asks(A, true), AcquireResult::Gone);
+    assert_eq!(store.renews(A, token), RenewResult::Condemned);
+    assert_eq!(store.acquires(A, true), AcquireResult::Gone);
     for _ in 0..2 {
         store.pass(9_000);
         store.waits(B, 1);
@@ -258,20 +258,20 @@ fn a_condemned_holder_keeps_its_lease_but_cannot_renew() {
 }
 
 #[test]
-fn condemning_drops_a_claim_without_a_process_unless_a_run_renewed_it() {
+fn revoking_releases_a_claim_without_a_process_unless_a_run_renewed_it() {
     let acquired = |store: &mut Store| {
-        let number = store.granted(A);
+        let token = store.granted(A);
         store.state.holders[0].process = false;
-        number
+        token
     };
     let mut store = Store::exclusive();
     acquired(&mut store);
-    assert_eq!(store.condemned(A), RevokeResult::Dropped);
+    assert_eq!(store.revoked(A), RevokeResult::Dropped);
     assert!(store.holders().is_empty());
     let mut store = Store::exclusive();
-    let number = acquired(&mut store);
-    store.renews(A, number);
-    assert!(matches!(store.condemned(A), RevokeResult::Marked { .. }));
+    let token = acquired(&mut store);
+    store.renews(A, token);
+    assert!(matches!(store.revoked(A), RevokeResult::Marked { .. }));
 }
 
 #[test]
@@ -282,9 +282,9 @@ fn an_exclusive_waiter_is_not_starved_by_shared_ones() {
     store.waits(B, 1);
     store.limit = Limit::SHARED;
     store.waits(C, 2);
-    store.drops(A);
+    store.releases(A);
     assert_eq!(store.holders(), [B]);
-    store.drops(B);
+    store.releases(B);
     assert_eq!(store.holders(), [C]);
 }
 
@@ -296,7 +296,7 @@ fn the_smallest_limit_in_force_governs() {
     store.granted(B);
     store.limit = Limit::of(3);
     store.waits(C, 1);
-    store.drops(B);
+    store.releases(B);
     assert_eq!(store.holders(), [A, C]);
 }
 
@@ -308,24 +308,24 @@ fn ten_dead_waiters_cost_one_heartbeat_and_a_window() {
         store.waits(ClaimId::from_bits(100 + dead), usize::try_from(dead).expect("small"));
     }
     store.waits(B, 11);
-    store.drops(A);
+    store.releases(A);
     let mut waited = 0;
     while !store.holders().contains(&B) {
         store.pass(1_000);
         waited += 1_000;
-        let _ = store.asks(B, true);
+        let _ = store.acquires(B, true);
         assert!(waited <= 14_000, "B still waits");
     }
 }
 
 #[test]
-fn the_number_grows_despite_data_loss_and_a_lagging_clock() {
+fn the_token_grows_despite_data_loss_and_a_lagging_clock() {
     let mut store = Store::exclusive();
     let first = store.granted(A);
-    store.drops(A);
+    store.releases(A);
     let second = store.granted(B);
     assert_eq!(second, first + 1, "within one instant it increments");
-    store.drops(B);
+    store.releases(B);
     store.state = State::default();
     store.pass(1);
     assert!(store.granted(C) > second, "after data loss it restarts from the clock");
@@ -347,14 +347,14 @@ fn the_log_records_each_end_once() {
 }
 
 #[test]
-fn a_delayed_ask_does_not_let_a_paused_holder_resume_after_another() {
+fn a_delayed_acquire_does_not_let_a_paused_holder_resume_after_another() {
     let mut store = Store::exclusive();
-    let number = store.granted(A);
+    let token = store.granted(A);
     store.pass(TTL);
     store.granted(B);
-    store.drops(B);
+    store.releases(B);
     store.granted(A);
-    assert_eq!(store.renews(A, number), RenewResult::Gone);
+    assert_eq!(store.renews(A, token), RenewResult::Gone);
 }
 
 #[test]
@@ -364,5 +364,5 @@ fn a_waiter_that_left_a_quiet_key_is_remembered_for_its_ttl_and_a_minute() {
     store.waits(B, 1);
     store.state.at(store.now_ms * 1000).drop_claim(B, 0);
     store.pass(TTL + 59_000);
-    assert_eq!(store.asks(B, true), AcquireResult::Gone);
+    assert_eq!(store.acquires(B, true), AcquireResult::Gone);
 }

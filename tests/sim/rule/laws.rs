@@ -1,4 +1,4 @@
-//! The invariants of a single operation of the rule, judged from the states before and after it.
+//! The invariants of a single operation of the locking rule, judged from the states before and after it.
 
 use rlock::claim::{AcquireRequest, ClaimId, Entry, Op, State, Tombstone};
 
@@ -12,9 +12,9 @@ pub(crate) fn broken(old: &State, new: &State, op: &Op, now_ms: u64) -> Option<&
         ("a waiter was removed", waiters_stay(old, new, op, now_ms)),
         ("a waiter was overtaken", order_is_kept(old, new, op.id())),
         ("a lease was shortened", leases_grow(old, new, op)),
-        ("the number fell, was reused or was raised needlessly", numbers_grow(old, new, op)),
-        ("a trace was lost or ignored", traces_persist(old, new, now_ms)),
-        ("a trace is missing or too short", traces_are_left(old, new, op, now_ms)),
+        ("the token fell, was reused or was raised needlessly", tokens_grow(old, new, op)),
+        ("a tombstone was lost or ignored", tombstones_persist(old, new, now_ms)),
+        ("a tombstone is missing or too short", tombstones_are_left(old, new, op, now_ms)),
     ];
     laws.into_iter().find(|(_, kept)| !kept).map(|(law, _)| law)
 }
@@ -31,8 +31,8 @@ fn find(entries: &[Entry], id: ClaimId) -> Option<&Entry> {
     entries.iter().find(|entry| entry.id == id)
 }
 
-fn trace(state: &State, id: ClaimId) -> Option<&Tombstone> {
-    state.traces.iter().find(|trace| trace.id == id)
+fn tombstone(state: &State, id: ClaimId) -> Option<&Tombstone> {
+    state.traces.iter().find(|tombstone| tombstone.id == id)
 }
 
 fn all_different(new: &State) -> bool {
@@ -57,7 +57,9 @@ fn holders_stay(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
         let own = held.id == by
             && match op {
                 Op::Drop { .. } => true,
-                Op::Finish { left_ms, .. } => *left_ms == 0 || trace(old, by).is_some_and(|before| before.condemned),
+                Op::Finish { left_ms, .. } => {
+                    *left_ms == 0 || tombstone(old, by).is_some_and(|before| before.condemned)
+                }
                 Op::Condemn { .. } => !held.process,
                 Op::Ask(_) | Op::Renew(_) => false,
             };
@@ -96,17 +98,17 @@ fn leases_grow(old: &State, new: &State, op: &Op) -> bool {
         let granted_anew = after.since_ms > before.since_ms;
         let finished = matches!(op, Op::Finish { .. }) && before.id == op.id();
         let same = after.until_ms == before.until_ms;
-        let grown = after.until_ms > before.until_ms && trace(old, before.id).is_none();
+        let grown = after.until_ms > before.until_ms && tombstone(old, before.id).is_none();
         granted_anew || finished || same || grown
     })
 }
 
-fn numbers_grow(old: &State, new: &State, op: &Op) -> bool {
+fn tokens_grow(old: &State, new: &State, op: &Op) -> bool {
     let by = op.id();
     let mut arrived = new.holders.iter().filter(|held| find(&old.holders, held.id).is_none());
-    // A renewal may raise its own claim's number.
+    // A renewal may raise its own claim's token.
     let raised = |before: &Entry| match op {
-        Op::Renew(renew) if renew.id == before.id && trace(old, by).is_none() => {
+        Op::Renew(renew) if renew.id == before.id && tombstone(old, by).is_none() => {
             before.number.max(renew.number.unwrap_or(0))
         }
         _ => before.number,
@@ -127,26 +129,26 @@ fn numbers_grow(old: &State, new: &State, op: &Op) -> bool {
     new.number >= old.number && kept && given && due
 }
 
-/// A trace lasts until it expires and keeps its claim out; a tombstone never reverts to a condemnation.
-fn traces_persist(old: &State, new: &State, now_ms: u64) -> bool {
+/// A tombstone lasts until it expires and keeps its claim out; a tombstone never reverts to a revocation.
+fn tombstones_persist(old: &State, new: &State, now_ms: u64) -> bool {
     let persist = old.traces.iter().filter(|before| before.until_ms > now_ms).all(|before| {
-        trace(new, before.id)
+        tombstone(new, before.id)
             .is_some_and(|after| after.until_ms >= before.until_ms && (before.condemned || !after.condemned))
     });
-    let out = new.queue.iter().all(|waiter| trace(new, waiter.id).is_none());
-    let kept_out = |id| trace(old, id).is_some_and(|before| before.until_ms > now_ms);
+    let out = new.queue.iter().all(|waiter| tombstone(new, waiter.id).is_none());
+    let kept_out = |id| tombstone(old, id).is_some_and(|before| before.until_ms > now_ms);
     let held = new.holders.iter().all(|held| !kept_out(held.id) || find(&old.holders, held.id).is_some());
     persist && out && held
 }
 
-/// Removing or ending a claim leaves a trace that outlives the known lease by a minute.
-fn traces_are_left(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
+/// Removing or ending a claim leaves a tombstone that outlives the known lease by a minute.
+fn tombstones_are_left(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
     let by = op.id();
     let lease = find(&old.holders, by).map_or(0, |held| held.until_ms).max(now_ms);
-    let left = trace(new, by).is_some_and(|after| after.until_ms >= lease + 60_000);
-    let tombstone = left && trace(new, by).is_some_and(|after| !after.condemned);
+    let left = tombstone(new, by).is_some_and(|after| after.until_ms >= lease + 60_000);
+    let is_released = left && tombstone(new, by).is_some_and(|after| !after.condemned);
     match op {
-        Op::Drop { .. } | Op::Finish { .. } => tombstone,
+        Op::Drop { .. } | Op::Finish { .. } => is_released,
         Op::Condemn { .. } => left,
         Op::Ask(_) | Op::Renew(_) => true,
     }

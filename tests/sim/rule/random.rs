@@ -13,23 +13,23 @@ use crate::server::{claim, id};
 
 const START_MS: u64 = 1_000_000_000;
 const CLAIMS: usize = 6;
-/// In a renewal, a placeholder for the claim's latest number.
+/// In a renewal, a placeholder for the claim's latest token.
 const GRANTED: u64 = u64::MAX;
 
-/// Operations, each with the pause before it in milliseconds. [`complete`] fills in limits and numbers.
+/// Operations, each with the pause before it in milliseconds. [`complete`] fills in limits and tokens.
 fn moves() -> impl Strategy<Value = Vec<(u64, Op)>> {
     let pause = prop_oneof![5 => Just(0), 3 => 1..1500_u64, 2 => 2000..4000_u64, 1 => 9000..12_000_u64, 1 => 60_000..100_000_u64];
     let id = (0..CLAIMS).prop_map(id);
     let ttl = prop_oneof![Just(2000_u64), Just(5000), Just(30_000)];
-    let number = prop_oneof![Just(None), Just(Some(GRANTED)), any::<u32>().prop_map(|number| Some(number.into()))];
+    let token = prop_oneof![Just(None), Just(Some(GRANTED)), any::<u32>().prop_map(|token| Some(token.into()))];
     let left = prop_oneof![Just(0), 1..40_000_u64];
-    let one = (pause, id, 0..13_u8, ttl, any::<(bool, bool)>(), number, left).prop_map(
-        |(pause_ms, id, kind, ttl_ms, (process, wait), number, left_ms)| {
+    let one = (pause, id, 0..13_u8, ttl, any::<(bool, bool)>(), token, left).prop_map(
+        |(pause_ms, id, kind, ttl_ms, (process, wait), token, left_ms)| {
             let limit = Limit::EXCLUSIVE;
             let record = String::new();
             let op = match kind {
                 0..6 => Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait, record }),
-                6..9 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number, record }),
+                6..9 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: token, record }),
                 9..11 => Op::Drop { id, ttl_ms },
                 11 => Op::Finish { id, left_ms, ttl_ms },
                 _ => Op::Condemn { id, ttl_ms },
@@ -45,33 +45,33 @@ fn is_present(state: &State, id: ClaimId) -> bool {
 }
 
 /// Whether the reply matches the state after the operation.
-fn shows(state: &State, now_ms: u64, op: &Op, said: &OpResult) -> bool {
+fn shows(state: &State, now_ms: u64, op: &Op, result: &OpResult) -> bool {
     let id = op.id();
     let held = state.holders.iter().find(|held| held.id == id);
     let holds_for = |left_ms| held.is_some_and(|held| held.until_ms == now_ms + left_ms);
-    let is_overtaken = |renew: &RenewRequest| renew.number.zip(held).is_some_and(|(number, held)| number < held.number);
-    match (op, said) {
+    let is_overtaken = |renew: &RenewRequest| renew.number.zip(held).is_some_and(|(token, held)| token < held.number);
+    match (op, result) {
         (Op::Renew(renew), OpResult::Renew(renewal)) if is_overtaken(renew) && *renewal != RenewResult::Condemned => {
             *renewal == RenewResult::Gone
         }
-        (Op::Ask(ask), OpResult::Ask(AcquireResult::Granted { left_ms, .. })) => {
-            holds_for(*left_ms) && *left_ms >= ask.ttl_ms
+        (Op::Ask(request), OpResult::Ask(AcquireResult::Granted { left_ms, .. })) => {
+            holds_for(*left_ms) && *left_ms >= request.ttl_ms
         }
-        (Op::Ask(ask), OpResult::Ask(AcquireResult::Waiting { position, lapse_ms, count, holders })) => {
-            ask.wait
+        (Op::Ask(request), OpResult::Ask(AcquireResult::Waiting { position, lapse_ms, count, holders })) => {
+            request.wait
                 && (state.queue[position - 1].id, state.queue[position - 1].until_ms) == (id, now_ms + 10_000)
                 && (*count, holders) == (state.holders.len(), &state.holders)
                 && *lapse_ms == holders.iter().map(|held| held.until_ms - now_ms).min()
         }
-        (Op::Ask(ask), OpResult::Ask(AcquireResult::Busy { holders, .. })) => {
-            !ask.wait && *holders == state.holders && !is_present(state, id)
+        (Op::Ask(request), OpResult::Ask(AcquireResult::Busy { holders, .. })) => {
+            !request.wait && *holders == state.holders && !is_present(state, id)
         }
-        (_, OpResult::Ask(AcquireResult::Gone)) => state.traces.iter().any(|trace| trace.id == id),
+        (_, OpResult::Ask(AcquireResult::Gone)) => state.traces.iter().any(|tombstone| tombstone.id == id),
         (Op::Renew(renew), OpResult::Renew(RenewResult::Renewed { left_ms, .. })) => {
             holds_for(*left_ms) && *left_ms >= renew.ttl_ms && held.is_some_and(|held| held.process || !renew.process)
         }
         (Op::Renew(_), OpResult::Renew(RenewResult::Condemned)) => {
-            state.traces.iter().any(|trace| trace.id == id && trace.condemned)
+            state.traces.iter().any(|tombstone| tombstone.id == id && tombstone.condemned)
         }
         (Op::Renew(_), OpResult::Renew(RenewResult::Gone)) => held.is_none() || !state.traces.is_empty(),
         (Op::Finish { left_ms: most, .. }, OpResult::Renew(RenewResult::Renewed { left_ms, .. })) => {
@@ -89,10 +89,10 @@ fn complete(op: &Op, limits: &[u32], granted: &[u64]) -> Op {
     let at = claim(op.id());
     let limit = Limit::of(limits[at]);
     match op.clone() {
-        Op::Ask(ask) => Op::Ask(AcquireRequest { limit, ..ask }),
+        Op::Ask(request) => Op::Ask(AcquireRequest { limit, ..request }),
         Op::Renew(renew) => {
-            let number = renew.number.map(|number| if number == GRANTED { granted[at] } else { number });
-            Op::Renew(RenewRequest { limit, number, ..renew })
+            let token = renew.number.map(|token| if token == GRANTED { granted[at] } else { token });
+            Op::Renew(RenewRequest { limit, number: token, ..renew })
         }
         op => op,
     }
@@ -110,17 +110,17 @@ let mut granted = [0; 6];
             now_ms += pause_ms;
             let op = complete(op, &limits, &granted);
 let before = state.clone();
-            let said = state.at(now_ms * 1000).obey(&op);
-            if let OpResult::Ask(AcquireResult::Granted { number, .. }) = said {
-                granted[claim(op.id())] = number;
+            let result = state.at(now_ms * 1000).obey(&op);
+            if let OpResult::Ask(AcquireResult::Granted { number: token, .. }) = result {
+                granted[claim(op.id())] = token;
             }
-            prop_assert!(shows(&state, now_ms, &op, &said), "{:?} said {:?} and left {:#?}", op, said, state);
+            prop_assert!(shows(&state, now_ms, &op, &result), "{:?} returned {:?} and left {:#?}", op, result, state);
             let law = laws::broken(&before, &state, &op, now_ms);
             prop_assert_eq!(law, None, "{:?} turned {:#?} into {:#?}", op, before, state);
         }
     }
 
-    /// Repeating an operation at the same instant changes only a trace's expiry, so retrying is safe.
+    /// Repeating an operation at the same instant changes only a tombstone's expiry, so retrying is safe.
     #[test]
     fn repeating_changes_nothing(moves in moves()) {
         let mut state = State::default();
@@ -132,8 +132,8 @@ let mut now_ms = START_MS;
             let once = state.clone();
             state.at(now_ms * 1000).obey(&op);
             prop_assert_eq!((&once.holders, &once.queue, once.number), (&state.holders, &state.queue, state.number));
-            let traces = |state: &State| state.traces.iter().map(|t| (t.id, t.condemned)).collect::<Vec<_>>();
-            prop_assert_eq!(traces(&once), traces(&state));
+            let tombstones = |state: &State| state.traces.iter().map(|t| (t.id, t.condemned)).collect::<Vec<_>>();
+            prop_assert_eq!(tombstones(&once), tombstones(&state));
         }
     }
 }

@@ -9,17 +9,17 @@ use rlock::claim::AcquireResult;
 use rlock::clock::BootInstant;
 use rlock::store::{Store, StoreError};
 
-use crate::support::{Steps as _, assume_an_idle_machine, tolerance};
+use crate::support::{StoreExt as _, assume_an_idle_machine, tolerance};
 
 /// Runs `request` with a deadline in a second, which leaves time to send it, and checks that it fails then.
 pub(super) fn ends_in_time<T: std::fmt::Debug>(
     store: &mut dyn Store,
     request: impl FnOnce(&mut dyn Store, BootInstant) -> Result<T, StoreError>,
 ) -> StoreError {
-    let by = after(1000);
-    let error = request(store, by).expect_err("there is no answer");
+    let deadline = after(1000);
+    let error = request(store, deadline).expect_err("there is no answer");
     let now = BootInstant::now();
-    assert!(now >= by && now.since(by) < tolerance(), "{:?} late: {error}", now.since(by));
+    assert!(now >= deadline && now.since(deadline) < tolerance(), "{:?} late: {error}", now.since(deadline));
     error
 }
 
@@ -29,10 +29,10 @@ fn a_peer_that_drips_a_byte_at_a_time() {
     let proxy = Proxy::before(server.port());
     proxy.set(Way::Open, Way::Drip(Duration::from_millis(30)));
     let (mut store, _) = open(&proxy.url());
-    let error = ends_in_time(&mut *store, |store, by| store.ask(&key("k"), &ask(1, false), by));
+    let error = ends_in_time(&mut *store, |store, deadline| store.ask(&key("k"), &ask(1, false), deadline));
     expect!(&error, StoreError::Indeterminate(text) if text.contains("did not answer in time"));
     assert!(!store.is_up());
-    expect!(ends_in_time(&mut *store, |store, by| store.look(&key("k"), by)), StoreError::Indeterminate(_));
+    expect!(ends_in_time(&mut *store, |store, deadline| store.look(&key("k"), deadline)), StoreError::Indeterminate(_));
 }
 
 #[test]
@@ -40,8 +40,8 @@ fn a_peer_that_accepts_and_says_nothing() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     for login in ["", ":pw@"] {
         let (mut store, _) = open(&format!("redis://{login}{}", listener.local_addr().unwrap()));
-        ends_in_time(&mut *store, |store, by| store.renew(&key("k"), &renew(1), by));
-        ends_in_time(&mut *store, |store, by| store.list(None, by.left(), &mut |_| true));
+        ends_in_time(&mut *store, |store, deadline| store.renew(&key("k"), &renew(1), deadline));
+        ends_in_time(&mut *store, |store, deadline| store.list(None, deadline.left(), &mut |_| true));
     }
 }
 
@@ -53,9 +53,9 @@ fn a_server_that_freezes_during_a_request_and_resumes() {
         let (mut store, _) = open(&url);
         store.acquire("k", 1);
         server.freeze();
-        ends_in_time(&mut *store, |store, by| store.renew(&key("k"), &renew(1), by));
+        ends_in_time(&mut *store, |store, deadline| store.renew(&key("k"), &renew(1), deadline));
         assert!(!store.is_up());
-        ends_in_time(&mut *store, |store, by| store.renew(&key("k"), &renew(1), by));
+        ends_in_time(&mut *store, |store, deadline| store.renew(&key("k"), &renew(1), deadline));
         server.thaw();
         store.try_renew("k", 1).unwrap();
         assert!(store.is_up());
@@ -72,10 +72,10 @@ fn an_unreachable_server() {
     let no_host = format!("redis://{}.invalid", "x".repeat(64));
     for url in [url, socket, no_host] {
         let (mut store, _) = open(&url);
-        let by = after(3000);
-        let error = store.ask(&key("k"), &ask(1, false), by).unwrap_err();
+        let deadline = after(3000);
+        let error = store.ask(&key("k"), &ask(1, false), deadline).unwrap_err();
         expect!(&error, StoreError::Indeterminate(text) if text.contains("cannot be reached"));
-        assert!(BootInstant::now() < by + tolerance());
+        assert!(BootInstant::now() < deadline + tolerance());
     }
 }
 
@@ -85,7 +85,7 @@ fn a_cancel_ends_a_request_and_a_wait_at_once() {
     let (mut store, cancel) = open(&server.url());
     store.try_acquire("k", 1).unwrap();
     let waits = |store: &mut dyn Store| store.hears(&key("k"), id(1), ample()).map(drop);
-    let asks = |store: &mut dyn Store| store.try_acquire("k", 1).map(drop);
+    let acquires = |store: &mut dyn Store| store.try_acquire("k", 1).map(drop);
     for frozen in [false, true] {
         if frozen {
             server.freeze();
@@ -96,7 +96,7 @@ fn a_cancel_ends_a_request_and_a_wait_at_once() {
             firing.fire();
             BootInstant::now()
         });
-        let result = if frozen { asks(&mut *store) } else { waits(&mut *store) };
+        let result = if frozen { acquires(&mut *store) } else { waits(&mut *store) };
         assert_eq!(result, Err(StoreError::Cancelled));
         let ended = BootInstant::now();
         assert!(ended.since(later.join().unwrap()) < tolerance());
@@ -117,20 +117,20 @@ fn a_wait_times_out_and_keeps_the_connection() {
         // A server that a stall delays misses the end of the wait, which rightly costs the connection.
         until(&format!("a wait of {ms} ms keeps the connection"), || {
             store.try_renew("k", 1).unwrap();
-            let by = after(ms);
-            let woken = store.hears(&key("k"), id(1), by);
+            let deadline = after(ms);
+            let woken = store.hears(&key("k"), id(1), deadline);
             assert_ne!(woken, Ok(true));
-            assert!(woken.is_err() || by.left().is_zero());
-            assert!(BootInstant::now().since(by) < tolerance());
+            assert!(woken.is_err() || deadline.left().is_zero());
+            assert!(BootInstant::now().since(deadline) < tolerance());
             // A wait is no round trip.
             woken.is_ok() && store.is_up() && store.line().round_trip.unwrap() < Duration::from_millis(300)
         });
     }
     // If the server is gone, the wait fails at once.
     drop(server);
-    let by = ample();
-    expect!(store.hears(&key("k"), id(1), by), Err(StoreError::Indeterminate(_)));
-    assert!(!by.left().is_zero());
+    let deadline = ample();
+    expect!(store.hears(&key("k"), id(1), deadline), Err(StoreError::Indeterminate(_)));
+    assert!(!deadline.left().is_zero());
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_release_wakes_a_waiter_that_is_already_blocked() {
 }
 
 #[test]
-fn a_drop_does_not_queue_behind_a_wait() {
+fn a_release_does_not_queue_behind_a_wait() {
     let server = Server::start();
     let (mut store, cancel) = open(&server.url());
     store.try_acquire("k", 1).unwrap();
@@ -166,18 +166,18 @@ fn a_drop_does_not_queue_behind_a_wait() {
 }
 
 #[test]
-fn an_ask_that_a_frozen_server_carries_out_later_leaves_no_ghost() {
+fn an_acquire_that_a_frozen_server_carries_out_later_leaves_no_ghost() {
     let server = Server::start();
     let (mut other, _) = open(&server.unix_url());
-    // With the proxy closed the drop cannot reconnect, so it must follow the ask on the same connection.
+    // With the proxy closed the release cannot reconnect, so it must follow the acquire request on the same connection.
     for closed in [false, true] {
         let proxy = Proxy::before(server.port());
         let (mut store, _) = open(&proxy.url());
-        store.see("k");
+        store.inspect("k");
         other.try_renew("x", 9).unwrap();
         server.freeze();
         let bits = 1 + u128::from(closed);
-        ends_in_time(&mut *store, |store, by| store.ask(&key("k"), &ask(bits, true), by));
+        ends_in_time(&mut *store, |store, deadline| store.ask(&key("k"), &ask(bits, true), deadline));
         if closed {
             proxy.close();
         }
@@ -185,40 +185,40 @@ fn an_ask_that_a_frozen_server_carries_out_later_leaves_no_ghost() {
         drop(store);
         server.thaw();
         let mut redis = server.connect();
-        promptly("the drop has come", || {
+        promptly("the release has come", || {
             let mut tombstone = redis::cmd("ZSCORE");
             tombstone.arg("k:rlock1:gone:{k}").arg(id(bits).to_string());
             tombstone.query::<Option<String>>(&mut redis).unwrap().is_some()
         });
-        assert!(other.see("k").is_free());
+        assert!(other.inspect("k").is_free());
         other.acquire("k", 7 + bits);
         other.drop_claim(&key("k"), id(7 + bits), TTL, ample()).unwrap();
     }
 }
 
 #[test]
-fn each_of_two_unanswered_asks_is_followed_by_its_own_drop() {
+fn each_of_two_unanswered_acquires_is_followed_by_its_own_release() {
     let server = Server::start();
     let (mut other, _) = open(&server.unix_url());
     let proxy = Proxy::before(server.port());
     let (mut store, _) = open(&proxy.url());
-    // Loads the script, so that the server can run the asks later.
+    // Loads the script, so that the server can run the requests later.
     store.try_renew("x", 9).unwrap();
     server.freeze();
     let claims = [("a", 1), ("b", 2)];
     for (name, claim) in claims {
         expect!(store.ask(&key(name), &ask(claim, true), after(1000)), Err(StoreError::Indeterminate(_)));
     }
-    promptly("each ask has a connection", || proxy.made() == 2);
+    promptly("each request has a connection", || proxy.made() == 2);
     proxy.close();
     for (name, claim) in claims {
         expect!(store.drop_claim(&key(name), id(claim), TTL, after(1000)), Err(StoreError::Indeterminate(_)));
     }
     server.thaw();
     for (name, _) in claims {
-        promptly("the key was granted and dropped", || {
-            let look = other.see(name);
-            look.number > 0 && look.is_free()
+        promptly("the key was granted and released", || {
+            let status = other.inspect(name);
+            status.number > 0 && status.is_free()
         });
     }
 }

@@ -4,10 +4,10 @@ use kit::{Server, ample, key, open};
 use rlock::claim::AcquireResult;
 use rlock::store::{Foreign, Store};
 
-use crate::support::{Steps as _, is_misconfigured, run};
+use crate::support::{StoreExt as _, is_misconfigured, run};
 
 fn seen(store: &mut dyn Store, text: &str) -> Foreign {
-    store.see(text).foreign.expect(text)
+    store.inspect(text).foreign.expect(text)
 }
 
 #[test]
@@ -41,8 +41,8 @@ fn every_type_is_recognised() {
         let shown = !matches!(name, "a3" | "a5" | "b3" | "c1" | "d1" | "e1" | "e2" | "f1");
         assert_eq!(found.value.is_empty(), !shown, "{name}");
         // The value blocks the key, without a WRONGTYPE error.
-        let answer = store.try_acquire(name, 1);
-        assert_eq!(answer, Ok(AcquireResult::Busy { count: 0, holders: vec![] }), "{name}");
+        let result = store.try_acquire(name, 1);
+        assert_eq!(result, Ok(AcquireResult::Busy { count: 0, holders: vec![] }), "{name}");
     }
     assert_eq!(seen(&mut *store, "b1").value, format!("{redisson}=1").into_bytes());
 }
@@ -66,11 +66,11 @@ fn only_what_was_shown_is_removed() {
         }
         run(&server, change);
         assert_eq!(store.remove_foreign(&key("k"), &shown, ample()), Ok(false), "{change:?}");
-        assert!(store.see("k").foreign.is_some());
+        assert!(store.inspect("k").foreign.is_some());
         run(&server, &["DEL", "k"]);
         run(&server, set);
         assert_eq!(store.remove_foreign(&key("k"), &shown, ample()), Ok(true), "{set:?}");
-        assert!(store.see("k").is_free());
+        assert!(store.inspect("k").is_free());
         assert_eq!(store.remove_foreign(&key("k"), &shown, ample()), Ok(false));
     }
     let long = "x".repeat(5000);

@@ -1,11 +1,11 @@
-//! Looking at keys and finding them.
+//! Inspecting keys and finding them.
 
 use kit::{Calls as _, Server, TTL, ample, ask, id, key, open};
 use rlock::claim::{Entry, Limit, Op};
 use rlock::clock::BootInstant;
 use rlock::store::redis::script::{Call, entry_text};
 
-use crate::support::Steps as _;
+use crate::support::StoreExt as _;
 
 #[test]
 fn a_marker_whose_holders_were_evicted_is_foreign_and_cannot_be_removed() {
@@ -16,7 +16,7 @@ fn a_marker_whose_holders_were_evicted_is_foreign_and_cannot_be_removed() {
         store.ask(&key("s"), &shared, ample()).unwrap();
     }
     redis::cmd("DEL").arg("s:rlock1:holders:{s}").exec(&mut server.connect()).unwrap();
-    let lost = store.see("s").foreign.unwrap();
+    let lost = store.inspect("s").foreign.unwrap();
     assert!(lost.what.contains("lost") && lost.seen.is_empty() && lost.left.is_some());
 }
 
@@ -24,7 +24,7 @@ fn a_marker_whose_holders_were_evicted_is_foreign_and_cannot_be_removed() {
 fn expired_entries_are_not_shown() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());
-    let now_ms = store.see("k").now_ms;
+    let now_ms = store.inspect("k").now_ms;
     let text = |bits, until_ms| {
         let limit = Limit::EXCLUSIVE;
         let process = true;
@@ -39,15 +39,15 @@ fn expired_entries_are_not_shown() {
         put.cmd("HSET").arg("k:rlock1:waiters:{k}").arg(id(bits).to_string()).arg(text(bits, until_ms)).ignore();
     }
     put.exec(&mut server.connect()).unwrap();
-    let look = store.see("k");
-    assert!(look.is_free() && look.queue.len() == 1 && look.queue[0].id == id(3), "{look:?}");
-    // An expired condemnation is ignored.
+    let status = store.inspect("k");
+    assert!(status.is_free() && status.queue.len() == 1 && status.queue[0].id == id(3), "{status:?}");
+    // An expired revocation is ignored.
     let mut put = redis::pipe();
     put.cmd("SET").arg("k").arg(text(1, now_ms + 60_000)).ignore();
     put.cmd("ZADD").arg("k:rlock1:gone:{k}").arg(now_ms - 1).arg(format!("c:{}", id(1))).ignore();
     put.exec(&mut server.connect()).unwrap();
-    let look = store.see("k");
-    assert!(look.holders.len() == 1 && look.condemned.is_empty(), "{look:?}");
+    let status = store.inspect("k");
+    assert!(status.holders.len() == 1 && status.condemned.is_empty(), "{status:?}");
 }
 
 #[test]
@@ -68,8 +68,8 @@ fn ten_thousand_waiters_are_seen() {
             server.set_clock(-i64::try_from(BootInstant::now().since(began).as_millis()).unwrap() * 9 / 10);
         }
     }
-    let look = store.see("k");
-    assert_eq!((look.queue.len(), look.queue[9_999].id), (10_000, id(10_001)));
+    let status = store.inspect("k");
+    assert_eq!((status.queue.len(), status.queue[9_999].id), (10_000, id(10_001)));
 }
 
 #[test]

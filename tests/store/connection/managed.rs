@@ -6,16 +6,16 @@ use rlock::registry::Url;
 use rlock::store::doctor::DoctorRequest;
 use rlock::store::{Options, StoreError};
 
-use crate::support::{Steps as _, is_misconfigured, run};
+use crate::support::{StoreExt as _, is_misconfigured, run};
 
 fn without(commands: &str) -> Server {
     let lines: Vec<_> = commands.split(' ').map(|name| format!("rename-command {name} hidden-{name}")).collect();
     Server::with(&lines.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-/// What the examination's `check` finds; empty for nothing.
+/// What the doctor's `check` finds; empty for nothing.
 fn found(url: &str, check: &str) -> String {
-    let exam = DoctorRequest {
+    let request = DoctorRequest {
         key: Some(key("k")),
         scratch: key("scratch"),
         id: id(9),
@@ -23,7 +23,7 @@ fn found(url: &str, check: &str) -> String {
         grace: TTL / 6,
         sit_out: None,
     };
-    let findings = open(url).0.examine(&exam, PATIENCE).unwrap().findings;
+    let findings = open(url).0.examine(&request, PATIENCE).unwrap().findings;
     findings.into_iter().filter(|finding| finding.check == check).map(|finding| finding.what).collect()
 }
 
@@ -52,7 +52,7 @@ fn the_first_request_names_every_command_that_the_script_misses() {
 }
 
 #[test]
-fn the_examination_finds_each_permission_that_is_missing() {
+fn doctor_finds_each_permission_that_is_missing() {
     let server = Server::with(&["user app on >pw"]);
     let url = server.url().replace("://", "://app:pw@");
     let rule = kit::pasted(&Url::parse(&url).unwrap().acl("k", &[], &Options::default()).unwrap());
@@ -103,17 +103,17 @@ fn a_policy_is_found_exactly_if_it_evicts_a_held_lock() {
     for policy in policies.split(' ') {
         let evicts = policy != "noeviction";
         run(&server, &["CONFIG", "SET", "maxmemory-policy", policy]);
-        let number = store.acquire(policy, 1);
+        let token = store.acquire(policy, 1);
         run(&server, &["CONFIG", "SET", "maxmemory", "1"]);
         assert_eq!(found(&server.url(), "eviction").ends_with(policy), evicts, "{policy}");
         assert!(found(&server.url(), "memory").starts_with("0 B of"), "{policy}");
         // Under the other policies, the lock is pinned.
         let is_lost = policy.starts_with("allkeys");
-        assert_eq!(store.see(policy).is_free(), is_lost, "{policy}");
+        assert_eq!(store.inspect(policy).is_free(), is_lost, "{policy}");
         run(&server, &["CONFIG", "SET", "maxmemory", "100mb"]);
         // Unless another has taken the key meanwhile, the next renewal repairs the damage.
         let renewal =
-            store.renew(&key(policy), &rlock::claim::RenewRequest { number: Some(number), ..kit::renew(1) }, ample());
+            store.renew(&key(policy), &rlock::claim::RenewRequest { number: Some(token), ..kit::renew(1) }, ample());
         assert_eq!(expect!(renewal, Ok(RenewResult::Renewed { restored, .. }) => restored), is_lost, "{policy}");
         store.release(policy, 1);
     }

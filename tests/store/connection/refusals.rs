@@ -12,7 +12,7 @@ use rlock::net::cancel::Cancel;
 use rlock::registry::Url;
 use rlock::store::{Options, Store, StoreError};
 
-use crate::support::{Steps as _, is_misconfigured};
+use crate::support::{StoreExt as _, is_misconfigured};
 
 fn run(server: &Server, command: &str) {
     crate::support::run(server, &command.split(' ').collect::<Vec<_>>());
@@ -94,7 +94,7 @@ fn the_acl_suggested_for_a_removal_suffices() {
     for set in ["SET k x", "HSET k a b"] {
         run(&server, "DEL k");
         run(&server, set);
-        let shown = open(&server.url()).0.see("k").foreign.unwrap();
+        let shown = open(&server.url()).0.inspect("k").foreign.unwrap();
         run(&server, "ACL SETUSER app reset on >pw");
         let mut app = as_user(&server, "app:pw");
         let text = refused(app.remove_foreign(&key("k"), &shown, ample()));
@@ -109,7 +109,7 @@ fn the_acl_suggested_for_select_suffices() {
     let url = format!("redis://app:pw@127.0.0.1:{}/3", server.port());
     let text = refused(open(&url).0.look(&key("k"), ample()));
     paste(&server, rule(&text));
-    open(&url).0.see("k");
+    open(&url).0.inspect("k");
 }
 
 #[test]
@@ -126,11 +126,11 @@ fn a_password_file_is_read_again_at_each_connect() {
     std::fs::write(&file, "x".repeat(5000)).unwrap();
     config(&mut *store, "4096");
     std::fs::write(&file, "first\n").unwrap();
-    store.see("k");
+    store.inspect("k");
     run(&server, "ACL SETUSER app >second <first");
     std::fs::write(&file, "second").unwrap();
     cut(&server, store.as_ref());
-    store.see("k");
+    store.inspect("k");
     // Opening a FIFO would block until it has a writer.
     std::fs::remove_file(&file).unwrap();
     nix::unistd::mkfifo(&file, nix::sys::stat::Mode::S_IRWXU).unwrap();
@@ -143,7 +143,7 @@ fn a_password_file_is_read_again_at_each_connect() {
     std::fs::write(&file, "").unwrap();
     assert!(unavailable(store.look(&key("k"), ample())).contains("is empty; write"));
     std::fs::write(&file, "second").unwrap();
-    store.see("k");
+    store.inspect("k");
 }
 
 /// The ACL command that a refusal suggests.
@@ -204,17 +204,17 @@ fn each_command_that_is_missing_is_a_refusal() {
     let server = Server::with(&["user app on >pw"]);
     let mut app = as_user(&server, "app:pw");
     let change = refused(app.try_acquire("k", 1));
-    let look = refused(app.look(&key("k"), ample()));
+    let inspect = refused(app.look(&key("k"), ample()));
     let change = rule(&change).to_owned();
-    let look = rule(&look).to_owned();
-    let words = change.split(' ').chain(look.split(' '));
-    let mut commands: Vec<_> = words.filter_map(|word| word.strip_prefix('+')).collect();
+    let inspect = rule(&inspect).to_owned();
+    let args = change.split(' ').chain(inspect.split(' '));
+    let mut commands: Vec<_> = args.filter_map(|word| word.strip_prefix('+')).collect();
     commands.sort_unstable();
     commands.dedup();
     for command in commands {
         run(&server, "FLUSHALL");
         paste(&server, &change);
-        paste(&server, &look);
+        paste(&server, &inspect);
         run(&server, &format!("ACL SETUSER app -{command}"));
         let mut count = 0;
         every_operation(&mut *app, "k", &mut |what, error| match error {
@@ -250,12 +250,12 @@ fn a_replica_and_a_demoted_master() {
     unavailable(store.finish(&key("k"), id(1), TTL, TTL, ample()));
     assert!(unavailable(store.hears(&key("k"), id(1), ample())).contains("READONLY"));
     run(&master, "SET k x");
-    promptly("the key is replicated", || store.see("k").foreign.is_some());
-    let shown = store.see("k").foreign.unwrap();
+    promptly("the key is replicated", || store.inspect("k").foreign.is_some());
+    let shown = store.inspect("k").foreign.unwrap();
     assert!(unavailable(store.remove_foreign(&key("k"), &shown, ample())).contains("READONLY"));
     // Nor may it report that the key has changed.
     run(&master, "SET k yy");
-    promptly("the change is replicated", || store.see("k").foreign != Some(shown.clone()));
+    promptly("the change is replicated", || store.inspect("k").foreign != Some(shown.clone()));
     unavailable(store.remove_foreign(&key("k"), &shown, ample()));
     run(&server, "REPLICAOF NO ONE");
     run(&server, "DEL k");
@@ -309,7 +309,7 @@ fn a_server_that_is_loading_and_one_that_is_busy() {
 fn a_server_with_no_room_for_another_client() {
     let server = Server::start();
     let mut store = open(&server.url()).0;
-    store.see("k");
+    store.inspect("k");
     cut(&server, store.as_ref());
     let mut held = server.connect();
     redis::cmd("CONFIG").arg(&["SET", "maxclients", "1"]).exec(&mut held).unwrap();

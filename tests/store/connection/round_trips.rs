@@ -3,7 +3,7 @@
 use kit::{Calls as _, Fate, Proxy, Server, Tls, after, ask, key, open, promptly};
 use rlock::store::StoreError;
 
-use crate::support::Steps as _;
+use crate::support::StoreExt as _;
 
 const USER: &str = "user app on >secret ~* +@all";
 
@@ -51,10 +51,10 @@ fn a_refused_login_leaves_no_claim() {
         for name in ["free", "held"] {
             assert!(!store.ask(&key(name), &ask(claim, true), kit::ample()).unwrap_err().is_transient());
         }
-        // Only an ask can be undone, so nothing else may go out with the login.
+        // Only an acquire request can be undone, so nothing else may go out with the login.
         store.drop_claim(&key("held"), kit::id(1), kit::TTL, kit::ample()).unwrap_err();
-        let held = own.see("held");
-        assert!(own.see("free").is_unknown() && held.queue.is_empty() && !held.is_free(), "{login}");
+        let held = own.inspect("held");
+        assert!(own.inspect("free").is_unknown() && held.queue.is_empty() && !held.is_free(), "{login}");
     }
 }
 

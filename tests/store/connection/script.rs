@@ -3,7 +3,7 @@
 use kit::{Calls as _, Server, ample, ask, cut, id, key, open};
 use rlock::claim::{AcquireResult, RenewResult};
 
-use crate::support::{Steps as _, is_misconfigured};
+use crate::support::{StoreExt as _, is_misconfigured};
 
 #[test]
 fn the_script_is_sent_once_and_again_when_it_was_lost() {
@@ -58,10 +58,10 @@ fn a_record_that_is_not_utf8_keeps_the_key_busy() {
     let at = value.windows(3).position(|part| part == b"db1").unwrap();
     value[at] = 0xff;
     redis::cmd("SET").arg("k").arg(&value).arg("KEEPTTL").exec(&mut redis).unwrap();
-    let look = store.see("k");
-    assert!(look.foreign.is_none() && look.holders[0].id == id(1), "{look:?}");
-    let answer = store.try_acquire("k", 2);
-    expect!(&answer, Ok(AcquireResult::Busy { holders, .. }) if *holders == look.holders);
+    let status = store.inspect("k");
+    assert!(status.foreign.is_none() && status.holders[0].id == id(1), "{status:?}");
+    let result = store.try_acquire("k", 2);
+    expect!(&result, Ok(AcquireResult::Busy { holders, .. }) if *holders == status.holders);
     expect!(store.ask(&key("k"), &ask(2, true), ample()), Ok(AcquireResult::Waiting { position: 1, .. }));
     store.release("k", 1);
 }

@@ -6,7 +6,7 @@ use kit::{Calls as _, Place as _, Proxy, TTL, Tls, Way, after, ample, ask, cut, 
 use rlock::store::StoreError;
 
 use super::deadlines::ends_in_time;
-use crate::support::{Steps as _, assume_an_idle_machine, run};
+use crate::support::{StoreExt as _, assume_an_idle_machine, run};
 
 #[test]
 #[ignore = "needs openssl"]
@@ -15,10 +15,10 @@ fn a_handshake_and_a_request_end_at_their_deadline() {
     for way in [Way::Held, Way::Drip(Duration::from_millis(30))] {
         let proxy = Proxy::before(tls.port());
         let (mut store, cancel) = open(&tls.url_at(proxy.port()));
-        store.see("k");
+        store.inspect("k");
         proxy.set(Way::Open, way);
         for why in ["did not answer in time", "(TLS handshake) did not answer in time"] {
-            let error = ends_in_time(&mut *store, |store, by| store.look(&key("k"), by));
+            let error = ends_in_time(&mut *store, |store, deadline| store.look(&key("k"), deadline));
             expect!(&error, StoreError::Indeterminate(text) if text.ends_with(why));
         }
         let looking = std::thread::spawn(move || store.look(&key("k"), ample()));
@@ -38,10 +38,10 @@ fn a_closed_connection_is_noticed_before_it_is_used() {
     store.release("k", 1);
 }
 
-/// A frozen server completes no handshake, so the drop can only follow the ask on its connection.
+/// A frozen server completes no handshake, so the release can only follow the acquire request on its connection.
 #[test]
 #[ignore = "needs openssl"]
-fn a_frozen_server_gets_the_drop_behind_the_ask() {
+fn a_frozen_server_gets_the_release_behind_the_acquire() {
     let tls = Tls::start();
     let server = &tls.servers()[0];
     let mut store = open(&tls.url()).0;
@@ -50,10 +50,11 @@ fn a_frozen_server_gets_the_drop_behind_the_ask() {
     store.ask(&key("k"), &ask(2, true), after(1000)).unwrap_err();
     store.drop_claim(&key("k"), id(2), TTL, after(1000)).unwrap_err();
     server.thaw();
-    promptly("the key is granted and dropped", || Some(store.see("k")).filter(|k| k.number > 0 && k.is_unknown()));
+    promptly("the key is granted and released", || Some(store.inspect("k")).filter(|k| k.number > 0 && k.is_unknown()));
 }
 
-/// The tickets arrive on a connection that owes a reply. If they passed for that reply, no drop would follow the ask.
+/// The tickets arrive on a connection that owes a reply. If they passed for that reply, no release would follow the
+/// acquire request.
 #[test]
 #[ignore = "needs openssl"]
 fn session_tickets_do_not_cost_a_connection() {

@@ -4,7 +4,7 @@ use kit::{Calls as _, Proxy, Server, Way, after, id, key, open};
 use rlock::store::Store;
 use rlock::timing;
 
-use crate::support::Steps as _;
+use crate::support::StoreExt as _;
 
 /// A server on which claim 1 holds, and that claim's store.
 fn held() -> (Server, Box<dyn Store>) {
@@ -35,7 +35,7 @@ fn a_waiter_far_back_blocks_once_and_then_asks_without_a_gap() {
         store.enqueue("k", claim);
     }
     assert_eq!(store.rest(1000, None), timing::CROWD_REFRESH);
-    // Under load the reply may be late, which also leads straight to an ask.
+    // Under load the reply may be late, which also leads straight to an acquire request.
     assert_ne!(store.hears(&key("k"), id(last), after(2500)), Ok(false));
     assert_eq!(server.calls("blpop"), 1);
 }

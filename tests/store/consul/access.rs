@@ -9,7 +9,7 @@ const RULES: &str = r#"key_prefix "jobs/" { policy = "write" } session_prefix ""
 #[test]
 #[ignore = "needs consul and openssl"]
 fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
-    let stage = Fixture::<Directory>::new();
+    let fixture = Fixture::<Directory>::new();
     let files = Certificates::new();
     let port = free_port();
     let agent = ConsulAgent::with(&json!({
@@ -22,12 +22,12 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
     until("ACLs are ready", || agent.try_call("PUT", "acl/policy", &policy, kit::PATIENCE));
     let issue = || {
         let token = agent.call("PUT", "acl/token", r#"{"Policies": [{"Name": "jobs"}]}"#);
-        stage.secret("token", &format!("{}\n", token["SecretID"].as_str().unwrap()));
+        fixture.secret("token", &format!("{}\n", token["SecretID"].as_str().unwrap()));
         format!("acl/token/{}", token["AccessorID"].as_str().unwrap())
     };
     let first = issue();
     let url = format!("consuls://127.0.0.1:{port}?session-ttl-min=2s&{}", files.query(""));
-    let anonymous = |line: &str| stage.rlock(line.split(' ')).env("RLOCK_URL", &url);
+    let anonymous = |line: &str| fixture.rlock(line.split(' ')).env("RLOCK_URL", &url);
     let rlock = |line: &str| anonymous(&format!("--password-file=token {line}"));
     for refused in
         [anonymous("run -k jobs/a true"), rlock("run -k other true"), rlock("inspect other"), rlock("doctor")]
@@ -39,14 +39,14 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
     rlock("run -k jobs/a --ttl=2s true").done().says(78, &["longer --ttl"]);
     anonymous(&format!("list --url consul://127.0.0.1:{port}")).done().says(78, &["consuls://"]);
 
-    stage.fifo("go");
-    stage.write("stay", "echo > up; read x < go");
+    fixture.fifo("go");
+    fixture.write("stay", "echo > up; read x < go");
     let holder = rlock("run -k jobs/a --permits=2 sh stay").start();
-    stage.written("up");
+    fixture.written("up");
     issue();
     agent.call("DELETE", &first, "");
     assert!(rlock("list").done().code(0).stdout.contains("jobs/a"));
-    stage.go();
+    fixture.go();
     holder.done().is(0, "");
     rlock("inspect jobs/a").done().code(1);
 
@@ -63,6 +63,6 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
     };
     assert_eq!(problems("doctor --json --key jobs/a --ttl=60s"), [""; 0]);
     assert_eq!(problems("doctor --json --key jobs/a --ttl=61s"), ["lock-delay", "settings"]);
-    stage.secret("token", CONSUL_ROOT);
+    fixture.secret("token", CONSUL_ROOT);
     assert!(problems("doctor --json").contains(&json!("persistence")));
 }

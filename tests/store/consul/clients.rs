@@ -6,11 +6,11 @@ use kit::{Cmd, until};
 
 use super::Fixture;
 
-fn consul_lock(stage: &Fixture, permits: usize, options: &[&str], line: &str) -> Cmd {
+fn consul_lock(fixture: &Fixture, permits: usize, options: &[&str], line: &str) -> Cmd {
     let count = format!("-n={permits}");
-    let path = format!("{}/job", stage.place.prefix);
-    let mut command = stage.place.agent.client(&[&["lock", &count], options, &[&path, line]].concat());
-    command.0.current_dir(stage.dir.path());
+    let path = format!("{}/job", fixture.place.prefix);
+    let mut command = fixture.place.agent.client(&[&["lock", &count], options, &[&path, line]].concat());
+    command.0.current_dir(fixture.dir.path());
     command
 }
 
@@ -18,54 +18,54 @@ fn consul_lock(stage: &Fixture, permits: usize, options: &[&str], line: &str) ->
 #[ignore = "needs consul"]
 fn each_keeps_the_other_out_and_rlock_says_who_holds() {
     for permits in [1, 2] {
-        let stage = Fixture::new();
+        let fixture = Fixture::new();
         let kind = &format!("--permits={permits}");
-        let stay = || stage.run("job", &[kind, "-q", "-c", "echo >> ours; exec sleep 600"]).start();
-        let theirs = consul_lock(&stage, permits, &[], "echo $$ > pid; SECRET=1 exec sleep 60").start();
-        let pid = stage.written("pid");
+        let stay = || fixture.run("job", &[kind, "-q", "-c", "echo >> ours; exec sleep 600"]).start();
+        let theirs = consul_lock(&fixture, permits, &[], "echo $$ > pid; SECRET=1 exec sleep 60").start();
+        let pid = fixture.written("pid");
         let _ours: Vec<_> = (0..permits).map(|_| stay()).collect();
-        until("the other permits are taken", || stage.lines("ours").len() == permits - 1);
-        stage.waiting("job", 1);
-        stage.run("job", &[kind, "-n", "true"]).done().code(75);
-        let shown = stage.rlock(["inspect", "-v", "job"]).done().code(0).stdout;
+        until("the other permits are taken", || fixture.lines("ours").len() == permits - 1);
+        fixture.waiting("job", 1);
+        fixture.run("job", &[kind, "-n", "true"]).done().code(75);
+        let shown = fixture.rlock(["inspect", "-v", "job"]).done().code(0).stdout;
         assert!(shown.contains("`consul lock` on node node") && !shown.contains("SECRET"), "{shown}");
-        assert_eq!(stage.keys(), ["job"]);
-        stage.rlock(["force-release", "--yes", "job"]).done().says(1, &["--now"]);
-        stage.rlock(["force-release", "--yes", "--now", "job"]).done().says(0, &["`consul lock`", "removed"]);
+        assert_eq!(fixture.keys(), ["job"]);
+        fixture.rlock(["force-release", "--yes", "job"]).done().says(1, &["--now"]);
+        fixture.rlock(["force-release", "--yes", "--now", "job"]).done().says(0, &["`consul lock`", "removed"]);
         kit::dies(&pid);
         theirs.ended();
-        until("rlock has all permits", || stage.lines("ours").len() == permits);
-        let refused = consul_lock(&stage, permits, &["-timeout=200ms"], "touch wrong").done();
-        assert!(refused.stderr.contains("timeout") && !stage.path("wrong").exists(), "{refused:?}");
+        until("rlock has all permits", || fixture.lines("ours").len() == permits);
+        let refused = consul_lock(&fixture, permits, &["-timeout=200ms"], "touch wrong").done();
+        assert!(refused.stderr.contains("timeout") && !fixture.path("wrong").exists(), "{refused:?}");
     }
 }
 
 #[test]
 #[ignore = "needs consul"]
 fn other_data_at_the_lock_is_left_alone_until_it_is_removed_by_force() {
-    let stage = Fixture::new();
-    stage.place.agent.call("PUT", &format!("kv/{}/job/.lock", stage.place.prefix), "precious");
-    stage.run("job", &["-n", "true"]).done().says(75, &["another program's value", "without end"]);
-    stage.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
-    stage.run("job", &["-n", "true"]).done().is(0, "");
+    let fixture = Fixture::new();
+    fixture.place.agent.call("PUT", &format!("kv/{}/job/.lock", fixture.place.prefix), "precious");
+    fixture.run("job", &["-n", "true"]).done().says(75, &["another program's value", "without end"]);
+    fixture.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
+    fixture.run("job", &["-n", "true"]).done().is(0, "");
 }
 
 /// Four lanes of each program run `rounds` sections each, all at once.
 fn race(permits: usize, rounds: usize) {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     // The first sections last until all permits are in use.
     let full = format!("until sleep 0.1; [ $(wc -l < log) -ge {permits} ]; do :; done");
     let line = &format!("echo in $RLOCK_TOKEN >> log; {full}; echo out >> log");
-    let ours = || stage.run("job", &["-q", &format!("--permits={permits}"), "-c", line]);
+    let ours = || fixture.run("job", &["-q", &format!("--permits={permits}"), "-c", line]);
     thread::scope(|scope| {
         for is_ours in [false, true].repeat(4) {
-            let one = |_| if is_ours { ours() } else { consul_lock(&stage, permits, &[], line) };
+            let one = |_| if is_ours { ours() } else { consul_lock(&fixture, permits, &[], line) };
             let runs: Vec<_> = (0..rounds).map(one).collect();
             // The exit code of `consul lock` also tells of a lost race to clean up; the log shows whether it ran.
             scope.spawn(move || runs.into_iter().for_each(|run| assert!(run.done().status.success() || !is_ours)));
         }
     });
-    let log = stage.lines("log");
+    let log = fixture.lines("log");
     let mut inside = 0;
     let mut most = 0;
     for line in &log {

@@ -7,15 +7,15 @@ use nix::sys::signal::Signal;
 const SECTION: &str =
     "[ ! -e /proc/$(cat pid)/exe ] && mkdir inside || echo overlap; echo $RLOCK_TOKEN >> tokens; rmdir inside";
 
-struct Scene {
+struct Scenario {
     cluster: ConsulCluster,
-    stage: Fixture<Directory>,
+    fixture: Fixture<Directory>,
 }
 
-impl Scene {
+impl Scenario {
     fn new() -> Self {
-        let stage = Fixture::new();
-        Self { cluster: ConsulCluster::start_three(stage.dir.path()), stage }
+        let fixture = Fixture::new();
+        Self { cluster: ConsulCluster::start_three(fixture.dir.path()), fixture }
     }
 
     /// All members, from `first` on.
@@ -30,11 +30,11 @@ impl Scene {
     }
 
     fn hold(&self, url: &str, ttl: &str) -> (Running, Vec<Running>) {
-        self.stage.fifo("go");
-        let holder = self.stage.run("job", &["--url", url, ttl, "-c", "echo $$ > pid; read x < go"]).start();
-        self.stage.written("pid");
+        self.fixture.fifo("go");
+        let holder = self.fixture.run("job", &["--url", url, ttl, "-c", "echo $$ > pid; read x < go"]).start();
+        self.fixture.written("pid");
         let wait = |at: usize| {
-            self.stage.run("job", &["-q", "--store-timeout=2m", "--url", &self.url(at % 3), "-c", SECTION]).start()
+            self.fixture.run("job", &["-q", "--store-timeout=2m", "--url", &self.url(at % 3), "-c", SECTION]).start()
         };
         let waiters = (0..20).map(wait).collect();
         until("all wait", || self.cluster.agents[0].call("GET", "session/list", "").as_array().unwrap().len() > 20);
@@ -45,8 +45,8 @@ impl Scene {
         let mut store = kit::open(&self.url(0)).0;
         let now_ms = rlock::clock::wall_ms();
         until("the holder has renewed", || {
-            let look = store.look(&kit::key("job"), kit::after(1000));
-            look.is_ok_and(|look| look.holders[0].until_ms > now_ms + look.holders[0].ttl_ms)
+            let status = store.look(&kit::key("job"), kit::after(1000));
+            status.is_ok_and(|status| status.holders[0].until_ms > now_ms + status.holders[0].ttl_ms)
         });
     }
 
@@ -54,7 +54,7 @@ impl Scene {
         for waiter in waiters {
             assert_eq!(waiter.done().code(0).stdout, "");
         }
-        let tokens: Vec<u64> = self.stage.lines("tokens").iter().map(|token| token.parse().unwrap()).collect();
+        let tokens: Vec<u64> = self.fixture.lines("tokens").iter().map(|token| token.parse().unwrap()).collect();
         assert!(tokens.len() == 20 && tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
     }
 }
@@ -62,69 +62,69 @@ impl Scene {
 #[test]
 #[ignore = "long: three Consul servers, and faults that outlast a lease"]
 fn long_a_command_is_undisturbed_while_a_majority_lives() {
-    let mut scene = Scene::new();
-    let leader = scene.leader();
-    let (holder, waiters) = scene.hold(&scene.url(leader), "--ttl=45s");
-    scene.cluster.kill(leader);
-    scene.await_renewal();
+    let mut scenario = Scenario::new();
+    let leader = scenario.leader();
+    let (holder, waiters) = scenario.hold(&scenario.url(leader), "--ttl=45s");
+    scenario.cluster.kill(leader);
+    scenario.await_renewal();
     until("doctor names the dead member", || {
-        let findings = scene.stage.rlock(["doctor", "--json", "--url", &scene.url(0)]).done().code(1).stdout;
+        let findings = scenario.fixture.rlock(["doctor", "--json", "--url", &scenario.url(0)]).done().code(1).stdout;
         findings.contains("reachability") && findings.contains("is not healthy")
     });
-    scene.cluster.restart(leader);
-    scene.await_renewal();
+    scenario.cluster.restart(leader);
+    scenario.await_renewal();
 
-    let pid = scene.cluster.pid(scene.leader()).to_string();
+    let pid = scenario.cluster.pid(scenario.leader()).to_string();
     send(&pid, Signal::SIGSTOP);
-    scene.await_renewal();
+    scenario.await_renewal();
     send(&pid, Signal::SIGCONT);
-    scene.await_renewal();
+    scenario.await_renewal();
 
-    let leader = scene.leader();
-    scene.cluster.isolate(leader, true);
-    scene.await_renewal();
-    assert_ne!(scene.leader(), leader);
-    scene.cluster.isolate(leader, false);
+    let leader = scenario.leader();
+    scenario.cluster.isolate(leader, true);
+    scenario.await_renewal();
+    assert_ne!(scenario.leader(), leader);
+    scenario.cluster.isolate(leader, false);
 
-    (0..3).for_each(|member| scene.cluster.kill(member));
-    (0..3).for_each(|member| scene.cluster.restart(member));
-    scene.await_renewal();
-    scene.stage.go();
+    (0..3).for_each(|member| scenario.cluster.kill(member));
+    (0..3).for_each(|member| scenario.cluster.restart(member));
+    scenario.await_renewal();
+    scenario.fixture.go();
     holder.done().code(0);
-    scene.drain(waiters);
+    scenario.drain(waiters);
 }
 
 #[test]
 #[ignore = "long: three Consul servers, and faults that outlast a lease"]
 fn long_a_command_on_the_side_of_a_deposed_leader_dies_before_the_key_passes() {
-    let mut scene = Scene::new();
-    let leader = scene.leader();
-    let (holder, waiters) = scene.hold(&scene.cluster.agents[leader].url(), "--ttl=6s");
-    scene.cluster.isolate(leader, true);
-    scene.drain(waiters);
+    let mut scenario = Scenario::new();
+    let leader = scenario.leader();
+    let (holder, waiters) = scenario.hold(&scenario.cluster.agents[leader].url(), "--ttl=6s");
+    scenario.cluster.isolate(leader, true);
+    scenario.drain(waiters);
     holder.done().code(79);
 }
 
 #[test]
 #[ignore = "long: three Consul servers, and faults that outlast a lease"]
 fn long_an_agent_that_leaves_ends_its_sessions_unless_they_have_a_node_of_their_own() {
-    let scene = Scene::new();
-    let leaving = (scene.leader() + 1) % 3;
-    let agent = &scene.cluster.agents[leaving];
+    let scenario = Scenario::new();
+    let leaving = (scenario.leader() + 1) % 3;
+    let agent = &scenario.cluster.agents[leaving];
     agent.call("PUT", "catalog/register", r#"{"Node": "rlock", "Address": "0.0.0.0"}"#);
-    let url = scene.url(leaving) + "&node=rlock";
-    let mut safe = scene.stage.run("other", &["--url", &url, "-c", "echo > up; exec sleep 600"]).start();
-    scene.stage.written("up");
+    let url = scenario.url(leaving) + "&node=rlock";
+    let mut safe = scenario.fixture.run("other", &["--url", &url, "-c", "echo > up; exec sleep 600"]).start();
+    scenario.fixture.written("up");
     // Behind a silent proxy the holder hears nothing, so only the default lock delay prevents an overlap.
     let proxy = kit::Proxy::before(agent.port);
-    let (holder, waiters) = scene.hold(&format!("consul://127.0.0.1:{}", proxy.port()), "--ttl=40s");
+    let (holder, waiters) = scenario.hold(&format!("consul://127.0.0.1:{}", proxy.port()), "--ttl=40s");
     proxy.set(kit::Way::Lost, kit::Way::Lost);
     agent.client(&["leave"]).done().code(0);
     until("the session has ended", || {
-        scene.stage.rlock(["inspect", "job", "--url", &url]).done().stdout.contains("lock delay")
+        scenario.fixture.rlock(["inspect", "job", "--url", &url]).done().stdout.contains("lock delay")
     });
-    dies(&scene.stage.written("pid"));
-    scene.drain(waiters);
+    dies(&scenario.fixture.written("pid"));
+    scenario.drain(waiters);
     holder.done().code(79);
     assert!(!safe.is_over());
 }

@@ -7,17 +7,17 @@ use kit::{ConsulPrefix, Fate, Place as _, Proxy, Running, consul_url, open, send
 use nix::sys::signal::Signal;
 
 use super::{Fixture, assert_nothing_is_left, destroy};
-use crate::support::Steps as _;
+use crate::support::StoreExt as _;
 
 fn tickets(place: &ConsulPrefix) -> usize {
     place.agent.call("GET", &format!("kv/{}/job.rlock-waiter-?keys", place.prefix), "").as_array().map_or(0, Vec::len)
 }
 
 /// Starts waiters one behind the other.
-fn line_up(stage: &Fixture, url: &str, count: usize) -> Vec<Running> {
+fn enqueue_waiters(fixture: &Fixture, url: &str, count: usize) -> Vec<Running> {
     let start = |place| {
-        let waiter = stage.run("job", &["-q", "--url", url, "true"]).start();
-        until("it has a ticket", || tickets(&stage.place) == place);
+        let waiter = fixture.run("job", &["-q", "--url", url, "true"]).start();
+        until("it has a ticket", || tickets(&fixture.place) == place);
         waiter
     };
     (1..=count).map(start).collect()
@@ -26,20 +26,20 @@ fn line_up(stage: &Fixture, url: &str, count: usize) -> Vec<Running> {
 /// The transactions for each hand-over among `count` waiters, of which a grant and a release are the least.
 #[expect(clippy::print_stdout, reason = "the figures are of interest")]
 fn transactions_per_hand_over(count: usize) -> usize {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let sent = Arc::new([0; 2].map(AtomicUsize::new));
     let counts = Arc::clone(&sent);
-    let proxy = Proxy::on_requests(stage.place.agent.port, move |_, chunk| {
+    let proxy = Proxy::on_requests(fixture.place.agent.port, move |_, chunk| {
         counts[usize::from(chunk.starts_with(b"PUT /v1/txn"))].fetch_add(1, Ordering::Relaxed);
         Fate::Pass
     });
-    let holder = stage.holder_until_go(&[]);
-    let waiters = line_up(&stage, &consul_url(&[proxy.port()], &stage.place.prefix), count);
+    let holder = fixture.holder_until_go(&[]);
+    let waiters = enqueue_waiters(&fixture, &consul_url(&[proxy.port()], &fixture.place.prefix), count);
     let take = || sent.each_ref().map(|count| count.swap(0, Ordering::Relaxed));
     take();
-    stage.go();
+    fixture.go();
     waiters.into_iter().chain([holder]).for_each(|run| run.done().is(0, ""));
-    assert_eq!(stage.place.stored(), serde_json::Value::Null);
+    assert_eq!(fixture.place.stored(), serde_json::Value::Null);
     let [others, transactions] = take();
     println!("{count} waiters: {transactions} transactions, {others} other requests");
     transactions / count
@@ -79,39 +79,39 @@ fn a_waiter_that_loses_every_race_waits_instead_of_timing_out() {
 #[test]
 #[ignore = "needs consul"]
 fn waiters_that_are_frozen_dead_or_gone_hold_up_nobody_and_leave_nothing() {
-    let stage = Fixture::new();
-    let mut holder = open(&stage.url()).0;
+    let fixture = Fixture::new();
+    let mut holder = open(&fixture.url()).0;
     holder.acquire("job", 1);
-    let [frozen, dead, last, leaving] = line_up(&stage, &stage.url(), 4).try_into().ok().unwrap();
+    let [frozen, dead, last, leaving] = enqueue_waiters(&fixture, &fixture.url(), 4).try_into().ok().unwrap();
     for (run, signal) in [(&frozen, Signal::SIGSTOP), (&dead, Signal::SIGKILL), (&leaving, Signal::SIGTERM)] {
         send(&run.pid().to_string(), signal);
     }
-    for (session, _) in stage.place.sessions("job").iter().filter(|(_, pid)| *pid == dead.pid().to_string()) {
-        destroy(&stage.place, session);
+    for (session, _) in fixture.place.sessions("job").iter().filter(|(_, pid)| *pid == dead.pid().to_string()) {
+        destroy(&fixture.place, session);
     }
-    until("two tickets are removed", || tickets(&stage.place) == 2);
+    until("two tickets are removed", || tickets(&fixture.place) == 2);
     holder.release("job", 1);
     last.done().is(0, "");
-    assert_eq!(stage.place.sessions("job").len(), 1, "the frozen waiter's session has not ended yet");
+    assert_eq!(fixture.place.sessions("job").len(), 1, "the frozen waiter's session has not ended yet");
     send(&frozen.pid().to_string(), Signal::SIGCONT);
     frozen.done().is(0, "");
-    assert_nothing_is_left(&stage.place);
+    assert_nothing_is_left(&fixture.place);
 }
 
 #[test]
 #[ignore = "needs consul"]
 fn a_short_wait_behind_a_dead_waiter_gets_the_free_key_and_removes_that_ticket() {
     // A stall can use up so short a wait, so one quick try is enough.
-    let stage = until("a short wait gets the key", || {
-        let stage = Fixture::new();
-        let mut holder = open(&stage.url()).0;
+    let fixture = until("a short wait gets the key", || {
+        let fixture = Fixture::new();
+        let mut holder = open(&fixture.url()).0;
         holder.acquire("job", 1);
-        let dead = line_up(&stage, &stage.url(), 1);
+        let dead = enqueue_waiters(&fixture, &fixture.url(), 1);
         send(&dead[0].pid().to_string(), Signal::SIGKILL);
-        let mut waiter = stage.run("job", &["-q", "--wait=2s", "true"]).start();
-        until("it has a ticket", || tickets(&stage.place) == 2 || waiter.is_over());
+        let mut waiter = fixture.run("job", &["-q", "--wait=2s", "true"]).start();
+        until("it has a ticket", || tickets(&fixture.place) == 2 || waiter.is_over());
         holder.release("job", 1);
-        waiter.done().status.success().then_some(stage)
+        waiter.done().status.success().then_some(fixture)
     });
-    assert_eq!(tickets(&stage.place), 0);
+    assert_eq!(tickets(&fixture.place), 0);
 }

@@ -4,7 +4,7 @@ use kit::{Certificates, Etcd, Place as _, etcd_url, free_port, open, until};
 use rlock::claim::RenewResult;
 
 use super::Fixture;
-use crate::support::Steps as _;
+use crate::support::StoreExt as _;
 
 /// User `app` may use the keys that begin with `job`.
 fn enable_logins(etcd: &Etcd) {
@@ -18,18 +18,18 @@ fn enable_logins(etcd: &Etcd) {
 #[test]
 #[ignore = "needs etcd"]
 fn a_login_is_renewed_and_each_refusal_explained() {
-    let stage = Fixture::at(Etcd::with(|_| vec!["--bcrypt-cost=4".into()]));
-    let url = |login: &str| stage.url().replace("//", &format!("//{login}@"));
-    let rlock = |login, line: &str| stage.rlock(line.split(' ')).env("RLOCK_URL", url(login)).done();
+    let fixture = Fixture::at(Etcd::with(|_| vec!["--bcrypt-cost=4".into()]));
+    let url = |login: &str| fixture.url().replace("//", &format!("//{login}@"));
+    let rlock = |login, line: &str| fixture.rlock(line.split(' ')).env("RLOCK_URL", url(login)).done();
     let mut store = open(&url("app:hunter2")).0;
     store.acquire("job:held", 1);
-    enable_logins(&stage.place);
+    enable_logins(&fixture.place);
     expect!(store.try_renew("job:held", 1), Ok(RenewResult::Renewed { .. }));
     // This invalidates all tokens.
-    stage.place.tell("--user root:root auth disable");
-    stage.place.tell("auth enable");
+    fixture.place.tell("--user root:root auth disable");
+    fixture.place.tell("auth enable");
     store.release("job:held", 1);
-    stage.secret("password", "hunter2\n");
+    fixture.secret("password", "hunter2\n");
     rlock("app", "--password-file password run -k job true").is(0, "");
     rlock("", "run -k job true").says(77, &["wants a login"]);
     rlock("app:wrong", "run -k job true").says(77, &["refuses the login of user app"]);
@@ -44,7 +44,7 @@ fn a_login_is_renewed_and_each_refusal_explained() {
 fn tls_works_but_a_common_name_does_not_go_with_logins() {
     let certificates = Certificates::new();
     let port = free_port();
-    let stage = Fixture::at(Etcd::with(|plain| {
+    let fixture = Fixture::at(Etcd::with(|plain| {
         let files = [("trusted-ca", "ca.pem"), ("cert", "server.pem"), ("key", "server.key")];
         let mut options = Vec::from(files.map(|(name, file)| format!("--{name}-file={}", certificates.path(file))));
         options.push(format!("--listen-client-urls=http://127.0.0.1:{plain},https://127.0.0.1:{port}"));
@@ -52,16 +52,16 @@ fn tls_works_but_a_common_name_does_not_go_with_logins() {
         options
     }));
     let url = |port| format!("etcds://app:hunter2@127.0.0.1:{port}?{}", certificates.query(""));
-    let run = |url: &str| stage.run("job", &["-q", "true"]).env("RLOCK_URL", url);
-    let holder = stage.holder_until_go(&[]);
+    let run = |url: &str| fixture.run("job", &["-q", "true"]).env("RLOCK_URL", url);
+    let holder = fixture.holder_until_go(&[]);
     let waiter = run(&url(port)).start();
-    until("both watch", || stage.place.metric("etcd_debugging_mvcc_watcher_total") == Some(2));
-    stage.go();
+    until("both watch", || fixture.place.metric("etcd_debugging_mvcc_watcher_total") == Some(2));
+    fixture.go();
     holder.done().code(0);
     waiter.done().is(0, "");
     run(&format!("etcds://127.0.0.1:{port}")).done().says(78, &["--tls-ca"]);
     run(url(port).split('&').next().unwrap()).done().says(77, &["--tls-cert"]);
-    enable_logins(&stage.place);
+    enable_logins(&fixture.place);
     run(&url(port)).done().says(77, &["common name (CN)"]);
     certificates.openssl(
         "req -x509 -key client.key -out client.pem -subj /O=jobs -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE",
@@ -72,32 +72,32 @@ fn tls_works_but_a_common_name_does_not_go_with_logins() {
 #[test]
 #[ignore = "needs etcd"]
 fn a_server_without_the_gateway_and_bad_urls_are_explained() {
-    let stage = Fixture::at(Etcd::with(|_| vec!["--enable-grpc-gateway=false".into()]));
-    stage.run("job", &["true"]).done().says(78, &["enable-grpc-gateway"]);
+    let fixture = Fixture::at(Etcd::with(|_| vec!["--enable-grpc-gateway=false".into()]));
+    fixture.run("job", &["true"]).done().says(78, &["enable-grpc-gateway"]);
     for (url, part) in [("etcd://a,", "etcd://host:2379"), ("etcd://a/x", "path"), ("etcd://a?tls-ca=/c", "etcds://")] {
-        stage.run("job", &["--url", url, "true"]).done().says(64, &[part]);
+        fixture.run("job", &["--url", url, "true"]).done().says(64, &[part]);
     }
 }
 
 #[test]
 #[ignore = "needs etcd"]
 fn a_full_database_grants_nothing_but_renews_and_releases() {
-    let stage = Fixture::at(Etcd::with(|_| vec!["--quota-backend-bytes=300000".into()]));
-    let mut store = open(&stage.url()).0;
+    let fixture = Fixture::at(Etcd::with(|_| vec!["--quota-backend-bytes=300000".into()]));
+    let mut store = open(&fixture.url()).0;
     store.acquire("job", 1);
-    until("it is full", || !stage.place.client(&["put", "data", &"x".repeat(100_000)]).done().status.success());
+    until("it is full", || !fixture.place.client(&["put", "data", &"x".repeat(100_000)]).done().status.success());
     expect!(store.try_acquire("other", 2), Err(error) if error.to_string().contains("alarm disarm"));
-    assert!(stage.rlock(["doctor"]).done().code(1).stdout.contains("NOSPACE"));
+    assert!(fixture.rlock(["doctor"]).done().code(1).stdout.contains("NOSPACE"));
     expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));
-    open(&stage.url()).0.release("job", 1);
+    open(&fixture.url()).0.release("job", 1);
 }
 
 #[test]
 #[ignore = "needs etcd"]
 fn doctor_finds_a_dead_host_and_a_second_cluster_in_the_url() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let other = Etcd::start();
-    let url = etcd_url(&[free_port(), stage.place.port, other.port]);
-    let said = stage.rlock(["doctor", "--url", &url]).done().code(1).stdout;
-    assert!(["cannot be reached", "different clusters", "leader"].iter().all(|part| said.contains(part)), "{said}");
+    let url = etcd_url(&[free_port(), fixture.place.port, other.port]);
+    let output = fixture.rlock(["doctor", "--url", &url]).done().code(1).stdout;
+    assert!(["cannot be reached", "different clusters", "leader"].iter().all(|part| output.contains(part)), "{output}");
 }

@@ -11,15 +11,15 @@ use super::Fixture;
 const SECTION: &str = "echo $RLOCK_TOKEN$ETCD_LOCK_REV >>log; sleep 0.005; echo end >>log";
 
 /// Two loops of rlock and two of another client. `RLOCK_SECTIONS` is the number of sections for each program.
-fn contend(stage: &Fixture, other: impl Fn() -> Cmd) {
+fn contend(fixture: &Fixture, other: impl Fn() -> Cmd) {
     let sections = kit::env_number("RLOCK_SECTIONS").unwrap_or(20);
     thread::scope(|scope| {
-        for Cmd(mut command) in [other(), stage.run("job", &["--"]), other(), stage.run("job", &["--"])] {
-            command.args(["sh", "-c", SECTION]).current_dir(stage.dir.path());
+        for Cmd(mut command) in [other(), fixture.run("job", &["--"]), other(), fixture.run("job", &["--"])] {
+            command.args(["sh", "-c", SECTION]).current_dir(fixture.dir.path());
             scope.spawn(move || (0..sections / 2).for_each(|_| assert!(command.output().unwrap().status.success())));
         }
     });
-    let log = stage.lines("log");
+    let log = fixture.lines("log");
     let tokens: Vec<u64> = log.chunks(2).filter(|pair| pair[1] == "end").flat_map(|pair| pair[0].parse()).collect();
     assert!(tokens.len() as u64 == 2 * sections && tokens.is_sorted_by(|a, b| a < b), "{log:?}");
 }
@@ -27,17 +27,17 @@ fn contend(stage: &Fixture, other: impl Fn() -> Cmd) {
 #[test]
 #[ignore = "needs etcd"]
 fn rlock_and_etcdctl_exclude_each_other_and_share_their_tokens() {
-    let stage = Fixture::new();
-    contend(&stage, || stage.place.client(&["lock", "job", "--"]));
+    let fixture = Fixture::new();
+    contend(&fixture, || fixture.place.client(&["lock", "job", "--"]));
 }
 
 #[test]
 #[ignore = "long: needs the Go program that tests/etcd.sh builds"]
 fn long_rlock_and_the_mutex_of_go_exclude_each_other() {
-    let stage = Fixture::new();
-    contend(&stage, || {
+    let fixture = Fixture::new();
+    contend(&fixture, || {
         let mut command = Command::new("etcd-mutex");
-        command.args([&format!("127.0.0.1:{}", stage.place.port), "job"]);
+        command.args([&format!("127.0.0.1:{}", fixture.place.port), "job"]);
         Cmd(command)
     });
 }
@@ -45,20 +45,20 @@ fn long_rlock_and_the_mutex_of_go_exclude_each_other() {
 #[test]
 #[ignore = "needs etcd"]
 fn the_entries_of_etcdctl_are_shown_and_removed_only_with_now() {
-    let stage = Fixture::new();
-    let _holder = stage.place.client(&["lock", "job"]).start();
-    until("etcdctl holds", || stage.is_held("job"));
-    let waiter = stage.waiter("job", 1, &["-q", "-s", "echo", "ran"]);
-    let _last = stage.place.client(&["lock", "job"]).start();
-    until("etcdctl waits", || stage.look("job").foreign_queue.len() == 1);
-    let shown = stage.rlock(["inspect", "-v", "job"]).done().code(0).stdout;
+    let fixture = Fixture::new();
+    let _holder = fixture.place.client(&["lock", "job"]).start();
+    until("etcdctl holds", || fixture.is_held("job"));
+    let waiter = fixture.waiter("job", 1, &["-q", "-s", "echo", "ran"]);
+    let _last = fixture.place.client(&["lock", "job"]).start();
+    until("etcdctl waits", || fixture.look("job").foreign_queue.len() == 1);
+    let shown = fixture.rlock(["inspect", "-v", "job"]).done().code(0).stdout;
     for part in ["held by etcdctl lock", "queue   1. ", "2. etcdctl lock", "entry   job/", "created at revision 4"] {
         assert!(shown.contains(part), "{shown}");
     }
-    assert!(!stage.rlock(["inspect", "job"]).done().stdout.contains("revision"));
-    assert_eq!(stage.keys(), ["job"]);
-    stage.run("job", &["-n", "true"]).done().says(75, &["etcdctl lock"]);
-    stage.rlock(["force-release", "--yes", "job"]).done().says(1, &["--now"]);
-    stage.rlock(["force-release", "--yes", "--now", "job"]).done().says(0, &["etcdctl lock"]);
+    assert!(!fixture.rlock(["inspect", "job"]).done().stdout.contains("revision"));
+    assert_eq!(fixture.keys(), ["job"]);
+    fixture.run("job", &["-n", "true"]).done().says(75, &["etcdctl lock"]);
+    fixture.rlock(["force-release", "--yes", "job"]).done().says(1, &["--now"]);
+    fixture.rlock(["force-release", "--yes", "--now", "job"]).done().says(0, &["etcdctl lock"]);
     waiter.done().is(0, "ran\n");
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kit::{Ensemble as _, EtcdCluster, Fixture, Place as _, Running, after, etcd_url, key, open, send, until, within};
 use nix::sys::signal::Signal;
 
-use crate::support::Steps as _;
+use crate::support::StoreExt as _;
 
 const WAITERS: usize = 20;
 /// Rides out 6 s without a leader.
@@ -13,7 +13,7 @@ const TTL: Duration = Duration::from_secs(15);
 
 /// A cluster whose leader is the first member that its clients try.
 struct Crowd {
-    stage: Fixture<EtcdCluster>,
+    fixture: Fixture<EtcdCluster>,
     leader: usize,
     holder: Running,
     waiters: Vec<Running>,
@@ -22,21 +22,21 @@ struct Crowd {
 impl Crowd {
     /// A waiter's command fails if the holder's is alive, or if another waiter's runs.
     fn new() -> Self {
-        let stage = Fixture::<EtcdCluster>::new();
-        let leader = until("one leads", || stage.place.leader());
-        let mut ports = stage.place.ports();
+        let fixture = Fixture::<EtcdCluster>::new();
+        let leader = until("one leads", || fixture.place.leader());
+        let mut ports = fixture.place.ports();
         ports.rotate_left(leader);
         let url = etcd_url(&ports);
         let ttl = TTL.as_secs().to_string();
-        let start = |script| stage.run("job", &["--url", &url, "-q", "--ttl", &ttl, "-c", script]).start();
-        stage.fifo("go");
+        let start = |script| fixture.run("job", &["--url", &url, "-q", "--ttl", &ttl, "-c", script]).start();
+        fixture.fifo("go");
         let holder = start("echo $RLOCK_TOKEN >>tokens; echo $$ >pid; read x <go");
-        stage.written("pid");
+        fixture.written("pid");
         // The keeper leaves a zombie until after the release, so `kill -0` would not do.
         let script = "! test -e /proc/$(cat pid)/cwd && mkdir in && echo $RLOCK_TOKEN >>tokens && rmdir in";
         let waiters = (0..WAITERS).map(|_| start(script)).collect();
-        stage.waiting("job", WAITERS);
-        Self { stage, leader, holder, waiters }
+        fixture.waiting("job", WAITERS);
+        Self { fixture, leader, holder, waiters }
     }
 
     #[track_caller]
@@ -45,17 +45,17 @@ impl Crowd {
     }
 
     fn ends(mut self, code: i32) {
-        self.stage.place.await_health();
+        self.fixture.place.await_health();
         if code == 0 {
             // A deposed leader looks for expired leases twice a second.
             self.holds_for(Duration::from_secs(1));
-            self.stage.go();
+            self.fixture.go();
         }
         self.holder.done().code(code);
         for waiter in self.waiters {
             waiter.done().code(0);
         }
-        let tokens: Vec<u64> = self.stage.lines("tokens").iter().map(|line| line.parse().unwrap()).collect();
+        let tokens: Vec<u64> = self.fixture.lines("tokens").iter().map(|line| line.parse().unwrap()).collect();
         assert!(tokens.len() == 1 + WAITERS && tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
     }
 }
@@ -65,15 +65,15 @@ impl Crowd {
 #[ignore = "needs etcd"]
 fn a_frozen_leader_disturbs_nobody() {
     let mut crowd = Crowd::new();
-    let pid = crowd.stage.place.pid(crowd.leader).to_string();
-    let mut ports = crowd.stage.place.ports();
-    let entry = crowd.stage.look("job").facts.remove(1);
+    let pid = crowd.fixture.place.pid(crowd.leader).to_string();
+    let mut ports = crowd.fixture.place.ports();
+    let entry = crowd.fixture.look("job").facts.remove(1);
     send(&pid, Signal::SIGSTOP);
     crowd.holds_for(TTL);
     ports.rotate_left(crowd.leader);
     let mut store = open(&etcd_url(&ports)).0;
     store.look(&key("job"), after(500)).unwrap_err();
-    assert_ne!(store.see("job").facts[1], entry, "the holder has a lease that the old leader does not know");
+    assert_ne!(store.inspect("job").facts[1], entry, "the holder has a lease that the old leader does not know");
     send(&pid, Signal::SIGCONT);
     crowd.ends(0);
 }
@@ -82,12 +82,12 @@ fn a_frozen_leader_disturbs_nobody() {
 #[ignore = "long: three etcd servers, and a fault that outlasts a lease"]
 fn long_a_killed_leader_disturbs_nobody() {
     let mut crowd = Crowd::new();
-    crowd.stage.place.kill(crowd.leader);
+    crowd.fixture.place.kill(crowd.leader);
     crowd.holds_for(TTL);
-    let url = crowd.stage.place.members[(crowd.leader + 1) % 3].url();
-    let said = crowd.stage.rlock(["doctor", "--url", &url]).done().code(1).stdout;
-    assert!(said.contains("2 of 3 answer") && said.contains("not in the URL"), "{said}");
-    crowd.stage.place.restart(crowd.leader);
+    let url = crowd.fixture.place.members[(crowd.leader + 1) % 3].url();
+    let output = crowd.fixture.rlock(["doctor", "--url", &url]).done().code(1).stdout;
+    assert!(output.contains("2 of 3 answer") && output.contains("not in the URL"), "{output}");
+    crowd.fixture.place.restart(crowd.leader);
     crowd.ends(0);
 }
 
@@ -95,10 +95,10 @@ fn long_a_killed_leader_disturbs_nobody() {
 #[ignore = "long: three etcd servers, and a fault that outlasts a lease"]
 fn long_a_leader_that_is_cut_off_disturbs_nobody() {
     let mut crowd = Crowd::new();
-    crowd.stage.place.isolate(crowd.leader, true);
+    crowd.fixture.place.isolate(crowd.leader, true);
     crowd.holds_for(TTL);
-    assert_eq!(crowd.stage.place.members[crowd.leader].metric("etcd_server_has_leader"), Some(0));
-    crowd.stage.place.isolate(crowd.leader, false);
+    assert_eq!(crowd.fixture.place.members[crowd.leader].metric("etcd_server_has_leader"), Some(0));
+    crowd.fixture.place.isolate(crowd.leader, false);
     crowd.ends(0);
 }
 
@@ -106,8 +106,8 @@ fn long_a_leader_that_is_cut_off_disturbs_nobody() {
 #[ignore = "long: three etcd servers, and a fault that outlasts a lease"]
 fn long_a_restart_of_all_disturbs_nobody() {
     let mut crowd = Crowd::new();
-    (0..3).for_each(|member| crowd.stage.place.kill(member));
-    (0..3).for_each(|member| crowd.stage.place.restart(member));
+    (0..3).for_each(|member| crowd.fixture.place.kill(member));
+    (0..3).for_each(|member| crowd.fixture.place.restart(member));
     crowd.holds_for(TTL);
     crowd.ends(0);
 }
@@ -117,13 +117,13 @@ fn long_a_restart_of_all_disturbs_nobody() {
 fn long_without_a_majority_the_command_dies_within_its_lease() {
     let mut crowd = Crowd::new();
     let followers = [1, 2].map(|after| (crowd.leader + after) % 3);
-    let pid = crowd.stage.written("pid");
+    let pid = crowd.fixture.written("pid");
     for member in followers {
-        crowd.stage.place.kill(member);
+        crowd.fixture.place.kill(member);
     }
     within(TTL, || !kit::is_alive(&pid)).unwrap();
     for member in followers {
-        crowd.stage.place.restart(member);
+        crowd.fixture.place.restart(member);
     }
     crowd.ends(79);
 }

@@ -9,25 +9,25 @@ use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult, RevokeResu
 use rlock::store::Store;
 
 use super::{Fixture, ticket};
-use crate::support::Steps as _;
+use crate::support::StoreExt as _;
 
 fn metric(etcd: &Etcd, name: &str) -> u64 {
     until("etcd answers", || etcd.metric(name))
 }
 
 /// One store for each of these claims, which are numbered from 0. Each has asked twice, and watches.
-fn queue(etcd: &Etcd, url: &str, asks: &[AcquireRequest]) -> Vec<Box<dyn Store>> {
-    let mut all: Vec<_> = asks.iter().map(|_| open(url).0).collect();
+fn queue(etcd: &Etcd, url: &str, claims: &[AcquireRequest]) -> Vec<Box<dyn Store>> {
+    let mut all: Vec<_> = claims.iter().map(|_| open(url).0).collect();
     let mut ask_all = || {
-        for (ask, store) in asks.iter().zip(&mut all) {
-            store.ask(&key("job"), ask, ample()).unwrap();
-            assert_eq!(store.hears(&key("job"), ask.id, after(20)), Ok(false));
+        for (request, store) in claims.iter().zip(&mut all) {
+            store.ask(&key("job"), request, ample()).unwrap();
+            assert_eq!(store.hears(&key("job"), request.id, after(20)), Ok(false));
         }
     };
     ask_all();
     until("all watch", || {
         ask_all();
-        metric(etcd, "etcd_debugging_mvcc_watcher_total") >= asks.len() as u64
+        metric(etcd, "etcd_debugging_mvcc_watcher_total") >= claims.len() as u64
     });
     all
 }
@@ -35,24 +35,24 @@ fn queue(etcd: &Etcd, url: &str, asks: &[AcquireRequest]) -> Vec<Box<dyn Store>>
 /// The requests of five releases, and those of the five grants.
 fn requests_for_hand_overs(waiters: u128) -> (u64, u64) {
     let etcd = Etcd::start();
-    let asks: Vec<_> = (0..=waiters).map(|claim| AcquireRequest { ttl_ms: 60_000, ..ask(claim, true) }).collect();
-    let mut all = queue(&etcd, &etcd.url(), &asks);
+    let claims: Vec<_> = (0..=waiters).map(|claim| AcquireRequest { ttl_ms: 60_000, ..ask(claim, true) }).collect();
+    let mut all = queue(&etcd, &etcd.url(), &claims);
     let requests = || metric(&etcd, "grpc_server_started_total");
     let mut sums = (0, 0);
-    for (claim, next) in (0..5).zip(&asks[1..]) {
+    for (claim, next) in (0..5).zip(&claims[1..]) {
         let before = requests();
         all.remove(0).release("job", claim);
         let between = requests();
         all[0].wakes("job", claim + 1);
         let token =
-            expect!(all[0].ask(&key("job"), next, ample()), Ok(AcquireResult::Granted { number, .. }) => number);
+            expect!(all[0].ask(&key("job"), next, ample()), Ok(AcquireResult::Granted { number: token, .. }) => token);
         assert!(
             (claim + 2..)
                 .zip(&mut all[1..])
                 .all(|(claim, store)| store.hears(&key("job"), id(claim), after(2)) == Ok(false))
         );
         sums = (sums.0 + between - before, sums.1 + requests() - between);
-        assert_eq!(all[0].see("job").number, token);
+        assert_eq!(all[0].inspect("job").number, token);
     }
     sums
 }
@@ -73,10 +73,10 @@ fn long_a_hand_over_among_200_takes_no_more() {
 #[test]
 #[ignore = "needs etcd"]
 fn a_successor_that_was_removed_is_granted_nothing() {
-    for is_condemned in [false, true] {
+    for is_revoked in [false, true] {
         let etcd = Etcd::start();
         let mut all = queue(&etcd, &etcd.url(), &[0, 1, 2].map(|claim| ask(claim, true)));
-        if is_condemned {
+        if is_revoked {
             assert_eq!(all[2].condemn(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Dropped));
         } else {
             etcd.tell(&format!("del {}", ticket("job", 1)));
@@ -95,8 +95,8 @@ fn a_successor_that_was_removed_is_granted_nothing() {
 #[ignore = "needs etcd"]
 fn a_receipt_lengthens_no_lease_and_outlasts_none() {
     let etcd = Etcd::start();
-    let asks = [ask(0, true), ask(1, true), AcquireRequest { ttl_ms: 2000, ..ask(2, true) }, ask(3, true)];
-    let mut all = queue(&etcd, &etcd.url(), &asks);
+    let claims = [ask(0, true), ask(1, true), AcquireRequest { ttl_ms: 2000, ..ask(2, true) }, ask(3, true)];
+    let mut all = queue(&etcd, &etcd.url(), &claims);
     thread::sleep(Duration::from_millis(100));
     all[0].release("job", 0);
     all[1].wakes("job", 1);
@@ -104,44 +104,44 @@ fn a_receipt_lengthens_no_lease_and_outlasts_none() {
     all[1].release("job", 1);
     all[3].wakes("job", 3);
     all[2].wakes("job", 2);
-    expect!(all[2].ask(&key("job"), &asks[2], ample()), Ok(AcquireResult::Waiting { .. }));
+    expect!(all[2].ask(&key("job"), &claims[2], ample()), Ok(AcquireResult::Waiting { .. }));
 }
 
 #[test]
 #[ignore = "needs etcd"]
 fn a_waiter_that_was_stopped_does_not_trust_its_receipt() {
-    let stage = Fixture::new();
-    let mut store = open(&stage.place.url()).0;
+    let fixture = Fixture::new();
+    let mut store = open(&fixture.place.url()).0;
     // This far back it asks only every 4 s.
     for claim in 0..60 {
         store.ask(&key("job"), &ask(claim, true), ample()).unwrap();
     }
-    let waiter = stage.waiter("job", 60, &["-q", "touch", "ran"]);
-    until("it watches", || metric(&stage.place, "etcd_debugging_mvcc_watcher_total") == 1);
-    stage.place.tell(&format!("del job/0 {}", ticket("job", 59)));
+    let waiter = fixture.waiter("job", 60, &["-q", "touch", "ran"]);
+    until("it watches", || metric(&fixture.place, "etcd_debugging_mvcc_watcher_total") == 1);
+    fixture.place.tell(&format!("del job/0 {}", ticket("job", 59)));
     store.acquire("job", 59);
     waiter.signal(Signal::SIGSTOP);
     thread::sleep(Duration::from_millis(600));
     store.release("job", 59);
-    assert_ne!(stage.held("job").number, 0);
-    stage.place.tell("del --prefix job/");
+    assert_ne!(fixture.held("job").number, 0);
+    fixture.place.tell("del --prefix job/");
     store.acquire("job", 99);
     waiter.signal(Signal::SIGCONT);
-    until("it queues again", || stage.path("ran").exists() || stage.look("job").queue.len() == 1);
-    assert!(!stage.path("ran").exists());
+    until("it queues again", || fixture.path("ran").exists() || fixture.look("job").queue.len() == 1);
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 #[ignore = "needs etcd"]
 fn a_successor_on_a_short_lease_gets_its_full_ttl() {
     let etcd = Etcd::start();
-    let asks = [ask(0, true), AcquireRequest { ttl_ms: 3_600_000, ..ask(1, true) }];
-    let mut all = queue(&etcd, &etcd.url(), &asks);
+    let claims = [ask(0, true), AcquireRequest { ttl_ms: 3_600_000, ..ask(1, true) }];
+    let mut all = queue(&etcd, &etcd.url(), &claims);
     all[0].release("job", 0);
-    let token = all[0].see("job").number;
+    let token = all[0].inspect("job").number;
     all[1].wakes("job", 1);
     assert_eq!(
-        all[1].ask(&key("job"), &asks[1], ample()),
+        all[1].ask(&key("job"), &claims[1], ample()),
         Ok(AcquireResult::Granted { number: token, left_ms: 3_600_000 })
     );
 }

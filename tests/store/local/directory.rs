@@ -12,24 +12,24 @@ use rlock::claim::{AcquireResult, RenewRequest, RenewResult};
 use rlock::clock::BootInstant;
 use rlock::store::StoreError;
 
-use super::Place;
-use crate::support::{Steps as _, assume_an_idle_machine, is_misconfigured, runs, tolerance};
+use super::LocalDir;
+use crate::support::{StoreExt as _, assume_an_idle_machine, is_misconfigured, runs, tolerance};
 
 #[test]
 fn reading_creates_no_directory() {
-    let place = Place::missing();
-    let mut store = place.open();
-    assert!(store.see("job").is_free() && store.names(None).is_empty());
-    assert!(!place.root().exists());
+    let local = LocalDir::missing();
+    let mut store = local.open();
+    assert!(store.inspect("job").is_free() && store.names(None).is_empty());
+    assert!(!local.root().exists());
     assert!(store.acquire("job", 1) > 1_000_000_000_000_000, "the first token is the time in microseconds");
 }
 
 #[test]
 fn the_wait_for_a_locked_directory_times_out() {
-    let place = Place::new();
-    let (mut store, cancel) = open(&place.url());
+    let local = LocalDir::new();
+    let (mut store, cancel) = open(&local.url());
     store.acquire("job", 1);
-    let lock = |kind| Flock::lock(File::open(place.folder("job")).expect("the directory"), kind).expect("a lock");
+    let lock = |kind| Flock::lock(File::open(local.folder("job")).expect("the directory"), kind).expect("a lock");
     let guard = lock(FlockArg::LockExclusive);
     let began = BootInstant::now();
     let late = store.renew(&key("job"), &renew(1), began + Duration::from_millis(200));
@@ -41,19 +41,19 @@ fn the_wait_for_a_locked_directory_times_out() {
     assert_eq!(store.try_renew("job", 1), Err(StoreError::Cancelled));
     cancel.clear();
     expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));
-    let others_look = lock(FlockArg::LockShared);
-    assert!(!store.see("job").is_free());
-    drop(others_look);
+    let others_read = lock(FlockArg::LockShared);
+    assert!(!store.inspect("job").is_free());
+    drop(others_read);
 }
 
 #[test]
 fn a_process_stopped_in_the_middle_of_an_operation_is_resumed() {
     for kind in ["-x", "-s"] {
-        let place = Place::new();
-        let mut store = place.open();
+        let local = LocalDir::new();
+        let mut store = local.open();
         store.acquire("job", 1);
         let mut stopped = Command::new("flock");
-        stopped.args([kind, "-F"]).arg(place.folder("job")).args(["sh", "-c", "kill -STOP $$; exit 7"]);
+        stopped.args([kind, "-F"]).arg(local.folder("job")).args(["sh", "-c", "kill -STOP $$; exit 7"]);
         let mut stopped = stopped.spawn().expect("flock");
         promptly("flock has stopped", || kit::state(&stopped.id().to_string()) == Some('T'));
         let renewed = store.renew(&key("job"), &renew(1), BootInstant::now() + tolerance());
@@ -64,49 +64,49 @@ fn a_process_stopped_in_the_middle_of_an_operation_is_resumed() {
 
 #[test]
 fn a_directory_deleted_during_the_wait_for_its_lock_is_opened_again() {
-    let place = Place::new();
-    place.open().acquire("job", 1);
-    let guard = Flock::lock(File::open(place.folder("job")).expect("the directory"), FlockArg::LockExclusive);
+    let local = LocalDir::new();
+    local.open().acquire("job", 1);
+    let guard = Flock::lock(File::open(local.folder("job")).expect("the directory"), FlockArg::LockExclusive);
     let guard = guard.expect("a lock");
-    let mut store = place.open();
+    let mut store = local.open();
     let asking = std::thread::spawn(move || store.acquire("job", 2));
     // The store waits for the lock as soon as it has opened the directory.
     let inode = guard.metadata().unwrap().ino();
     let is_it = |fd: &fs::DirEntry| fs::metadata(fd.path()).is_ok_and(|meta| meta.ino() == inode);
     promptly("the store waits", || fs::read_dir("/proc/self/fd").unwrap().flatten().filter(is_it).count() > 1);
-    fs::remove_dir_all(place.folder("job")).expect("rm -rf");
+    fs::remove_dir_all(local.folder("job")).expect("rm -rf");
     drop(guard);
     asking.join().expect("a grant");
-    assert_eq!(record::state(&place.folder("job")).holders[0].id, id(2), "the grant went to the deleted directory");
+    assert_eq!(record::state(&local.folder("job")).holders[0].id, id(2), "the grant went to the deleted directory");
 }
 
 #[test]
 fn a_directory_that_is_not_ours_alone_is_refused() {
-    let place = Place::missing();
-    fs::create_dir(place.root()).expect("a directory");
-    let mode = |mode| fs::set_permissions(place.root(), fs::Permissions::from_mode(mode)).expect("chmod");
+    let local = LocalDir::missing();
+    fs::create_dir(local.root()).expect("a directory");
+    let mode = |mode| fs::set_permissions(local.root(), fs::Permissions::from_mode(mode)).expect("chmod");
     mode(0o755);
-    place.refuses(&["mode 755", "directory in it, as in local:"]);
+    local.refuses(&["mode 755", "directory in it, as in local:"]);
     mode(0o710);
-    place.refuses(&["mode 710"]);
+    local.refuses(&["mode 710"]);
     mode(0o700);
-    place.open().acquire("job", 1);
+    local.open().acquire("job", 1);
 
-    let place = Place::missing();
-    let real = place.dir.path().join("real");
+    let local = LocalDir::missing();
+    let real = local.dir.path().join("real");
     fs::create_dir(&real).expect("a directory");
-    symlink(&real, place.root()).expect("a link");
-    place.refuses(&["`locks` is a symbolic link"]);
-    fs::remove_file(place.root()).expect("the link");
-    symlink("/proc/nonexistent", place.root()).expect("a link");
-    place.refuses(&["`locks` is a symbolic link"]);
-    fs::remove_file(place.root()).expect("the link");
-    fs::write(place.root(), "").expect("a file");
-    place.refuses(&["`locks` is not a directory"]);
+    symlink(&real, local.root()).expect("a link");
+    local.refuses(&["`locks` is a symbolic link"]);
+    fs::remove_file(local.root()).expect("the link");
+    symlink("/proc/nonexistent", local.root()).expect("a link");
+    local.refuses(&["`locks` is a symbolic link"]);
+    fs::remove_file(local.root()).expect("the link");
+    fs::write(local.root(), "").expect("a file");
+    local.refuses(&["`locks` is not a directory"]);
     assert_eq!(fs::read_dir(real).expect("the directory").count(), 0);
 
-    let link = place.dir.path().join("link");
-    symlink(place.dir.path(), &link).expect("a link");
+    let link = local.dir.path().join("link");
+    symlink(local.dir.path(), &link).expect("a link");
     let url = format!("local:{}/below", link.display());
     is_misconfigured(open(&url).0.look(&key("job"), ample()), "`link` is a symbolic link");
 }
@@ -114,49 +114,49 @@ fn a_directory_that_is_not_ours_alone_is_refused() {
 #[test]
 #[ignore = "needs root"]
 fn a_directory_of_another_user_is_refused() {
-    let place = Place::missing();
-    place.open().acquire("job", 1);
-    std::os::unix::fs::chown(place.root(), Some(65534), None).expect("only root can give a directory away");
-    place.refuses(&["belongs to nobody, not to root"]);
+    let local = LocalDir::missing();
+    local.open().acquire("job", 1);
+    std::os::unix::fs::chown(local.root(), Some(65534), None).expect("only root can give a directory away");
+    local.refuses(&["belongs to nobody, not to root"]);
 }
 
 #[test]
 fn a_directory_that_changes_while_it_is_open_is_checked_again() {
-    let place = Place::missing();
+    let local = LocalDir::missing();
     let mode = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("chmod");
-    let mut store = place.open();
+    let mut store = local.open();
     store.acquire("job", 1);
-    fs::rename(place.root(), place.dir.path().join("moved")).expect("mv");
-    place.open().acquire("next", 2);
+    fs::rename(local.root(), local.dir.path().join("moved")).expect("mv");
+    local.open().acquire("next", 2);
     expect!(store.try_acquire("next", 3), Ok(AcquireResult::Busy { .. }));
 
-    mode(&place.root(), 0o755);
+    mode(&local.root(), 0o755);
     is_misconfigured(store.try_acquire("job", 4), "mode 755");
-    mode(&place.root(), 0o700);
+    mode(&local.root(), 0o700);
     store.acquire("job", 4);
-    mode(place.dir.path(), 0o777);
+    mode(local.dir.path(), 0o777);
     is_misconfigured(store.try_renew("job", 4), "everybody may write");
 }
 
 #[test]
 fn another_keys_record_is_left_alone() {
-    let place = Place::new();
-    place.open().acquire("job", 1);
-    record::change(&place.folder("job"), |record| record["key"] = "other".into());
-    place.refuses(&["the key `other` collides with `job`"]);
+    let local = LocalDir::new();
+    local.open().acquire("job", 1);
+    record::change(&local.folder("job"), |record| record["key"] = "other".into());
+    local.refuses(&["the key `other` collides with `job`"]);
 }
 
 #[test]
 fn after_the_directory_is_deleted_the_holder_gets_its_key_back_first() {
-    let place = Place::new();
-    let [mut holder, mut waiter] = runs(&place.url());
-    let number = holder.acquire("job", 1);
+    let local = LocalDir::new();
+    let [mut holder, mut waiter] = runs(&local.url());
+    let token = holder.acquire("job", 1);
     assert_eq!(waiter.enqueue("job", 2), 1);
-    fs::remove_dir_all(place.root()).expect("rm -rf");
+    fs::remove_dir_all(local.root()).expect("rm -rf");
     let spared = waiter.ask(&key("job"), &ask(2, true), ample());
     expect!(&spared, Err(StoreError::Unavailable(text)) if text.contains("was removed"));
     assert!(holder.wakes("job", 1) < Duration::from_secs(1) + tolerance());
-    let again = holder.renew(&key("job"), &RenewRequest { number: Some(number), ..renew(1) }, ample());
+    let again = holder.renew(&key("job"), &RenewRequest { number: Some(token), ..renew(1) }, ample());
     expect!(again, Ok(RenewResult::Renewed { restored: true, .. }));
     assert_eq!(waiter.enqueue("job", 2), 1);
     // The holder's FIFO is gone, so it polls once a second.
@@ -167,15 +167,15 @@ fn after_the_directory_is_deleted_the_holder_gets_its_key_back_first() {
 
 #[test]
 fn a_waiter_gets_a_deleted_key_if_the_holder_does_not_come_back() {
-    let place = Place::new();
-    let mut holder = place.open();
-    let mut waiter = place.open();
+    let local = LocalDir::new();
+    let mut holder = local.open();
+    let mut waiter = local.open();
     holder.acquire("job", 1);
     assert_eq!(waiter.enqueue("job", 2), 1);
-    fs::remove_dir_all(place.folder("job")).expect("rm -rf");
+    fs::remove_dir_all(local.folder("job")).expect("rm -rf");
     promptly("the key is granted", || match waiter.ask(&key("job"), &ask(2, true), ample()) {
         Err(StoreError::Unavailable(_)) => false,
-        answer => expect!(answer, Ok(AcquireResult::Granted { .. }) => true),
+        result => expect!(result, Ok(AcquireResult::Granted { .. }) => true),
     });
     expect!(holder.renew(&key("job"), &RenewRequest { number: Some(1), ..renew(1) }, ample()), Ok(RenewResult::Gone));
 }
@@ -183,13 +183,13 @@ fn a_waiter_gets_a_deleted_key_if_the_holder_does_not_come_back() {
 /// A holder that is not woken does not restore its claim, and a waiter takes the key two seconds later.
 #[test]
 fn every_claim_of_a_store_is_woken_when_the_directory_is_deleted() {
-    let place = Place::new();
-    let mut store = place.open();
+    let local = LocalDir::new();
+    let mut store = local.open();
     for (name, claim) in [("a", 1), ("b", 2), ("b", 2)] {
         assert!(store.enrol(id(claim)).is_some(), "enrolling again must not close the FIFO");
         store.acquire(name, claim);
     }
-    fs::remove_dir_all(place.root()).expect("a removal");
+    fs::remove_dir_all(local.root()).expect("a removal");
     let woken = [(); 2].map(|()| store.wait(&[(&key("a"), id(1)), (&key("b"), id(2))], ample()));
     assert_eq!(woken, [Ok(Some(id(1))), Ok(Some(id(2)))]);
 }

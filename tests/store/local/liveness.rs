@@ -5,14 +5,14 @@ use std::fs;
 use kit::{Calls as _, TTL, ample, id, key, promptly, record};
 use rlock::claim::{AcquireResult, RenewResult};
 
-use super::Place;
-use crate::support::{Steps as _, runs};
+use super::LocalDir;
+use crate::support::{StoreExt as _, runs};
 
 #[test]
 fn a_claim_ends_with_the_last_copy_of_its_descriptor() {
-    let place = Place::new();
-    let mut holder = place.open();
-    let mut other = place.open();
+    let local = LocalDir::new();
+    let mut holder = local.open();
+    let mut other = local.open();
     let kept = holder.enrol(id(1)).expect("a descriptor").try_clone_to_owned().expect("a copy");
     other.enrol(id(2));
     holder.acquire("job", 1);
@@ -20,91 +20,91 @@ fn a_claim_ends_with_the_last_copy_of_its_descriptor() {
     drop(holder);
     // The copy plays the keeper of a killed rlock.
     other.stays_asleep("job", 2);
-    assert!(!other.see("job").is_free());
+    assert!(!other.inspect("job").is_free());
     let closing = std::thread::spawn(move || drop(kept));
     other.wakes("job", 2);
     closing.join().expect("the end of the thread");
-    assert!(other.see("job").is_free());
+    assert!(other.inspect("job").is_free());
     other.acquire("job", 2);
-    assert!(!place.fifo(id(1)).exists());
+    assert!(!local.fifo(id(1)).exists());
 }
 
 /// As in a run with two keys: one store, and a keeper that holds both descriptors.
 #[test]
 fn each_claim_of_a_store_lives_and_ends_by_itself() {
-    let place = Place::new();
-    let mut ours = place.open();
-    let mut other = place.open();
+    let local = LocalDir::new();
+    let mut ours = local.open();
+    let mut other = local.open();
     let [of_a, of_b] = [1, 2].map(|claim| ours.enrol(id(claim)).unwrap().try_clone_to_owned().unwrap());
     ours.acquire("a", 1);
     ours.acquire("b", 2);
     ours.release("a", 1);
-    assert!(!place.fifo(id(1)).exists() && place.fifo(id(2)).exists());
+    assert!(!local.fifo(id(1)).exists() && local.fifo(id(2)).exists());
     other.acquire("a", 4);
     drop((ours, of_a));
-    assert!(!other.see("b").is_free());
+    assert!(!other.inspect("b").is_free());
     drop(of_b);
-    promptly("the key is free", || other.see("b").is_free());
+    promptly("the key is free", || other.inspect("b").is_free());
 }
 
 #[test]
 fn dead_waiters_leave_the_queue_and_the_one_behind_them_is_woken() {
-    let place = Place::new();
-    let [mut holder, mut a, mut b, mut c, mut last] = runs(&place.url());
+    let local = LocalDir::new();
+    let [mut holder, mut a, mut b, mut c, mut last] = runs(&local.url());
     holder.acquire("job", 1);
     assert_eq!([a.enqueue("job", 2), b.enqueue("job", 3), c.enqueue("job", 4), last.enqueue("job", 5)], [1, 2, 3, 4]);
     drop((b, c));
-    place.await_death(id(3));
+    local.await_death(id(3));
     last.wakes("job", 5);
     assert_eq!(last.enqueue("job", 5), 2);
     drop(a);
     last.wakes("job", 5);
     assert_eq!(last.enqueue("job", 5), 1);
-    assert_eq!(last.see("job").queue.len(), 1);
+    assert_eq!(last.inspect("job").queue.len(), 1);
 }
 
 #[test]
 fn a_busy_or_finished_claim_leaves_no_fifo() {
-    let place = Place::new();
-    let fifos = || fs::read_dir(place.root().join("claims")).unwrap().map(|entry| entry.unwrap().path());
-    let [mut holder, mut other] = runs(&place.url());
+    let local = LocalDir::new();
+    let fifos = || fs::read_dir(local.root().join("claims")).unwrap().map(|entry| entry.unwrap().path());
+    let [mut holder, mut other] = runs(&local.url());
     holder.acquire("job", 1);
     expect!(other.try_acquire("job", 2), Ok(AcquireResult::Busy { .. }));
-    assert_eq!(fifos().collect::<Vec<_>>(), [place.fifo(id(1))]);
+    assert_eq!(fifos().collect::<Vec<_>>(), [local.fifo(id(1))]);
     expect!(holder.finish(&key("job"), id(1), TTL, TTL, ample()), Ok(RenewResult::Renewed { .. }));
     assert_eq!(fifos().count(), 0);
 }
 
-/// No message follows the owner's drop, but a drop by anybody else may race with the owner.
+/// No message follows the owner's release, but a release by anybody else may race with the owner.
 #[test]
-fn only_a_drop_by_another_store_leaves_a_tombstone() {
-    let place = Place::new();
+fn only_a_release_by_another_store_leaves_a_tombstone() {
+    let local = LocalDir::new();
     let take = |claim, by_owner: bool| {
-        let mut owner = place.open();
+        let mut owner = local.open();
         owner.enrol(id(claim));
         owner.acquire("job", claim);
-        let mut ends = if by_owner { owner } else { place.open() };
+        let mut ends = if by_owner { owner } else { local.open() };
         ends.release("job", claim);
-        record::state(&place.folder("job")).traces
+        record::state(&local.folder("job")).traces
     };
     for claim in 1..20 {
         assert_eq!(take(claim, true), []);
     }
     assert_eq!(take(20, false).iter().map(|trace| trace.id).collect::<Vec<_>>(), [id(20)]);
-    assert!(place.folder("job").exists());
+    assert!(local.folder("job").exists());
 }
 
 /// The holder is dead, so the first waiter is granted the key in the very step in which it leaves.
 #[test]
 fn a_leaving_waiter_never_passes_the_key_to_a_dead_one() {
-    let place = Place::new();
-    let [mut holder, mut first, mut second] = runs(&place.url());
+    let local = LocalDir::new();
+    let [mut holder, mut first, mut second] = runs(&local.url());
     holder.acquire("job", 1);
     assert_eq!((first.enqueue("job", 2), second.enqueue("job", 3)), (1, 2));
     drop((holder, second));
-    place.await_death(id(1));
-    place.await_death(id(3));
+    local.await_death(id(1));
+    local.await_death(id(3));
     first.release("job", 2);
-    let state = record::state(&place.folder("job"));
+    let state = record::state(&local.folder("job"));
     assert!(state.holders.is_empty() && state.queue.is_empty(), "{state:?}");
 }

@@ -12,19 +12,19 @@ use rlock::claim::{
 use rlock::clock::BootInstant;
 use rlock::store::{Store, StoreError};
 
-use super::Place;
+use super::LocalDir;
 use crate::support::kind;
 
 const OPERATIONS: u64 = 6_000;
-const ONE_GAME: u64 = 300;
+const ROUND_LENGTH: u64 = 300;
 const CLAIMS: u64 = 10;
 const LIMITS: [&[u32]; 5] = [&[1], &[1, 0], &[1, 2, 3, 0], &[2, 3], &[0]];
 
 /// Applies `op` to the model. `own` is the asking store's claim, for which that store leaves no tombstone.
 fn on_model(op: &Op, model: &mut State, now_us: u64, own: Option<ClaimId>) -> OpResult {
-    let said = model.at(now_us).obey(op);
+    let result = model.at(now_us).obey(op);
     let is_over = matches!(
-        (op, &said),
+        (op, &result),
         (_, OpResult::Ask(AcquireResult::Busy { .. } | AcquireResult::Gone)) | (Op::Drop { .. } | Op::Finish { .. }, _)
     );
     let ended = op.id();
@@ -32,7 +32,7 @@ fn on_model(op: &Op, model: &mut State, now_us: u64, own: Option<ClaimId>) -> Op
         let holds = model.holders.iter().any(|held| held.id == ended);
         model.traces.retain(|trace| trace.id != ended || holds);
     }
-    said
+    result
 }
 
 fn random(state: &State, claim: ClaimId, limits: &[u32], rng: &mut Random) -> Op {
@@ -45,8 +45,8 @@ fn random(state: &State, claim: ClaimId, limits: &[u32], rng: &mut Random) -> Op
         0..50 => Op::Ask(AcquireRequest { id: claim, limit, ttl_ms, process, wait: rng.percent(75), record }),
         50..70 => {
             let known = held.map_or(state.number, |held| held.number);
-            let number = rng.percent(80).then(|| (known + rng.pick(&[0, 3])).saturating_sub(rng.pick(&[0, 0, 0, 1])));
-            Op::Renew(RenewRequest { id: claim, limit, ttl_ms, process, number, record })
+            let token = rng.percent(80).then(|| (known + rng.pick(&[0, 3])).saturating_sub(rng.pick(&[0, 0, 0, 1])));
+            Op::Renew(RenewRequest { id: claim, limit, ttl_ms, process, number: token, record })
         }
         70..88 => Op::Drop { id: claim, ttl_ms },
         88..93 => Op::Finish { id: claim, left_ms: rng.pick(&[0, 1_000, 40_000]), ttl_ms },
@@ -55,19 +55,19 @@ fn random(state: &State, claim: ClaimId, limits: &[u32], rng: &mut Random) -> Op
 }
 
 /// Clears the displayed times, which follow the wall clock.
-fn plain(mut said: OpResult) -> OpResult {
+fn plain(mut result: OpResult) -> OpResult {
     let strip = |entry: &mut Entry| {
         entry.since_ms = 0;
         entry.until_ms = 0;
     };
-    match &mut said {
+    match &mut result {
         OpResult::Ask(AcquireResult::Waiting { holders, .. } | AcquireResult::Busy { holders, .. }) => {
             holders.iter_mut().for_each(strip);
         }
         OpResult::Drop(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => strip(entry),
         _ => {}
     }
-    said
+    result
 }
 
 fn seeded() -> Random {
@@ -81,38 +81,38 @@ fn now_us(origin_us: u64) -> u64 {
     origin_us + u64::try_from(BootInstant::now().since_boot().as_micros()).expect("in range")
 }
 
-/// Applies `op` to the store, and requires the model to agree at one of the instants at which the store may have run it.
-fn both(place: &Place, store: &mut dyn Store, own: Option<ClaimId>, model: &mut State, op: &Op) -> OpResult {
+/// Applies `op` to the store, and requires the model to agree at one of the instants at which the store may have run
+/// it.
+fn both(local: &LocalDir, store: &mut dyn Store, own: Option<ClaimId>, model: &mut State, op: &Op) -> OpResult {
     let since_boot = now_us(0);
-    let before = place.origin_us("job").map(|origin| origin + since_boot);
+    let before = local.origin_us("job").map(|origin| origin + since_boot);
     // One store plays all claims here, and a store that has waited briefly takes an empty record for a deleted one.
-    let mut obey = || kit::group::in_turn(&place.url(), || store.obey(&key("job"), op, ample()));
-    let said = promptly("the store answers", || match obey() {
-        Err(StoreError::Unavailable(_)) if record::state(&place.folder("job")) == State::default() => None,
-        said => Some(plain(said.unwrap())),
+    let mut obey = || kit::group::in_turn(&local.url(), || store.obey(&key("job"), op, ample()));
+    let result = promptly("the store answers", || match obey() {
+        Err(StoreError::Unavailable(_)) if record::state(&local.folder("job")) == State::default() => None,
+        result => Some(plain(result.unwrap())),
     });
-    let origin = place.origin_us("job").unwrap();
+    let origin = local.origin_us("job").unwrap();
     let after = now_us(origin);
     let before = before.unwrap_or(origin + since_boot);
-    let left = record::state(&place.folder("job"));
+    let left = record::state(&local.folder("job"));
     // An operation's first grant gets the instant as its token; further grants count up from there.
-    let granted =
-        (0..4).map(|more| left.number.saturating_sub(more)).filter(|number| (before..=after).contains(number));
+    let granted = (0..4).map(|more| left.number.saturating_sub(more)).filter(|token| (before..=after).contains(token));
     let each_ms = (before / 1000..=after / 1000).map(|ms| (ms * 1000).max(before));
     let at = |now_us| {
         let mut state = model.clone();
         (plain(on_model(op, &mut state, now_us, own)), state)
     };
-    let actual = (said.clone(), left.clone());
+    let actual = (result.clone(), left.clone());
     let agrees = granted.chain(each_ms).any(|now_us| at(now_us) == actual);
     assert!(agrees, "{op:?} on {model:#?}\nthe rule: {:#?}\nthe store: {actual:#?}", at(after));
     *model = left;
-    said
+    result
 }
 
 /// Skips time: a little, to just before the next expiry, or past all of them.
-fn pass(place: &Place, model: &State, rng: &mut Random) {
-    let Some(origin_us) = place.origin_us("job") else { return };
+fn pass(local: &LocalDir, model: &State, rng: &mut Random) {
+    let Some(origin_us) = local.origin_us("job") else { return };
     let now_ms = now_us(origin_us) / 1000;
     let ends = model.holders.iter().chain(&model.queue).map(|entry| entry.until_ms);
     let next = ends.chain(model.traces.iter().map(|trace| trace.until_ms)).filter(|end| *end > now_ms).min();
@@ -123,27 +123,27 @@ fn pass(place: &Place, model: &State, rng: &mut Random) {
         93..98 => rng.below(15_000),
         _ => rng.below(200_000),
     };
-    place.advance("job", ms);
+    local.advance("job", ms);
 }
 
 #[test]
-fn the_store_and_the_rule_agree() {
+fn the_store_and_the_locking_rule_agree() {
     let mut rng = seeded();
     let mut counts = BTreeMap::<String, u64>::new();
-    for _ in 0..OPERATIONS / ONE_GAME {
-        let place = Place::new();
+    for _ in 0..OPERATIONS / ROUND_LENGTH {
+        let local = LocalDir::new();
         let limits = rng.pick(&LIMITS);
         // Two stores, so that no state can hide in one of them. The first has its own claim.
-        let mut stores = [place.open(), place.open()];
+        let mut stores = [local.open(), local.open()];
         assert!(stores[0].enrol(id(1)).is_some());
         let mut model = State::default();
-        for _ in 0..ONE_GAME {
-            pass(&place, &model, &mut rng);
+        for _ in 0..ROUND_LENGTH {
+            pass(&local, &model, &mut rng);
             let op = random(&model, id(rng.between(1, CLAIMS).into()), limits, &mut rng);
             let at = rng.index(2);
             let own = (at == 0).then(|| id(1));
-            let said = both(&place, stores[at].as_mut(), own, &mut model, &op);
-            *counts.entry(kind(&said)).or_default() += 1;
+            let result = both(&local, stores[at].as_mut(), own, &mut model, &op);
+            *counts.entry(kind(&result)).or_default() += 1;
         }
     }
     println!("{counts:?}");
@@ -152,16 +152,16 @@ fn the_store_and_the_rule_agree() {
 
 /// The store runs the rule on an excerpt of such a queue. `RLOCK_GAMES=500` is the long form.
 #[test]
-fn the_store_and_the_rule_agree_on_large_queues() {
+fn the_store_and_the_locking_rule_agree_on_large_queues() {
     let mut rng = seeded();
     let mut longest = 0;
-    for game in 0..kit::env_number("RLOCK_GAMES").unwrap_or(8) {
-        let place = Place::new();
+    for round in 0..kit::env_number("RLOCK_GAMES").unwrap_or(8) {
+        let local = LocalDir::new();
         let limits = rng.pick(&[&[1][..], &[1, 0, 0, 0, 0, 0, 0], &[1, 2, 3, 0], &[2, 9]]);
-        let mut owner = place.open();
+        let mut owner = local.open();
         let mut model = State::default();
         let mut claims = 0;
-        for step in 0..2 * ONE_GAME {
+        for step in 0..2 * ROUND_LENGTH {
             // Odd ids only: a sweep could remove the key.
             let any = id((2 * rng.below(claims.max(1)) + 1).into());
             let [holder, waiter] = [&model.holders, &model.queue]
@@ -177,15 +177,15 @@ fn the_store_and_the_rule_agree_on_large_queues() {
                 3 => Op::Drop { id: holder, ttl_ms: 0 },
                 _ => random(&model, rng.pick(&[any, holder, waiter, waiter, waiter]), limits, &mut rng),
             };
-            // In every other game only the owner asks, as in real use. It then never searches the queue.
-            if rng.percent(20) && (game % 2 == 1 || !matches!(op, Op::Ask(_))) {
-                both(&place, place.open().as_mut(), None, &mut model, &op);
+            // In every other round only the owner asks, as in real use. It then never searches the queue.
+            if rng.percent(20) && (round % 2 == 1 || !matches!(op, Op::Ask(_))) {
+                both(&local, local.open().as_mut(), None, &mut model, &op);
             } else {
-                both(&place, owner.as_mut(), Some(op.id()), &mut model, &op);
+                both(&local, owner.as_mut(), Some(op.id()), &mut model, &op);
             }
             longest = longest.max(model.queue.len());
             if step >= 60 && rng.percent(2) {
-                place.advance("job", rng.below(6_000));
+                local.advance("job", rng.below(6_000));
             }
         }
     }
@@ -222,7 +222,7 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
     let mut rng = seeded();
     let mut killed = 0;
     for most in [6, 6, 6, 6, 6, 6, 30] {
-        let place = Place::new();
+        let local = LocalDir::new();
         let mut model = State::default();
         let mut processes = BTreeMap::new();
         let mut dead = BTreeSet::new();
@@ -230,14 +230,14 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
         let mut first_us = None;
         for _ in 0..14 * most {
             while processes.len() < most {
-                let mut store = place.open();
+                let mut store = local.open();
                 processes.insert(id(next), Alive::start(store.as_mut(), id(next)));
                 next += 1;
             }
             let claim = *processes.keys().nth(rng.index(processes.len())).unwrap();
             if rng.percent(30) {
                 processes.remove(&claim);
-                place.await_death(claim);
+                local.await_death(claim);
                 dead.insert(claim);
                 killed += 1;
                 model = alive(model, &dead);
@@ -248,16 +248,17 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
                 6..8 => Op::Renew(RenewRequest { id: claim, ttl_ms: 60_000, ..renew(0) }),
                 _ => Op::Drop { id: claim, ttl_ms: 0 },
             };
-            // The clock stands still between operations, or a grant could expire between the store's step and the model's.
-            if let Some(origin_us) = place.origin_us("job") {
+            // The clock stands still between operations, or a grant could expire between the store's step and the
+            // model's.
+            if let Some(origin_us) = local.origin_us("job") {
                 let first_us = *first_us.get_or_insert(now_us(origin_us));
-                record::change(&place.folder("job"), |record| record["origin_us"] = (first_us - now_us(0)).into());
+                record::change(&local.folder("job"), |record| record["origin_us"] = (first_us - now_us(0)).into());
             }
-            let said = place.open().obey(&key("job"), &op, ample()).unwrap();
-            let left = record::state(&place.folder("job"));
-            let now_us = left.number.max(now_us(place.origin_us("job").unwrap()));
+            let result = local.open().obey(&key("job"), &op, ample()).unwrap();
+            let left = record::state(&local.folder("job"));
+            let now_us = left.number.max(now_us(local.origin_us("job").unwrap()));
             let right = model.at(now_us).obey(&op);
-            assert_eq!(sketch(&said), sketch(&right), "{op:?}");
+            assert_eq!(sketch(&result), sketch(&right), "{op:?}");
             let shape = |state: &State| {
                 let ids = |entries: &[Entry]| entries.iter().map(|entry| entry.id).collect::<Vec<_>>();
                 (ids(&state.holders), ids(&state.queue))
@@ -266,7 +267,7 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
             assert_eq!(shape(&alive(left, &dead)), shape(&model), "{op:?}");
             if matches!(op, Op::Drop { .. }) {
                 processes.remove(&claim);
-                place.await_death(claim);
+                local.await_death(claim);
                 dead.insert(claim);
             }
         }
@@ -275,14 +276,14 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
 }
 
 /// The reply without times and positions: a dead waiter in mid-queue is removed only when its turn comes.
-fn sketch(said: &OpResult) -> String {
-    match said {
+fn sketch(result: &OpResult) -> String {
+    match result {
         OpResult::Ask(AcquireResult::Waiting { holders, .. }) => {
             format!("waiting for {:?}", holders.iter().map(|held| held.id).collect::<Vec<_>>())
         }
         OpResult::Drop(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => {
-            format!("{} {}", kind(said), entry.id)
+            format!("{} {}", kind(result), entry.id)
         }
-        said => kind(said),
+        result => kind(result),
     }
 }

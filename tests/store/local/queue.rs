@@ -9,12 +9,12 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rlock::claim::{AcquireRequest, Limit, ReleaseResult};
 use rlock::store::Store;
 
-use super::{HOUR_MS, Place};
-use crate::support::{Steps as _, runs};
+use super::{HOUR_MS, LocalDir};
+use crate::support::{StoreExt as _, runs};
 
 /// Claim 1 holds `job`, and the claims up to `last` wait. Those from 6 on are in the queue file.
-pub(super) fn crowd(place: &Place, last: u128) -> Box<dyn Store> {
-    let mut store = place.open();
+pub(super) fn crowd(local: &LocalDir, last: u128) -> Box<dyn Store> {
+    let mut store = local.open();
     store.acquire("job", 1);
     join(store.as_mut(), 2..=last);
     store
@@ -34,8 +34,8 @@ pub(super) fn hand_over(store: &mut dyn Store, holder: u128) {
 
 /// The holders, then the waiters.
 fn order(store: &mut dyn Store) -> Vec<u128> {
-    let look = store.see("job");
-    look.holders.iter().chain(&look.queue).map(|entry| entry.id.bits()).collect()
+    let status = store.inspect("job");
+    status.holders.iter().chain(&status.queue).map(|entry| entry.id.bits()).collect()
 }
 
 /// The bytes that `work` reads and writes, and in how many system calls, as the kernel counts them.
@@ -43,8 +43,8 @@ fn cost<T>(work: impl FnOnce() -> T) -> [u64; 4] {
     let counters = || {
         let mut text = [0; 512];
         let length = File::open("/proc/thread-self/io").unwrap().read_at(&mut text, 0).unwrap();
-        let words = str::from_utf8(&text[..length]).unwrap().split_whitespace();
-        words.filter_map(|word| word.parse().ok()).collect::<Vec<u64>>()
+        let args = str::from_utf8(&text[..length]).unwrap().split_whitespace();
+        args.filter_map(|word| word.parse().ok()).collect::<Vec<u64>>()
     };
     let before = counters();
     let _ = work();
@@ -57,8 +57,8 @@ fn ten_waiters_and_a_thousand_cost_the_same() {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
     let [few, many] = [10, 1000].map(|waiters| {
-        let place = Place::new();
-        let mut store = crowd(&place, 1 + waiters);
+        let local = LocalDir::new();
+        let mut store = crowd(&local, 1 + waiters);
         let store = store.as_mut();
         // Reach the steady state, in which all waiters are in the queue file.
         for holder in 1..=4 {
@@ -92,8 +92,8 @@ fn ten_waiters_and_a_thousand_cost_the_same() {
 
 #[test]
 fn a_confirmation_reads_the_record_and_one_waiter() {
-    let place = Place::new();
-    let mut store = crowd(&place, 20);
+    let local = LocalDir::new();
+    let mut store = crowd(&local, 20);
     (1..6).for_each(|holder| hand_over(store.as_mut(), holder));
     store.release("job", 6);
     let [.., reads, writes] = cost(|| store.acquire("job", 7));
@@ -102,12 +102,12 @@ fn a_confirmation_reads_the_record_and_one_waiter() {
 
 #[test]
 fn a_holder_that_missed_its_window_watches_the_last_waiter() {
-    let place = Place::new();
-    let mut store = crowd(&place, 20);
-    let mut last = place.open();
+    let local = LocalDir::new();
+    let mut store = crowd(&local, 20);
+    let mut last = local.open();
     join(last.as_mut(), 21..=21);
     store.release("job", 1);
-    place.advance("job", 3_000);
+    local.advance("job", 3_000);
     assert_eq!(store.enqueue("job", 2), 19);
     assert_eq!(store.wait(&[(&key("job"), id(2))], ample()), Ok(Some(id(2))), "the wake-up that it missed");
     drop(last);
@@ -117,9 +117,9 @@ fn a_holder_that_missed_its_window_watches_the_last_waiter() {
 #[test]
 #[ignore = "needs strace"]
 fn a_run_looks_nothing_up_twice() {
-    let place = Place::new();
-    place.open().acquire("other", 1);
-    let run = kit::rlock(["run", "-kjob", "--ttl=1h", "true"]).env("RLOCK_URL", place.url());
+    let local = LocalDir::new();
+    local.open().acquire("other", 1);
+    let run = kit::rlock(["run", "-kjob", "--ttl=1h", "true"]).env("RLOCK_URL", local.url());
     let calls = run.under(&["strace", "-fqq", "-etrace=%file"]).done().code(0).stderr;
     for name in ["locks", "/proc/sys/kernel/random/boot_id"] {
         assert_eq!(calls.matches(&format!("\"{name}\"")).count(), 1, "{name}: {calls}");
@@ -136,11 +136,11 @@ fn a_kill_before_any_change_to_a_file_costs_no_other_claim_its_place() {
         let mut kills = 0;
         for call in ["pwrite64", "fallocate", "unlinkat", "flock", "fchmod", "renameat2"] {
             for nth in 1.. {
-                let place = Place::new();
-                let mut store = crowd(&place, last);
+                let local = LocalDir::new();
+                let mut store = crowd(&local, last);
                 (1..holder).for_each(|holder| hand_over(store.as_mut(), holder));
                 let inject = format!("--inject={call}:signal=KILL:when={nth}");
-                let victim = kit::rlock(args).env("RLOCK_URL", place.url());
+                let victim = kit::rlock(args).env("RLOCK_URL", local.url());
                 // strace counts for each thread. Under a memory limit, one thread does all operations.
                 let done =
                     victim.under(&["prlimit", "--data=9999999999", "strace", "-fqqq", "-o/dev/null", &inject]).done();
@@ -163,33 +163,33 @@ fn a_kill_before_any_change_to_a_file_costs_no_other_claim_its_place() {
 
 #[test]
 fn damage_to_the_queue_file_costs_places_but_never_frees_the_key() {
-    let place = Place::new();
-    let mut store = crowd(&place, 12);
-    let path = place.folder("job").join("queue");
+    let local = LocalDir::new();
+    let mut store = crowd(&local, 12);
+    let path = local.folder("job").join("queue");
     File::options().write(true).open(&path).unwrap().write_all_at(b"?", 3 * 4096 + 100).unwrap();
     assert_eq!(store.enqueue("job", 9), 11);
     assert_eq!(order(store.as_mut()), [1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 9]);
     fs::remove_file(&path).unwrap();
     assert_eq!([12, 6].map(|claim| store.enqueue("job", claim)), [5, 6]);
     assert_eq!(order(store.as_mut()), [1, 2, 3, 4, 5, 12, 6]);
-    record::change(&place.folder("job"), |record| record["backlog"]["runs"][0][1] = u64::MAX.into());
-    place.refuses(&["out of range"]);
+    record::change(&local.folder("job"), |record| record["backlog"]["runs"][0][1] = u64::MAX.into());
+    local.refuses(&["out of range"]);
 }
 
 #[test]
 fn a_waiter_watches_the_nearest_live_one_however_many_have_died() {
-    let place = Place::new();
-    let [mut last] = runs(&place.url());
-    let mut living = place.open();
-    let mut dying = place.open();
-    place.open().acquire("job", 2);
+    let local = LocalDir::new();
+    let [mut last] = runs(&local.url());
+    let mut living = local.open();
+    let mut dying = local.open();
+    local.open().acquire("job", 2);
     join(living.as_mut(), 3..=22);
     join(dying.as_mut(), 23..=62);
     assert_eq!(last.enqueue("job", 1), 61);
     for (store, claims, position) in [(dying, 23..=62, 21), (living, 3..=22, 1)] {
         last.stays_asleep("job", 1);
         drop(store);
-        claims.for_each(|claim| place.await_death(id(claim)));
+        claims.for_each(|claim| local.await_death(id(claim)));
         last.wakes("job", 1);
         assert_eq!(last.enqueue("job", 1), position);
     }
@@ -197,25 +197,25 @@ fn a_waiter_watches_the_nearest_live_one_however_many_have_died() {
 
 #[test]
 fn a_release_that_grants_the_whole_queue_needs_no_disk_space() {
-    let place = Place::new();
-    let mut store = crowd(&place, 1);
+    let local = LocalDir::new();
+    let mut store = crowd(&local, 1);
     for claim in 2..=101 {
         store.ask(&key("job"), &AcquireRequest { limit: Limit::SHARED, ..ask(claim, true) }, ample()).unwrap();
     }
-    let sizes = || ["a", "b"].map(|name| fs::metadata(place.folder("job").join(name)).unwrap().len());
+    let sizes = || ["a", "b"].map(|name| fs::metadata(local.folder("job").join(name)).unwrap().len());
     let before = sizes();
     store.release("job", 1);
-    assert_eq!((store.see("job").holders.len(), sizes()), (100, before));
-    assert!(!place.folder("job").join("queue").exists());
+    assert_eq!((store.inspect("job").holders.len(), sizes()), (100, before));
+    assert!(!local.folder("job").join("queue").exists());
 }
 
 #[test]
 fn an_abandoned_queue_is_swept_with_all_its_files() {
-    let place = Place::new();
-    let mut store = crowd(&place, 12);
-    fs::write(place.folder("job").join("of a later version"), "").unwrap();
-    place.advance("job", HOUR_MS);
+    let local = LocalDir::new();
+    let mut store = crowd(&local, 12);
+    fs::write(local.folder("job").join("of a later version"), "").unwrap();
+    local.advance("job", HOUR_MS);
     store.acquire("last", 0x100);
     store.release("last", 0x100);
-    assert_eq!(fs::read_dir(place.root().join("keys")).unwrap().count(), 1);
+    assert_eq!(fs::read_dir(local.root().join("keys")).unwrap().count(), 1);
 }

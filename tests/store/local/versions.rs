@@ -6,20 +6,20 @@ use kit::{Calls as _, TTL, ample, ask, id, key, record};
 use rlock::claim::{AcquireResult, RenewResult};
 
 use super::queue::{crowd, hand_over};
-use super::{HOUR_MS, Place};
-use crate::support::Steps as _;
+use super::{HOUR_MS, LocalDir};
+use crate::support::StoreExt as _;
 
-fn text(place: &Place, name: &str) -> String {
-    fs::read_to_string(place.folder("job").join(name)).unwrap()
+fn text(local: &LocalDir, name: &str) -> String {
+    fs::read_to_string(local.folder("job").join(name)).unwrap()
 }
 
 /// The first release takes layout 1 with today's checksum for a free key. `tests/upgrade` has its records.
 #[test]
 fn the_layout_is_2_with_and_without_the_queue_file() {
-    let place = Place::new();
-    let is_2 = || ["a", "b"].iter().all(|name| text(&place, name).starts_with("rlock2 "));
-    let has_queue_file = || place.folder("job").join("queue").exists();
-    let mut store = crowd(&place, 5);
+    let local = LocalDir::new();
+    let is_2 = || ["a", "b"].iter().all(|name| text(&local, name).starts_with("rlock2 "));
+    let has_queue_file = || local.folder("job").join("queue").exists();
+    let mut store = crowd(&local, 5);
     assert!(is_2() && !has_queue_file());
     store.enqueue("job", 6);
     for holder in 1..=5 {
@@ -39,37 +39,37 @@ fn the_bytes_of_layout_1_stay_readable() {
         r#""number":9000000000000000,"since_ms":1,"until_ms":30001,"ttl_ms":30000,"record":"\"pid\":7"}],"#,
         r#""queue":[],"traces":[]}}"#,
     );
-    let place = Place::new();
-    let mut store = crowd(&place, 1);
+    let local = LocalDir::new();
+    let mut store = crowd(&local, 1);
     for name in ["a", "b"] {
-        fs::write(place.folder("job").join(name), bytes).unwrap();
+        fs::write(local.folder("job").join(name), bytes).unwrap();
     }
     assert_eq!(store.acquire("job", 2), 9_000_000_000_000_001);
 }
 
 #[test]
 fn unknown_members_survive_in_every_object() {
-    let place = Place::new();
-    let mut store = crowd(&place, 7);
+    let local = LocalDir::new();
+    let mut store = crowd(&local, 7);
     store.condemn(&key("job"), id(1), TTL, ample()).unwrap();
-    // Every object gets its own number, beside values that would not survive being parsed and written again.
+    // Every object gets its own token, beside values that would not survive being parsed and written again.
     let odd = r#""o\"dd":[18446744073709551617,1.50,"\u00fc"]"#;
     let mut count = 0;
-    record::rewrite(&place.folder("job"), |text| {
+    record::rewrite(&local.folder("job"), |text| {
         let objects = text.split('{').skip(1).map(|rest| {
             count += 1;
             format!("{{\"nth\":{count},{odd},{rest}")
         });
         objects.collect::<Vec<_>>().concat()
     });
-    place.open().enqueue("job", 7);
+    local.open().enqueue("job", 7);
     for (holder, nth) in (1..).zip([4, 5, 6, 7, 10, 11]) {
         hand_over(store.as_mut(), holder);
-        let found = record::read(&place.folder("job")).unwrap();
+        let found = record::read(&local.folder("job")).unwrap();
         let objects = ["", "/state", "/state/holders/0", "/state/traces/0", "/backlog"];
         assert_eq!(objects.map(|path| found.pointer(path).unwrap()["nth"].clone()), [1, 2, nth, 8, 9]);
     }
-    record::rewrite(&place.folder("job"), |text| {
+    record::rewrite(&local.folder("job"), |text| {
         assert_eq!(text.matches(odd).count(), 5, "{text}");
         text.to_owned()
     });
@@ -78,36 +78,36 @@ fn unknown_members_survive_in_every_object() {
 #[test]
 fn a_later_layout_holds_until_its_envelope_expires_and_tokens_still_grow() {
     for boot in [None, Some("another")] {
-        let place = Place::new();
-        let mut store = crowd(&place, 2);
+        let local = LocalDir::new();
+        let mut store = crowd(&local, 2);
         if let Some(boot) = boot {
-            record::change(&place.folder("job"), |record| record["boot"] = boot.into());
+            record::change(&local.folder("job"), |record| record["boot"] = boot.into());
         }
-        record::write_later(&place.folder("job"), Some(HOUR_MS));
-        let answer = store.ask(&key("job"), &ask(2, true), ample());
-        expect!(answer, Ok(AcquireResult::Waiting { lapse_ms: Some(ms), count: 0, .. }) if ms.abs_diff(HOUR_MS) < 60_000);
+        record::write_later(&local.folder("job"), Some(HOUR_MS));
+        let result = store.ask(&key("job"), &ask(2, true), ample());
+        expect!(result, Ok(AcquireResult::Waiting { lapse_ms: Some(ms), count: 0, .. }) if ms.abs_diff(HOUR_MS) < 60_000);
         assert_eq!(store.try_renew("job", 1), Ok(RenewResult::Gone));
         store.acquire("swept", 0x100);
         store.release("swept", 0x100);
         assert_eq!(store.names(None), ["job"]);
-        record::write_later(&place.folder("job"), Some(0));
-        kit::promptly("the key is free", || store.see("job").is_free());
+        record::write_later(&local.folder("job"), Some(0));
+        kit::promptly("the key is free", || store.inspect("job").is_free());
         assert_eq!(store.acquire("job", 2), record::LATER_NUMBER + 1);
     }
 }
 
 #[test]
 fn a_later_layout_without_an_end_is_removed_only_if_unchanged() {
-    let place = Place::new();
-    let mut store = crowd(&place, 1);
-    record::write_later(&place.folder("job"), None);
-    let shown = store.see("job").foreign.unwrap();
+    let local = LocalDir::new();
+    let mut store = crowd(&local, 1);
+    record::write_later(&local.folder("job"), None);
+    let shown = store.inspect("job").foreign.unwrap();
     for name in ["a", "b"] {
-        fs::write(place.folder("job").join(name), "rlock9 with neither header nor envelope").unwrap();
+        fs::write(local.folder("job").join(name), "rlock9 with neither header nor envelope").unwrap();
         assert_eq!(store.remove_foreign(&key("job"), &shown, ample()), Ok(false));
     }
     expect!(store.try_acquire("job", 2), Ok(AcquireResult::Busy { count: 0, .. }));
-    let changed = store.see("job").foreign.unwrap();
+    let changed = store.inspect("job").foreign.unwrap();
     assert_eq!((shown.left, changed.left, store.names(None)), (None, None, vec!["job".into()]));
     assert_eq!(store.remove_foreign(&key("job"), &changed, ample()), Ok(true));
     store.acquire("job", 3);

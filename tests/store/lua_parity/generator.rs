@@ -1,4 +1,5 @@
-//! Generates a random history of one key, with the reply and the state that the rule expects after each operation.
+//! Generates a random history of one key, with the reply and the state that the locking rule expects after each
+//! operation.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use rlock::claim::{
 use rlock::key::Key;
 
 use super::interference::{FOREIGN, Interference, NEVER};
-use super::readback::Seen;
+use super::readback::Snapshot;
 
 /// Clients per key: more than the eight holders that a reply shows.
 const CLIENTS: usize = 16;
@@ -24,8 +25,8 @@ pub(crate) struct Step {
     /// Whether expired keys are deleted first, as the server may do at any time.
     pub(crate) expire: bool,
     pub(crate) op: Op,
-    pub(crate) said: OpResult,
-    pub(crate) seen: Seen,
+    pub(crate) result: OpResult,
+    pub(crate) seen: Snapshot,
     /// The claims that this operation wakes.
     pub(crate) fresh: Vec<ClaimId>,
 }
@@ -35,18 +36,18 @@ pub(crate) struct Step {
 struct Client {
     id: ClaimId,
     limit: Limit,
-    number: Option<u64>,
+    token: Option<u64>,
 }
 
 impl Client {
     fn random(limits: &[u32], rng: &mut Random) -> Self {
         let bits = u128::from(rng.bits()) << 64 | u128::from(rng.bits());
-        Self { id: ClaimId::from_bits(bits), limit: Limit::of(rng.pick(limits)), number: None }
+        Self { id: ClaimId::from_bits(bits), limit: Limit::of(rng.pick(limits)), token: None }
     }
 }
 
 /// One key and its clients.
-pub(crate) struct Place {
+pub(crate) struct KeyModel {
     pub(crate) key: Key,
     limits: &'static [u32],
     /// Whether few claims leave, so that many hold at once.
@@ -57,17 +58,17 @@ pub(crate) struct Place {
     wakes: BTreeMap<ClaimId, u64>,
 }
 
-impl Place {
+impl KeyModel {
     pub(crate) fn new(key: &str, limits: &'static [u32], calm: bool, rng: &mut Random) -> Self {
         let clients = (0..CLIENTS).map(|_| Client::random(limits, rng)).collect();
         Self { key: kit::key(key), limits, calm, state: State::default(), clients, wakes: BTreeMap::new() }
     }
 
-    /// The next expiry of a lease, a heartbeat or a trace.
+    /// The next expiry of a lease, a heartbeat or a tombstone.
     pub(crate) fn next_end(&self, now_ms: u64) -> Option<u64> {
         let entries = self.state.holders.iter().chain(&self.state.queue).map(|entry| entry.until_ms);
-        let traces = self.state.traces.iter().map(|trace| trace.until_ms);
-        entries.chain(traces).filter(|end| *end > now_ms && *end < NEVER).min()
+        let tombstones = self.state.traces.iter().map(|tombstone| tombstone.until_ms);
+        entries.chain(tombstones).filter(|end| *end > now_ms && *end < NEVER).min()
     }
 
     /// The claims whose wake lists are checked.
@@ -99,13 +100,13 @@ impl Place {
             before.extend(interference.commands(&self.key, rng));
         }
         let previous = self.state.clone();
-        let (op, said, events) = self.operation(self.choose(rng), now_us, rng);
+        let (op, result, events) = self.operation(self.choose(rng), now_us, rng);
         let fresh = self.wake(&previous, &op, &events, now);
-        // A finish logs the future end of its lease at once; on a condemned claim it is a drop.
-        let finished = matches!((&op, &said), (Op::Finish { .. }, OpResult::Renew(RenewResult::Renewed { .. })));
+        // A finish logs the future end of its lease at once; on a revoked claim it is a release.
+        let finished = matches!((&op, &result), (Op::Finish { .. }, OpResult::Renew(RenewResult::Renewed { .. })));
         let seen = self.seen(&events, now, finished);
-        let label = format!("{now_us} {}: expire {expire}, {interference:?}, {op:?} -> {said:?}", self.key);
-        Step { label, before, expire, op, said: shown(said), seen, fresh }
+        let label = format!("{now_us} {}: expire {expire}, {interference:?}, {op:?} -> {result:?}", self.key);
+        Step { label, before, expire, op, result: shown(result), seen, fresh }
     }
 
     fn foreign(&self) -> Option<&Entry> {
@@ -120,7 +121,7 @@ impl Place {
     }
 
     fn operation(&mut self, at: usize, now_us: u64, rng: &mut Random) -> (Op, OpResult, Vec<Event>) {
-        let Client { id, limit, number } = self.clients[at];
+        let Client { id, limit, token } = self.clients[at];
         let ttl_ms = rng.pick(&[2000, 2500, 5000, 30_000]);
         let process = rng.percent(75);
         let record = rng.pick(&["", r#""host":"db1","pid":4121"#, r#""host":"a, \"b\"}","label":"ü""#]).to_owned();
@@ -130,26 +131,28 @@ impl Place {
             0..50 => Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait: rng.percent(75), record }),
             50..75 => {
                 let any = rng.pick(&[None, Some(last), Some(last.saturating_sub(1)), Some(last + 1000)]);
-                let number = if rng.percent(60) { number } else { any };
-                Op::Renew(RenewRequest { id, limit, ttl_ms, process, number, record })
+                let token = if rng.percent(60) { token } else { any };
+                Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: token, record })
             }
             75..87 => Op::Drop { id, ttl_ms: reach_ms },
             87..94 => Op::Finish { id, left_ms: rng.pick(&[0, 1, 500, 4000, 40_000]), ttl_ms: reach_ms },
             _ => Op::Condemn { id, ttl_ms: reach_ms },
         };
         let mut step = self.state.at(now_us);
-        let said = step.obey(&op);
+        let result = step.obey(&op);
         let events = step.events;
-        if let OpResult::Ask(AcquireResult::Granted { number, .. }) = said {
-            self.clients[at].number = Some(number);
+        if let OpResult::Ask(AcquireResult::Granted { number: token, .. }) = result {
+            self.clients[at].token = Some(token);
         }
-        let over =
-            matches!(said, OpResult::Ask(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Drop(_));
+        let over = matches!(
+            result,
+            OpResult::Ask(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Drop(_)
+        );
         // Either a new claim replaces this one, ended or not, or it stays and sends late messages.
         if rng.percent(if over { 50 } else { 2 }) {
             self.clients[at] = Client::random(self.limits, rng);
         }
-        (op, said, events)
+        (op, result, events)
     }
 
     /// Updates the expected wake lists after `op`, and returns the claims that it woke.
@@ -160,9 +163,9 @@ impl Place {
             *self.wakes.entry(*id).or_default() += 1;
         }
         let id = op.id();
-        // A drop deletes the claim's wake list, unless that announces a condemnation.
-        let is_condemned = previous.traces.iter().any(|it| it.id == id && it.condemned && it.until_ms > now);
-        if matches!(op, Op::Drop { .. }) && !is_condemned {
+        // A release deletes the claim's wake list, unless that announces a revocation.
+        let is_revoked = previous.traces.iter().any(|it| it.id == id && it.condemned && it.until_ms > now);
+        if matches!(op, Op::Drop { .. }) && !is_revoked {
             self.wakes.remove(&id);
             fresh.retain(|woken| *woken != id);
         }
@@ -174,7 +177,7 @@ impl Place {
         fresh
     }
 
-    fn seen(&self, events: &[Event], now: u64, finished: bool) -> Seen {
+    fn seen(&self, events: &[Event], now: u64, finished: bool) -> Snapshot {
         let holders = self.state.holders.iter().filter(|held| held.id != FOREIGN).cloned().collect();
         let ours = events.iter().filter(|event| event.entry.id != FOREIGN);
         let events = ours.map(|Event { what, entry }| {
@@ -187,25 +190,25 @@ impl Place {
             };
             (word.to_owned(), entry.id, entry.number, until.saturating_sub(entry.since_ms))
         });
-        let State { queue, number, traces, .. } = self.state.clone();
+        let State { queue, number: token, traces: tombstones, .. } = self.state.clone();
         let foreign = self.foreign().is_some();
         let wakes = self.wakes.clone();
-        Seen { foreign, holders, queue, number, traces, events: events.collect(), wakes }.sorted()
+        Snapshot { foreign, holders, queue, token, tombstones, events: events.collect(), wakes }.sorted()
     }
 }
 
 /// A reply as the script sends it: at most eight holders, and no foreign one.
-fn shown(mut said: OpResult) -> OpResult {
+fn shown(mut result: OpResult) -> OpResult {
     if let OpResult::Ask(AcquireResult::Busy { count, holders } | AcquireResult::Waiting { count, holders, .. }) =
-        &mut said
+        &mut result
     {
         holders.retain(|held| held.id != FOREIGN);
         *count = holders.len();
         holders.sort_by_key(|held| (held.since_ms, held.id));
         holders.truncate(8);
     }
-    if let OpResult::Ask(AcquireResult::Waiting { lapse_ms, .. }) = &mut said {
+    if let OpResult::Ask(AcquireResult::Waiting { lapse_ms, .. }) = &mut result {
         *lapse_ms = lapse_ms.filter(|lapse| *lapse < NEVER / 4);
     }
-    said
+    result
 }

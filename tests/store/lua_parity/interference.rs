@@ -52,7 +52,7 @@ impl Interference {
             Self::Hash => vec![del, Cmd::hset(key.as_str(), "field", 1)],
             Self::Tombstones(end) => {
                 let gone = script::side_key(key, "gone");
-                let members: Vec<_> = strangers().map(|id| (end, id.to_string())).collect();
+                let members: Vec<_> = other_claims().map(|id| (end, id.to_string())).collect();
                 let expire = redis::cmd("PEXPIREAT").arg(&gone).arg(end).clone();
                 vec![Cmd::del(&gone), Cmd::zadd_multiple(&gone, &members), expire]
             }
@@ -60,14 +60,14 @@ impl Interference {
         }
     }
 
-    pub(crate) fn apply(self, State { holders, number, traces, queue }: &mut State) {
+    pub(crate) fn apply(self, State { holders, number: token, traces: tombstones, queue }: &mut State) {
         match self {
             Self::Delete => holders.clear(),
             Self::SetIfFree(_) if !holders.is_empty() => {}
             Self::SetIfFree(end) | Self::Set(end) => *holders = vec![foreign(end)],
             Self::Hash => *holders = vec![foreign(NEVER)],
             Self::Tombstones(until_ms) => {
-                *traces = strangers().map(|id| Tombstone { id, until_ms, condemned: false }).collect();
+                *tombstones = other_claims().map(|id| Tombstone { id, until_ms, condemned: false }).collect();
             }
             // An exclusive holder is stored in the key itself; others leave only a marker there, which is now foreign.
             Self::Evict("holders") if holders.iter().any(|held| held.limit.is_exclusive()) => {}
@@ -75,14 +75,14 @@ impl Interference {
                 *holders = Vec::from_iter(holders.iter().map(|it| it.until_ms).max().map(foreign));
             }
             Self::Evict("index") => {}
-            Self::Evict("token") => *number = 0,
-            Self::Evict("gone") => traces.clear(),
+            Self::Evict("token") => *token = 0,
+            Self::Evict("gone") => tombstones.clear(),
             Self::Evict(_) => queue.clear(),
         }
     }
 }
 
-fn strangers() -> impl Iterator<Item = ClaimId> {
+fn other_claims() -> impl Iterator<Item = ClaimId> {
     (1..MANY_TRACES as u128).map(ClaimId::from_bits)
 }
 

@@ -1,4 +1,5 @@
-//! On random histories with losses of data, `kit::recovery` and the script give the same replies and leave the same keys.
+//! On random histories with losses of data, `kit::recovery` and the script give the same replies and leave the same
+//! keys.
 //!
 //! The test supplies the script's clock and what INFO says. Requests are repeated late, with the witnesses they had.
 
@@ -21,9 +22,9 @@ use crate::support::with_expiry;
 /// `RLOCK_OPS` overrides it.
 const OPERATIONS: u64 = 15_000;
 /// The operations on one key, in one pipeline.
-const ONE_GAME: u64 = 150;
+const ROUND_LENGTH: u64 = 150;
 const CLIENTS: usize = 14;
-/// The side keys that [`readback::LOOK`] takes, then the others of the rule.
+/// The side keys that [`readback::READ_STATE`] takes, then the others of the rule.
 const SIDES: [&str; 9] = ["queue", "waiters", "holders", "token", "gone", "log", "index", "awaited", "pins"];
 
 /// Copies the keys after the first into that one if ARGV[1] is `save`, and back otherwise.
@@ -45,17 +46,17 @@ fn the_model_of_recovery_and_the_script_agree() {
     let operations = kit::env_number("RLOCK_OPS").unwrap_or(OPERATIONS);
     let server = Server::start();
     let mut connection = server.connect();
-    let scripts = [&on_the_tests_terms(), readback::LOOK, readback::EXPIRE, SNAPSHOT]
+    let scripts = [&script_with_fake_clock(), readback::READ_STATE, readback::EXPIRE, SNAPSHOT]
         .map(|text| redis::cmd("SCRIPT").arg("LOAD").arg(with_expiry(text)).query(&mut connection).unwrap());
     let mut counts = BTreeMap::new();
-    for number in 0..operations.div_ceil(ONE_GAME) {
-        let mut game = Game::new(Random::of(&[seed, number]), &scripts);
-        let turns: Vec<_> = (0..ONE_GAME).map(|_| game.turn()).collect();
-        let replies: Vec<Value> = game.pipe.query(&mut connection).unwrap();
+    for index in 0..operations.div_ceil(ROUND_LENGTH) {
+        let mut round = Round::new(Random::of(&[seed, index]), &scripts);
+        let turns: Vec<_> = (0..ROUND_LENGTH).map(|_| round.turn()).collect();
+        let replies: Vec<Value> = round.pipe.query(&mut connection).unwrap();
         for (at, (turn, replies)) in turns.iter().zip(replies.chunks(REPLIES)).enumerate() {
             if let Err(what) = turn.compare(replies) {
-                let story: Vec<_> = turns[at.saturating_sub(3)..=at].iter().map(Turn::label).collect();
-                panic!("RLOCK_SEED={seed}, game {number}, after\n{}\n{what}", story.join("\n"));
+                let recent_steps: Vec<_> = turns[at.saturating_sub(3)..=at].iter().map(Turn::label).collect();
+                panic!("RLOCK_SEED={seed}, round {index}, after\n{}\n{what}", recent_steps.join("\n"));
             }
             turn.count(&mut counts);
         }
@@ -65,7 +66,7 @@ fn the_model_of_recovery_and_the_script_agree() {
 }
 
 /// The script, with the text of INFO and the clock in its last three arguments.
-fn on_the_tests_terms() -> String {
+fn script_with_fake_clock() -> String {
     let changes = [
         ("redis.call('TIME')", "{ ARGV[#ARGV - 1], ARGV[#ARGV] }"),
         ("redis.pcall('INFO', section)", "ARGV[#ARGV - 2]"),
@@ -78,17 +79,17 @@ fn on_the_tests_terms() -> String {
 }
 
 struct Client {
-    ask: AcquireRequest,
-    number: Option<u64>,
+    request: AcquireRequest,
+    token: Option<u64>,
 }
 
-struct Game<'a> {
+struct Round<'a> {
     random: Random,
     scripts: &'a [String; 4],
     pipe: redis::Pipeline,
     key: Key,
     limits: &'static [u32],
-    /// In a calm game the clock hardly moves and few claims leave.
+    /// In a calm round the clock hardly moves and few claims leave.
     is_calm: bool,
     conditions: Conditions,
     started_s: u64,
@@ -109,15 +110,15 @@ struct Turn {
     keys: Keys,
 }
 
-/// How many replies a turn has: the operation's, the look's, and those about `awaited` and `pins`.
+/// How many replies a turn has: the operation's, the inspection's, and those about `awaited` and `pins`.
 const REPLIES: usize = 6;
 
-impl<'a> Game<'a> {
+impl<'a> Round<'a> {
     fn new(mut random: Random, scripts: &'a [String; 4]) -> Self {
         let mut pipe = redis::pipe();
         pipe.cmd("FLUSHDB").ignore();
         let grace_ms = random.pick(&[0, 1000, 3000, 5000]);
-        let mut game = Self {
+        let mut round = Self {
             conditions: Conditions {
                 now_us: BEGINNING_US,
                 grace_ms,
@@ -137,16 +138,16 @@ impl<'a> Game<'a> {
             witnesses: Witnesses::default(),
             sent: Vec::new(),
         };
-        game.clients = (0..CLIENTS).map(|_| game.client()).collect();
-        game
+        round.clients = (0..CLIENTS).map(|_| round.client()).collect();
+        round
     }
 
     fn client(&mut self) -> Client {
         let limit = Limit::of(self.random.pick(self.limits));
         let ttl_ms = self.random.pick(&[2000, 5000, 30_000]);
         let process = self.random.percent(85);
-        let ask = kit::ask(self.random.bits().into(), self.random.percent(85));
-        Client { ask: AcquireRequest { limit, ttl_ms, process, record: String::new(), ..ask }, number: None }
+        let request = kit::ask(self.random.bits().into(), self.random.percent(85));
+        Client { request: AcquireRequest { limit, ttl_ms, process, record: String::new(), ..request }, token: None }
     }
 
     fn side(&self, name: &str) -> String {
@@ -176,7 +177,7 @@ impl<'a> Game<'a> {
         let (op, witness) = if is_late { self.earlier_request() } else { self.request() };
         let outcome = self.keys.obey(self.conditions, &op, witness.as_ref());
         if !is_late && outcome.envelope.put_off_ms == 0 {
-            self.hear(&op, &outcome);
+            self.apply_outcome(&op, &outcome);
         }
         self.send(&op, witness.as_ref());
         self.sent.push((op.clone(), witness.clone()));
@@ -229,12 +230,12 @@ impl<'a> Game<'a> {
 
     fn request(&mut self) -> (Op, Option<Witness>) {
         let among = if self.is_calm { CLIENTS } else { 5 };
-        let Client { ask, number } = &self.clients[self.random.index(among)];
-        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = ask.clone();
+        let Client { request, token } = &self.clients[self.random.index(among)];
+        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
         let reach_ms = self.random.pick(&[0, ttl_ms]);
         let op = match self.random.below(if self.is_calm { 84 } else { 100 }) {
-            0..76 if number.is_none() => Op::Ask(ask.clone()),
-            0..76 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: *number, record }),
+            0..76 if token.is_none() => Op::Ask(request.clone()),
+            0..76 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: *token, record }),
             76..80 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: None, record }),
             80..93 => Op::Drop { id, ttl_ms: reach_ms },
             93..98 => Op::Finish { id, left_ms: self.random.pick(&[0, 500, 40_000]), ttl_ms: reach_ms },
@@ -246,15 +247,17 @@ impl<'a> Game<'a> {
         (op, witness)
     }
 
-    fn hear(&mut self, op: &Op, outcome: &Outcome) {
+    fn apply_outcome(&mut self, op: &Op, outcome: &Outcome) {
         let now_ms = self.conditions.now_us / 1000;
-        let said = self.witnesses.heard(op, self.boot(), now_ms, &outcome.envelope, outcome.said.clone());
-        let at = self.clients.iter().position(|client| client.ask.id == op.id()).unwrap();
-        if let OpResult::Ask(AcquireResult::Granted { number, .. }) = said {
-            self.clients[at].number = Some(number);
+        let result = self.witnesses.heard(op, self.boot(), now_ms, &outcome.envelope, outcome.said.clone());
+        let at = self.clients.iter().position(|client| client.request.id == op.id()).unwrap();
+        if let OpResult::Ask(AcquireResult::Granted { number: token, .. }) = result {
+            self.clients[at].token = Some(token);
         }
-        let is_over =
-            matches!(said, OpResult::Ask(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Drop(_));
+        let is_over = matches!(
+            result,
+            OpResult::Ask(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Drop(_)
+        );
         if self.random.percent(if is_over { 80 } else { 2 }) {
             self.clients[at] = self.client();
         }
@@ -285,25 +288,25 @@ impl Turn {
 
     fn compare(&self, replies: &[Value]) -> Result<(), String> {
         let (envelope, inner) = Envelope::open(&replies[0]);
-        let said = script::read(&self.op, inner)?.said;
-        if said != self.outcome.said || envelope != self.outcome.envelope {
-            return Err(format!("the model answers  {:?}\nthe script answers {said:?} {envelope:?}", self.outcome));
+        let result = script::read(&self.op, inner)?.said;
+        if result != self.outcome.said || envelope != self.outcome.envelope {
+            return Err(format!("the model answers  {:?}\nthe script answers {result:?} {envelope:?}", self.outcome));
         }
         if replies[3] == Value::Int(-1) || !matches!(replies[5], Value::Int(-2 | -1)) {
             return Err(format!("`awaited` must have a TTL and `pins` none: {:?}, {:?}", replies[3], replies[5]));
         }
-        let looked = readback::read(replies[1].clone(), &[], &[])?;
-        let readback::Seen { foreign, holders, queue, number, traces, .. } = looked.seen;
+        let readback = readback::read(replies[1].clone(), &[], &[])?;
+        let readback::Snapshot { foreign, holders, queue, token, tombstones, .. } = readback.seen;
         let found = Keys {
-            state: rlock::claim::State { number, holders, queue, traces },
-            has_token: looked.listed,
+            state: rlock::claim::State { number: token, holders, queue, traces: tombstones },
+            has_token: readback.listed,
             marker_until_ms: foreign.then(|| self.keys.marker_until_ms.unwrap_or_default()),
             awaited: awaited(&replies[2]),
             pins: pins(&replies[4]),
         };
         let mut expected = self.keys.clone();
         expected.state.holders.sort_by_key(|held| held.id);
-        expected.state.traces.sort_by_key(|trace| trace.id);
+        expected.state.traces.sort_by_key(|tombstone| tombstone.id);
         if found == expected {
             Ok(())
         } else {

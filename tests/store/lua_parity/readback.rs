@@ -8,8 +8,8 @@ use rlock::store::redis::script::{self, Stored};
 
 /// Reads all of one key's state atomically. KEYS: the key, its seven side keys, then wake lists. ARGV: 1 for each wake
 /// list to consume, as a woken client would. It keeps keys from expiring in real time, and empties the log so that the
-/// next look sees only the next operation's entries.
-pub(crate) const LOOK: &str = r"
+/// next inspection sees only the next operation's entries.
+pub(crate) const READ_STATE: &str = r"
 local day, ends, wakes = 86400000, {}, {}
 for i = 1, 8 do ends[i] = expiry(KEYS[i]) end
 for i = 9, #KEYS do
@@ -34,36 +34,36 @@ end";
 
 /// One key's state, from the model or the server, in a canonical order.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Seen {
+pub(crate) struct Snapshot {
     pub(crate) foreign: bool,
     pub(crate) holders: Vec<Entry>,
     pub(crate) queue: Vec<Entry>,
-    pub(crate) number: u64,
-    pub(crate) traces: Vec<Tombstone>,
+    pub(crate) token: u64,
+    pub(crate) tombstones: Vec<Tombstone>,
     /// One operation's log entries: event, claim, token, milliseconds.
     pub(crate) events: Vec<(String, ClaimId, u64, u64)>,
     /// The wake lists and their lengths.
     pub(crate) wakes: BTreeMap<ClaimId, u64>,
 }
 
-impl Seen {
+impl Snapshot {
     pub(crate) fn sorted(mut self) -> Self {
         self.holders.sort_by_key(|held| held.id);
-        self.traces.sort_by_key(|trace| trace.id);
+        self.tombstones.sort_by_key(|tombstone| tombstone.id);
         self.events.sort();
         self
     }
 }
 
-/// What a look found, and the server's own clock in milliseconds.
-pub(crate) struct Looked {
-    pub(crate) seen: Seen,
+/// What an inspection found, and the server's own clock in milliseconds.
+pub(crate) struct Readback {
+    pub(crate) seen: Snapshot,
     pub(crate) real_ms: u64,
     /// Whether the token key exists, by which `list` finds locks.
     pub(crate) listed: bool,
 }
 
-type LookReply = (
+type StateReply = (
     String,
     Vec<u8>,
     Vec<String>,
@@ -77,11 +77,11 @@ type LookReply = (
     u64,
 );
 
-/// Parses the reply to [`LOOK`] for the wake lists of `ids`, of which `fresh` were just written. An inconsistency, such
-/// as a missing or wrong expiry, is an error.
-pub(crate) fn read(value: Value, ids: &[ClaimId], fresh: &[ClaimId]) -> Result<Looked, String> {
-    let reply: LookReply = redis::from_redis_value(value).map_err(|error| error.to_string())?;
-    let (kind, value, aside, order, waiters, number, gone, log, ends, lists, real_ms) = reply;
+/// Parses the reply to [`READ_STATE`] for the wake lists of `ids`, of which `fresh` were just written. An
+/// inconsistency, such as a missing or wrong expiry, is an error.
+pub(crate) fn read(value: Value, ids: &[ClaimId], fresh: &[ClaimId]) -> Result<Readback, String> {
+    let reply: StateReply = redis::from_redis_value(value).map_err(|error| error.to_string())?;
+    let (kind, value, aside, order, waiters, token, gone, log, ends, lists, real_ms) = reply;
     let entry = |text: &String| script::parse_entry(text).ok_or_else(|| format!("not an entry: {text}"));
     let (foreign, holders) = match Stored::of(&value) {
         _ if kind != "string" => (kind != "none", vec![]),
@@ -94,8 +94,8 @@ pub(crate) fn read(value: Value, ids: &[ClaimId], fresh: &[ClaimId]) -> Result<L
     if queue.len() != waiters.len() {
         return Err(format!("the queue has {} and the waiters {}", queue.len(), waiters.len()));
     }
-    let traces: Vec<_> = gone.iter().map(trace).collect::<Result<_, _>>()?;
-    check_ends(&ends, foreign, &holders, &queue, &traces)?;
+    let tombstones: Vec<_> = gone.iter().map(tombstone).collect::<Result<_, _>>()?;
+    check_ends(&ends, foreign, &holders, &queue, &tombstones)?;
     let mut wakes = BTreeMap::new();
     for (id, (length, left)) in ids.iter().zip(lists) {
         if length > 0 {
@@ -106,15 +106,15 @@ pub(crate) fn read(value: Value, ids: &[ClaimId], fresh: &[ClaimId]) -> Result<L
         }
     }
     let events = log.iter().map(|(_, fields)| event(fields)).collect::<Option<_>>().ok_or("malformed log")?;
-    let seen = Seen { foreign, holders, queue, number, traces, events, wakes }.sorted();
-    Ok(Looked { seen, real_ms, listed: ends[4] > 0 })
+    let seen = Snapshot { foreign, holders, queue, token, tombstones, events, wakes }.sorted();
+    Ok(Readback { seen, real_ms, listed: ends[4] > 0 })
 }
 
 fn id(text: &str) -> Result<ClaimId, String> {
     ClaimId::parse(text).ok_or_else(|| format!("not an id: {text}"))
 }
 
-fn trace((member, until_ms): &(String, u64)) -> Result<Tombstone, String> {
+fn tombstone((member, until_ms): &(String, u64)) -> Result<Tombstone, String> {
     let plain = member.strip_prefix("c:");
     Ok(Tombstone { id: id(plain.unwrap_or(member))?, until_ms: *until_ms, condemned: plain.is_some() })
 }
@@ -130,7 +130,7 @@ fn check_ends(
     foreign: bool,
     holders: &[Entry],
     queue: &[Entry],
-    traces: &[Tombstone],
+    tombstones: &[Tombstone],
 ) -> Result<(), String> {
     for (at, end) in ends.iter().enumerate() {
         if *end == -1 && !(at == 0 && foreign) {
@@ -150,9 +150,9 @@ fn check_ends(
     if ends[2] < beat || (queue.is_empty() && ends[1] != -2) {
         return Err(format!("the waiters end at {}, the last heartbeat at {beat}, the queue at {}", ends[2], ends[1]));
     }
-    let trace = last(traces.iter().map(|trace| trace.until_ms).collect());
-    if ends[5] < trace || (traces.is_empty() && ends[5] != -2) {
-        return Err(format!("the traces end at {}, the last one at {trace}", ends[5]));
+    let tombstone = last(tombstones.iter().map(|tombstone| tombstone.until_ms).collect());
+    if ends[5] < tombstone || (tombstones.is_empty() && ends[5] != -2) {
+        return Err(format!("the tombstones end at {}, the last one at {tombstone}", ends[5]));
     }
     Ok(())
 }

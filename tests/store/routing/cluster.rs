@@ -6,7 +6,7 @@ use rlock::clock::BootInstant;
 use rlock::store::StoreError;
 
 use super::{APP, only_tls, still_holds};
-use crate::support::{Steps as _, WAKE_UP, runs};
+use crate::support::{StoreExt as _, WAKE_UP, runs};
 
 #[test]
 fn each_operation_is_one_request_and_none_is_redirected() {
@@ -48,13 +48,13 @@ fn a_moved_slot_is_followed_by_its_holder_and_its_waiter() {
     let place = Cluster::start();
     let [mut holder, mut waiter, mut looker] = runs(&place.url());
     let token = holder.acquire("job", 1);
-    assert_eq!((waiter.enqueue("job", 2), looker.see("job").queue.len()), (1, 1));
+    assert_eq!((waiter.enqueue("job", 2), looker.inspect("job").queue.len()), (1, 1));
     thread::scope(|scope| {
         scope.spawn(|| waiter.wakes("job", 2));
         place.migrate("job", 0, 1).finish();
     });
     still_holds(&mut *holder, "job", 1);
-    assert_eq!((looker.see("job").queue.len(), waiter.enqueue("job", 2)), (1, 1));
+    assert_eq!((looker.inspect("job").queue.len(), waiter.enqueue("job", 2)), (1, 1));
     waiter.stays_asleep("job", 2);
     holder.release("job", 1);
     waiter.is_woken("job", 2);
@@ -91,12 +91,12 @@ fn a_lock_works_on_the_importing_master_before_the_migration_ends() {
     holder.acquire("job", 1);
     let shared = AcquireRequest { limit: Limit::SHARED, ..ask(2, true) };
     expect!(waiter.ask(&key("job"), &shared, ample()), Ok(AcquireResult::Waiting { position: 1, .. }));
-    assert_eq!((waiter.see("job").holders[0].id, waiter.names(None)), (id(1), vec!["job".to_owned()]));
+    assert_eq!((waiter.inspect("job").holders[0].id, waiter.names(None)), (id(1), vec!["job".to_owned()]));
     holder.release("job", 1);
     waiter.is_woken("job", 2);
     expect!(waiter.ask(&key("job"), &shared, ample()), Ok(AcquireResult::Granted { .. }));
     waiter.release("job", 2);
-    assert!(holder.see("job").is_free() && migration.remaining().is_empty());
+    assert!(holder.inspect("job").is_free() && migration.remaining().is_empty());
     assert!(!holder.history(&[key("a"), key("job")], 9, ample()).unwrap()[1].entries.is_empty());
 }
 

@@ -3,7 +3,7 @@ use rlock::claim::RenewResult;
 use rlock::store::StoreError;
 
 use super::{APP, only_tls, still_holds};
-use crate::support::{Steps as _, is_misconfigured};
+use crate::support::{StoreExt as _, is_misconfigured};
 
 #[test]
 fn each_operation_is_one_request_after_one_role_check() {
@@ -31,12 +31,12 @@ fn a_cancel_ends_the_wait_for_frozen_sentinels() {
     let place = Sentinel::start();
     place.sentinels().iter().for_each(Server::freeze);
     let (mut store, cancel) = open(&place.url());
-    let by = kit::ample();
+    let deadline = kit::ample();
     std::thread::scope(|scope| {
         scope.spawn(|| cancel.fire());
-        assert_eq!(store.look(&key("job"), by), Err(StoreError::Cancelled));
+        assert_eq!(store.look(&key("job"), deadline), Err(StoreError::Cancelled));
     });
-    assert!(!by.left().is_zero());
+    assert!(!deadline.left().is_zero());
 }
 
 #[test]

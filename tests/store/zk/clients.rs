@@ -15,22 +15,22 @@ const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/store/zk");
 const SECTION: &str = "mkdir inside && echo $RLOCK_TOKEN >> tokens && rmdir inside";
 
 struct OtherClient {
-    stage: Fixture,
+    fixture: Fixture,
     process: Killed,
     output: BufReader<ChildStdout>,
 }
 
 impl OtherClient {
     fn start(command: &mut Command) -> Self {
-        let stage = Fixture::new();
-        command.arg(format!("127.0.0.1:{}", stage.place.port)).current_dir(SOURCES);
+        let fixture = Fixture::new();
+        command.arg(format!("127.0.0.1:{}", fixture.place.port)).current_dir(SOURCES);
         let mut process = Killed(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
-        Self { stage, output: BufReader::new(process.0.stdout.take().unwrap()), process }
+        Self { fixture, output: BufReader::new(process.0.stdout.take().unwrap()), process }
     }
 
     /// Asks for the lock of this kind, on the key of the same name.
-    fn ask(&self, kind: &str) {
-        writeln!(self.process.0.stdin.as_ref().unwrap(), "{kind} {}/{kind}", self.stage.place.chroot).unwrap();
+    fn request(&self, kind: &str) {
+        writeln!(self.process.0.stdin.as_ref().unwrap(), "{kind} {}/{kind}", self.fixture.place.chroot).unwrap();
     }
 
     fn holds(&mut self) {
@@ -42,22 +42,22 @@ impl OtherClient {
     }
 
     fn excludes(&mut self, kind: &str, layout: &str, called: &str) {
-        let url = format!("--url={}?layout={layout}", self.stage.url());
-        self.ask(kind);
+        let url = format!("--url={}?layout={layout}", self.fixture.url());
+        self.request(kind);
         self.holds();
-        self.stage.run(kind, &[&url, "-n", "--", "true"]).done().says(75, &[called]);
-        self.stage.run(kind, &[&url, "-ns", "--", "true"]).done().code(if kind == "read" { 0 } else { 75 });
-        for words in [["inspect", kind, &url], ["list", kind, &url]] {
-            let shown = self.stage.rlock(words).done().code(0).stdout;
+        self.fixture.run(kind, &[&url, "-n", "--", "true"]).done().says(75, &[called]);
+        self.fixture.run(kind, &[&url, "-ns", "--", "true"]).done().code(if kind == "read" { 0 } else { 75 });
+        for args in [["inspect", kind, &url], ["list", kind, &url]] {
+            let shown = self.fixture.rlock(args).done().code(0).stdout;
             assert!(shown.contains(called), "{shown}");
         }
-        let shown = self.stage.rlock(["inspect", "-v", kind, &url]).done().code(0).stdout;
+        let shown = self.fixture.rlock(["inspect", "-v", kind, &url]).done().code(0).stdout;
         assert!(shown.contains(", session 0x"), "{shown}");
         self.release();
         let sections = std::env::var("RLOCK_SECTIONS").map_or(20, |count| count.parse().unwrap());
-        let starter = self.stage.starter();
+        let starter = self.fixture.starter();
         let mut theirs = 0;
-        self.stage.write("tokens", "");
+        self.fixture.write("tokens", "");
         thread::scope(|scope| {
             let ours = scope.spawn(|| {
                 for _ in 0..sections {
@@ -65,15 +65,15 @@ impl OtherClient {
                 }
             });
             while theirs < sections || !ours.is_finished() {
-                self.ask(kind);
+                self.request(kind);
                 self.holds();
-                let done = self.stage.through("sh", &["-c", SECTION]).done();
+                let done = self.fixture.through("sh", &["-c", SECTION]).done();
                 self.release();
                 done.code(0);
                 theirs += 1;
             }
         });
-        let tokens: Vec<u64> = self.stage.lines("tokens").iter().filter_map(|line| line.parse().ok()).collect();
+        let tokens: Vec<u64> = self.fixture.lines("tokens").iter().filter_map(|line| line.parse().ok()).collect();
         assert!(tokens.len() == sections && tokens.is_sorted_by(|a, b| a < b), "{kind}: {tokens:?}");
     }
 }
@@ -97,18 +97,18 @@ fn kazoo_and_rlock_exclude_each_other() {
     kazoo.excludes("write", "kazoo", "a kazoo lock");
     kazoo.excludes("read", "kazoo", "a kazoo read lock");
     // In another layout rlock still waits, but says that kazoo would not.
-    kazoo.ask("mutex");
+    kazoo.request("mutex");
     kazoo.holds();
-    let stage = &kazoo.stage;
-    assert!(stage.run("mutex", &["-w", "2", "--", "true"]).done().code(75).stderr.contains("add ?layout=kazoo"));
-    assert!(stage.rlock(["doctor", "-k", "mutex"]).done().code(1).stdout.contains("?layout=kazoo"));
-    stage.rlock(["force-release", "mutex", "--yes"]).done().says(1, &["--now"]);
-    stage.rlock(["force-release", "mutex", "--yes", "--now"]).done().code(0);
-    assert!(!stage.is_held("mutex"));
+    let fixture = &kazoo.fixture;
+    assert!(fixture.run("mutex", &["-w", "2", "--", "true"]).done().code(75).stderr.contains("add ?layout=kazoo"));
+    assert!(fixture.rlock(["doctor", "-k", "mutex"]).done().code(1).stdout.contains("?layout=kazoo"));
+    fixture.rlock(["force-release", "mutex", "--yes"]).done().says(1, &["--now"]);
+    fixture.rlock(["force-release", "mutex", "--yes", "--now"]).done().code(0);
+    assert!(!fixture.is_held("mutex"));
     kazoo.release();
-    let _holder = stage.holder("mutex", &["--url", &format!("{}?layout=kazoo", stage.url()), "--", "sleep", "60"]);
-    kazoo.ask("mutex");
-    assert_eq!(until("kazoo waits", || stage.look("mutex").foreign_queue.pop()), (1, "a kazoo lock".into()));
+    let _holder = fixture.holder("mutex", &["--url", &format!("{}?layout=kazoo", fixture.url()), "--", "sleep", "60"]);
+    kazoo.request("mutex");
+    assert_eq!(until("kazoo waits", || fixture.look("mutex").foreign_queue.pop()), (1, "a kazoo lock".into()));
 }
 
 #[test]

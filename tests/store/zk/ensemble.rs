@@ -7,7 +7,7 @@ use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
 use rlock::claim::{AcquireRequest, AcquireResult, RenewResult};
 use rlock::clock::BootInstant;
 
-use crate::support::{Steps as _, runs};
+use crate::support::{StoreExt as _, runs};
 
 struct Three {
     ensemble: ZkEnsemble,
@@ -47,21 +47,21 @@ fn a_lease_holds_if_the_follower_is_cut_off_around_a_renewal_or_a_grant() {
     let leader = three.settled();
     let follower = (leader + 1) % 3;
     let [mut holder, mut next] = [follower, leader].map(|member| open(&three.url_from(member, 1)).0);
-    let line = kit::Proxy::before(three.ensemble.ports()[follower]);
-    let mut heir = open(&three.ensemble.url_of(&[line.port()])).0;
+    let proxy = kit::Proxy::before(three.ensemble.ports()[follower]);
+    let mut successor = open(&three.ensemble.url_of(&[proxy.port()])).0;
     let mut removed = open(&three.url_from(follower, 1)).0;
     next.acquire("other", 3);
-    heir.enqueue("other", 4);
+    successor.enqueue("other", 4);
     removed.enqueue("other", 5);
     next.drop_claim(&key("other"), id(5), kit::TTL, ample()).unwrap();
     removed.wakes("other", 5);
     // A waiter proves its lease on each new connection.
-    line.cut();
-    heir.hears(&key("other"), id(4), ample()).unwrap_err();
-    heir.enqueue("other", 4);
+    proxy.cut();
+    successor.hears(&key("other"), id(4), ample()).unwrap_err();
+    successor.enqueue("other", 4);
     let proven = BootInstant::now();
     next.release("other", 3);
-    heir.wakes("other", 4);
+    successor.wakes("other", 4);
     holder.ask(&key("job"), &AcquireRequest { ttl_ms: 4000, ..ask(1, false) }, ample()).unwrap();
     next.enqueue("job", 2);
     holder.hears(&key("job"), id(1), after(1300)).unwrap();
@@ -70,29 +70,29 @@ fn a_lease_holds_if_the_follower_is_cut_off_around_a_renewal_or_a_grant() {
     three.ensemble.isolate(follower, true);
     // The follower still answers reads. They are enough for a grant, but extend nothing and prove no removal.
     let asked = BootInstant::now();
-    let grant = heir.ask(&key("other"), &ask(4, true), ample());
+    let grant = successor.ask(&key("other"), &ask(4, true), ample());
     let left = expect!(grant, Ok(AcquireResult::Granted { left_ms, .. }) => Duration::from_millis(left_ms));
     assert!(asked + left <= proven + kit::TTL, "{left:?}");
     removed.ask(&key("other"), &ask(5, true), after(200)).unwrap_err();
     next.wakes("job", 2);
     assert_eq!((sent + Duration::from_millis(left_ms)).left(), Duration::ZERO, "the key passed this much too early");
-    let checkup = kit::rlock(["doctor", "--url", &three.url()]).done().code(1).stdout;
-    assert!(["leader", "follower", "hung up"].iter().all(|part| checkup.contains(part)), "{checkup}");
+    let report = kit::rlock(["doctor", "--url", &three.url()]).done().code(1).stdout;
+    assert!(["leader", "follower", "hung up"].iter().all(|part| report.contains(part)), "{report}");
 }
 
 #[test]
 #[ignore = "long: three ZooKeeper servers, and five faults that outlast a lease"]
 fn long_a_holder_and_20_waiters_are_undisturbed_while_a_majority_lives() {
-    let mut stage = Fixture::<Three>::new();
+    let mut fixture = Fixture::<Three>::new();
     for fault in ["follower killed", "leader killed", "leader frozen", "leader cut off", "all restarted"] {
-        let victim = (stage.place.settled() + usize::from(fault == "follower killed")) % 3;
+        let victim = (fixture.place.settled() + usize::from(fault == "follower killed")) % 3;
         let ttl = if fault == "all restarted" { 40 } else { 15 };
-        let options = [format!("--url={}", stage.place.url_from(victim, 3)), format!("--ttl={ttl}")];
+        let options = [format!("--url={}", fixture.place.url_from(victim, 3)), format!("--ttl={ttl}")];
         let section =
             |seconds| format!("mkdir inside && echo $RLOCK_TOKEN >> tokens && sleep {seconds} && rmdir inside");
-        let mut runs = vec![stage.holder("job", &[&options[0], &options[1], "-c", &section(ttl + 3)])];
-        runs.extend((1..=20).map(|place| stage.waiter("job", place, &[&options[0], &options[1], "-c", &section(0)])));
-        let ensemble = &mut stage.place.ensemble;
+        let mut runs = vec![fixture.holder("job", &[&options[0], &options[1], "-c", &section(ttl + 3)])];
+        runs.extend((1..=20).map(|place| fixture.waiter("job", place, &[&options[0], &options[1], "-c", &section(0)])));
+        let ensemble = &mut fixture.place.ensemble;
         match fault {
             "leader frozen" => kit::send(&ensemble.pid(victim).to_string(), SIGSTOP),
             "leader cut off" => ensemble.isolate(victim, true),
@@ -108,32 +108,32 @@ fn long_a_holder_and_20_waiters_are_undisturbed_while_a_majority_lives() {
             _ => ensemble.restart(victim),
         }
     }
-    let tokens: Vec<u64> = stage.lines("tokens").iter().map(|line| line.parse().unwrap()).collect();
+    let tokens: Vec<u64> = fixture.lines("tokens").iter().map(|proxy| proxy.parse().unwrap()).collect();
     assert!(tokens.len() == 5 * 21 && tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn without_a_majority_the_command_ends_in_time_or_pauses_until_it_is_back() {
-    let mut stage = Fixture::<Three>::new();
-    let leader = stage.place.settled();
-    let [alone, others] = [(leader, 1), (leader + 1, 2)].map(|(first, count)| stage.place.url_from(first, count));
-    let holder = stage.holder("job", &["--url", &alone, "--ttl=9", "-c", kit::OBEYS]);
+    let mut fixture = Fixture::<Three>::new();
+    let leader = fixture.place.settled();
+    let [alone, others] = [(leader, 1), (leader + 1, 2)].map(|(first, count)| fixture.place.url_from(first, count));
+    let holder = fixture.holder("job", &["--url", &alone, "--ttl=9", "-c", kit::OBEYS]);
     // The keeper leaves a zombie until after the release, so `kill -0` would not do.
-    let is_dead = format!("! test -e /proc/{}/cwd", stage.written("pid"));
-    let next = stage.waiter("job", 1, &["--url", &others, "-c", &is_dead]);
-    stage.place.ensemble.isolate(leader, true);
+    let is_dead = format!("! test -e /proc/{}/cwd", fixture.written("pid"));
+    let next = fixture.waiter("job", 1, &["--url", &others, "-c", &is_dead]);
+    fixture.place.ensemble.isolate(leader, true);
     holder.done().code(79);
     next.done().code(0);
-    stage.fifo("go");
-    let mut pausing = stage.holder("job", &["--ttl=12", "--on-lost=pause", "-c", "echo $$ > paused; read x < go"]);
-    let pid = stage.written("paused");
-    stage.place.ensemble.isolate((leader + 1) % 3, true);
+    fixture.fifo("go");
+    let mut pausing = fixture.holder("job", &["--ttl=12", "--on-lost=pause", "-c", "echo $$ > paused; read x < go"]);
+    let pid = fixture.written("paused");
+    fixture.place.ensemble.isolate((leader + 1) % 3, true);
     until("the command is paused", || matches!(kit::state(&pid), Some('T' | 't')) || pausing.is_over());
     assert!(!pausing.is_over(), "{:?}", pausing.done());
-    (0..3).for_each(|member| stage.place.ensemble.isolate(member, false));
+    (0..3).for_each(|member| fixture.place.ensemble.isolate(member, false));
     until("the command runs again", || kit::state(&pid) == Some('S'));
-    stage.go();
+    fixture.go();
     pausing.done().code(0);
 }
 
@@ -146,23 +146,23 @@ fn a_deposed_leader_that_thaws_ends_no_claim() {
         let job = &format!("job{round}");
         let ports = three.ensemble.ports();
         let pid = three.ensemble.pid(leader).to_string();
-        let line = kit::Proxy::before(ports[(leader + 1) % 3]);
-        let [mut holder, mut waiter] = runs(&three.ensemble.url_of(&[line.port(), ports[leader]]));
+        let proxy = kit::Proxy::before(ports[(leader + 1) % 3]);
+        let [mut holder, mut waiter] = runs(&three.ensemble.url_of(&[proxy.port(), ports[leader]]));
         // The old leader knows the waiter's session but not its node, and nothing of the holder.
         waiter.acquire(&format!("early{round}"), 9);
         kit::send(&pid, SIGSTOP);
         for (store, claim) in [(&mut holder, 1), (&mut waiter, 2)] {
             until("a new leader answers", || store.ask(&key(job), &ask(claim, true), after(1000)).is_ok());
         }
-        line.set(kit::Way::Held, kit::Way::Open);
+        proxy.set(kit::Way::Held, kit::Way::Open);
         // Only one fails over to the old leader, which answers no read while the other's write is pending.
         [&mut holder, &mut waiter][round % 2].look(&key(job), after(50)).unwrap_err();
-        line.set(kit::Way::Open, kit::Way::Open);
+        proxy.set(kit::Way::Open, kit::Way::Open);
         std::thread::scope(|scope| {
             let renewal = scope.spawn(|| until("an answer", || holder.try_renew(job, 1).ok()));
-            let answer = scope.spawn(|| until("an answer", || waiter.ask(&key(job), &ask(2, true), ample()).ok()));
+            let result = scope.spawn(|| until("an answer", || waiter.ask(&key(job), &ask(2, true), ample()).ok()));
             kit::send(&pid, SIGCONT);
-            let both = (renewal.join().unwrap(), answer.join().unwrap());
+            let both = (renewal.join().unwrap(), result.join().unwrap());
             expect!(both, (RenewResult::Renewed { .. }, AcquireResult::Waiting { position: 1, .. }));
         });
     }
