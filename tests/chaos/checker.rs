@@ -263,7 +263,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// With `--on-lost pause` only the store's word loses a lease, unless the command cannot be paused (it nests a run,
+    /// With `--on-lost pause` only the store's refusal loses a lease, unless the command cannot be paused (it nests a run,
     /// or the machine stalls) or gets TERM.
     fn outage_alone_kills_no_pausing_run(&mut self, run: &EndedRun) {
         let stderr = &run.done.stderr;

@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 use crate::plan::{HOSTS, ServerFault};
 
 pub(crate) struct Cluster {
-    cluster: Box<dyn Ensemble>,
+    members: Box<dyn Ensemble>,
     /// By host. Each host lists another member first.
     pub(crate) proxies: Vec<Vec<Proxy>>,
     /// The member that the current fault has hit.
@@ -23,37 +23,37 @@ impl Cluster {
         let cluster = kit::ensemble(scheme, &dir);
         let proxies =
             (0..HOSTS).map(|host| cluster.ports().into_iter().cycle().skip(host).take(3).map(Proxy::before).collect());
-        Self { proxies: proxies.collect(), cluster, victim: 0 }
+        Self { proxies: proxies.collect(), members: cluster, victim: 0 }
     }
 
     /// The URL for a host, or for an observer, which bypasses the proxies.
     pub(crate) fn url(&self, host: Option<usize>) -> String {
         let proxies = host.map(|host| self.proxies[host].iter().map(Proxy::port).collect());
-        self.cluster.url_of(&proxies.unwrap_or_else(|| self.cluster.ports()))
+        self.members.url_of(&proxies.unwrap_or_else(|| self.members.ports()))
     }
 
     pub(crate) fn begin(&mut self, how: ServerFault) {
         self.victim = (self.leader() + usize::from(how == ServerFault::FollowerKilled)) % 3;
         match how {
-            ServerFault::Freeze => send(&self.cluster.pid(self.victim).to_string(), Signal::SIGSTOP),
-            ServerFault::Restart => (0..3).for_each(|member| self.cluster.kill(member)),
-            ServerFault::LeaderCutOff => self.cluster.isolate(self.victim, true),
-            _ => self.cluster.kill(self.victim),
+            ServerFault::Freeze => send(&self.members.pid(self.victim).to_string(), Signal::SIGSTOP),
+            ServerFault::Restart => (0..3).for_each(|member| self.members.kill(member)),
+            ServerFault::LeaderCutOff => self.members.isolate(self.victim, true),
+            _ => self.members.kill(self.victim),
         }
     }
 
     /// The fault lasts until there is a leader again.
     pub(crate) fn end(&mut self, how: ServerFault) {
         match how {
-            ServerFault::Freeze => send(&self.cluster.pid(self.victim).to_string(), Signal::SIGCONT),
-            ServerFault::Restart => (0..3).for_each(|member| self.cluster.restart(member)),
-            ServerFault::LeaderCutOff => self.cluster.isolate(self.victim, false),
-            _ => self.cluster.restart(self.victim),
+            ServerFault::Freeze => send(&self.members.pid(self.victim).to_string(), Signal::SIGCONT),
+            ServerFault::Restart => (0..3).for_each(|member| self.members.restart(member)),
+            ServerFault::LeaderCutOff => self.members.isolate(self.victim, false),
+            _ => self.members.restart(self.victim),
         }
         self.leader();
     }
 
     fn leader(&self) -> usize {
-        until("the cluster has a leader", || self.cluster.leader())
+        until("the cluster has a leader", || self.members.leader())
     }
 }

@@ -15,7 +15,7 @@ use crate::plan::{Backend, Fault, FaultKind, GRACE, HOSTS, NetworkFault, Plan, S
 use crate::traffic::Traffic;
 
 /// Panics unless [`on_host`] works here: only root may mount, and not in every container.
-pub(crate) fn require_mounts() {
+fn require_mounts() {
     let dir = tempfile::tempdir().unwrap();
     let done = on_host(rlock(["--version"]), dir.path(), 0).done();
     assert!(done.status.success(), "this test needs root, where mounts are allowed: {done:?}");
@@ -58,6 +58,9 @@ pub(crate) struct Disk {
 
 impl TestStore {
     pub(crate) fn start(plan: &Plan, dir: &Path, traffic: &Traffic) -> Self {
+        if plan.may_mount {
+            require_mounts();
+        }
         match plan.backend {
             Backend::Directory => return Self::Directory(Disk::new(dir, plan.may_mount)),
             Backend::Ensemble(scheme) => return Self::Ensemble(Cluster::start(scheme, dir)),
@@ -104,7 +107,7 @@ impl TestStore {
     pub(crate) fn begin(&mut self, fault: &Fault) {
         match (self, fault.what) {
             (store, FaultKind::Network { host, how }) => {
-                store.proxies(host).iter().for_each(|proxy| disturb(proxy, how))
+                store.proxies(host).iter().for_each(|proxy| disturb(proxy, how));
             }
             (Self::Ensemble(ensemble), FaultKind::Server(how)) => ensemble.begin(how),
             (Self::Server(redis_server), FaultKind::Server(how)) => redis_server.begin(how, fault.lasts),

@@ -21,7 +21,7 @@ use serde_json::Value;
 use crate::command::{CALM, HISTORY, OnTerm, WORLD_DIR};
 use crate::plan::{Backend, Fault, FaultKind, HOSTS, Jobs, KEYS, NetworkFault, Plan, RunPlan, Sig, Target};
 use crate::stalls::{self, SLOW};
-use crate::store::{TestStore, on_host, require_mounts};
+use crate::store::{TestStore, on_host};
 use crate::traffic::{Exchange, Traffic};
 
 /// Runs at a time.
@@ -108,7 +108,7 @@ pub(crate) struct Applied {
     pub(crate) to: BootInstant,
 }
 
-/// An observer's inspection at a key.
+/// An observer's inspection of a key.
 #[derive(Debug)]
 pub(crate) struct Sample {
     pub(crate) key: usize,
@@ -168,9 +168,6 @@ pub(crate) fn play(plan: Plan) -> Recording {
 
 /// Lets `script` start the runs and inject the faults.
 pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording {
-    if plan.may_mount {
-        require_mounts();
-    }
     stalls::watch();
     let dir = tempfile::Builder::new().prefix("rlock-world-").tempdir().unwrap();
     let traffic = Traffic::default();

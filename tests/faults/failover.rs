@@ -114,19 +114,26 @@ fn crowd<P: Place>(fixture: &Fixture<P>, options: &[&str]) -> Vec<Running> {
     (0..=WAITERS).map(start).collect()
 }
 
-/// Ends the holder's command; all must succeed, one at a time, in order and with growing tokens.
-fn is_served_in_order<P: Place>(fixture: &Fixture<P>, mut runs: Vec<Running>) {
+/// Ends the holder's command; all must succeed, one at a time, in order and with growing tokens. Up to `most_refused`
+/// may give up instead because a replica acknowledged their grant too late.
+fn is_served_in_order<P: Place>(fixture: &Fixture<P>, mut runs: Vec<Running>, most_refused: usize) {
     assert!(!runs[0].is_over(), "{:?}", runs.remove(0).done());
     assert_eq!(fixture.lines("served").len(), 1);
     fixture.go();
-    for run in runs {
-        run.done().code(0);
+    let mut served = Vec::new();
+    for (at, done) in runs.into_iter().map(Running::done).enumerate() {
+        if done.stderr.contains("acknowledged the lock in time") && at - served.len() < most_refused {
+            done.code(69);
+        } else {
+            done.code(0);
+            served.push(at);
+        }
     }
     let pair = |line: &String| {
         line.split_once(' ').map(|(at, token)| (at.parse::<usize>().unwrap(), token.parse::<u64>().unwrap()))
     };
     let (order, tokens): (Vec<_>, Vec<_>) = fixture.lines("served").iter().filter_map(pair).unzip();
-    assert_eq!((order, fixture.lines("overlaps")), ((0..=WAITERS).collect(), vec![]));
+    assert_eq!((order, fixture.lines("overlaps")), (served, vec![]));
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
 
@@ -137,12 +144,12 @@ fn renews_on(master: &Server) {
     until("the lease is renewed there", || value().is_some_and(|now| now != inherited));
 }
 
-fn a_replicated_lock_survives<P: Replicated>(fault: Fault, replicas: &str) {
+fn a_replicated_lock_survives<P: Replicated>(fault: Fault, replicas: &str, most_refused: usize) {
     let mut fixture = P::fixture();
     let runs = crowd(&fixture, &["--ttl", "24s", "--kill-after", "1s", "--wait-replicas", replicas]);
     fixture.place.nodes()[0].await_replicas(2);
     renews_on(fixture.place.inject(fault));
-    is_served_in_order(&fixture, runs);
+    is_served_in_order(&fixture, runs, most_refused);
 }
 
 /// The price of asynchronous replication, as rlock-redis(7) describes it.
@@ -208,28 +215,31 @@ fn both(sentinel: impl FnOnce() + Send, cluster: impl FnOnce()) {
     });
 }
 
-fn survives(fault: Fault, replicas: &str) {
+/// Each stall of a replica turns away the waiter whose grant it delays.
+const STALLS: usize = 3;
+
+fn survives(fault: Fault, replicas: &str, most_refused: usize) {
     both(
-        || a_replicated_lock_survives::<Sentinel>(fault, replicas),
-        || a_replicated_lock_survives::<Cluster>(fault, replicas),
+        || a_replicated_lock_survives::<Sentinel>(fault, replicas, most_refused),
+        || a_replicated_lock_survives::<Cluster>(fault, replicas, most_refused),
     );
 }
 
 #[test]
 #[ignore = "slow: takes 10 s"]
 fn a_planned_failover_keeps_the_holder_and_the_queue() {
-    survives(Fault::Planned, "1");
+    survives(Fault::Planned, "1", STALLS);
 }
 
 #[test]
 fn a_killed_master_leaves_the_holder_and_the_queue() {
-    survives(Fault::Killed, "1");
+    survives(Fault::Killed, "1", STALLS);
 }
 
 #[test]
 #[ignore = "slow: takes 10 s"]
 fn a_partitioned_master_is_abandoned_with_the_queue_intact() {
-    survives(Fault::Partitioned, "1");
+    survives(Fault::Partitioned, "1", STALLS);
 }
 
 #[test]
@@ -240,10 +250,10 @@ fn without_wait_replicas_a_failover_can_grant_a_lock_twice() {
 
 #[test]
 #[ignore = "long: takes minutes"]
-fn long_a_replicated_lock_survives_every_other_failover() {
-    survives(Fault::Frozen, "1");
+fn long_a_replicated_lock_survives_every_failover() {
     for fault in [Fault::Planned, Fault::Killed, Fault::Frozen, Fault::Partitioned] {
-        survives(fault, "0");
+        survives(fault, "0", 0);
+        survives(fault, "1", 0);
     }
 }
 
@@ -277,7 +287,7 @@ fn resharding_keeps_the_holder_and_the_queue() {
     // The last migration stays open, so the key passes by ASK.
     let migration = fixture.place.migrate("job", 2, 0);
     migration.remaining().iter().for_each(|name| migration.carry(name));
-    is_served_in_order(&fixture, runs);
+    is_served_in_order(&fixture, runs, 0);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 use serde_json::Value;
 
-use crate::{Fixture, in_parallel};
+use crate::{Fixture, assert_gave_up, in_parallel};
 
 /// The holder's id and the queue: everything that a late request could change.
 fn state(fixture: &Fixture) -> (Option<Value>, Vec<String>) {
@@ -58,7 +58,7 @@ fn an_acquire_that_arrives_after_its_run_gave_up_admits_and_removes_nobody() {
                 until("it has asked", || proxy.made() > 0);
                 proxy.refuse();
             }
-            run.done().says(69, &["tried for"]);
+            assert_gave_up(run.done(), &["tried for"]);
             deliver(&fixture, &proxy);
             println!("{wait:?}, refuses: {refuses}, held: {held}");
             returns_to(&fixture, &before);

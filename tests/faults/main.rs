@@ -36,3 +36,14 @@ fn await_renewal(fixture: &Fixture) {
     let before = fixture.value("job");
     kit::until("the lease is renewed", || fixture.value("job") != before);
 }
+
+/// Asserts that a run gave up on its store for this reason. One that has tried for 2 s prints a warning first.
+#[track_caller]
+fn assert_gave_up(mut done: kit::Done, parts: &[&str]) {
+    if let [warning, last] = done.stderr.lines().collect::<Vec<_>>()[..]
+        && warning.contains("; tried for ")
+    {
+        done.stderr = format!("{last}\n");
+    }
+    done.says(69, parts);
+}

@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 use serde_json::Value;
 
-use crate::{Fixture, await_renewal, in_parallel};
+use crate::{Fixture, assert_gave_up, await_renewal, in_parallel};
 
 /// The next holder's command: logs any process of the old tree that is still alive.
 const NEXT: &str = "for name in first child session; do \
@@ -189,7 +189,8 @@ fn gives_up_on_a_server_that_drips(limit: Duration) {
         {
             let began = BootInstant::now();
             let args = [&args[..3], &["--store-timeout", "1s"], &args[3..]].concat();
-            fixture.rlock(args).env("RLOCK_URL", proxy.url()).done().says(69, &["did not answer in time", "tried for"]);
+            let done = fixture.rlock(args).env("RLOCK_URL", proxy.url()).done();
+            assert_gave_up(done, &["did not answer in time", "tried for"]);
             let took = BootInstant::now().since(began);
             assert!(took < limit, "{way:?}: it took {took:?}");
         }

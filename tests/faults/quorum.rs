@@ -120,7 +120,7 @@ fn losing_three_of_five_ends_the_command_before_its_lease() {
 fn long_losing_three_of_five_kills_a_stubborn_tree_before_its_lease() {
     let args = ["--ttl", "3s", "-c", &stubborn_tree()];
     in_parallel(FAULTS, |fault| {
-        Outage::begin(3, fault, &args, "first").ends_the_command(&["first", "child", "session"])
+        Outage::begin(3, fault, &args, "first").ends_the_command(&["first", "child", "session"]);
     });
 }
 
@@ -151,12 +151,18 @@ fn ten_contenders_all_get_their_turn() {
 fn of_several_that_do_not_wait_exactly_one_wins() {
     let fixture = Fixture::<Quorum<3>>::new();
     fixture.place.servers()[0].freeze();
-    for name in ["a", "b", "c", "d"] {
-        let runs = [(); 6].map(|()| fixture.rlock(["acquire", "-n", "-k", name]).start());
+    let mut names = (0..).map(|at| format!("key{at}"));
+    let mut in_a_row = 0;
+    // A stall can make all of them lose, but never two of them win.
+    until("four keys in a row have a winner", || {
+        let name = names.next().unwrap();
+        let runs = [(); 6].map(|()| fixture.rlock(["acquire", "-n", "-k", &name]).start());
         let mut codes = runs.map(|run| run.done().status.code().unwrap());
         codes.sort_unstable();
-        assert_eq!(codes, [0, 75, 75, 75, 75, 75]);
-    }
+        assert!(matches!(codes, [0 | 75, 75, 75, 75, 75, 75]), "{codes:?}");
+        in_a_row = if codes[0] == 0 { in_a_row + 1 } else { 0 };
+        in_a_row == 4
+    });
 }
 
 #[test]
@@ -180,7 +186,12 @@ fn a_distant_server_outvotes_a_leftover() {
     let slow = Way::Slow(Duration::from_millis(40));
     redis(&fixture.place.servers()[0], &["SET", "job", "leftover"]);
     proxies[2].set(slow, slow);
-    fixture.run("job", &["-qn", "true"]).env("RLOCK_URL", url).done().is(0, "");
+    // A stall makes the distant vote late, and the key then counts as held. One quick try is enough.
+    let done = until("the distant vote counts", || {
+        let done = fixture.run("job", &["-qn", "true"]).env("RLOCK_URL", &url).done();
+        (done.status.code() != Some(75)).then_some(done)
+    });
+    done.is(0, "");
 }
 
 /// Waits until this server has seen `count` more renewals.

@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 use serde_json::Value;
 
-use crate::{Fixture, await_renewal};
+use crate::{Fixture, assert_gave_up, await_renewal};
 
 /// Injects a fault while one run holds for 5 s and another waits; neither may notice.
 fn is_not_noticed(mut fixture: Fixture, what: &str, meanwhile: impl FnOnce(&mut Fixture)) {
@@ -123,7 +123,8 @@ fn a_demoted_server_ends_the_run(slack: Duration) {
     fixture.redis::<()>(&["REPLICAOF", "127.0.0.1", &kit::free_port().to_string()]);
     holder.done().after_a_warning().tells(79, &["`job`", "READONLY"]);
     assert!(BootInstant::now().since(demoted) < lease + slack);
-    fixture.run("job", &["-n", "--store-timeout", "2s", "--", "true"]).done().says(69, &["READONLY", "server"]);
+    let refused = fixture.run("job", &["-n", "--store-timeout", "1s", "--", "true"]).done();
+    assert_gave_up(refused, &["READONLY", "server"]);
 }
 
 #[test]

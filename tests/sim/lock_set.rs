@@ -25,7 +25,7 @@ const STORES: usize = KEYS * (1 + HOSTS);
 /// The limits that a world's runs pick from; 0 is shared.
 const MIXTURES: [&[u32]; 5] = [&[1], &[1, 1, 2, 3, 0, 0], &[2, 3], &[1, 0, 0], &[1, 2]];
 const STORE_TIMEOUT: Duration = Duration::from_secs(20);
-const SETS: usize = 40;
+const RUNS: usize = 40;
 /// How long a set may outlive a lost member, in milliseconds; a release takes up to 3 s.
 const SOON: u64 = 4000;
 /// More turns than this mean a livelock: at 15 ms each, enough for 100 commands of 9 s in a row.
@@ -64,7 +64,7 @@ enum Bug {
 type Counts = BTreeMap<&'static str, u64>;
 
 /// One run.
-struct Set {
+struct Run {
     /// Each member's store and claimant; the first `first_level` are local.
     members: Vec<(usize, Claimant)>,
     first_level: usize,
@@ -76,7 +76,7 @@ struct Set {
     granted_ttl: Duration,
     tokens: Vec<u64>,
     lock_set: LockSet,
-    /// Set by the grant.
+    /// Run by the grant.
     deadline: Option<BootInstant>,
     work_until: BootInstant,
     /// Each member's own deadline; only the bugs use these.
@@ -88,7 +88,7 @@ struct Set {
     is_over: bool,
 }
 
-impl Set {
+impl Run {
     fn acts(&self, now: BootInstant) -> bool {
         !self.is_over && !self.is_released && self.deadline.is_some_and(|deadline| now < deadline.min(self.work_until))
     }
@@ -110,7 +110,7 @@ struct World {
     now_ms: u64,
     frozen_until: [u64; STORES],
     states: Vec<State>,
-    sets: Vec<Set>,
+    runs: Vec<Run>,
     bug: Option<Bug>,
     limits: &'static [u32],
     /// The token of the last exclusive command on each key.
@@ -139,12 +139,12 @@ fn play(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
         now_ms: 0,
         frozen_until: [0; STORES],
         states,
-        sets: Vec::new(),
+        runs: Vec::new(),
         bug,
         started: Counts::new(),
     };
     for _ in 0..MAX_TURNS {
-        if world.sets.len() >= SETS && world.sets.iter().all(|set| set.is_over) {
+        if world.runs.len() >= RUNS && world.runs.iter().all(|run| run.is_over) {
             // If messages are lost, a claim that could not be released expires with its lease.
             let left = world.states.iter().find(|state| !state.holders.is_empty() || !state.queue.is_empty());
             return match left {
@@ -164,23 +164,23 @@ impl World {
             let store = self.random.index(among);
             self.frozen_until[store] = self.now_ms + self.random.below(9000);
         }
-        if self.sets.len() < SETS && self.random.one_in(20) {
+        if self.runs.len() < RUNS && self.random.one_in(20) {
             self.add(None);
         }
-        let first = self.random.index(self.sets.len().max(1));
-        for turn in 0..self.sets.len() {
-            let one = (first + turn) % self.sets.len();
-            if self.sets[one].is_over {
+        let first = self.random.index(self.runs.len().max(1));
+        for turn in 0..self.runs.len() {
+            let one = (first + turn) % self.runs.len();
+            if self.runs[one].is_over {
                 continue;
             }
             self.act(one)?;
-            if self.sets[one].outer.is_none() && self.sets[one].acts(at(self.now_ms)) && self.random.one_in(1000) {
+            if self.runs[one].outer.is_none() && self.runs[one].acts(at(self.now_ms)) && self.random.one_in(1000) {
                 self.add(Some(one));
             }
-            self.sets[one].is_over |= self.has_faults && self.random.one_in(3000);
+            self.runs[one].is_over |= self.has_faults && self.random.one_in(3000);
             if self.has_faults && self.random.one_in(3000) {
-                let member = self.random.index(self.sets[one].members.len());
-                let (store, claimant) = &self.sets[one].members[member];
+                let member = self.random.index(self.runs[one].members.len());
+                let (store, claimant) = &self.runs[one].members[member];
                 self.states[*store].at((1_000_000 + self.now_ms) * 1000).condemn(claimant.id(), 5000);
             }
         }
@@ -191,7 +191,7 @@ impl World {
 
     /// A run's keys. A nested run takes no new key out of order, which could deadlock.
     fn keys(&mut self, outer: Option<usize>) -> Vec<usize> {
-        let held = |key: &usize| outer.is_some_and(|outer| self.sets[outer].claim(*key).is_some());
+        let held = |key: &usize| outer.is_some_and(|outer| self.runs[outer].claim(*key).is_some());
         let allowed: Vec<_> = (0..KEYS).filter(|key| held(key) || Some(*key) > (0..KEYS).rfind(held)).collect();
         let keys: BTreeSet<_> = (0..=self.random.index(3)).map(|_| self.random.pick(&allowed)).collect();
         let mut keys = Vec::from_iter(keys);
@@ -207,7 +207,7 @@ impl World {
         let is_local_first = self.random.one_in(3);
         let host = self.random.index(HOSTS);
         let is_queued =
-            |key: &&usize| is_local_first && outer.is_none_or(|outer| self.sets[outer].claim(**key).is_none());
+            |key: &&usize| is_local_first && outer.is_none_or(|outer| self.runs[outer].claim(**key).is_none());
         let mut stores: Vec<_> = keys.iter().filter(is_queued).map(|key| KEYS * (1 + host) + key).collect();
         let first_level = stores.len();
         stores.extend(keys);
@@ -215,21 +215,21 @@ impl World {
         let is_sorted = !matches!(self.bug, Some(Bug::Unsorted | Bug::LevelByLevel));
         let lock_set = LockSet::of(stores.len(), STORE_TIMEOUT).with_first_level(released_last);
         let lock_set = lock_set.sorted_by(|at| is_sorted.then_some(stores[at] % KEYS));
-        let limit = outer.map_or(self.random.pick(self.limits), |outer| self.sets[outer].limit);
+        let limit = outer.map_or(self.random.pick(self.limits), |outer| self.runs[outer].limit);
         let ttl = Duration::from_secs(self.random.pick(if outer.is_some() { &[2, 5, 30] } else { &[3, 5, 5] }));
         let wait = self.random.pick(&[None, None, Some(Duration::from_secs(2)), Some(Duration::ZERO)]);
         let member = |(place, store): (usize, usize)| {
-            let id = ClaimId::from_bits((self.sets.len() * 10 + place) as u128);
+            let id = ClaimId::from_bits((self.runs.len() * 10 + place) as u128);
             let limit = Limit::of(if place > 0 && self.bug == Some(Bug::LimitOfFirstOnly) { 0 } else { limit });
             let record = String::new();
             let queues = wait != Some(Duration::ZERO);
             let request = AcquireRequest { id, limit, ttl_ms: ms(ttl), process: true, wait: queues, record };
             let config = ClaimConfig { ask: request, wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
             let begin = if place == lock_set.first() { Claimant::new } else { Claimant::ahead };
-            (store, begin(config, now).adopting(outer.and_then(|outer| self.sets[outer].adoption(store))))
+            (store, begin(config, now).adopting(outer.and_then(|outer| self.runs[outer].adoption(store))))
         };
         let members: Vec<_> = stores.into_iter().enumerate().map(member).collect();
-        self.sets.push(Set {
+        self.runs.push(Run {
             lock_set,
             first_level,
             limit,
@@ -251,20 +251,20 @@ impl World {
     /// Releases once the command and the nested runs have ended. A lost lease ends them all.
     fn release_if_due(&mut self, one: usize) -> Result<(), String> {
         let now = at(self.now_ms);
-        let set = &self.sets[one];
-        let Some(deadline) = set.deadline else { return Ok(()) };
-        if set.is_released || set.acts(now) {
+        let run = &self.runs[one];
+        let Some(deadline) = run.deadline else { return Ok(()) };
+        if run.is_released || run.acts(now) {
             return Ok(());
         }
-        let is_lost = set.is_lost || now >= deadline;
-        let mut nested = self.sets.iter_mut().filter(|set| set.outer == Some(one) && !set.is_over);
+        let is_lost = run.is_lost || now >= deadline;
+        let mut nested = self.runs.iter_mut().filter(|run| run.outer == Some(one) && !run.is_over);
         if is_lost {
-            nested.for_each(|set| set.is_over = true);
+            nested.for_each(|run| run.is_over = true);
         } else if nested.next().is_some() && self.bug != Some(Bug::NoLingering) {
             return Ok(());
         }
-        self.sets[one].is_released = true;
-        let actions = self.sets[one].lock_set.order(ClaimCommand::release(deadline, now, None));
+        self.runs[one].is_released = true;
+        let actions = self.runs[one].lock_set.order(ClaimCommand::release(deadline, now, None));
         self.carry_out(one, actions)
     }
 
@@ -272,7 +272,7 @@ impl World {
     fn act(&mut self, one: usize) -> Result<(), String> {
         let now = at(self.now_ms);
         self.release_if_due(one)?;
-        for member in 0..self.sets[one].members.len() {
+        for member in 0..self.runs[one].members.len() {
             let connection = ConnectionState {
                 round_trip: Some(Duration::from_millis(1)),
                 is_up: true,
@@ -280,12 +280,12 @@ impl World {
                 ..ConnectionState::default()
             };
             let is_called = self.random.one_in(4);
-            let (_, claimant) = &mut self.sets[one].members[member];
+            let (_, claimant) = &mut self.runs[one].members[member];
             match claimant.next(now, &connection) {
                 ClaimAction::Send(request, _) => {
-                    let reply = self.respond(self.sets[one].members[member].0, request);
+                    let reply = self.respond(self.runs[one].members[member].0, request);
                     let took = if reply.is_err() { Duration::from_millis(300) } else { Duration::ZERO };
-                    let (_, claimant) = &mut self.sets[one].members[member];
+                    let (_, claimant) = &mut self.runs[one].members[member];
                     claimant.heard((now, now + took), &connection, timing::rest, reply);
                 }
                 ClaimAction::Listen(until) if is_called => claimant.listened(now, until, Ok(true)),
@@ -313,28 +313,28 @@ impl World {
 
     fn handle_result(&mut self, one: usize, member: usize) -> Result<(), String> {
         let now = at(self.now_ms);
-        for event in self.sets[one].members[member].1.news() {
-            let set = &mut self.sets[one];
+        for event in self.runs[one].members[member].1.news() {
+            let run = &mut self.runs[one];
             if let ClaimEvent::Granted { sent, left, .. } | ClaimEvent::Renewed { sent, left, .. } = event {
-                set.deadlines[member] = deadline(sent, left, set.ttl);
+                run.deadlines[member] = deadline(sent, left, run.ttl);
             }
-            let is_loss = matches!(event, ClaimEvent::Lost(..)) && set.deadline.is_none();
+            let is_loss = matches!(event, ClaimEvent::Lost(..)) && run.deadline.is_none();
             if is_loss {
-                set.lost_at.get_or_insert(self.now_ms);
+                run.lost_at.get_or_insert(self.now_ms);
             }
             if self.bug == Some(Bug::StartsWithOne)
                 && matches!(event, ClaimEvent::Granted { .. })
-                && set.deadline.is_none()
+                && run.deadline.is_none()
             {
-                set.deadline = Some(set.deadlines[member]);
-                set.work_until = now + set.ttl;
+                run.deadline = Some(run.deadlines[member]);
+                run.work_until = now + run.ttl;
             }
             let is_end = matches!(event, ClaimEvent::NotObtained(_));
             if is_loss && self.bug == Some(Bug::LossIgnored) {
                 continue;
             }
             let told = if self.bug == Some(Bug::StaleStart) { at(0) } else { now };
-            let mut actions = set.lock_set.heard(member, event, told);
+            let mut actions = run.lock_set.heard(member, event, told);
             if is_end && self.bug == Some(Bug::OthersKept) {
                 actions.retain(|action| !matches!(action, LockSetAction::Order(..)));
             }
@@ -346,10 +346,10 @@ impl World {
     fn carry_out(&mut self, one: usize, actions: Vec<LockSetAction>) -> Result<(), String> {
         let now = at(self.now_ms);
         for action in actions {
-            let set = &mut self.sets[one];
+            let run = &mut self.runs[one];
             match action {
                 LockSetAction::Order(member, command) => {
-                    set.members[member].1.interrupted(Some(command), now);
+                    run.members[member].1.interrupted(Some(command), now);
                     self.handle_result(one, member)?;
                 }
                 LockSetAction::Tell(_, ClaimEvent::Granted { sent, left, ttl, .. }) => {
@@ -357,26 +357,26 @@ impl World {
                     if ends.since(now) < ttl / 2 {
                         return Err(format!("{one} starts with {:?} of {ttl:?} left", ends.since(now)));
                     }
-                    set.deadline = Some(ends);
-                    set.granted_ttl = ttl;
-                    set.tokens = set.lock_set.numbers();
-                    set.work_until = now + Duration::from_millis(1 + self.random.below(9000));
+                    run.deadline = Some(ends);
+                    run.granted_ttl = ttl;
+                    run.tokens = run.lock_set.numbers();
+                    run.work_until = now + Duration::from_millis(1 + self.random.below(9000));
                     self.check_start(one)?;
                 }
                 LockSetAction::Tell(_, ClaimEvent::Renewed { sent, left, .. }) => {
                     let ends = match self.bug {
-                        Some(Bug::LastDeadline) => set.deadlines.iter().copied().fold(now, BootInstant::max),
-                        Some(Bug::OwnTtl) => deadline(sent, set.ttl, set.ttl),
-                        _ => deadline(sent, left, set.granted_ttl),
+                        Some(Bug::LastDeadline) => run.deadlines.iter().copied().fold(now, BootInstant::max),
+                        Some(Bug::OwnTtl) => deadline(sent, run.ttl, run.ttl),
+                        _ => deadline(sent, left, run.granted_ttl),
                     };
-                    set.deadline = set.deadline.map(|old| old.max(ends));
+                    run.deadline = run.deadline.map(|old| old.max(ends));
                     self.check_deadline(one)?;
                 }
                 LockSetAction::Tell(_, ClaimEvent::Lost(..)) => {
-                    set.work_until = now;
-                    set.is_lost = true;
+                    run.work_until = now;
+                    run.is_lost = true;
                 }
-                LockSetAction::Tell(_, ClaimEvent::NotObtained(_) | ClaimEvent::Released(_)) => set.is_over = true,
+                LockSetAction::Tell(_, ClaimEvent::NotObtained(_) | ClaimEvent::Released(_)) => run.is_over = true,
                 LockSetAction::Tell(..) => {}
             }
         }
@@ -386,18 +386,18 @@ impl World {
     /// Checks limits and tokens by the commands alone, and counts the start.
     fn check_start(&mut self, one: usize) -> Result<(), String> {
         let now = at(self.now_ms);
-        let set = &self.sets[one];
+        let run = &self.runs[one];
         let mut most = 0;
         let mut adopted = 0;
-        for (member, (store, claimant)) in set.members.iter().enumerate() {
-            let acting = self.sets.iter().filter(|set| set.acts(now));
-            let claims: BTreeMap<_, _> = acting.filter_map(|set| Some((set.claim(*store)?, set.limit))).collect();
+        for (member, (store, claimant)) in run.members.iter().enumerate() {
+            let acting = self.runs.iter().filter(|run| run.acts(now));
+            let claims: BTreeMap<_, _> = acting.filter_map(|run| Some((run.claim(*store)?, run.limit))).collect();
             if claims.values().any(|limit| (1..claims.len()).contains(&(*limit as usize))) {
                 return Err(format!("{one} exceeds a limit in store {store}: {claims:?}"));
             }
-            let is_adopted = set.outer.is_some_and(|outer| self.sets[outer].claim(*store) == Some(claimant.id()));
-            if set.limit == 1 {
-                let token = set.tokens[if self.bug == Some(Bug::TokenOfFirst) { 0 } else { member }];
+            let is_adopted = run.outer.is_some_and(|outer| self.runs[outer].claim(*store) == Some(claimant.id()));
+            if run.limit == 1 {
+                let token = run.tokens[if self.bug == Some(Bug::TokenOfFirst) { 0 } else { member }];
                 let last = std::mem::replace(&mut self.tokens[*store], token);
                 if token < last || (token == last) != is_adopted {
                     return Err(format!("{one} has token {token} after {last} in store {store}"));
@@ -406,17 +406,17 @@ impl World {
             most = most.max(claims.len());
             adopted += usize::from(is_adopted);
         }
-        let has_other_ttl = set.outer.is_some_and(|outer| self.sets[outer].ttl != set.ttl);
+        let has_other_ttl = run.outer.is_some_and(|outer| self.runs[outer].ttl != run.ttl);
         for (applies, kind) in [
             (true, "all"),
-            (set.limit == 1, "exclusive"),
-            (set.limit == 0, "shared"),
-            (set.limit > 1, "permits"),
+            (run.limit == 1, "exclusive"),
+            (run.limit == 0, "shared"),
+            (run.limit > 1, "permits"),
             (most > 1, "beside others"),
-            (set.members.len() > set.first_level + 1, "several keys"),
-            (set.first_level > 0, "two levels"),
+            (run.members.len() > run.first_level + 1, "several keys"),
+            (run.first_level > 0, "two levels"),
             (adopted > 0, "adopters"),
-            (adopted > 0 && adopted < set.members.len() && has_other_ttl, "two ttls"),
+            (adopted > 0 && adopted < run.members.len() && has_other_ttl, "two ttls"),
         ] {
             *self.started.entry(kind).or_default() += u64::from(applies);
         }
@@ -431,16 +431,16 @@ impl World {
     }
 
     fn check_deadline(&self, one: usize) -> Result<(), String> {
-        let set = &self.sets[one];
+        let run = &self.runs[one];
         let ends_early = |(store, claimant): &(usize, Claimant)| {
             let held = self.states[*store].holders.iter().find(|held| held.id == claimant.id());
-            held.is_some_and(|held| set.deadline > Some(BootInstant::at(Duration::from_millis(held.until_ms))))
+            held.is_some_and(|held| run.deadline > Some(BootInstant::at(Duration::from_millis(held.until_ms))))
         };
-        if set.members.iter().any(ends_early) { Err(format!("{one} has a deadline beyond a lease")) } else { Ok(()) }
+        if run.members.iter().any(ends_early) { Err(format!("{one} has a deadline beyond a lease")) } else { Ok(()) }
     }
 
     fn check_levels(&self, one: usize) -> Result<(), String> {
-        let (local, remote) = self.sets[one].members.split_at(self.sets[one].first_level);
+        let (local, remote) = self.runs[one].members.split_at(self.runs[one].first_level);
         let is_there = |member: &(usize, Claimant)| {
             self.holds(member) || self.states[member.0].queue.iter().any(|waiter| waiter.id == member.1.id())
         };
@@ -453,13 +453,13 @@ impl World {
 
     fn check(&self) -> Result<(), String> {
         let now = at(self.now_ms);
-        for (one, set) in self.sets.iter().enumerate().filter(|(_, set)| !set.is_over) {
-            if set.acts(now)
-                && let Some((store, _)) = set.members.iter().find(|member| !self.holds(member))
+        for (one, run) in self.runs.iter().enumerate().filter(|(_, run)| !run.is_over) {
+            if run.acts(now)
+                && let Some((store, _)) = run.members.iter().find(|member| !self.holds(member))
             {
                 return Err(format!("{one} acts without its key in store {store}"));
             }
-            if set.deadline.is_none() && set.lost_at.is_some_and(|lost_at| self.now_ms > lost_at + SOON) {
+            if run.deadline.is_none() && run.lost_at.is_some_and(|lost_at| self.now_ms > lost_at + SOON) {
                 return Err(format!("{one} outlives a lost member"));
             }
         }

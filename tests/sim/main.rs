@@ -53,8 +53,8 @@
 //! | deadline from the reply: renewal | `hold.rs` | 629 | deadline |
 //! | deadline from the last unanswered acquire request | `hold.rs` | 630 | deadline |
 //! | no release at the end of a wait | `wait.rs` | 854 | no grant after a run ends |
-//! | interrupted acquire request leaves no trace | `wait.rs` | 12 | the same |
-//! | unanswered acquire request leaves no trace | `wait.rs` | 35 | the same |
+//! | interrupted acquire request is forgotten | `wait.rs` | 12 | the same |
+//! | unanswered acquire request is forgotten | `wait.rs` | 35 | the same |
 //! | release without owner check | `claim.rs` | 2,938 | no removal by others |
 //! | heartbeat ignored | `claim.rs` | 200 | everything expires; 14 s |
 //! | renew after release | `hold.rs` | 3,994 | no id after its release |

@@ -21,6 +21,10 @@ use crate::support::{StoreExt as _, is_misconfigured};
 
 const HOUR_MS: u64 = 3_600_000;
 
+fn since_boot_us() -> u64 {
+    rlock::clock::us(rlock::clock::BootInstant::now().since_boot())
+}
+
 /// A temporary directory for a local store.
 struct LocalDir {
     dir: tempfile::TempDir,
@@ -62,6 +66,15 @@ impl LocalDir {
     /// The record's origin, to which the store adds the time since boot.
     fn origin_us(&self, key: &str) -> Option<u64> {
         record::read(&self.folder(key)).map(|record| record["origin_us"].as_u64().unwrap())
+    }
+
+    /// The store's clock for one key.
+    fn now_us(&self, key: &str) -> u64 {
+        self.origin_us(key).unwrap() + since_boot_us()
+    }
+
+    fn set_clock(&self, key: &str, now_us: u64) {
+        record::change(&self.folder(key), |record| record["origin_us"] = (now_us - since_boot_us()).into());
     }
 
     /// Advances the store's clock for one key.

@@ -50,6 +50,7 @@ fn the_locking_rule_and_the_script_agree_at_length() {
 }
 
 /// `RLOCK_OPS` overrides the number of operations.
+#[expect(clippy::print_stdout, reason = "the seed and the counts")]
 fn compare(operations: u64) {
     let seed = kit::seed();
     let operations = kit::env_number("RLOCK_OPS").unwrap_or(operations);

@@ -9,7 +9,7 @@ use rlock::claim::{AcquireResult, OpResult, ReleaseResult, RenewResult};
 use rlock::clock::BootInstant;
 use rlock::store::{KeyStatus, Listed, Store, StoreError, StoreResult};
 
-/// Less than the second after which a local store looks by itself, so only a real wake-up is this fast.
+/// Less than the second after which a local store checks by itself, so only a real wake-up is this fast.
 pub(crate) const WAKE_UP: Duration = Duration::from_millis(900);
 
 thread_local! {

@@ -316,7 +316,7 @@ impl Laws {
 
 /// The clients' side.
 impl Laws {
-    /// The client has turned what the server `result` into what it `reported`.
+    /// The client has turned the server's `result` into the one that it `reported`.
     pub(super) fn on_result(&mut self, at: usize, result: &OpResult, reported: &OpResult) {
         let gone = OpResult::Renew(RenewResult::Gone);
         if *reported == gone && *result != gone {

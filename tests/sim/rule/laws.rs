@@ -129,7 +129,7 @@ fn tokens_grow(old: &State, new: &State, op: &Op) -> bool {
     new.number >= old.number && kept && given && due
 }
 
-/// A tombstone lasts until it expires and keeps its claim out; a tombstone never reverts to a revocation.
+/// A tombstone lasts until it expires and keeps its claim out; that of a release never reverts to a revocation.
 fn tombstones_persist(old: &State, new: &State, now_ms: u64) -> bool {
     let persist = old.traces.iter().filter(|before| before.until_ms > now_ms).all(|before| {
         tombstone(new, before.id)

@@ -9,10 +9,10 @@ use kit::{Random, ample, ask, id, key, promptly, record, renew};
 use rlock::claim::{
     AcquireRequest, AcquireResult, ClaimId, Entry, Limit, Op, OpResult, ReleaseResult, RenewRequest, State,
 };
-use rlock::clock::BootInstant;
+
 use rlock::store::{Store, StoreError};
 
-use super::LocalDir;
+use super::{LocalDir, since_boot_us};
 use crate::support::kind;
 
 const OPERATIONS: u64 = 6_000;
@@ -78,13 +78,13 @@ fn seeded() -> Random {
 
 /// The store's clock, whose origin the record holds.
 fn now_us(origin_us: u64) -> u64 {
-    origin_us + u64::try_from(BootInstant::now().since_boot().as_micros()).expect("in range")
+    origin_us + since_boot_us()
 }
 
 /// Applies `op` to the store, and requires the model to agree at one of the instants at which the store may have run
 /// it.
 fn both(local: &LocalDir, store: &mut dyn Store, own: Option<ClaimId>, model: &mut State, op: &Op) -> OpResult {
-    let since_boot = now_us(0);
+    let since_boot = since_boot_us();
     let before = local.origin_us("job").map(|origin| origin + since_boot);
     // One store plays all claims here, and a store that has waited briefly takes an empty record for a deleted one.
     let mut obey = || kit::group::in_turn(&local.url(), || store.obey(&key("job"), op, ample()));
@@ -250,9 +250,8 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
             };
             // The clock stands still between operations, or a grant could expire between the store's step and the
             // model's.
-            if let Some(origin_us) = local.origin_us("job") {
-                let first_us = *first_us.get_or_insert(now_us(origin_us));
-                record::change(&local.folder("job"), |record| record["origin_us"] = (first_us - now_us(0)).into());
+            if local.origin_us("job").is_some() {
+                local.set_clock("job", *first_us.get_or_insert(local.now_us("job")));
             }
             let result = local.open().obey(&key("job"), &op, ample()).unwrap();
             let left = record::state(&local.folder("job"));

@@ -58,8 +58,17 @@ fn ten_waiters_and_a_thousand_cost_the_same() {
     setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
     let [few, many] = [10, 1000].map(|waiters| {
         let local = LocalDir::new();
-        let mut store = crowd(&local, 1 + waiters);
+        let mut store = crowd(&local, 1);
         let store = store.as_mut();
+        // Take back the time that filling the queue takes, or on a slow machine the first heartbeats would expire.
+        let began_us = local.now_us("job");
+        let mut latest_us = began_us;
+        for first in (2..=1 + waiters).step_by(100) {
+            local.set_clock("job", began_us);
+            join(store, first..=(first + 99).min(1 + waiters));
+            latest_us = latest_us.max(local.now_us("job"));
+        }
+        local.set_clock("job", latest_us);
         // Reach the steady state, in which all waiters are in the queue file.
         for holder in 1..=4 {
             hand_over(store, holder);

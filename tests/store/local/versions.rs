@@ -52,7 +52,7 @@ fn unknown_members_survive_in_every_object() {
     let local = LocalDir::new();
     let mut store = crowd(&local, 7);
     store.condemn(&key("job"), id(1), TTL, ample()).unwrap();
-    // Every object gets its own token, beside values that would not survive being parsed and written again.
+    // Every object gets its own number, beside values that would not survive being parsed and written again.
     let odd = r#""o\"dd":[18446744073709551617,1.50,"\u00fc"]"#;
     let mut count = 0;
     record::rewrite(&local.folder("job"), |text| {
