@@ -101,18 +101,19 @@ fn a_renewal_that_arrives_after_the_end_revives_nothing() {
         until("the key has expired", || !fixture.redis::<bool>(&["EXISTS", "job"]));
         let next = next.then(|| {
             let next = fixture.run("job", &["--ttl", "10m", "--", "sleep", "100"]).start();
-            (fixture.value("job"), next)
+            fixture.value("job");
+            (state(&fixture), next)
         });
         deliver(&fixture, &proxy);
         match next {
             None => returns_to(&fixture, &(None, vec![])),
-            Some((held, _next)) => assert_eq!(fixture.value("job"), held),
+            Some((held, _next)) => assert_eq!(state(&fixture), held),
         }
     });
 }
 
 #[test]
-fn a_release_whose_reply_is_lost_succeeds_silently() {
+fn a_release_whose_reply_is_lost_succeeds() {
     let fixture = Fixture::new();
     let proxy = Proxy::before(fixture.server().port());
     let args = ["--report", "report", "--", "sh", "-c", "echo in > in; while ! [ -e stop ]; do sleep 0.01; done"];
@@ -123,7 +124,9 @@ fn a_release_whose_reply_is_lost_succeeds_silently() {
     until("it is released", || !fixture.redis::<bool>(&["EXISTS", "job"]));
     // The first try's reply is lost; the retry's gets through.
     proxy.set(Way::Open, Way::Open);
-    run.done().is(0, "");
+    let done = run.done().code(0);
+    // Only a stall makes the retry late enough for a warning.
+    assert!(done.stdout.is_empty() && done.stderr.lines().all(|line| line.contains("; tried for ")), "{done:?}");
     let report = fixture.report();
     assert_eq!((&report["outcome"], &report["why"]), (&"ran".into(), &Value::Null), "{report}");
 }

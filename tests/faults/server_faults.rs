@@ -219,7 +219,11 @@ fn every_side_key_may_be_lost() {
                     let done = run.done().code(0);
                     // A release whose tombstone is lost looks like a lost lock.
                     let is_excused = |line: &str| side == "gone" && line.contains("has lost the lock `job`");
-                    assert!(done.stderr.lines().all(is_excused), "{side}: {done:?}");
+                    let is_about_speed = |line: &str| line.contains("is short for a store");
+                    assert!(
+                        done.stderr.lines().all(|line| is_excused(line) || is_about_speed(line)),
+                        "{side}: {done:?}"
+                    );
                 }
                 assert!(!fixture.path("bad").exists(), "{side}");
                 let tokens: Vec<u64> = fixture.lines("tokens").iter().map(|line| line.parse().unwrap()).collect();

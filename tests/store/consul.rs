@@ -84,8 +84,9 @@ fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
         // A run that takes a while also listens, and one that a stall delays repeats a request.
         until("a run makes five requests", || {
             sent.lock().unwrap().clear();
-            fixture.run("job", &[kind, "--url", &url, "true"]).done().is(0, "");
-            sent.lock().unwrap().iter().filter(|request| !request.contains("&wait=")).count() == 5
+            let done = fixture.run("job", &[kind, "--url", &url, "true"]).done().code(0);
+            done.stderr.is_empty()
+                && sent.lock().unwrap().iter().filter(|request| !request.contains("&wait=")).count() == 5
         });
         let sent = sent.lock().unwrap();
         let replay = || {

@@ -108,7 +108,7 @@ fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
     let options = Options { log: Retention { age: days(100), ..Retention::default() }, ..Options::default() };
     let (mut store, cancel) = open(&place.url());
     Url::parse(&place.url()).unwrap().open(&options, &cancel).acquire("quarterly", 1);
-    store.acquire("job", 1);
+    store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..ask(1, false) }), ample()).unwrap();
     (2..1000).for_each(|claim| send(&mut *store, &Op::Ask(ask(claim, false)), Busy));
     assert!(log("job").metadata().unwrap().len() < 100_000);
     assert_eq!(history(&mut *store).totals.count(), 998);

@@ -82,7 +82,8 @@ fn three_locks_among_a_hundred_thousand_foreign_keys() {
     fill.exec(&mut server.connect()).unwrap();
     let (mut store, _) = open(&server.url());
     for text in ["job:a", "job:b", "other"] {
-        store.try_acquire(text, 1).unwrap();
+        let request = rlock::claim::AcquireRequest { ttl_ms: 3_600_000, ..ask(1, false) };
+        store.ask(&key(text), &request, ample()).unwrap();
     }
     // Neither a released key nor a lookalike is listed.
     store.try_acquire("job:free", 1).unwrap();

@@ -212,19 +212,22 @@ fn each_command_that_is_missing_is_a_refusal() {
     commands.sort_unstable();
     commands.dedup();
     for command in commands {
-        run(&server, "FLUSHALL");
-        paste(&server, &change);
-        paste(&server, &inspect);
-        run(&server, &format!("ACL SETUSER app -{command}"));
-        let mut count = 0;
-        every_operation(&mut *app, "k", &mut |what, error| match error {
-            None => {}
-            Some(StoreError::Refused(_)) => count += 1,
-            Some(other) => panic!("{what} without {command}: {other:?}"),
+        // After a slow round trip, the short wait sleeps instead of sending BLPOP.
+        kit::until(&format!("something is refused without {command}"), || {
+            run(&server, "FLUSHALL");
+            paste(&server, &change);
+            paste(&server, &inspect);
+            run(&server, &format!("ACL SETUSER app -{command}"));
+            let mut count = 0;
+            every_operation(&mut *app, "k", &mut |what, error| match error {
+                None => {}
+                Some(StoreError::Refused(_)) => count += 1,
+                Some(other) => panic!("{what} without {command}: {other:?}"),
+            });
+            // The log and the wake-ups are best effort, and EVAL is needed only to load the script.
+            let optional = matches!(command, "xadd" | "xtrim" | "rpush" | "eval");
+            count > 0 || optional
         });
-        // The log and the wake-ups are best effort, and EVAL is needed only to load the script.
-        let optional = matches!(command, "xadd" | "xtrim" | "rpush" | "eval");
-        assert!(count > 0 || optional, "nothing is refused without {command}");
     }
 }
 

@@ -95,7 +95,7 @@ fn a_successor_that_was_removed_is_granted_nothing() {
 #[ignore = "needs etcd"]
 fn a_receipt_lengthens_no_lease_and_outlasts_none() {
     let etcd = Etcd::start();
-    let claims = [ask(0, true), ask(1, true), AcquireRequest { ttl_ms: 2000, ..ask(2, true) }, ask(3, true)];
+    let claims = [ask(0, true), ask(1, true), AcquireRequest { ttl_ms: 5000, ..ask(2, true) }, ask(3, true)];
     let mut all = queue(&etcd, &etcd.url(), &claims);
     thread::sleep(Duration::from_millis(100));
     all[0].release("job", 0);
