@@ -1,7 +1,8 @@
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use kit::{Cluster, Fixture, OBEYS, Place, Running, Sentinel, Server, is_alive, until};
+use kit::{Cluster, Fixture, OBEYS, Place, Running, SERVICE, Sentinel, Server, is_alive, until};
 use nix::sys::signal::Signal;
 
 /// What happens to the master of `job`.
@@ -23,6 +24,8 @@ trait Replicated: Place + Sized {
     fn nodes(&mut self) -> &mut [Server];
     fn hand_over(&self);
     fn isolate(&self);
+    /// Sets how long a node may be silent before it counts as failed, and returns the former setting.
+    fn set_failure_timeout(&self, ms: &str) -> String;
 
     /// Injects the fault, and returns the new master.
     fn inject(&mut self, fault: Fault) -> &Server {
@@ -48,6 +51,15 @@ impl Replicated for Sentinel {
         self.servers_mut()
     }
 
+    fn set_failure_timeout(&self, ms: &str) -> String {
+        const SETTING: &str = "down-after-milliseconds";
+        let mut settings: HashMap<String, String> = self.sentinels()[0].query(&["SENTINEL", "MASTER", SERVICE]);
+        for sentinel in self.sentinels() {
+            sentinel.query::<()>(&["SENTINEL", "SET", SERVICE, SETTING, ms]);
+        }
+        settings.remove(SETTING).unwrap()
+    }
+
     fn hand_over(&self) {
         self.fail_over();
     }
@@ -66,6 +78,15 @@ impl Replicated for Cluster {
 
     fn nodes(&mut self) -> &mut [Server] {
         self.servers_mut()
+    }
+
+    fn set_failure_timeout(&self, ms: &str) -> String {
+        const SETTING: &str = "cluster-node-timeout";
+        let mut settings: HashMap<String, String> = self.servers()[0].query(&["CONFIG", "GET", SETTING]);
+        for node in self.servers() {
+            node.query::<()>(&["CONFIG", "SET", SETTING, ms]);
+        }
+        settings.remove(SETTING).unwrap()
     }
 
     fn hand_over(&self) {
@@ -146,8 +167,11 @@ fn renews_on(master: &Server) {
 
 fn a_replicated_lock_survives<P: Replicated>(fault: Fault, replicas: &str, most_refused: usize) {
     let mut fixture = P::fixture();
+    // A stall while the waiters start must not cause a failover of its own.
+    let usual_timeout = fixture.place.set_failure_timeout("15000");
     let runs = crowd(&fixture, &["--ttl", "24s", "--kill-after", "1s", "--wait-replicas", replicas]);
     fixture.place.nodes()[0].await_replicas(2);
+    fixture.place.set_failure_timeout(&usual_timeout);
     renews_on(fixture.place.inject(fault));
     is_served_in_order(&fixture, runs, most_refused);
 }
