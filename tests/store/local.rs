@@ -1,11 +1,11 @@
 //! What is special about the local store, tested in one process.
 
-#![allow(clippy::print_stdout, reason = "seeds, counts and skipped cases")]
+#![allow(clippy::print_stdout, reason = "seeds and counts")]
 
 mod clocks;
 mod directory;
-mod history;
 mod liveness;
+mod parity;
 mod queue;
 mod versions;
 
@@ -17,20 +17,24 @@ use kit::{promptly, record};
 use rlock::claim::ClaimId;
 use rlock::store::Store;
 
-use crate::steps::{Steps as _, is_misconfigured};
+use crate::support::{StoreExt as _, is_misconfigured};
 
 const HOUR_MS: u64 = 3_600_000;
 
+fn since_boot_us() -> u64 {
+    rlock::clock::us(rlock::clock::BootInstant::now().since_boot())
+}
+
 /// A temporary directory for a local store.
-struct Place {
+struct LocalDir {
     dir: tempfile::TempDir,
 }
 
-impl Place {
+impl LocalDir {
     fn new() -> Self {
-        let place = Self::missing();
-        kit::group::deploy(&place.root());
-        place
+        let local = Self::missing();
+        kit::group::deploy(&local.root());
+        local
     }
 
     /// The store's directory does not exist yet, in any deployment.
@@ -64,6 +68,15 @@ impl Place {
         record::read(&self.folder(key)).map(|record| record["origin_us"].as_u64().unwrap())
     }
 
+    /// The store's clock for one key.
+    fn now_us(&self, key: &str) -> u64 {
+        self.origin_us(key).unwrap() + since_boot_us()
+    }
+
+    fn set_clock(&self, key: &str, now_us: u64) {
+        record::change(&self.folder(key), |record| record["origin_us"] = (now_us - since_boot_us()).into());
+    }
+
     /// Advances the store's clock for one key.
     fn advance(&self, key: &str, ms: u64) {
         let origin_us = self.origin_us(key).unwrap() + ms * 1000;
@@ -76,7 +89,7 @@ impl Place {
         promptly("the claim's descriptor is closed", || open().is_err());
     }
 
-    /// Asserts that an ask for `job` fails with a configuration error that has all these parts.
+    /// Asserts that an acquire request for `job` fails with a configuration error that has all these parts.
     #[track_caller]
     fn refuses(&self, parts: &[&str]) {
         for part in parts {

@@ -1,0 +1,177 @@
+//! A key's log. The suite runs the cases that take a URL.
+
+use std::fs::File;
+use std::time::{Duration, SystemTime};
+
+use kit::{Directory, Place as _, ample, ask, id, key, open, until};
+use rlock::claim::{AcquireRequest, Op, RenewRequest};
+use rlock::history::RunResult::{Busy, Failed, ForceReleased, Lost, Succeeded};
+use rlock::history::{History, LogEntry, LogEvent, MOST_ENTRIES, Retention, RunResult};
+use rlock::registry::Url;
+use rlock::store::{Options, SearchEvent, Store};
+
+use crate::support::StoreExt as _;
+
+fn note(claim: u128, result: RunResult) -> LogEntry {
+    let event = if result == ForceReleased { LogEvent::Condemned } else { LogEvent::Finished };
+    let id = Some(id(claim));
+    let held_ms = (result != Busy).then_some(500);
+    let token = Some(1_700_000_000_000_001);
+    LogEntry { event, id, held_ms, token, result: Some(result), ..LogEntry::default() }
+}
+
+/// Sends the operation twice, as after a lost reply.
+fn send(store: &mut dyn Store, op: &Op, result: RunResult) {
+    for _ in 0..2 {
+        store.obey_noted(&key("job"), op, Some(&note(op.id().bits(), result)), ample()).unwrap();
+    }
+}
+
+fn finish(store: &mut dyn Store, claim: u128, result: RunResult) {
+    send(store, &Op::Drop { id: id(claim), ttl_ms: 30_000 }, result);
+}
+
+fn history(store: &mut dyn Store) -> History {
+    let [unused, job] = store.history(&[key("unused"), key("job")], MOST_ENTRIES, ample()).unwrap().try_into().unwrap();
+    assert_eq!(unused, History { now_ms: unused.now_ms, ..History::default() });
+    job
+}
+
+pub(crate) fn the_log_counts_each_run_once(url: &str) {
+    let store = &mut *open(url).0;
+    kit::needs!(kit::keeps_log(store));
+    // The note of an acquire request that is granted is not logged.
+    send(store, &Op::Ask(ask(1, false)), Busy);
+    send(store, &Op::Ask(ask(2, false)), Busy);
+    finish(store, 1, Succeeded);
+    store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 2000, ..ask(3, false) }), ample()).unwrap();
+    until("the lease has expired", || store.inspect("job").is_free());
+    store.acquire("job", 4);
+    expect!(history(store).totals.runs.get(&Lost), Some(1));
+    finish(store, 3, Lost);
+    send(store, &Op::Condemn { id: id(4), ttl_ms: 30_000 }, ForceReleased);
+    finish(store, 4, Lost);
+    store.acquire("job", 5);
+    finish(store, 5, Failed);
+
+    let History { entries, totals, now_ms } = history(store);
+    let runs: Vec<_> = entries.iter().filter_map(|entry| Some((entry.id?.bits(), entry.result?))).collect();
+    assert_eq!(runs, [(2, Busy), (1, Succeeded), (3, Lost), (4, ForceReleased), (5, Failed)]);
+    assert_eq!(totals.runs, runs.iter().map(|(_, result)| (*result, 1)).collect());
+    assert_eq!((totals.held.count, &totals.held.buckets[..3]), (4, &[0, 3, 4][..]));
+    let [acquired, finished, released] = &entries[entries.len() - 3..] else { unreachable!() };
+    assert_eq!([&acquired.event, &released.event], [&LogEvent::Acquired, &LogEvent::Released]);
+    assert_eq!(acquired.record, ask(5, false).record);
+    assert_eq!(*finished, LogEntry { at_ms: finished.at_ms, ..note(5, Failed) });
+    assert!(now_ms.abs_diff(finished.at_ms) < 60_000);
+}
+
+#[test]
+fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
+    let directory = Directory::start();
+    let server = kit::Server::start();
+    for url in [directory.url(), server.url()] {
+        let store = &mut *open(&url).0;
+        store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..ask(1, false) }), ample()).unwrap();
+        until("the lease has expired", || store.inspect("job").is_free());
+        let token = Some(store.inspect("job").number);
+        store.obey(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew(1) }), ample()).unwrap();
+        finish(store, 1, Succeeded);
+        assert_eq!(history(store).totals.runs, [(Succeeded, 1)].into(), "{url}");
+    }
+}
+
+#[test]
+fn a_run_that_was_counted_as_lost_is_not_counted_again_after_it_resumes() {
+    let directory = Directory::start();
+    let server = kit::Server::start();
+    for url in [directory.url(), server.url()] {
+        let store = &mut *open(&url).0;
+        store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..ask(1, false) }), ample()).unwrap();
+        until("the lease has expired", || store.inspect("job").is_free());
+        // Any other claim's request finds the expired lease.
+        finish(store, 2, Busy);
+        let token = Some(store.inspect("job").number);
+        store.obey(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew(1) }), ample()).unwrap();
+        finish(store, 1, Succeeded);
+        let totals = history(store).totals;
+        assert_eq!(totals.runs, [(Busy, 1), (Lost, 1)].into(), "{url}");
+        assert!(totals.last_success_ms.is_some());
+    }
+}
+
+#[test]
+fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
+    let place = Directory::start();
+    let days = |days: u64| Duration::from_secs(days * 86_400);
+    let log = |name| place.path().join("logs").join(name);
+    let options = Options { log: Retention { age: days(100), ..Retention::default() }, ..Options::default() };
+    let (mut store, cancel) = open(&place.url());
+    Url::parse(&place.url()).unwrap().open(&options, &cancel).acquire("quarterly", 1);
+    store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..ask(1, false) }), ample()).unwrap();
+    (2..1000).for_each(|claim| send(&mut *store, &Op::Ask(ask(claim, false)), Busy));
+    assert!(log("job").metadata().unwrap().len() < 100_000);
+    assert_eq!(history(&mut *store).totals.count(), 998);
+    for name in ["job", "quarterly"] {
+        File::open(log(name)).unwrap().set_modified(SystemTime::now() - days(50)).unwrap();
+    }
+    // The release of this id sweeps.
+    store.acquire("other", 256);
+    store.release("other", 256);
+    assert_eq!(["job", "quarterly", "other"].map(|name| log(name).exists()), [false, true, true]);
+}
+
+#[test]
+fn entries_that_are_appended_during_a_local_compaction_are_kept() {
+    let place = Directory::start();
+    let url = &place.url();
+    let store = &mut *open(&place.url()).0;
+    store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..ask(1, false) }), ample()).unwrap();
+    std::thread::scope(|scope| {
+        for first in [1000, 2000, 3000] {
+            scope.spawn(move || {
+                let mut store = open(url).0;
+                for claim in first..first + 400 {
+                    let op = Op::Ask(ask(claim, false));
+                    let note = note(claim, Busy);
+                    store.obey_noted(&key("job"), &op, Some(&note), ample()).unwrap();
+                }
+            });
+        }
+    });
+    assert_eq!(history(store).totals.count(), 1200);
+}
+
+#[test]
+fn a_local_log_is_compacted_even_if_the_writer_that_filled_it_was_killed() {
+    let place = Directory::start();
+    let log = place.path().join("logs/job");
+    let store = &mut *open(&place.url()).0;
+    store.acquire("job", 1);
+    std::fs::write(&log, std::fs::read_to_string(&log).unwrap() + "\n" + &"x".repeat(60_000)).unwrap();
+    finish(store, 1, Succeeded);
+    assert!(log.metadata().unwrap().len() < 10_000);
+    assert_eq!(history(store).totals.runs, [(Succeeded, 1)].into());
+}
+
+pub(crate) fn the_totals_outlast_a_flood_of_entries(url: &str) {
+    let store = &mut *open(url).0;
+    kit::needs!(kit::keeps_log(store));
+    store.acquire("job", 1);
+    finish(store, 1, Succeeded);
+    store.acquire("job", 2);
+    (3..203).for_each(|claim| send(store, &Op::Ask(ask(claim, false)), Busy));
+    finish(store, 2, Failed);
+    let History { entries, totals, .. } = history(store);
+    assert_eq!((entries.len(), totals.runs), (64, [(Succeeded, 1), (Failed, 1), (Busy, 200)].into()));
+    assert!(totals.last_success_ms.is_some());
+    for (pattern, wanted) in [("j*", &[key("job")][..]), ("k*", &[])] {
+        let mut found = Vec::new();
+        let mut add = |find| {
+            found.extend(if let SearchEvent::Key(listed) = find { Some(listed.key) } else { None });
+            true
+        };
+        store.search_logs(Some(pattern), ample().left(), &mut add).unwrap();
+        assert_eq!(found, wanted);
+    }
+}

@@ -1,0 +1,144 @@
+//! The usual steps of a store test. Keys are names, claims are numbers, and an unexpected reply is a panic.
+
+use std::cell::Cell;
+use std::fmt::Debug;
+use std::time::Duration;
+
+use kit::{Calls as _, TTL, after, ample, ask, id, key, renew};
+use rlock::claim::{AcquireResult, OpResult, ReleaseResult, RenewResult};
+use rlock::clock::BootInstant;
+use rlock::store::{KeyStatus, Listed, Store, StoreError, StoreResult};
+
+/// Less than the second after which a local store checks by itself, so only a real wake-up is this fast.
+pub(crate) const WAKE_UP: Duration = Duration::from_millis(900);
+
+thread_local! {
+    static TOLERANCE: Cell<Duration> = const { Cell::new(Duration::from_secs(5)) };
+}
+
+/// The delay that the machine may add to a step: generous, but less than the 10 s of [`ample`].
+pub(crate) fn tolerance() -> Duration {
+    TOLERANCE.get()
+}
+
+/// Tightens [`tolerance`] for the rest of a long form.
+pub(crate) fn assume_an_idle_machine() {
+    TOLERANCE.set(Duration::from_millis(400));
+}
+
+/// Asserts that a value matches a pattern, and evaluates to the expression after `=>`, if any.
+macro_rules! expect {
+    ($value:expr, $pattern:pat $(if $guard:expr)? $(=> $result:expr)?) => {
+        match $value {
+            $pattern $(if $guard)? => { $($result)? }
+            other => panic!("expected {}, got {other:?}", stringify!($pattern $(if $guard)?)),
+        }
+    };
+}
+
+pub(crate) trait StoreExt: Store {
+    /// Asks without waiting.
+    fn try_acquire(&mut self, name: &str, claim: u128) -> StoreResult<AcquireResult> {
+        self.ask(&key(name), &ask(claim, false), ample())
+    }
+
+    fn try_renew(&mut self, name: &str, claim: u128) -> StoreResult<RenewResult> {
+        self.renew(&key(name), &renew(claim), ample())
+    }
+
+    /// Returns the token.
+    #[track_caller]
+    fn acquire(&mut self, name: &str, claim: u128) -> u64 {
+        expect!(self.try_acquire(name, claim), Ok(AcquireResult::Granted { number: token, .. }) => token)
+    }
+
+    /// Returns the position in the queue, from 1.
+    #[track_caller]
+    fn enqueue(&mut self, name: &str, claim: u128) -> usize {
+        expect!(self.ask(&key(name), &ask(claim, true), ample()), Ok(AcquireResult::Waiting { position, .. }) => position)
+    }
+
+    #[track_caller]
+    fn release(&mut self, name: &str, claim: u128) {
+        expect!(self.drop_claim(&key(name), id(claim), TTL, ample()), Ok(ReleaseResult::Held(_)));
+    }
+
+    #[track_caller]
+    fn inspect(&mut self, name: &str) -> KeyStatus {
+        self.look(&key(name), ample()).unwrap()
+    }
+
+    /// The keys that a search finds, sorted.
+    fn names(&mut self, pattern: Option<&str>) -> Vec<String> {
+        let mut names = Vec::new();
+        let mut add = |listed: Listed| {
+            assert!(listed.look.holders.len() == 1 || listed.look.foreign.is_some(), "{listed:?}");
+            names.push(listed.key.to_string());
+            true
+        };
+        self.list(pattern, ample().left(), &mut add).unwrap();
+        names.sort();
+        names
+    }
+
+    /// Waits for a wake-up, and returns how long that took.
+    #[track_caller]
+    fn wakes(&mut self, name: &str, claim: u128) -> Duration {
+        let began = BootInstant::now();
+        assert_eq!(self.hears(&key(name), id(claim), ample()), Ok(true));
+        BootInstant::now().since(began)
+    }
+
+    /// A store may also end a wait by itself, shortly before the deadline. That does not count here.
+    #[track_caller]
+    fn is_woken(&mut self, name: &str, claim: u128) {
+        let took = self.wakes(name, claim);
+        assert!(took < WAKE_UP + tolerance(), "{took:?}");
+    }
+
+    #[track_caller]
+    fn stays_asleep(&mut self, name: &str, claim: u128) {
+        assert_eq!(self.hears(&key(name), id(claim), after(50)), Ok(false));
+    }
+}
+
+impl StoreExt for dyn Store + '_ {}
+
+/// One store for each of the claims 1 to `N`, with that claim enrolled, as `N` runs would have them.
+pub(crate) fn runs<const N: usize>(url: &str) -> [Box<dyn Store>; N] {
+    std::array::from_fn(|at| {
+        let mut store = kit::open(url).0;
+        store.enrol(id(at as u128 + 1));
+        store
+    })
+}
+
+#[track_caller]
+pub(crate) fn is_misconfigured(reply: StoreResult<impl Debug>, part: &str) {
+    expect!(reply, Err(StoreError::Config(text)) => assert!(text.contains(part), "no {part:?} in: {text}"));
+}
+
+/// A reply's variant, without its data.
+pub(crate) fn kind(result: &OpResult) -> String {
+    format!("{result:?}").chars().take_while(|c| *c != ' ').collect()
+}
+
+/// Runs a Redis command that must succeed.
+#[track_caller]
+pub(crate) fn run(server: &kit::Server, args: &[&str]) {
+    redis::Cmd::new().arg(args).exec(&mut server.connect()).unwrap();
+}
+
+/// Gives a Lua script the function `expiry(key)`, which is PEXPIRETIME. Before Redis 7, a PTTL within a known
+/// millisecond says the same.
+pub(crate) fn with_expiry(script: &str) -> String {
+    let function = "
+local function expiry(key)
+  if redis.REDIS_VERSION then return redis.call('PEXPIRETIME', key) end
+  local function now() local clock = redis.call('TIME') return clock[1] * 1000 + math.floor(clock[2] / 1000) end
+  local before, left, after = now(), redis.call('PTTL', key), now()
+  return left < 0 and left or before == after and before + left or expiry(key)
+end
+";
+    [function, script].concat()
+}
