@@ -21,7 +21,7 @@ const MEMBERS: [u32; 2] = [1, 2];
 const ONE_MEMBER: &[&str] = &[
     // A claim's gate is open only to its own user.
     "::nested::",
-    "::steps::",
+    "::acquire_release::",
     "the_keeper_pauses_and_a_reader",
 ];
 /// Likewise for root.

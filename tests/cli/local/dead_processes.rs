@@ -1,0 +1,249 @@
+//! The local store notices dead and stopped processes.
+
+use std::fs;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::sleep;
+use std::time::Duration;
+
+use kit::{Cmd, Random, Running, children, dies, is_alive, state, stubborn_tree, until};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use rlock::clock::BootInstant;
+
+use super::Fixture;
+use super::signals::kill_and_stop::hand_over;
+
+pub(super) fn stage_with_go() -> Fixture {
+    let stage = Fixture::new();
+    stage.fifo("go");
+    stage
+}
+
+/// Samples per measurement. The median counts, because the machine is shared.
+const TRIES: usize = 11;
+
+fn median(mut times: Vec<Duration>) -> Duration {
+    times.sort();
+    println!("{times:?}");
+    times[times.len() / 2]
+}
+
+#[test]
+fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_50_ms() {
+    // Interleaved, so that background load affects all three alike.
+    let took: Vec<_> = (0..TRIES).map(|_| [0, 1, 10].map(hand_over)).collect();
+    let [without, one, ten] = [0, 1, 2].map(|at| median(took.iter().map(|times| times[at]).collect()));
+    println!("handed over in {without:?}, past a dead waiter in {one:?}, past ten in {ten:?}");
+    assert!(one <= without + Duration::from_millis(50), "{one:?} instead of {without:?}");
+    assert!(ten <= without + Duration::from_millis(500), "{ten:?} instead of {without:?}");
+}
+
+/// The time from SIGKILL of the holding rlock to the next command, which checks that the old tree is dead.
+fn passed_on() -> Duration {
+    let stage = Fixture::new();
+    let holder = stage.run("job", &["--ttl", "1h", "--", "sh", "-c", &stubborn_tree()]).start();
+    let pids = ["first", "child", "session"].map(|name| stage.written(name)).join(" ");
+    let next = format!(
+        "for pid in {pids}; do grep -qs '^State:.[^ZX]' /proc/$pid/status && echo overlap $pid; done; echo in > in"
+    );
+    let next = stage.waiter("job", 1, &["--", "sh", "-c", &next]);
+    let killed = BootInstant::now();
+    holder.signal(Signal::SIGKILL);
+    stage.written("in");
+    let took = BootInstant::now().since(killed);
+    next.done().is(0, "");
+    took
+}
+
+#[test]
+fn when_the_holding_rlock_is_killed_its_tree_is_dead_first_and_the_next_runs_within_200_ms() {
+    let took = median((0..TRIES).map(|_| passed_on()).collect());
+    assert!(took <= Duration::from_millis(200), "{took:?}");
+}
+
+#[test]
+fn a_condemned_holder_notices_within_a_second() {
+    let stage = Fixture::new();
+    let line = "trap 'echo TERM > got; exit 0' TERM; echo $$ > pid; while :; do sleep 0.01; done";
+    let holder = stage.run("job", &["--ttl", "1h", "--", "sh", "-c", line]).start();
+    stage.written("pid");
+    let told = BootInstant::now();
+    let release = stage.rlock(["force-release", "job", "--yes"]).start();
+    stage.written("got");
+    let took = BootInstant::now().since(told);
+    assert!(took < Duration::from_secs(1), "{took:?}");
+    release.done().code(0);
+    holder.done().tells(79, &["force-release"]);
+}
+
+/// A run that stops when it has locked the directory for the `at`-th time.
+fn stopped_at(stage: &Fixture, at: u32, args: &[&str]) -> Running {
+    if !stage.path("stopper").exists() {
+        stage.write("stopper.c", include_str!("stopper.c"));
+        stage.through("cc", &["-o", "stopper", "stopper.c"]).done().is(0, "");
+    }
+    let run = stage.rlock(args).under(&["./stopper", &at.to_string()]).start();
+    let pid = run.pid().to_string();
+    until("it is stopped", || state(&pid) == Some('T'));
+    // /proc/locks can skip a line if it changes during the read.
+    until("it has a lock", || {
+        let locks = fs::read_to_string("/proc/locks").unwrap();
+        locks.lines().any(|line| line.split_whitespace().nth(4) == Some(&pid))
+    });
+    run
+}
+
+#[test]
+fn a_waiter_and_a_look_that_are_stopped_in_the_middle_hold_nobody_up() {
+    let stage = Fixture::new();
+    let holder = stage.holder_until_go(&[]);
+    let waiter = stopped_at(&stage, 1, &["run", "-q", "-k", "job", "--", "sh", "-c", "echo in > in"]);
+    let looker = stopped_at(&stage, 1, &["inspect", "job"]);
+    stage.run("job", &["-qq", "-n", "--store-timeout", "1s", "--", "touch", "wrong"]).done().is(75, "");
+    let done = looker.done().code(0);
+    assert!(done.stdout.contains("held by"), "{done:?}");
+    stage.waiting("job", 1);
+    stage.go();
+    holder.done().is(0, "");
+    waiter.done().is(0, "");
+    assert!(stage.path("in").exists() && !stage.path("wrong").exists());
+}
+
+#[test]
+fn a_holder_that_is_stopped_in_the_middle_of_a_renewal_keeps_the_key_no_longer_than_its_lease() {
+    let stage = Fixture::new();
+    let line = "trap '' TERM; echo $$ > pid; while :; do sleep 0.01; done";
+    let holder = stopped_at(&stage, 2, &["run", "-k", "job", "--ttl", "2s", "--", "sh", "-c", line]);
+    let pid = stage.written("pid");
+    dies(&pid);
+    // Nobody has asked since, so the holder is still stopped with the directory locked.
+    assert_eq!(state(&holder.pid().to_string()), Some('T'));
+    let asked = BootInstant::now();
+    stage.run("job", &["-q", "-w", "5s", "--", "true"]).done().is(0, "");
+    let took = BootInstant::now().since(asked);
+    assert!(took < Duration::from_secs(4), "{took:?}");
+    holder.done().tells(79, &["`job`", "lease"]);
+    assert!(!stage.is_held("job"));
+}
+
+#[test]
+fn a_holder_stopped_during_a_renewal_is_resumed_by_the_next_ask() {
+    let stage = stage_with_go();
+    let holder = stopped_at(&stage, 2, &["run", "-k", "job", "--ttl", "6s", "--", "sh", "-c", "read x < go"]);
+    stage.run("job", &["-qq", "-n", "--", "touch", "wrong"]).done().is(75, "");
+    until("the holder resumes", || state(&holder.pid().to_string()) != Some('T'));
+    stage.go();
+    holder.done().is(0, "");
+}
+
+/// A victim's command: logs whether a kernel lock shows it to be alone, then lingers briefly.
+const INSIDE: &str = "exec 9>>judge; if flock -n 9; then s=alone; else s=OTHER; fi; echo $RLOCK_TOKEN $s >> log; \
+                      read -t 0.00$((RANDOM % 10)) x <> never; exit 0";
+
+fn kill_all<'a>(pids: impl IntoIterator<Item = &'a String>, signal: Signal) {
+    for pid in pids {
+        // Fails only if the process has already exited.
+        let _ = kill(Pid::from_raw(pid.parse().unwrap()), signal);
+    }
+}
+
+/// Kills rlock, its keeper and all descendants. The first two are stopped so that they start nothing new, and die last
+/// because their descendants could briefly outlive them.
+fn kill_whole_tree(rlock: &String, keepers: &[String]) {
+    let both = || keepers.iter().chain([rlock]);
+    kill_all(both(), Signal::SIGSTOP);
+    until("the descendants are dead", || {
+        let mut below: Vec<String> = keepers.iter().flat_map(|keeper| children(keeper)).collect();
+        for at in 0.. {
+            let Some(pid) = below.get(at).cloned() else { break };
+            below.extend(children(&pid));
+        }
+        below.retain(|pid| is_alive(pid));
+        kill_all(&below, Signal::SIGKILL);
+        below.is_empty()
+    });
+    kill_all(both(), Signal::SIGKILL);
+}
+
+#[test]
+fn a_thousand_killed_trees_leave_neither_two_holders_nor_a_wedged_key() {
+    const KILLS: usize = 1_000;
+    let stage = Fixture::new();
+    stage.fifo("never");
+    let kills = AtomicUsize::new(0);
+    let victim = |command: Cmd, seed: u64| {
+        let run = command.start();
+        let rlock = run.pid().to_string();
+        sleep(Random::new(seed).ms(0, 200));
+        let keepers = children(&rlock);
+        match seed % 4 {
+            0 => kill_all([&rlock], Signal::SIGKILL),
+            1 => kill_all(&keepers, Signal::SIGKILL),
+            _ => kill_whole_tree(&rlock, &keepers),
+        }
+        kills.fetch_add(1, Ordering::Relaxed);
+        run.ended();
+    };
+    std::thread::scope(|scope| {
+        for worker in 0..8_u64 {
+            let kills = &kills;
+            let victim = &victim;
+            let stage = stage.starter();
+            scope.spawn(move || {
+                let mut turn = 0;
+                while kills.load(Ordering::Relaxed) < KILLS {
+                    turn += 1;
+                    // Seeds are unique, and each worker uses every kind of kill.
+                    let seed = turn * 9 + worker;
+                    victim(stage.run("job", &["-q", "--ttl", "1h", "--", "bash", "-c", INSIDE]), seed);
+                }
+            });
+        }
+    });
+    let began = BootInstant::now();
+    stage.run("job", &["-w", "20s", "--", "bash", "-c", INSIDE]).done().is(0, "");
+    let lines = stage.lines("log");
+    println!(
+        "{} killed, {} were inside, free after {:?}",
+        kills.into_inner(),
+        lines.len(),
+        BootInstant::now().since(began)
+    );
+    assert!(lines.len() > 100, "hardly any was inside");
+    let mut last = 0;
+    for line in &lines {
+        let (token, saw) = line.split_once(' ').unwrap();
+        let token: u64 = token.parse().unwrap();
+        assert!(token > last, "numbers go back: {last}, {token}");
+        assert_eq!(saw, "alone", "{token} came in after {last}, and another was inside");
+        last = token;
+    }
+}
+
+#[test]
+fn the_command_does_not_inherit_the_claims_descriptor() {
+    let stage = Fixture::new();
+    let line = "echo $$ > pid; for fd in /proc/$$/fd/*; do readlink $fd; done > fds; echo end >> fds; read x < never";
+    stage.fifo("never");
+    let run = stage.run("job", &["--", "sh", "-c", line]).start();
+    until("its descriptors are listed", || stage.lines("fds").contains(&"end".to_owned()));
+    let held = stage.held("job").id.to_string();
+    let links = |pid: &str| -> Vec<String> {
+        let fds = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();
+        fds.filter_map(|fd| Some(fs::read_link(fd.path()).ok()?.display().to_string())).collect()
+    };
+    let rlock = run.pid().to_string();
+    let keeper = &children(&rlock)[0];
+    for pid in [&rlock, keeper] {
+        assert!(links(pid).iter().any(|link| link.ends_with(&held)), "{pid} does not keep it: {:?}", links(pid));
+    }
+    assert!(!stage.lines("fds").iter().any(|link| link.contains(&held)), "{:?}", stage.lines("fds"));
+    assert!(is_alive(&stage.written("pid")));
+}
+
+#[test]
+fn wait_replicas_is_refused() {
+    let stage = Fixture::new();
+    stage.run("job", &["--wait-replicas", "1", "--", "true"]).done().says(78, &["local:", "--wait-replicas"]);
+    stage.run("job", &["--wait-replicas", "0", "--", "true"]).done().is(0, "");
+}

@@ -1,0 +1,7 @@
+//! What rlock prints, and where.
+
+mod progress;
+mod streams;
+mod usage_errors;
+
+use super::Fixture;

@@ -1,0 +1,128 @@
+//! What a wait shows on a terminal.
+
+use kit::{PATIENCE, Place, Running, until, within};
+
+use super::Fixture;
+use crate::support::tmux::{Terminal, raw};
+
+/// Holds `key` until `go` exists.
+fn holder(stage: &Fixture, key: &str) -> Running {
+    stage.holder(key, &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"])
+}
+
+/// Lets the holder and the waiter finish, and asserts that none of `words` remains, even in the scrollback.
+fn ends_without(words: &[&str], terminal: &Terminal<impl Place>, holder: Running) {
+    terminal.stage.go();
+    terminal.shows("rc=0");
+    let all = terminal.scrollback();
+    for word in words {
+        assert!(!all.contains(word), "{word:?} is left in\n{all}");
+    }
+    holder.done().code(0);
+}
+
+/// Words of the status line.
+const WORDS: &[&str] = &["waited", "held by", "position", "lease", "left,"];
+
+#[test]
+fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
+    let stage = Fixture::new();
+    let terminal = Terminal::open(&stage);
+    let holder = holder(&stage, "job");
+    let pid = holder.pid().to_string();
+    terminal.line("$R run -k job -- echo it runs; echo rc=$?");
+    let line = terminal.shows("rlock: held by ");
+    for word in ["`job`", "lease ", " left, ", "waited ", &pid, "(sh)"] {
+        assert!(line.contains(word), "{word:?} in {line}");
+    }
+    assert_eq!(line.contains(", position 1"), stage.can().ordered, "{line}");
+    // The line is updated in place.
+    until("the line changes", || terminal.shows("rlock: held by ") != line);
+    assert_eq!(terminal.screen().matches("rlock:").count(), 1, "{}", terminal.screen());
+    ends_without(WORDS, &terminal, holder);
+    assert!(terminal.screen().contains("\nit runs\nrc=0"), "{}", terminal.screen());
+}
+
+#[test]
+fn a_wait_stays_one_line_across_resizes() {
+    let stage = Fixture::new();
+    let terminal = Terminal::open(&stage);
+    // Wide characters, and one that is shown escaped.
+    let key = "鍵\u{202e}備份".repeat(8);
+    let holder = holder(&stage, &key);
+    // The rows above must stay intact. (tmux scrolls the top rows out of reach when a lower line wraps.)
+    let line = format!("clear; seq -f 'row %g' 20; $R run -k '{key}' -- echo it runs; echo rc=$?");
+    stage.write("wait", line);
+    terminal.line("PS1=; . ./wait");
+    let line = terminal.shows("rlock: held by ");
+    assert!(line.contains(r"`鍵\u{202e}備份鍵"), "{line}");
+    let who = format!("pid {} (sh) for ", holder.pid());
+    for width in [20, 97, 40, 61, 20, 180, 33] {
+        terminal.resize(width, 50);
+        let mut screen = String::new();
+        let found = within(PATIENCE, || {
+            screen = terminal.scrollback();
+            let lines: Vec<_> = screen.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
+            let (last, above) = lines.split_last()?;
+            let columns = rlock::text::columns(last);
+            let full = usize::from(width);
+            let fits = columns <= full && (full >= 80 || columns + 1 >= full);
+            // Truncation spares the holder's name and holding time.
+            let fits = fits && (full < 80 || last.contains(&who));
+            let is_whole = above.iter().zip(1..).all(|(line, at)| *line == format!("row {at}")) && above.len() == 20;
+            (is_whole && last.starts_with("rlock: held by ") && fits).then_some(())
+        });
+        assert!(found.is_some(), "not one line of {width} columns:\n{screen}");
+    }
+    terminal.resize(180, 50);
+    ends_without(WORDS, &terminal, holder);
+}
+
+#[test]
+fn a_background_wait_prints_plain_lines_and_leaves_the_prompt_alone() {
+    let stage = Fixture::new();
+    let terminal = Terminal::open(&stage);
+    let holder = holder(&stage, "job");
+    terminal.line("$R run -k job -- echo it runs &");
+    terminal.shows("; waiting for 1");
+    assert!(!terminal.screen().contains("waited"), "{}", terminal.screen());
+    // In the foreground it becomes a status line.
+    terminal.line("fg; echo rc=$?");
+    terminal.shows("rlock: held by ");
+    ends_without(&["waited"], &terminal, holder);
+}
+
+#[test]
+fn output_follows_term_and_no_color() {
+    let stage = Fixture::new();
+    let _holder = holder(&stage, "job");
+    let wipe = "\x1b[J\r";
+    let colour = "\x1b[33mrlock:\x1b[0m ";
+    let no_wrap = "\x1b[?7l";
+    let wait = |setting: &str, options: &str| {
+        let line = format!("{setting} exec $R run -k job -w 1900ms {options} -- true");
+        raw(&stage, &line, 75)
+    };
+    let text = wait("TERM=xterm", "");
+    for part in [wipe, colour, no_wrap, "held by ", "gave up after 1.9s"] {
+        assert!(text.contains(part), "{part:?} in {text:?}");
+    }
+    // Nothing of the live line is left before the last line.
+    assert!(text.contains(&format!("{wipe}{colour}`job` is held by ")), "{text:?}");
+    let text = wait("TERM=xterm NO_COLOR=1", "");
+    assert!(text.contains(wipe) && text.contains("\x1b[?7lrlock: held by ") && !text.contains("\x1b[3"), "{text:?}");
+    let text = wait("TERM=xterm NO_COLOR=", "");
+    assert!(text.contains(colour), "{text:?}");
+    for setting in ["TERM=dumb", "TERM=", "unset TERM;"] {
+        let text = wait(setting, "");
+        let lines: Vec<_> = text.lines().collect();
+        assert!(
+            lines.len() == 2
+                && lines[0].starts_with("rlock: `job` is held by ")
+                && lines[0].contains("; waiting for 1"),
+            "{setting} {text:?}"
+        );
+        assert!(!text.contains('\x1b') && lines[1].contains("gave up after"), "{setting} {text:?}");
+    }
+    assert_eq!(wait("TERM=xterm", "-qq"), "");
+}

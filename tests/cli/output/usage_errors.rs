@@ -1,0 +1,169 @@
+//! Usage errors and their messages.
+
+use std::fs;
+
+use kit::rlock;
+
+use super::Fixture;
+use crate::RLOCK;
+
+#[test]
+fn times_out_of_range_are_refused_with_the_range() {
+    let stage = Fixture::new();
+    for ttl in ["0", "500us", "1M", "99999999999999999999s", "1s", "25h", "-1", "soon", ""] {
+        stage.run("job", &["--ttl", ttl, "--", "touch", "ran"]).done().says(64, &["ttl", "2s", "24h"]);
+    }
+    stage.run("job", &["--ttl", "30s", "--kill-after", "11s", "--", "touch", "ran"]).done().says(64, &["10s"]);
+    stage.run("job", &["-n", "-w", "1s", "--", "touch", "ran"]).done().says(64, &["-w"]);
+    for option in ["--wait", "--ttl", "--kill-after", "--max-runtime", "--store-timeout"] {
+        let what = format!("{option} `5s ` ends in a blank");
+        stage.run("job", &[option, "5s ", "--", "touch", "ran"]).done().says(64, &[&what]);
+    }
+    stage.run("job", &["--signal", "NOPE", "--", "touch", "ran"]).done().says(64, &["NOPE"]);
+    stage.run("job", &["-E", "256", "--", "touch", "ran"]).done().says(64, &["255"]);
+    assert!(!stage.path("ran").exists());
+}
+
+#[test]
+fn invalid_keys_are_refused() {
+    let stage = Fixture::new();
+    for key in ["", "a\nb", "a}b", "{}a", "x:rlock1:y", &"x".repeat(513)] {
+        stage.run(key, &["--", "touch", "ran"]).done().says(64, &["key"]);
+    }
+    for key in ["with space", "it's", "\"q\"", "schlüssel:日本", "{tag}:a", &"x".repeat(512)] {
+        stage.run(key, &["--", "true"]).done().is(0, "");
+    }
+    assert!(!stage.path("ran").exists());
+}
+
+#[test]
+fn usage_errors_are_one_line_that_ends_in_what_to_try() {
+    let stage = Fixture::new();
+    for args in [
+        &["run"][..],
+        &["run", "-k", "job"],
+        &["run", "--", "true"],
+        &["run", "-k", "job", "--no-such-option", "--", "true"],
+        &["run", "-k", "a", "-s", "--permits=2", "--", "true"],
+        &["run", "-k", "job", "-c", "true", "--", "true"],
+        &["nonsense"],
+        &["ttl"],
+        &["force-release"],
+    ] {
+        stage.rlock(args).done().says(64, &[]);
+    }
+}
+
+#[test]
+fn invisible_characters_in_a_url_or_path_are_named() {
+    let stage = Fixture::new();
+    let url = stage.url();
+    let dir = stage.path("d").display().to_string();
+    let file = stage.path("config.toml");
+    let in_file = |line: &str| {
+        fs::write(&file, format!("{line}\n")).unwrap();
+        stage.rlock(["run", "-k", "k", "--", "touch", "ran"]).env("RLOCK_CONFIG", &file)
+    };
+    let toml = |text: &str| serde_json::to_string(text).unwrap();
+    for (before, after, what) in [
+        ("", "\r", "ends in a carriage return"),
+        ("", "\n", "ends in a newline"),
+        ("", " ", "ends in a blank"),
+        ("", "\t", "ends in a tab"),
+        ("", "\u{a0}", "ends in the blank U+00A0"),
+        (" ", "", "begins with a blank"),
+        ("", "\u{1b}x", "has the control character \\x1b in it"),
+    ] {
+        let [url, path, here] = [&url, &dir, "here"].map(|text| format!("{before}{text}{after}"));
+        let run = ["run", "-k", "k", "--", "touch", "ran"];
+        for (option, value) in [("--url", &url), ("--config", &path), ("--password-file", &path), ("--report", &here)] {
+            let words = ["run", option, value, "-k", "k", "--", "touch", "ran"];
+            stage.rlock(words).done().says(64, &[&format!("rlock: {option} {what}")]);
+        }
+        for (name, value) in [("RLOCK_URL", &url), ("RLOCK_CONFIG", &path)] {
+            stage.rlock(run).env(name, value).done().says(78, &[&format!("rlock: {name} {what}")]);
+        }
+        let told = |name: &str| format!("{}:1: `{name}` {what}", file.display());
+        in_file(&format!("report = {}", toml(&path))).done().says(78, &[&told("report")]);
+        let mut own = in_file(&format!("url = {}", toml(&url)));
+        own.0.env_remove("RLOCK_URL");
+        own.done().says(78, &[&told("url")]);
+        let mut own = in_file(&format!("password-file = {}\nurl = 'redis://h'", toml(&path)));
+        own.0.env_remove("RLOCK_URL");
+        own.done().says(78, &[&told("password-file")]);
+    }
+    for url in ["local:/d%0A", "unix:///s%1b"] {
+        stage.rlock(["--url", url, "list"]).done().says(64, &["--url: the URL has a path with a control character"]);
+    }
+    assert!(!stage.path("ran").exists());
+}
+
+#[test]
+fn the_last_of_a_repeated_option_wins() {
+    let stage = Fixture::new();
+    let holder = stage.run("job", &["--", "sh", "-c", "echo in > in; exec sleep 60"]).start();
+    stage.written("in");
+    let twice =
+        ["-n", "-n", "-q", "-q", "-E", "3", "--ttl", "nonsense", "--ttl", "9s", "-E", "4", "--", "touch", "ran"];
+    stage.run("job", &twice).done().is(4, "");
+    let last = ["--signal", "NOPE", "--signal", "INT", "--label", "first", "--label", "last", "--", "sh", "-c"];
+    let look = format!("{RLOCK} inspect other");
+    let seen = stage.run("other", &[&last[..], &[&look]].concat()).done().code(0).stdout;
+    assert!(seen.contains("last") && !seen.contains("first"), "{seen}");
+    stage.rlock(["--url", "local:/a", "--url", "local:/b", "list"]).done().says(64, &["quorum"]);
+    drop(holder);
+    assert!(!stage.path("ran").exists());
+}
+
+#[test]
+fn several_urls_are_refused_on_both_sides_of_the_subcommand() {
+    let stage = Fixture::new();
+    let url = stage.url();
+    let other = stage.url();
+    for sub in [&["run", "-k", "job"][..], &["list"], &["inspect", "job"]] {
+        let words = [&["--url", &url], sub, &["--url", &other], &["touch", "ran"][..2 * usize::from(sub.len() == 3)]];
+        let what = format!("--url is given before `{}` and after it", sub[0]);
+        stage.rlock(words.concat()).done().says(64, &[&what, "a quorum on the same side"]);
+    }
+    // For other options the last one wins, on either side of the subcommand.
+    let last = ["--store-timeout", "nonsense", "run", "-k", "job", "--store-timeout", "9s", "--", "true"];
+    stage.rlock(last).done().is(0, "");
+    assert!(!stage.path("ran").exists());
+}
+
+#[test]
+fn a_value_with_a_leading_dash_gets_a_hint() {
+    let stage = Fixture::new();
+    for (option, best) in [("-k", "--key"), ("--key", "--key"), ("--label", "--label"), ("-w", "--wait")] {
+        for word in ["-x", "-n", "--no-such"] {
+            let what = format!("{best} has no value, because {word} begins");
+            let way = format!("write {best}={word}; try:");
+            let words = ["run", option, word, "--", "touch", "ran"];
+            stage.rlock(words).done().says(64, &[&what, &way]);
+        }
+    }
+    stage.rlock(["run", "--key=-x", "--label=-n", "--", "touch", "ran"]).done().is(0, "");
+    assert!(stage.path("ran").exists());
+}
+
+#[test]
+fn an_overlong_socket_path_is_refused_before_connecting() {
+    let most = format!("unix:///proc/{}", "x".repeat(101));
+    let more = format!("{most}x");
+    let run = ["run", "-k", "job", "--store-timeout", "100ms", "--", "true"];
+    rlock(["--url", &more].iter().chain(&run)).done().says(64, &["--url: the URL has a path of 108 bytes", "107"]);
+    rlock(run).env("RLOCK_URL", &more).done().says(78, &["RLOCK_URL: the URL has a path of 108 bytes"]);
+    rlock(run).env("RLOCK_URL", &most).done().says(69, &["cannot be reached"]);
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("config.toml");
+    fs::write(&file, format!("url = '{more}'\n")).unwrap();
+    rlock(run).env("RLOCK_CONFIG", &file).done().says(78, &["config.toml:1: `url`: the URL has a path of 108 bytes"]);
+}
+
+#[test]
+fn the_error_for_a_bad_url_names_its_source() {
+    rlock(["run", "--url", "http://x", "-k", "job", "--", "true"]).done().says(64, &["--url"]);
+    rlock(["run", "-k", "job", "--", "true"]).env("RLOCK_URL", "http://x").done().says(78, &["RLOCK_URL"]);
+    let secret = rlock(["run", "--url", "redis://:geheim@127.0.0.1:1", "-k", "job", "--", "true"]).done().code(64);
+    assert!(!secret.stderr.contains("geheim"), "{}", secret.stderr);
+}

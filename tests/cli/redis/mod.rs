@@ -1,0 +1,36 @@
+//! On Redis: one server, or the deployment that `RLOCK_DEPLOYMENT` names.
+
+mod failed_releases;
+mod foreign_keys;
+mod hung_files;
+mod large_list;
+mod late_responses;
+mod leave_queue;
+mod local_first;
+mod lock_libraries;
+mod lost_lease;
+mod open_connections;
+mod pause_outages;
+mod proxies;
+mod random_signals;
+mod release_retries;
+mod server;
+mod setuid;
+mod suggested_commands;
+mod wrong_protocol;
+
+// The tests that every store must pass.
+#[path = "../locks/mod.rs"]
+mod locks;
+#[path = "../nested/mod.rs"]
+mod nested;
+#[path = "../output/mod.rs"]
+mod output;
+#[path = "../run/mod.rs"]
+mod run;
+#[path = "../signals/mod.rs"]
+mod signals;
+#[path = "../subcommands/mod.rs"]
+mod subcommands;
+
+type Fixture = kit::Fixture<kit::Redis>;

@@ -1,0 +1,14 @@
+//! `rlock run` from its start to its exit code.
+
+mod exit_codes;
+mod hold_tree;
+mod hosts;
+mod inheritance;
+mod lease;
+mod pause;
+mod resource_limits;
+mod startup;
+mod syscall_errors;
+mod time_limits;
+
+use super::Fixture;

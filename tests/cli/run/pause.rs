@@ -1,0 +1,184 @@
+//! `--on-lost pause` while rlock is stopped.
+
+use kit::{Running, dies, is_alive, send, state, until};
+use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
+use nix::sys::signal::killpg;
+
+use super::super::signals::kill_and_stop::suspend;
+use super::Fixture;
+use crate::RLOCK;
+use crate::support::paused::{BEATER, Beating, OPTIONS, ends, pausing};
+use crate::support::tmux::Terminal;
+
+fn stopped<'a, P: kit::Place>(stage: &'a kit::Fixture<P>, words: &[&str]) -> (Running, Beating<'a, P>) {
+    let (run, tree) = Beating::start(stage, pausing(stage, words));
+    run.signal(SIGSTOP);
+    (run, tree)
+}
+
+#[test]
+fn the_keeper_pauses_and_a_reader_in_between_does_no_harm() {
+    let stage = Fixture::new();
+    kit::needs!(stage.can().remembers);
+    let (run, tree) = stopped(&stage, &["-k", "other"]);
+    send(&run.keeper(), SIGSTOP);
+    let beats = tree.outlives_lease();
+    let shown = stage.rlock(["inspect", "job"]).done().code(1).stdout;
+    assert!(shown.contains("\n  paused  ") && shown.contains("of at most 1h\n"), "{shown}");
+    tree.pids.iter().for_each(|pid| send(pid, SIGCONT));
+    stage.run("job", &["-ns", "true"]).done().code(0);
+    assert_eq!(tree.beats(), beats);
+    run.signal(SIGCONT);
+    tree.completes(run);
+    assert!(!stage.rlock(["inspect", "job"]).done().stdout.contains("paused"));
+}
+
+#[test]
+fn one_overtaken_key_kills_the_command_while_it_is_stopped() {
+    let stage = Fixture::new();
+    let (run, tree) = stopped(&stage, &["-k", "other"]);
+    let beats = tree.outlives_lease();
+    stage.run("other", &["true"]).done().code(0);
+    killpg(run.pid(), SIGCONT).unwrap();
+    tree.dies_after(beats);
+    let overtaken = "`other`: the lease is lost: another held the key during the pause";
+    ends(run, 79, if stage.can().remembers { overtaken } else { "the lease is lost" });
+}
+
+#[test]
+fn force_release_keeps_a_paused_command_from_resuming() {
+    let stage = Fixture::new();
+    let (run, tree) = stopped(&stage, &[]);
+    let beats = tree.outlives_lease();
+    stage.rlock(["force-release", "--yes", "job"]).done().says(0, &["was held by"]);
+    run.signal(SIGCONT);
+    tree.dies_after(beats);
+    ends(run, 79, if stage.can().remembers { "force-release revoked it" } else { "the lease is lost" });
+}
+
+#[test]
+fn the_keeper_ends_a_pause_that_lasts_too_long() {
+    let stage = Fixture::new();
+    // Longer than the ttl, since Consul frees the key only after twice that.
+    let (run, tree) = stopped(&stage, &["--pause-at-most=5s"]);
+    tree.dies_after(tree.outlives_lease());
+    run.signal(SIGCONT);
+    ends(run, 79, "--pause-at-most 5s");
+}
+
+#[test]
+fn a_paused_tree_dies_even_if_rlock_and_its_keeper_are_killed_together() {
+    let stage = Fixture::new();
+    let (run, tree) = stopped(&stage, &[]);
+    let beats = tree.outlives_lease();
+    let keeper = run.keeper();
+    let _suspended = suspend([&keeper]);
+    run.signal(SIGKILL);
+    send(&keeper, SIGKILL);
+    tree.dies_after(beats);
+}
+
+#[test]
+fn a_process_that_was_stopped_before_stays_stopped() {
+    let stage = Fixture::new();
+    kit::needs!(stage.can().remembers);
+    let (run, tree) = stopped(&stage, &[]);
+    send(&tree.pids[1], SIGSTOP);
+    let beats = tree.outlives_lease();
+    run.signal(SIGCONT);
+    until("the other runs", || tree.beats() > beats + 5);
+    assert_eq!(state(&tree.pids[1]), Some('T'));
+    send(&tree.pids[1], SIGCONT);
+    tree.completes(run);
+}
+
+/// script reads a signalfd and stops itself along with its child; each perl fails if waitpid tells it of a stop.
+#[test]
+fn parents_do_not_notice_that_their_children_were_paused() {
+    let stage = Fixture::new();
+    kit::needs!(stage.can().remembers);
+    stage.write("beater", BEATER);
+    stage.write("parents", "for (1..8) { fork or next; waitpid -1, 2; exit !!${^CHILD_ERROR_NATIVE} } exec @ARGV");
+    let options = ["--on-lost=pause", "--ttl=6s", "--kill-after=2s", "--report=report"];
+    let script = ["script", "-qec", "perl parents perl beater", "/dev/null"];
+    let (run, tree) = Beating::start(&stage, stage.run("job", &[options, script].concat()));
+    run.signal(SIGSTOP);
+    let beats = tree.outlives_lease();
+    run.signal(SIGCONT);
+    until("it runs", || tree.beats() > beats + 20);
+    tree.completes(run);
+}
+
+#[test]
+fn a_command_with_a_nested_run_is_killed_in_time() {
+    let stage = Fixture::new();
+    let (run, tree) = stopped(&stage, &[RLOCK, "run", "-k", "inner"]);
+    stage.freed("job");
+    assert!(!tree.pids.iter().any(|pid| is_alive(pid)));
+    run.signal(SIGCONT);
+    ends(run, 79, "a nested rlock");
+}
+
+#[test]
+fn ctrl_z_may_outlast_the_lease_and_fg_waits_for_the_store() {
+    let stage = Fixture::new();
+    kit::needs!(stage.can().remembers);
+    let terminal = Terminal::open(&stage);
+    stage.write("beater", BEATER);
+    terminal.line(&format!("$R run -k job {} perl beater", OPTIONS.join(" ")));
+    let tree = Beating::of(&stage);
+    terminal.key("C-z");
+    let beats = tree.outlives_lease();
+    terminal.line("fg");
+    terminal.shows("resumed after");
+    until("it runs", || tree.beats() > beats);
+    terminal.key("C-z");
+    let beats = tree.outlives_lease();
+    stage.run("job", &["true"]).done().code(0);
+    terminal.line("fg; echo rc=$?");
+    terminal.shows("rc=79");
+    tree.dies_after(beats);
+    println!("{}", terminal.screen().trim_end());
+}
+
+/// One thread waits in vfork for a child that is stopped before its exec, while another beats.
+#[test]
+fn threads_and_a_parent_in_vfork_are_paused_resumed_and_killed() {
+    const SOURCE: &str = r#"
+        #include <pthread.h>
+        #include <stdio.h>
+        #include <unistd.h>
+        void *beat(void *file) { for (;; usleep(10000)) dprintf(fileno(file), "%d\n", getpid()); }
+        int main(void) {
+            pthread_t thread;
+            pthread_create(&thread, 0, beat, fopen("beats", "a"));
+            if (!vfork()) { while (access("go", F_OK)) usleep(10000); _exit(0); }
+            dprintf(fileno(fopen("returned", "a")), "\n");
+            pause();
+        }"#;
+    let stage = Fixture::new();
+    kit::needs!(stage.can().remembers);
+    stage.write("forker.c", SOURCE);
+    stage.through("cc", &["-pthread", "-o", "forker", "forker.c"]).done().code(0);
+    let run = stage.run("job", &[&OPTIONS[..], &["./forker"]].concat()).start();
+    let pid = until("it runs", || stage.lines("beats").pop());
+    run.signal(SIGSTOP);
+    stage.freed("job");
+    stage.go();
+    run.signal(SIGCONT);
+    stage.written("returned");
+    run.signal(SIGSTOP);
+    stage.run("job", &["true"]).done().code(0);
+    let beats = stage.lines("beats");
+    run.signal(SIGCONT);
+    dies(&pid);
+    ends(run, 79, "resumed after");
+    assert_eq!((stage.lines("beats"), &stage.report()["unkilled"]), (beats, &serde_json::json!([])));
+}
+
+#[test]
+fn a_limit_needs_a_pause_and_a_sane_length() {
+    let stage = Fixture::new();
+    stage.run("job", &["--pause-at-most=1m", "true"]).done().says(64, &["add --on-lost pause"]);
+    pausing(&stage, &["--pause-at-most=25h"]).done().says(64, &["--pause-at-most"]);
+}

@@ -1,0 +1,360 @@
+//! SIGKILL and SIGSTOP of rlock, its keeper, its tree and of waiters.
+
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use kit::{Killed, Running, TREE, children, dies, is_alive, send, state, stubborn_tree, until, within};
+use nix::sys::signal::Signal;
+use rlock::claim::ClaimId;
+use rlock::clock::BootInstant;
+
+use super::Fixture;
+
+struct Tree {
+    run: Running,
+    pids: Vec<String>,
+}
+
+impl Tree {
+    fn start(stage: &Fixture, args: &[&str], line: &str) -> Self {
+        let run = stage.run("job", &[args, &["--", "sh", "-c", line]].concat()).start();
+        let pids = ["first", "child", "session"].map(|name| stage.written(name)).to_vec();
+        Self { run, pids }
+    }
+
+    fn keeper(&self) -> String {
+        let children = children(&self.run.pid().to_string());
+        assert_eq!(children.len(), 1, "rlock has one child, its keeper");
+        children[0].clone()
+    }
+
+    fn is_dead(&self) -> bool {
+        !self.pids.iter().any(|pid| is_alive(pid))
+    }
+
+    #[track_caller]
+    fn is_dead_within(&self, limit: Duration) {
+        let dead = within(limit, || self.is_dead());
+        let alive: Vec<_> = self.pids.iter().filter(|pid| is_alive(pid)).collect();
+        assert!(dead.is_some(), "alive after {limit:?}: {alive:?} of {:?}", self.pids);
+    }
+}
+
+/// Polls until the tree is dead. Fails if the claim was gone while some process was alive both before and after that
+/// look.
+#[track_caller]
+fn dies_before_the_key_passes(stage: &Fixture, tree: &Tree, id: ClaimId) {
+    until("the tree dies", || {
+        let before: Vec<_> = tree.pids.iter().filter(|pid| is_alive(pid)).collect();
+        let holders = stage.look("job").holders;
+        let after = before.iter().filter(|pid| is_alive(pid)).count();
+        let passed = !holders.iter().any(|held| held.id == id);
+        assert!(!(passed && after > 0), "the key has passed while {before:?} run");
+        before.is_empty()
+    });
+}
+
+#[test]
+fn when_rlock_is_killed_its_tree_is_dead_within_100_ms_and_then_the_next_runs() {
+    let stage = Fixture::new();
+    let tree = Tree::start(&stage, &["--ttl", "3s"], &stubborn_tree());
+    let pids = tree.pids.join(" ");
+    let next = format!(
+        "for pid in {pids}; do grep -qs '^State:.[^ZX]' /proc/$pid/status && echo overlap; done; echo next > next"
+    );
+    let next = stage.waiter("job", 1, &["--", "sh", "-c", &next]);
+    let left = stage.left("job");
+    let killed = BootInstant::now();
+    tree.run.signal(Signal::SIGKILL);
+    tree.is_dead_within(Duration::from_millis(100));
+    stage.written("next");
+    let took = BootInstant::now().since(killed);
+    if Fixture::detects_death() {
+        assert!(took < Duration::from_secs(1), "it ran only after {took:?}");
+    } else {
+        assert!(took + Duration::from_millis(50) >= left, "it ran before the lease ended");
+    }
+    next.done().code(0);
+}
+
+#[test]
+fn when_the_keeper_is_killed_the_tree_is_dead_within_100_ms_and_rlock_ends_with_70() {
+    let stage = Fixture::new();
+    let tree = Tree::start(&stage, &[], &stubborn_tree());
+    send(&tree.keeper(), Signal::SIGKILL);
+    tree.is_dead_within(Duration::from_millis(100));
+    tree.run.done().says(70, &["keeper"]);
+    assert!(!stage.is_held("job"));
+}
+
+#[test]
+fn a_stopped_rlock_whose_keeper_is_killed_resumes_and_ends_the_tree() {
+    let stage = Fixture::new();
+    let tree = Tree::start(&stage, &["--ttl", "60s"], &stubborn_tree());
+    tree.run.signal(Signal::SIGSTOP);
+    send(&tree.keeper(), Signal::SIGKILL);
+    until("the tree is dead", || tree.is_dead());
+    tree.run.done().says(70, &["keeper"]);
+    assert!(!stage.is_held("job"));
+}
+
+#[test]
+fn when_both_are_killed_the_first_process_is_dead() {
+    let stage = Fixture::new();
+    let run = stage.run("job", &["--", "sh", "-c", "echo $$ > first; exec sleep 100"]).start();
+    let first = stage.written("first");
+    let keeper = run.keeper();
+    // A running rlock would resume its keeper.
+    run.signal(Signal::SIGSTOP);
+    until("rlock is stopped", || state(&run.pid().to_string()) == Some('T'));
+    send(&keeper, Signal::SIGSTOP);
+    until("the keeper is stopped", || state(&keeper) == Some('T'));
+    run.signal(Signal::SIGKILL);
+    send(&keeper, Signal::SIGKILL);
+    dies(&first);
+}
+
+#[test]
+fn a_stopped_rlock_loses_its_tree_before_its_lease() {
+    for line in [TREE.to_owned(), stubborn_tree()] {
+        let stage = Fixture::new();
+        let tree = Tree::start(&stage, &["--ttl", "2s"], &line);
+        let id = stage.held("job").id;
+        tree.run.signal(Signal::SIGSTOP);
+        dies_before_the_key_passes(&stage, &tree, id);
+        stage.freed("job");
+        tree.run.signal(Signal::SIGCONT);
+        tree.run.done().says(79, &["`job`", "lease"]);
+        // The store's thread resumed too, and may have renewed the expired claim.
+        assert!(!stage.is_held("job"));
+    }
+}
+
+#[test]
+fn with_on_lost_kill_a_stopped_rlock_ends_with_79_and_not_with_the_keepers_kill() {
+    let stage = Fixture::new();
+    let tree = Tree::start(&stage, &["--ttl", "2s", "--on-lost", "kill"], TREE);
+    let id = stage.held("job").id;
+    tree.run.signal(Signal::SIGSTOP);
+    dies_before_the_key_passes(&stage, &tree, id);
+    tree.run.signal(Signal::SIGCONT);
+    tree.run.done().says(79, &["`job`", "lease"]);
+}
+
+#[test]
+fn a_timely_exit_is_not_a_loss_even_if_rlock_was_stopped() {
+    let stage = Fixture::new();
+    let line = "echo $$ > first; while ! [ -e go ]; do sleep 0.01; done; exit 6";
+    // Long enough for the command to end in time on a busy machine.
+    let run = stage.run("job", &["--ttl", "6s", "--", "sh", "-c", line]).start();
+    let first = stage.written("first");
+    run.signal(Signal::SIGSTOP);
+    stage.go();
+    dies(&first);
+    stage.freed("job");
+    run.signal(Signal::SIGCONT);
+    run.done().code(6);
+    assert!(!stage.is_held("job"));
+}
+
+#[test]
+fn a_stopped_rlock_and_keeper_lose_their_tree_before_the_lease() {
+    let stage = Fixture::new();
+    let tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn_tree());
+    let id = stage.held("job").id;
+    let keeper = tree.keeper();
+    tree.run.signal(Signal::SIGSTOP);
+    send(&keeper, Signal::SIGSTOP);
+    dies_before_the_key_passes(&stage, &tree, id);
+    tree.run.signal(Signal::SIGCONT);
+    tree.run.done().code(79);
+}
+
+#[test]
+fn a_wholly_stopped_tree_is_dead_before_the_lease() {
+    let stage = Fixture::new();
+    let tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn_tree());
+    let id = stage.held("job").id;
+    let keeper = tree.keeper();
+    tree.run.signal(Signal::SIGSTOP);
+    for pid in tree.pids.iter().chain([&keeper]) {
+        send(pid, Signal::SIGSTOP);
+    }
+    dies_before_the_key_passes(&stage, &tree, id);
+    tree.run.signal(Signal::SIGCONT);
+    tree.run.done().code(79);
+}
+
+/// Simulates a system suspend: until the result is dropped, these processes do not run, even for a signal.
+pub(crate) fn suspend<'a>(pids: impl IntoIterator<Item = &'a String>) -> Killed {
+    let threads = |pid: &String| std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    let pids: Vec<_> = pids.into_iter().collect();
+    // A thread that started after the listing would run on.
+    for pid in pids.iter().filter(|pid| std::fs::read(format!("/proc/{pid}/comm")).unwrap() == b"rlock\n") {
+        let renews =
+            |thread: std::fs::DirEntry| std::fs::read(thread.path().join("comm")).unwrap_or_default() == b"renewal\n";
+        until("rlock has its renewal thread", || threads(pid).any(renews));
+    }
+    let threads = pids.into_iter().flat_map(threads).map(|thread| thread.path()).collect::<Vec<_>>();
+    let ids = threads.iter().map(|thread| thread.file_name().unwrap());
+    // `PTRACE_SEIZE`, then `PTRACE_INTERRUPT`. The threads resume when their tracer exits.
+    let line = "my $call = shift; for my $id (@ARGV) { for my $what (0x4206, 0x4207) { \
+                syscall($call, $what, $id + 0, 0, 0) == 0 or die \"$id: $!\" } } <STDIN>";
+    let mut perl = Command::new("perl");
+    perl.args(["-e", line, &libc::SYS_ptrace.to_string()]).args(ids).stdin(Stdio::piped());
+    let suspended = Killed(perl.spawn().unwrap());
+    let is_suspended = |thread: &PathBuf| {
+        let stat = std::fs::read_to_string(thread.join("stat")).unwrap();
+        stat.rsplit(')').next().unwrap().trim_start().starts_with('t')
+    };
+    until("all are suspended", || threads.iter().all(is_suspended));
+    suspended
+}
+
+#[test]
+fn after_a_suspend_beyond_the_lease_the_tree_ends_at_once() {
+    for args in [&["--ttl", "2s"][..], &["--ttl", "2s", "--on-lost", "kill"]] {
+        let stage = Fixture::new();
+        let tree = Tree::start(&stage, args, &stubborn_tree());
+        let rlock = tree.run.pid().to_string();
+        let keeper = tree.keeper();
+        let suspended = suspend(tree.pids.iter().chain([&rlock, &keeper]));
+        stage.freed("job");
+        assert!(tree.pids.iter().all(|pid| is_alive(pid)), "they were not suspended");
+        drop(suspended);
+        tree.is_dead_within(Duration::from_millis(500));
+        tree.run.done().says(79, &["`job`", "lease"]);
+        assert!(!stage.is_held("job") && !is_alive(&keeper));
+    }
+}
+
+#[test]
+fn a_short_suspend_costs_nothing() {
+    let stage = Fixture::new();
+    let mut tree = Tree::start(&stage, &["--ttl", "20s"], TREE);
+    let rlock = tree.run.pid().to_string();
+    let keeper = tree.keeper();
+    let before = stage.held("job");
+    let suspended = suspend(tree.pids.iter().chain([&rlock, &keeper]));
+    // The renewal is overdue then.
+    until("a third of the lease is over", || stage.left("job") < Duration::from_secs(13));
+    drop(suspended);
+    until("it is renewed", || stage.held("job").until_ms > before.until_ms);
+    assert!(!tree.run.is_over() && tree.pids.iter().all(|pid| is_alive(pid)));
+    tree.run.signal(Signal::SIGTERM);
+    tree.run.done().died(Signal::SIGTERM);
+}
+
+#[test]
+fn a_stop_signal_aborts_a_start_that_a_frozen_keeper_never_carries_out() {
+    let stage = Fixture::new();
+    let holder = stage.holder("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]);
+    let report = stage.path("report");
+    let args = ["--ttl", "5s", "--kill-after", "100ms", "--report", report.to_str().unwrap(), "--", "touch", "wrong"];
+    let run = stage.waiter("job", 1, &args);
+    let keeper = run.keeper();
+    // The keeper sets itself up while rlock asks: it creates its timer last, then sleeps.
+    until("the keeper is ready", || {
+        let timers = std::fs::read_to_string(format!("/proc/{keeper}/timers")).unwrap();
+        timers.contains("ID:") && state(&keeper) == Some('S')
+    });
+    // After a plain SIGSTOP, rlock would resume it.
+    let suspended = suspend([&keeper]);
+    stage.go();
+    holder.done().code(0);
+    let pid = format!("\"pid\":{}", run.pid());
+    let granted = until("it holds", || Some(stage.held("job")).filter(|held| held.record.contains(&pid)));
+    // A signal that races the grant would only end the wait, so await a renewal, which comes long after the start
+    // order. Merely confirming the 3 s window extends the lease by 2 s.
+    until("it is renewed", || stage.held("job").until_ms > granted.until_ms + 3_000);
+    run.signal(Signal::SIGTERM);
+    run.done().died(Signal::SIGTERM);
+    drop(suspended);
+    assert!(!is_alive(&keeper) && !stage.path("wrong").exists());
+    assert!(!stage.is_held("job"));
+    // Once the start was ordered the command may have run, so this is not reported as an interrupted wait.
+    let report = stage.report();
+    assert_eq!((&report["outcome"], &report["signal"]), (&"failed".into(), &15.into()), "{report}");
+}
+
+#[test]
+fn with_only_the_keeper_stopped_rlock_keeps_renewing() {
+    let stage = Fixture::new();
+    let mut tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn_tree());
+    let id = stage.held("job").id;
+    let keeper = tree.keeper();
+    send(&keeper, Signal::SIGSTOP);
+    let end = BootInstant::now() + Duration::from_secs(5);
+    until("two and a half leases have passed", || {
+        assert!(stage.held("job").id == id && !tree.run.is_over());
+        assert!(tree.pids.iter().all(|pid| is_alive(pid)), "one of the tree died");
+        BootInstant::now() >= end
+    });
+    send(&keeper, Signal::SIGCONT);
+    tree.run.signal(Signal::SIGTERM);
+    // The tree ignores TERM; only a kill ends it.
+    for pid in &tree.pids {
+        send(pid, Signal::SIGKILL);
+    }
+    tree.run.done().died(Signal::SIGKILL);
+}
+
+#[test]
+fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s() {
+    kit::needs!(Fixture::new().can().grant_window);
+    let took = hand_over(1);
+    assert!(took <= Duration::from_secs(4), "{took:?}");
+}
+
+#[test]
+fn ten_dead_waiters_cost_the_next_at_most_15_s() {
+    kit::needs!(Fixture::new().can().grant_window);
+    let took = hand_over(10);
+    assert!(took <= Duration::from_secs(15), "{took:?}");
+}
+
+/// How long a hand-over takes if the first `count` waiters were killed just before it.
+pub(crate) fn hand_over(count: usize) -> Duration {
+    let stage = Fixture::new();
+    let holder = stage.holder_until_go(&[]);
+    let dead: Vec<_> = (1..=count).map(|at| stage.waiter("job", at, &["--", "touch", "wrong"])).collect();
+    let next = stage.waiter("job", count + 1, &["--", "sh", "-c", "echo next > next"]);
+    for waiter in &dead {
+        waiter.signal(Signal::SIGKILL);
+    }
+    let freed = BootInstant::now();
+    stage.go();
+    stage.written("next");
+    let took = BootInstant::now().since(freed);
+    holder.done().code(0);
+    next.done().code(0);
+    assert!(!stage.path("wrong").exists());
+    took
+}
+
+#[test]
+fn a_keeper_that_is_stopped_before_it_is_ready_is_resumed() {
+    let stage = Fixture::new();
+    // Only the keeper creates a timer.
+    let stopper = ["strace", "-fo", "trace", "-e", "timer_create", "-e", "inject=timer_create:signal=STOP"];
+    stage.run("job", &["-q", "echo", "ran"]).under(&stopper).done().is(0, "ran\n");
+    assert!(stage.lines("trace").iter().any(|line| line.contains("stopped by SIGSTOP")));
+}
+
+#[test]
+fn a_stopped_keeper_hides_neither_the_start_nor_the_exit() {
+    let stage = Fixture::new();
+    let holder = stage.holder("job", &["--", "sh", "-c", "while ! [ -e over ]; do sleep 0.01; done"]);
+    // Stop the keeper during the wait, and again while the command runs.
+    let line = "echo in > in; while ! [ -e end ]; do sleep 0.01; done; exit 5";
+    let run = stage.waiter("job", 1, &["--ttl", "1h", "--", "sh", "-c", line]);
+    let keeper = until("it has a keeper", || children(&run.pid().to_string()).pop());
+    send(&keeper, Signal::SIGSTOP);
+    stage.write("over", "");
+    stage.written("in");
+    send(&keeper, Signal::SIGSTOP);
+    stage.write("end", "");
+    run.done().code(5);
+    holder.done().code(0);
+}

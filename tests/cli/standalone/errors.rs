@@ -1,0 +1,144 @@
+//! rlock's own exit codes, for a wrong command line, configuration or store.
+
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
+use std::time::Duration;
+
+use kit::{Done, full_pipe};
+use rlock::clock::BootInstant;
+
+use crate::RLOCK;
+use crate::support::socket_server::Server;
+
+/// rlock without a store, with this environment.
+fn rlock(words: &[&str], environment: &[(&str, &str)]) -> Done {
+    kit::rlock(words).under(&["setsid", "--wait"]).0.envs(environment.iter().copied()).output().unwrap().into()
+}
+
+#[test]
+fn a_wrong_command_line_is_64_and_one_line() {
+    rlock(&["run", "-k", "a", "-F", "x"], &[]).notes(64, "-F is a flock option: omit it");
+    rlock(&["inspect"], &[]).notes(64, "try: rlock inspect --help");
+    rlock(&["run", "-k", "a", "--tll", "3s", "x"], &[])
+        .notes(64, "a similar argument exists: '--ttl'; try: rlock run --help");
+    rlock(&["run", "-k", "a", "--ttl", "0", "x"], &[]).notes(64, "give a duration from 2s to 24h");
+    rlock(&["run", "-k", "a", "--permits=0", "x"], &[]).notes(64, "not a number of holders");
+    rlock(&["run", "-k", "a", "-n", "-w", "3", "x"], &[]).notes(64, "cannot be used with");
+    rlock(&["inspect", "a}b"], &[]).notes(64, "the key `a}b` has a brace");
+    rlock(&["--url", "redis://u:hunter2@h", "list"], &[]).notes(64, "--password-file");
+    rlock(&["--url", "gopher://h", "list"], &[]).notes(64, "--url: the URL ");
+}
+
+#[test]
+fn without_arguments_the_short_help_is_shown_as_an_error() {
+    let help = rlock(&["-h"], &[]).stdout;
+    let ended = rlock(&[], &[]);
+    assert_eq!((ended.status.code(), ended.stdout.as_str(), ended.stderr), (Some(64), "", help), "its code and text");
+}
+
+#[test]
+fn an_empty_variable_is_78_whichever_it_is() {
+    for (name, way_out) in
+        [("RLOCK_URL", "give a URL, as in redis://db1, or unset it"), ("RLOCK_CONFIG", "give a file, or unset it")]
+    {
+        for words in [&["list"][..], &["run", "-k", "k", "--", "true"]] {
+            let ended = rlock(words, &[(name, "")]);
+            ended.notes(78, &format!("{name} is empty; {way_out}"));
+        }
+    }
+    rlock(&["list", "--url", ""], &[]).notes(64, "--url");
+    rlock(&["list", "--config", ""], &[]).notes(64, "--config");
+}
+
+#[test]
+fn help_and_version_go_to_stdout() {
+    for words in [&["--help"][..], &["-h"], &["run", "--help"], &["--version"], &["force-release", "-h"]] {
+        let ended = rlock(words, &[("RLOCK_URL", "redis://u:hunter2@h")]);
+        assert!(ended.status.code() == Some(0) && ended.stderr.is_empty() && !ended.stdout.is_empty(), "{ended:?}");
+        assert!(!ended.stdout.contains("hunter2"), "{ended:?}");
+    }
+}
+
+#[test]
+fn a_wrong_configuration_is_78() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("config.toml");
+    let file = file.to_str().unwrap();
+    std::fs::write(file, "url = 'redis://h'\n\nttl = 'soon'\ntll = 3\n").unwrap();
+    rlock(&["list"], &[("RLOCK_URL", "gopher://u:hunter2@h")]).notes(78, "RLOCK_URL: the URL ");
+    rlock(&["list"], &[("RLOCK_CONFIG", file)]).notes(78, &format!("{file}:4: unknown key `tll`"));
+    rlock(&["list", "--config", file], &[]).notes(78, &format!("{file}:4: unknown key `tll`"));
+    rlock(&["--config", "/proc/nonexistent/x", "list"], &[]).notes(78, "cannot read /proc/nonexistent/x");
+    // A pipe would wait for a writer.
+    let pipe = dir.path().join("pipe");
+    nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    let pipe = pipe.to_str().unwrap();
+    rlock(&["--config", pipe, "list"], &[])
+        .notes(78, &format!("cannot read {pipe}: it is not a regular file; correct"));
+    rlock(&["--config", "/", "list"], &[]).notes(78, "cannot read /: it is a directory; correct");
+    rlock(&["--password-file", "/proc/nonexistent/x", "list"], &[("RLOCK_URL", "redis://h")])
+        .notes(78, "/proc/nonexistent/x");
+    std::fs::write(file, "url = 'redis://h'\n\nttl = 'soon'\n").unwrap();
+    rlock(&["--config", file, "run", "-k", "k", "x"], &[])
+        .notes(78, &format!("{file}:3: `ttl` `soon` is not a duration"));
+}
+
+#[test]
+fn a_dead_or_silent_store_is_69_in_time() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent = format!("redis://{}", silent.local_addr().unwrap());
+    for url in ["redis://127.0.0.1:1", silent.as_str(), "unix:///proc/nonexistent/redis.sock"] {
+        for words in [&["inspect", "k"][..], &["list"], &["ttl", "k"], &["force-release", "-y", "k"]] {
+            let start = BootInstant::now();
+            let words = [&["--url", url, "--store-timeout", "0.5"], words].concat();
+            rlock(&words, &[]).notes(69, "no answer within 500ms");
+            let took = BootInstant::now().since(start);
+            assert!((Duration::from_millis(500)..Duration::from_secs(3)).contains(&took), "{took:?}: {words:?}");
+        }
+    }
+}
+
+/// Retries back off even in the last millisecond before the timeout.
+#[test]
+fn a_store_that_refuses_at_once_is_retried_with_backoff() {
+    let gate = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("redis://{}", gate.local_addr().unwrap());
+    let asked = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&asked);
+    thread::spawn(move || gate.incoming().for_each(|_| _ = count.fetch_add(1, Relaxed)));
+    for _ in 0..8 {
+        let before = asked.load(Relaxed);
+        rlock(&["--url", &url, "--store-timeout", "0.31", "ttl", "k"], &[]).notes(69, "no answer within 310ms");
+        // At 0, 50 and 150 ms, plus one TLS probe; the next retry would be past the timeout.
+        assert!((1..=4).contains(&(asked.load(Relaxed) - before)), "{asked:?}");
+    }
+}
+
+#[test]
+fn a_refused_login_is_77() {
+    let server = Server(kit::Server::with(&["requirepass hunter2"]));
+    server.rlock(&["inspect", "k"]).notes(77, "--password-file");
+    let file = server.0.socket().with_file_name("password");
+    std::fs::write(&file, "wrong-one\n").unwrap();
+    std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
+    let words = ["--password-file", file.to_str().unwrap(), "inspect", "k"];
+    let refused = server.rlock(&words);
+    refused.notes(77, "");
+    assert!(!refused.stderr.contains("wrong-one"), "{refused:?}");
+    std::fs::write(&file, "hunter2\n").unwrap();
+    server.rlock(&words).is(1, &format!("k\n  store   {}\n  free\n", server.url()));
+}
+
+#[test]
+fn a_stderr_that_nobody_reads_holds_nothing_up() {
+    let (_reader, writer) = full_pipe();
+    let start = BootInstant::now();
+    let ended = Command::new(RLOCK).arg("frobnicate").stderr(writer).status().unwrap();
+    assert_eq!(ended.code(), Some(64));
+    assert!(BootInstant::now().since(start) < Duration::from_secs(10));
+}

@@ -1,0 +1,9 @@
+//! Tests that set up their own servers and directories, whatever the deployment.
+
+mod errors;
+mod force_release;
+pub(crate) mod history;
+mod inspect;
+mod network;
+mod recovery;
+mod tls;

@@ -1,0 +1,127 @@
+//! The shell lines are the manual's; what each CI system does around them is imitated.
+
+use std::path::Path;
+
+use kit::Done;
+use nix::sys::signal::Signal;
+
+use super::super::nested::adoption::ELSEWHERE;
+use super::Fixture;
+use crate::RLOCK;
+
+/// Logs its name and a missing lock, then does what the test has put into `then`.
+const WORK: &str = "#!/bin/sh\necho $0 >> log\nrlock ttl deploy > /dev/null || echo unlocked >> log\n. ./then\n";
+
+/// The example under a heading of rlock-steps(7).
+fn example(heading: &str) -> String {
+    let mut sections = include_str!("../../../man/rlock-steps.7").split("\n.SH ");
+    let section = sections.find(|section| section.trim_start_matches('"').starts_with(heading)).unwrap();
+    let text = section.split_once(".EX\n").unwrap().1.split_once(".EE").unwrap().0;
+    text.replace("\\-", "-").replace("\\(aq", "'").replace("\\&", "")
+}
+
+/// Runs a line in a process group of its own, with the variables of `lock.env`.
+fn step(stage: &Fixture, wrapper: &[&str], shell: &str, line: &str) -> Done {
+    let path = format!("bin:{}:{}", Path::new(RLOCK).parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let mut step = stage.through(shell, &["-c", line]).env("PATH", path).env("GITHUB_ENV", "lock.env");
+    step.0.envs(stage.lines("lock.env").iter().map(|line| line.split_once('=').unwrap()));
+    step.under(wrapper).under(&["setsid", "--wait"]).done()
+}
+
+/// Runs the lines until one fails, and the last one always.
+fn pipeline(lines: &[&str], run: impl Fn(&str) -> Done) -> bool {
+    let (last, others) = lines.split_last().unwrap();
+    let is_green = others.iter().all(|line| run(line).status.success());
+    run(last).is(0, "");
+    is_green
+}
+
+/// Plays a pattern that succeeds, fails, is cancelled, and cannot acquire. `play` returns whether it succeeded.
+fn always_releases(play: impl Fn(&Fixture) -> bool) {
+    kit::needs!(Fixture::new().can().detached);
+    for (then, works) in [("true", 2), ("false", 1), ("kill -TERM 0", 1), ("", 0)] {
+        let stage = Fixture::new();
+        stage.write("work", WORK);
+        stage.write("then", then);
+        stage.through("sh", &["-c", "install work migrate.sh; install work deploy.sh"]).done().is(0, "");
+        if works == 0 {
+            stage.write("rlock", format!("#!/bin/sh\n[ $1 != acquire ] && exec '{RLOCK}' \"$@\"\n"));
+            stage.through("install", &["-D", "rlock", "bin/rlock"]).done().is(0, "");
+        }
+        assert_eq!(play(&stage), works == 2, "{then}");
+        assert_eq!(stage.lines("log"), ["./migrate.sh", "./deploy.sh"][..works], "{then}");
+        assert!(!stage.is_held("deploy"), "{then}");
+    }
+}
+
+#[test]
+fn github_actions() {
+    let text = example("GITHUB");
+    let lines: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("  - run: ")).collect();
+    always_releases(|stage| pipeline(&lines, |line| step(stage, &["env"], "bash", line)));
+}
+
+#[test]
+fn gitlab_ci_with_every_job_on_another_host() {
+    let text = example("GITLAB");
+    let lines: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("    - ")).collect();
+    always_releases(|stage| pipeline(&lines, |line| step(stage, &ELSEWHERE, "bash", line)));
+}
+
+#[test]
+fn jenkins() {
+    let text = example("JENKINS");
+    let steps = text.lines().filter(|line| line.contains("sh '") || line.contains("script: '"));
+    let lines: Vec<_> = steps.map(|line| line.split('\'').nth(1).unwrap()).collect();
+    always_releases(|stage| {
+        pipeline(&lines, |line| {
+            let done = step(stage, &["env"], "sh", line);
+            if line == lines[0] {
+                stage.write("lock.env", format!("RLOCK_CLAIM={}", done.stdout.trim()));
+            }
+            done
+        })
+    });
+}
+
+#[test]
+fn shell_scripts() {
+    for (heading, wrapper) in [("SHELL", &["env"][..]), ("SHELL", &[RLOCK, "run", "-k", "outer"]), ("EVAL", &["env"])] {
+        for shell in ["dash", "bash"] {
+            always_releases(|stage| step(stage, wrapper, shell, &example(heading)).status.success());
+        }
+    }
+}
+
+#[test]
+fn the_example_jobs_take_turns_and_release_when_their_shell_is_cancelled() {
+    let github = include_str!("../../../examples/github-actions.yml").split_once("- run: |\n").unwrap().1;
+    let gitlab =
+        include_str!("../../../examples/gitlab-ci.yml").split_once("script:").unwrap().1.replace("\n    - ", "\n");
+    let path = format!("{}:{}", Path::new(RLOCK).parent().unwrap().display(), std::env::var("PATH").unwrap());
+    for (script, id) in [(github, "GITHUB_RUN_ID"), (&gitlab, "CI_JOB_ID")] {
+        let stage = Fixture::new();
+        stage.write("script", script);
+        stage.write("work", "#!/bin/sh\necho $$ >> pids\nexec $WORK\n");
+        stage.through("install", &["work", "deploy.sh"]).done().is(0, "");
+        let job = |work: &str, position| {
+            let shell = stage.through("bash", &["-eo", "pipefail", "script"]);
+            let job = shell.env("PATH", &path).env(id, "4711").env("WORK", work).start();
+            stage.waiting("deploy", position);
+            job
+        };
+        let running = job("sleep 100", 0);
+        let pid = stage.written("pids");
+        assert!(stage.held("deploy").record.contains(" 4711"));
+        let waiting = job("true", 1);
+        let failing = job("false", 2);
+        let passing = job("true", 3);
+        waiting.signal(Signal::SIGTERM);
+        stage.waiting("deploy", 2);
+        running.signal(Signal::SIGTERM);
+        assert_eq!(failing.done().code(1).stdout, "");
+        assert_eq!(passing.done().code(0).stdout, "deployed\n");
+        assert_eq!(stage.lines("pids").len(), 3);
+        assert!(!kit::is_alive(&pid) && !stage.is_held("deploy"));
+    }
+}

@@ -1,0 +1,9 @@
+//! The subcommands beside `run` that use a store.
+
+pub(crate) mod acquire_release;
+mod ci_pipelines;
+mod force_release;
+mod inspect;
+mod monitoring;
+
+use super::Fixture;

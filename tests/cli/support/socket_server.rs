@@ -1,0 +1,71 @@
+//! A Redis server on which a test makes claims through the library.
+
+use std::io::Write as _;
+use std::process::{Child, Command, Stdio};
+
+use kit::{Calls as _, Done, ample, key};
+use rlock::claim::{AcquireRequest, AcquireResult};
+use rlock::store::{KeyStatus, Store};
+
+use crate::RLOCK;
+
+/// A server reached over its unix socket. Unlike a stage, threads can share it.
+pub(crate) struct Server(pub(crate) kit::Server);
+
+impl Server {
+    pub(crate) fn start() -> Self {
+        Self(kit::Server::start())
+    }
+
+    pub(crate) fn url(&self) -> String {
+        self.0.unix_url()
+    }
+
+    pub(crate) fn open(&self) -> Box<dyn Store> {
+        kit::open(&self.url()).0
+    }
+
+    /// Runs redis-cli and returns its output.
+    pub(crate) fn cli(&self, words: &[&str]) -> String {
+        let output = Command::new("redis-cli").arg("-s").arg(self.0.socket()).args(words).output().unwrap();
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    }
+
+    /// Takes a key, or a place in its queue.
+    pub(crate) fn ask(&self, name: &str, id: u128, ttl_ms: u64, record: &str) -> AcquireResult {
+        self.open()
+            .ask(&key(name), &AcquireRequest { ttl_ms, record: record.into(), ..kit::ask(id, true) }, ample())
+            .unwrap()
+    }
+
+    pub(crate) fn look(&self, name: &str) -> KeyStatus {
+        self.open().look(&key(name), ample()).unwrap()
+    }
+
+    pub(crate) fn rlock(&self, words: &[&str]) -> Done {
+        self.command(words).output().unwrap().into()
+    }
+
+    /// rlock in a session without a terminal.
+    pub(crate) fn command(&self, words: &[&str]) -> Command {
+        let mut command = kit::rlock(words).under(&["setsid", "--wait"]).0;
+        command.env("RLOCK_URL", self.url()).env_remove("TERM");
+        command
+    }
+
+    /// Starts rlock on a terminal whose keyboard and screen are the child's stdin and stdout.
+    pub(crate) fn start_on_terminal(&self, words: &[&str]) -> Child {
+        let line = format!("'{RLOCK}' '{}'", words.join("' '"));
+        let mut script = Command::new("script");
+        script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
+        script.env("RLOCK_URL", self.url()).env("RLOCK_CONFIG", "/dev/null");
+        script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
+    }
+
+    /// Runs rlock on a terminal and types `typed`.
+    pub(crate) fn on_terminal(&self, words: &[&str], typed: &str) -> Done {
+        let mut child = self.start_on_terminal(words);
+        child.stdin.as_mut().unwrap().write_all(typed.as_bytes()).unwrap();
+        child.wait_with_output().unwrap().into()
+    }
+}
