@@ -2,7 +2,7 @@
 
 use kit::{Cluster, Cmd, Fixture, Place, Quorum, Redis, Sentinel, Server, pasted, until};
 
-use crate::facts::{Facts, fixture};
+use crate::facts::{Facts, recorded};
 use crate::{output, started, typed};
 
 const SUBCOMMANDS: &str = "run acquire renew release force-release inspect ttl list history stats check metrics doctor";
@@ -12,8 +12,8 @@ struct Limited<'a, P>(&'a Fixture<P>);
 
 impl<'a, P: Place> Limited<'a, P> {
     /// Gives each user the release's rule `name`, or without a name the rule for its own subcommand.
-    fn new(stage: &'a Fixture<P>, servers: &[Server], release: &str, name: Option<&str>) -> Self {
-        let rules = Facts::parse(&fixture(release, "acl.txt"));
+    fn new(fixture: &'a Fixture<P>, servers: &[Server], release: &str, name: Option<&str>) -> Self {
+        let rules = Facts::parse(&recorded(release, "acl.txt"));
         for user in SUBCOMMANDS.split(' ') {
             let rule = pasted(&rules.words(name.unwrap_or(user)).join(" "));
             for server in servers {
@@ -21,10 +21,10 @@ impl<'a, P: Place> Limited<'a, P> {
                 command.arg(&["SETUSER", user, "reset", "on", ">pw"]).arg(&rule).exec(&mut server.connect()).unwrap();
             }
         }
-        let limited = Self(stage);
+        let limited = Self(fixture);
         // The rule is in force, and searches must pass over the keys of others.
         limited.rlock("run -k other true").done().code(77);
-        output(stage, "acquire -k other --ttl 1h");
+        output(fixture, "acquire -k other --ttl 1h");
         limited
     }
 
@@ -41,7 +41,7 @@ impl<'a, P: Place> Limited<'a, P> {
     }
 
     /// Everything but `doctor`.
-    fn locks_and_looks(&self) {
+    fn locks_and_inspects(&self) {
         self.contends();
         self.takes_steps();
         self.force_releases();
@@ -120,9 +120,9 @@ impl Limited<'_, Redis> {
     }
 }
 
-fn suffices_on_one_server<'a>(stage: &'a Fixture<Redis>, release: &str, name: Option<&str>) -> Limited<'a, Redis> {
-    let limited = Limited::new(stage, std::slice::from_ref(stage.server()), release, name);
-    limited.locks_and_looks();
+fn suffices_on_one_server<'a>(fixture: &'a Fixture<Redis>, release: &str, name: Option<&str>) -> Limited<'a, Redis> {
+    let limited = Limited::new(fixture, std::slice::from_ref(fixture.server()), release, name);
+    limited.locks_and_inspects();
     limited.removes_foreign_locks();
     limited
 }
@@ -147,19 +147,19 @@ fn doctors_rule_suffices() {
 
 #[test]
 fn doctors_rule_for_each_subcommand_suffices() {
-    let stage = Fixture::single();
-    let limited = suffices_on_one_server(&stage, "2b857de", None);
+    let fixture = Fixture::single();
+    let limited = suffices_on_one_server(&fixture, "2b857de", None);
     assert_eq!(limited.rlock("doctor --json").done().json()[0]["nodes"][0]["facts"]["role"], "master");
-    let holder = started(&stage, limited.rlock("run -k job:r --ttl 20s"));
-    let first = stage.held("job:r").until_ms;
-    until("the lease is renewed", || stage.held("job:r").until_ms > first);
-    stage.go();
+    let holder = started(&fixture, limited.rlock("run -k job:r --ttl 20s"));
+    let first = fixture.held("job:r").until_ms;
+    until("the lease is renewed", || fixture.held("job:r").until_ms > first);
+    fixture.go();
     holder.done().code(0);
 }
 
-fn suffices<'a, P: Place>(stage: &'a Fixture<P>, servers: &[Server], name: &str) -> Limited<'a, P> {
-    let limited = Limited::new(stage, servers, "2b857de", Some(name));
-    limited.locks_and_looks();
+fn suffices<'a, P: Place>(fixture: &'a Fixture<P>, servers: &[Server], name: &str) -> Limited<'a, P> {
+    let limited = Limited::new(fixture, servers, "2b857de", Some(name));
+    limited.locks_and_inspects();
     limited.satisfies_doctor();
     limited
 }
@@ -180,25 +180,25 @@ impl Place for ThirdDatabase {
 
 #[test]
 fn doctors_rule_suffices_in_another_database() {
-    let stage = Fixture::<ThirdDatabase>::new();
-    suffices(&stage, std::slice::from_ref(&stage.place.0), "database");
+    let fixture = Fixture::<ThirdDatabase>::new();
+    suffices(&fixture, std::slice::from_ref(&fixture.place.0), "database");
 }
 
 #[test]
 fn doctors_rule_suffices_under_sentinel() {
-    let stage = Fixture::<Sentinel>::new();
-    stage.place.servers()[0].await_replicas(2);
-    suffices(&stage, stage.place.servers(), "sentinel").works("run -k job:w --wait-replicas 1 true");
+    let fixture = Fixture::<Sentinel>::new();
+    fixture.place.servers()[0].await_replicas(2);
+    suffices(&fixture, fixture.place.servers(), "sentinel").works("run -k job:w --wait-replicas 1 true");
 }
 
 #[test]
 fn doctors_rule_suffices_in_a_cluster() {
-    let stage = Fixture::<Cluster>::new();
-    suffices(&stage, stage.place.servers(), "cluster");
+    let fixture = Fixture::<Cluster>::new();
+    suffices(&fixture, fixture.place.servers(), "cluster");
 }
 
 #[test]
 fn doctors_rule_suffices_on_a_quorum() {
-    let stage = Fixture::<Quorum<3>>::new();
-    suffices(&stage, stage.place.servers(), "quorum");
+    let fixture = Fixture::<Quorum<3>>::new();
+    suffices(&fixture, fixture.place.servers(), "quorum");
 }

@@ -74,14 +74,14 @@ const ON_A_STORE: &[&str] = &[
 ];
 
 /// How the process ended, and the outcome in its report. Empties the report for the next one.
-fn ending<P: Place>(stage: &Fixture<P>, done: &Done) -> Vec<String> {
+fn ending<P: Place>(fixture: &Fixture<P>, done: &Done) -> Vec<String> {
     let signal = || format!("signal={}", done.status.signal().unwrap());
-    let mut words = vec![done.status.code().map_or_else(signal, |code| code.to_string())];
-    for report in stage.reports("report") {
-        words.push(format!("report={},{}", report["outcome"].as_str().unwrap(), report["code"]));
+    let mut args = vec![done.status.code().map_or_else(signal, |code| code.to_string())];
+    for report in fixture.reports("report") {
+        args.push(format!("report={},{}", report["outcome"].as_str().unwrap(), report["code"]));
     }
-    stage.write("report", "");
-    words
+    fixture.write("report", "");
+    args
 }
 
 fn reported(line: &str) -> String {
@@ -90,53 +90,53 @@ fn reported(line: &str) -> String {
 
 #[test]
 fn exit_codes_remain() {
-    let stage = Fixture::single();
+    let fixture = Fixture::single();
     let mut facts = Facts::default();
-    let mut note = |subject: &str, done: Done| facts.add(subject, ending(&stage, &done));
-    stage.write("plain", "text");
-    output(&stage, "fence --state fence --token 5 true");
+    let mut note = |subject: &str, done: Done| facts.add(subject, ending(&fixture, &done));
+    fixture.write("plain", "text");
+    output(&fixture, "fence --state fence --token 5 true");
     // Its stopped holder cannot answer force-release.
-    let holder = started(&stage, typed(&stage, "run -k held --ttl 1h"));
+    let holder = started(&fixture, typed(&fixture, "run -k held --ttl 1h"));
     holder.signal(Signal::SIGSTOP);
     for line in LINES {
-        note(line, typed(&stage, &reported(line)).done());
+        note(line, typed(&fixture, &reported(line)).done());
     }
     holder.signal(Signal::SIGKILL);
     holder.ended();
 
     // Should it miss the wake-up of force-release, its next renewal comes soon enough.
-    let holder = started(&stage, typed(&stage, &reported("run -k job --ttl 1m")));
-    let waiter = stage.waiter("job", 1, &["--report", "report", "true"]);
+    let holder = started(&fixture, typed(&fixture, &reported("run -k job --ttl 1m")));
+    let waiter = fixture.waiter("job", 1, &["--report", "report", "true"]);
     waiter.signal(Signal::SIGTERM);
     note("run, terminated while it waits", waiter.done());
-    let forced = typed(&stage, "force-release --yes job").done();
+    let forced = typed(&fixture, "force-release --yes job").done();
     note("run, force-released", holder.done());
     note("force-release of a run", forced);
-    note("run, its command terminated", stage.run("job", &["--report", "report", "-c", "kill $$"]).done());
+    note("run, its command terminated", fixture.run("job", &["--report", "report", "-c", "kill $$"]).done());
     let orphan = ["fence", "--state", "fence", "--token", "5", "-c", "kill -9 $PPID; sleep 600"];
-    note("fence, its guard killed", stage.rlock(orphan).done());
+    note("fence, its guard killed", fixture.rlock(orphan).done());
 
-    claims(&stage, &mut note);
-    let absent = format!("unix://{}", stage.path("missing").display());
-    let stranger = stage.url().replace("://", "://stranger:wrong@");
+    claims(&fixture, &mut note);
+    let absent = format!("unix://{}", fixture.path("missing").display());
+    let stranger = fixture.url().replace("://", "://stranger:wrong@");
     for line in ON_A_STORE {
         let hasty = format!("--store-timeout 0.1 {}", reported(line));
-        note(&format!("{line}, no server"), typed(&stage, &hasty).env("RLOCK_URL", &absent).done());
-        note(&format!("{line}, wrong login"), typed(&stage, &reported(line)).env("RLOCK_URL", &stranger).done());
+        note(&format!("{line}, no server"), typed(&fixture, &hasty).env("RLOCK_URL", &absent).done());
+        note(&format!("{line}, wrong login"), typed(&fixture, &reported(line)).env("RLOCK_URL", &stranger).done());
     }
     facts.include("exit-codes.txt");
 }
 
-fn claims(stage: &Fixture<Redis>, note: &mut impl FnMut(&str, Done)) {
-    let claim = output(stage, "acquire -k job --ttl 1h");
-    note("renew", typed(stage, &format!("renew {claim}")).done());
-    note("release", typed(stage, &format!("release {claim}")).done());
-    note("release, again", typed(stage, &format!("release {claim}")).done());
-    note("release, an empty word", stage.rlock(["release", ""]).done());
-    note("renew, after the release", typed(stage, &format!("renew {claim}")).done());
-    let claim = output(stage, "acquire -k job --ttl 1h");
-    output(stage, "force-release --yes --now job");
-    output(stage, "acquire -k job --ttl 1h");
-    note("renew, held by another", typed(stage, &format!("renew {claim}")).done());
-    note("release, held by another", typed(stage, &format!("release {claim}")).done());
+fn claims(fixture: &Fixture<Redis>, note: &mut impl FnMut(&str, Done)) {
+    let claim = output(fixture, "acquire -k job --ttl 1h");
+    note("renew", typed(fixture, &format!("renew {claim}")).done());
+    note("release", typed(fixture, &format!("release {claim}")).done());
+    note("release, again", typed(fixture, &format!("release {claim}")).done());
+    note("release, an empty word", fixture.rlock(["release", ""]).done());
+    note("renew, after the release", typed(fixture, &format!("renew {claim}")).done());
+    let claim = output(fixture, "acquire -k job --ttl 1h");
+    output(fixture, "force-release --yes --now job");
+    output(fixture, "acquire -k job --ttl 1h");
+    note("renew, held by another", typed(fixture, &format!("renew {claim}")).done());
+    note("release, held by another", typed(fixture, &format!("release {claim}")).done());
 }

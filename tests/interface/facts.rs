@@ -17,7 +17,7 @@ fn path(release: &str, file: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "tests/interface", release, file].iter().collect()
 }
 
-pub(crate) fn fixture(release: &str, file: &str) -> String {
+pub(crate) fn recorded(release: &str, file: &str) -> String {
     let path = path(release, file);
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
@@ -71,7 +71,7 @@ impl Facts {
             fs::write(path(&release, file), self.text()).unwrap();
         }
         for release in FULLY_RECORDED {
-            let released = Self::parse(&fixture(release, file));
+            let released = Self::parse(&recorded(release, file));
             assert!(!released.0.is_empty(), "{release}/{file} is empty");
             let all = released.0.iter().map(|(subject, words)| (subject, broken(words, self.words(subject))));
             let breaks: Vec<_> = all.filter(|(_, words)| !words.is_empty()).collect();

@@ -46,15 +46,15 @@ impl Facts {
     }
 
     /// Runs `line` with `--json`, and adds its output to the facts of its subcommand.
-    fn add_output<P: Place>(&mut self, stage: &Fixture<P>, line: &str) {
-        let done = typed(stage, &format!("--json {line}")).done();
+    fn add_output<P: Place>(&mut self, fixture: &Fixture<P>, line: &str) {
+        let done = typed(fixture, &format!("--json {line}")).done();
         assert_ne!(done.stdout, "", "{line}: {done:?}");
         self.add_json(line.split(' ').next().unwrap(), &done.json());
     }
 
     /// Leaves out the findings, which on most stores depend on the host.
-    fn add_doctor<P: Place>(&mut self, stage: &Fixture<P>) {
-        let mut report = typed(stage, "doctor --json").done().json().remove(0);
+    fn add_doctor<P: Place>(&mut self, fixture: &Fixture<P>) {
+        let mut report = typed(fixture, "doctor --json").done().json().remove(0);
         report["findings"].as_array_mut().unwrap().clear();
         self.add_json("doctor", &[report]);
     }
@@ -63,39 +63,39 @@ impl Facts {
 /// Every optional field of an owner has a value. A holder that misses a wake-up renews before the test gives up.
 const OWNER: &str = "-k job -k other --ttl 1m --label note --on-lost pause --report report";
 
-fn a_holder_and_a_waiter<P: Place>(stage: &Fixture<P>, facts: &mut Facts) {
-    output(stage, &format!("run {OWNER} true"));
-    let holder = started(stage, typed(stage, &format!("run {OWNER}")));
-    let waiter = typed(stage, &format!("run {OWNER} true")).start();
-    stage.waiting("job", 1);
-    typed(stage, &format!("run {OWNER} -n true")).done().code(75);
+fn a_holder_and_a_waiter<P: Place>(fixture: &Fixture<P>, facts: &mut Facts) {
+    output(fixture, &format!("run {OWNER} true"));
+    let holder = started(fixture, typed(fixture, &format!("run {OWNER}")));
+    let waiter = typed(fixture, &format!("run {OWNER} true")).start();
+    fixture.waiting("job", 1);
+    typed(fixture, &format!("run {OWNER} -n true")).done().code(75);
     for line in ["inspect job free", "list", "ttl job free", "check job free --max-age 1h"] {
-        facts.add_output(stage, line);
+        facts.add_output(fixture, line);
     }
     for line in ["inspect job", "list"] {
-        stage.write("changes", "");
-        let _watch = stage.through("sh", &["-c", &format!("exec \"$R\" {line} --watch --json > changes")]).start();
-        facts.add_json(&format!("{line} --watch"), &json_lines(&stage.written("changes"))[..1]);
+        fixture.write("changes", "");
+        let _watch = fixture.through("sh", &["-c", &format!("exec \"$R\" {line} --watch --json > changes")]).start();
+        facts.add_json(&format!("{line} --watch"), &json_lines(&fixture.written("changes"))[..1]);
     }
     waiter.signal(Signal::SIGTERM);
     waiter.ended();
-    facts.add_output(stage, "force-release --yes --reason why --label note job free");
+    facts.add_output(fixture, "force-release --yes --reason why --label note job free");
     holder.done().code(79);
 }
 
-fn json_of<P: Place>(stage: &Fixture<P>) -> Facts {
+fn json_of<P: Place>(fixture: &Fixture<P>) -> Facts {
     let mut facts = Facts::default();
-    a_holder_and_a_waiter(stage, &mut facts);
-    output(stage, "run -k kept --hold-at-least 1h --report report true");
-    typed(stage, "run -k job --report report false").done().code(1);
+    a_holder_and_a_waiter(fixture, &mut facts);
+    output(fixture, "run -k kept --hold-at-least 1h --report report true");
+    typed(fixture, "run -k job --report report false").done().code(1);
     for line in ["acquire -k a -k b --ttl 1h", "acquire -k c -s --ttl 1h", "acquire -k d --permits 2 --ttl 1h"] {
-        facts.add_json("acquire", &json_lines(&output(stage, &format!("{line} --format json"))));
+        facts.add_json("acquire", &json_lines(&output(fixture, &format!("{line} --format json"))));
     }
     for line in ["acquire -k e", "inspect c d", "force-release --yes --now a", "history job a", "stats job"] {
-        facts.add_output(stage, line);
+        facts.add_output(fixture, line);
     }
-    facts.add_doctor(stage);
-    facts.add_json("--report", &stage.reports("report"));
+    facts.add_doctor(fixture);
+    facts.add_json("--report", &fixture.reports("report"));
     facts
 }
 
@@ -106,40 +106,40 @@ fn fields_remain_in_a_directory() {
 
 #[test]
 fn fields_remain_on_redis() {
-    let stage = Fixture::single();
-    let mut facts = json_of(&stage);
-    stage.redis::<()>(&["SET", "foreign", "value", "EX", "3600"]);
+    let fixture = Fixture::single();
+    let mut facts = json_of(&fixture);
+    fixture.redis::<()>(&["SET", "foreign", "value", "EX", "3600"]);
     for line in
         ["inspect foreign", "force-release --yes foreign", "force-release --yes --now foreign", "doctor --acl *"]
     {
-        facts.add_output(&stage, line);
+        facts.add_output(&fixture, line);
     }
     // A server that keeps nothing on disk always has a finding.
-    facts.add_output(&stage, "doctor");
+    facts.add_output(&fixture, "doctor");
     facts.include("json-redis.txt");
 }
 
 #[test]
 fn the_fields_of_a_quorum_remain() {
-    let mut stage = Fixture::<Quorum<3>>::new();
-    stage.place.servers_mut()[2].stop();
+    let mut fixture = Fixture::<Quorum<3>>::new();
+    fixture.place.servers_mut()[2].stop();
     let mut facts = Facts::default();
-    output(&stage, "acquire -k job --ttl 1h");
+    output(&fixture, "acquire -k job --ttl 1h");
     for line in ["inspect job", "list", "ttl job", "force-release --yes --now job"] {
-        facts.add_output(&stage, line);
+        facts.add_output(&fixture, line);
     }
     facts.include("json-quorum.txt");
 }
 
 #[test]
 fn the_fields_of_etcd_remain() {
-    let stage = Fixture::<Etcd>::new();
+    let fixture = Fixture::<Etcd>::new();
     let mut facts = Facts::default();
-    facts.add_doctor(&stage);
-    output(&stage, "acquire -k job --ttl 1h");
-    let _waiter = stage.place.client(&["lock", "job"]).start();
-    until("etcdctl waits", || stage.look("job").foreign_queue.len() == 1);
-    facts.add_output(&stage, "inspect -v job");
+    facts.add_doctor(&fixture);
+    output(&fixture, "acquire -k job --ttl 1h");
+    let _waiter = fixture.place.client(&["lock", "job"]).start();
+    until("etcdctl waits", || fixture.look("job").foreign_queue.len() == 1);
+    facts.add_output(&fixture, "inspect -v job");
     facts.include("json-etcd.txt");
 }
 
@@ -161,24 +161,24 @@ fn the_fields_of_consul_remain() {
 
 #[test]
 fn the_fields_of_a_run_in_trouble_remain() {
-    let stage = Fixture::<Redis>::on(Server::with_own_clock(&["user app on >pw ~* +@all"]));
+    let fixture = Fixture::<Redis>::on(Server::with_own_clock(&["user app on >pw ~* +@all"]));
     let mut facts = Facts::default();
-    let app = stage.url().replace("://", "://app:pw@");
+    let app = fixture.url().replace("://", "://app:pw@");
     let _paused =
-        started(&stage, typed(&stage, "run -k job --ttl 5s --on-lost pause --label note").env("RLOCK_URL", app));
-    stage.redis::<()>(&["ACL", "SETUSER", "app", "-eval", "-evalsha"]);
+        started(&fixture, typed(&fixture, "run -k job --ttl 5s --on-lost pause --label note").env("RLOCK_URL", app));
+    fixture.redis::<()>(&["ACL", "SETUSER", "app", "-eval", "-evalsha"]);
     let paused = until("the run is paused", || {
-        let view = typed(&stage, "inspect --json job").done().json().remove(0);
+        let view = typed(&fixture, "inspect --json job").done().json().remove(0);
         view["paused"][0]["paused_ms"].is_number().then(|| view["paused"].clone())
     });
     facts.add_json("inspect, paused", &[paused]);
 
-    let late = started(&stage, typed(&stage, "run -k late --ttl 1h"));
+    let late = started(&fixture, typed(&fixture, "run -k late --ttl 1h"));
     late.signal(Signal::SIGSTOP);
     until("rlock is stopped", || kit::state(&late.pid().to_string()) == Some('T'));
-    stage.server().set_clock(40 * 60 * 1000);
+    fixture.server().set_clock(40 * 60 * 1000);
     let overdue = until("a renewal is overdue", || {
-        let view = typed(&stage, "inspect --json late").done().json().remove(0);
+        let view = typed(&fixture, "inspect --json late").done().json().remove(0);
         Some(view["holders"][0]["not_renewed_ms"].clone()).filter(|value| !value.is_null())
     });
     facts.add_json("inspect, not_renewed_ms", &[overdue]);

@@ -16,23 +16,23 @@ mod text;
 use kit::{Cmd, Fixture, Place, Running, rlock};
 
 /// rlock with the arguments in `line`.
-fn typed<P: Place>(stage: &Fixture<P>, line: &str) -> Cmd {
-    stage.rlock(line.split_whitespace())
+fn typed<P: Place>(fixture: &Fixture<P>, line: &str) -> Cmd {
+    fixture.rlock(line.split_whitespace())
 }
 
 /// The output of a command line that must succeed.
 #[track_caller]
-fn output<P: Place>(stage: &Fixture<P>, line: &str) -> String {
-    typed(stage, line).done().code(0).stdout
+fn output<P: Place>(fixture: &Fixture<P>, line: &str) -> String {
+    typed(fixture, line).done().code(0).stdout
 }
 
 /// Starts `run` and waits until its command runs. The command ends on [`Fixture::go`].
-fn started<P: Place>(stage: &Fixture<P>, mut run: Cmd) -> Running {
-    stage.fifo("go");
-    stage.write("started", "");
+fn started<P: Place>(fixture: &Fixture<P>, mut run: Cmd) -> Running {
+    fixture.fifo("go");
+    fixture.write("started", "");
     run.0.args(["-c", "echo yes > started; read x < go"]);
     let running = run.start();
-    stage.written("started");
+    fixture.written("started");
     running
 }
 
@@ -45,7 +45,7 @@ fn version(text: &str) -> Vec<u64> {
 fn the_version_is_above_that_of_every_release() {
     let ours = rlock(["--version"]).done().code(0).stdout;
     for release in facts::RELEASES {
-        let released = facts::fixture(release, "version.txt");
+        let released = facts::recorded(release, "version.txt");
         assert!(version(&ours) > version(&released), "{release} printed {released:?}; raise the version in Cargo.toml");
     }
 }

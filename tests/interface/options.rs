@@ -18,38 +18,38 @@ fn section<'a>(help: &'a str, heading: &str) -> impl Iterator<Item = &'a str> {
 
 /// `--wait=` takes a value and `--json` does not, `--wait/-w` is another way to give it, `--format=sh` a possible value.
 fn options(help: &str) -> Vec<String> {
-    let mut words = Vec::new();
+    let mut args = Vec::new();
     let mut name = "";
     for line in section(help, "Options:").chain(section(help, "Global options:")) {
         let text = line.trim_start();
         if let Some(list) = ["[alias: ", "[aliases: ", "[env: "].iter().find_map(|start| text.strip_prefix(start)) {
-            words.extend(list.trim_end_matches(']').split(", ").map(|other| format!("{name}/{other}")));
+            args.extend(list.trim_end_matches(']').split(", ").map(|other| format!("{name}/{other}")));
         } else if let Some(value) = possible_value(line) {
-            words.push(format!("{name}={value}"));
+            args.push(format!("{name}={value}"));
         } else if line.starts_with("  -") || line.starts_with("      --") {
             let names = text.split(" <").next().unwrap().trim_end_matches('.');
             name = names.rsplit(", ").next().unwrap();
-            words.push(format!("{name}{}", if text.contains(" <") { "=" } else { "" }));
-            words.extend(names.split_once(", ").map(|(short, _)| format!("{name}/{short}")));
+            args.push(format!("{name}{}", if text.contains(" <") { "=" } else { "" }));
+            args.extend(names.split_once(", ").map(|(short, _)| format!("{name}/{short}")));
         }
     }
-    words
+    args
 }
 
 /// `operand1` and so on; `operand1...` can be repeated, and `operand1=zsh` is a possible value.
 fn operands(help: &str) -> Vec<String> {
-    let mut words = Vec::new();
+    let mut args = Vec::new();
     let mut at = 0;
     for line in section(help, "Arguments:") {
         if let Some(value) = possible_value(line) {
-            words.push(format!("operand{at}={value}"));
+            args.push(format!("operand{at}={value}"));
         } else if line.starts_with("  <") || line.starts_with("  [") {
             at += 1;
-            words.push(format!("operand{at}"));
-            words.extend(line.ends_with("...").then(|| format!("operand{at}...")));
+            args.push(format!("operand{at}"));
+            args.extend(line.ends_with("...").then(|| format!("operand{at}...")));
         }
     }
-    words
+    args
 }
 
 fn possible_value(line: &str) -> Option<&str> {
@@ -71,17 +71,17 @@ fn subcommands_and_options_remain() {
 
 #[test]
 fn config_keys_take_the_same_types() {
-    let stage = Fixture::<Directory>::new();
+    let fixture = Fixture::<Directory>::new();
     let list_with = |line: String| {
-        stage.secret("config", &line);
-        typed(&stage, "list --config config").done()
+        fixture.secret("config", &line);
+        typed(&fixture, "list --config config").done()
     };
     let samples = [
         ("boolean", "true".to_owned()),
         ("integer", "3".to_owned()),
         ("float", "2.5".to_owned()),
         ("string", "'3s'".to_owned()),
-        ("list", format!("['{}']", stage.url())),
+        ("list", format!("['{}']", fixture.url())),
     ];
     let mut facts = Facts::default();
     let refusal = list_with("no-such-key = 1".into()).code(78).stderr;
@@ -113,28 +113,28 @@ fn assignments(text: &str) -> Vec<String> {
 
 #[test]
 fn variables_are_set_as_before() {
-    let stage = Fixture::<Directory>::new();
+    let fixture = Fixture::<Directory>::new();
     let mut facts = Facts::default();
     let print = r#"for name in KEY TOKEN CLAIM; do echo "RLOCK_$name=$(printenv RLOCK_$name | paste -sd '|')"; done"#;
     for line in ["run -k a", "run -k b -k a", "run -k a -s"] {
-        let done = stage.rlock(line.split(' ').chain(["-c", print])).done().code(0);
+        let done = fixture.rlock(line.split(' ').chain(["-c", print])).done().code(0);
         facts.add(line, assignments(&done.stdout));
     }
     for line in ["acquire -k c --format env", "acquire -k d --format sh", "acquire -k e -k f --format env"] {
-        facts.add(line, assignments(&output(&stage, line)));
+        facts.add(line, assignments(&output(&fixture, line)));
     }
     facts.include("variables.txt");
 }
 
 #[test]
 fn variables_are_read_as_before() {
-    let stage = Fixture::<Directory>::new();
+    let fixture = Fixture::<Directory>::new();
     let other = Fixture::<Directory>::new();
-    stage.secret("config", &format!("url = '{}'\nttl = '1h'", other.url()));
+    fixture.secret("config", &format!("url = '{}'\nttl = '1h'", other.url()));
     // RLOCK_CONFIG gives the ttl, and RLOCK_URL overrides the file.
-    let claim = typed(&stage, "acquire -k job").env("RLOCK_CONFIG", "config").done().code(0).stdout;
-    assert_eq!(stage.held("job").ttl_ms, 3_600_000);
+    let claim = typed(&fixture, "acquire -k job").env("RLOCK_CONFIG", "config").done().code(0).stdout;
+    assert_eq!(fixture.held("job").ttl_ms, 3_600_000);
     assert!(!other.is_held("job"));
-    typed(&stage, "run -k job -n true").done().code(75);
-    typed(&stage, "run -k job -n true").env("RLOCK_CLAIM", claim.trim_end()).done().code(0);
+    typed(&fixture, "run -k job -n true").done().code(75);
+    typed(&fixture, "run -k job -n true").env("RLOCK_CLAIM", claim.trim_end()).done().code(0);
 }

@@ -12,22 +12,22 @@ fn cells(table: &str) -> Vec<&str> {
 
 #[test]
 fn columns_keep_their_order() {
-    let stage = Fixture::single();
+    let fixture = Fixture::single();
     let mut facts = Facts::default();
-    output(&stage, "run -k job true");
-    output(&stage, "acquire -k job --ttl 1h");
+    output(&fixture, "run -k job true");
+    output(&fixture, "acquire -k job --ttl 1h");
     for line in ["list", "history job", "stats"] {
-        facts.add(line, cells(&output(&stage, line)));
+        facts.add(line, cells(&output(&fixture, line)));
     }
-    stage.redis::<()>(&["SET", "endless", "value"]);
+    fixture.redis::<()>(&["SET", "endless", "value"]);
     for line in ["ttl idle job", "ttl --ms idle job", "ttl endless job", "ttl --ms endless job", "ttl --ms idle"] {
-        facts.add(line, cells(&typed(&stage, line).done().stdout));
+        facts.add(line, cells(&typed(&fixture, line).done().stdout));
     }
-    let plugin = output(&stage, "check job --max-age 1h");
+    let plugin = output(&fixture, "check job --max-age 1h");
     facts.add("check", plugin.split(' ').take(4));
     let data = plugin.split_once(" | ").unwrap().1;
     facts.add("check, performance data", data.split(' ').map(|datum| datum.split('=').next().unwrap()));
-    facts.add("check, a problem", typed(&stage, "check free --max-age 1h").done().stdout.split(' ').take(4));
+    facts.add("check, a problem", typed(&fixture, "check free --max-age 1h").done().stdout.split(' ').take(4));
 
     let quorum = Fixture::<Quorum<3>>::new();
     output(&quorum, "acquire -k job --ttl 1h");
@@ -50,11 +50,11 @@ fn add_metrics(facts: &mut Facts, source: &str, text: &str) {
 
 #[test]
 fn metrics_keep_their_names_and_labels() {
-    let stage = Fixture::single();
+    let fixture = Fixture::single();
     let mut facts = Facts::default();
-    output(&stage, "run -k job --metrics run.prom true");
-    add_metrics(&mut facts, "run", &stage.written("run.prom"));
-    output(&stage, "acquire -k job --ttl 1h");
-    add_metrics(&mut facts, "metrics", &output(&stage, "metrics"));
+    output(&fixture, "run -k job --metrics run.prom true");
+    add_metrics(&mut facts, "run", &fixture.written("run.prom"));
+    output(&fixture, "acquire -k job --ttl 1h");
+    add_metrics(&mut facts, "metrics", &output(&fixture, "metrics"));
     facts.include("metrics.txt");
 }

@@ -169,7 +169,7 @@ fn stops_and_continues_are_reported() {
     signal(first, libc::SIGTERM);
     assert_eq!(parent.ending(), ChildStatus::Signal(libc::SIGTERM));
     assert_eq!(crate::rig::state(first), Some('Z'), "the zombie reserves its pid");
-    parent.order("done");
+    parent.send("done");
     assert_eq!(parent.end(), 0);
     promptly("its pid is free", || crate::rig::state(first).is_none());
 }
@@ -230,7 +230,7 @@ fn a_failed_start_is_reported() {
         write_script(&rig, text);
         let mut parent = rig.start(&["./script"]);
         assert_eq!(parent.spawn_with(&Environment::default()), KeeperEvent::NotStarted { errno });
-        parent.order("done");
+        parent.send("done");
         assert_eq!(parent.end(), 0);
         promptly("the keeper exits", || !alive(parent.keeper));
     }
@@ -269,7 +269,7 @@ fn it_works_as_pid_1() {
     assert!(parent.keeper.as_raw() < 10 && first.as_raw() < 10, "small numbers: a namespace of its own");
     assert_eq!(parent.ending(), ChildStatus::Signal(libc::SIGTERM));
     assert_eq!(parent.kill_tree(5000), []);
-    parent.order(&format!("die {}", libc::SIGTERM));
+    parent.send(&format!("die {}", libc::SIGTERM));
     assert_eq!(parent.end(), 99, "PID 1 survives its own signal and exits instead");
 }
 
@@ -283,9 +283,9 @@ fn done_leaves_the_background_alone() {
     let (mut parent, _) = Rig::new().run(&["sh", "-c", "sleep 1000 & echo $! >pid; exit 3"]);
     assert_eq!(parent.ending(), ChildStatus::Code(3));
     let background = parent.pids_of("pid", 1)[0];
-    // The order reaches a stopped keeper too.
+    // The command reaches a stopped keeper too.
     stop(parent.keeper);
-    parent.order("done");
+    parent.send("done");
     assert_eq!(parent.end(), 0);
     promptly("the keeper exits", || !alive(parent.keeper));
     assert!(alive(background));
@@ -305,7 +305,7 @@ fn signals_are_read_with_their_sender() {
 fn the_parent_can_die_of_any_signal() {
     for number in [1, 2, 6, 9, 11, 15, 40] {
         let mut parent = Rig::new().start(&["true"]);
-        parent.order(&format!("die {number}"));
+        parent.send(&format!("die {number}"));
         assert_eq!(parent.end(), -number);
         promptly("the keeper exits", || !alive(parent.keeper));
     }

@@ -21,11 +21,11 @@ pub(crate) const TESTS: &[(&str, fn())] = named![
     the_parent_is_killed_while_the_keeper_is_stopped,
     a_stopped_keeper_misses_no_renewal,
     without_a_first_signal_there_is_only_kill,
-    instants_can_be_cancelled,
+    deadlines_can_be_cancelled,
     nothing_was_spawned,
     a_command_that_stops_its_keeper_at_once_dies_in_time,
-    an_order_that_the_parent_did_not_survive_starts_nothing,
-    an_order_that_outlived_the_lease_starts_nothing,
+    a_spawn_command_that_the_parent_did_not_survive_starts_nothing,
+    a_spawn_command_that_outlived_the_lease_starts_nothing,
     a_keeper_that_was_not_ready_to_start_is_killed_too,
     a_keeper_that_has_killed_ends_with_its_parent,
     a_kill_is_reported_before_the_exit_it_causes,
@@ -47,11 +47,11 @@ fn family() -> (Parent, Pid, Vec<Pid>) {
     family_until(None)
 }
 
-/// The family, with the keeper armed for these instants from the start.
-fn family_until(instants: Option<(Option<BootInstant>, BootInstant)>) -> (Parent, Pid, Vec<Pid>) {
+/// The family, with the keeper armed for these deadlines from the start.
+fn family_until(deadlines: Option<(Option<BootInstant>, BootInstant)>) -> (Parent, Pid, Vec<Pid>) {
     let mut parent = Rig::new().start(&["sh", "-c", FAMILY]);
-    if let Some((signal_at, kill_at)) = instants {
-        parent.instants(signal_at, kill_at);
+    if let Some((signal_at, kill_at)) = deadlines {
+        parent.deadlines(signal_at, kill_at);
     }
     let first = parent.spawn();
     let pids = parent.pids_of("pids", 4);
@@ -145,7 +145,7 @@ fn dies_on_time(stopped: impl Fn(&Parent) -> Vec<Pid>) {
     assert_eq!(events[0], KeeperEvent::Signalled { left: vec![] });
     assert!(events[1..].contains(&KeeperEvent::Ended(ChildStatus::Signal(libc::SIGKILL))), "{events:?}");
     assert!(events[1..].contains(&KeeperEvent::Killed { left: vec![] }), "{events:?}");
-    parent.order("done");
+    parent.send("done");
     assert_eq!(parent.end(), 0);
     promptly("the keeper exits", || !alive(parent.keeper));
 }
@@ -179,25 +179,26 @@ fn a_stopped_keeper_misses_no_renewal() {
     stop(parent.keeper);
     // Far more renewals than a message queue would hold.
     for step in 1..=3000 {
-        parent.instants(Some(first_kill + Duration::from_millis(step)), first_kill + Duration::from_millis(step + 100));
+        parent
+            .deadlines(Some(first_kill + Duration::from_millis(step)), first_kill + Duration::from_millis(step + 100));
     }
     let last = BootInstant::now() + Duration::from_secs(3600);
-    parent.instants(Some(last), last + Duration::from_secs(1));
+    parent.deadlines(Some(last), last + Duration::from_secs(1));
     assert!(BootInstant::now() < first_signal, "the machine is too slow for this test");
     promptly("its timer wakes the keeper", || state(parent.keeper) != Some('T'));
-    promptly("all old instants are past", || BootInstant::now() > first_kill + Duration::from_millis(3200));
+    promptly("all old deadlines are past", || BootInstant::now() > first_kill + Duration::from_millis(3200));
     all_alive(&pids);
     assert_eq!(parent.lines_of("signals", 0), [""; 0]);
     // The keeper still works.
     let now = BootInstant::now();
-    parent.instants(None, now);
+    parent.deadlines(None, now);
     assert!(all_die(&pids, SLACK));
 }
 
 fn without_a_first_signal_there_is_only_kill() {
     let (mut parent, _, pids) = family();
     let kill_at = BootInstant::now() + Duration::from_millis(300);
-    parent.instants(None, kill_at);
+    parent.deadlines(None, kill_at);
     promptly("the tree is dead", || !pids.iter().any(|pid| alive(*pid)));
     assert!(BootInstant::now() >= kill_at);
     let events = [parent.event(), parent.event()];
@@ -206,12 +207,12 @@ fn without_a_first_signal_there_is_only_kill() {
     assert_eq!(parent.lines_of("signals", 0), [""; 0]);
 }
 
-fn instants_can_be_cancelled() {
+fn deadlines_can_be_cancelled() {
     let (mut parent, _, pids) = family();
     let kill_at = BootInstant::now() + Duration::from_millis(200);
-    parent.instants(None, kill_at);
-    parent.obeyed("instants - -");
-    promptly("the instant is past", || BootInstant::now() > kill_at + SLACK);
+    parent.deadlines(None, kill_at);
+    parent.execute("deadlines - -");
+    promptly("the deadline is past", || BootInstant::now() > kill_at + SLACK);
     all_alive(&pids);
 }
 
@@ -221,8 +222,8 @@ fn nothing_was_spawned() {
     promptly("the keeper exits", || !alive(parent.keeper));
 
     let mut parent = Rig::new().start(&["sleep", "1000"]);
-    parent.instants(None, BootInstant::now());
-    parent.order("done");
+    parent.deadlines(None, BootInstant::now());
+    parent.send("done");
     assert_eq!(parent.end(), 0);
     promptly("the keeper exits", || !alive(parent.keeper));
 }
@@ -230,30 +231,30 @@ fn nothing_was_spawned() {
 /// The keeper may be stopped as soon as the command starts, so it must set its timer first.
 fn a_command_that_stops_its_keeper_at_once_dies_in_time() {
     let mut parent = Rig::new().start(&["sh", "-c", "kill -STOP $PPID; echo $$ >pids; sleep 1000"]);
-    // The keeper reads both orders in one iteration.
+    // The keeper reads both commands in one iteration.
     stop(parent.keeper);
     let kill_at = BootInstant::now() + Duration::from_secs(1);
-    parent.instants(None, kill_at);
-    parent.obeyed("spawn {\"set\":[],\"unset\":[]}");
+    parent.deadlines(None, kill_at);
+    parent.execute("spawn {\"set\":[],\"unset\":[]}");
     signal(parent.keeper, libc::SIGCONT);
     let pids = parent.pids_of("pids", 1);
     promptly("it is dead", || !alive(pids[0]));
     let late = BootInstant::now().since(kill_at);
-    assert!(late < SLACK, "dead {late:?} after the instant");
+    assert!(late < SLACK, "dead {late:?} after the deadline");
 }
 
-/// A parent whose stopped keeper has not yet read the order to start the command.
-fn ordered(instants: Option<(Option<BootInstant>, BootInstant)>) -> Parent {
+/// A parent whose stopped keeper has not yet read `spawn`.
+fn ordered(deadlines: Option<(Option<BootInstant>, BootInstant)>) -> Parent {
     let mut parent = Rig::new().start(&["sh", "-c", "echo ran >ran"]);
     stop(parent.keeper);
-    if let Some((signal_at, kill_at)) = instants {
-        parent.instants(signal_at, kill_at);
+    if let Some((signal_at, kill_at)) = deadlines {
+        parent.deadlines(signal_at, kill_at);
     }
-    parent.obeyed(r#"spawn {"set":[],"unset":[]}"#);
+    parent.execute(r#"spawn {"set":[],"unset":[]}"#);
     parent
 }
 
-fn an_order_that_the_parent_did_not_survive_starts_nothing() {
+fn a_spawn_command_that_the_parent_did_not_survive_starts_nothing() {
     let parent = ordered(None);
     signal(parent.pid(), libc::SIGKILL);
     // Only the kernel can resume the keeper now.
@@ -261,11 +262,11 @@ fn an_order_that_the_parent_did_not_survive_starts_nothing() {
     assert!(!parent.path().join("ran").exists());
 }
 
-fn an_order_that_outlived_the_lease_starts_nothing() {
+fn a_spawn_command_that_outlived_the_lease_starts_nothing() {
     let soon = BootInstant::now() + Duration::from_millis(200);
-    for instants in [(Some(soon), soon + Duration::from_secs(100)), (None, soon)] {
-        let mut parent = ordered(Some(instants));
-        promptly("the instant passes", || soon.left().is_zero());
+    for deadlines in [(Some(soon), soon + Duration::from_secs(100)), (None, soon)] {
+        let mut parent = ordered(Some(deadlines));
+        promptly("the deadline passes", || soon.left().is_zero());
         signal(parent.keeper, libc::SIGCONT);
         assert_eq!(parent.event(), KeeperEvent::NotStarted { errno: libc::ETIME });
         assert!(!parent.path().join("ran").exists());
@@ -291,7 +292,7 @@ fn a_keeper_that_has_killed_ends_with_its_parent() {
 
 fn a_kill_is_reported_before_the_exit_it_causes() {
     let (mut parent, _) = Rig::new().run(&["sleep", "1000"]);
-    parent.instants(None, BootInstant::now());
+    parent.deadlines(None, BootInstant::now());
     assert_eq!(parent.event(), KeeperEvent::Killed { left: vec![] });
     assert_eq!(parent.ending(), ChildStatus::Signal(libc::SIGKILL));
 }

@@ -53,8 +53,8 @@ fn ready(out: impl Read) {
 }
 
 /// How long the tree that `command` starts takes to die once `send` has sent KILL.
-fn time_to_die(stage: &Fixture, mut command: Command, send: fn(Pid, Signal) -> nix::Result<()>) -> Duration {
-    let watch = Watch::new(&stage.path("fifo"));
+fn time_to_die(fixture: &Fixture, mut command: Command, send: fn(Pid, Signal) -> nix::Result<()>) -> Duration {
+    let watch = Watch::new(&fixture.path("fifo"));
     let mut child = command.spawn().unwrap();
     ready(child.stdout.take().unwrap());
     let began = BootInstant::now();
@@ -62,62 +62,62 @@ fn time_to_die(stage: &Fixture, mut command: Command, send: fn(Pid, Signal) -> n
     watch.await_end();
     let took = BootInstant::now().since(began);
     child.wait().unwrap();
-    until("the key is free", || (!stage.is_held("job")).then_some(()));
+    until("the key is free", || (!fixture.is_held("job")).then_some(()));
     took
 }
 
-fn without_rlock(stage: &Fixture, tree: &[&str; 3]) -> Command {
-    let mut command = Command::new(stage.path("tree"));
-    command.args(tree).arg(stage.path("fifo")).stdout(Stdio::piped()).process_group(0);
+fn without_rlock(fixture: &Fixture, tree: &[&str; 3]) -> Command {
+    let mut command = Command::new(fixture.path("tree"));
+    command.args(tree).arg(fixture.path("fifo")).stdout(Stdio::piped()).process_group(0);
     command
 }
 
-fn run(stage: &Fixture, tree: &[&str; 3]) -> Command {
-    let mut words = vec!["--ttl", "3s", "--", "./tree"];
-    words.extend(tree);
-    words.push("fifo");
-    let mut run = stage.run("job", &words).0;
+fn run(fixture: &Fixture, tree: &[&str; 3]) -> Command {
+    let mut args = vec!["--ttl", "3s", "--", "./tree"];
+    args.extend(tree);
+    args.push("fifo");
+    let mut run = fixture.run("job", &args).0;
     run.stdout(Stdio::piped()).stderr(Stdio::piped());
     run
 }
 
 /// Freezes the server and returns how many milliseconds before the lease's expiry the tree is dead; negative if late.
-fn before_the_end(stage: &Fixture, tree: &[&str; 3]) -> i64 {
-    let watch = Watch::new(&stage.path("fifo"));
-    let mut child = run(stage, tree).spawn().unwrap();
+fn before_the_end(fixture: &Fixture, tree: &[&str; 3]) -> i64 {
+    let watch = Watch::new(&fixture.path("fifo"));
+    let mut child = run(fixture, tree).spawn().unwrap();
     ready(child.stdout.take().unwrap());
     // Freeze just after a renewal, so that no other renewal moves the expiry that was read.
-    let first = stage.held("job").until_ms;
-    let end = until("it is renewed", || Some(stage.held("job").until_ms).filter(|end| *end != first));
-    stage.server().freeze();
+    let first = fixture.held("job").until_ms;
+    let end = until("it is renewed", || Some(fixture.held("job").until_ms).filter(|end| *end != first));
+    fixture.server().freeze();
     watch.await_end();
     let dead = wall_ms();
-    stage.server().thaw();
+    fixture.server().thaw();
     let done = child.wait_with_output().unwrap();
-    let said = String::from_utf8_lossy(&done.stderr);
+    let printed = String::from_utf8_lossy(&done.stderr);
     let spare = i64::try_from(end).unwrap() - i64::try_from(dead).unwrap();
-    assert_eq!(done.status.code(), Some(79), "{said}");
-    assert!(!said.contains("by hand"), "{spare} ms before the end: {said}");
-    until("the key is free", || (!stage.is_held("job")).then_some(()));
+    assert_eq!(done.status.code(), Some(79), "{printed}");
+    assert!(!printed.contains("by hand"), "{spare} ms before the end: {printed}");
+    until("the key is free", || (!fixture.is_held("job")).then_some(()));
     spare
 }
 
-fn stage_with_tree() -> Fixture {
-    let stage = Fixture::new();
+fn fixture_with_tree() -> Fixture {
+    let fixture = Fixture::new();
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/keeper/tree.c");
-    let built = Command::new("cc").args(["-O1", "-pthread", "-o"]).arg(stage.path("tree")).arg(source).status();
+    let built = Command::new("cc").args(["-O1", "-pthread", "-o"]).arg(fixture.path("tree")).arg(source).status();
     assert!(built.unwrap().success());
-    stage
+    fixture
 }
 
 fn large_trees_are_dead_before_their_lease_ends() {
     let runs = kit::env_number("RLOCK_TREES").unwrap_or(1);
-    let stage = stage_with_tree();
+    let fixture = fixture_with_tree();
     for tree in TREES {
         for _ in 0..runs {
-            let group = time_to_die(&stage, without_rlock(&stage, tree), killpg);
-            let keeper = time_to_die(&stage, run(&stage, tree), kill);
-            let spare = before_the_end(&stage, tree);
+            let group = time_to_die(&fixture, without_rlock(&fixture, tree), killpg);
+            let keeper = time_to_die(&fixture, run(&fixture, tree), kill);
+            let spare = before_the_end(&fixture, tree);
             println!("{tree:?}: killpg {group:?}, the keeper {keeper:?}, {spare} ms before the end of the lease");
             assert!(spare >= 0, "{tree:?} was dead {} ms after its lease had ended", -spare);
         }
@@ -126,29 +126,29 @@ fn large_trees_are_dead_before_their_lease_ends() {
 
 /// Freezes the server after a renewal that found one process, and only then lets the tree grow. Returns the same as
 /// [`before_the_end`].
-fn grown_in_an_outage(stage: &Fixture, tree: &[&str; 3]) -> i64 {
-    let watch = Watch::new(&stage.path("fifo"));
-    stage.fifo("go");
+fn grown_in_an_outage(fixture: &Fixture, tree: &[&str; 3]) -> i64 {
+    let watch = Watch::new(&fixture.path("fifo"));
+    fixture.fifo("go");
     let line = format!("read x < go; exec ./tree {} fifo", tree.join(" "));
-    let mut run = stage.run("job", &["--ttl", "3s", "-c", &line]).0;
+    let mut run = fixture.run("job", &["--ttl", "3s", "-c", &line]).0;
     let mut child = run.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let first = stage.held("job").until_ms;
-    let end = until("it is renewed", || Some(stage.held("job").until_ms).filter(|end| *end != first));
-    stage.server().freeze();
-    stage.go();
+    let first = fixture.held("job").until_ms;
+    let end = until("it is renewed", || Some(fixture.held("job").until_ms).filter(|end| *end != first));
+    fixture.server().freeze();
+    fixture.go();
     watch.await_end();
     let dead = wall_ms();
-    stage.server().thaw();
+    fixture.server().thaw();
     assert_eq!(child.wait().unwrap().code(), Some(79));
-    stage.freed("job");
+    fixture.freed("job");
     i64::try_from(end).unwrap() - i64::try_from(dead).unwrap()
 }
 
 fn so_are_trees_that_grew_after_the_last_renewal() {
-    let stage = stage_with_tree();
+    let fixture = fixture_with_tree();
     for tree in TREES {
         for _ in 0..kit::env_number("RLOCK_TREES").unwrap_or(1) {
-            let spare = grown_in_an_outage(&stage, tree);
+            let spare = grown_in_an_outage(&fixture, tree);
             println!("{tree:?}: {spare} ms before the end of the lease");
             assert!(spare >= 0, "{tree:?} was dead {} ms after its lease had ended", -spare);
         }

@@ -1,7 +1,7 @@
 //! The keeper, signals and the tree of a command, with real processes.
 //!
 //! `parent.rs` is the process under test: this program, re-executed as a single-threaded stand-in for rlock that takes
-//! orders from `rig.rs` over a socket.
+//! commands from `rig.rs` over a socket.
 
 #![allow(clippy::unwrap_used, reason = "clippy does not recognise tests outside the default harness")]
 
@@ -24,12 +24,12 @@ use std::process::ExitCode;
 use libtest_mimic::{Arguments, Trial};
 
 fn main() -> ExitCode {
-    let words: Vec<_> = env::args_os().collect();
-    if words.get(1).is_some_and(|word| word == parent::ROLE) {
-        return parent::main(&words[2..]);
+    let args: Vec<_> = env::args_os().collect();
+    if args.get(1).is_some_and(|word| word == parent::ROLE) {
+        return parent::main(&args[2..]);
     }
-    if words.get(1).is_some_and(|word| word == panics::ROLE) {
-        return panics::main(&words[2..]);
+    if args.get(1).is_some_and(|word| word == panics::ROLE) {
+        return panics::main(&args[2..]);
     }
     let trials = [command::TESTS, death::TESTS, panics::TESTS, trees::TESTS, large_trees::TESTS].concat();
     let trials = trials.into_iter().map(|(name, test)| {

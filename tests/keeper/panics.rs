@@ -17,9 +17,9 @@ use rlock::store::{Capabilities, ConnectionState, Foreign, KeyStatus, Options, S
 pub(crate) const ROLE: &str = "rlock-that-panics";
 
 pub(crate) const TESTS: &[(&str, fn())] =
-    named![a_panic_in_a_renewal_is_a_lost_lease, a_panic_in_an_ask_is_an_internal_error,];
+    named![a_panic_in_a_renewal_is_a_lost_lease, a_panic_in_an_acquire_is_an_internal_error,];
 
-/// A store that panics on a renewal or, with `at_once`, on the ask.
+/// A store that panics on a renewal or, with `at_once`, on the acquire.
 struct Panics {
     store: Box<dyn Store>,
     at_once: bool,
@@ -42,17 +42,17 @@ impl Store for Panics {
         self.store.line()
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
+    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
         match op {
             Op::Ask(_) => assert!(!self.at_once, "an ask\nthat failed"),
             Op::Renew(_) => panic!("a renewal\nthat failed"),
             _ => {}
         }
-        self.store.obey(key, op, by)
+        self.store.obey(key, op, deadline)
     }
 
-    fn look(&mut self, key: &Key, by: BootInstant) -> StoreResult<KeyStatus> {
-        self.store.look(key, by)
+    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.store.look(key, deadline)
     }
 
     fn search(
@@ -64,8 +64,8 @@ impl Store for Panics {
         self.store.search(pattern, step, each)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, by: BootInstant) -> StoreResult<bool> {
-        self.store.remove_foreign(key, shown, by)
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+        self.store.remove_foreign(key, shown, deadline)
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
@@ -74,14 +74,14 @@ impl Store for Panics {
 }
 
 /// Acts as rlock in the directory given by the first argument; the second says when to panic.
-pub(crate) fn main(words: &[OsString]) -> ExitCode {
+pub(crate) fn main(args: &[OsString]) -> ExitCode {
     rlock::tell_panics();
-    env::set_current_dir(&words[0]).unwrap();
-    let at_once = words[1] == "at once";
-    let url = format!("--url=local:{}/locks", words[0].to_str().unwrap());
+    env::set_current_dir(&args[0]).unwrap();
+    let at_once = args[1] == "at once";
+    let url = format!("--url=local:{}/locks", args[0].to_str().unwrap());
     let line = "trap '' TERM; echo $$ > first; sleep 100 & echo $! > child; while :; do sleep 0.01; done";
-    let words = ["rlock", "run", &url, "--report=report", "-kjob", "--ttl=2s", "--config=/dev/null", "-c", line];
-    let cli = rlock::cli::parse(words.map(OsString::from)).map_err(|_| "usage").unwrap();
+    let args = ["rlock", "run", &url, "--report=report", "-kjob", "--ttl=2s", "--config=/dev/null", "-c", line];
+    let cli = rlock::cli::parse(args.map(OsString::from)).map_err(|_| "usage").unwrap();
     let (settings, Task::Run(run)) = Settings::read(&cli).unwrap() else { panic!("not a run") };
     let exit = rlock::run::run_on(&settings, &run, |cancel| {
         Box::new(Panics { store: settings.store.url.open(&Options::default(), cancel), at_once })
@@ -94,27 +94,30 @@ fn played(when: &str, code: i32) -> (Vec<String>, String, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let rlock = Command::new(env::current_exe().unwrap()).arg(ROLE).arg(dir.path()).arg(when).output().unwrap();
     assert_eq!(rlock.status.code(), Some(code), "{rlock:?}");
-    let said: Vec<_> = String::from_utf8(rlock.stderr).unwrap().lines().map(str::to_owned).collect();
-    assert!(said.iter().all(|line| line.starts_with("rlock: ")), "{said:?}");
-    assert!(said[0].contains("internal error at ") && said[0].contains("\\nthat failed; please report"), "{said:?}");
+    let printed: Vec<_> = String::from_utf8(rlock.stderr).unwrap().lines().map(str::to_owned).collect();
+    assert!(printed.iter().all(|line| line.starts_with("rlock: ")), "{printed:?}");
+    assert!(
+        printed[0].contains("internal error at ") && printed[0].contains("\\nthat failed; please report"),
+        "{printed:?}"
+    );
     let report = fs::read_to_string(dir.path().join("report")).unwrap();
     assert!(report.contains(&format!("\"code\":{code},")), "{report}");
-    (said, report, dir)
+    (printed, report, dir)
 }
 
 fn a_panic_in_a_renewal_is_a_lost_lease() {
-    let (said, report, dir) = played("later", 79);
-    assert!(said.last().unwrap().contains("lease"), "{said:?}");
+    let (printed, report, dir) = played("later", 79);
+    assert!(printed.last().unwrap().contains("lease"), "{printed:?}");
     assert!(report.contains("\"outcome\":\"lost\""), "{report}");
     for file in ["first", "child"] {
         let pid = fs::read_to_string(dir.path().join(file)).unwrap();
-        assert!(!fs::exists(format!("/proc/{}", pid.trim())).unwrap(), "{file} runs on: {said:?}");
+        assert!(!fs::exists(format!("/proc/{}", pid.trim())).unwrap(), "{file} runs on: {printed:?}");
     }
 }
 
-fn a_panic_in_an_ask_is_an_internal_error() {
-    let (said, report, dir) = played("at once", 70);
-    assert!(said.len() == 2 && said[1].ends_with("not run"), "{said:?}");
+fn a_panic_in_an_acquire_is_an_internal_error() {
+    let (printed, report, dir) = played("at once", 70);
+    assert!(printed.len() == 2 && printed[1].ends_with("not run"), "{printed:?}");
     assert!(report.contains("\"outcome\":\"failed\""), "{report}");
-    assert!(!dir.path().join("first").exists(), "it has started its command: {said:?}");
+    assert!(!dir.path().join("first").exists(), "it has started its command: {printed:?}");
 }

@@ -1,4 +1,4 @@
-//! A stand-in for rlock: blocks signals, forks the keeper, then obeys one order per line.
+//! A stand-in for rlock: blocks signals, forks the keeper, then executes one command per line.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Write};
@@ -21,11 +21,11 @@ use rlock::sys;
 /// The first argument; then come the socket, the descriptor to take or `-`, and the command.
 pub(crate) const ROLE: &str = "--as-parent";
 
-pub(crate) fn main(words: &[OsString]) -> ExitCode {
-    let taken: Option<OwnedFd> = words[1].to_str().unwrap().parse().ok().map(|fd| sys::take_fd(fd).unwrap());
+pub(crate) fn main(args: &[OsString]) -> ExitCode {
+    let taken: Option<OwnedFd> = args[1].to_str().unwrap().parse().ok().map(|fd| sys::take_fd(fd).unwrap());
     let signals = Signals::block_all().unwrap();
-    let mut socket = UnixStream::connect(&words[0]).unwrap();
-    let keeper = match start(&signals, words[2..].to_vec()) {
+    let mut socket = UnixStream::connect(&args[0]).unwrap();
+    let keeper = match start(&signals, args[2..].to_vec()) {
         Ok(keeper) => keeper,
         Err(error) => {
             writeln!(socket, "error {} {error}", error.code.number()).unwrap();
@@ -36,7 +36,7 @@ pub(crate) fn main(words: &[OsString]) -> ExitCode {
         std::fs::File::from(fd).write_all(b"taken\n").unwrap();
     }
     writeln!(socket, "keeper {}", keeper.pid()).unwrap();
-    Parent { orders: BufReader::new(socket.try_clone().unwrap()), socket, signals, keeper: Some(keeper) }.serve()
+    Parent { commands: BufReader::new(socket.try_clone().unwrap()), socket, signals, keeper: Some(keeper) }.serve()
 }
 
 fn start(signals: &Signals, argv: Vec<OsString>) -> Result<Keeper, Error> {
@@ -53,7 +53,7 @@ fn start(signals: &Signals, argv: Vec<OsString>) -> Result<Keeper, Error> {
 }
 
 struct Parent {
-    orders: BufReader<UnixStream>,
+    commands: BufReader<UnixStream>,
     socket: UnixStream,
     signals: Signals,
     keeper: Option<Keeper>,
@@ -71,7 +71,7 @@ impl Parent {
                 fds.push(PollFd::new(keeper.as_fd(), PollFlags::POLLIN));
             }
             poll(&mut fds, PollTimeout::NONE).unwrap();
-            let has_order = fds[0].any() == Some(true);
+            let has_command = fds[0].any() == Some(true);
             while let Some(received) = self.signals.read() {
                 if received.signal == libc::SIGCHLD {
                     self.keeper.as_mut().unwrap().reap();
@@ -85,22 +85,22 @@ impl Parent {
                 is_gone |= event == KeeperEvent::Gone;
                 writeln!(self.socket, "{}", serde_json::to_string(&event).unwrap()).unwrap();
             }
-            if has_order {
+            if has_command {
                 let mut line = String::new();
-                self.orders.read_line(&mut line).unwrap();
-                if let Some(code) = self.obey(line.trim_end()) {
+                self.commands.read_line(&mut line).unwrap();
+                if let Some(code) = self.handle(line.trim_end()) {
                     return code;
                 }
             }
         }
     }
 
-    fn obey(&mut self, line: &str) -> Option<ExitCode> {
-        let (order, rest) = line.split_once(' ').unwrap_or((line, ""));
+    fn handle(&mut self, line: &str) -> Option<ExitCode> {
+        let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
         let keeper = self.keeper.as_mut().unwrap();
-        match order {
+        match command {
             "spawn" => keeper.spawn(serde_json::from_str(rest).unwrap()).unwrap(),
-            "instants" => {
+            "deadlines" => {
                 let mut at =
                     rest.split(' ').map(|ms| ms.parse().ok().map(|ms| BootInstant::at(Duration::from_millis(ms))));
                 let signal_at = at.next().unwrap();
@@ -108,7 +108,7 @@ impl Parent {
                 keeper.set_instants(kill_at.map(|kill_at| Deadlines { signal_at, kill_at }), None);
             }
             "kill" | "kill-alone" => {
-                if order == "kill-alone" {
+                if command == "kill-alone" {
                     // The keeper dies, and `Keeper` has not noticed yet.
                     kill(keeper.pid(), Signal::SIGKILL).unwrap();
                     let is_dead = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
@@ -123,13 +123,13 @@ impl Parent {
             }
             "done" => {
                 let keeper = self.keeper.take().unwrap().done();
-                let by = BootInstant::now() + Duration::from_secs(5);
-                while !rlock::keeper::reap_exited(keeper) && BootInstant::now() < by {
+                let deadline = BootInstant::now() + Duration::from_secs(5);
+                while !rlock::keeper::reap_exited(keeper) && BootInstant::now() < deadline {
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 return Some(ExitCode::SUCCESS);
             }
-            _ => panic!("unknown order: {line:?}"),
+            _ => panic!("unknown command: {line:?}"),
         }
         // The rig waits for this acknowledgement.
         writeln!(self.socket, "ok").unwrap();

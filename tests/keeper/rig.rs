@@ -1,4 +1,4 @@
-//! Starts a parent, sends it orders, and observes its processes.
+//! Starts a parent, sends it commands, and observes its processes.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -36,8 +36,8 @@ impl<'a> Rig<'a> {
     }
 
     /// Starts the parent through this wrapper command.
-    pub(crate) fn through(mut self, words: &[&'a str]) -> Self {
-        self.through = words.to_vec();
+    pub(crate) fn through(mut self, args: &[&'a str]) -> Self {
+        self.through = args.to_vec();
         self
     }
 
@@ -63,11 +63,11 @@ impl<'a> Rig<'a> {
         let address = self.path().join("socket");
         let listener = UnixListener::bind(&address).unwrap();
         let own = std::env::current_exe().unwrap();
-        let mut words: Vec<_> = self.through.iter().map(std::ffi::OsString::from).collect();
-        words.extend([own.into(), parent::ROLE.into(), address.into(), self.take.into()]);
-        words.extend(command.iter().map(std::ffi::OsString::from));
-        let child = Command::new(&words[0])
-            .args(&words[1..])
+        let mut args: Vec<_> = self.through.iter().map(std::ffi::OsString::from).collect();
+        args.extend([own.into(), parent::ROLE.into(), address.into(), self.take.into()]);
+        args.extend(command.iter().map(std::ffi::OsString::from));
+        let child = Command::new(&args[0])
+            .args(&args[1..])
             .current_dir(self.path())
             .stdin(if self.is_typing { Stdio::piped() } else { Stdio::null() })
             .stdout(File::create(self.path().join("stdout")).unwrap())
@@ -148,20 +148,20 @@ impl Parent {
     }
 
     #[track_caller]
-    pub(crate) fn order(&mut self, order: &str) {
-        writeln!(self.socket, "{order}").unwrap();
+    pub(crate) fn send(&mut self, command: &str) {
+        writeln!(self.socket, "{command}").unwrap();
     }
 
-    /// Sends an order and waits for the acknowledgement.
+    /// Sends a command and waits for the acknowledgement.
     #[track_caller]
-    pub(crate) fn obeyed(&mut self, order: &str) {
-        self.order(order);
+    pub(crate) fn execute(&mut self, command: &str) {
+        self.send(command);
         assert_eq!(self.line(), "ok");
     }
 
     #[track_caller]
     pub(crate) fn spawn_with(&mut self, environment: &Environment) -> KeeperEvent {
-        self.obeyed(&format!("spawn {}", serde_json::to_string(environment).unwrap()));
+        self.execute(&format!("spawn {}", serde_json::to_string(environment).unwrap()));
         self.event()
     }
 
@@ -173,11 +173,11 @@ impl Parent {
         }
     }
 
-    /// Sets the keeper's instants.
+    /// Sets the keeper's deadlines.
     #[track_caller]
-    pub(crate) fn instants(&mut self, signal_at: Option<BootInstant>, kill_at: BootInstant) {
+    pub(crate) fn deadlines(&mut self, signal_at: Option<BootInstant>, kill_at: BootInstant) {
         let ms = |at: BootInstant| at.since_boot().as_millis().to_string();
-        self.obeyed(&format!("instants {} {}", signal_at.map_or("-".into(), ms), ms(kill_at)));
+        self.execute(&format!("deadlines {} {}", signal_at.map_or("-".into(), ms), ms(kill_at)));
     }
 
     /// Has the parent kill the tree, and returns the survivors.
@@ -193,8 +193,8 @@ impl Parent {
     }
 
     #[track_caller]
-    fn killed_by(&mut self, order: &str, within_ms: u32) -> Vec<rlock::child::Survivor> {
-        self.order(&format!("{order} {within_ms}"));
+    fn killed_by(&mut self, command: &str, within_ms: u32) -> Vec<rlock::child::Survivor> {
+        self.send(&format!("{command} {within_ms}"));
         let line = self.line();
         let left = serde_json::from_str(line.strip_prefix("left ").unwrap_or_else(|| panic!("{line:?}"))).unwrap();
         assert_eq!(self.line(), "ok");

@@ -61,7 +61,7 @@ fn a_process_that_may_not_be_killed_is_reported() {
 
     // The keeper reports the same survivor.
     parent.ending();
-    parent.instants(None, BootInstant::now());
+    parent.deadlines(None, BootInstant::now());
     assert_eq!(parent.event(), KeeperEvent::Killed { left });
     signal(pid, libc::SIGKILL);
 }

@@ -9,32 +9,38 @@ use rlock::clock::{BootInstant, ms};
 use rlock::key::Key;
 use rlock::store::{Listed, SearchEvent, Store, StoreResult};
 
-macro_rules! answer {
-    ($said:expr, $kind:ident) => {
-        match $said? {
-            OpResult::$kind(answer) => Ok(answer),
-            other => panic!("another operation's answer: {other:?}"),
+macro_rules! unwrap_result {
+    ($result:expr, $kind:ident) => {
+        match $result? {
+            OpResult::$kind(inner) => Ok(inner),
+            other => panic!("another operation's result: {other:?}"),
         }
     };
 }
 
-fn obey(store: &mut (impl Store + ?Sized), key: &Key, op: &Op, by: BootInstant) -> StoreResult<OpResult> {
-    crate::group::in_turn(&store.name(), || store.obey(key, op, by))
+fn obey(store: &mut (impl Store + ?Sized), key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
+    crate::group::in_turn(&store.name(), || store.obey(key, op, deadline))
 }
 
 pub trait Calls {
-    fn ask(&mut self, key: &Key, ask: &AcquireRequest, by: BootInstant) -> StoreResult<AcquireResult>;
-    fn renew(&mut self, key: &Key, renew: &RenewRequest, by: BootInstant) -> StoreResult<RenewResult>;
-    fn drop_claim(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: BootInstant) -> StoreResult<ReleaseResult>;
+    fn ask(&mut self, key: &Key, ask: &AcquireRequest, deadline: BootInstant) -> StoreResult<AcquireResult>;
+    fn renew(&mut self, key: &Key, renew: &RenewRequest, deadline: BootInstant) -> StoreResult<RenewResult>;
+    fn drop_claim(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        ttl: Duration,
+        deadline: BootInstant,
+    ) -> StoreResult<ReleaseResult>;
     fn finish(
         &mut self,
         key: &Key,
         id: ClaimId,
         left: Duration,
         ttl: Duration,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<RenewResult>;
-    fn condemn(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: BootInstant) -> StoreResult<RevokeResult>;
+    fn condemn(&mut self, key: &Key, id: ClaimId, ttl: Duration, deadline: BootInstant) -> StoreResult<RevokeResult>;
     /// Whether something may have changed for the claim.
     fn hears(&mut self, key: &Key, id: ClaimId, until: BootInstant) -> StoreResult<bool>;
     fn list(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Listed) -> bool) -> StoreResult<()>;
@@ -42,16 +48,22 @@ pub trait Calls {
 }
 
 impl<S: Store + ?Sized> Calls for S {
-    fn ask(&mut self, key: &Key, ask: &AcquireRequest, by: BootInstant) -> StoreResult<AcquireResult> {
-        answer!(obey(self, key, &Op::Ask(ask.clone()), by), Ask)
+    fn ask(&mut self, key: &Key, ask: &AcquireRequest, deadline: BootInstant) -> StoreResult<AcquireResult> {
+        unwrap_result!(obey(self, key, &Op::Ask(ask.clone()), deadline), Ask)
     }
 
-    fn renew(&mut self, key: &Key, renew: &RenewRequest, by: BootInstant) -> StoreResult<RenewResult> {
-        answer!(obey(self, key, &Op::Renew(renew.clone()), by), Renew)
+    fn renew(&mut self, key: &Key, renew: &RenewRequest, deadline: BootInstant) -> StoreResult<RenewResult> {
+        unwrap_result!(obey(self, key, &Op::Renew(renew.clone()), deadline), Renew)
     }
 
-    fn drop_claim(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: BootInstant) -> StoreResult<ReleaseResult> {
-        answer!(obey(self, key, &Op::Drop { id, ttl_ms: ms(ttl) }, by), Drop)
+    fn drop_claim(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        ttl: Duration,
+        deadline: BootInstant,
+    ) -> StoreResult<ReleaseResult> {
+        unwrap_result!(obey(self, key, &Op::Drop { id, ttl_ms: ms(ttl) }, deadline), Drop)
     }
 
     fn finish(
@@ -60,13 +72,13 @@ impl<S: Store + ?Sized> Calls for S {
         id: ClaimId,
         left: Duration,
         ttl: Duration,
-        by: BootInstant,
+        deadline: BootInstant,
     ) -> StoreResult<RenewResult> {
-        answer!(obey(self, key, &Op::Finish { id, left_ms: ms(left), ttl_ms: ms(ttl) }, by), Renew)
+        unwrap_result!(obey(self, key, &Op::Finish { id, left_ms: ms(left), ttl_ms: ms(ttl) }, deadline), Renew)
     }
 
-    fn condemn(&mut self, key: &Key, id: ClaimId, ttl: Duration, by: BootInstant) -> StoreResult<RevokeResult> {
-        answer!(obey(self, key, &Op::Condemn { id, ttl_ms: ms(ttl) }, by), Condemn)
+    fn condemn(&mut self, key: &Key, id: ClaimId, ttl: Duration, deadline: BootInstant) -> StoreResult<RevokeResult> {
+        unwrap_result!(obey(self, key, &Op::Condemn { id, ttl_ms: ms(ttl) }, deadline), Condemn)
     }
 
     fn hears(&mut self, key: &Key, id: ClaimId, until: BootInstant) -> StoreResult<bool> {

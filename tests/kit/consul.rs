@@ -93,9 +93,9 @@ impl ConsulAgent {
     }
 
     /// Consul's own client, with these arguments.
-    pub fn client(&self, words: &[&str]) -> Cmd {
+    pub fn client(&self, args: &[&str]) -> Cmd {
         let mut command = Command::new(&*PROGRAM);
-        command.args(words).env("CONSUL_HTTP_ADDR", format!("127.0.0.1:{}", self.port)).stdin(Stdio::null());
+        command.args(args).env("CONSUL_HTTP_ADDR", format!("127.0.0.1:{}", self.port)).stdin(Stdio::null());
         Cmd(command)
     }
 

@@ -25,7 +25,7 @@ trait AnyPlace {
 
 impl<P: Place> AnyPlace for P {
     fn signal_any(&self, signal: Signal) {
-        crate::send(&self.own_server().expect("Stage::alone").to_string(), signal);
+        crate::send(&self.own_server().expect("Fixture::alone").to_string(), signal);
     }
 
     fn any_url(&self) -> String {
@@ -149,7 +149,7 @@ impl Place for Redis {
         Box::new(move || redis::Cmd::get("job").query(&mut clients[0].clone()).unwrap())
     }
 
-    /// A quorum stores nothing of a waiter, so watch a server for claims that ask repeatedly.
+    /// A quorum stores nothing of a waiter, so watch a server for claims that retry.
     fn await_contenders(&self, key: &str, count: usize) {
         if let Deployment::Other(place) = &self.deployment {
             return place.await_any(key, count);
@@ -159,17 +159,17 @@ impl Place for Redis {
         monitor.set_read_timeout(Some(LONGEST_PAUSE)).unwrap();
         let began = BootInstant::now();
         let wake_list = format!(" \"{key}:rlock1:wake:");
-        let mut asks = HashMap::<String, (u32, BootInstant)>::new();
+        let mut requests = HashMap::<String, (u32, BootInstant)>::new();
         for line in BufReader::new(monitor).lines() {
             let line = line.unwrap_or_default();
             let now = BootInstant::now();
             if let Some((_, rest)) = line.split_once(&wake_list).filter(|_| line.contains(" \"ask ")) {
-                let seen = asks.entry(rest[..32].to_owned()).or_insert((0, now));
+                let seen = requests.entry(rest[..32].to_owned()).or_insert((0, now));
                 *seen = (seen.0 + 1, now);
             }
-            asks.retain(|_, (_, last)| now.since(*last) < LONGEST_PAUSE);
-            let repeating = asks.values().filter(|(times, _)| *times > 2).count();
-            if repeating == count && asks.len() == count && (count > 0 || now.since(began) > LONGEST_PAUSE) {
+            requests.retain(|_, (_, last)| now.since(*last) < LONGEST_PAUSE);
+            let repeating = requests.values().filter(|(times, _)| *times > 2).count();
+            if repeating == count && requests.len() == count && (count > 0 || now.since(began) > LONGEST_PAUSE) {
                 return;
             }
             assert!(now.since(began) < PATIENCE, "{repeating} wait for {key}, not {count}");
@@ -178,12 +178,12 @@ impl Place for Redis {
 }
 
 impl Fixture<Redis> {
-    /// A stage on one plain server whatever the deployment, for a test that puts a proxy before it or rewires it.
+    /// A fixture on one plain server whatever the deployment, for a test that puts a proxy before it or rewires it.
     pub fn single() -> Self {
         Self::on(Server::start())
     }
 
-    /// A stage whose servers may be frozen or killed.
+    /// A fixture whose servers may be frozen or killed.
     pub fn alone() -> Self {
         match std::env::var("RLOCK_DEPLOYMENT").as_deref() {
             Ok("zk") => Self::at(Redis::new(Deployment::Other(Box::new(crate::ZooKeeper::alone())))),
@@ -202,7 +202,7 @@ impl Fixture<Redis> {
         }
     }
 
-    /// A stage on a server with its own configuration.
+    /// A fixture on a server with its own configuration.
     pub fn on(server: Server) -> Self {
         Self::at(Redis::new(Deployment::Tcp([server])))
     }
@@ -241,9 +241,9 @@ impl Fixture<Redis> {
 
     /// Runs a command on every master that serves its key, and returns the first reply. An error fails the test.
     #[track_caller]
-    pub fn redis<T: redis::FromRedisValue>(&self, words: &[&str]) -> T {
+    pub fn redis<T: redis::FromRedisValue>(&self, args: &[&str]) -> T {
         let mut connections = self.place.connections.borrow_mut();
-        let replies = connections.iter_mut().map(|connection| redis::Cmd::new().arg(words).query(connection));
+        let replies = connections.iter_mut().map(|connection| redis::Cmd::new().arg(args).query(connection));
         let served = replies.filter(|reply| !reply.as_ref().is_err_and(|error| error.code() == Some("MOVED")));
         served.collect::<Result<Vec<T>, _>>().unwrap().remove(0)
     }

@@ -98,9 +98,9 @@ impl Etcd {
     }
 
     /// `etcdctl` with these arguments.
-    pub fn client(&self, words: &[&str]) -> Cmd {
+    pub fn client(&self, args: &[&str]) -> Cmd {
         let mut command = Command::new("etcdctl");
-        command.env("ETCDCTL_API", "3").args(["--endpoints", &http(self.port)]).args(words).stdin(Stdio::null());
+        command.env("ETCDCTL_API", "3").args(["--endpoints", &http(self.port)]).args(args).stdin(Stdio::null());
         Cmd(command)
     }
 

@@ -145,7 +145,7 @@ impl<P: Place> Fixture<P> {
         P::DETECTS_DEATH
     }
 
-    /// A file in the stage's directory.
+    /// A file in the fixture's directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
@@ -157,7 +157,7 @@ impl<P: Place> Fixture<P> {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     }
 
-    /// `rlock` with these arguments, on the stage's store and in its directory.
+    /// `rlock` with these arguments, on the fixture's store and in its directory.
     pub fn rlock<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> Cmd {
         self.starter().rlock(args)
     }
@@ -168,9 +168,9 @@ impl<P: Place> Fixture<P> {
     }
 
     /// Another program in the same environment; it can start rlock as `"$R"`.
-    pub fn through(&self, program: &str, words: &[&str]) -> Cmd {
+    pub fn through(&self, program: &str, args: &[&str]) -> Cmd {
         let mut command = self.rlock(["run"]).sibling(program).env("R", binary());
-        command.0.args(words);
+        command.0.args(args);
         command
     }
 

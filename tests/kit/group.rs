@@ -1,5 +1,5 @@
 //! A local store that a group shares. With `RLOCK_DEPLOYMENT=group`, which needs root, every [`crate::Directory`] is
-//! one, and two members take turns in using it. Looks, and commands behind a wrapper, remain root's.
+//! one, and two members take turns in using it. Inspections, and commands behind a wrapper, remain root's.
 
 use std::cell::Cell;
 use std::fs::{self, Permissions};
@@ -19,7 +19,7 @@ const MEMBERS: [u32; 2] = [1, 2];
 
 /// Parts of the names of the tests in which one member has every turn.
 const ONE_MEMBER: &[&str] = &[
-    // A claim's gate is open only to its own user.
+    // A claim file is open only to its own user.
     "::nested::",
     "::acquire_release::",
     "the_keeper_pauses_and_a_reader",

@@ -7,7 +7,7 @@ use std::path::Path;
 use rlock::claim::{Entry, State};
 use serde_json::{Value, json};
 
-/// The last grant number in a record of [`write_later`], far ahead of the clock.
+/// The last token in a record of [`write_later`], far ahead of the clock.
 pub const LATER_NUMBER: u64 = 9_000_000_000_000_000;
 /// The size of a slot in the queue file.
 const SLOT: usize = 4096;
@@ -22,8 +22,8 @@ struct Frame {
 impl Frame {
     fn parse(all: &[u8]) -> Option<Self> {
         let head = std::str::from_utf8(all.get(..50)?).ok()?;
-        let words: Vec<_> = head.trim_end().split(' ').collect();
-        let [layout, turn, length, sum] = words[..] else { return None };
+        let args: Vec<_> = head.trim_end().split(' ').collect();
+        let [layout, turn, length, sum] = args[..] else { return None };
         let number = |text| u64::from_str_radix(text, 16).ok();
         let text = String::from_utf8(all.get(50..50 + usize::try_from(number(length)?).ok()?)?.to_vec()).ok()?;
         let turn = number(turn)?;
@@ -59,8 +59,8 @@ fn slots(folder: &Path) -> Vec<(usize, Frame)> {
 
 fn sum_of(turn: u64, text: &str) -> u64 {
     let word = |bytes: &[u8]| bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
-    let words = [turn, text.len() as u64].into_iter().chain(text.as_bytes().chunks(8).map(word));
-    words.fold(0xcbf2_9ce4_8422_2325, |sum, word| (sum ^ word).wrapping_mul(0x0100_0000_01b3))
+    let args = [turn, text.len() as u64].into_iter().chain(text.as_bytes().chunks(8).map(word));
+    args.fold(0xcbf2_9ce4_8422_2325, |sum, word| (sum ^ word).wrapping_mul(0x0100_0000_01b3))
 }
 
 /// The record's content, if there is a record.

@@ -114,8 +114,8 @@ pub fn hosts(servers: &[Server]) -> String {
 impl Server {
     /// Runs one command; an error reply fails the test.
     #[track_caller]
-    pub fn query<T: redis::FromRedisValue>(&self, words: &[&str]) -> T {
-        redis::Cmd::new().arg(words).query(&mut self.connect()).unwrap()
+    pub fn query<T: redis::FromRedisValue>(&self, args: &[&str]) -> T {
+        redis::Cmd::new().arg(args).query(&mut self.connect()).unwrap()
     }
 
     /// Waits until `count` replicas have everything that this master has written so far.

@@ -24,37 +24,37 @@ fn refuses<P: Place>(build: Build) -> bool {
 }
 
 fn upgrade<P: Place>(release: Build, store: &str) {
-    let stage = Fixture::<P>::new();
-    stage.fifo("go");
-    contend(&stage, release, store);
+    let fixture = Fixture::<P>::new();
+    fixture.fifo("go");
+    contend(&fixture, release, store);
     for (one, other) in [(release, Present), (Present, release)] {
-        hand_over(&stage, one, other);
+        hand_over(&fixture, one, other);
         if !refuses::<P>(other) {
-            force_release(&stage, one, other);
+            force_release(&fixture, one, other);
         }
-        if release != First && stage.can().detached {
-            steps(&stage, one, other);
+        if release != First && fixture.can().detached {
+            steps(&fixture, one, other);
         }
     }
 }
 
 /// Every round has a new key, so that the builds also race to create it.
-fn contend<P: Place>(stage: &Fixture<P>, release: Build, store: &str) {
-    std::fs::create_dir(stage.path("readers")).unwrap();
+fn contend<P: Place>(fixture: &Fixture<P>, release: Build, store: &str) {
+    std::fs::create_dir(fixture.path("readers")).unwrap();
     let mut refused = 0;
     let mut builds = Vec::new();
     for round in 0..ROUNDS {
         let key = format!("round{round}");
         if round % 2 == 1 {
-            release.token(stage, &key);
+            release.token(fixture, &key);
         }
         let worker = |build: Build, kind: &str, script| {
-            let run = |_| build.run(stage, &format!("-q {kind} -k {key}"), script).env("BUILD", build.name());
+            let run = |_| build.run(fixture, &format!("-q {kind} -k {key}"), script).env("BUILD", build.name());
             (build, (0..RUNS).map(run).collect::<Vec<_>>())
         };
         let both = [release, Present];
         let writers = both.repeat(WORKERS).into_iter().map(|build| worker(build, "-x", WRITER));
-        let readers = both.into_iter().filter(|build| *build != First && stage.takes("-s"));
+        let readers = both.into_iter().filter(|build| *build != First && fixture.takes("-s"));
         let workers = writers.chain(readers.map(|build| worker(build, "-s", READER)));
         let threads: Vec<_> = workers
             .map(|(build, runs)| (build, thread::spawn(|| runs.into_iter().map(kit::Cmd::done).collect::<Vec<_>>())))
@@ -66,12 +66,12 @@ fn contend<P: Place>(stage: &Fixture<P>, release: Build, store: &str) {
                 refused += 1;
             }
         }
-        let lines = stage.lines(&key);
+        let lines = fixture.lines(&key);
         let grants: Vec<_> = lines.iter().map(|line| line.split_once(' ').unwrap()).collect();
         assert!(grants.iter().map(|(_, token)| token.parse::<u64>().unwrap()).is_sorted_by(|a, b| a < b), "{lines:?}");
         builds.extend(grants.iter().map(|(build, _)| *build == release.name()));
     }
-    assert_eq!(stage.lines("overlaps"), [""; 0]);
+    assert_eq!(fixture.lines("overlaps"), [""; 0]);
     assert_eq!(builds.len() + refused, ROUNDS * 2 * WORKERS * RUNS);
     let old = builds.iter().filter(|is_old| **is_old).count();
     let changes = builds.windows(2).filter(|two| two[0] != two[1]).count();
@@ -84,70 +84,70 @@ fn contend<P: Place>(stage: &Fixture<P>, release: Build, store: &str) {
 }
 
 /// `one` holds and renews while `other` waits.
-fn hand_over<P: Place>(stage: &Fixture<P>, one: Build, other: Build) {
+fn hand_over<P: Place>(fixture: &Fixture<P>, one: Build, other: Build) {
     let key = format!("held-by-{}", one.name());
-    let holder = one.run(stage, &format!("-k {key} --ttl 6s"), HOLDER).start();
-    let token: u64 = stage.written(&key).parse().unwrap();
-    let busy = other.on(stage, &format!("run -n -k {key} touch ran")).done();
+    let holder = one.run(fixture, &format!("-k {key} --ttl 6s"), HOLDER).start();
+    let token: u64 = fixture.written(&key).parse().unwrap();
+    let busy = other.on(fixture, &format!("run -n -k {key} touch ran")).done();
     let mut waiter = None;
     if refuses::<P>(other) {
         busy.says(78, &[REFUSAL]);
     } else {
         busy.code(75);
-        assert_eq!(other.on(stage, &format!("inspect --json {key}")).done().code(0).json()[0]["token"], token);
-        waiter = Some(other.run(stage, &format!("-q -k {key}"), "echo $RLOCK_TOKEN; touch ran").start());
-        if stage.can().ordered {
-            stage.waiting(&key, 1);
+        assert_eq!(other.on(fixture, &format!("inspect --json {key}")).done().code(0).json()[0]["token"], token);
+        waiter = Some(other.run(fixture, &format!("-q -k {key}"), "echo $RLOCK_TOKEN; touch ran").start());
+        if fixture.can().ordered {
+            fixture.waiting(&key, 1);
         }
     }
     // Longer than a lease.
     thread::sleep(std::time::Duration::from_secs(7));
-    assert!(!stage.path("ran").exists());
-    stage.go();
+    assert!(!fixture.path("ran").exists());
+    fixture.go();
     holder.done().code(0);
     if let Some(waiter) = waiter {
         assert!(waiter.done().code(0).stdout.trim().parse::<u64>().unwrap() > token);
-        std::fs::remove_file(stage.path("ran")).unwrap();
+        std::fs::remove_file(fixture.path("ran")).unwrap();
     }
 }
 
 /// `other` ends a run of `one`, politely and at once.
-fn force_release(stage: &Fixture<impl Place>, one: Build, other: Build) {
+fn force_release(fixture: &Fixture<impl Place>, one: Build, other: Build) {
     for option in ["--yes", "--now"] {
         let key = format!("forced-{}{option}", one.name());
-        let holder = one.run(stage, &format!("-k {key} --ttl 6s"), HOLDER).start();
-        let token: u64 = stage.written(&key).parse().unwrap();
+        let holder = one.run(fixture, &format!("-k {key} --ttl 6s"), HOLDER).start();
+        let token: u64 = fixture.written(&key).parse().unwrap();
         let options = if option == "--now" { "--yes --now" } else { option };
-        let done = other.on(stage, &format!("force-release {options} {key}")).done();
+        let done = other.on(fixture, &format!("force-release {options} {key}")).done();
         assert!(done.status.success(), "{done:?}");
         holder.done().code(79);
-        assert!(other.token(stage, &key) > token);
+        assert!(other.token(fixture, &key) > token);
     }
 }
 
 /// `one` acquires, and `other` does the rest.
-fn steps(stage: &Fixture<impl Place>, one: Build, other: Build) {
+fn steps(fixture: &Fixture<impl Place>, one: Build, other: Build) {
     let key = format!("steps-{}", one.name());
     let acquire = || {
-        let acquired = one.on(stage, &format!("acquire --json -k {key} --ttl 1m")).done().code(0).json().remove(0);
+        let acquired = one.on(fixture, &format!("acquire --json -k {key} --ttl 1m")).done().code(0).json().remove(0);
         (acquired["claim"].as_str().unwrap().to_owned(), acquired["token"].as_u64().unwrap())
     };
     let (claim, first) = acquire();
-    other.on(stage, &format!("run -n -k {key} true")).done().code(75);
-    other.with(stage, &["renew", &claim]).done().code(0);
-    let step = other.run(stage, &format!("-n -k {key}"), "echo $RLOCK_TOKEN").env("RLOCK_CLAIM", &claim).done();
+    other.on(fixture, &format!("run -n -k {key} true")).done().code(75);
+    other.with(fixture, &["renew", &claim]).done().code(0);
+    let step = other.run(fixture, &format!("-n -k {key}"), "echo $RLOCK_TOKEN").env("RLOCK_CLAIM", &claim).done();
     assert_eq!(step.code(0).stdout, format!("{first}\n"));
     for build in [other, one] {
-        build.with(stage, &["release", &claim]).done().code(0);
-        assert!(!stage.is_held(&key));
+        build.with(fixture, &["release", &claim]).done().code(0);
+        assert!(!fixture.is_held(&key));
     }
     let (claim, second) = acquire();
     assert!(second > first);
-    other.on(stage, &format!("force-release --yes --now {key}")).done().code(0);
-    one.with(stage, &["renew", &claim]).done().code(79);
-    if stage.keeps_log() {
+    other.on(fixture, &format!("force-release --yes --now {key}")).done().code(0);
+    one.with(fixture, &["renew", &claim]).done().code(79);
+    if fixture.keeps_log() {
         let [own, others] = [one, other].map(|build| {
-            let entries = build.on(stage, &format!("history --json {key}")).done().code(0).json();
+            let entries = build.on(fixture, &format!("history --json {key}")).done().code(0).json();
             entries.iter().map(|entry| format!("{} {}", entry["event"], entry["token"])).collect::<Vec<_>>()
         });
         assert_eq!(own, others);
@@ -183,25 +183,25 @@ on! {
 #[test]
 #[ignore = "needs the released binaries: tests/upgrades.sh"]
 fn all_three_builds_take_turns_in_one_directory() {
-    let stage = Fixture::<Directory>::new();
-    stage.fifo("go");
+    let fixture = Fixture::<Directory>::new();
+    fixture.fifo("go");
     // The first release overwrites only one copy of the second's record.
-    let mut tokens = vec![Second.token(&stage, "job")];
-    let holder = First.run(&stage, "-k job --ttl 1h", HOLDER).start();
-    tokens.push(stage.written("job").parse().unwrap());
+    let mut tokens = vec![Second.token(&fixture, "job")];
+    let holder = First.run(&fixture, "-k job --ttl 1h", HOLDER).start();
+    tokens.push(fixture.written("job").parse().unwrap());
     let waiters = [First, Present].into_iter().zip(1..).map(|(build, position)| {
-        let waiter = build.run(&stage, "-q -k job", "echo $RLOCK_TOKEN").start();
-        stage.waiting("job", position);
+        let waiter = build.run(&fixture, "-q -k job", "echo $RLOCK_TOKEN").start();
+        fixture.waiting("job", position);
         waiter
     });
-    Present.on(&stage, "run -n -k job true").done().code(75);
+    Present.on(&fixture, "run -n -k job true").done().code(75);
     let waiters: Vec<_> = waiters.collect();
-    Second.on(&stage, "run -n -k job true").done().code(78);
-    stage.go();
+    Second.on(&fixture, "run -n -k job true").done().code(78);
+    fixture.go();
     holder.done().is(0, "");
     tokens.extend(waiters.into_iter().map(|waiter| waiter.done().code(0).stdout.trim().parse::<u64>().unwrap()));
-    tokens.extend([Second, Present].map(|build| build.token(&stage, "job")));
-    First.on(&stage, "run -k job true").done().says(78, &[REFUSAL]);
+    tokens.extend([Second, Present].map(|build| build.token(&fixture, "job")));
+    First.on(&fixture, "run -k job true").done().says(78, &[REFUSAL]);
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
 
@@ -209,12 +209,12 @@ fn all_three_builds_take_turns_in_one_directory() {
 #[test]
 #[ignore = "needs the released binaries: tests/upgrades.sh"]
 fn a_holder_that_the_first_release_has_overtaken_says_so() {
-    let stage = Fixture::<Directory>::new();
-    let holder = stage.holder_until_go(&["--ttl", "1h"]);
-    Second.on(&stage, "run -w 100ms -k job true").done().code(75);
-    let _beside = First.run(&stage, "-n -k job --ttl 1h", "echo in > in; exec sleep 1000").start();
-    stage.written("in");
-    assert_eq!(stage.look("job").holders.len(), 2);
-    stage.go();
+    let fixture = Fixture::<Directory>::new();
+    let holder = fixture.holder_until_go(&["--ttl", "1h"]);
+    Second.on(&fixture, "run -w 100ms -k job true").done().code(75);
+    let _beside = First.run(&fixture, "-n -k job --ttl 1h", "echo in > in; exec sleep 1000").start();
+    fixture.written("in");
+    assert_eq!(fixture.look("job").holders.len(), 2);
+    fixture.go();
     holder.done().says(0, &["another may have run"]);
 }

@@ -12,50 +12,50 @@ const SECOND: &str = include_str!("fixtures/2b857de-files.txt");
 
 #[test]
 fn the_fence_state_of_the_second_release_keeps_its_token() {
-    let fixture = Snapshot::parse(SECOND);
-    let section = fixture.get(&["fence"]);
-    let stage = Fixture::<Directory>::new();
-    stage.secret("state", &section.text);
-    let fence = |token: u64| Present.on(&stage, &format!("fence --state state --token {token} true")).done();
+    let snapshot = Snapshot::parse(SECOND);
+    let section = snapshot.get(&["fence"]);
+    let fixture = Fixture::<Directory>::new();
+    fixture.secret("state", &section.text);
+    let fence = |token: u64| Present.on(&fixture, &format!("fence --state state --token {token} true")).done();
     fence(section.number(1) - 1).says(76, &[&section.words[1]]);
     fence(section.number(1)).is(0, "");
     // The release must still be able to read it.
-    assert_eq!(fs::read_to_string(stage.path("state")).unwrap(), section.text);
+    assert_eq!(fs::read_to_string(fixture.path("state")).unwrap(), section.text);
     fence(section.number(1) + 1).is(0, "");
     fence(section.number(1)).code(76);
 }
 
 /// Each setting is tried alone, since some contradict each other.
-fn accepts(build: Build, stage: &Fixture<Directory>, setting: &str) -> bool {
-    stage.secret("config.toml", setting);
-    stage.secret("password", "secret");
-    build.on(stage, "--config config.toml inspect job").done().status.code() == Some(1)
+fn accepts(build: Build, fixture: &Fixture<Directory>, setting: &str) -> bool {
+    fixture.secret("config.toml", setting);
+    fixture.secret("password", "secret");
+    build.on(fixture, "--config config.toml inspect job").done().status.code() == Some(1)
 }
 
 #[test]
 fn every_setting_of_each_release_is_accepted() {
-    let stage = Fixture::<Directory>::new();
+    let fixture = Fixture::<Directory>::new();
     for text in [FIRST, SECOND] {
         for setting in Snapshot::parse(text).get(&["config"]).text.lines() {
-            assert!(accepts(Present, &stage, setting), "{setting}");
+            assert!(accepts(Present, &fixture, setting), "{setting}");
         }
     }
-    assert!(!accepts(Present, &stage, "unknown = 1"));
+    assert!(!accepts(Present, &fixture, "unknown = 1"));
 }
 
 #[test]
 fn the_settings_of_each_release_take_effect() {
     for text in [FIRST, SECOND] {
-        let fixture = Snapshot::parse(text);
+        let snapshot = Snapshot::parse(text);
         let is_chosen = |line: &&str| ["label ", "ttl ", "nonblock "].iter().any(|name| line.starts_with(name));
-        let settings: Vec<_> = fixture.get(&["config"]).text.lines().filter(is_chosen).collect();
-        let stage = Fixture::<Directory>::new();
-        stage.secret("config.toml", &settings.join("\n"));
-        let holder = stage.holder_until_go(&["--config", "config.toml"]);
-        let held = stage.held("job");
+        let settings: Vec<_> = snapshot.get(&["config"]).text.lines().filter(is_chosen).collect();
+        let fixture = Fixture::<Directory>::new();
+        fixture.secret("config.toml", &settings.join("\n"));
+        let holder = fixture.holder_until_go(&["--config", "config.toml"]);
+        let held = fixture.held("job");
         assert!(held.ttl_ms == 30_000 && held.record.contains(r#""label":"nightly""#), "{held:?}");
-        Present.on(&stage, "--config config.toml run -k job true").done().code(75);
-        stage.go();
+        Present.on(&fixture, "--config config.toml run -k job true").done().code(75);
+        fixture.go();
         holder.done().is(0, "");
     }
 }
@@ -64,17 +64,17 @@ fn the_settings_of_each_release_take_effect() {
 #[ignore = "replaces the fixtures: tests/upgrades.sh --capture"]
 fn capture_files() {
     for release in [First, Second] {
-        let stage = Fixture::<Directory>::new();
-        let mut fixture = Snapshot::default();
+        let fixture = Fixture::<Directory>::new();
+        let mut snapshot = Snapshot::default();
         let settings = rlock::settings::file_keys().map(|(name, example)| format!("{name} = {example}"));
         let settings = settings.map(|setting| setting.replace("/etc/rlock/", ""));
-        let settings: Vec<_> = settings.filter(|setting| accepts(release, &stage, setting)).collect();
-        fixture.add("config", &settings.join("\n"));
+        let settings: Vec<_> = settings.filter(|setting| accepts(release, &fixture, setting)).collect();
+        snapshot.add("config", &settings.join("\n"));
         if release == Second {
-            let token = release.token(&stage, "job");
-            release.on(&stage, &format!("fence --state state --token {token} true")).done().is(0, "");
-            fixture.add(&format!("fence {token}"), &fs::read_to_string(stage.path("state")).unwrap());
+            let token = release.token(&fixture, "job");
+            release.on(&fixture, &format!("fence --state state --token {token} true")).done().is(0, "");
+            snapshot.add(&format!("fence {token}"), &fs::read_to_string(fixture.path("state")).unwrap());
         }
-        fixture.save(release, "files");
+        snapshot.save(release, "files");
     }
 }

@@ -16,19 +16,19 @@ const OF_FIRST_RELEASE: (&str, Checksum) = ("rlock1", Checksum::First);
 const LAYOUT_2: (&str, Checksum) = ("rlock2", Checksum::Second);
 
 fn loaded(text: &str) -> Fixture<Directory> {
-    let stage = Fixture::<Directory>::new();
-    stage.place.load(&Snapshot::parse(text));
-    stage
+    let fixture = Fixture::<Directory>::new();
+    fixture.place.load(&Snapshot::parse(text));
+    fixture
 }
 
-fn copy(stage: &Fixture<Directory>, key: &str, name: &str) -> String {
-    fs::read_to_string(stage.place.path().join("keys").join(key).join(name)).unwrap()
+fn copy(fixture: &Fixture<Directory>, key: &str, name: &str) -> String {
+    fs::read_to_string(fixture.place.path().join("keys").join(key).join(name)).unwrap()
 }
 
 #[track_caller]
-fn assert_format(stage: &Fixture<Directory>, key: &str, format: (&str, Checksum)) {
+fn assert_format(fixture: &Fixture<Directory>, key: &str, format: (&str, Checksum)) {
     for name in ["a", "b"] {
-        let text = copy(stage, key, name);
+        let text = copy(fixture, key, name);
         let copy = RecordCopy::parse(&text);
         assert_eq!((copy.layout, copy.checksum), format, "{text}");
     }
@@ -36,59 +36,59 @@ fn assert_format(stage: &Fixture<Directory>, key: &str, format: (&str, Checksum)
 
 #[test]
 fn a_new_key_has_layout_2_while_it_is_held_and_afterwards() {
-    let stage = Fixture::<Directory>::new();
-    let holder = stage.holder_until_go(&["--ttl", "1h"]);
-    assert_format(&stage, "job", LAYOUT_2);
-    stage.go();
+    let fixture = Fixture::<Directory>::new();
+    let holder = fixture.holder_until_go(&["--ttl", "1h"]);
+    assert_format(&fixture, "job", LAYOUT_2);
+    fixture.go();
     holder.done().is(0, "");
-    assert_format(&stage, "job", LAYOUT_2);
+    assert_format(&fixture, "job", LAYOUT_2);
 }
 
 #[test]
-fn any_ask_gives_a_record_of_the_second_release_layout_2() {
-    let stage = loaded(SECOND);
-    assert_format(&stage, "step", ("rlock1", Checksum::Second));
-    Present.on(&stage, "run -n -k step true").done().code(75);
-    assert_format(&stage, "step", LAYOUT_2);
+fn any_acquire_gives_a_record_of_the_second_release_layout_2() {
+    let fixture = loaded(SECOND);
+    assert_format(&fixture, "step", ("rlock1", Checksum::Second));
+    Present.on(&fixture, "run -n -k step true").done().code(75);
+    assert_format(&fixture, "step", LAYOUT_2);
 }
 
 #[test]
 fn a_key_keeps_the_first_format_while_the_first_release_holds_it() {
-    let stage = loaded(FIRST);
-    let waiters: Vec<_> = (1..=6).map(|position| stage.waiter("kept", position, &["-q", "true"])).collect();
-    let folder = stage.place.path().join("keys/kept");
+    let fixture = loaded(FIRST);
+    let waiters: Vec<_> = (1..=6).map(|position| fixture.waiter("kept", position, &["-q", "true"])).collect();
+    let folder = fixture.place.path().join("keys/kept");
     assert!(!folder.join("queue").exists());
     let between_operations = Flock::lock(fs::File::open(&folder).unwrap(), FlockArg::LockExclusive);
-    assert_format(&stage, "kept", OF_FIRST_RELEASE);
+    assert_format(&fixture, "kept", OF_FIRST_RELEASE);
     // Let the lease expire.
     for name in ["a", "b"] {
         let later = |json: &str| renumbered(json, "origin_us", |us| us + 7_200_000_000);
-        fs::write(folder.join(name), edited(&copy(&stage, "kept", name), later)).unwrap();
+        fs::write(folder.join(name), edited(&copy(&fixture, "kept", name), later)).unwrap();
     }
     drop(between_operations);
     for waiter in waiters {
         waiter.done().code(0);
     }
-    assert_format(&stage, "kept", LAYOUT_2);
+    assert_format(&fixture, "kept", LAYOUT_2);
 }
 
 /// In layout 2 it could not read that its claim is gone, and would run on until its lease ends.
 #[test]
 fn a_revoked_holder_of_the_first_release_can_still_read_the_record() {
-    let stage = loaded(FIRST);
-    Present.on(&stage, "force-release --now --yes kept").done().code(0);
-    Present.token(&stage, "kept");
-    assert_format(&stage, "kept", OF_FIRST_RELEASE);
+    let fixture = loaded(FIRST);
+    Present.on(&fixture, "force-release --now --yes kept").done().code(0);
+    Present.token(&fixture, "kept");
+    assert_format(&fixture, "kept", OF_FIRST_RELEASE);
 }
 
 #[test]
 fn after_a_reboot_the_unchanged_bytes_of_each_release_give_their_last_token() {
     for text in [FIRST, SECOND] {
-        let fixture = Snapshot::parse(text);
-        let stage = Fixture::<Directory>::new();
-        write_files(&stage.place, &fixture, |_, text| text.to_owned());
-        let then: Value = serde_json::from_str(&fixture.get(&["inspect", "kept"]).text).unwrap();
-        assert_eq!(then["holders"][0]["token"], stage.look("kept").number);
+        let snapshot = Snapshot::parse(text);
+        let fixture = Fixture::<Directory>::new();
+        write_files(&fixture.place, &snapshot, |_, text| text.to_owned());
+        let then: Value = serde_json::from_str(&snapshot.get(&["inspect", "kept"]).text).unwrap();
+        assert_eq!(then["holders"][0]["token"], fixture.look("kept").number);
     }
 }
 
@@ -98,15 +98,15 @@ fn both_holders_count_where_the_first_release_has_ignored_the_second() {
     let first = loaded(FIRST);
     let overwritten = edited(&copy(&first, "kept", "a"), |json| json.replace(r#""key":"kept""#, r#""key":"step""#));
     assert!(overwritten.starts_with("rlock1 0000000000000001 "));
-    let stage = loaded(SECOND);
-    let second = stage.held("step");
-    fs::write(stage.place.path().join("keys/step/a"), overwritten).unwrap();
-    let look = stage.look("step");
-    assert_eq!(look.holders.iter().map(|held| held.id).collect::<Vec<_>>(), [second.id, first.held("kept").id]);
-    assert_eq!(look.number, second.number.max(first.look("kept").number));
-    Present.on(&stage, "run -n -k step true").done().code(75);
-    assert_eq!(stage.look("step").holders.len(), 2);
-    assert_format(&stage, "step", OF_FIRST_RELEASE);
+    let fixture = loaded(SECOND);
+    let second = fixture.held("step");
+    fs::write(fixture.place.path().join("keys/step/a"), overwritten).unwrap();
+    let status = fixture.look("step");
+    assert_eq!(status.holders.iter().map(|held| held.id).collect::<Vec<_>>(), [second.id, first.held("kept").id]);
+    assert_eq!(status.number, second.number.max(first.look("kept").number));
+    Present.on(&fixture, "run -n -k step true").done().code(75);
+    assert_eq!(fixture.look("step").holders.len(), 2);
+    assert_format(&fixture, "step", OF_FIRST_RELEASE);
 }
 
 /// The first release creates a key's directory first, and its record afterwards.

@@ -34,31 +34,31 @@ impl Build {
         }
     }
 
-    /// This build with these arguments, on the stage's store.
-    fn with(self, stage: &Fixture<impl Place>, words: &[&str]) -> Cmd {
+    /// This build with these arguments, on the fixture's store.
+    fn with(self, fixture: &Fixture<impl Place>, args: &[&str]) -> Cmd {
         if self == Self::Present {
-            return stage.rlock(words);
+            return fixture.rlock(args);
         }
         let variable = format!("RLOCK_RELEASE_{}", self.name().to_uppercase());
         let program = std::env::var(&variable).unwrap_or_else(|_| panic!("tests/upgrades.sh sets {variable}"));
-        stage.through(&program, words)
+        fixture.through(&program, args)
     }
 
     /// Like [`Self::with`], for arguments that blanks separate.
-    fn on(self, stage: &Fixture<impl Place>, line: &str) -> Cmd {
-        self.with(stage, &line.split(' ').collect::<Vec<_>>())
+    fn on(self, fixture: &Fixture<impl Place>, line: &str) -> Cmd {
+        self.with(fixture, &line.split(' ').collect::<Vec<_>>())
     }
 
     /// `run` with these options and a shell command.
-    fn run(self, stage: &Fixture<impl Place>, options: &str, script: &str) -> Cmd {
-        let words: Vec<_> = ["run"].into_iter().chain(options.split(' ')).chain(["-c", script]).collect();
-        self.with(stage, &words)
+    fn run(self, fixture: &Fixture<impl Place>, options: &str, script: &str) -> Cmd {
+        let args: Vec<_> = ["run"].into_iter().chain(options.split(' ')).chain(["-c", script]).collect();
+        self.with(fixture, &args)
     }
 
     /// Runs a command under `key`, and returns its token.
     #[track_caller]
-    fn token(self, stage: &Fixture<impl Place>, key: &str) -> u64 {
-        let done = self.run(stage, &format!("-k {key}"), "echo $RLOCK_TOKEN").done().code(0);
+    fn token(self, fixture: &Fixture<impl Place>, key: &str) -> u64 {
+        let done = self.run(fixture, &format!("-k {key}"), "echo $RLOCK_TOKEN").done().code(0);
         done.stdout.trim().parse().unwrap()
     }
 }

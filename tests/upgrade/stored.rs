@@ -33,63 +33,63 @@ pub(crate) trait Stored: Place {
     /// More waiters than this add nothing new.
     const WAITERS: usize = 2;
 
-    fn dump(&self, fixture: &mut Snapshot);
-    fn load(&self, fixture: &Snapshot) -> Tokens;
+    fn dump(&self, snapshot: &mut Snapshot);
+    fn load(&self, snapshot: &Snapshot) -> Tokens;
 }
 
 /// Runs the jobs. Returns their keys, and the runs that still hold or wait.
-fn run_jobs<P: Stored>(release: Build, stage: &Fixture<P>) -> (Vec<&'static str>, Vec<Running>) {
-    let start = |options: &str| release.run(stage, &format!("{options} --ttl 1h"), "exec sleep 1000").start();
+fn run_jobs<P: Stored>(release: Build, fixture: &Fixture<P>) -> (Vec<&'static str>, Vec<Running>) {
+    let start = |options: &str| release.run(fixture, &format!("{options} --ttl 1h"), "exec sleep 1000").start();
     let mut keys = vec![PAST, "job"];
-    release.on(stage, &format!("run -k {PAST} true")).done().code(0);
-    release.on(stage, &format!("run -k {PAST} false")).done().code(1);
+    release.on(fixture, &format!("run -k {PAST} true")).done().code(0);
+    release.on(fixture, &format!("run -k {PAST} false")).done().code(1);
     let mut runs = vec![start("-k job --label nightly")];
-    stage.held("job");
-    let waiters = if stage.can().ordered { P::WAITERS } else { 0 };
+    fixture.held("job");
+    let waiters = if fixture.can().ordered { P::WAITERS } else { 0 };
     for position in 1..=waiters {
         runs.push(start(if release == Second && position == 2 { "-k job -s" } else { "-k job" }));
-        stage.waiting("job", position);
+        fixture.waiting("job", position);
     }
-    if stage.can().detached {
-        release.on(stage, "run -k kept --hold-at-least 1h true").done().code(0);
+    if fixture.can().detached {
+        release.on(fixture, "run -k kept --hold-at-least 1h true").done().code(0);
         keys.push("kept");
     }
     if release == First {
         return (keys, runs);
     }
     for holders in 1..=2 {
-        runs.push(start(if stage.has_permits() { "-k pool --permits 2" } else { "-k pool -s" }));
-        until("it holds", || stage.look("pool").holders.len() == holders);
+        runs.push(start(if fixture.has_permits() { "-k pool --permits 2" } else { "-k pool -s" }));
+        until("it holds", || fixture.look("pool").holders.len() == holders);
     }
     keys.push("pool");
-    if stage.can().detached {
+    if fixture.can().detached {
         // The first claim leaves a tombstone.
-        let claim = release.on(stage, "acquire -k step").done().code(0).stdout;
-        release.with(stage, &["release", claim.trim()]).done().code(0);
-        release.on(stage, "acquire -k step --ttl 1h").done().code(0);
+        let claim = release.on(fixture, "acquire -k step").done().code(0).stdout;
+        release.with(fixture, &["release", claim.trim()]).done().code(0);
+        release.on(fixture, "acquire -k step --ttl 1h").done().code(0);
         keys.push("step");
     }
     (keys, runs)
 }
 
 fn capture<P: Stored>(release: Build, name: &str) {
-    let stage = Fixture::<P>::new();
-    let (keys, _runs) = run_jobs(release, &stage);
-    let mut fixture = Snapshot::default();
-    stage.place.dump(&mut fixture);
+    let fixture = Fixture::<P>::new();
+    let (keys, _runs) = run_jobs(release, &fixture);
+    let mut snapshot = Snapshot::default();
+    fixture.place.dump(&mut snapshot);
     for key in keys {
-        fixture.add(&format!("inspect {key}"), &report(release, &stage, "inspect", key));
-        if release == Second && stage.keeps_log() {
-            fixture.add(&format!("history {key}"), &report(release, &stage, "history", key));
-            fixture.add(&format!("metrics {key}"), &totals(release, &stage, key));
+        snapshot.add(&format!("inspect {key}"), &report(release, &fixture, "inspect", key));
+        if release == Second && fixture.keeps_log() {
+            snapshot.add(&format!("history {key}"), &report(release, &fixture, "history", key));
+            snapshot.add(&format!("metrics {key}"), &totals(release, &fixture, key));
         }
     }
-    fixture.save(release, name);
+    snapshot.save(release, name);
 }
 
 /// The JSON lines of a subcommand, without the members that vary or are empty.
-fn report(build: Build, stage: &Fixture<impl Place>, subcommand: &str, key: &str) -> String {
-    let done = build.with(stage, &[subcommand, "--json", key]).done();
+fn report(build: Build, fixture: &Fixture<impl Place>, subcommand: &str, key: &str) -> String {
+    let done = build.with(fixture, &[subcommand, "--json", key]).done();
     assert!(matches!(done.status.code(), Some(0 | 1)), "{done:?}");
     let mut lines = done.json();
     lines.iter_mut().for_each(trim);
@@ -108,8 +108,8 @@ fn trim(value: &mut Value) {
 }
 
 /// The metrics that come from a log's totals and are not zero.
-fn totals(build: Build, stage: &Fixture<impl Place>, key: &str) -> String {
-    let all = build.with(stage, &["metrics", key]).done().code(0).stdout;
+fn totals(build: Build, fixture: &Fixture<impl Place>, key: &str) -> String {
+    let all = build.with(fixture, &["metrics", key]).done().code(0).stdout;
     let is_total = |line: &&str| ["_total{", "_sum{", "_count{"].iter().any(|part| line.contains(part));
     all.lines().filter(is_total).filter(|line| !line.ends_with(" 0")).collect::<Vec<_>>().join("\n")
 }
@@ -130,44 +130,44 @@ fn covers(now: &Value, then: &Value, tokens: &Tokens) -> bool {
 
 /// Loads a fixture into a new store and checks it. Returns the store as the checks left it.
 fn check<P: Stored>(text: &str) -> Fixture<P> {
-    let fixture = Snapshot::parse(text);
-    let stage = Fixture::<P>::new();
-    let tokens = stage.place.load(&fixture);
-    for section in fixture.all("inspect").chain(fixture.all("history")) {
-        let now = report(Present, &stage, &section.words[0], &section.words[1]);
+    let snapshot = Snapshot::parse(text);
+    let fixture = Fixture::<P>::new();
+    let tokens = fixture.place.load(&snapshot);
+    for section in snapshot.all("inspect").chain(snapshot.all("history")) {
+        let now = report(Present, &fixture, &section.words[0], &section.words[1]);
         let lines = |text| Value::from(kit::json_lines(text));
         assert!(covers(&lines(&now), &lines(&section.text), &tokens), "now:\n{now}\nthen:\n{}", section.text);
     }
-    for section in fixture.all("metrics") {
-        let now = totals(Present, &stage, &section.words[1]);
+    for section in snapshot.all("metrics") {
+        let now = totals(Present, &fixture, &section.words[1]);
         assert!(section.text.lines().all(|then| now.lines().any(|line| line == then)), "{now}\n{}", section.text);
     }
-    let listed = stage.keys();
-    for section in fixture.all("inspect") {
+    let listed = fixture.keys();
+    for section in snapshot.all("inspect") {
         let key = &section.words[1];
         let then: Value = serde_json::from_str(&section.text).unwrap();
-        let look = stage.look(key);
+        let status = fixture.look(key);
         if key != PAST {
             assert!(listed.contains(key), "{key}: {listed:?}");
-            Present.with(&stage, &["run", "-n", "-k", key, "true"]).done().code(75);
+            Present.with(&fixture, &["run", "-n", "-k", key, "true"]).done().code(75);
         }
-        if key == "job" && stage.can().ordered {
+        if key == "job" && fixture.can().ordered {
             // Its waiters would get it next.
-            assert_eq!(look.queue.len(), then["queue"].as_array().unwrap().len());
-            assert!(look.queue.len() >= 2);
+            assert_eq!(status.queue.len(), then["queue"].as_array().unwrap().len());
+            assert!(status.queue.len() >= 2);
             continue;
         }
         if key == "step" {
             let claim = format!("{}@step", then["holders"][0]["claim"].as_str().unwrap());
-            Present.with(&stage, &["renew", &claim]).done().code(0);
-            Present.with(&stage, &["release", &claim]).done().code(0);
+            Present.with(&fixture, &["renew", &claim]).done().code(0);
+            Present.with(&fixture, &["release", &claim]).done().code(0);
         } else if key != PAST {
-            Present.with(&stage, &["force-release", "--now", "--yes", key]).done().code(0);
+            Present.with(&fixture, &["force-release", "--now", "--yes", key]).done().code(0);
         }
         let last = then["token"].as_u64().map_or(0, |token| *tokens.get(&token).unwrap_or(&token));
-        assert!(Present.token(&stage, key) > last.max(look.number), "{key}");
+        assert!(Present.token(&fixture, key) > last.max(status.number), "{key}");
     }
-    stage
+    fixture
 }
 
 #[test]
@@ -183,9 +183,9 @@ fn the_directory_of_the_second_release_is_read_whole() {
 #[test]
 fn the_redis_keys_of_the_first_release_are_read_whole() {
     let text = include_str!("fixtures/3073d74-redis.txt");
-    let stage = check::<Servers<1>>(text);
+    let fixture = check::<Servers<1>>(text);
     // That release kept a log, but could not show it.
-    let history = Present.with(&stage, &["history", "--json", PAST]).done().code(0).json();
+    let history = Present.with(&fixture, &["history", "--json", PAST]).done().code(0).json();
     let events: Vec<_> = history.iter().map(|entry| entry["event"].as_str().unwrap()).collect();
     assert_eq!(events[..4], ["acquired", "released", "acquired", "released"]);
     let last =

@@ -43,7 +43,7 @@ impl Operator {
 
     /// Follows the advice until there is nothing new. Of each finding's alternatives it takes the first that needs no
     /// further machine and starts with one of `verbs`. Returns the names of the problems that are left.
-    fn obey(&mut self, servers: &[Server], verbs: &[&str]) -> String {
+    fn follow_all(&mut self, servers: &[Server], verbs: &[&str]) -> String {
         let mut followed = Vec::new();
         loop {
             let report = self.rlock("doctor --json").done().json().remove(0);
@@ -137,7 +137,7 @@ fn a_single_server_keeps_its_locks_over_a_restart() {
     let mut operator = Operator::new("18s");
     let mut servers = [operator.server()];
     operator.url = servers[0].url();
-    assert_eq!(operator.obey(&servers, &ANY), "");
+    assert_eq!(operator.follow_all(&servers, &ANY), "");
     operator.acquire();
     operator.jobs_survive(|| restarted(&mut servers[0]));
     operator.has_kept_it();
@@ -148,7 +148,7 @@ fn a_server_that_cannot_be_changed_outwaits_the_leases_that_it_forgot() {
     let mut operator = Operator::new("12s");
     let mut servers = [Server::start()];
     operator.url = servers[0].url();
-    assert_eq!(operator.obey(&servers, &["give "]), "");
+    assert_eq!(operator.follow_all(&servers, &["give "]), "");
     operator.jobs_survive(|| {
         operator.rlock("acquire -k kept").done().code(0);
         let end_ms = open(&operator.url).0.look(&key("kept"), ample()).unwrap().holders[0].until_ms;
@@ -166,7 +166,7 @@ fn a_cache_keeps_its_locks_when_it_is_full() {
     let mut operator = Operator::new("18s");
     let servers = [Server::with(&[DURABLE[0], DURABLE[1], "maxmemory 4mb", "maxmemory-policy allkeys-lru"])];
     operator.url = servers[0].url();
-    assert_eq!(operator.obey(&servers, &ANY), "");
+    assert_eq!(operator.follow_all(&servers, &ANY), "");
     operator.acquire();
     operator.jobs_survive(|| {
         let mut cache = servers[0].connect();
@@ -182,7 +182,7 @@ fn a_cache_keeps_its_locks_when_it_is_full() {
         &servers[0]
     });
     operator.has_kept_it();
-    assert_eq!(operator.obey(&servers, &ANY), "");
+    assert_eq!(operator.follow_all(&servers, &ANY), "");
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn under_sentinel_jobs_outlive_the_master() {
     let mut operator = Operator::new("3s");
     let mut place = Sentinel::with_failover();
     operator.url = place.url();
-    assert_eq!(operator.obey(place.servers(), &["CONFIG SET ", "give --ttl", "give --wait-replicas"]), "");
+    assert_eq!(operator.follow_all(place.servers(), &["CONFIG SET ", "give --ttl", "give --wait-replicas"]), "");
     assert_eq!([&operator.options["--ttl"], &operator.options["--wait-replicas"]], ["20s", "1"]);
     operator.jobs_survive(|| fail_over(place.servers_mut(), &[1, 2]));
 }
@@ -200,7 +200,7 @@ fn under_sentinel_a_master_that_is_cut_off_stops_granting() {
     let mut operator = Operator::new("30s");
     let place = Sentinel::with_failover();
     operator.url = place.url();
-    assert_eq!(operator.obey(place.servers(), &["CONFIG SET "]), "replication");
+    assert_eq!(operator.follow_all(place.servers(), &["CONFIG SET "]), "replication");
     operator.jobs_survive(|| {
         place.partition();
         until("a replica is promoted", || place.servers()[1..].iter().find(|server| server.is_master()))
@@ -222,7 +222,7 @@ fn in_a_cluster_with_one_replica_each_jobs_outlive_a_master() {
     let mut operator = Operator::new("3s");
     let mut place = small_cluster(&[]);
     operator.url = place.url();
-    assert_eq!(operator.obey(place.servers(), &ANY), "");
+    assert_eq!(operator.follow_all(place.servers(), &ANY), "");
     operator.jobs_survive(|| fail_over(place.servers_mut(), &[3]));
 }
 
@@ -234,7 +234,7 @@ fn settings_that_need_every_replica_are_taken_back() {
     operator.options.insert("--wait-replicas".into(), "1".into());
     // Only the replicas have it now, where it does no harm until they are promoted.
     place.servers()[..3].iter().for_each(|master| paste(master, "CONFIG SET min-replicas-to-write 0"));
-    operator.obey(place.servers(), &["CONFIG SET min-replicas", "give --wait-replicas"]);
+    operator.follow_all(place.servers(), &["CONFIG SET min-replicas", "give --wait-replicas"]);
     operator.jobs_survive(|| fail_over(place.servers_mut(), &[3]));
 }
 
@@ -244,7 +244,7 @@ fn a_quorum_keeps_its_locks_over_the_restart_of_every_server() {
     let mut servers = [(); 3].map(|()| operator.server());
     operator.url = servers.each_ref().map(Server::url).join(" ") + "?quorum-max-ttl=0";
     // They are all on this machine.
-    assert_eq!(operator.obey(&servers, &ANY), "independence");
+    assert_eq!(operator.follow_all(&servers, &ANY), "independence");
     operator.acquire();
     operator.jobs_survive(|| {
         servers.iter_mut().for_each(Server::stop);

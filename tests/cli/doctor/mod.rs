@@ -48,7 +48,7 @@ fn finds(url: &str, options: &str, code: i32, expected: &str) -> Value {
 }
 
 /// Carries out every fix that is a command.
-fn mend(server: &Server, report: &Value) {
+fn apply_fixes(server: &Server, report: &Value) {
     let fixes = report["findings"].as_array().unwrap().iter().map(|finding| finding["fix"].as_str().unwrap());
     for fix in fixes.filter(|fix| fix.starts_with("CONFIG ") || fix.starts_with("ACL ")) {
         paste(server, fix.split(", ").next().unwrap());
@@ -63,7 +63,7 @@ fn a_default_server_is_safe_once_the_fixes_are_applied() {
     {
         assert!(text.contains(part), "{part}: {text}");
     }
-    mend(&server, &finds(&server.url(), "", 1, "persistence fsync"));
+    apply_fixes(&server, &finds(&server.url(), "", 1, "persistence fsync"));
     let report = finds(&server.unix_url(), "", 0, "");
     assert_eq!(report["nodes"][0]["facts"]["appendonly"], true);
     assert_eq!(redis::cmd("DBSIZE").query(&mut server.connect()), Ok(0));
@@ -80,14 +80,14 @@ fn the_named_key_is_left_as_it_is() {
 }
 
 #[test]
-fn missing_permissions_are_found_with_rules_that_mend_them() {
+fn missing_permissions_are_found_with_rules_that_fix_them() {
     let server = durable(&["user app on >pw"]);
     let url = as_app(&server.url());
     doctor(&url, "").says(77, &["cannot check the role, persistence, eviction policy", "ACL SETUSER app +info"]);
     paste(&server, "ACL SETUSER app +info");
-    mend(&server, &finds(&url, "", 1, "permissions (fsync) (tracking)"));
+    apply_fixes(&server, &finds(&url, "", 1, "permissions (fsync) (tracking)"));
     finds(&url, "", 0, "(keys) (fsync)");
-    mend(&server, &finds(&url, "-k job:a", 1, "keys (fsync)"));
+    apply_fixes(&server, &finds(&url, "-k job:a", 1, "keys (fsync)"));
     finds(&url, "-k job:a", 0, "(fsync)");
     at(&url, "run -k job:a true").done().is(0, "");
     paste(&server, "ACL SETUSER app -scan");

@@ -3,7 +3,7 @@
 use kit::{Server, until};
 use serde_json::Value;
 
-use super::{as_app, at, doctor, durable, finds, mend, paste};
+use super::{apply_fixes, as_app, at, doctor, durable, finds, paste};
 
 const CACHE: [&str; 2] = ["maxmemory 100mb", "maxmemory-policy volatile-lru"];
 
@@ -30,7 +30,7 @@ fn each_missing_protection_is_named_with_the_rule_that_grants_it() {
     paste(&server, text(&report, "recovery", "fix"));
     let report = finds(&url, "", 0, "(permissions) (eviction) (tracking) (sweep)");
     assert_eq!(text(&report, "sweep", "fix"), "ACL SETUSER app +scan");
-    mend(&server, &report);
+    apply_fixes(&server, &report);
     finds(&url, "", 0, "(eviction)");
     is_protected(&server, &url);
 }

@@ -12,8 +12,8 @@ use crate::support::tmux::Terminal;
 /// Keys that each need different quoting.
 const KEYS: [&str; 5] = ["job:backup", "job:my key", "it's", r#"q"uo\te"#, "鍵"];
 
-fn held(stage: &Fixture) -> [Running; 5] {
-    KEYS.map(|key| stage.holder(key, &["--", "sleep", "100"]))
+fn held(fixture: &Fixture) -> [Running; 5] {
+    KEYS.map(|key| fixture.holder(key, &["--", "sleep", "100"]))
 }
 
 fn completions() -> String {
@@ -28,10 +28,10 @@ fn path() -> OsString {
 }
 
 /// A shell with the completions, at an empty prompt.
-fn shell<'a>(stage: &'a Fixture, start: &str, load: &str) -> Terminal<'a, Directory> {
-    stage.write("load", load);
-    stage.write("some file", "");
-    let terminal = Terminal::running(stage, &format!("PATH='{}' exec {start}", path().display()));
+fn shell<'a>(fixture: &'a Fixture, start: &str, load: &str) -> Terminal<'a, Directory> {
+    fixture.write("load", load);
+    fixture.write("some file", "");
+    let terminal = Terminal::running(fixture, &format!("PATH='{}' exec {start}", path().display()));
     terminal.line(". ./load; PS1='> '; echo loaded");
     terminal.shows("loaded");
     terminal
@@ -81,11 +81,11 @@ const IN_EACH: [(&str, &str); 26] = [
 
 #[test]
 fn bash_completes_options_held_keys_and_the_command() {
-    let stage = Fixture::new();
-    let _runs = held(&stage);
+    let fixture = Fixture::new();
+    let _runs = held(&fixture);
     let load =
         format!("bind 'set show-all-if-ambiguous on'; bind 'set bell-style none'; . '{}/rlock.bash'", completions());
-    let terminal = shell(&stage, "bash --norc --noprofile", &load);
+    let terminal = shell(&fixture, "bash --norc --noprofile", &load);
     complete(&terminal, &IN_EACH);
     complete(
         &terminal,
@@ -101,20 +101,20 @@ fn bash_completes_options_held_keys_and_the_command() {
     );
     // Completion queries the store named on the command line.
     terminal.line("unset RLOCK_URL; clear");
-    let url = stage.url();
+    let url = fixture.url();
     complete(&terminal, &[(&format!("rlock --url {url} run -k job:b"), "run -k job:backup")]);
     complete(&terminal, &[(&format!("rlock --url={url} ttl it"), r"ttl it\'s")]);
 }
 
 #[test]
 fn zsh_completes_options_held_keys_and_the_command() {
-    let stage = Fixture::new();
-    let _runs = held(&stage);
+    let fixture = Fixture::new();
+    let _runs = held(&fixture);
     let load = format!(
         "fpath=('{}' $fpath); autoload -U compinit; compinit -D -u; setopt no_beep no_list_beep",
         completions()
     );
-    let terminal = shell(&stage, "zsh -f", &load);
+    let terminal = shell(&fixture, "zsh -f", &load);
     complete(&terminal, &IN_EACH);
     complete(
         &terminal,
@@ -128,20 +128,20 @@ fn zsh_completes_options_held_keys_and_the_command() {
         ],
     );
     terminal.line("unset RLOCK_URL; clear");
-    let url = stage.url();
+    let url = fixture.url();
     complete(&terminal, &[(&format!("rlock --url {url} ttl it"), r"ttl it\'s")]);
     complete(&terminal, &[(&format!("rlock ttl --url {url} q"), r#"q\"uo\\te"#)]);
 }
 
 #[test]
 fn fish_completes_options_held_keys_and_the_command() {
-    let stage = Fixture::new();
-    let _runs = held(&stage);
-    stage.write("some file", "");
+    let fixture = Fixture::new();
+    let _runs = held(&fixture);
+    fixture.write("some file", "");
     let complete = |line: &str, url: Option<&str>| {
         let script = format!("source '{}/rlock.fish'; complete -C $argv[1]", completions());
-        let fish = stage.through("fish", &["-c", &script, line]).env("PATH", path()).env("HOME", stage.dir.path());
-        let done = fish.env("RLOCK_URL", url.unwrap_or(&stage.url())).done().code(0);
+        let fish = fixture.through("fish", &["-c", &script, line]).env("PATH", path()).env("HOME", fixture.dir.path());
+        let done = fish.env("RLOCK_URL", url.unwrap_or(&fixture.url())).done().code(0);
         assert_eq!(done.stderr, "", "{line}");
         done.stdout.lines().map(|line| line.split('\t').next().unwrap().to_owned()).collect::<Vec<_>>()
     };
@@ -176,7 +176,7 @@ fn fish_completes_options_held_keys_and_the_command() {
     ] {
         assert_eq!(complete(typed, None), wanted, "{typed}");
     }
-    let url = stage.url();
+    let url = fixture.url();
     let other = "local:/proc/no/such";
     assert_eq!(complete(&format!("rlock --url {url} ttl i"), Some(other)), ["it's"]);
     assert_eq!(complete(&format!("rlock ttl --url={url} i"), Some(other)), ["it's"]);

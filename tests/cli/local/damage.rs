@@ -16,7 +16,7 @@ use nix::unistd::geteuid;
 use rlock::clock::BootInstant;
 
 use super::Fixture;
-use super::dead_processes::stage_with_go;
+use super::dead_processes::fixture_with_go;
 use crate::RLOCK;
 
 /// A small file system mounted for one test, if mounting is allowed.
@@ -63,53 +63,53 @@ impl Drop for Disk {
 #[test]
 fn a_full_disk_stops_no_running_command_and_wedges_no_key() {
     let Some(disk) = Disk::mount() else { return };
-    let stage = stage_with_go();
+    let fixture = fixture_with_go();
     let url = format!("local:{}", disk.path().join("locks").display());
-    let run = |key: &str, args: &[&str]| stage.run(key, args).env("RLOCK_URL", &url);
+    let run = |key: &str, args: &[&str]| fixture.run(key, args).env("RLOCK_URL", &url);
     let holder =
         run("job", &["--ttl", "2s", "--report", "report", "--", "sh", "-c", "echo in > in; read x < go"]).start();
-    stage.written("in");
+    fixture.written("in");
     disk.fill();
     let full = |command: Cmd| command.done().says(69, &["the disk is full", &url]);
     full(run("other", &["--store-timeout", "300ms", "-n", "--", "touch", "ran"]));
     sleep(Duration::from_secs(5)); // More than two leases.
     run("job", &["-n", "--", "touch", "ran"]).done().code(75);
     // A release needs no disk space.
-    stage.go();
+    fixture.go();
     holder.done().is(0, "");
-    stage.rlock(["inspect", "job"]).env("RLOCK_URL", &url).done().code(1);
+    fixture.rlock(["inspect", "job"]).env("RLOCK_URL", &url).done().code(1);
     run("job", &["-n", "--", "true"]).done().is(0, "");
     disk.clear();
     run("other", &["-n", "--", "true"]).done().is(0, "");
-    assert!(!stage.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn a_directory_that_is_removed_while_it_is_held_and_waited_for_changes_nothing() {
-    let stage = stage_with_go();
+    let fixture = fixture_with_go();
     let judge = |name: &str| {
         format!("mkdir inside || echo OVERLAP; echo {name} $RLOCK_TOKEN >> order; read x < go; rmdir inside")
     };
-    let holder = stage.run("job", &["-v", "--ttl", "1h", "--", "sh", "-c", &judge("first")]).start();
-    let held = stage.held("job");
-    let waiter = stage.waiter("job", 1, &["-q", "--", "sh", "-c", &judge("second")]);
-    until("the first is inside", || stage.lines("order").len() == 1);
+    let holder = fixture.run("job", &["-v", "--ttl", "1h", "--", "sh", "-c", &judge("first")]).start();
+    let held = fixture.held("job");
+    let waiter = fixture.waiter("job", 1, &["-q", "--", "sh", "-c", &judge("second")]);
+    until("the first is inside", || fixture.lines("order").len() == 1);
     for _ in 0..3 {
-        fs::remove_dir_all(stage.place.path()).unwrap();
+        fs::remove_dir_all(fixture.place.path()).unwrap();
         let removed = BootInstant::now();
-        let again = stage.held("job");
+        let again = fixture.held("job");
         let took = BootInstant::now().since(removed);
         println!("taken again after {took:?}");
         assert_eq!((again.id, again.number), (held.id, held.number));
-        stage.waiting("job", 1);
+        fixture.waiting("job", 1);
     }
-    stage.go();
-    until("the second is inside", || stage.lines("order").len() == 2);
-    stage.go();
+    fixture.go();
+    until("the second is inside", || fixture.lines("order").len() == 2);
+    fixture.go();
     let done = holder.done().code(0);
     assert!(done.stderr.contains("taken again") && done.stdout.is_empty(), "{done:?}");
     waiter.done().is(0, "");
-    let order = stage.lines("order");
+    let order = fixture.lines("order");
     assert!(order[0].starts_with("first ") && order[1].starts_with("second "), "{order:?}");
 }
 
@@ -135,32 +135,32 @@ const CORRUPTIONS: [&str; 4] = ["removed", "empty", "zeros", "noise"];
 #[test]
 fn a_corrupt_record_is_not_a_free_key() {
     for how in CORRUPTIONS {
-        let stage = Fixture::new();
-        let holder = stage.holder_until_go(&["--ttl", "1h"]);
-        let waiter = stage.waiter("job", 1, &["-q", "--", "touch", "ran"]);
-        let folder = stage.place.path().join("keys/job");
+        let fixture = Fixture::new();
+        let holder = fixture.holder_until_go(&["--ttl", "1h"]);
+        let waiter = fixture.waiter("job", 1, &["-q", "--", "touch", "ran"]);
+        let folder = fixture.place.path().join("keys/job");
         corrupt(&folder, how);
         let words = [&folder.display().to_string(), "is gone or broken", "fuser -v"];
         waiter.done().says(78, &words);
         for args in [&["run", "-k", "job", "-n", "--", "touch", "ran"][..], &["inspect", "job"], &["list"]] {
-            stage.rlock(args).done().says(78, &words);
+            fixture.rlock(args).done().says(78, &words);
         }
-        stage.rlock(["force-release", "job", "--now", "--yes"]).done().says(78, &words);
+        fixture.rlock(["force-release", "job", "--now", "--yes"]).done().says(78, &words);
         // The holder knows that it is the only one, so it can still release.
-        stage.go();
+        fixture.go();
         holder.done().is(0, "");
-        stage.run("job", &["-n", "--", "true"]).done().is(0, "");
-        assert!(!stage.path("ran").exists(), "{how}");
+        fixture.run("job", &["-n", "--", "true"]).done().is(0, "");
+        assert!(!fixture.path("ran").exists(), "{how}");
     }
 }
 
 #[test]
 fn a_corrupt_record_is_78_however_short_the_timeouts() {
     for how in CORRUPTIONS {
-        let stage = Fixture::new();
-        let claim = stage.rlock(["acquire", "-k", "job", "--ttl", "1h", "--json"]).done().code(0).json().remove(0);
+        let fixture = Fixture::new();
+        let claim = fixture.rlock(["acquire", "-k", "job", "--ttl", "1h", "--json"]).done().code(0).json().remove(0);
         let claim = claim["claim"].as_str().unwrap();
-        corrupt(&stage.place.path().join("keys/job"), how);
+        corrupt(&fixture.place.path().join("keys/job"), how);
         let lines = [
             "run -k job -w 1 -- touch ran",
             "run -k job -w 10ms -- touch ran",
@@ -176,9 +176,9 @@ fn a_corrupt_record_is_78_however_short_the_timeouts() {
             &format!("release {claim} --store-timeout 900ms"),
         ];
         for line in lines {
-            stage.rlock(line.split(' ')).done().says(78, &["is gone or broken"]);
+            fixture.rlock(line.split(' ')).done().says(78, &["is gone or broken"]);
         }
-        assert!(!stage.path("ran").exists(), "{how}");
+        assert!(!fixture.path("ran").exists(), "{how}");
     }
 }
 
@@ -186,11 +186,11 @@ fn a_corrupt_record_is_78_however_short_the_timeouts() {
 fn a_record_that_is_found_corrupt_as_the_wait_ends_is_78() {
     // A busy machine may let a short wait end before the record is damaged.
     for seconds in [1, 4, 16, 50] {
-        let stage = Fixture::new();
-        let _holder = stage.holder_until_go(&["--ttl", "1h"]);
-        let mut waiter = stage.run("job", &["-q", "-w", &seconds.to_string(), "--", "true"]).start();
-        until("it waits or has given up", || stage.look("job").queue.len() == 1 || waiter.is_over());
-        let folder = stage.place.path().join("keys/job");
+        let fixture = Fixture::new();
+        let _holder = fixture.holder_until_go(&["--ttl", "1h"]);
+        let mut waiter = fixture.run("job", &["-q", "-w", &seconds.to_string(), "--", "true"]).start();
+        until("it waits or has given up", || fixture.look("job").queue.len() == 1 || waiter.is_over());
+        let folder = fixture.place.path().join("keys/job");
         let between_operations = Flock::lock(File::open(&folder).unwrap(), FlockArg::LockExclusive).unwrap();
         if kit::record::state(&folder).queue.is_empty() {
             continue;
@@ -209,15 +209,15 @@ fn a_record_that_is_found_corrupt_as_the_wait_ends_is_78() {
 fn a_record_survives_one_corrupt_copy() {
     for how in CORRUPTIONS {
         for name in ["a", "b"] {
-            let stage = Fixture::new();
-            let holder = stage.holder_until_go(&["--ttl", "1h"]);
-            let held = stage.held("job");
-            corrupt_files(&stage.place.path().join("keys/job"), how, &[name]);
-            stage.run("job", &["-n", "--", "touch", "ran"]).done().code(75);
-            assert_eq!(stage.held("job").id, held.id, "{how} {name}");
-            stage.go();
+            let fixture = Fixture::new();
+            let holder = fixture.holder_until_go(&["--ttl", "1h"]);
+            let held = fixture.held("job");
+            corrupt_files(&fixture.place.path().join("keys/job"), how, &[name]);
+            fixture.run("job", &["-n", "--", "touch", "ran"]).done().code(75);
+            assert_eq!(fixture.held("job").id, held.id, "{how} {name}");
+            fixture.go();
             holder.done().is(0, "");
-            assert!(!stage.path("ran").exists(), "{how} {name}");
+            assert!(!fixture.path("ran").exists(), "{how} {name}");
         }
     }
 }
@@ -225,32 +225,32 @@ fn a_record_survives_one_corrupt_copy() {
 #[test]
 fn a_holder_rewrites_a_corrupt_record_at_its_next_renewal() {
     for how in CORRUPTIONS {
-        let stage = Fixture::new();
-        let holder = stage.holder_until_go(&["-v", "--ttl", "2s"]);
-        let held = stage.held("job");
-        corrupt(&stage.place.path().join("keys/job"), how);
-        until("the record is intact", || stage.rlock(["inspect", "job"]).done().status.code() == Some(0));
-        stage.run("job", &["-n", "--", "touch", "ran"]).done().code(75);
-        let again = stage.held("job");
+        let fixture = Fixture::new();
+        let holder = fixture.holder_until_go(&["-v", "--ttl", "2s"]);
+        let held = fixture.held("job");
+        corrupt(&fixture.place.path().join("keys/job"), how);
+        until("the record is intact", || fixture.rlock(["inspect", "job"]).done().status.code() == Some(0));
+        fixture.run("job", &["-n", "--", "touch", "ran"]).done().code(75);
+        let again = fixture.held("job");
         assert_eq!((again.id, again.number), (held.id, held.number));
-        stage.go();
+        fixture.go();
         let done = holder.done().code(0);
         assert!(done.stderr.contains("taken again"), "{how}: {done:?}");
-        assert!(!stage.path("ran").exists(), "{how}");
+        assert!(!fixture.path("ran").exists(), "{how}");
     }
 }
 
 #[test]
 fn the_advice_for_a_corrupt_record_works() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for how in CORRUPTIONS {
-        stage.run("job", &["--", "true"]).done().is(0, "");
-        let folder = stage.place.path().join("keys/job");
+        fixture.run("job", &["--", "true"]).done().is(0, "");
+        let folder = fixture.place.path().join("keys/job");
         corrupt(&folder, how);
         let words = [&format!("in {}", folder.display()), "remove that directory when nobody holds it"];
-        stage.run("job", &["--", "touch", "ran"]).done().says(78, &words.map(|word| word as &str));
-        stage.run("other", &["-n", "--", "true"]).done().is(0, "");
-        assert!(!stage.path("ran").exists());
+        fixture.run("job", &["--", "touch", "ran"]).done().says(78, &words.map(|word| word as &str));
+        fixture.run("other", &["-n", "--", "true"]).done().is(0, "");
+        assert!(!fixture.path("ran").exists());
         fs::remove_dir_all(&folder).unwrap();
     }
 }
@@ -258,70 +258,73 @@ fn the_advice_for_a_corrupt_record_works() {
 /// A key's directory appears atomically with its record.
 #[test]
 fn a_kill_while_a_key_is_created_leaves_no_corrupt_record() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for at in 0..100_u64 {
         let key = format!("key{at}");
-        let run = stage.run(&key, &["--", "true"]).start();
+        let run = fixture.run(&key, &["--", "true"]).start();
         let wait = Duration::from_micros(at * 60);
         let end = BootInstant::now() + wait;
         while BootInstant::now() < end {}
         run.signal(Signal::SIGKILL);
         run.ended();
-        stage.run(&key, &["-q", "-w", "20s", "--", "true"]).done().is(0, "");
+        fixture.run(&key, &["-q", "-w", "20s", "--", "true"]).done().is(0, "");
     }
-    let keys = fs::read_dir(stage.place.path().join("keys")).unwrap().count();
+    let keys = fs::read_dir(fixture.place.path().join("keys")).unwrap().count();
     println!("{} killed before a directory had its name", keys - 100);
 }
 
 #[test]
 fn a_directory_that_rlock_may_not_use_is_78_and_one_line() {
-    let stage = Fixture::new();
-    let root = stage.place.path();
+    let fixture = Fixture::new();
+    let root = fixture.place.path();
     fs::create_dir_all(&root).unwrap();
     fs::set_permissions(&root, fs::Permissions::from_mode(0o755)).unwrap();
-    let name = stage.url();
-    stage.run("job", &["--", "touch", "ran"]).done().says(78, &[&name, "directory in it, as in local:"]);
-    stage.rlock(["list"]).done().says(78, &[&name, "directory in it, as in local:"]);
+    let name = fixture.url();
+    fixture.run("job", &["--", "touch", "ran"]).done().says(78, &[&name, "directory in it, as in local:"]);
+    fixture.rlock(["list"]).done().says(78, &[&name, "directory in it, as in local:"]);
     fs::remove_dir(&root).unwrap();
-    std::os::unix::fs::symlink(stage.dir.path(), &root).unwrap();
-    stage.run("job", &["--", "touch", "ran"]).done().says(78, &[&name, "symbolic link"]);
-    assert!(!stage.path("ran").exists());
+    std::os::unix::fs::symlink(fixture.dir.path(), &root).unwrap();
+    fixture.run("job", &["--", "touch", "ran"]).done().says(78, &[&name, "symbolic link"]);
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn a_file_size_limit_is_one_line_and_corrupts_no_record() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let limited = |wait: &[&str]| {
         let run = [&["--fsize=512", RLOCK, "run", "-k", "job"], wait, &["--", "touch", "ran"]].concat();
-        stage.through("prlimit", &run).done()
+        fixture.through("prlimit", &run).done()
     };
-    limited(&["-n"]).says(71, &[&stage.url(), "File too large", "ulimit -f"]);
-    let holder = stage.holder_until_go(&[]);
-    let held = stage.held("job");
+    limited(&["-n"]).says(71, &[&fixture.url(), "File too large", "ulimit -f"]);
+    let holder = fixture.holder_until_go(&[]);
+    let held = fixture.held("job");
     // With a waiter the record exceeds the limit, so the write is truncated.
     for _ in 0..3 {
         limited(&["-w", "20s"]).says(71, &["ulimit -f"]);
-        assert_eq!(stage.held("job").id, held.id);
+        assert_eq!(fixture.held("job").id, held.id);
     }
     limited(&["-n"]).says(75, &["`job`"]);
     // Adding a mark to the holder's long record exceeds the limit too.
-    stage.through("prlimit", &["--fsize=512", RLOCK, "force-release", "job", "--yes"]).done().says(71, &["ulimit -f"]);
-    stage.go();
+    fixture
+        .through("prlimit", &["--fsize=512", RLOCK, "force-release", "job", "--yes"])
+        .done()
+        .says(71, &["ulimit -f"]);
+    fixture.go();
     holder.done().is(0, "");
-    stage.run("job", &["-n", "--", "true"]).done().is(0, "");
-    assert!(!stage.path("ran").exists());
+    fixture.run("job", &["-n", "--", "true"]).done().is(0, "");
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn too_few_descriptors_are_one_line_and_sixteen_are_enough() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let mut codes = Vec::new();
     for most in 9..=16 {
         // Close the descriptors inherited from the test runner.
         let line = format!(
             "for fd in $(seq 3 15); do eval \"exec $fd>&-\"; done; ulimit -n {most}; exec {RLOCK} run -q -k job --store-timeout 2s -n -- echo in"
         );
-        let done = stage.through("bash", &["-c", &line]).done();
+        let done = fixture.through("bash", &["-c", &line]).done();
         let code = done.status.code().unwrap();
         codes.push(code);
         if code == 0 {
@@ -329,7 +332,7 @@ fn too_few_descriptors_are_one_line_and_sixteen_are_enough() {
         } else {
             done.says(code, &["(os error 24)", "ulimit"]);
         }
-        assert!(!stage.is_held("job"));
+        assert!(!fixture.is_held("job"));
     }
     assert!(codes.iter().all(|code| [0, 71, 78].contains(code)) && codes.ends_with(&[0]), "{codes:?}");
 }
@@ -337,11 +340,11 @@ fn too_few_descriptors_are_one_line_and_sixteen_are_enough() {
 #[test]
 fn after_a_read_only_remount_inspect_works_and_the_command_ends_with_its_lease() {
     let Some(disk) = Disk::mount() else { return };
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let url = format!("local:{}", disk.path().join("locks").display());
-    let rlock = |args: &[&str]| stage.rlock(args).env("RLOCK_URL", &url);
+    let rlock = |args: &[&str]| fixture.rlock(args).env("RLOCK_URL", &url);
     let holder = rlock(&["run", "-k", "job", "--ttl", "2s", "--", "sh", "-c", "echo in > in; exec sleep 100"]).start();
-    stage.written("in");
+    fixture.written("in");
     disk.remount("ro");
     rlock(&["run", "-k", "job", "-n", "--", "touch", "ran"]).done().says(78, &[&url, "Read-only", "its mount"]);
     let done = rlock(&["inspect", "job"]).done().code(0);
@@ -349,7 +352,7 @@ fn after_a_read_only_remount_inspect_works_and_the_command_ends_with_its_lease()
     holder.done().after_a_warning().says(79, &["`job`", "lease", "Read-only"]);
     disk.remount("rw");
     rlock(&["run", "-k", "job", "-n", "--", "true"]).done().is(0, "");
-    assert!(!stage.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
 }
 
 /// An empty FUSE file system, if mounting is allowed.
@@ -423,17 +426,17 @@ fn serve(mut device: File) {
 #[test]
 fn a_network_file_system_is_refused() {
     let Some(fuse) = Fuse::mount("fuse.sshfs") else { return };
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let url = format!("local:{}", fuse.dir.path().display());
     for args in [&["run", "-k", "job", "--", "touch", "ran"][..], &["list"], &["inspect", "job"]] {
-        stage.rlock(args).env("RLOCK_URL", &url).done().says(78, &[&url, "fuse.sshfs", "local disk, or a server"]);
+        fixture.rlock(args).env("RLOCK_URL", &url).done().says(78, &[&url, "fuse.sshfs", "local disk, or a server"]);
     }
-    assert!(!stage.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn an_unusable_path_fails_at_once_with_one_line() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let long = format!("/{}", "x".repeat(300));
     for (path, words) in [
         ("/dev/null/locks", "`null` is not a directory"),
@@ -441,10 +444,10 @@ fn an_unusable_path_fails_at_once_with_one_line() {
         ("/proc/1/root/tmp/locks", "`root` is a symbolic link"),
     ] {
         let url = format!("local:{path}");
-        stage.run("job", &["--", "touch", "ran"]).env("RLOCK_URL", &url).done().says(78, &[words]);
+        fixture.run("job", &["--", "touch", "ran"]).env("RLOCK_URL", &url).done().says(78, &[words]);
     }
-    stage.run("job", &["--", "true"]).done().is(0, "");
-    let folder = stage.place.path().join("keys/job");
+    fixture.run("job", &["--", "true"]).done().is(0, "");
+    let folder = fixture.place.path().join("keys/job");
     fs::remove_dir_all(&folder).unwrap();
     for is_link in [false, true] {
         if is_link {
@@ -452,35 +455,38 @@ fn an_unusable_path_fails_at_once_with_one_line() {
         } else {
             fs::write(&folder, "").unwrap();
         }
-        stage.run("job", &["--", "touch", "ran"]).done().says(78, &["cannot open a key's directory", "is not rlock's"]);
+        fixture
+            .run("job", &["--", "touch", "ran"])
+            .done()
+            .says(78, &["cannot open a key's directory", "is not rlock's"]);
         fs::remove_file(&folder).unwrap();
     }
-    stage.run("job", &["--", "true"]).done().is(0, "");
-    assert!(!stage.path("ran").exists());
+    fixture.run("job", &["--", "true"]).done().is(0, "");
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn the_suggested_fuser_commands_name_the_directory() {
-    let stage = Fixture::new();
-    let dir = stage.path("it's; a $HOME #~\u{200b}");
+    let fixture = Fixture::new();
+    let dir = fixture.path("it's; a $HOME #~\u{200b}");
     let url = format!("local:{}", dir.display().to_string().replace('#', "%23"));
-    stage.rlock(["--url", &url, "run", "-k", "k", "--", "true"]).done().is(0, "");
+    fixture.rlock(["--url", &url, "run", "-k", "k", "--", "true"]).done().is(0, "");
     let run = ["--url", &url, "--store-timeout", "500ms", "run", "-k", "k", "-n", "--", "true"];
     let folder = dir.join("keys/k");
     let named = |done: &Done, before: &str, at: &Path| {
         let line = done.stderr.split_once(before).unwrap().1.split_once("/*)").unwrap().0.to_owned() + "/*";
-        let words = pasted(&line);
+        let args = pasted(&line);
         let seen = |entry: std::io::Result<fs::DirEntry>| entry.unwrap().path().display().to_string();
         let mut wanted: Vec<_> = fs::read_dir(at).unwrap().map(seen).collect();
         wanted.sort();
-        assert_eq!(words, [vec!["fuser".to_owned(), "-v".into()], wanted].concat(), "{line}");
+        assert_eq!(args, [vec!["fuser".to_owned(), "-v".into()], wanted].concat(), "{line}");
     };
     fs::create_dir_all(dir.join("claims")).unwrap();
     fs::create_dir_all(&folder).unwrap();
     fs::write(dir.join("claims/0"), "").unwrap();
     let frozen = Flock::lock(File::open(&folder).unwrap(), FlockArg::LockExclusive).unwrap();
-    named(&stage.rlock(run).done().code(69), "(", &dir.join("keys"));
+    named(&fixture.rlock(run).done().code(69), "(", &dir.join("keys"));
     drop(frozen);
     corrupt(&folder, "zeros");
-    named(&stage.rlock(run).done(), "(see: ", &dir.join("claims"));
+    named(&fixture.rlock(run).done(), "(see: ", &dir.join("claims"));
 }

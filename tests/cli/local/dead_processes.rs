@@ -13,10 +13,10 @@ use rlock::clock::BootInstant;
 use super::Fixture;
 use super::signals::kill_and_stop::hand_over;
 
-pub(super) fn stage_with_go() -> Fixture {
-    let stage = Fixture::new();
-    stage.fifo("go");
-    stage
+pub(super) fn fixture_with_go() -> Fixture {
+    let fixture = Fixture::new();
+    fixture.fifo("go");
+    fixture
 }
 
 /// Samples per measurement. The median counts, because the machine is shared.
@@ -40,16 +40,16 @@ fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_50_ms() {
 
 /// The time from SIGKILL of the holding rlock to the next command, which checks that the old tree is dead.
 fn passed_on() -> Duration {
-    let stage = Fixture::new();
-    let holder = stage.run("job", &["--ttl", "1h", "--", "sh", "-c", &stubborn_tree()]).start();
-    let pids = ["first", "child", "session"].map(|name| stage.written(name)).join(" ");
+    let fixture = Fixture::new();
+    let holder = fixture.run("job", &["--ttl", "1h", "--", "sh", "-c", &stubborn_tree()]).start();
+    let pids = ["first", "child", "session"].map(|name| fixture.written(name)).join(" ");
     let next = format!(
         "for pid in {pids}; do grep -qs '^State:.[^ZX]' /proc/$pid/status && echo overlap $pid; done; echo in > in"
     );
-    let next = stage.waiter("job", 1, &["--", "sh", "-c", &next]);
+    let next = fixture.waiter("job", 1, &["--", "sh", "-c", &next]);
     let killed = BootInstant::now();
     holder.signal(Signal::SIGKILL);
-    stage.written("in");
+    fixture.written("in");
     let took = BootInstant::now().since(killed);
     next.done().is(0, "");
     took
@@ -62,14 +62,14 @@ fn when_the_holding_rlock_is_killed_its_tree_is_dead_first_and_the_next_runs_wit
 }
 
 #[test]
-fn a_condemned_holder_notices_within_a_second() {
-    let stage = Fixture::new();
+fn a_revoked_holder_notices_within_a_second() {
+    let fixture = Fixture::new();
     let line = "trap 'echo TERM > got; exit 0' TERM; echo $$ > pid; while :; do sleep 0.01; done";
-    let holder = stage.run("job", &["--ttl", "1h", "--", "sh", "-c", line]).start();
-    stage.written("pid");
+    let holder = fixture.run("job", &["--ttl", "1h", "--", "sh", "-c", line]).start();
+    fixture.written("pid");
     let told = BootInstant::now();
-    let release = stage.rlock(["force-release", "job", "--yes"]).start();
-    stage.written("got");
+    let release = fixture.rlock(["force-release", "job", "--yes"]).start();
+    fixture.written("got");
     let took = BootInstant::now().since(told);
     assert!(took < Duration::from_secs(1), "{took:?}");
     release.done().code(0);
@@ -77,12 +77,12 @@ fn a_condemned_holder_notices_within_a_second() {
 }
 
 /// A run that stops when it has locked the directory for the `at`-th time.
-fn stopped_at(stage: &Fixture, at: u32, args: &[&str]) -> Running {
-    if !stage.path("stopper").exists() {
-        stage.write("stopper.c", include_str!("stopper.c"));
-        stage.through("cc", &["-o", "stopper", "stopper.c"]).done().is(0, "");
+fn stopped_at(fixture: &Fixture, at: u32, args: &[&str]) -> Running {
+    if !fixture.path("stopper").exists() {
+        fixture.write("stopper.c", include_str!("stopper.c"));
+        fixture.through("cc", &["-o", "stopper", "stopper.c"]).done().is(0, "");
     }
-    let run = stage.rlock(args).under(&["./stopper", &at.to_string()]).start();
+    let run = fixture.rlock(args).under(&["./stopper", &at.to_string()]).start();
     let pid = run.pid().to_string();
     until("it is stopped", || state(&pid) == Some('T'));
     // /proc/locks can skip a line if it changes during the read.
@@ -94,45 +94,45 @@ fn stopped_at(stage: &Fixture, at: u32, args: &[&str]) -> Running {
 }
 
 #[test]
-fn a_waiter_and_a_look_that_are_stopped_in_the_middle_hold_nobody_up() {
-    let stage = Fixture::new();
-    let holder = stage.holder_until_go(&[]);
-    let waiter = stopped_at(&stage, 1, &["run", "-q", "-k", "job", "--", "sh", "-c", "echo in > in"]);
-    let looker = stopped_at(&stage, 1, &["inspect", "job"]);
-    stage.run("job", &["-qq", "-n", "--store-timeout", "1s", "--", "touch", "wrong"]).done().is(75, "");
-    let done = looker.done().code(0);
+fn a_waiter_and_an_inspect_that_are_stopped_in_the_middle_hold_nobody_up() {
+    let fixture = Fixture::new();
+    let holder = fixture.holder_until_go(&[]);
+    let waiter = stopped_at(&fixture, 1, &["run", "-q", "-k", "job", "--", "sh", "-c", "echo in > in"]);
+    let inspect = stopped_at(&fixture, 1, &["inspect", "job"]);
+    fixture.run("job", &["-qq", "-n", "--store-timeout", "1s", "--", "touch", "wrong"]).done().is(75, "");
+    let done = inspect.done().code(0);
     assert!(done.stdout.contains("held by"), "{done:?}");
-    stage.waiting("job", 1);
-    stage.go();
+    fixture.waiting("job", 1);
+    fixture.go();
     holder.done().is(0, "");
     waiter.done().is(0, "");
-    assert!(stage.path("in").exists() && !stage.path("wrong").exists());
+    assert!(fixture.path("in").exists() && !fixture.path("wrong").exists());
 }
 
 #[test]
 fn a_holder_that_is_stopped_in_the_middle_of_a_renewal_keeps_the_key_no_longer_than_its_lease() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let line = "trap '' TERM; echo $$ > pid; while :; do sleep 0.01; done";
-    let holder = stopped_at(&stage, 2, &["run", "-k", "job", "--ttl", "2s", "--", "sh", "-c", line]);
-    let pid = stage.written("pid");
+    let holder = stopped_at(&fixture, 2, &["run", "-k", "job", "--ttl", "2s", "--", "sh", "-c", line]);
+    let pid = fixture.written("pid");
     dies(&pid);
-    // Nobody has asked since, so the holder is still stopped with the directory locked.
+    // Nobody has tried to acquire since, so the holder is still stopped with the directory locked.
     assert_eq!(state(&holder.pid().to_string()), Some('T'));
     let asked = BootInstant::now();
-    stage.run("job", &["-q", "-w", "5s", "--", "true"]).done().is(0, "");
+    fixture.run("job", &["-q", "-w", "5s", "--", "true"]).done().is(0, "");
     let took = BootInstant::now().since(asked);
     assert!(took < Duration::from_secs(4), "{took:?}");
     holder.done().tells(79, &["`job`", "lease"]);
-    assert!(!stage.is_held("job"));
+    assert!(!fixture.is_held("job"));
 }
 
 #[test]
-fn a_holder_stopped_during_a_renewal_is_resumed_by_the_next_ask() {
-    let stage = stage_with_go();
-    let holder = stopped_at(&stage, 2, &["run", "-k", "job", "--ttl", "6s", "--", "sh", "-c", "read x < go"]);
-    stage.run("job", &["-qq", "-n", "--", "touch", "wrong"]).done().is(75, "");
+fn a_holder_stopped_during_a_renewal_is_resumed_by_the_next_acquire() {
+    let fixture = fixture_with_go();
+    let holder = stopped_at(&fixture, 2, &["run", "-k", "job", "--ttl", "6s", "--", "sh", "-c", "read x < go"]);
+    fixture.run("job", &["-qq", "-n", "--", "touch", "wrong"]).done().is(75, "");
     until("the holder resumes", || state(&holder.pid().to_string()) != Some('T'));
-    stage.go();
+    fixture.go();
     holder.done().is(0, "");
 }
 
@@ -168,8 +168,8 @@ fn kill_whole_tree(rlock: &String, keepers: &[String]) {
 #[test]
 fn a_thousand_killed_trees_leave_neither_two_holders_nor_a_wedged_key() {
     const KILLS: usize = 1_000;
-    let stage = Fixture::new();
-    stage.fifo("never");
+    let fixture = Fixture::new();
+    fixture.fifo("never");
     let kills = AtomicUsize::new(0);
     let victim = |command: Cmd, seed: u64| {
         let run = command.start();
@@ -188,21 +188,21 @@ fn a_thousand_killed_trees_leave_neither_two_holders_nor_a_wedged_key() {
         for worker in 0..8_u64 {
             let kills = &kills;
             let victim = &victim;
-            let stage = stage.starter();
+            let fixture = fixture.starter();
             scope.spawn(move || {
                 let mut turn = 0;
                 while kills.load(Ordering::Relaxed) < KILLS {
                     turn += 1;
                     // Seeds are unique, and each worker uses every kind of kill.
                     let seed = turn * 9 + worker;
-                    victim(stage.run("job", &["-q", "--ttl", "1h", "--", "bash", "-c", INSIDE]), seed);
+                    victim(fixture.run("job", &["-q", "--ttl", "1h", "--", "bash", "-c", INSIDE]), seed);
                 }
             });
         }
     });
     let began = BootInstant::now();
-    stage.run("job", &["-w", "20s", "--", "bash", "-c", INSIDE]).done().is(0, "");
-    let lines = stage.lines("log");
+    fixture.run("job", &["-w", "20s", "--", "bash", "-c", INSIDE]).done().is(0, "");
+    let lines = fixture.lines("log");
     println!(
         "{} killed, {} were inside, free after {:?}",
         kills.into_inner(),
@@ -214,7 +214,7 @@ fn a_thousand_killed_trees_leave_neither_two_holders_nor_a_wedged_key() {
     for line in &lines {
         let (token, saw) = line.split_once(' ').unwrap();
         let token: u64 = token.parse().unwrap();
-        assert!(token > last, "numbers go back: {last}, {token}");
+        assert!(token > last, "tokens go back: {last}, {token}");
         assert_eq!(saw, "alone", "{token} came in after {last}, and another was inside");
         last = token;
     }
@@ -222,12 +222,12 @@ fn a_thousand_killed_trees_leave_neither_two_holders_nor_a_wedged_key() {
 
 #[test]
 fn the_command_does_not_inherit_the_claims_descriptor() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let line = "echo $$ > pid; for fd in /proc/$$/fd/*; do readlink $fd; done > fds; echo end >> fds; read x < never";
-    stage.fifo("never");
-    let run = stage.run("job", &["--", "sh", "-c", line]).start();
-    until("its descriptors are listed", || stage.lines("fds").contains(&"end".to_owned()));
-    let held = stage.held("job").id.to_string();
+    fixture.fifo("never");
+    let run = fixture.run("job", &["--", "sh", "-c", line]).start();
+    until("its descriptors are listed", || fixture.lines("fds").contains(&"end".to_owned()));
+    let held = fixture.held("job").id.to_string();
     let links = |pid: &str| -> Vec<String> {
         let fds = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten();
         fds.filter_map(|fd| Some(fs::read_link(fd.path()).ok()?.display().to_string())).collect()
@@ -237,13 +237,13 @@ fn the_command_does_not_inherit_the_claims_descriptor() {
     for pid in [&rlock, keeper] {
         assert!(links(pid).iter().any(|link| link.ends_with(&held)), "{pid} does not keep it: {:?}", links(pid));
     }
-    assert!(!stage.lines("fds").iter().any(|link| link.contains(&held)), "{:?}", stage.lines("fds"));
-    assert!(is_alive(&stage.written("pid")));
+    assert!(!fixture.lines("fds").iter().any(|link| link.contains(&held)), "{:?}", fixture.lines("fds"));
+    assert!(is_alive(&fixture.written("pid")));
 }
 
 #[test]
 fn wait_replicas_is_refused() {
-    let stage = Fixture::new();
-    stage.run("job", &["--wait-replicas", "1", "--", "true"]).done().says(78, &["local:", "--wait-replicas"]);
-    stage.run("job", &["--wait-replicas", "0", "--", "true"]).done().is(0, "");
+    let fixture = Fixture::new();
+    fixture.run("job", &["--wait-replicas", "1", "--", "true"]).done().says(78, &["local:", "--wait-replicas"]);
+    fixture.run("job", &["--wait-replicas", "0", "--", "true"]).done().is(0, "");
 }

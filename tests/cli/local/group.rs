@@ -20,66 +20,66 @@ fn shared() -> Option<Fixture> {
         println!("skipped: only root can act as other users");
         return None;
     }
-    let stage = Fixture::new();
-    if !stage.place.path().exists() {
-        group::create(&stage.place.path());
+    let fixture = Fixture::new();
+    if !fixture.place.path().exists() {
+        group::create(&fixture.place.path());
     }
-    copied(RLOCK, &stage.path("rlock"));
-    Some(stage)
+    copied(RLOCK, &fixture.path("rlock"));
+    Some(fixture)
 }
 
 /// A shell line as `user`, with the strictest umask. The group is a supplementary one, which root and nobody lack.
 /// `$S` is the store's directory.
-fn shell(stage: &Fixture, user: &str, line: &str) -> Cmd {
+fn shell(fixture: &Fixture, user: &str, line: &str) -> Cmd {
     let groups = if ["root", "nobody"].contains(&user) { "--clear-groups".into() } else { format!("--groups={GROUP}") };
-    let words = ["--reuid", user, "--regid=65534", &groups, "bash", "-ec", &format!("umask 777; {line}")];
-    stage.through("setpriv", &words).env("S", stage.place.path())
+    let args = ["--reuid", user, "--regid=65534", &groups, "bash", "-ec", &format!("umask 777; {line}")];
+    fixture.through("setpriv", &args).env("S", fixture.place.path())
 }
 
-fn rlock(stage: &Fixture, user: &str, args: &str) -> Cmd {
-    shell(stage, user, &format!("exec ./rlock {args}"))
+fn rlock(fixture: &Fixture, user: &str, args: &str) -> Cmd {
+    shell(fixture, user, &format!("exec ./rlock {args}"))
 }
 
-fn holder(stage: &Fixture, user: &str) -> Running {
-    let run = rlock(stage, user, "run -k job --ttl 1h sleep 1000").start();
-    until("the command runs", || stage.is_held("job") && !kit::children(&run.keeper()).is_empty());
+fn holder(fixture: &Fixture, user: &str) -> Running {
+    let run = rlock(fixture, user, "run -k job --ttl 1h sleep 1000").start();
+    until("the command runs", || fixture.is_held("job") && !kit::children(&run.keeper()).is_empty());
     run
 }
 
 #[test]
 fn members_and_root_exclude_see_stop_and_outlive_each_other() {
     for (first, second) in [("daemon", "bin"), ("root", "daemon"), ("bin", "root")] {
-        let Some(stage) = shared() else { return };
-        let run = holder(&stage, first);
+        let Some(fixture) = shared() else { return };
+        let run = holder(&fixture, first);
         let who = format!("{first}@");
-        rlock(&stage, second, "run -k job -n true").done().says(75, &[&who]);
+        rlock(&fixture, second, "run -k job -n true").done().says(75, &[&who]);
         for args in ["inspect job", "list"] {
-            assert!(rlock(&stage, second, args).done().code(0).stdout.contains(&who));
+            assert!(rlock(&fixture, second, args).done().code(0).stdout.contains(&who));
         }
-        rlock(&stage, second, "force-release --yes job").done().code(0);
+        rlock(&fixture, second, "force-release --yes job").done().code(0);
         run.done().tells(79, &["force-release"]);
 
-        let run = holder(&stage, first);
-        let waiter = rlock(&stage, second, "run -q -k job whoami").start();
-        stage.waiting("job", 1);
+        let run = holder(&fixture, first);
+        let waiter = rlock(&fixture, second, "run -q -k job whoami").start();
+        fixture.waiting("job", 1);
         run.signal(Signal::SIGKILL);
         waiter.done().is(0, &format!("{second}\n"));
-        assert!(rlock(&stage, second, "inspect job").done().code(1).stdout.contains("in group users's directory"));
+        assert!(rlock(&fixture, second, "inspect job").done().code(1).stdout.contains("in group users's directory"));
     }
 }
 
 #[test]
 fn every_entry_of_a_long_queue_is_the_groups_and_sixteen_descriptors_are_enough() {
-    let Some(stage) = shared() else { return };
-    let run = holder(&stage, "root");
+    let Some(fixture) = shared() else { return };
+    let run = holder(&fixture, "root");
     let line = "for fd in {3..15}; do exec {fd}>&-; done; ulimit -n 16; exec ./rlock run -qk job printenv RLOCK_TOKEN";
     let waiters = (1..=7).map(|position| {
-        let waiter = shell(&stage, USERS[position % 3], line).start();
-        stage.waiting("job", position);
+        let waiter = shell(&fixture, USERS[position % 3], line).start();
+        fixture.waiting("job", position);
         waiter
     });
     let waiters: Vec<_> = waiters.collect();
-    let modes = || shell(&stage, "bin", "find $S -printf '%y %m %g\\n' | sort -u").done();
+    let modes = || shell(&fixture, "bin", "find $S -printf '%y %m %g\\n' | sort -u").done();
     modes().is(0, "d 2770 users\nf 660 users\np 660 users\n");
     run.signal(Signal::SIGTERM);
     assert!(waiters.into_iter().map(|waiter| waiter.done().code(0).stdout).is_sorted());
@@ -89,14 +89,14 @@ fn every_entry_of_a_long_queue_is_the_groups_and_sixteen_descriptors_are_enough(
 
 #[test]
 fn a_member_that_is_killed_while_it_creates_entries_locks_nobody_out() {
-    let Some(stage) = shared() else { return };
+    let Some(fixture) = shared() else { return };
     for call in ["fchmodat", "fchmod", "renameat2"] {
         for nth in 1.. {
             let line =
                 format!("exec strace -fqqq -o/dev/null --inject={call}:signal=KILL:when={nth} ./rlock run -kjob true");
-            let done = shell(&stage, "daemon", &line).done();
-            rlock(&stage, "bin", "run -qk job -- find $S/claims -type p -user bin -printf %m").done().is(0, "660");
-            shell(&stage, "root", "find $S -mindepth 1 -delete").done().is(0, "");
+            let done = shell(&fixture, "daemon", &line).done();
+            rlock(&fixture, "bin", "run -qk job -- find $S/claims -type p -user bin -printf %m").done().is(0, "660");
+            shell(&fixture, "root", "find $S -mindepth 1 -delete").done().is(0, "");
             if done.status.code().is_some() {
                 assert!(nth > 1, "{call}: {done:?}");
                 break;
@@ -107,11 +107,11 @@ fn a_member_that_is_killed_while_it_creates_entries_locks_nobody_out() {
 
 #[test]
 fn a_directory_that_is_not_quite_a_groups_is_refused_with_the_way_out() {
-    let Some(stage) = shared() else { return };
+    let Some(fixture) = shared() else { return };
     let run = |owner, mode, user| {
-        chown(stage.place.path(), Some(owner), None).unwrap();
-        fs::set_permissions(stage.place.path(), Permissions::from_mode(mode)).unwrap();
-        rlock(&stage, user, "run -k job true").done()
+        chown(fixture.place.path(), Some(owner), None).unwrap();
+        fs::set_permissions(fixture.place.path(), Permissions::from_mode(mode)).unwrap();
+        rlock(&fixture, user, "run -k job true").done()
     };
     for (mode, user) in [(0o770, "root"), (0o770, "bin"), (0o2777, "root"), (0o2777, "bin")] {
         run(0, mode, user).says(78, &["one for a group needs mode 2770"]);
@@ -121,7 +121,7 @@ fn a_directory_that_is_not_quite_a_groups_is_refused_with_the_way_out() {
     run(1, 0o2770, "daemon").is(0, "");
     run(0, 0o3775, "bin").is(0, "");
     // What is left of a private store is not opened up.
-    shell(&stage, "root", "rm -r $S/*").done().is(0, "");
+    shell(&fixture, "root", "rm -r $S/*").done().is(0, "");
     run(0, 0o700, "root").is(0, "");
     for user in USERS {
         run(0, 0o2770, user).says(78, &["not the group's", "remove it when nobody holds a lock", "ls -lR"]);
@@ -131,9 +131,9 @@ fn a_directory_that_is_not_quite_a_groups_is_refused_with_the_way_out() {
 /// Root makes the hard links here, as a member can where `fs.protected_hardlinks` is off.
 #[test]
 fn nothing_that_a_member_plants_makes_root_touch_another_store() {
-    let (Some(stage), other) = (shared(), tempfile::tempdir().unwrap()) else { return };
+    let (Some(fixture), other) = (shared(), tempfile::tempdir().unwrap()) else { return };
     let victim = other.path().join("locks");
-    let line = |user, line: &str| shell(&stage, user, line).env("V", &victim).done();
+    let line = |user, line: &str| shell(&fixture, user, line).env("V", &victim).done();
     line("root", "./rlock --url local:$V run -k job true; chgrp users $V/keys/job/b").is(0, "");
     let snapshot = || line("root", "find $V -printf '%p %m %g %s %T@\\n'; cksum $V/keys/job/*").code(0).stdout;
     let before = snapshot();
@@ -153,14 +153,14 @@ fn nothing_that_a_member_plants_makes_root_touch_another_store() {
         ("root", "ln -f $V/keys/job/b logs/job", 75),
     ] {
         // The next waiter needs the queue file.
-        let mut store = kit::open(&stage.url()).0;
+        let mut store = kit::open(&fixture.url()).0;
         store.enrol(kit::id(1));
         for claim in 1..=5 {
             kit::Calls::ask(&mut *store, &kit::key("job"), &kit::ask(claim, true), kit::ample()).unwrap();
         }
         line(user, &format!("cd $S; {plant}")).is(0, "");
-        rlock(&stage, "root", "run -qk job -w 0.05 true").done().says(code, &[]);
-        rlock(&stage, "root", "force-release --now --yes job").done();
+        rlock(&fixture, "root", "run -qk job -w 0.05 true").done().says(code, &[]);
+        rlock(&fixture, "root", "force-release --now --yes job").done();
         assert_eq!(snapshot(), before, "{plant}");
         line("root", "rm -r $S/*").is(0, "");
     }
@@ -168,13 +168,13 @@ fn nothing_that_a_member_plants_makes_root_touch_another_store() {
 
 #[test]
 fn a_wake_up_is_written_only_to_a_fifo_of_the_group() {
-    let Some(stage) = shared() else { return };
-    shell(&stage, "root", "mkfifo -m 600 fifo; touch file; chmod 600 file").done().is(0, "");
+    let Some(fixture) = shared() else { return };
+    shell(&fixture, "root", "mkfifo -m 600 fifo; touch file; chmod 600 file").done().is(0, "");
     for (name, how) in [("file", "ln -sf"), ("file", "ln -f"), ("fifo", "ln -sf"), ("fifo", "ln -f"), ("fifo", "mv")] {
-        let mut victim = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(stage.path(name)).unwrap();
-        let _run = holder(&stage, "bin");
-        shell(&stage, "root", &format!("{how} $PWD/{name} $S/claims/{}", stage.held("job").id)).done().is(0, "");
-        rlock(&stage, "root", "force-release --now --yes job").done().code(0);
+        let mut victim = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(fixture.path(name)).unwrap();
+        let _run = holder(&fixture, "bin");
+        shell(&fixture, "root", &format!("{how} $PWD/{name} $S/claims/{}", fixture.held("job").id)).done().is(0, "");
+        rlock(&fixture, "root", "force-release --now --yes job").done().code(0);
         assert_eq!((victim.read(&mut [0]).unwrap(), victim.metadata().unwrap().mode() & 0o777), (0, 0o600), "{how}");
     }
 }

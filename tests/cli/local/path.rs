@@ -128,7 +128,7 @@ fn a_store_that_was_made_under_a_strict_umask_works_later() {
 
 #[test]
 fn an_impossible_parent_is_reported_at_once() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for (path, words) in [
         ("/proc/rlock/locks", "no directory can be made in /proc;"),
         ("/proc/self/task/locks", "`self` is a symbolic link"),
@@ -136,17 +136,17 @@ fn an_impossible_parent_is_reported_at_once() {
         ("/dev/null/locks", "`null` is not a directory"),
     ] {
         let url = format!("local:{path}");
-        let run = stage.run("job", &["--store-timeout", "1h", "--", "touch", "ran"]);
+        let run = fixture.run("job", &["--store-timeout", "1h", "--", "touch", "ran"]);
         run.env("RLOCK_URL", &url).done().says(78, &[&url, words]);
-        assert!(!stage.path("ran").exists());
+        assert!(!fixture.path("ran").exists());
     }
 }
 
 #[test]
 fn a_record_must_be_a_regular_file() {
-    let stage = Fixture::new();
-    stage.run("job", &["--", "true"]).done().is(0, "");
-    let folder = stage.place.path().join("keys/job");
+    let fixture = Fixture::new();
+    fixture.run("job", &["--", "true"]).done().is(0, "");
+    let folder = fixture.place.path().join("keys/job");
     let null = std::path::Path::new("/dev/null");
     for name in ["a", "b"] {
         let path = folder.join(name);
@@ -169,13 +169,13 @@ fn a_record_must_be_a_regular_file() {
             }
             for args in [&["run", "-k", "job", "--store-timeout", "1h", "--", "touch", "ran"][..], &["inspect", "job"]]
             {
-                stage.rlock(args).done().says(78, &["a record", "it is not rlock's"]);
+                fixture.rlock(args).done().says(78, &["a record", "it is not rlock's"]);
             }
             if kind == "directory" { fs::remove_dir(&path) } else { fs::remove_file(&path) }.unwrap();
             fs::write(&path, &whole).unwrap();
             fs::set_permissions(&path, mode.clone()).unwrap();
         }
     }
-    stage.run("job", &["-n", "--", "true"]).done().is(0, "");
-    assert!(!stage.path("ran").exists());
+    fixture.run("job", &["-n", "--", "true"]).done().is(0, "");
+    assert!(!fixture.path("ran").exists());
 }

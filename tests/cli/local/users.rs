@@ -127,54 +127,57 @@ fn a_link_or_foreign_directory_at_the_default_path_is_never_used() {
 
 #[test]
 fn a_path_may_contain_anything_but_must_be_absolute() {
-    let stage = Fixture::new();
-    let at = stage.dir.path().display();
+    let fixture = Fixture::new();
+    let at = fixture.dir.path().display();
     for (written, made) in
         [("a b", "a b"), ("c%20d", "c d"), ("e%25f", "e%f"), ("%C3%BC/g", "ü/g"), ("h;$(i)'", "h;$(i)'")]
     {
         let url = format!("local:{at}/{written}");
-        let run = |key: &str, args: &[&str]| stage.run(key, args).env("RLOCK_URL", &url);
+        let run = |key: &str, args: &[&str]| fixture.run(key, args).env("RLOCK_URL", &url);
         run("job", &["--", "echo", "hi"]).done().is(0, "hi\n");
-        assert!(stage.path(made).join("keys/job").is_dir(), "{written}");
+        assert!(fixture.path(made).join("keys/job").is_dir(), "{written}");
     }
     for wrong in ["local:locks", "local:./locks", "local:/", "local:/x/../y", "local:/%zz", "local://x/y", "local"] {
-        stage.rlock(["run", "--url", wrong, "-k", "job", "--", "touch", "ran"]).done().says(64, &["--url: the URL"]);
-        stage.run("job", &["--", "touch", "ran"]).env("RLOCK_URL", wrong).done().says(78, &["RLOCK_URL: the URL"]);
+        fixture.rlock(["run", "--url", wrong, "-k", "job", "--", "touch", "ran"]).done().says(64, &["--url: the URL"]);
+        fixture.run("job", &["--", "touch", "ran"]).env("RLOCK_URL", wrong).done().says(78, &["RLOCK_URL: the URL"]);
     }
-    stage.rlock(["run", "--url", "local:locks", "-k", "job", "--", "true"]).done().says(64, &["the whole path, as in"]);
-    assert!(!stage.path("ran").exists());
+    fixture
+        .rlock(["run", "--url", "local:locks", "-k", "job", "--", "true"])
+        .done()
+        .says(64, &["the whole path, as in"]);
+    assert!(!fixture.path("ran").exists());
 }
 
 /// rlock is killed, and tom may not kill the command. The keeper stays and holds the key until the command exits or the
 /// lease expires.
 #[test]
 fn a_keeper_that_cannot_kill_the_command_stays_until_the_lease_expires() {
-    let script = "cp /usr/bin/setpriv /run/rise; chmod 4755 /run/rise; export RLOCK_URL=local:; \
+    let script = "cp /usr/bin/setpriv /run/setuid; chmod 4755 /run/setuid; export RLOCK_URL=local:; \
         held() { as_tom ./rlock inspect job > seen; [ $? -eq 0 ]; }; \
-        start() { setpriv --reuid=54321 --regid=54321 --clear-groups ./rlock run -k job --ttl $1 -- /run/rise --reuid=0 --regid=0 --clear-groups \
+        start() { setpriv --reuid=54321 --regid=54321 --clear-groups ./rlock run -k job --ttl $1 -- /run/setuid --reuid=0 --regid=0 --clear-groups \
             sh -c 'cat /proc/$PPID/status > keeper; exec sleep 100 > /dev/null 2>&1' & rlock=$!; \
             until grep -q lease-keeper keeper 2> /dev/null; do :; done; \
             keeper=$(sed -n 's/^Pid:[[:space:]]*//p' keeper); rm keeper; \
-            until risen=$(pgrep -x -P $keeper sleep); do :; done; kill -9 $rlock; wait $rlock; }; \
+            until privileged=$(pgrep -x -P $keeper sleep); do :; done; kill -9 $rlock; wait $rlock; }; \
         start 60s; n=0; while [ $n -lt 100 ]; do held || echo WRONG: free; n=$((n + 1)); done; \
-        kill -9 $risen; while held; do :; done; echo free after the end of it; \
-        start 2s; while held; do :; done; kill -0 $risen && echo free after the end of the lease; \
-        while [ -d /proc/$keeper ] && ! grep -q '^State:.Z' /proc/$keeper/status; do :; done; kill -9 $risen";
+        kill -9 $privileged; while held; do :; done; echo free after the end of it; \
+        start 2s; while held; do :; done; kill -0 $privileged && echo free after the end of the lease; \
+        while [ -d /proc/$keeper ] && ! grep -q '^State:.Z' /proc/$keeper/status; do :; done; kill -9 $privileged";
     let Some((_, out, err)) = in_sandbox(script) else { return };
     assert_eq!(out, "free after the end of it\nfree after the end of the lease\n", "{err}");
 }
 
-/// Likewise if rlock is alive and condemned: it exits, and its keeper holds the key until the lease expires.
+/// Likewise if rlock is alive and revoked: it exits, and its keeper holds the key until the lease expires.
 #[test]
-fn a_condemned_lock_stays_held_while_an_unkillable_process_and_the_lease_last() {
-    let script = "cp /usr/bin/setpriv /run/rise; chmod 4755 /run/rise; mkdir -m 777 free; export RLOCK_URL=local:; \
+fn a_revoked_lock_stays_held_while_an_unkillable_process_and_the_lease_last() {
+    let script = "cp /usr/bin/setpriv /run/setuid; chmod 4755 /run/setuid; mkdir -m 777 free; export RLOCK_URL=local:; \
         held() { as_tom ./rlock inspect job > seen; [ $? -eq 0 ]; }; \
         setpriv --reuid=54321 --regid=54321 --clear-groups ./rlock run -k job --ttl 60s --kill-after 100ms -- \
-            /run/rise --reuid=0 --regid=0 --clear-groups sh -c 'echo $$ > free/risen; exec sleep 100 > /dev/null 2>&1' & rlock=$!; \
-        until [ -s free/risen ]; do sleep 0.01; done; read risen < free/risen; \
+            /run/setuid --reuid=0 --regid=0 --clear-groups sh -c 'echo $$ > free/privileged; exec sleep 100 > /dev/null 2>&1' & rlock=$!; \
+        until [ -s free/privileged ]; do sleep 0.01; done; read privileged < free/privileged; \
         as_tom ./rlock force-release job --yes -w 100ms 2> /dev/null; echo $?; wait $rlock; echo $?; \
         n=0; while [ $n -lt 100 ]; do held || echo WRONG: free; n=$((n + 1)); done; \
-        kill -9 $risen; while held; do sleep 0.01; done; echo free";
+        kill -9 $privileged; while held; do sleep 0.01; done; echo free";
     let Some((_, out, err)) = in_sandbox(script) else { return };
     assert_eq!(out, "75\n79\nfree\n", "{err}");
     assert!(err.lines().any(|line| line.contains("cannot stop pid")), "{err}");

@@ -18,44 +18,44 @@ fn stop(run: Running) {
 
 /// A holder of `b`, and a run of `a`, `b` and `c` that holds `a` and waits for `b`.
 fn halfway(options: &[&str]) -> (Fixture, Running, Running) {
-    let stage = Fixture::new();
-    let blocker = stage.holder("b", &STAYS);
-    let set = stage.waiter("b", 1, &[options, &["-q", "-kc", "-ka", "--report=report", "touch", "ran"]].concat());
-    assert!(stage.is_held("a") && !stage.is_held("c"));
-    (stage, blocker, set)
+    let fixture = Fixture::new();
+    let blocker = fixture.holder("b", &STAYS);
+    let set = fixture.waiter("b", 1, &[options, &["-q", "-kc", "-ka", "--report=report", "touch", "ran"]].concat());
+    assert!(fixture.is_held("a") && !fixture.is_held("c"));
+    (fixture, blocker, set)
 }
 
 /// Asserts that the command never ran, and that only the blocker's claim remains.
 #[track_caller]
-fn assert_undone(stage: &Fixture) {
-    assert_eq!(stage.keys(), ["b"]);
-    assert!(stage.look("b").queue.is_empty() && !stage.path("ran").exists());
+fn assert_undone(fixture: &Fixture) {
+    assert_eq!(fixture.keys(), ["b"]);
+    assert!(fixture.look("b").queue.is_empty() && !fixture.path("ran").exists());
 }
 
 /// `RLOCK_OPS` sets the number of rounds.
 #[test]
 fn opposite_orders_never_deadlock() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let rounds = kit::env_number("RLOCK_OPS").unwrap_or(30);
     thread::scope(|scope| {
         for [first, second] in [["a", "b"], ["b", "a"], ["b", "c"], ["c", "a"]] {
             // mkdir fails if another command is inside one of the keys.
-            let starter = stage.starter();
+            let starter = fixture.starter();
             let args = ["-q", "-k", second, "-c", "mkdir $RLOCK_KEY && rmdir $RLOCK_KEY"];
             scope.spawn(move || (0..rounds).for_each(|_| starter.run(first, &args).done().is(0, "")));
         }
     });
-    assert!(stage.keys().is_empty());
+    assert!(fixture.keys().is_empty());
 }
 
 #[test]
 fn the_environment_and_the_report_list_the_keys_sorted_and_once() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let line = r#"echo "$RLOCK_KEY|${RLOCK_TOKEN-unset}|$RLOCK_CLAIM""#;
     for kind in ["-x", "-s"] {
-        kit::needs!(stage.takes(kind));
-        let done = stage.run("b, @", &[kind, "-ka", "-kb, @", "-ka", "--report=report", "-c", line]).done();
-        let report = stage.reports("report").pop().unwrap();
+        kit::needs!(fixture.takes(kind));
+        let done = fixture.run("b, @", &[kind, "-ka", "-kb, @", "-ka", "--report=report", "-c", line]).done();
+        let report = fixture.reports("report").pop().unwrap();
         let [a, b] = &report["claims"].as_array().unwrap()[..] else { panic!("{report}") };
         assert_eq!(json!([a["key"], b["key"], b["adopted"]]), json!(["a", "b, @", false]));
         assert!(["key", "claim", "token"].iter().all(|field| report[field] == a[field]), "{report}");
@@ -67,31 +67,31 @@ fn the_environment_and_the_report_list_the_keys_sorted_and_once() {
 
 #[test]
 fn inspect_shows_the_set_of_a_holder_and_of_a_waiter() {
-    let (stage, _blocker, _set) = halfway(&[]);
+    let (fixture, _blocker, _set) = halfway(&[]);
     for (key, list) in [("a", "holders"), ("b", "queue")] {
-        kit::needs!(list == "holders" || stage.can().ordered);
-        let claim = &stage.rlock(["inspect", "--json", key]).done().json()[0][list][0];
+        kit::needs!(list == "holders" || fixture.can().ordered);
+        let claim = &fixture.rlock(["inspect", "--json", key]).done().json()[0][list][0];
         assert_eq!(json!([claim["set"], claim["set_size"]]), json!([["a", "b", "c"], 3]));
-        let text = stage.rlock(["inspect", key]).done().stdout;
+        let text = fixture.rlock(["inspect", key]).done().stdout;
         assert!(text.contains("a, b, c"), "{text}");
     }
 }
 
 #[test]
 fn the_largest_set_of_the_longest_keys_is_held_and_shown() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let keys: Vec<_> = (0..65).map(|at| format!("-k{at:\"<510}{at:02}")).collect();
     let run = |count, line| {
         let keys = keys[..count].iter().map(String::as_str);
-        stage.rlock(["run", "-q", "-c", line].into_iter().chain(keys)).env("R", kit::binary()).done()
+        fixture.rlock(["run", "-q", "-c", line].into_iter().chain(keys)).env("R", kit::binary()).done()
     };
     run(64, "$R list --json > listed").is(0, "");
-    let listed = stage.reports("listed");
+    let listed = fixture.reports("listed");
     assert_eq!(listed.len(), 64);
     for holder in listed.iter().map(|view| &view["holders"][0]) {
         assert!(holder["set_size"] == 64 && holder["cmd"] == "sh", "{holder}");
     }
-    assert!(stage.keys().is_empty());
+    assert!(fixture.keys().is_empty());
     run(65, "true").says(64, &["64"]);
 }
 
@@ -99,22 +99,22 @@ fn the_largest_set_of_the_longest_keys_is_held_and_shown() {
 #[test]
 fn keys_are_released_in_reverse_after_a_run_and_after_a_failed_wait() {
     for is_blocked in [false, true] {
-        let stage = Fixture::new();
-        kit::needs!(stage.can().ordered);
-        let _blocker = is_blocked.then(|| stage.holder("z", &STAYS));
-        let set = stage.holder("d", &["-kb", "-kz", "-ka", "-kc", "-c", "echo > ran; exec sleep 600"]);
-        until("it runs or waits", || stage.path("ran").exists() || !stage.look("z").queue.is_empty());
-        let next = ["d", "c", "b", "a"].map(|key| stage.waiter(key, 1, &["-c", "echo $RLOCK_TOKEN"]));
-        let claims = ["d", "c", "b", "a"].map(|key| (key, stage.held(key).id.to_string()));
+        let fixture = Fixture::new();
+        kit::needs!(fixture.can().ordered);
+        let _blocker = is_blocked.then(|| fixture.holder("z", &STAYS));
+        let set = fixture.holder("d", &["-kb", "-kz", "-ka", "-kc", "-c", "echo > ran; exec sleep 600"]);
+        until("it runs or waits", || fixture.path("ran").exists() || !fixture.look("z").queue.is_empty());
+        let next = ["d", "c", "b", "a"].map(|key| fixture.waiter(key, 1, &["-c", "echo $RLOCK_TOKEN"]));
+        let claims = ["d", "c", "b", "a"].map(|key| (key, fixture.held(key).id.to_string()));
         stop(set);
         let mut order = next.map(|run| run.done().code(0).stdout.trim().parse::<u64>().unwrap());
         // There a token may date from the waiter's confirmation, but the history shows each claim's last revision.
-        if let Some(endpoint) = stage.url().strip_prefix("etcd://") {
+        if let Some(endpoint) = fixture.url().strip_prefix("etcd://") {
             order = claims.map(|(key, id)| {
                 let was_held = |revision: &u64| {
                     let get =
                         ["--endpoints", endpoint, "get", "--prefix", &format!("{key}/"), &format!("--rev={revision}")];
-                    stage.through("etcdctl", &get).env("ETCDCTL_API", "3").done().stdout.contains(&id)
+                    fixture.through("etcdctl", &get).env("ETCDCTL_API", "3").done().stdout.contains(&id)
                 };
                 (1..=order.into_iter().max().unwrap()).rfind(was_held).unwrap()
             });
@@ -125,101 +125,101 @@ fn keys_are_released_in_reverse_after_a_run_and_after_a_failed_wait() {
 
 #[test]
 fn one_busy_key_is_named_and_undoes_the_set() {
-    let stage = Fixture::new();
-    let blocker = stage.holder("b", &STAYS);
+    let fixture = Fixture::new();
+    let blocker = fixture.holder("b", &STAYS);
     for wait in ["-n", "-w0.5"] {
-        let done = stage.run("c", &["-q", "-kb", "-ka", wait, "-E9", "--report=report", "touch", "ran"]).done();
+        let done = fixture.run("c", &["-q", "-kb", "-ka", wait, "-E9", "--report=report", "touch", "ran"]).done();
         done.says(9, &["`b` is held by", &format!("pid {}", blocker.pid()), "rlock inspect b"]);
-        assert_eq!(stage.reports("report").pop().unwrap()["outcome"], "busy");
-        assert_undone(&stage);
+        assert_eq!(fixture.reports("report").pop().unwrap()["outcome"], "busy");
+        assert_undone(&fixture);
     }
-    assert_eq!(stage.look("c").number, 0, "c was never taken");
+    assert_eq!(fixture.look("c").number, 0, "c was never taken");
 }
 
 #[test]
 fn one_wait_covers_the_whole_set() {
-    let stage = Fixture::new();
-    let [first, _second] = ["a", "b"].map(|key| stage.holder(key, &STAYS));
-    let set = stage.waiter("a", 1, &["-q", "-kb", "-w2.5", "--report=report", "touch", "ran"]);
+    let fixture = Fixture::new();
+    let [first, _second] = ["a", "b"].map(|key| fixture.holder(key, &STAYS));
+    let set = fixture.waiter("a", 1, &["-q", "-kb", "-w2.5", "--report=report", "touch", "ran"]);
     thread::sleep(Duration::from_millis(1200)); // Uses up part of the wait.
     stop(first);
     set.done().says(75, &["`b` is held by"]);
-    let waited = stage.report()["waited_ms"].as_u64().unwrap();
+    let waited = fixture.report()["waited_ms"].as_u64().unwrap();
     assert!((2500..2500 + 1200).contains(&waited), "{waited} ms");
-    assert_undone(&stage);
+    assert_undone(&fixture);
 }
 
 #[test]
 fn a_held_key_is_renewed_while_the_next_is_awaited() {
-    let (stage, blocker, set) = halfway(&["--ttl=2s"]);
-    let first = stage.held("a");
-    let _rival = stage.waiter("a", 1, &STAYS);
-    until("the first lease would have expired", || stage.look("a").now_ms > first.until_ms + 200);
-    assert_eq!(stage.held("a").id, first.id);
+    let (fixture, blocker, set) = halfway(&["--ttl=2s"]);
+    let first = fixture.held("a");
+    let _rival = fixture.waiter("a", 1, &STAYS);
+    until("the first lease would have expired", || fixture.look("a").now_ms > first.until_ms + 200);
+    assert_eq!(fixture.held("a").id, first.id);
     stop(blocker);
     set.done().is(0, "");
-    assert_eq!(stage.report()["token"], first.number);
+    assert_eq!(fixture.report()["token"], first.number);
 }
 
 #[test]
 fn a_signal_halfway_leaves_nothing() {
-    let (stage, _blocker, set) = halfway(&[]);
+    let (fixture, _blocker, set) = halfway(&[]);
     stop(set);
-    assert_undone(&stage);
+    assert_undone(&fixture);
 }
 
 #[test]
 fn a_kill_halfway_leaves_nothing() {
-    let (stage, blocker, set) = halfway(&[if Fixture::detects_death() { "--ttl=1h" } else { "--ttl=2s" }]);
+    let (fixture, blocker, set) = halfway(&[if Fixture::detects_death() { "--ttl=1h" } else { "--ttl=2s" }]);
     set.signal(Signal::SIGKILL);
     set.ended();
     stop(blocker);
-    promptly("all keys are free", || stage.keys().is_empty());
-    assert!(!stage.path("ran").exists());
+    promptly("all keys are free", || fixture.keys().is_empty());
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn a_run_frozen_halfway_does_not_start_on_its_expired_key() {
-    let (stage, blocker, set) = halfway(&["--ttl=2s"]);
+    let (fixture, blocker, set) = halfway(&["--ttl=2s"]);
     set.signal(Signal::SIGSTOP);
-    let _rival = stage.run("a", &["-c", "echo > taken; exec sleep 600"]).start();
-    stage.written("taken");
-    // The grant of `b` is the first news that the run gets when it resumes.
+    let _rival = fixture.run("a", &["-c", "echo > taken; exec sleep 600"]).start();
+    fixture.written("taken");
+    // The grant of `b` is the first event that the run gets when it resumes.
     stop(blocker);
     set.signal(Signal::SIGCONT);
     set.done().says(79, &["`a`", "not run"]);
-    assert_eq!((stage.keys(), stage.path("ran").exists()), (vec!["a".into()], false));
+    assert_eq!((fixture.keys(), fixture.path("ran").exists()), (vec!["a".into()], false));
 }
 
 #[test]
-fn a_condemnation_halfway_is_heard_before_the_next_renewal() {
-    let (stage, _blocker, set) = halfway(&["--ttl=1h"]);
-    stage.rlock(["force-release", "--yes", "-w10", "a"]).done().code(0);
+fn a_revocation_halfway_is_noticed_before_the_next_renewal() {
+    let (fixture, _blocker, set) = halfway(&["--ttl=1h"]);
+    fixture.rlock(["force-release", "--yes", "-w10", "a"]).done().code(0);
     set.done().says(79, &["`a`", "force-release", "not run"]);
-    assert_eq!(stage.report()["outcome"], "lost");
-    assert_undone(&stage);
+    assert_eq!(fixture.report()["outcome"], "lost");
+    assert_undone(&fixture);
 }
 
 #[test]
 fn removal_from_the_queue_halfway_leaves_nothing() {
-    let (stage, _blocker, set) = halfway(&[]);
-    kit::needs!(stage.can().ordered);
-    let claim = stage.look("b").queue[0].id.to_string();
-    stage.rlock(["force-release", "--yes", "--claim", &claim, "b"]).done().code(0);
+    let (fixture, _blocker, set) = halfway(&[]);
+    kit::needs!(fixture.can().ordered);
+    let claim = fixture.look("b").queue[0].id.to_string();
+    fixture.rlock(["force-release", "--yes", "--claim", &claim, "b"]).done().code(0);
     set.done().says(75, &["`b`"]);
-    assert_undone(&stage);
+    assert_undone(&fixture);
 }
 
 #[test]
 fn losing_one_key_stops_the_command_before_any_key_passes() {
     for lost in ["a", "b", "c"] {
-        let stage = Fixture::new();
+        let fixture = Fixture::new();
         let stubborn = "trap '' TERM; echo $$ > pid; exec sleep 600";
-        let set = stage.run("a", &["-q", "-kb", "-kc", "--ttl=1h", "--kill-after=0.2", "-c", stubborn]).start();
+        let set = fixture.run("a", &["-q", "-kb", "-kc", "--ttl=1h", "--kill-after=0.2", "-c", stubborn]).start();
         // A zombie has no `exe`.
-        let is_dead = format!("[ ! -e /proc/{}/exe ]", stage.written("pid"));
-        let next = ["a", "b", "c"].map(|key| stage.waiter(key, 1, &["-q", "-c", &is_dead]));
-        stage.rlock(["force-release", "--yes", "-w10", lost]).done().code(0);
+        let is_dead = format!("[ ! -e /proc/{}/exe ]", fixture.written("pid"));
+        let next = ["a", "b", "c"].map(|key| fixture.waiter(key, 1, &["-q", "-c", &is_dead]));
+        fixture.rlock(["force-release", "--yes", "-w10", lost]).done().code(0);
         set.done().says(79, &[&format!("`{lost}`"), "force-release"]);
         for run in next {
             run.done().is(0, "");
@@ -230,10 +230,10 @@ fn losing_one_key_stops_the_command_before_any_key_passes() {
 #[test]
 fn hold_at_least_keeps_every_key_but_only_after_a_run() {
     kit::needs!(Fixture::new().can().detached);
-    let (stage, blocker, set) = halfway(&["--hold-at-least=1h"]);
+    let (fixture, blocker, set) = halfway(&["--hold-at-least=1h"]);
     stop(set);
-    assert_undone(&stage);
+    assert_undone(&fixture);
     stop(blocker);
-    stage.run("a", &["-kb", "--hold-at-least=1h", "true"]).done().is(0, "");
-    assert!(["a", "b"].iter().all(|key| stage.left(key) > Duration::from_secs(3000)));
+    fixture.run("a", &["-kb", "--hold-at-least=1h", "true"]).done().is(0, "");
+    assert!(["a", "b"].iter().all(|key| fixture.left(key) > Duration::from_secs(3000)));
 }

@@ -11,70 +11,70 @@ const LATER: &str = r#""zone":{"id":"x","limit":9,"until_ms":1},"host":"db9","pi
 #[test]
 fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
     for limit in [Limit::EXCLUSIVE, Limit::SHARED, Limit::of(2)] {
-        let stage = Fixture::new();
-        kit::needs!(stage.can().ordered);
-        let (mut later, _) = kit::open(&stage.url());
+        let fixture = Fixture::new();
+        kit::needs!(fixture.can().ordered);
+        let (mut later, _) = kit::open(&fixture.url());
         let claim = AcquireRequest { limit, record: LATER.into(), ..kit::ask(1, true) };
         let assert_shown = || {
-            let text = stage.rlock(["inspect", "job"]).done().code(0).stdout;
+            let text = fixture.rlock(["inspect", "job"]).done().code(0).stdout;
             assert!(text.contains("eve@db9 pid 77 (next)"), "{text}");
         };
         // This version's release moves the later version's claim from the queue to the holders.
-        let holder = stage.holder_until_go(&[]);
+        let holder = fixture.holder_until_go(&[]);
         later.ask(&key("job"), &claim, ample()).unwrap();
         assert_shown();
-        stage.go();
+        fixture.go();
         holder.done().is(0, "");
-        assert_eq!(stage.look("job").holders[0].record, LATER);
+        assert_eq!(fixture.look("job").holders[0].record, LATER);
         assert!(matches!(later.ask(&key("job"), &claim, ample()), Ok(AcquireResult::Granted { .. })));
 
         assert_shown();
-        stage.run("job", &["-q", "-w0.2", "true"]).done().says(75, &["eve@db9 pid 77 (next)"]);
-        stage.run("job", &["-n", "-s", "true"]).done().code(if limit.is_exclusive() { 75 } else { 0 });
-        stage.rlock(["renew", &format!("{}@job", id(1)), "--ttl=1h"]).done().code(if stage.can().detached {
+        fixture.run("job", &["-q", "-w0.2", "true"]).done().says(75, &["eve@db9 pid 77 (next)"]);
+        fixture.run("job", &["-n", "-s", "true"]).done().code(if limit.is_exclusive() { 75 } else { 0 });
+        fixture.rlock(["renew", &format!("{}@job", id(1)), "--ttl=1h"]).done().code(if fixture.can().detached {
             0
         } else {
             78
         });
-        stage.rlock(["force-release", "--yes", "-w0.1", "job"]).done().code(75);
-        let [held] = &stage.look("job").holders[..] else { panic!("not the only holder") };
+        fixture.rlock(["force-release", "--yes", "-w0.1", "job"]).done().code(75);
+        let [held] = &fixture.look("job").holders[..] else { panic!("not the only holder") };
         assert_eq!((held.id, held.limit, held.record.as_str()), (id(1), limit, LATER));
     }
 }
 
 /// Gives `job` to a later layout for `ms`, or without end. Returns a function that reads what is stored.
-fn hold_in_a_higher_layout(stage: &Fixture, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
-    stage.run("job", &["true"]).done().is(0, "");
-    stage.place.hold_in_a_higher_layout(ms)
+fn hold_in_a_higher_layout(fixture: &Fixture, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
+    fixture.run("job", &["true"]).done().is(0, "");
+    fixture.place.hold_in_a_higher_layout(ms)
 }
 
 #[test]
 fn a_higher_layout_keeps_every_kind_out_until_it_is_removed_by_force() {
     for (ms, end) in [(Some(600_000), " left"), (None, "without end")] {
-        let stage = Fixture::new();
-        let stored = hold_in_a_higher_layout(&stage, ms);
+        let fixture = Fixture::new();
+        let stored = hold_in_a_higher_layout(&fixture, ms);
         let before = stored();
-        for option in ["-nx", "-nka", "-qw0.1"].into_iter().chain(stage.grants(Limit::SHARED).then_some("-ns")) {
-            stage.run("job", &[option, "touch", "ran"]).done().says(75, &["newer rlock", end]);
+        for option in ["-nx", "-nka", "-qw0.1"].into_iter().chain(fixture.grants(Limit::SHARED).then_some("-ns")) {
+            fixture.run("job", &[option, "touch", "ran"]).done().says(75, &["newer rlock", end]);
         }
-        if stage.has_permits() {
-            stage.run("job", &["-n", "--permits=9", "touch", "ran"]).done().says(75, &["newer rlock"]);
+        if fixture.has_permits() {
+            fixture.run("job", &["-n", "--permits=9", "touch", "ran"]).done().says(75, &["newer rlock"]);
         }
         for args in [&["inspect", "job"][..], &["list"]] {
-            assert!(stage.rlock(args).done().code(0).stdout.contains("newer rlock"), "{args:?}");
+            assert!(fixture.rlock(args).done().code(0).stdout.contains("newer rlock"), "{args:?}");
         }
-        stage.rlock(["force-release", "--yes", "job"]).done().says(1, &["newer rlock", "--now"]);
-        assert!(stored() == before && !stage.is_held("a") && !stage.path("ran").exists());
-        stage.rlock(["force-release", "--yes", "--now", "job"]).done().says(0, &["newer rlock", "removed"]);
-        stage.run("job", &["-n", "true"]).done().is(0, "");
+        fixture.rlock(["force-release", "--yes", "job"]).done().says(1, &["newer rlock", "--now"]);
+        assert!(stored() == before && !fixture.is_held("a") && !fixture.path("ran").exists());
+        fixture.rlock(["force-release", "--yes", "--now", "job"]).done().says(0, &["newer rlock", "removed"]);
+        fixture.run("job", &["-n", "true"]).done().is(0, "");
     }
 }
 
 #[test]
 fn a_higher_layout_is_waited_for() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let earliest = rlock::clock::wall_ms() + 1_000;
-    drop(hold_in_a_higher_layout(&stage, Some(1_000)));
-    let started = stage.run("job", &["-q", "date", "+%s%3N"]).done().code(0).stdout;
+    drop(hold_in_a_higher_layout(&fixture, Some(1_000)));
+    let started = fixture.run("job", &["-q", "date", "+%s%3N"]).done().code(0).stdout;
     assert!(started.trim().parse::<u64>().unwrap() >= earliest);
 }

@@ -9,21 +9,21 @@ use super::Fixture;
 
 #[test]
 fn a_hundred_waiters_run_in_order_and_no_two_at_once() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().ordered);
-    let holder = stage.holder_until_go(&[]);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().ordered);
+    let holder = fixture.holder_until_go(&[]);
     let waiters: Vec<_> = (1..=100)
         .map(|at| {
             // mkdir detects an overlap: it fails if another command is inside.
             let line = format!("mkdir inside || echo OVERLAP >> order; echo {at} $RLOCK_TOKEN >> order; rmdir inside");
-            stage.waiter("job", at, &["-q", "--", "sh", "-c", &line])
+            fixture.waiter("job", at, &["-q", "--", "sh", "-c", &line])
         })
         .collect();
-    stage.go();
+    fixture.go();
     for run in waiters.into_iter().chain([holder]) {
         run.done().code(0);
     }
-    let lines = stage.lines("order");
+    let lines = fixture.lines("order");
     let (places, tokens): (Vec<String>, Vec<u64>) = lines
         .iter()
         .map(|line| line.split_once(' ').unwrap_or_else(|| panic!("{lines:?}")))
@@ -35,15 +35,15 @@ fn a_hundred_waiters_run_in_order_and_no_two_at_once() {
 
 #[test]
 fn a_wait_says_who_is_in_the_way() {
-    let stage = Fixture::new();
-    let holder = stage.holder("job", &["--", "sleep", "100"]);
+    let fixture = Fixture::new();
+    let holder = fixture.holder("job", &["--", "sleep", "100"]);
     let pid = holder.pid().to_string();
-    stage.run("job", &["-w", "1500ms", "-qq", "--", "true"]).done().is(75, "");
+    fixture.run("job", &["-w", "1500ms", "-qq", "--", "true"]).done().is(75, "");
     // A single -q leaves only the final line.
-    stage.run("job", &["-w", "1500ms", "-q", "--", "true"]).done().says(75, &["`job` is held by", "not run"]);
-    stage.run("job", &["-n", "-q", "--", "true"]).done().says(75, &["`job` is held by", "not run"]);
-    stage.run("job", &["--skip", "--", "true"]).done().is(0, "");
-    let done = stage.run("job", &["-w", "1500ms", "--", "true"]).done().code(75);
+    fixture.run("job", &["-w", "1500ms", "-q", "--", "true"]).done().says(75, &["`job` is held by", "not run"]);
+    fixture.run("job", &["-n", "-q", "--", "true"]).done().says(75, &["`job` is held by", "not run"]);
+    fixture.run("job", &["--skip", "--", "true"]).done().is(0, "");
+    let done = fixture.run("job", &["-w", "1500ms", "--", "true"]).done().code(75);
     let lines: Vec<_> = done.stderr.lines().collect();
     let [waiting, busy] = lines[..] else { panic!("{done:?}") };
     for word in ["rlock: `job` is held by ", "; waiting for ", &pid, "(sleep)"] {
@@ -54,46 +54,49 @@ fn a_wait_says_who_is_in_the_way() {
 
 #[test]
 fn the_end_of_a_reported_wait_is_reported_too() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let wait = |args: &[&str]| {
-        let holder = stage.holder_until_go(&[]);
-        let waiter = stage.waiter("job", 1, &[args, &["--", "true"]].concat());
+        let holder = fixture.holder_until_go(&[]);
+        let waiter = fixture.waiter("job", 1, &[args, &["--", "true"]].concat());
         sleep(Duration::from_secs(2)); // Long enough for the wait to be reported.
-        stage.go();
+        fixture.go();
         holder.done().code(0);
         waiter.done().code(0).stderr
     };
-    let said = wait(&[]);
-    let [waiting, obtained] = &said.lines().collect::<Vec<_>>()[..] else { panic!("{said}") };
-    assert!(waiting.contains("; waiting for ") && obtained.starts_with("rlock: `job`: obtained after "), "{said}");
+    let printed = wait(&[]);
+    let [waiting, obtained] = &printed.lines().collect::<Vec<_>>()[..] else { panic!("{printed}") };
+    assert!(waiting.contains("; waiting for ") && obtained.starts_with("rlock: `job`: obtained after "), "{printed}");
     assert_eq!(wait(&["-q"]), "");
-    stage.run("job", &["--", "true"]).done().is(0, "");
+    fixture.run("job", &["--", "true"]).done().is(0, "");
 }
 
 #[test]
 fn a_wait_is_reported_once_a_minute_however_the_queue_moves() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().ordered);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().ordered);
     let began = BootInstant::now();
     let before: Vec<_> = (0..8)
         .map(|at| {
             let line = format!("echo in > {at}; until [ -e queued ]; do sleep 0.05; done; sleep 0.4");
-            let run = stage.run("job", &["-q", "-c", &line]).start();
+            let run = fixture.run("job", &["-q", "-c", &line]).start();
             if at == 0 {
-                drop(stage.held("job"));
+                drop(fixture.held("job"));
             } else {
-                stage.waiting("job", at);
+                fixture.waiting("job", at);
             }
             run
         })
         .collect();
-    stage.write("queued", "");
-    let said = stage.run("job", &["--", "true"]).done().code(0).stderr;
+    fixture.write("queued", "");
+    let printed = fixture.run("job", &["--", "true"]).done().code(0).stderr;
     let minutes = usize::try_from(BootInstant::now().since(began).as_secs() / 60).unwrap();
-    let waiting = said.lines().filter(|line| line.contains("; waiting for ")).count();
-    assert!((1..=1 + minutes).contains(&waiting), "{said}");
-    assert!(said.lines().last().unwrap().contains("obtained after ") && said.lines().count() == waiting + 1, "{said}");
-    assert!((0..8).all(|at| stage.path(&at.to_string()).exists()));
+    let waiting = printed.lines().filter(|line| line.contains("; waiting for ")).count();
+    assert!((1..=1 + minutes).contains(&waiting), "{printed}");
+    assert!(
+        printed.lines().last().unwrap().contains("obtained after ") && printed.lines().count() == waiting + 1,
+        "{printed}"
+    );
+    assert!((0..8).all(|at| fixture.path(&at.to_string()).exists()));
     for run in before {
         run.done().is(0, "");
     }
@@ -101,23 +104,26 @@ fn a_wait_is_reported_once_a_minute_however_the_queue_moves() {
 
 #[test]
 fn a_short_store_timeout_does_not_fire_while_the_store_replies() {
-    let stage = Fixture::new();
-    let _holder = stage.holder("job", &["--", "sleep", "100"]);
+    let fixture = Fixture::new();
+    let _holder = fixture.holder("job", &["--", "sleep", "100"]);
     for timeout in ["1s", "1300ms"] {
-        stage.run("job", &["--store-timeout", timeout, "-w", "2500ms", "-qq", "--", "touch", "ran"]).done().is(75, "");
+        fixture
+            .run("job", &["--store-timeout", timeout, "-w", "2500ms", "-qq", "--", "touch", "ran"])
+            .done()
+            .is(75, "");
     }
 }
 
 #[test]
 fn wait_log_sets_the_interval_between_lines() {
-    let stage = Fixture::new();
-    let _holder = stage.holder_until_go(&[]);
-    stage.write("config", "wait-log = 2");
+    let fixture = Fixture::new();
+    let _holder = fixture.holder_until_go(&[]);
+    fixture.write("config", "wait-log = 2");
     let waiters = [("--wait-log=1s", 3), ("--config=config", 2), ("--wait-log=1h", 1)]
-        .map(|(option, lines)| (stage.run("job", &[option, "-w3.8", "true"]).start(), lines));
+        .map(|(option, lines)| (fixture.run("job", &[option, "-w3.8", "true"]).start(), lines));
     for (waiter, lines) in waiters {
         let done = waiter.done().code(75);
         assert_eq!(done.stderr.lines().filter(|line| !line.contains("not run")).count(), lines, "{done:?}");
     }
-    stage.run("job", &["--wait-log=0", "true"]).done().says(64, &["--wait-log", "1s"]);
+    fixture.run("job", &["--wait-log=0", "true"]).done().says(64, &["--wait-log", "1s"]);
 }

@@ -22,15 +22,15 @@ fn option(limit: u32) -> String {
 }
 
 /// Starts a run labelled `name`, whose command writes its pid to the file `name` and stays.
-fn start(stage: &Fixture, name: &str, options: &[&str]) -> Running {
+fn start(fixture: &Fixture, name: &str, options: &[&str]) -> Running {
     let line = format!("echo $$ > {name}; exec sleep 600");
-    stage.run("job", &[options, &["-q", "--label", name, "-c", &line]].concat()).start()
+    fixture.run("job", &[options, &["-q", "--label", name, "-c", &line]].concat()).start()
 }
 
 /// Like [`start`], and waits until the command runs.
-fn enter(stage: &Fixture, name: &str, options: &[&str]) -> Running {
-    let run = start(stage, name, options);
-    stage.written(name);
+fn enter(fixture: &Fixture, name: &str, options: &[&str]) -> Running {
+    let run = start(fixture, name, options);
+    fixture.written(name);
     run
 }
 
@@ -45,10 +45,10 @@ fn logged(limit: u32, body: &str) -> String {
 }
 
 /// The most commands that ran at once according to `log`. Fails if they ever exceeded the limit of one of them.
-fn most_at_once(stage: &Fixture) -> usize {
+fn most_at_once(fixture: &Fixture) -> usize {
     let mut inside = Vec::<usize>::new();
     let mut most = 0;
-    for line in stage.lines("log") {
+    for line in fixture.lines("log") {
         let (way, limit) = line.split_once(' ').unwrap();
         let limit = limit.parse().unwrap();
         if way == "in" {
@@ -64,79 +64,80 @@ fn most_at_once(stage: &Fixture) -> usize {
 
 #[test]
 fn a_stream_of_readers_does_not_starve_a_writer() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().ordered);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().ordered);
     // A reader leaves only after another has entered, or once a writer waits: the key is never free by chance.
     let relay = "echo $$ > last; while [ \"$(cat last)\" = $$ ] && [ ! -e queued ]; do sleep 0.01; done";
     let reader = logged(0, relay);
-    let first = enter(&stage, "first", &["-s"]);
+    let first = enter(&fixture, "first", &["-s"]);
     let stream = |wait| {
         let line = format!("until [ -e written ]; do $R run -k job -s -qq -E 0 {wait} -c \"$0\" || exit; done");
-        stage.through("sh", &["-c", &line, &reader]).start()
+        fixture.through("sh", &["-c", &line, &reader]).start()
     };
     let streams = ["", "", "-n", "-n"].map(stream);
-    until("readers come and go", || stage.lines("log").len() > 20);
-    let writer = stage.run("job", &["-q", "-c", &logged(1, "sleep 0.1; touch written")]).start();
-    until("the writer waits", || !stage.look("job").queue.is_empty());
-    stage.write("queued", "");
+    until("readers come and go", || fixture.lines("log").len() > 20);
+    let writer = fixture.run("job", &["-q", "-c", &logged(1, "sleep 0.1; touch written")]).start();
+    until("the writer waits", || !fixture.look("job").queue.is_empty());
+    fixture.write("queued", "");
     // Only readers hold the key, yet no new one gets in: two queue behind the writer and two are turned away.
-    stage.waiting("job", 3);
-    until("the earlier readers have left", || stage.look("job").holders.len() == 1);
-    let before = stage.lines("log").len();
-    stage.run("job", &["-s", "-n", "--", "true"]).done().says(75, &["`job`", "not run"]);
+    fixture.waiting("job", 3);
+    until("the earlier readers have left", || fixture.look("job").holders.len() == 1);
+    let before = fixture.lines("log").len();
+    fixture.run("job", &["-s", "-n", "--", "true"]).done().says(75, &["`job`", "not run"]);
     stop(first);
     for run in streams.into_iter().chain([writer]) {
         run.done().is(0, "");
     }
-    assert_eq!(stage.lines("log")[before..before + 2], ["in 1", "out 1"]);
-    assert!(most_at_once(&stage) > 1);
+    assert_eq!(fixture.lines("log")[before..before + 2], ["in 1", "out 1"]);
+    assert!(most_at_once(&fixture) > 1);
 }
 
 #[test]
 fn two_hundred_contenders_use_all_permits_and_no_more() {
-    let stage = Fixture::new();
-    kit::needs!(stage.has_permits());
-    stage.write("closed", "");
+    let fixture = Fixture::new();
+    kit::needs!(fixture.has_permits());
+    fixture.write("closed", "");
     let line = logged(7, "while [ -e closed ]; do sleep 0.1; done; sleep 0.02");
-    let runs: Vec<_> = (0..200).map(|_| stage.run("job", &["-q", "--permits", "7", "-c", &line]).start()).collect();
-    stage.waiting("job", 200 - 7);
-    until("seven run", || stage.lines("log").len() == 7);
-    std::fs::remove_file(stage.path("closed")).unwrap();
+    let runs: Vec<_> = (0..200).map(|_| fixture.run("job", &["-q", "--permits", "7", "-c", &line]).start()).collect();
+    fixture.waiting("job", 200 - 7);
+    until("seven run", || fixture.lines("log").len() == 7);
+    std::fs::remove_file(fixture.path("closed")).unwrap();
     for run in runs {
         run.done().is(0, "");
     }
-    assert_eq!((most_at_once(&stage), stage.lines("log").len(), stage.keys()), (7, 400, vec![]));
+    assert_eq!((most_at_once(&fixture), fixture.lines("log").len(), fixture.keys()), (7, 400, vec![]));
 }
 
 #[test]
 fn racing_kinds_keep_every_limit() {
-    let stage = Fixture::new();
-    let limits = match stage.can().limits {
+    let fixture = Fixture::new();
+    let limits = match fixture.can().limits {
         Limits::ExclusiveAndPermits => vec![1, 1, 3, 3, 3, 3, 3, 3],
         _ => vec![0, 0, 0, 0, 1, 2, 2, 3, 3, 5, 5, 5],
     };
     thread::scope(|scope| {
-        for limit in limits.into_iter().filter(|limit| stage.grants(Limit::of(*limit))) {
-            let starter = stage.starter();
+        for limit in limits.into_iter().filter(|limit| fixture.grants(Limit::of(*limit))) {
+            let starter = fixture.starter();
             let line = logged(limit, "sleep 0.01");
             let run = move |_| starter.run("job", &["-q", &option(limit), "-c", &line]).done().is(0, "");
             scope.spawn(move || (0..8).for_each(run));
         }
     });
-    assert!(most_at_once(&stage) > 1);
+    assert!(most_at_once(&fixture) > 1);
 }
 
 #[test]
 fn the_smallest_limit_governs_while_its_claim_holds() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().limits == Limits::Any);
-    let _five = enter(&stage, "five", &["--permits", "5"]);
-    let two = enter(&stage, "two", &["--permits", "2"]);
-    let codes = || [0, 1, 2, 3, 9].map(|n| stage.run("job", &["-n", &option(n), "true"]).done().status.code().unwrap());
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().limits == Limits::Any);
+    let _five = enter(&fixture, "five", &["--permits", "5"]);
+    let two = enter(&fixture, "two", &["--permits", "2"]);
+    let codes =
+        || [0, 1, 2, 3, 9].map(|n| fixture.run("job", &["-n", &option(n), "true"]).done().status.code().unwrap());
     assert_eq!(codes(), [75; 5]);
-    stage.run("job", &["-n", "-s", "true"]).done().says(75, &["(2 permits)"]);
+    fixture.run("job", &["-n", "-s", "true"]).done().says(75, &["(2 permits)"]);
     stop(two);
-    let _reader = enter(&stage, "reader", &["-s"]);
+    let _reader = enter(&fixture, "reader", &["-s"]);
     assert_eq!(codes(), [0, 75, 75, 0, 0]);
 }
 
@@ -144,9 +145,9 @@ fn the_smallest_limit_governs_while_its_claim_holds() {
 /// `RLOCK_SEED` repeats a history; `RLOCK_OPS` sets its length.
 #[test]
 fn real_runs_follow_the_model() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let seed = kit::seed();
-    kit::needs!(stage.can().ordered);
+    kit::needs!(fixture.can().ordered);
     println!("RLOCK_SEED={seed}");
     let mut rng = Random::new(seed);
     let mut model = State::default();
@@ -163,53 +164,53 @@ fn real_runs_follow_the_model() {
             let name = format!("run{step:07}");
             let limit = rng.pick(&[0, 0, 0, 1, 2, 3, 3, 5]);
             let wait = rng.percent(70);
-            let run = start(&stage, &name, &[&option(limit), if wait { "-w1h" } else { "-n" }]);
+            let run = start(&fixture, &name, &[&option(limit), if wait { "-w1h" } else { "-n" }]);
             let record = format!(r#""label":"{name}""#);
-            let ask = AcquireRequest { limit: Limit::of(limit), record, ..kit::ask(step.into(), wait) };
-            if let AcquireResult::Busy { .. } = model.at(0).ask(&ask) {
+            let request = AcquireRequest { limit: Limit::of(limit), record, ..kit::ask(step.into(), wait) };
+            if let AcquireResult::Busy { .. } = model.at(0).ask(&request) {
                 run.done().code(75);
             } else {
-                runs.insert(ask.id, run);
+                runs.insert(request.id, run);
             }
         }
         let holders = labels(&model.holders);
         let queue = labels(&model.queue);
         promptly(&format!("{holders:?} hold and {queue:?} wait"), || {
-            let look = stage.look("job");
-            let mut holding = labels(&look.holders);
+            let status = fixture.look("job");
+            let mut holding = labels(&status.holders);
             holding.sort();
-            holding == holders && labels(&look.queue) == queue
+            holding == holders && labels(&status.queue) == queue
         });
-        assert!(holders.iter().all(|name| kit::is_alive(&stage.written(name))), "step {step}");
-        assert!(!queue.iter().any(|name| stage.path(name).exists()), "step {step}");
+        assert!(holders.iter().all(|name| kit::is_alive(&fixture.written(name))), "step {step}");
+        assert!(!queue.iter().any(|name| fixture.path(name).exists()), "step {step}");
     }
 }
 
 #[test]
 fn a_killed_holder_frees_its_permit_and_no_other() {
-    let stage = Fixture::new();
-    kit::needs!(stage.has_permits());
-    let [lives, dies] = ["lives", "dies"].map(|name| enter(&stage, name, &["--permits=2", "--ttl=2s"]));
-    let _next = start(&stage, "next", &["--permits=2"]);
-    stage.waiting("job", 1);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.has_permits());
+    let [lives, dies] = ["lives", "dies"].map(|name| enter(&fixture, name, &["--permits=2", "--ttl=2s"]));
+    let _next = start(&fixture, "next", &["--permits=2"]);
+    fixture.waiting("job", 1);
     dies.signal(Signal::SIGKILL);
-    stage.written("next");
-    assert!(!kit::is_alive(&stage.written("dies")));
-    stage.run("job", &["-n", "--permits=2", "true"]).done().code(75);
+    fixture.written("next");
+    assert!(!kit::is_alive(&fixture.written("dies")));
+    fixture.run("job", &["-n", "--permits=2", "true"]).done().code(75);
     stop(lives);
 }
 
 #[test]
 fn only_an_exclusive_run_gets_a_token() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for (option, limit) in [("-x", 1), ("--permits=1", 1), ("-s", 0), ("--permits=3", 3)] {
-        if !stage.takes(option) {
-            stage.run("job", &[option, "true"]).done().says(78, &["not supported"]);
+        if !fixture.takes(option) {
+            fixture.run("job", &[option, "true"]).done().says(78, &["not supported"]);
             continue;
         }
-        let run = stage.run("job", &[option, "--report", "report", "-c", "echo $RLOCK_KEY ${RLOCK_TOKEN-null}"]);
+        let run = fixture.run("job", &[option, "--report", "report", "-c", "echo $RLOCK_KEY ${RLOCK_TOKEN-null}"]);
         let done = run.env("RLOCK_TOKEN", "7").done();
-        let report = stage.reports("report").pop().unwrap();
+        let report = fixture.reports("report").pop().unwrap();
         done.is(0, &format!("job {}\n", report["token"]));
         assert_eq!((report["token"].is_u64(), &report["limit"]), (limit == 1, &json!(limit)), "{report}");
     }
@@ -217,16 +218,16 @@ fn only_an_exclusive_run_gets_a_token() {
 
 #[test]
 fn inspect_and_list_show_every_claim_and_the_limit_in_force() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().ordered);
-    let view = |command| stage.rlock([command, "--json", "job"]).done().json().remove(0);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().ordered);
+    let view = |command| fixture.rlock([command, "--json", "job"]).done().json().remove(0);
     let kind = |view: &Value| json!([view["kind"], view["limit"]]);
     assert_eq!(kind(&view("inspect")), json!([null, null]));
-    // More than the eight that a reply to an ask names.
-    let mut runs: Vec<_> = (0..10).map(|at| enter(&stage, &format!("reader{at}"), &["-s"])).collect();
+    // More than the eight that a response to an acquire names.
+    let mut runs: Vec<_> = (0..10).map(|at| enter(&fixture, &format!("reader{at}"), &["-s"])).collect();
     assert_eq!(kind(&view("inspect")), json!(["shared", 0]));
-    runs.extend([20, 12].map(|limit| enter(&stage, &format!("of{limit}"), &[&option(limit)])));
-    runs.extend([(1, 1), (2, 0), (3, 4)].map(|(at, limit)| stage.waiter("job", at, &[&option(limit), "true"])));
+    runs.extend([20, 12].map(|limit| enter(&fixture, &format!("of{limit}"), &[&option(limit)])));
+    runs.extend([(1, 1), (2, 0), (3, 4)].map(|(at, limit)| fixture.waiter("job", at, &[&option(limit), "true"])));
     for view in ["inspect", "list"].map(view) {
         let kinds = |list: &str| -> Vec<_> { view[list].as_array().unwrap().iter().map(kind).collect() };
         assert_eq!(kind(&view), json!(["permits", 12]));
@@ -234,26 +235,26 @@ fn inspect_and_list_show_every_claim_and_the_limit_in_force() {
         assert_eq!(json!(kinds("queue")), json!([["exclusive", 1], ["shared", 0], ["permits", 4]]));
         assert_eq!([0, 1, 2].map(|at| view["queue"][at]["position"].clone()), [1, 2, 3]);
     }
-    let [text, table] = ["inspect", "list"].map(|command| stage.rlock([command, "job"]).done().code(0).stdout);
+    let [text, table] = ["inspect", "list"].map(|command| fixture.rlock([command, "job"]).done().code(0).stdout);
     assert!(runs.iter().all(|run| text.contains(&format!("pid {} ", run.pid()))), "{text}");
     assert!(text.contains("12 permits") && !text.contains("token"), "{text}");
     assert!(table.contains("KIND") && table.contains("12 permits") && table.contains("11 more"), "{table}");
-    stage.run("job", &["-n", "true"]).done().says(75, &["reader0", "11 more"]);
+    fixture.run("job", &["-n", "true"]).done().says(75, &["reader0", "11 more"]);
 }
 
 #[test]
 fn force_release_stops_one_named_holder_or_all_before_the_next_starts() {
-    let stage = Fixture::new();
-    kit::needs!(stage.takes("-s"));
-    let mut readers: Vec<_> = (0..40).map(|at| enter(&stage, &format!("reader{at}"), &["-s"])).collect();
+    let fixture = Fixture::new();
+    kit::needs!(fixture.takes("-s"));
+    let mut readers: Vec<_> = (0..40).map(|at| enter(&fixture, &format!("reader{at}"), &["-s"])).collect();
     let alive = "for pid in $(cat reader*); do [ ! -e /proc/$pid/exe ] || echo $pid lives; done";
-    let writer = stage.waiter("job", 1, &["-q", "-c", alive]);
-    let claim = stage.look("job").holders[20].id.to_string();
-    let named = stage.rlock(["force-release", "--yes", "job", "--claim", &claim]).done();
+    let writer = fixture.waiter("job", 1, &["-q", "-c", alive]);
+    let claim = fixture.look("job").holders[20].id.to_string();
+    let named = fixture.rlock(["force-release", "--yes", "job", "--claim", &claim]).done();
     named.says(0, &["(sh, reader20) for ", "s; it is still held by ", "(sh, reader0) and 38 more"]);
     readers.remove(20).done().says(79, &["force-release"]);
-    assert!(stage.look("job").condemned.is_empty() && !readers.iter_mut().any(Running::is_over));
-    stage.rlock(["force-release", "-q", "--yes", "job"]).done().says(0, &["reader0", "38 more"]);
+    assert!(fixture.look("job").condemned.is_empty() && !readers.iter_mut().any(Running::is_over));
+    fixture.rlock(["force-release", "-q", "--yes", "job"]).done().says(0, &["reader0", "38 more"]);
     writer.done().is(0, "");
     for reader in readers {
         reader.done().says(79, &["force-release"]);
@@ -262,17 +263,17 @@ fn force_release_stops_one_named_holder_or_all_before_the_next_starts() {
 
 #[test]
 fn force_release_now_spares_the_waiters_that_take_the_freed_permits() {
-    let stage = Fixture::new();
-    kit::needs!(stage.has_permits());
-    let old = ["a", "b", "c"].map(|name| enter(&stage, name, &["--permits=3"]));
-    let new = ["d", "e", "f"].map(|name| (name, start(&stage, name, &["--permits=3"])));
-    stage.waiting("job", 3);
-    stage.rlock(["force-release", "--yes", "--now", "job"]).done().says(0, &["2 more"]);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.has_permits());
+    let old = ["a", "b", "c"].map(|name| enter(&fixture, name, &["--permits=3"]));
+    let new = ["d", "e", "f"].map(|name| (name, start(&fixture, name, &["--permits=3"])));
+    fixture.waiting("job", 3);
+    fixture.rlock(["force-release", "--yes", "--now", "job"]).done().says(0, &["2 more"]);
     for run in old {
         run.done().code(79);
     }
     for (name, run) in new {
-        stage.written(name);
+        fixture.written(name);
         stop(run);
     }
 }

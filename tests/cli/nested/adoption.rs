@@ -10,113 +10,116 @@ use super::Fixture;
 use crate::RLOCK;
 use crate::support::job::Job;
 
-/// A wrapper under which no gate is visible, as on another host.
+/// A wrapper under which no claim file is visible, as on another host.
 pub(crate) const ELSEWHERE: [&str; 6] =
     ["unshare", "--mount", "sh", "-c", "mount -t tmpfs none /dev/shm && exec \"$@\"", "sh"];
 
 /// A run of `job` whose shell line can start rlock as `$R`.
-fn around(stage: &Fixture, options: &[&str], line: &str) -> Cmd {
-    stage.run("job", &[options, &["-c", line]].concat()).env("R", RLOCK)
+fn around(fixture: &Fixture, options: &[&str], line: &str) -> Cmd {
+    fixture.run("job", &[options, &["-c", line]].concat()).env("R", RLOCK)
 }
 
 /// Queues `sh stranger` for `job`.
-fn queue_stranger(stage: &Fixture) -> Running {
-    stage.waiter("job", 1, &["-q", "--", "sh", "stranger"])
+fn queue_stranger(fixture: &Fixture) -> Running {
+    fixture.waiter("job", 1, &["-q", "--", "sh", "stranger"])
 }
 
 /// Asserts that the present claim still holds `job` after its present lease has ended.
 #[track_caller]
-pub(crate) fn outlasts_its_lease(stage: &Fixture) {
-    let before = stage.held("job");
+pub(crate) fn outlasts_its_lease(fixture: &Fixture) {
+    let before = fixture.held("job");
     until("the lease is over", || {
-        let look = stage.look("job");
-        assert!(look.holders.iter().any(|held| held.id == before.id), "{look:?}");
-        look.now_ms > before.until_ms
+        let status = fixture.look("job");
+        assert!(status.holders.iter().any(|held| held.id == before.id), "{status:?}");
+        status.now_ms > before.until_ms
     });
 }
 
 #[test]
 fn three_deep_and_across_another_key_there_is_one_claim_and_one_token() {
-    let stage = Fixture::new();
-    stage.write("show", "echo $RLOCK_KEY $RLOCK_TOKEN $RLOCK_CLAIM; \"$@\"");
+    let fixture = Fixture::new();
+    fixture.write("show", "echo $RLOCK_KEY $RLOCK_TOKEN $RLOCK_CLAIM; \"$@\"");
     let level = |key| format!("$R run -n -k {key} --report report -- sh show ");
     let line = format!("sh show {} sh -c 'exit 7'", ["job", "job", "other", "job", "other"].map(level).concat());
-    let done = around(&stage, &["--report", "report"], &line).done().code(7);
+    let done = around(&fixture, &["--report", "report"], &line).done().code(7);
     assert_eq!(done.stderr, "");
     let lines: Vec<Vec<_>> = done.stdout.lines().map(|line| line.split(' ').collect()).collect();
     let [first, second, third, other, across, again] = &lines[..] else { panic!("{done:?}") };
     assert!(first == second && first == third && other == again, "{lines:?}");
     assert!(other[2].starts_with(&format!("{},", first[2])) && other[2].ends_with("@other"), "{lines:?}");
     assert_eq!(across, &["job", first[1], other[2]]);
-    let reports = stage.reports("report");
+    let reports = fixture.reports("report");
     let adopted: Vec<_> = reports.iter().rev().map(|report| report["claims"][0]["adopted"] == true).collect();
     assert_eq!(adopted, [false, true, true, false, true, true]);
-    assert_eq!(stage.keys(), [""; 0]);
+    assert_eq!(fixture.keys(), [""; 0]);
 }
 
 #[test]
-fn an_adopter_neither_drops_the_claim_nor_changes_its_ttl_or_owner() {
-    let stage = Fixture::new();
-    let outer = Job::new(&stage, "outer");
+fn an_adopter_neither_releases_the_claim_nor_changes_its_ttl_or_owner() {
+    let fixture = Fixture::new();
+    let outer = Job::new(&fixture, "outer");
     let _owner = outer.run("job", &["--ttl", "1m"]).start();
     let claim = outer.inside().claim;
-    let before = stage.held("job");
+    let before = fixture.held("job");
     for options in [["--ttl", "2s"], ["--ttl", "1h"], ["--hold-at-least", "1s"], ["--label", "mine"], ["-k", "more"]] {
-        let done = around(&stage, &options, "exit 3").env("RLOCK_CLAIM", &claim).done();
+        let done = around(&fixture, &options, "exit 3").env("RLOCK_CLAIM", &claim).done();
         if options.concat().contains("--hold-at-least") {
-            if stage.can().detached { done.says(3, &["not kept"]) } else { done.says(78, &["--hold-at-least"]) }
+            if fixture.can().detached { done.says(3, &["not kept"]) } else { done.says(78, &["--hold-at-least"]) }
         } else {
             done.is(3, "");
         }
-        let after = stage.held("job");
+        let after = fixture.held("job");
         assert_eq!((after.id, after.ttl_ms, &after.record), (before.id, 60_000, &before.record), "{options:?}");
-        assert!(after.until_ms >= before.until_ms && outer.is_running() && stage.keys() == ["job"], "{options:?}");
+        assert!(after.until_ms >= before.until_ms && outer.is_running() && fixture.keys() == ["job"], "{options:?}");
     }
-    around(&stage, &["--max-runtime", "50ms"], "sleep 100").env("RLOCK_CLAIM", &claim).done().code(124);
-    around(&stage, &[], "kill -KILL $$").env("RLOCK_CLAIM", &claim).done().died(Signal::SIGKILL);
-    assert!(outer.is_running() && stage.held("job").id == before.id);
+    around(&fixture, &["--max-runtime", "50ms"], "sleep 100").env("RLOCK_CLAIM", &claim).done().code(124);
+    around(&fixture, &[], "kill -KILL $$").env("RLOCK_CLAIM", &claim).done().died(Signal::SIGKILL);
+    assert!(outer.is_running() && fixture.held("job").id == before.id);
 }
 
 #[test]
 fn the_same_or_less_is_adopted_and_an_upgrade_is_refused() {
-    let stage = Fixture::new();
-    let strongest_first = ["-x", "--permits=2", "--permits=3", "-s"].into_iter().filter(|kind| stage.takes(kind));
+    let fixture = Fixture::new();
+    let strongest_first = ["-x", "--permits=2", "--permits=3", "-s"].into_iter().filter(|kind| fixture.takes(kind));
     for (held, outer) in strongest_first.clone().enumerate() {
         for (wanted, inner) in strongest_first.clone().enumerate() {
             let line = format!("$R run -k job {inner} -c \"test $RLOCK_CLAIM = \\$RLOCK_CLAIM\"");
-            let done = around(&stage, &[outer], &line).done();
+            let done = around(&fixture, &[outer], &line).done();
             if wanted < held {
                 done.says(64, &["`job`", "not run"]);
             } else {
                 done.is(0, "");
             }
-            assert!(!stage.is_held("job"));
+            assert!(!fixture.is_held("job"));
         }
     }
-    kit::needs!(stage.takes("-s"));
+    kit::needs!(fixture.takes("-s"));
     // The claim counts, not what the adopter in between asked for.
-    around(&stage, &[], "$R run -k job -s -- $R run -k job -c \"test $RLOCK_TOKEN = \\$RLOCK_TOKEN\"").done().is(0, "");
-    around(&stage, &["-s"], "$R run -k job -s -c 'echo ${RLOCK_TOKEN-unset}'").done().is(0, "unset\n");
+    around(&fixture, &[], "$R run -k job -s -- $R run -k job -c \"test $RLOCK_TOKEN = \\$RLOCK_TOKEN\"")
+        .done()
+        .is(0, "");
+    around(&fixture, &["-s"], "$R run -k job -s -c 'echo ${RLOCK_TOKEN-unset}'").done().is(0, "unset\n");
 }
 
 #[test]
 fn the_owner_lingers_for_its_last_adopter_and_then_gives_its_commands_code() {
     let case = |kind| {
-        let stage = Fixture::new();
-        kit::needs!(stage.takes(kind));
-        let [outer, inner, outside, stranger] = ["outer", "inner", "outside", "stranger"].map(|n| Job::new(&stage, n));
+        let fixture = Fixture::new();
+        kit::needs!(fixture.takes(kind));
+        let [outer, inner, outside, stranger] =
+            ["outer", "inner", "outside", "stranger"].map(|n| Job::new(&fixture, n));
         let line = format!("$R run -k job {kind} -- sh inner & exec sh outer");
-        let mut owner = around(&stage, &[kind, "--ttl", "3s"], &line).start();
+        let mut owner = around(&fixture, &[kind, "--ttl", "3s"], &line).start();
         let claim = inner.inside().claim;
-        let next = queue_stranger(&stage);
+        let next = queue_stranger(&fixture);
         outer.exit(5);
         dies(&outer.inside().pid);
         // While the owner lingers, more may join, ahead of the queue.
         let adopter = outside.run("job", &[kind, "-n"]).env("RLOCK_CLAIM", &claim).start();
         assert_eq!(outside.inside().claim, claim);
-        assert!(inner.is_running() && stage.look("job").holders.len() == 1);
+        assert!(inner.is_running() && fixture.look("job").holders.len() == 1);
         inner.exit(0);
-        outlasts_its_lease(&stage);
+        outlasts_its_lease(&fixture);
         assert!(!owner.is_over() && outside.is_running() && !stranger.has_started());
         outside.exit(6);
         stranger.exit(0);
@@ -129,19 +132,19 @@ fn the_owner_lingers_for_its_last_adopter_and_then_gives_its_commands_code() {
 
 #[test]
 fn the_targets_of_a_parallel_make_run_side_by_side_before_any_stranger() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
-    let targets = names.map(|name| Job::new(&stage, name));
-    let [outer, stranger] = ["outer", "stranger"].map(|name| Job::new(&stage, name));
+    let targets = names.map(|name| Job::new(&fixture, name));
+    let [outer, stranger] = ["outer", "stranger"].map(|name| Job::new(&fixture, name));
     let all = names.join(" ");
-    stage.write("Makefile", format!(".PHONY: {all}\nall: {all}\n{all}:\n\t@$R run -k job -- sh $@\n"));
-    let owner = around(&stage, &[], "sh outer && make -j8").env("MAKEFLAGS", "").start();
+    fixture.write("Makefile", format!(".PHONY: {all}\nall: {all}\n{all}:\n\t@$R run -k job -- sh $@\n"));
+    let owner = around(&fixture, &[], "sh outer && make -j8").env("MAKEFLAGS", "").start();
     let claim = outer.inside().claim;
-    let next = queue_stranger(&stage);
+    let next = queue_stranger(&fixture);
     outer.exit(0);
     assert!(targets.iter().all(|target| target.inside().claim == claim));
     assert!(targets.iter().all(Job::is_running) && !stranger.has_started());
-    stage.waiting("job", 1);
+    fixture.waiting("job", 1);
     for job in targets.iter().chain([&stranger]) {
         job.exit(0);
     }
@@ -152,18 +155,18 @@ fn the_targets_of_a_parallel_make_run_side_by_side_before_any_stranger() {
 #[test]
 fn adopters_in_the_tree_of_a_stopped_or_killed_owner_die_before_the_key_passes() {
     let case = |(signal, lingers)| {
-        let stage = Fixture::new();
-        let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
+        let fixture = Fixture::new();
+        let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
         let line = "$R run -k job -- $R run -k job -c 'trap \"\" TERM; sh inner' & exec sh outer";
-        let owner = around(&stage, &["--ttl", "3s"], line).start();
+        let owner = around(&fixture, &["--ttl", "3s"], line).start();
         let _ = inner.inside();
         let first = outer.inside();
-        let _next = queue_stranger(&stage);
+        let _next = queue_stranger(&fixture);
         if lingers {
             outer.exit(0);
             dies(&first.pid);
-            let before = stage.held("job").until_ms;
-            until("it is renewed", || stage.held("job").until_ms > before);
+            let before = fixture.held("job").until_ms;
+            until("it is renewed", || fixture.held("job").until_ms > before);
         }
         owner.signal(signal);
         promptly(&format!("the key passes after {signal}, lingering: {lingers}"), || stranger.has_started());
@@ -177,12 +180,12 @@ fn adopters_in_the_tree_of_a_stopped_or_killed_owner_die_before_the_key_passes()
 #[test]
 fn an_adopter_outside_the_tree_keeps_the_key_whatever_happens_to_the_owner() {
     let case = |(signal, to_keeper)| {
-        let stage = Fixture::new();
-        let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
+        let fixture = Fixture::new();
+        let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
         let mut owner = outer.run("job", &["--ttl", "3s"]).start();
         let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", outer.inside().claim).start();
         inner.inside();
-        let next = queue_stranger(&stage);
+        let next = queue_stranger(&fixture);
         send(&if to_keeper { owner.keeper() } else { owner.pid().to_string() }, signal);
         dies(&outer.inside().pid);
         if signal == Signal::SIGSTOP {
@@ -190,7 +193,7 @@ fn an_adopter_outside_the_tree_keeps_the_key_whatever_happens_to_the_owner() {
         }
         // An owner that has lost only its keeper lingers.
         until("the owner is gone", || to_keeper || owner.is_over());
-        outlasts_its_lease(&stage);
+        outlasts_its_lease(&fixture);
         assert!(inner.is_running() && !stranger.has_started(), "{signal}");
         inner.exit(4);
         stranger.exit(0);
@@ -203,16 +206,16 @@ fn an_adopter_outside_the_tree_keeps_the_key_whatever_happens_to_the_owner() {
 
 #[test]
 fn the_keeper_of_a_killed_adopter_holds_the_owner_back_until_the_tree_is_dead() {
-    let stage = Fixture::new();
-    let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
+    let fixture = Fixture::new();
+    let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
     let owner = outer.run("job", &["--ttl", "3s"]).start();
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", outer.inside().claim).start();
     inner.inside();
-    let _next = queue_stranger(&stage);
+    let _next = queue_stranger(&fixture);
     let suspended = super::super::signals::kill_and_stop::suspend([&adopter.keeper()]);
     adopter.signal(Signal::SIGKILL);
     outer.exit(0);
-    outlasts_its_lease(&stage);
+    outlasts_its_lease(&fixture);
     assert!(inner.is_running() && !stranger.has_started());
     drop(suspended);
     stranger.inside();
@@ -221,13 +224,13 @@ fn the_keeper_of_a_killed_adopter_holds_the_owner_back_until_the_tree_is_dead() 
 
 #[test]
 fn a_frozen_adopter_loses_its_command_by_the_claims_ttl_and_not_by_its_own() {
-    let stage = Fixture::new();
-    let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
+    let fixture = Fixture::new();
+    let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
     let owner = outer.run("job", &["--ttl", "3s"]).start();
     let options = ["--ttl", "1h", "--kill-after", "10m"];
-    let adopter = around(&stage, &options, "trap '' TERM; sh inner").env("RLOCK_CLAIM", outer.inside().claim).start();
+    let adopter = around(&fixture, &options, "trap '' TERM; sh inner").env("RLOCK_CLAIM", outer.inside().claim).start();
     inner.inside();
-    let _next = queue_stranger(&stage);
+    let _next = queue_stranger(&fixture);
     adopter.signal(Signal::SIGSTOP);
     owner.signal(Signal::SIGKILL);
     stranger.inside();
@@ -237,15 +240,15 @@ fn a_frozen_adopter_loses_its_command_by_the_claims_ttl_and_not_by_its_own() {
 
 #[test]
 fn force_release_stops_the_owner_and_every_adopter_long_before_a_renewal_is_due() {
-    let stage = Fixture::new();
-    let jobs = ["outer", "a", "b", "c"].map(|name| Job::new(&stage, name));
+    let fixture = Fixture::new();
+    let jobs = ["outer", "a", "b", "c"].map(|name| Job::new(&fixture, name));
     let mut runs = vec![jobs[0].run("job", &["--ttl", "1h"]).start()];
     let claim = jobs[0].inside().claim;
     runs.extend(jobs[1..].iter().map(|job| job.run("job", &[]).env("RLOCK_CLAIM", &claim).start()));
     assert!(jobs.iter().all(|job| job.inside().claim == claim));
-    let _force = stage.rlock(["force-release", "--yes", "job"]).start();
+    let _force = fixture.rlock(["force-release", "--yes", "job"]).start();
     promptly("all are stopped", || {
-        let is_held = stage.is_held("job");
+        let is_held = fixture.is_held("job");
         let runs = jobs.iter().any(Job::is_running);
         assert!(is_held || !runs);
         !runs
@@ -257,55 +260,55 @@ fn force_release_stops_the_owner_and_every_adopter_long_before_a_renewal_is_due(
 
 #[test]
 fn a_stale_or_made_up_claim_gains_nothing() {
-    let stage = Fixture::new();
-    let [removed, other, holder] = ["removed1", "other2", "holder3"].map(|name| Job::new(&stage, name));
-    let released = around(&stage, &[], "printf $RLOCK_CLAIM").done().stdout;
-    // This owner cannot notice its removal, so its gate stays open.
+    let fixture = Fixture::new();
+    let [removed, other, holder] = ["removed1", "other2", "holder3"].map(|name| Job::new(&fixture, name));
+    let released = around(&fixture, &[], "printf $RLOCK_CLAIM").done().stdout;
+    // This owner cannot notice its removal, so its claim file stays open.
     let frozen = removed.run("job", &["--ttl", "1h"]).start();
     let open = removed.inside().claim;
     frozen.signal(Signal::SIGSTOP);
-    stage.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
+    fixture.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
     let _other = other.run("other", &[]).start();
     let relabelled = other.inside().claim.replace("@other", "@job");
-    let words = [released, open, relabelled, format!("{:032}@job", 7), "@job,,../x@job,%".to_owned()];
-    for word in &words {
-        let done = around(&stage, &["-n"], "printf $RLOCK_CLAIM").env("RLOCK_CLAIM", word).done().code(0);
-        assert!(!done.stdout.ends_with(word) && !stage.is_held("job"), "{word}: {done:?}");
+    let references = [released, open, relabelled, format!("{:032}@job", 7), "@job,,../x@job,%".to_owned()];
+    for reference in &references {
+        let done = around(&fixture, &["-n"], "printf $RLOCK_CLAIM").env("RLOCK_CLAIM", reference).done().code(0);
+        assert!(!done.stdout.ends_with(reference) && !fixture.is_held("job"), "{reference}: {done:?}");
         // Nor does it hide the new claim from the next level.
-        around(&stage, &["-n"], "$R run -n -k job true").env("RLOCK_CLAIM", word).done().is(0, "");
+        around(&fixture, &["-n"], "$R run -n -k job true").env("RLOCK_CLAIM", reference).done().is(0, "");
     }
     let _holder = holder.run("job", &[]).start();
     holder.inside();
-    for word in &words {
-        around(&stage, &["-n"], "echo wrong").env("RLOCK_CLAIM", word).done().notes(75, "is held by");
+    for reference in &references {
+        around(&fixture, &["-n"], "echo wrong").env("RLOCK_CLAIM", reference).done().notes(75, "is held by");
     }
 }
 
 #[test]
 fn a_waiting_or_finished_claim_is_not_adopted() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let finished = around(&stage, &["--hold-at-least", "1h"], "printf $RLOCK_CLAIM").done().code(0).stdout;
-    let _waiter = stage.waiter("job", 1, &["true"]);
-    for word in stage.look("job").queue.iter().map(|waiter| format!("{}@job", waiter.id)).chain([finished]) {
-        around(&stage, &["-n"], "echo wrong").env("RLOCK_CLAIM", word).done().notes(75, "`job`");
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let finished = around(&fixture, &["--hold-at-least", "1h"], "printf $RLOCK_CLAIM").done().code(0).stdout;
+    let _waiter = fixture.waiter("job", 1, &["true"]);
+    for reference in fixture.look("job").queue.iter().map(|waiter| format!("{}@job", waiter.id)).chain([finished]) {
+        around(&fixture, &["-n"], "echo wrong").env("RLOCK_CLAIM", reference).done().notes(75, "`job`");
     }
-    stage.waiting("job", 1);
+    fixture.waiting("job", 1);
 }
 
 #[test]
 fn a_claim_in_another_store_is_not_adopted_and_not_forgotten() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let other = Fixture::new();
     let line = format!("$R --url '{}' run -n -k job -- $R run -n -k job -- echo ran", other.url());
-    around(&stage, &[], &line).done().is(0, "ran\n");
+    around(&fixture, &[], &line).done().is(0, "ran\n");
     let _holder = other.holder("job", &["sleep", "100"]);
-    around(&stage, &[], &line).done().notes(75, "is held by");
+    around(&fixture, &[], &line).done().notes(75, "is held by");
 }
 
 #[test]
 fn waiting_for_an_ancestor_is_refused_at_once() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let bare = "env -i RLOCK_URL=\"$RLOCK_URL\" RLOCK_CONFIG=/dev/null RLOCK_RECOVERY_GRACE=0 $R";
     for (outer, inner) in [
         ("-x", "run -k job /bin/echo"),
@@ -317,71 +320,71 @@ fn waiting_for_an_ancestor_is_refused_at_once() {
         ("-x", "acquire -k job"),
     ] {
         let is_refused =
-            inner.contains(" -s ") && !stage.takes("-s") || inner.starts_with("acquire") && !stage.can().detached;
-        if !stage.takes(outer) || is_refused {
+            inner.contains(" -s ") && !fixture.takes("-s") || inner.starts_with("acquire") && !fixture.can().detached;
+        if !fixture.takes(outer) || is_refused {
             continue;
         }
         let began = BootInstant::now();
-        around(&stage, &[outer], &format!("{bare} {inner}")).done().notes(64, "RLOCK_CLAIM");
-        assert!(BootInstant::now().since(began) < Duration::from_secs(5) && stage.keys().is_empty(), "{inner}");
+        around(&fixture, &[outer], &format!("{bare} {inner}")).done().notes(64, "RLOCK_CLAIM");
+        assert!(BootInstant::now().since(began) < Duration::from_secs(5) && fixture.keys().is_empty(), "{inner}");
     }
-    kit::needs!(stage.takes("-s"));
+    kit::needs!(fixture.takes("-s"));
     // A reader does not wait for a reader.
-    around(&stage, &["-s"], &format!("{bare} run -s -k job /bin/echo ran")).done().is(0, "ran\n");
+    around(&fixture, &["-s"], &format!("{bare} run -s -k job /bin/echo ran")).done().is(0, "ran\n");
 }
 
 #[test]
 fn waiting_for_an_ancestor_that_is_an_adopter_is_refused_too() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let adopter = around(&stage, &[], "env -u RLOCK_CLAIM $R run -qw 5 -k job echo");
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let adopter = around(&fixture, &[], "env -u RLOCK_CLAIM $R run -qw 5 -k job echo");
     adopter
-        .env("RLOCK_CLAIM", super::super::subcommands::acquire_release::acquire(&stage, &[]))
+        .env("RLOCK_CLAIM", super::super::subcommands::acquire_release::acquire(&fixture, &[]))
         .done()
         .notes(64, "RLOCK_CLAIM");
 }
 
 #[test]
 fn a_claim_carried_to_another_host_is_refused() {
-    let stage = Fixture::new();
-    let outer = Job::new(&stage, "outer");
+    let fixture = Fixture::new();
+    let outer = Job::new(&fixture, "outer");
     let _owner = outer.run("job", &[]).start();
-    let carried = around(&stage, &[], "echo wrong").env("RLOCK_CLAIM", outer.inside().claim);
+    let carried = around(&fixture, &[], "echo wrong").env("RLOCK_CLAIM", outer.inside().claim);
     carried.under(&ELSEWHERE).done().notes(64, "`job`");
-    assert!(outer.is_running() && stage.look("job").queue.is_empty());
+    assert!(outer.is_running() && fixture.look("job").queue.is_empty());
 }
 
 #[test]
 fn with_no_reenter_the_ancestor_is_a_holder_like_any_other() {
-    let stage = Fixture::new();
-    around(&stage, &[], "$R run --no-reenter -n -k job echo").done().notes(75, "is held by");
-    around(&stage, &[], "env -u RLOCK_CLAIM $R run --no-reenter -qw 0.1 -k job echo").done().notes(75, "is held by");
-    let [outer, stranger] = ["outer", "stranger"].map(|name| Job::new(&stage, name));
-    let owner = around(&stage, &[], "$R run -q --no-reenter -k job sh stranger & exec sh outer").start();
-    stage.waiting("job", 1);
+    let fixture = Fixture::new();
+    around(&fixture, &[], "$R run --no-reenter -n -k job echo").done().notes(75, "is held by");
+    around(&fixture, &[], "env -u RLOCK_CLAIM $R run --no-reenter -qw 0.1 -k job echo").done().notes(75, "is held by");
+    let [outer, stranger] = ["outer", "stranger"].map(|name| Job::new(&fixture, name));
+    let owner = around(&fixture, &[], "$R run -q --no-reenter -k job sh stranger & exec sh outer").start();
+    fixture.waiting("job", 1);
     outer.exit(0);
     owner.done().code(0);
     assert!(stranger.inside().token.parse::<u64>().unwrap() > outer.inside().token.parse().unwrap());
     stranger.exit(0);
-    stage.freed("job");
+    fixture.freed("job");
 }
 
 #[test]
-fn the_command_does_not_inherit_the_gate_and_none_is_left_behind() {
-    let stage = Fixture::new();
+fn the_command_does_not_inherit_the_claim_file_and_none_is_left_behind() {
+    let fixture = Fixture::new();
     let line = "$R run -k job -c 'ls -l /proc/$$/fd | grep /dev/shm; ls /dev/shm/rlock-*-${RLOCK_CLAIM%@*}'";
-    let gate = around(&stage, &[], line).done().code(0).stdout;
-    assert!(gate.lines().count() == 1 && !std::fs::exists(gate.trim_end()).unwrap(), "{gate}");
+    let claim_file = around(&fixture, &[], line).done().code(0).stdout;
+    assert!(claim_file.lines().count() == 1 && !std::fs::exists(claim_file.trim_end()).unwrap(), "{claim_file}");
 }
 
 #[test]
 fn a_frozen_adopter_holds_its_owner_back_only_until_its_command_is_dead() {
-    let stage = Fixture::new();
-    let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
+    let fixture = Fixture::new();
+    let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
     let owner = outer.run("job", &["--ttl", "3s"]).start();
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", outer.inside().claim).start();
     inner.inside();
-    let _next = queue_stranger(&stage);
+    let _next = queue_stranger(&fixture);
     adopter.signal(Signal::SIGSTOP);
     outer.exit(4);
     promptly("the key passes", || stranger.has_started());
@@ -392,9 +395,9 @@ fn a_frozen_adopter_holds_its_owner_back_only_until_its_command_is_dead() {
 
 #[test]
 fn nothing_inside_a_run_can_prolong_its_lease() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    around(&stage, &[], "$R renew --ttl 24h $RLOCK_CLAIM").done().says(64, &["belongs to an `rlock run`"]);
-    around(&stage, &[], "$R run -k job --hold-at-least 1h true").done().says(0, &["not kept", "outer run"]);
-    assert!(!stage.is_held("job"));
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    around(&fixture, &[], "$R renew --ttl 24h $RLOCK_CLAIM").done().says(64, &["belongs to an `rlock run`"]);
+    around(&fixture, &[], "$R run -k job --hold-at-least 1h true").done().says(0, &["not kept", "outer run"]);
+    assert!(!fixture.is_held("job"));
 }

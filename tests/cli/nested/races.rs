@@ -25,7 +25,7 @@ enum Paused {
 
 /// The end of an owner against the start of an adopter, with a stranger waiting, on a key of their own.
 struct Race<'a, P> {
-    stage: &'a Fixture<P>,
+    fixture: &'a Fixture<P>,
     step: usize,
     key: String,
     outer: Job<'a, P>,
@@ -36,16 +36,16 @@ struct Race<'a, P> {
 }
 
 impl<'a, P: Place> Race<'a, P> {
-    fn new(stage: &'a Fixture<P>, step: usize) -> Self {
-        let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|n| Job::new(stage, &format!("{n}{step}")));
-        Self { stage, step, key: format!("job{step}"), outer, inner, stranger, survivors: Vec::new() }
+    fn new(fixture: &'a Fixture<P>, step: usize) -> Self {
+        let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|n| Job::new(fixture, &format!("{n}{step}")));
+        Self { fixture, step, key: format!("job{step}"), outer, inner, stranger, survivors: Vec::new() }
     }
 
     /// The claim, and the process that ends it: a run when its command exits, a release when its stdin closes.
     fn owner(&self, paused: Paused) -> (String, Running, Option<std::io::PipeWriter>) {
         if paused == Paused::Release {
-            let claim = self.stage.rlock(["acquire", TTL, "-k", &self.key]).done().code(0).stdout.trim().to_owned();
-            let (release, cue) = on_cue(self.stage.rlock(["release", &claim]));
+            let claim = self.fixture.rlock(["acquire", TTL, "-k", &self.key]).done().code(0).stdout.trim().to_owned();
+            let (release, cue) = on_cue(self.fixture.rlock(["release", &claim]));
             return (claim, release, Some(cue));
         }
         let run = self.outer.run(&self.key, &[TTL]).start();
@@ -56,7 +56,7 @@ impl<'a, P: Place> Race<'a, P> {
     fn play(&mut self, paused: Paused, kills: bool) -> bool {
         let (claim, owner, owners_cue) = self.owner(paused);
         self.survivors.push(self.stranger.run(&self.key, &[]).start());
-        self.stage.waiting(&self.key, 1);
+        self.fixture.waiting(&self.key, 1);
         let (adopter, cue) = on_cue(self.inner.run(&self.key, &[]).env("RLOCK_CLAIM", &claim));
         let end = || {
             self.outer.exit(0);
@@ -94,14 +94,14 @@ impl<'a, P: Place> Race<'a, P> {
         let mut perl = Command::new("perl");
         perl.args(["-e", include_str!("pause.pl")]);
         perl.args([libc::SYS_ptrace.to_string(), run.pid().to_string(), self.step.to_string()]);
-        perl.arg(counted_calls()).stdout(File::create(self.stage.path("tracer")).unwrap());
+        perl.arg(counted_calls()).stdout(File::create(self.fixture.path("tracer")).unwrap());
         let tracer = Killed(perl.spawn().unwrap());
-        self.stage.written("tracer");
+        self.fixture.written("tracer");
         tracer
     }
 
     fn is_paused(&self) -> bool {
-        self.stage.lines("tracer") == ["ready", "paused"]
+        self.fixture.lines("tracer") == ["ready", "paused"]
     }
 }
 
@@ -125,10 +125,10 @@ fn on_cue(command: Cmd) -> (Running, std::io::PipeWriter) {
 fn at_every_step(paused: Paused, kills: bool) {
     // The traced run is root's, and a claim is adopted only by its own user.
     kit::group::only_root();
-    let stage = super::Fixture::new();
+    let fixture = super::Fixture::new();
     let mut races = Vec::new();
     for step in 1.. {
-        races.push(Race::new(&stage, step));
+        races.push(Race::new(&fixture, step));
         if !races.last_mut().unwrap().play(paused, kills) {
             break;
         }
@@ -141,7 +141,7 @@ fn at_every_step(paused: Paused, kills: bool) {
             assert!(done.status.success(), "{paused:?} at step {}, killed: {kills}: {done:?}", race.step);
         }
         adopted += usize::from(race.inner.has_started() && race.inner.inside().token < race.stranger.inside().token);
-        stage.freed(&race.key);
+        fixture.freed(&race.key);
     }
     println!("{paused:?}, killed: {kills}: {steps} steps, adopted in {adopted}");
     assert!(steps > 3, "the tracer saw too little");

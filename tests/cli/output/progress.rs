@@ -6,13 +6,13 @@ use super::Fixture;
 use crate::support::tmux::{Terminal, raw};
 
 /// Holds `key` until `go` exists.
-fn holder(stage: &Fixture, key: &str) -> Running {
-    stage.holder(key, &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"])
+fn holder(fixture: &Fixture, key: &str) -> Running {
+    fixture.holder(key, &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"])
 }
 
 /// Lets the holder and the waiter finish, and asserts that none of `words` remains, even in the scrollback.
 fn ends_without(words: &[&str], terminal: &Terminal<impl Place>, holder: Running) {
-    terminal.stage.go();
+    terminal.fixture.go();
     terminal.shows("rc=0");
     let all = terminal.scrollback();
     for word in words {
@@ -26,16 +26,16 @@ const WORDS: &[&str] = &["waited", "held by", "position", "lease", "left,"];
 
 #[test]
 fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
-    let stage = Fixture::new();
-    let terminal = Terminal::open(&stage);
-    let holder = holder(&stage, "job");
+    let fixture = Fixture::new();
+    let terminal = Terminal::open(&fixture);
+    let holder = holder(&fixture, "job");
     let pid = holder.pid().to_string();
     terminal.line("$R run -k job -- echo it runs; echo rc=$?");
     let line = terminal.shows("rlock: held by ");
     for word in ["`job`", "lease ", " left, ", "waited ", &pid, "(sh)"] {
         assert!(line.contains(word), "{word:?} in {line}");
     }
-    assert_eq!(line.contains(", position 1"), stage.can().ordered, "{line}");
+    assert_eq!(line.contains(", position 1"), fixture.can().ordered, "{line}");
     // The line is updated in place.
     until("the line changes", || terminal.shows("rlock: held by ") != line);
     assert_eq!(terminal.screen().matches("rlock:").count(), 1, "{}", terminal.screen());
@@ -45,14 +45,14 @@ fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
 
 #[test]
 fn a_wait_stays_one_line_across_resizes() {
-    let stage = Fixture::new();
-    let terminal = Terminal::open(&stage);
+    let fixture = Fixture::new();
+    let terminal = Terminal::open(&fixture);
     // Wide characters, and one that is shown escaped.
     let key = "鍵\u{202e}備份".repeat(8);
-    let holder = holder(&stage, &key);
+    let holder = holder(&fixture, &key);
     // The rows above must stay intact. (tmux scrolls the top rows out of reach when a lower line wraps.)
     let line = format!("clear; seq -f 'row %g' 20; $R run -k '{key}' -- echo it runs; echo rc=$?");
-    stage.write("wait", line);
+    fixture.write("wait", line);
     terminal.line("PS1=; . ./wait");
     let line = terminal.shows("rlock: held by ");
     assert!(line.contains(r"`鍵\u{202e}備份鍵"), "{line}");
@@ -80,9 +80,9 @@ fn a_wait_stays_one_line_across_resizes() {
 
 #[test]
 fn a_background_wait_prints_plain_lines_and_leaves_the_prompt_alone() {
-    let stage = Fixture::new();
-    let terminal = Terminal::open(&stage);
-    let holder = holder(&stage, "job");
+    let fixture = Fixture::new();
+    let terminal = Terminal::open(&fixture);
+    let holder = holder(&fixture, "job");
     terminal.line("$R run -k job -- echo it runs &");
     terminal.shows("; waiting for 1");
     assert!(!terminal.screen().contains("waited"), "{}", terminal.screen());
@@ -94,14 +94,14 @@ fn a_background_wait_prints_plain_lines_and_leaves_the_prompt_alone() {
 
 #[test]
 fn output_follows_term_and_no_color() {
-    let stage = Fixture::new();
-    let _holder = holder(&stage, "job");
+    let fixture = Fixture::new();
+    let _holder = holder(&fixture, "job");
     let wipe = "\x1b[J\r";
     let colour = "\x1b[33mrlock:\x1b[0m ";
     let no_wrap = "\x1b[?7l";
     let wait = |setting: &str, options: &str| {
         let line = format!("{setting} exec $R run -k job -w 1900ms {options} -- true");
-        raw(&stage, &line, 75)
+        raw(&fixture, &line, 75)
     };
     let text = wait("TERM=xterm", "");
     for part in [wipe, colour, no_wrap, "held by ", "gave up after 1.9s"] {

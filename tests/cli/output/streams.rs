@@ -9,45 +9,45 @@ use super::Fixture;
 
 #[test]
 fn streams_may_be_closed() {
-    let stage = Fixture::new();
-    let _holder = stage.holder("held", &["--", "sleep", "100"]);
-    let runs = |line: &str| stage.through("sh", &["-c", line]).done();
+    let fixture = Fixture::new();
+    let _holder = fixture.holder("held", &["--", "sleep", "100"]);
+    let runs = |line: &str| fixture.through("sh", &["-c", line]).done();
     for closed in ["<&-", ">&-", "2>&-", "<&- >&-", "<&- 2>&-", ">&- 2>&-", "<&- >&- 2>&-"] {
-        let run = |words: &str| runs(&format!("exec \"$R\" run {words} {closed}"));
+        let run = |args: &str| runs(&format!("exec \"$R\" run {args} {closed}"));
         run("-k job --report report -- sh -c 'exit 3'").code(3);
         run("-k job -- /proc/no/such").code(127);
         run("-k held -n -- true").code(75);
         run("-k held -w 1200ms -- true").code(75);
         // None of rlock's descriptors has taken a closed stream's number.
         run("-k job -- sh -c 'for fd in 0 1 2; do readlink /proc/$$/fd/$fd; done > fds'").code(0);
-        for target in stage.lines("fds") {
+        for target in fixture.lines("fds") {
             let is_given = ["/dev/null", "pipe:", "/"].iter().any(|given| target.starts_with(given));
             assert!(is_given && !target.contains("report"), "{closed}: {target}");
         }
     }
-    assert_eq!(stage.lines("report").len(), 7, "each run wrote its report, and where it should");
+    assert_eq!(fixture.lines("report").len(), 7, "each run wrote its report, and where it should");
     runs("exec \"$R\" run -k job -- echo printed <&-").is(0, "printed\n");
 }
 
 /// Asserts that commands that print messages still exit with the right code when given this stderr.
 #[track_caller]
 fn tolerates_stderr(stderr: &dyn Fn() -> Stdio) {
-    let stage = Fixture::new();
-    let _holder = stage.holder("held", &["--", "sleep", "100"]);
+    let fixture = Fixture::new();
+    let _holder = fixture.holder("held", &["--", "sleep", "100"]);
     let exits_with = |mut command: Cmd, code| {
         let mut child = command.0.stdout(Stdio::null()).stderr(stderr()).spawn().unwrap();
         assert_eq!(until("rlock exits", || child.try_wait().unwrap()).code(), Some(code), "{:?}", command.0);
     };
-    exits_with(stage.run("held", &["-n", "--", "true"]), 75);
-    exits_with(stage.run("held", &["-w", "1200ms", "--", "true"]), 75);
-    exits_with(stage.run("job", &["-v", "--", "sh", "-c", "exit 3"]), 3);
-    exits_with(stage.run("job", &["--", "/proc/no/such"]), 127);
+    exits_with(fixture.run("held", &["-n", "--", "true"]), 75);
+    exits_with(fixture.run("held", &["-w", "1200ms", "--", "true"]), 75);
+    exits_with(fixture.run("job", &["-v", "--", "sh", "-c", "exit 3"]), 3);
+    exits_with(fixture.run("job", &["--", "/proc/no/such"]), 127);
     // Each of these prints a hint or an error.
-    exits_with(stage.rlock(["inspect", "free:*", "held"]), 1);
-    exits_with(stage.rlock(["ttl", "free:*"]), 1);
-    exits_with(stage.rlock(["list", "--url", "redis://127.0.0.1:1", "--store-timeout", "2s"]), 69);
-    exits_with(stage.rlock(["force-release", "--yes", "free:*"]), 0);
-    exits_with(stage.rlock([""; 0]), 64);
+    exits_with(fixture.rlock(["inspect", "free:*", "held"]), 1);
+    exits_with(fixture.rlock(["ttl", "free:*"]), 1);
+    exits_with(fixture.rlock(["list", "--url", "redis://127.0.0.1:1", "--store-timeout", "2s"]), 69);
+    exits_with(fixture.rlock(["force-release", "--yes", "free:*"]), 0);
+    exits_with(fixture.rlock([""; 0]), 64);
 }
 
 #[test]

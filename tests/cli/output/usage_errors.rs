@@ -9,36 +9,36 @@ use crate::RLOCK;
 
 #[test]
 fn times_out_of_range_are_refused_with_the_range() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for ttl in ["0", "500us", "1M", "99999999999999999999s", "1s", "25h", "-1", "soon", ""] {
-        stage.run("job", &["--ttl", ttl, "--", "touch", "ran"]).done().says(64, &["ttl", "2s", "24h"]);
+        fixture.run("job", &["--ttl", ttl, "--", "touch", "ran"]).done().says(64, &["ttl", "2s", "24h"]);
     }
-    stage.run("job", &["--ttl", "30s", "--kill-after", "11s", "--", "touch", "ran"]).done().says(64, &["10s"]);
-    stage.run("job", &["-n", "-w", "1s", "--", "touch", "ran"]).done().says(64, &["-w"]);
+    fixture.run("job", &["--ttl", "30s", "--kill-after", "11s", "--", "touch", "ran"]).done().says(64, &["10s"]);
+    fixture.run("job", &["-n", "-w", "1s", "--", "touch", "ran"]).done().says(64, &["-w"]);
     for option in ["--wait", "--ttl", "--kill-after", "--max-runtime", "--store-timeout"] {
         let what = format!("{option} `5s ` ends in a blank");
-        stage.run("job", &[option, "5s ", "--", "touch", "ran"]).done().says(64, &[&what]);
+        fixture.run("job", &[option, "5s ", "--", "touch", "ran"]).done().says(64, &[&what]);
     }
-    stage.run("job", &["--signal", "NOPE", "--", "touch", "ran"]).done().says(64, &["NOPE"]);
-    stage.run("job", &["-E", "256", "--", "touch", "ran"]).done().says(64, &["255"]);
-    assert!(!stage.path("ran").exists());
+    fixture.run("job", &["--signal", "NOPE", "--", "touch", "ran"]).done().says(64, &["NOPE"]);
+    fixture.run("job", &["-E", "256", "--", "touch", "ran"]).done().says(64, &["255"]);
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn invalid_keys_are_refused() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for key in ["", "a\nb", "a}b", "{}a", "x:rlock1:y", &"x".repeat(513)] {
-        stage.run(key, &["--", "touch", "ran"]).done().says(64, &["key"]);
+        fixture.run(key, &["--", "touch", "ran"]).done().says(64, &["key"]);
     }
     for key in ["with space", "it's", "\"q\"", "schlüssel:日本", "{tag}:a", &"x".repeat(512)] {
-        stage.run(key, &["--", "true"]).done().is(0, "");
+        fixture.run(key, &["--", "true"]).done().is(0, "");
     }
-    assert!(!stage.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn usage_errors_are_one_line_that_ends_in_what_to_try() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for args in [
         &["run"][..],
         &["run", "-k", "job"],
@@ -50,19 +50,19 @@ fn usage_errors_are_one_line_that_ends_in_what_to_try() {
         &["ttl"],
         &["force-release"],
     ] {
-        stage.rlock(args).done().says(64, &[]);
+        fixture.rlock(args).done().says(64, &[]);
     }
 }
 
 #[test]
 fn invisible_characters_in_a_url_or_path_are_named() {
-    let stage = Fixture::new();
-    let url = stage.url();
-    let dir = stage.path("d").display().to_string();
-    let file = stage.path("config.toml");
+    let fixture = Fixture::new();
+    let url = fixture.url();
+    let dir = fixture.path("d").display().to_string();
+    let file = fixture.path("config.toml");
     let in_file = |line: &str| {
         fs::write(&file, format!("{line}\n")).unwrap();
-        stage.rlock(["run", "-k", "k", "--", "touch", "ran"]).env("RLOCK_CONFIG", &file)
+        fixture.rlock(["run", "-k", "k", "--", "touch", "ran"]).env("RLOCK_CONFIG", &file)
     };
     let toml = |text: &str| serde_json::to_string(text).unwrap();
     for (before, after, what) in [
@@ -77,11 +77,11 @@ fn invisible_characters_in_a_url_or_path_are_named() {
         let [url, path, here] = [&url, &dir, "here"].map(|text| format!("{before}{text}{after}"));
         let run = ["run", "-k", "k", "--", "touch", "ran"];
         for (option, value) in [("--url", &url), ("--config", &path), ("--password-file", &path), ("--report", &here)] {
-            let words = ["run", option, value, "-k", "k", "--", "touch", "ran"];
-            stage.rlock(words).done().says(64, &[&format!("rlock: {option} {what}")]);
+            let args = ["run", option, value, "-k", "k", "--", "touch", "ran"];
+            fixture.rlock(args).done().says(64, &[&format!("rlock: {option} {what}")]);
         }
         for (name, value) in [("RLOCK_URL", &url), ("RLOCK_CONFIG", &path)] {
-            stage.rlock(run).env(name, value).done().says(78, &[&format!("rlock: {name} {what}")]);
+            fixture.rlock(run).env(name, value).done().says(78, &[&format!("rlock: {name} {what}")]);
         }
         let told = |name: &str| format!("{}:1: `{name}` {what}", file.display());
         in_file(&format!("report = {}", toml(&path))).done().says(78, &[&told("report")]);
@@ -93,57 +93,57 @@ fn invisible_characters_in_a_url_or_path_are_named() {
         own.done().says(78, &[&told("password-file")]);
     }
     for url in ["local:/d%0A", "unix:///s%1b"] {
-        stage.rlock(["--url", url, "list"]).done().says(64, &["--url: the URL has a path with a control character"]);
+        fixture.rlock(["--url", url, "list"]).done().says(64, &["--url: the URL has a path with a control character"]);
     }
-    assert!(!stage.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn the_last_of_a_repeated_option_wins() {
-    let stage = Fixture::new();
-    let holder = stage.run("job", &["--", "sh", "-c", "echo in > in; exec sleep 60"]).start();
-    stage.written("in");
+    let fixture = Fixture::new();
+    let holder = fixture.run("job", &["--", "sh", "-c", "echo in > in; exec sleep 60"]).start();
+    fixture.written("in");
     let twice =
         ["-n", "-n", "-q", "-q", "-E", "3", "--ttl", "nonsense", "--ttl", "9s", "-E", "4", "--", "touch", "ran"];
-    stage.run("job", &twice).done().is(4, "");
+    fixture.run("job", &twice).done().is(4, "");
     let last = ["--signal", "NOPE", "--signal", "INT", "--label", "first", "--label", "last", "--", "sh", "-c"];
-    let look = format!("{RLOCK} inspect other");
-    let seen = stage.run("other", &[&last[..], &[&look]].concat()).done().code(0).stdout;
+    let inspect = format!("{RLOCK} inspect other");
+    let seen = fixture.run("other", &[&last[..], &[&inspect]].concat()).done().code(0).stdout;
     assert!(seen.contains("last") && !seen.contains("first"), "{seen}");
-    stage.rlock(["--url", "local:/a", "--url", "local:/b", "list"]).done().says(64, &["quorum"]);
+    fixture.rlock(["--url", "local:/a", "--url", "local:/b", "list"]).done().says(64, &["quorum"]);
     drop(holder);
-    assert!(!stage.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn several_urls_are_refused_on_both_sides_of_the_subcommand() {
-    let stage = Fixture::new();
-    let url = stage.url();
-    let other = stage.url();
+    let fixture = Fixture::new();
+    let url = fixture.url();
+    let other = fixture.url();
     for sub in [&["run", "-k", "job"][..], &["list"], &["inspect", "job"]] {
-        let words = [&["--url", &url], sub, &["--url", &other], &["touch", "ran"][..2 * usize::from(sub.len() == 3)]];
+        let args = [&["--url", &url], sub, &["--url", &other], &["touch", "ran"][..2 * usize::from(sub.len() == 3)]];
         let what = format!("--url is given before `{}` and after it", sub[0]);
-        stage.rlock(words.concat()).done().says(64, &[&what, "a quorum on the same side"]);
+        fixture.rlock(args.concat()).done().says(64, &[&what, "a quorum on the same side"]);
     }
     // For other options the last one wins, on either side of the subcommand.
     let last = ["--store-timeout", "nonsense", "run", "-k", "job", "--store-timeout", "9s", "--", "true"];
-    stage.rlock(last).done().is(0, "");
-    assert!(!stage.path("ran").exists());
+    fixture.rlock(last).done().is(0, "");
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn a_value_with_a_leading_dash_gets_a_hint() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for (option, best) in [("-k", "--key"), ("--key", "--key"), ("--label", "--label"), ("-w", "--wait")] {
         for word in ["-x", "-n", "--no-such"] {
             let what = format!("{best} has no value, because {word} begins");
             let way = format!("write {best}={word}; try:");
-            let words = ["run", option, word, "--", "touch", "ran"];
-            stage.rlock(words).done().says(64, &[&what, &way]);
+            let args = ["run", option, word, "--", "touch", "ran"];
+            fixture.rlock(args).done().says(64, &[&what, &way]);
         }
     }
-    stage.rlock(["run", "--key=-x", "--label=-n", "--", "touch", "ran"]).done().is(0, "");
-    assert!(stage.path("ran").exists());
+    fixture.rlock(["run", "--key=-x", "--label=-n", "--", "touch", "ran"]).done().is(0, "");
+    assert!(fixture.path("ran").exists());
 }
 
 #[test]

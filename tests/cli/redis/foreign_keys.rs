@@ -36,21 +36,21 @@ fn contend(server: &Server, name: &str, taken: &AtomicUsize, enough: usize) {
     }
 }
 
-/// Against three plain clients, rlock gets at least half its fair quarter. It asks again only once a rival has the key,
+/// Against three plain clients, rlock gets at least half its fair quarter. It tries again only once a rival has the key,
 /// so uncontended grants do not count.
-fn gets_its_share(stage: &Fixture) {
+fn gets_its_share(fixture: &Fixture) {
     let taken = AtomicUsize::new(0);
     let enough = 60;
     let mut own = 0;
     thread::scope(|scope| {
         for name in ["one", "two", "three"] {
-            let server = stage.server();
+            let server = fixture.server();
             let taken = &taken;
             scope.spawn(move || contend(server, name, taken, enough));
         }
         while taken.load(Relaxed) + own < enough {
             let before = taken.load(Relaxed);
-            stage.run("job", &["--", "true"]).done().code(0);
+            fixture.run("job", &["--", "true"]).done().code(0);
             own += 1;
             until("one of them has it", || taken.load(Relaxed) > before || own + before >= enough);
         }
@@ -71,47 +71,47 @@ fn rlock_gets_its_share_without_change_notifications() {
 }
 
 #[test]
-fn the_first_waiter_asks_whenever_the_key_has_changed() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().ordered);
-    let is_tracking = || stage.redis::<String>(&["CLIENT", "LIST"]).contains(" flags=t");
-    stage.redis::<()>(&["SET", "job", "0"]);
-    let waiter = stage.waiter("job", 1, &["--", "true"]);
-    until("it watches", || is_tracking() && stage.server().calls("pttl") >= 5);
+fn the_first_waiter_retries_whenever_the_key_has_changed() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().ordered);
+    let is_tracking = || fixture.redis::<String>(&["CLIENT", "LIST"]).contains(" flags=t");
+    fixture.redis::<()>(&["SET", "job", "0"]);
+    let waiter = fixture.waiter("job", 1, &["--", "true"]);
+    until("it watches", || is_tracking() && fixture.server().calls("pttl") >= 5);
     let began = BootInstant::now();
     for value in 1..=20 {
-        let asked = stage.server().calls("evalsha");
-        let looked = stage.server().calls("pttl");
-        stage.redis::<()>(&["SET", "job", &value.to_string()]);
-        until("it asks", || stage.server().calls("evalsha") > asked);
+        let asked = fixture.server().calls("evalsha");
+        let reads_before = fixture.server().calls("pttl");
+        fixture.redis::<()>(&["SET", "job", &value.to_string()]);
+        until("it asks", || fixture.server().calls("evalsha") > asked);
         // The script reads two TTLs, and re-arming the tracking reads two more.
-        until("tracking is re-armed", || stage.server().calls("pttl") >= looked + 4);
+        until("tracking is re-armed", || fixture.server().calls("pttl") >= reads_before + 4);
     }
-    // Without notifications the waiter would ask only once a second.
+    // Without notifications the waiter would try only once a second.
     let took = BootInstant::now().since(began);
     assert!(took < MS(10_000), "{took:?}");
-    stage.redis::<()>(&["DEL", "job"]);
+    fixture.redis::<()>(&["DEL", "job"]);
     waiter.done().code(0);
     until("the tracking connection is closed", || !is_tracking());
 }
 
 #[test]
 fn a_key_that_stays_held_costs_little_and_only_its_first_waiter_watches() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().ordered);
-    stage.redis::<()>(&["SET", "job", "x"]);
-    let waiters: Vec<_> = (0..4).map(|_| stage.run("job", &["--", "true"]).start()).collect();
-    stage.waiting("job", 4);
-    until("one watches", || stage.server().calls("client|tracking") == 1);
-    let asked = stage.server().calls("evalsha");
-    let looked = stage.server().calls("pttl");
-    until("they have asked", || stage.server().calls("evalsha") >= asked + 12);
-    // At most four per ask: two for the look, and the script's reads of the key's and the waiters' TTLs.
-    let asked = stage.server().calls("evalsha") - asked;
-    let looked = stage.server().calls("pttl") - looked;
-    assert!(looked <= asked * 4, "{looked} for {asked}");
-    assert_eq!(stage.server().calls("client|tracking"), 1);
-    stage.redis::<()>(&["DEL", "job"]);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().ordered);
+    fixture.redis::<()>(&["SET", "job", "x"]);
+    let waiters: Vec<_> = (0..4).map(|_| fixture.run("job", &["--", "true"]).start()).collect();
+    fixture.waiting("job", 4);
+    until("one watches", || fixture.server().calls("client|tracking") == 1);
+    let asked = fixture.server().calls("evalsha");
+    let reads_before = fixture.server().calls("pttl");
+    until("they have asked", || fixture.server().calls("evalsha") >= asked + 12);
+    // At most four per request: two to inspect the key, and the script's reads of the key's and the waiters' TTLs.
+    let asked = fixture.server().calls("evalsha") - asked;
+    let reads_before = fixture.server().calls("pttl") - reads_before;
+    assert!(reads_before <= asked * 4, "{reads_before} for {asked}");
+    assert_eq!(fixture.server().calls("client|tracking"), 1);
+    fixture.redis::<()>(&["DEL", "job"]);
     for waiter in waiters {
         let _ = waiter.done().code(0);
     }
@@ -119,18 +119,18 @@ fn a_key_that_stays_held_costs_little_and_only_its_first_waiter_watches() {
 
 #[test]
 fn without_notifications_only_the_first_waiter_polls_and_pauses_in_between() {
-    let stage = without_tracking();
-    stage.redis::<()>(&["SET", "job", "x", "PX", "60000"]);
-    let waiters: Vec<_> = (0..4).map(|_| stage.run("job", &["--", "true"]).start()).collect();
-    stage.waiting("job", 4);
-    // The counter includes the script's reads, so subtract two per ask.
-    let looks = || stage.server().calls("pttl").saturating_sub(stage.server().calls("evalsha") * 2) / 2;
+    let fixture = without_tracking();
+    fixture.redis::<()>(&["SET", "job", "x", "PX", "60000"]);
+    let waiters: Vec<_> = (0..4).map(|_| fixture.run("job", &["--", "true"]).start()).collect();
+    fixture.waiting("job", 4);
+    // The counter includes the script's reads, so subtract two per request.
+    let reads = || fixture.server().calls("pttl").saturating_sub(fixture.server().calls("evalsha") * 2) / 2;
     let began = BootInstant::now();
-    let before = looks();
-    until("it has looked", || looks() >= before + 60);
+    let before = reads();
+    until("it has looked", || reads() >= before + 60);
     let took = BootInstant::now().since(began);
     assert!(took >= MS(60 * 20), "60 looks in {took:?}");
-    stage.redis::<()>(&["DEL", "job"]);
+    fixture.redis::<()>(&["DEL", "job"]);
     for waiter in waiters {
         let _ = waiter.done().code(0);
     }
@@ -138,28 +138,28 @@ fn without_notifications_only_the_first_waiter_polls_and_pauses_in_between() {
 
 #[test]
 fn the_first_waiter_takes_a_key_that_expires() {
-    for stage in [Fixture::new(), without_tracking()] {
-        stage.redis::<()>(&["SET", "job", "x", "PX", "1500"]);
-        stage.run("job", &["-w", "30s", "--", "true"]).done().code(0);
+    for fixture in [Fixture::new(), without_tracking()] {
+        fixture.redis::<()>(&["SET", "job", "x", "PX", "1500"]);
+        fixture.run("job", &["-w", "30s", "--", "true"]).done().code(0);
         // If the key is renewed, the wait continues.
-        stage.redis::<()>(&["SET", "job", "x", "PX", "1500"]);
-        let waiter = stage.waiter("job", 1, &["-w", "30s", "--", "true"]);
-        stage.redis::<()>(&["PEXPIRE", "job", "2500"]);
+        fixture.redis::<()>(&["SET", "job", "x", "PX", "1500"]);
+        let waiter = fixture.waiter("job", 1, &["-w", "30s", "--", "true"]);
+        fixture.redis::<()>(&["PEXPIRE", "job", "2500"]);
         waiter.done().code(0);
-        assert_eq!(stage.redis::<i64>(&["PTTL", "job"]), -2);
+        assert_eq!(fixture.redis::<i64>(&["PTTL", "job"]), -2);
     }
 }
 
 #[test]
 fn a_watch_reconnects() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().ordered);
-    stage.redis::<()>(&["SET", "job", "x"]);
-    let waiter = stage.run("job", &["--", "true"]).start();
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().ordered);
+    fixture.redis::<()>(&["SET", "job", "x"]);
+    let waiter = fixture.run("job", &["--", "true"]).start();
     for times in 1..=3 {
-        until("it watches", || stage.server().calls("client|tracking") >= times);
-        stage.redis::<i64>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
+        until("it watches", || fixture.server().calls("client|tracking") >= times);
+        fixture.redis::<i64>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
     }
-    stage.redis::<()>(&["DEL", "job"]);
+    fixture.redis::<()>(&["DEL", "job"]);
     waiter.done().code(0);
 }

@@ -17,8 +17,8 @@ const HUNG: [&str; 6] = [
     "sh",
 ];
 
-fn hung<P: Place>(stage: &Fixture<P>, line: &str) -> Cmd {
-    stage.rlock(line.split(' ')).under(&HUNG)
+fn hung<P: Place>(fixture: &Fixture<P>, line: &str) -> Cmd {
+    fixture.rlock(line.split(' ')).under(&HUNG)
 }
 
 /// How many threads of `run` are reading a file.
@@ -29,10 +29,10 @@ fn readers(run: &Running) -> usize {
 
 #[test]
 fn a_file_that_hangs_at_startup_is_78() {
-    let stage = super::Fixture::single();
+    let fixture = super::Fixture::single();
     let cases = [("--config", "cannot read hung/file"), ("--password-file", "cannot read the password file hung/file")];
-    let runs =
-        cases.map(|(option, _)| hung(&stage, &format!("run -kjob --store-timeout=1 {option} hung/file echo")).start());
+    let runs = cases
+        .map(|(option, _)| hung(&fixture, &format!("run -kjob --store-timeout=1 {option} hung/file echo")).start());
     for (run, (_, what)) in runs.into_iter().zip(cases) {
         run.done().notes(78, &format!("{what} within 2s; check whether its file system hangs"));
     }
@@ -40,12 +40,12 @@ fn a_file_that_hangs_at_startup_is_78() {
 
 #[test]
 fn a_tls_file_that_hangs_is_69_on_every_store() {
-    let stage = Fixture::<Tls>::new();
-    stage.fifo("roots");
+    let fixture = Fixture::<Tls>::new();
+    fixture.fifo("roots");
     for scheme in ["rediss", "etcds", "consuls", "zks"] {
         let run = |options: &str| {
-            let url = format!("{scheme}://127.0.0.1:{}", stage.place.port());
-            hung(&stage, &format!("run -qkjob --store-timeout=0.5 --url={url} {options}echo"))
+            let url = format!("{scheme}://127.0.0.1:{}", fixture.place.port());
+            hung(&fixture, &format!("run -qkjob --store-timeout=0.5 --url={url} {options}echo"))
         };
         run("--tls-ca=hung/ca ").done().tells(69, &["cannot read tls-ca hung/ca in time", "file system hangs"]);
         run("").env("SSL_CERT_FILE", "roots").done().tells(69, &["cannot read this host's root certificates in time"]);
@@ -54,11 +54,11 @@ fn a_tls_file_that_hangs_is_69_on_every_store() {
 
 #[test]
 fn a_signal_ends_the_wait_for_a_file() {
-    let stage = Fixture::<Tls>::new();
-    let url = format!("rediss://127.0.0.1:{}", stage.place.port());
+    let fixture = Fixture::<Tls>::new();
+    let url = format!("rediss://127.0.0.1:{}", fixture.place.port());
     for option in ["--config", "--password-file", "--tls-ca"] {
         for task in ["run -kjob echo", "acquire -kjob", "list"] {
-            let run = hung(&stage, &format!("--store-timeout=1h --url={url} {option}=hung/file {task}")).start();
+            let run = hung(&fixture, &format!("--store-timeout=1h --url={url} {option}=hung/file {task}")).start();
             until("it reads the file", || readers(&run) > 0);
             run.signal(Signal::SIGTERM);
             assert_eq!(run.done().died(Signal::SIGTERM).stdout, "");
@@ -67,54 +67,59 @@ fn a_signal_ends_the_wait_for_a_file() {
 }
 
 /// Makes `file` hang under a holder, which must then renew on new connections, and release.
-fn reconnects_without<P: Place>(stage: &Fixture<P>, server: &Server, options: &str, file: &std::path::Path) {
-    stage.fifo("go");
-    stage.write("job", "echo > started; read x < go");
-    let holder = hung(stage, &format!("run -kjob {options} sh job")).start();
-    stage.written("started");
+fn reconnects_without<P: Place>(fixture: &Fixture<P>, server: &Server, options: &str, file: &std::path::Path) {
+    fixture.fifo("go");
+    fixture.write("job", "echo > started; read x < go");
+    let holder = hung(fixture, &format!("run -kjob {options} sh job")).start();
+    fixture.written("started");
     fs::remove_file(file).unwrap();
-    symlink(stage.path("hung/file"), file).unwrap();
+    symlink(fixture.path("hung/file"), file).unwrap();
     for _ in 0..3 {
         redis::cmd("CLIENT").arg(&["KILL", "TYPE", "normal"]).exec(&mut server.connect()).unwrap();
         let before = server.calls("evalsha");
         until("it renews on a new connection", || server.calls("evalsha") > before);
     }
     assert_eq!(readers(&holder), 1);
-    stage.go();
+    fixture.go();
     holder.done().is(0, "");
     assert_eq!(redis::cmd("EXISTS").arg("job").query(&mut server.connect()), Ok(false));
 }
 
 #[test]
 fn a_holder_outlives_a_password_file_that_hangs() {
-    let stage = super::Fixture::on(Server::with(&["user app on >secret ~* +@all"]));
-    stage.secret("password", "secret");
-    let options = format!("--url={} --password-file=password", stage.server().url().replace("//", "//app@"));
-    reconnects_without(&stage, stage.server(), &options, &stage.path("password"));
+    let fixture = super::Fixture::on(Server::with(&["user app on >secret ~* +@all"]));
+    fixture.secret("password", "secret");
+    let options = format!("--url={} --password-file=password", fixture.server().url().replace("//", "//app@"));
+    reconnects_without(&fixture, fixture.server(), &options, &fixture.path("password"));
 }
 
 #[test]
 fn a_holder_outlives_a_tls_file_that_hangs() {
-    let stage = Fixture::<Tls>::new();
-    reconnects_without(&stage, &stage.place.servers()[0], "-q", stage.place.certificates.path("client.key").as_ref());
+    let fixture = Fixture::<Tls>::new();
+    reconnects_without(
+        &fixture,
+        &fixture.place.servers()[0],
+        "-q",
+        fixture.place.certificates.path("client.key").as_ref(),
+    );
 }
 
 #[test]
 fn a_pipe_is_refused_at_once() {
-    let stage = super::Fixture::single();
-    stage.fifo("fifo");
-    for words in ["--config fifo", "--password-file fifo", "--config <(echo)", "--password-file <(echo secret)"] {
-        let line = format!("exec $R {words} run -kjob echo");
-        stage.through("bash", &["-c", &line]).done().notes(78, "it is not a regular file");
+    let fixture = super::Fixture::single();
+    fixture.fifo("fifo");
+    for args in ["--config fifo", "--password-file fifo", "--config <(echo)", "--password-file <(echo secret)"] {
+        let line = format!("exec $R {args} run -kjob echo");
+        fixture.through("bash", &["-c", &line]).done().notes(78, "it is not a regular file");
     }
 }
 
 /// The keeper can be forked only once the thread that read the file has gone.
 #[test]
 fn runs_with_a_config_file_start_their_keepers() {
-    let stage = super::Fixture::single();
-    stage.write("config", "ttl = '1m'\n");
-    let runs: Vec<_> = (0..40).map(|at| stage.run(&at.to_string(), &["--config=config", "echo"]).start()).collect();
+    let fixture = super::Fixture::single();
+    fixture.write("config", "ttl = '1m'\n");
+    let runs: Vec<_> = (0..40).map(|at| fixture.run(&at.to_string(), &["--config=config", "echo"]).start()).collect();
     for run in runs {
         run.done().is(0, "\n");
     }

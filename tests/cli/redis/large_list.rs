@@ -12,33 +12,33 @@ use crate::support::tmux::{Terminal, raw};
 
 /// A server with a million unrelated keys.
 fn many() -> Fixture {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for part in 0..4 {
         let fill = "for n = 1, 250000 do redis.call('SET', KEYS[1] .. ':' .. n, '') end";
-        stage.redis::<()>(&["EVAL", fill, "1", &format!("{{job}}{part}")]);
+        fixture.redis::<()>(&["EVAL", fill, "1", &format!("{{job}}{part}")]);
     }
-    stage
+    fixture
 }
 
 #[test]
 fn a_long_search_shows_progress_only_on_a_terminal() {
-    let stage = many();
-    let _holder = stage.holder("job", &["--", "sleep", "1000"]);
-    let text = raw(&stage, "exec $R list", 0);
+    let fixture = many();
+    let _holder = fixture.holder("job", &["--", "sleep", "1000"]);
+    let text = raw(&fixture, "exec $R list", 0);
     let (progress, table) = text.rsplit_once("\x1b[J\r").expect("a line that is wiped");
     // A cluster is searched node by node, so its total is unknown.
-    let counted = if stage.url().contains("+cluster") { "0 keys, found " } else { " of 100000" };
+    let counted = if fixture.url().contains("+cluster") { "0 keys, found " } else { " of 100000" };
     assert!(progress.contains(counted), "{progress:?}");
     assert!(table.starts_with("KEY  ") && table.contains("\njob  ") && !table.contains('\x1b'), "{table:?}");
-    assert!(!raw(&stage, "TERM=dumb exec $R list", 0).contains("searched"));
-    let done = stage.rlock(["list", "job*"]).done().code(0);
+    assert!(!raw(&fixture, "TERM=dumb exec $R list", 0).contains("searched"));
+    let done = fixture.rlock(["list", "job*"]).done().code(0);
     assert!(done.stderr.is_empty() && done.stdout.contains("\njob  "), "{done:?}");
 }
 
 #[test]
 fn ctrl_c_ends_a_long_search_at_once_and_erases_its_progress() {
-    let stage = many();
-    let terminal = Terminal::open(&stage);
+    let fixture = many();
+    let terminal = Terminal::open(&fixture);
     // A shell leaves its loop only if the child dies of the signal, not for an exit code.
     terminal.line("for i in 1 2; do $R list; echo again; done");
     terminal.shows("rlock: searched ");
@@ -51,15 +51,15 @@ fn ctrl_c_ends_a_long_search_at_once_and_erases_its_progress() {
 
 #[test]
 fn a_reader_that_has_seen_enough_ends_a_list_quietly() {
-    let stage = Fixture::new();
-    let (mut store, _) = kit::open(&stage.url());
+    let fixture = Fixture::new();
+    let (mut store, _) = kit::open(&fixture.url());
     // More than a pipe holds.
     for number in 0..300 {
-        let ask = AcquireRequest { ttl_ms: 600_000, ..kit::ask(number, false) };
-        store.ask(&kit::key(&format!("{number:0500}")), &ask, BootInstant::now() + PATIENCE).unwrap();
+        let request = AcquireRequest { ttl_ms: 600_000, ..kit::ask(number, false) };
+        store.ask(&kit::key(&format!("{number:0500}")), &request, BootInstant::now() + PATIENCE).unwrap();
     }
     for line in ["$R list | head -1", "$R list --json | head -1 | cut -c 1-6"] {
-        let done = stage.through("bash", &["-c", &format!("{line}; echo ${{PIPESTATUS[0]}}")]).done().code(0);
+        let done = fixture.through("bash", &["-c", &format!("{line}; echo ${{PIPESTATUS[0]}}")]).done().code(0);
         let lines: Vec<_> = done.stdout.lines().collect();
         assert!(lines.len() == 2 && matches!(lines[1], "0" | "141") && done.stderr.is_empty(), "{done:?}");
     }
@@ -67,8 +67,8 @@ fn a_reader_that_has_seen_enough_ends_a_list_quietly() {
 
 #[test]
 fn a_search_without_a_terminal_dies_of_its_signals() {
-    let stage = many();
-    let mut list = stage.rlock(["list"]);
+    let fixture = many();
+    let mut list = fixture.rlock(["list"]);
     list.0.process_group(0);
     let list = list.start();
     list.signal(Signal::SIGINT);

@@ -8,18 +8,18 @@ use super::subcommands::acquire_release::acquire;
 use crate::support::job::Job;
 
 #[test]
-fn a_claim_whose_drop_is_still_on_its_way_is_not_adopted() {
-    let stage = Fixture::single();
-    let proxy = Proxy::before(stage.server().port());
-    let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&stage, name));
+fn a_claim_whose_release_is_still_on_its_way_is_not_adopted() {
+    let fixture = Fixture::single();
+    let proxy = Proxy::before(fixture.server().port());
+    let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
     let owner = outer.run("job", &["--url", &proxy.url()]).start();
     let claim = outer.inside().claim;
-    let next = stage.waiter("job", 1, &["sh", "stranger"]);
+    let next = fixture.waiter("job", 1, &["sh", "stranger"]);
     proxy.set(Way::Held, Way::Open);
     outer.exit(0);
     owner.done().code(0);
     let mut adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claim).start();
-    until("it has decided", || inner.has_started() || adopter.is_over() || stage.look("job").queue.len() == 2);
+    until("it has decided", || inner.has_started() || adopter.is_over() || fixture.look("job").queue.len() == 2);
     proxy.set(Way::Open, Way::Open);
     stranger.inside();
     stranger.exit(0);
@@ -30,12 +30,13 @@ fn a_claim_whose_drop_is_still_on_its_way_is_not_adopted() {
 }
 
 #[test]
-fn an_adopter_does_not_start_without_the_stores_word_and_can_be_interrupted() {
-    let stage = Fixture::single();
-    let claim = acquire(&stage, &[]);
-    let proxy = Proxy::before(stage.server().port());
+fn an_adopter_does_not_start_without_the_stores_response_and_can_be_interrupted() {
+    let fixture = Fixture::single();
+    let claim = acquire(&fixture, &[]);
+    let proxy = Proxy::before(fixture.server().port());
     proxy.set(Way::Open, Way::Held);
-    let adopter = |option| stage.run("job", &["--url", &proxy.url(), "-q", option, "echo"]).env("RLOCK_CLAIM", &claim);
+    let adopter =
+        |option| fixture.run("job", &["--url", &proxy.url(), "-q", option, "echo"]).env("RLOCK_CLAIM", &claim);
     let mut run = adopter("--store-timeout=1h").start();
     until("it has connected", || proxy.made() > 0);
     run.signal(Signal::SIGTERM);
@@ -46,94 +47,97 @@ fn an_adopter_does_not_start_without_the_stores_word_and_can_be_interrupted() {
         kit::promptly(option, || run.is_over());
         assert_eq!(run.done().code(69).stdout, "");
     }
-    assert!(stage.is_held("job"));
+    assert!(fixture.is_held("job"));
 }
 
 #[test]
 fn a_release_that_failed_can_be_repeated() {
-    let stage = Fixture::new();
-    let claim = acquire(&stage, &[]);
+    let fixture = Fixture::new();
+    let claim = acquire(&fixture, &[]);
     let down = format!("redis://127.0.0.1:{}", kit::free_port());
     for verb in ["renew", "release"] {
-        stage.rlock([verb, &claim, "--url", &down, "--store-timeout=1s"]).done().code(69);
+        fixture.rlock([verb, &claim, "--url", &down, "--store-timeout=1s"]).done().code(69);
     }
-    stage.rlock(["release", &claim]).done().is(0, "");
-    assert!(!stage.is_held("job"));
+    fixture.rlock(["release", &claim]).done().is(0, "");
+    assert!(!fixture.is_held("job"));
 }
 
 /// On a quorum only the owner puts a claim back.
 #[test]
 fn an_adopter_reclaims_an_acquired_claim_that_the_server_lost() {
-    let stage = Fixture::new();
-    let inner = Job::new(&stage, "inner");
-    let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", acquire(&stage, &["--ttl=9s"])).start();
+    let fixture = Fixture::new();
+    let inner = Job::new(&fixture, "inner");
+    let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", acquire(&fixture, &["--ttl=9s"])).start();
     let token = inner.inside().token;
-    stage.redis::<()>(&["FLUSHALL"]);
-    if stage.quorum_size() > 0 {
+    fixture.redis::<()>(&["FLUSHALL"]);
+    if fixture.quorum_size() > 0 {
         adopter.done().code(79);
-        return assert!(!stage.is_held("job"));
+        return assert!(!fixture.is_held("job"));
     }
-    assert_eq!(stage.held("job").number.to_string(), token);
+    assert_eq!(fixture.held("job").number.to_string(), token);
     inner.exit(5);
     adopter.done().says(5, &["had lost the lock"]);
 }
 
 #[test]
 fn an_adopter_outlasts_a_loss_while_its_owner_is_stopped() {
-    let stage = Fixture::new();
-    let [outer, inner] = ["outer", "inner"].map(|name| Job::new(&stage, name));
+    let fixture = Fixture::new();
+    let [outer, inner] = ["outer", "inner"].map(|name| Job::new(&fixture, name));
     let owner = outer.run("job", &["--ttl=9s"]).start();
     let adopter = inner.run("job", &["-v"]).env("RLOCK_CLAIM", outer.inside().claim).start();
     inner.inside();
     owner.signal(Signal::SIGSTOP);
-    stage.redis::<()>(&["FLUSHALL"]);
-    let reclaims = stage.quorum_size() == 0;
+    fixture.redis::<()>(&["FLUSHALL"]);
+    let reclaims = fixture.quorum_size() == 0;
     if reclaims {
-        stage.held("job");
+        fixture.held("job");
     } else {
-        let before = stage.server().calls("evalsha");
-        kit::promptly("the adopter has tried again", || stage.server().calls("evalsha") >= before + 3);
-        assert!(!stage.is_held("job"), "on a quorum an adopter restores nothing");
+        let before = fixture.server().calls("evalsha");
+        kit::promptly("the adopter has tried again", || fixture.server().calls("evalsha") >= before + 3);
+        assert!(!fixture.is_held("job"), "on a quorum an adopter restores nothing");
     }
     owner.signal(Signal::SIGCONT);
-    stage.held("job");
+    fixture.held("job");
     inner.exit(5);
     outer.exit(6);
-    let said = adopter.done().code(5).stderr;
-    assert!(said.contains(if reclaims { "had lost the lock" } else { "its owner has not restored it" }), "{said}");
+    let printed = adopter.done().code(5).stderr;
+    assert!(
+        printed.contains(if reclaims { "had lost the lock" } else { "its owner has not restored it" }),
+        "{printed}"
+    );
     owner.done().code(6);
 }
 
 #[test]
 fn an_acquire_that_cannot_release_its_first_key_says_how() {
-    let stage = Fixture::single();
-    let _holder = stage.holder_until_go(&[]);
-    let proxy = kit::Proxy::before(stage.server().port());
-    let waiting = stage.rlock(["acquire", "-q", "-ka", "-kjob", "--ttl=1h", "--url", &proxy.url()]).start();
-    stage.waiting("job", 1);
+    let fixture = Fixture::single();
+    let _holder = fixture.holder_until_go(&[]);
+    let proxy = kit::Proxy::before(fixture.server().port());
+    let waiting = fixture.rlock(["acquire", "-q", "-ka", "-kjob", "--ttl=1h", "--url", &proxy.url()]).start();
+    fixture.waiting("job", 1);
     proxy.set(kit::Way::Lost, kit::Way::Lost);
     waiting.signal(Signal::SIGTERM);
-    let said = waiting.done().stderr;
-    assert!(stage.is_held("a"));
-    stage.rlock(["release", said.split_once("run: rlock release ").unwrap().1.trim()]).done();
-    assert_eq!(stage.keys(), ["job"]);
+    let printed = waiting.done().stderr;
+    assert!(fixture.is_held("a"));
+    fixture.rlock(["release", printed.split_once("run: rlock release ").unwrap().1.trim()]).done();
+    assert_eq!(fixture.keys(), ["job"]);
 }
 
-/// The main thread makes that ask, which would time out only after 0.6 s.
+/// The main thread makes that request, which would time out only after 0.6 s.
 #[test]
-fn a_signal_ends_the_first_ask_within_200_ms() {
-    let stage = Fixture::single();
+fn a_signal_ends_the_first_request_within_200_ms() {
+    let fixture = Fixture::single();
     let is_prompt = |_| {
-        let proxy = Proxy::before(stage.server().port());
+        let proxy = Proxy::before(fixture.server().port());
         proxy.set(Way::Open, Way::Held);
-        let run = stage.run("job", &["--url", &proxy.url(), "echo"]).start();
+        let run = fixture.run("job", &["--url", &proxy.url(), "echo"]).start();
         until("it has connected", || proxy.made() > 0);
         run.signal(Signal::SIGTERM);
-        // The drop takes a new connection.
+        // The release takes a new connection.
         let dropped = kit::within(std::time::Duration::from_millis(200), || proxy.made() > 1);
         proxy.set(Way::Open, Way::Open);
         assert_eq!(run.done().died(Signal::SIGTERM).stdout, "");
-        assert!(!stage.is_held("job"));
+        assert!(!fixture.is_held("job"));
         dropped.is_some()
     };
     assert!((0..3).any(is_prompt), "a busy host can delay one try, but not all");
@@ -141,20 +145,20 @@ fn a_signal_ends_the_first_ask_within_200_ms() {
 
 #[test]
 fn a_run_that_is_denied_its_thread_takes_no_lock_and_starts_nothing() {
-    let stage = Fixture::single();
+    let fixture = Fixture::single();
     // musl starts a thread with the first call, which glibc uses for the keeper.
     let ran = ["clone", "clone3"].into_iter().find_map(|call| {
         let strace = ["strace", "-otrace", &format!("--inject={call}:error=EAGAIN")];
-        let done = stage.run("job", &["--ttl", "2s", "-c", "echo ran"]).under(&strace).done();
+        let done = fixture.run("job", &["--ttl", "2s", "-c", "echo ran"]).under(&strace).done();
         (!done.stderr.contains("guards the command")).then_some(done)
     });
     ran.unwrap().notes(71, "cannot start a thread");
-    assert!(stage.lines("trace").iter().any(|line| line.contains("INJECTED")) && !stage.is_held("job"));
+    assert!(fixture.lines("trace").iter().any(|line| line.contains("INJECTED")) && !fixture.is_held("job"));
 }
 
 #[test]
 fn a_harmless_signal_does_not_cost_a_short_wait_its_only_try() {
-    let stage = Fixture::single();
+    let fixture = Fixture::single();
     let strace = ["strace", "-o/dev/null", "--inject=connect:signal=WINCH"];
-    stage.run("job", &["--wait", "1ms", "echo"]).under(&strace).done().is(0, "\n");
+    fixture.run("job", &["--wait", "1ms", "echo"]).under(&strace).done().is(0, "\n");
 }

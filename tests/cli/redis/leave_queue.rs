@@ -34,13 +34,13 @@ fn others() -> impl Iterator<Item = ClaimId> {
 }
 
 /// Whether a real rlock is queued besides the dummy waiters.
-fn is_queued(stage: &Fixture) -> bool {
-    stage.look("job").queue.iter().any(|one| others().all(|other| other != one.id))
+fn is_queued(fixture: &Fixture) -> bool {
+    fixture.look("job").queue.iter().any(|one| others().all(|other| other != one.id))
 }
 
 /// Queues the dummy waiters.
-fn queue_up(stage: &Fixture) {
-    let (mut store, _) = kit::open(&stage.url());
+fn queue_up(fixture: &Fixture) {
+    let (mut store, _) = kit::open(&fixture.url());
     for id in others() {
         store
             .ask(&kit::key("job"), &AcquireRequest { id, ..kit::ask(0, true) }, BootInstant::now() + PATIENCE)
@@ -48,10 +48,10 @@ fn queue_up(stage: &Fixture) {
     }
 }
 
-fn waiter(stage: &Fixture) -> Running {
-    let waiter = stage.run("job", &["-q", "--", "touch", "ran"]).start();
-    until("it waits", || is_queued(stage));
-    listening(stage, 2);
+fn waiter(fixture: &Fixture) -> Running {
+    let waiter = fixture.run("job", &["-q", "--", "touch", "ran"]).start();
+    until("it waits", || is_queued(fixture));
+    listening(fixture, 2);
     waiter
 }
 
@@ -63,46 +63,46 @@ fn leaves(waiter: Running) -> Duration {
     BootInstant::now().since(told)
 }
 
-fn holder(stage: &Fixture) -> Running {
-    let holder = stage.holder("job", &["--ttl", "1h", "--", "sleep", "1000"]);
-    listening(stage, 1);
+fn holder(fixture: &Fixture) -> Running {
+    let holder = fixture.holder("job", &["--ttl", "1h", "--", "sleep", "1000"]);
+    listening(fixture, 1);
     holder
 }
 
 #[test]
 fn a_waiter_far_back_leaves_in_time_with_only_one_connection() {
     for (deny, allow) in DENIALS {
-        let stage = Fixture::new();
-        kit::needs!(stage.can().ordered);
-        let _holder = holder(&stage);
+        let fixture = Fixture::new();
+        kit::needs!(fixture.can().ordered);
+        let _holder = holder(&fixture);
         is_once_below(MOST, || {
-            queue_up(&stage);
-            let waiter = waiter(&stage);
-            deny(&stage);
+            queue_up(&fixture);
+            let waiter = waiter(&fixture);
+            deny(&fixture);
             let took = leaves(waiter);
-            allow(&stage);
-            assert!(!is_queued(&stage), "{:?}", stage.look("job"));
+            allow(&fixture);
+            assert!(!is_queued(&fixture), "{:?}", fixture.look("job"));
             took
         });
-        assert!(!stage.path("ran").exists());
+        assert!(!fixture.path("ran").exists());
     }
 }
 
-/// Checked with MONITOR: each BLPOP times out early enough for a drop to follow on the same connection.
+/// Checked with MONITOR: each BLPOP times out early enough for a release to follow on the same connection.
 #[test]
 fn no_blocking_read_outlasts_the_time_allowed_for_leaving() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().ordered);
-    let _holder = holder(&stage);
-    queue_up(&stage);
-    let port = stage.server().port().to_string();
-    let file = File::create(stage.path("heard")).unwrap();
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().ordered);
+    let _holder = holder(&fixture);
+    queue_up(&fixture);
+    let port = fixture.server().port().to_string();
+    let file = File::create(fixture.path("heard")).unwrap();
     let mut monitor =
         Command::new("redis-cli").args(["-p", &port, "monitor"]).stdout(file).stdin(Stdio::null()).spawn().unwrap();
-    until("the monitor is running", || (stage.lines("heard").first()? == "OK").then_some(()));
-    let waiter = waiter(&stage);
+    until("the monitor is running", || (fixture.lines("heard").first()? == "OK").then_some(()));
+    let waiter = waiter(&fixture);
     let blocks: Vec<f64> = until("it has listened often", || {
-        let lines = stage.lines("heard");
+        let lines = fixture.lines("heard");
         let blocks = lines.iter().filter(|line| line.contains("\"BLPOP\"") && line.ends_with('"'));
         let blocks: Vec<f64> = blocks.map(|line| line.rsplit('"').nth(1).unwrap().parse().unwrap()).collect();
         (blocks.len() >= 5).then_some(blocks)
@@ -116,15 +116,15 @@ fn no_blocking_read_outlasts_the_time_allowed_for_leaving() {
 
 #[test]
 fn a_waiter_leaves_a_frozen_store_in_time() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().ordered);
-    let _holder = holder(&stage);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().ordered);
+    let _holder = holder(&fixture);
     is_once_below(MOST, || {
-        let waiter = waiter(&stage);
-        stage.freeze();
+        let waiter = waiter(&fixture);
+        fixture.freeze();
         let took = leaves(waiter);
-        stage.thaw();
-        until("it has left", || !is_queued(&stage));
+        fixture.thaw();
+        until("it has left", || !is_queued(&fixture));
         took
     });
 }
@@ -132,18 +132,19 @@ fn a_waiter_leaves_a_frozen_store_in_time() {
 /// The store goes silent behind a proxy after replying to the waiter's BLPOP, so the connection looks healthy.
 #[test]
 fn a_wait_behind_a_silent_proxy_times_out_on_time() {
-    let stage = Fixture::single();
-    let _holder = holder(&stage);
+    let fixture = Fixture::single();
+    let _holder = holder(&fixture);
     let wait = Duration::from_millis(500);
     is_once_below(wait + MOST, || {
         let is_silent = AtomicBool::new(false);
-        let proxy = Proxy::on_replies(stage.server().port(), move |reply| {
+        let proxy = Proxy::on_replies(fixture.server().port(), move |reply| {
             if is_silent.fetch_or(reply.starts_with(b"*-1\r\n"), Ordering::SeqCst) { Fate::Drop } else { Fate::Pass }
         });
         let began = BootInstant::now();
-        let done = stage.run("job", &["-q", "-w", "500ms", "--", "touch", "ran"]).env("RLOCK_URL", proxy.url()).done();
+        let done =
+            fixture.run("job", &["-q", "-w", "500ms", "--", "touch", "ran"]).env("RLOCK_URL", proxy.url()).done();
         done.says(69, &["not run"]);
         BootInstant::now().since(began)
     });
-    assert!(!stage.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
 }

@@ -17,28 +17,28 @@ const DELETE_AND_TAKE: &str =
 
 #[test]
 fn library_requests_see_a_held_key() {
-    let stage = Fixture::new();
-    let run = stage.holder("lock:job", &["--", "sleep", "100"]);
-    let held = || stage.redis::<i64>(&["EXISTS", "lock:job"]) == 1;
-    assert_eq!(stage.redis::<Value>(&["SET", "lock:job", "x", "NX", "PX", "9000"]), Value::Nil);
-    assert_eq!(stage.redis::<i64>(&["SETNX", "lock:job", "x"]), 0);
-    assert_eq!(stage.redis::<i64>(&["EVAL", COMPARE_AND_DELETE, "1", "lock:job", "x"]), 0);
-    assert!(stage.redis::<String>(&["EVAL", REDISSON, "1", "lock:job", "x:1"]).contains("WRONGTYPE"));
+    let fixture = Fixture::new();
+    let run = fixture.holder("lock:job", &["--", "sleep", "100"]);
+    let held = || fixture.redis::<i64>(&["EXISTS", "lock:job"]) == 1;
+    assert_eq!(fixture.redis::<Value>(&["SET", "lock:job", "x", "NX", "PX", "9000"]), Value::Nil);
+    assert_eq!(fixture.redis::<i64>(&["SETNX", "lock:job", "x"]), 0);
+    assert_eq!(fixture.redis::<i64>(&["EVAL", COMPARE_AND_DELETE, "1", "lock:job", "x"]), 0);
+    assert!(fixture.redis::<String>(&["EVAL", REDISSON, "1", "lock:job", "x:1"]).contains("WRONGTYPE"));
     assert!(held());
     run.signal(Signal::SIGTERM);
     run.done().died(Signal::SIGTERM);
     assert!(!held());
     // python-redis-lock sleeps on this list, which only its own release fills.
-    assert_eq!(stage.redis::<i64>(&["EXISTS", "lock-signal:job"]), 0);
+    assert_eq!(fixture.redis::<i64>(&["EXISTS", "lock-signal:job"]), 0);
 }
 
 #[test]
 fn a_release_that_does_not_compare_takes_the_key_from_its_next_holder() {
-    let stage = Fixture::new();
-    stage.redis::<()>(&["SET", "job", "theirs", "NX", "PX", "300"]);
-    let run = stage.run("job", &["-q", "--", "sh", "-c", "echo x > began; exec sleep 100"]).start();
-    stage.written("began");
-    assert_eq!(stage.redis::<String>(&["EVAL", DELETE_AND_TAKE, "1", "job", "another"]), "OK");
+    let fixture = Fixture::new();
+    fixture.redis::<()>(&["SET", "job", "theirs", "NX", "PX", "300"]);
+    let run = fixture.run("job", &["-q", "--", "sh", "-c", "echo x > began; exec sleep 100"]).start();
+    fixture.written("began");
+    assert_eq!(fixture.redis::<String>(&["EVAL", DELETE_AND_TAKE, "1", "job", "another"]), "OK");
     run.done().says(79, &["`job`", "the key is now held by"]);
-    assert_eq!(stage.redis::<String>(&["GET", "job"]), "another");
+    assert_eq!(fixture.redis::<String>(&["GET", "job"]), "another");
 }

@@ -18,11 +18,11 @@ struct Twemproxy {
 }
 
 impl Twemproxy {
-    /// The stage's server is one of the three.
-    fn before(stage: &Fixture) -> Self {
+    /// The fixture's server is one of the three.
+    fn before(fixture: &Fixture) -> Self {
         let servers = [Server::start(), Server::start()];
         let dir = tempfile::tempdir().unwrap();
-        let ports = [stage.server().port(), servers[0].port(), servers[1].port()];
+        let ports = [fixture.server().port(), servers[0].port(), servers[1].port()];
         // twemproxy shards by server name, so keys land alike in every run.
         let [one, two, three] = ports.map(|port| format!("127.0.0.1:{port}:1"));
         // Another process may take a port before twemproxy binds it.
@@ -50,17 +50,17 @@ impl Twemproxy {
     }
 
     /// Runs redis-cli. The redis crate would first identify itself, which twemproxy rejects.
-    fn ask(&self, words: &[&str]) -> String {
+    fn cli(&self, args: &[&str]) -> String {
         let port = self.url.rsplit(':').next().unwrap();
-        let output = Command::new("redis-cli").args(["-p", port]).args(words).output().unwrap();
+        let output = Command::new("redis-cli").args(["-p", port]).args(args).output().unwrap();
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }
 }
 
 /// Inspecting and releasing work at `url`, and `list` explains what it needs.
-fn all_but_list_works(stage: &Fixture, url: &str) {
-    let rlock = |args: &[&str]| stage.rlock(args).env("RLOCK_URL", url);
-    let run = |key: &str, args: &[&str]| stage.run(key, args).env("RLOCK_URL", url);
+fn all_but_list_works(fixture: &Fixture, url: &str) {
+    let rlock = |args: &[&str]| fixture.rlock(args).env("RLOCK_URL", url);
+    let run = |key: &str, args: &[&str]| fixture.run(key, args).env("RLOCK_URL", url);
     let inspect = |key: &str| rlock(&["inspect", "--json", key]).done().json().remove(0);
     let held = |key: &str| until("it is held", || inspect(key)["holders"][0]["pid"].as_i64());
 
@@ -85,13 +85,13 @@ fn all_but_list_works(stage: &Fixture, url: &str) {
 
 #[test]
 fn all_but_list_works_through_a_twemproxy() {
-    let stage = Fixture::single();
-    let proxy = Twemproxy::before(&stage);
-    all_but_list_works(&stage, &proxy.url);
-    let rlock = |args: &[&str]| stage.rlock(args).env("RLOCK_URL", &proxy.url);
+    let fixture = Fixture::single();
+    let proxy = Twemproxy::before(&fixture);
+    all_but_list_works(&fixture, &proxy.url);
+    let rlock = |args: &[&str]| fixture.rlock(args).env("RLOCK_URL", &proxy.url);
     // A run looks at a foreign key once and describes it.
     for words in [&["HSET", "hash", "a", "b"][..], &["RPUSH", "list", "a"], &["SET", "string", "a"]] {
-        proxy.ask(words);
+        proxy.cli(words);
     }
     rlock(&["run", "-n", "-k", "hash", "--", "true"]).done().says(75, &["another program's hash with 1 field"]);
     let shown = rlock(&["inspect", "hash", "list", "string"]).done().code(0).stdout;
@@ -104,18 +104,18 @@ fn all_but_list_works_through_a_twemproxy() {
 /// twemproxy routes a direct request for a side key by that key's own name.
 #[test]
 fn a_side_key_is_read_where_its_lock_is_kept() {
-    let stage = Fixture::single();
-    let proxy = Twemproxy::before(&stage);
-    let rlock = |args: &[&str]| stage.rlock(args).env("RLOCK_URL", &proxy.url);
+    let fixture = Fixture::single();
+    let proxy = Twemproxy::before(&fixture);
+    let rlock = |args: &[&str]| fixture.rlock(args).env("RLOCK_URL", &proxy.url);
     // Chosen to hash to different servers.
     let key = "job";
     let queue = "job:rlock1:queue:{job}";
     let _holder = rlock(&["run", "-k", key, "--", "sleep", "100"]).start();
-    until("it is held", || proxy.ask(&["EXISTS", key]) == "1");
+    until("it is held", || proxy.cli(&["EXISTS", key]) == "1");
     let _waiter = rlock(&["run", "-q", "-k", key, "--", "true"]).start();
     let waits = "return redis.call('ZCARD', KEYS[1] .. ':rlock1:queue:{job}')";
-    until("it waits", || proxy.ask(&["EVAL", waits, "1", key]) == "1");
-    assert_eq!(proxy.ask(&["ZCARD", queue]), "0", "the key was chosen wrongly");
+    until("it waits", || proxy.cli(&["EVAL", waits, "1", key]) == "1");
+    assert_eq!(proxy.cli(&["ZCARD", queue]), "0", "the key was chosen wrongly");
     assert!(rlock(&["inspect", key]).done().code(0).stdout.contains("queue   1. "));
 }
 
@@ -123,9 +123,9 @@ fn a_side_key_is_read_where_its_lock_is_kept() {
 #[test]
 fn all_but_list_works_without_multi_and_scan() {
     let lines = ["MULTI", "EXEC", "SCAN"].map(|word| format!("rename-command {word} \"\""));
-    let stage = Fixture::on(Server::with(&lines.each_ref().map(String::as_str)));
-    let url = stage.url();
-    all_but_list_works(&stage, &url);
+    let fixture = Fixture::on(Server::with(&lines.each_ref().map(String::as_str)));
+    let url = fixture.url();
+    all_but_list_works(&fixture, &url);
 }
 
 fn has(request: &[u8], word: &str) -> bool {
@@ -135,30 +135,30 @@ fn has(request: &[u8], word: &str) -> bool {
 /// A read-only user may be unable to run scripts, so a closed connection must not trigger the script fallback.
 #[test]
 fn a_closed_connection_is_not_mistaken_for_a_proxy() {
-    let stage = Fixture::single();
-    let _holder = stage.holder("job", &["--", "sleep", "100"]);
+    let fixture = Fixture::single();
+    let _holder = fixture.holder("job", &["--", "sleep", "100"]);
     let rights = ["+@read", "+multi", "+exec", "+time", "+scan", "+ping", "-@scripting"];
     let user = ["ACL", "SETUSER", "looker", "on", ">pw", "~*"];
-    stage.redis::<()>(&[&user[..], &rights].concat());
-    stage.secret("pw", "pw");
+    fixture.redis::<()>(&[&user[..], &rights].concat());
+    fixture.secret("pw", "pw");
     for count in 0..3 {
-        for words in [&["inspect", "job"][..], &["ttl", "job"], &["list"]] {
-            let words = [&["--password-file", "pw"], words].concat();
-            let proxy = Proxy::on_requests(stage.server().port(), move |connection, request| {
+        for args in [&["inspect", "job"][..], &["ttl", "job"], &["list"]] {
+            let args = [&["--password-file", "pw"], args].concat();
+            let proxy = Proxy::on_requests(fixture.server().port(), move |connection, request| {
                 if connection <= count && !has(request, "AUTH") { Fate::Close } else { Fate::Pass }
             });
             let url = format!("redis://looker@127.0.0.1:{}", proxy.port());
-            let done = stage.rlock(&words).env("RLOCK_URL", url).done().code(0);
-            assert!(!done.stdout.is_empty() && done.stderr.is_empty(), "{count}, {words:?}: {done:?}");
+            let done = fixture.rlock(&args).env("RLOCK_URL", url).done().code(0);
+            assert!(!done.stdout.is_empty() && done.stderr.is_empty(), "{count}, {args:?}: {done:?}");
         }
     }
 }
 
 #[test]
 fn doctor_says_what_twemproxy_lacks_and_hides() {
-    let stage = Fixture::new();
-    let proxy = Twemproxy::before(&stage);
-    let done = stage.rlock(["doctor", "--url", &proxy.url]).done();
+    let fixture = Fixture::new();
+    let proxy = Twemproxy::before(&fixture);
+    let done = fixture.rlock(["doctor", "--url", &proxy.url]).done();
     done.says(78, &["INFO is missing", "name the server behind it"]);
     assert!(done.stdout.contains("note: the server lacks BLPOP, EXEC, MULTI"), "{done:?}");
 }
@@ -169,11 +169,11 @@ fn a_server_older_than_redis_6_works_with_one_warning() {
     let no_info = "-NOPERM no\r\n";
     let info = "$37\r\n# Server\r\nredis_version:5.0.14\r\nx:y\r\n\r\n";
     for (about, name) in [(info, "is Redis 5.0.14, older than Redis 6.0: "), (no_info, "is older than Redis 6.0: ")] {
-        let stage = Fixture::single();
+        let fixture = Fixture::single();
         // How often each claim has listened.
         let pops: Arc<Mutex<BTreeMap<String, usize>>> = Arc::default();
         let counts = Arc::clone(&pops);
-        let proxy = Proxy::on_requests(stage.server().port(), move |_, request| {
+        let proxy = Proxy::on_requests(fixture.server().port(), move |_, request| {
             if has(request, "BLPOP") {
                 let list = String::from_utf8_lossy(request).split("\r\n").nth(4).unwrap().to_owned();
                 *counts.lock().unwrap().entry(list).or_default() += 1;
@@ -185,19 +185,19 @@ fn a_server_older_than_redis_6_works_with_one_warning() {
             if has(request, "INFO") { Fate::Reply(about) } else { Fate::Pass }
         });
         let url = proxy.url();
-        stage.fifo("go");
-        let holder = stage.run("job", &["--", "sh", "-c", "read x < go"]).env("RLOCK_URL", &url).start();
-        stage.held("job");
-        let waiter = stage.run("job", &["-q", "--", "true"]).env("RLOCK_URL", &url).start();
+        fixture.fifo("go");
+        let holder = fixture.run("job", &["--", "sh", "-c", "read x < go"]).env("RLOCK_URL", &url).start();
+        fixture.held("job");
+        let waiter = fixture.run("job", &["-q", "--", "true"]).env("RLOCK_URL", &url).start();
         until("both have listened again and again", || {
             let pops = pops.lock().unwrap();
             pops.len() == 2 && pops.values().all(|count| *count > 1)
         });
-        for words in [&["inspect", "job"][..], &["ttl", "job"], &["list"]] {
-            let done = stage.rlock(words).env("RLOCK_URL", &url).done().code(0);
-            assert_eq!(done.stderr, "", "{words:?}");
+        for args in [&["inspect", "job"][..], &["ttl", "job"], &["list"]] {
+            let done = fixture.rlock(args).env("RLOCK_URL", &url).done().code(0);
+            assert_eq!(done.stderr, "", "{args:?}");
         }
-        stage.go();
+        fixture.go();
         let way_out = "use Redis 6.0 or Valkey 7.2, or newer";
         holder.done().says(0, &[name, "a key passes up to 1s late", way_out]);
         waiter.done().says(0, &[name, way_out]);
@@ -207,14 +207,14 @@ fn a_server_older_than_redis_6_works_with_one_warning() {
 /// One round of renewals takes 20 x 40 ms, but is due every 667 ms.
 #[test]
 fn a_set_that_cannot_be_renewed_in_time_is_given_up() {
-    let stage = Fixture::single();
-    let proxy = Proxy::on_replies(stage.server().port(), |_| {
+    let fixture = Fixture::single();
+    let proxy = Proxy::on_replies(fixture.server().port(), |_| {
         std::thread::sleep(std::time::Duration::from_millis(40));
         Fate::Pass
     });
     let mut run =
-        stage.rlock(["run", "-q", "--url", &proxy.url(), "--ttl=2s", "--store-timeout=2s", "-c", "touch ran"]);
+        fixture.rlock(["run", "-q", "--url", &proxy.url(), "--ttl=2s", "--store-timeout=2s", "-c", "touch ran"]);
     run.0.args((0..20).map(|key| format!("-k{key}")));
     run.done().says(69, &["too slow", "not run", "--ttl"]);
-    assert!(stage.keys().is_empty() && !stage.path("ran").exists());
+    assert!(fixture.keys().is_empty() && !fixture.path("ran").exists());
 }

@@ -1,4 +1,4 @@
-//! Signals at random instants, mostly during start-up, which the fault worlds rarely hit.
+//! Signals at random instants, mostly during start-up, which the chaos tests rarely hit.
 //! `RLOCK_KILLS=1000` runs more cases, `RLOCK_SEED=7` repeats them.
 
 use std::collections::BTreeMap;
@@ -112,11 +112,11 @@ impl Case {
         }
     }
 
-    fn play(&self, stage: &Fixture) {
+    fn play(&self, fixture: &Fixture) {
         let key = self.tag.as_str();
         let tagged = format!("RLOCK_TEST_TAG={key}");
         let command = ["--ttl", "2s", "--", "env", &tagged, "sh", "-c", &self.line];
-        let mut run = stage.run(key, &[&self.args[..], &command].concat());
+        let mut run = fixture.run(key, &[&self.args[..], &command].concat());
         run.0.process_group(0);
         let began = BootInstant::now();
         let mut run = run.start();
@@ -126,7 +126,7 @@ impl Case {
         until("everything has ended", || {
             keeper.extend(children(&run.pid().to_string()).into_iter().take(usize::from(keeper.is_empty())));
             let before = self.tree();
-            let value = holder(stage, key);
+            let value = holder(fixture, key);
             for (pid, claim) in &before {
                 let is_held = value.as_ref().is_some_and(|value| value.contains(claim));
                 if !is_held && is_alive(pid) {
@@ -159,18 +159,18 @@ impl Case {
         let code = done.status.code();
         // 3 is the command's own; 71 a keeper that was killed or stopped before it was ready.
         assert!(matches!(code, None | Some(3 | 70 | 71 | 79)), "{done:?}");
-        let left = holder(stage, key);
+        let left = holder(fixture, key);
         assert!(left.is_none() || code != Some(3), "it ended by itself, and the key is {left:?}");
         assert!(!done.stderr.contains("internal error"), "{done:?}");
     }
 }
 
 /// Text that contains the holder's claim id.
-fn holder(stage: &Fixture, key: &str) -> Option<String> {
-    if stage.speaks_redis() {
-        return stage.redis(&["GET", key]);
+fn holder(fixture: &Fixture, key: &str) -> Option<String> {
+    if fixture.speaks_redis() {
+        return fixture.redis(&["GET", key]);
     }
-    stage.look(key).holders.first().map(|holder| holder.id.to_string())
+    fixture.look(key).holders.first().map(|holder| holder.id.to_string())
 }
 
 fn is_keeper(pid: &str) -> bool {
@@ -185,11 +185,11 @@ fn after_any_signal_at_any_time_the_tree_is_dead_before_the_key_passes() {
     std::thread::scope(|scope| {
         for lane in 0..LANES {
             scope.spawn(move || {
-                let stage = Fixture::new();
+                let fixture = Fixture::new();
                 for at in (lane..count).step_by(LANES) {
                     let mut random = Random::of(&[seed, at as u64]);
                     let case = Case::new(&mut random, format!("chance:{seed}:{at}"));
-                    case.play(&stage);
+                    case.play(&fixture);
                 }
             });
         }

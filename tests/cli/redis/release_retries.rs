@@ -10,44 +10,44 @@ use super::Fixture;
 
 /// A run whose command has just exited with 3, while its server, which keeps its data, is down.
 fn ended_in_an_outage(options: &[&str]) -> (Fixture, Running) {
-    let mut stage = Fixture::on(Server::with(&["appendonly yes", "appendfsync always"]));
-    stage.fifo("go");
-    let run = stage.run("job", &[options, &["-c", "echo $$ > pid; read x < go; exit 3"]].concat()).start();
-    let pid = stage.written("pid");
-    stage.stop();
-    stage.go();
+    let mut fixture = Fixture::on(Server::with(&["appendonly yes", "appendfsync always"]));
+    fixture.fifo("go");
+    let run = fixture.run("job", &[options, &["-c", "echo $$ > pid; read x < go; exit 3"]].concat()).start();
+    let pid = fixture.written("pid");
+    fixture.stop();
+    fixture.go();
     dies(&pid);
-    (stage, run)
+    (fixture, run)
 }
 
 #[test]
 fn the_release_outlasts_an_outage_within_the_lease() {
     for (options, is_kept) in [(&["--ttl=1m"][..], false), (&["--ttl=1m", "--hold-at-least=1h"], true)] {
-        let (mut stage, run) = ended_in_an_outage(options);
+        let (mut fixture, run) = ended_in_an_outage(options);
         let outage_ends = BootInstant::now() + Duration::from_secs(4);
         until("the outage is over", || BootInstant::now() >= outage_ends);
-        stage.restart();
+        fixture.restart();
         run.done().is(3, "");
-        assert_eq!(stage.is_held("job"), is_kept);
-        assert!(!is_kept || stage.left("job") > Duration::from_secs(3000));
-        let log = stage.rlock(["history", "job", "--json"]).done().code(0).stdout;
+        assert_eq!(fixture.is_held("job"), is_kept);
+        assert!(!is_kept || fixture.left("job") > Duration::from_secs(3000));
+        let log = fixture.rlock(["history", "job", "--json"]).done().code(0).stdout;
         assert!(log.contains(r#""outcome":"ran""#) && !log.contains("lost"), "{log}");
     }
 }
 
 #[test]
 fn store_timeout_ends_the_retries_and_the_message_covers_the_lease() {
-    let (mut stage, run) = ended_in_an_outage(&["--ttl=10m", "--store-timeout=1s"]);
+    let (mut fixture, run) = ended_in_an_outage(&["--ttl=10m", "--store-timeout=1s"]);
     let done = run.done();
     done.says(3, &["not released", "the lease expires within "]);
     let bound = humantime::parse_duration(done.stderr.trim_end().rsplit("within ").next().unwrap()).unwrap();
-    stage.restart();
-    assert!(stage.left("job") <= bound, "{done:?}");
+    fixture.restart();
+    assert!(fixture.left("job") <= bound, "{done:?}");
 }
 
 #[test]
 fn a_stop_signal_cuts_the_retries_short() {
-    let (_stage, mut run) = ended_in_an_outage(&["--ttl=10m", "--store-timeout=10m"]);
+    let (_fixture, mut run) = ended_in_an_outage(&["--ttl=10m", "--store-timeout=10m"]);
     until("the keeper is dismissed", || !kit::is_alive(&run.keeper()));
     run.signal(Signal::SIGTERM);
     promptly("it ends", || run.is_over());
@@ -56,13 +56,13 @@ fn a_stop_signal_cuts_the_retries_short() {
 
 #[test]
 fn where_an_outage_restarts_the_lease_the_message_says_so() {
-    let stage = kit::Fixture::at(kit::ConsulPrefix::alone());
+    let fixture = kit::Fixture::at(kit::ConsulPrefix::alone());
     // Twice the ttl: the URL of the tests asks for no lock delay.
-    let run = stage.holder_until_go(&["--ttl=30s", "--store-timeout=3s"]);
-    let server = kit::Place::own_server(&stage.place).unwrap().to_string();
+    let run = fixture.holder_until_go(&["--ttl=30s", "--store-timeout=3s"]);
+    let server = kit::Place::own_server(&fixture.place).unwrap().to_string();
     until("the command runs", || !kit::children(&run.keeper()).is_empty());
     kit::send(&server, Signal::SIGSTOP);
-    stage.go();
+    fixture.go();
     let done = run.done();
     kit::send(&server, Signal::SIGCONT);
     done.says(0, &["not released", "blocked for up to 1m after the store recovers"]);

@@ -14,97 +14,97 @@ use crate::support::tmux::Terminal;
 
 #[test]
 fn a_dead_store_is_69_within_the_store_timeout_and_never_75() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let dead = |args: &[&str]| rlock(["run", "-k", "job", "--store-timeout", "500ms"].iter().chain(args));
     for wait in [&["-n"][..], &["-w", "200ms"], &[]] {
         let args = [wait, &["--", "true"]].concat();
         dead(&args).env("RLOCK_URL", "redis://127.0.0.1:1").done().says(69, &["redis://127.0.0.1:1", "refused"]);
     }
-    stage.freeze();
+    fixture.freeze();
     let args = ["run", "-k", "job", "--store-timeout", "1s"];
     for wait in [&["-n"][..], &["-w", "300ms"], &[]] {
-        let done = stage.rlock(args.iter().chain(wait).chain(&["--", "touch", "ran"])).done();
+        let done = fixture.rlock(args.iter().chain(wait).chain(&["--", "touch", "ran"])).done();
         done.says(69, &["did not answer in time"]);
     }
-    stage.thaw();
-    assert!(!stage.path("ran").exists());
+    fixture.thaw();
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn a_wait_that_expires_without_any_reply_is_69_and_on_time() {
-    let stage = Fixture::new();
-    stage.freeze();
+    let fixture = Fixture::new();
+    fixture.freeze();
     let began = BootInstant::now();
-    let run = stage.run("job", &["-w", "1s", "--", "touch", "ran"]).start();
-    // rlock has stopped asking and awaits the reply to its drop; it never held the key.
+    let run = fixture.run("job", &["-w", "1s", "--", "touch", "ran"]).start();
+    // rlock has stopped trying and awaits the response to its release; it never held the key.
     until("the wait has run out", || BootInstant::now().since(began) > Duration::from_millis(1_400));
-    stage.thaw();
+    fixture.thaw();
     run.done().says(69, &["did not answer in time"]);
-    assert!(!stage.path("ran").exists());
-    stage.freeze();
+    assert!(!fixture.path("ran").exists());
+    fixture.freeze();
     let began = BootInstant::now();
-    stage.run("job", &["-w", "3s", "--", "true"]).done().code(69);
+    fixture.run("job", &["-w", "3s", "--", "true"]).done().code(69);
     let took = BootInstant::now().since(began);
     assert!(took < Duration::from_secs(6), "a wait of 3 s took {took:?}");
-    stage.thaw();
+    fixture.thaw();
 }
 
 #[test]
 fn nothing_is_left_without_a_ttl_and_no_queue() {
-    let stage = Fixture::new();
-    let holder = stage.holder_until_go(&[]);
-    let waiters: Vec<_> = (0..3).map(|_| stage.run("job", &["--", "true"]).start()).collect();
-    stage.waiting("job", 3);
-    stage.go();
+    let fixture = Fixture::new();
+    let holder = fixture.holder_until_go(&[]);
+    let waiters: Vec<_> = (0..3).map(|_| fixture.run("job", &["--", "true"]).start()).collect();
+    fixture.waiting("job", 3);
+    fixture.go();
     for run in waiters.into_iter().chain([holder]) {
         let _ = run.done();
     }
-    let keys: Vec<String> = stage.redis(&["KEYS", "*"]);
+    let keys: Vec<String> = fixture.redis(&["KEYS", "*"]);
     for key in &keys {
-        assert!(stage.redis::<i64>(&["PTTL", key]) > 0, "{key} has no ttl");
+        assert!(fixture.redis::<i64>(&["PTTL", key]) > 0, "{key} has no ttl");
         assert!(key != "job" && !key.contains("queue") && !key.contains("waiters"), "{key} is left");
     }
 }
 
 #[test]
 fn plain_set_excludes_rlock_and_is_excluded_by_it() {
-    let stage = Fixture::new();
-    let run = stage.holder("job", &["--", "sleep", "100"]);
-    assert_eq!(stage.redis::<Value>(&["SET", "job", "x", "NX", "PX", "1000"]), Value::Nil);
+    let fixture = Fixture::new();
+    let run = fixture.holder("job", &["--", "sleep", "100"]);
+    assert_eq!(fixture.redis::<Value>(&["SET", "job", "x", "NX", "PX", "1000"]), Value::Nil);
     drop(run);
-    stage.redis::<()>(&["DEL", "job"]);
-    stage.redis::<()>(&["SET", "job", "theirs", "NX", "PX", "60000"]);
-    stage.run("job", &["-n", "--", "true"]).done().says(75, &["`job` is held by"]);
-    for (words, kind) in [
+    fixture.redis::<()>(&["DEL", "job"]);
+    fixture.redis::<()>(&["SET", "job", "theirs", "NX", "PX", "60000"]);
+    fixture.run("job", &["-n", "--", "true"]).done().says(75, &["`job` is held by"]);
+    for (args, kind) in [
         (&["HSET", "job", "8743c9c0-0795-4907-87fd-6c719a6b4586:1", "1"][..], "Redisson"),
         (&["RPUSH", "job", "x"], "list"),
         (&["ZADD", "job", "1", "x"], "sorted set"),
         (&["SADD", "job", "x"], "set"),
     ] {
-        stage.redis::<()>(&["DEL", "job"]);
-        stage.redis::<()>(words);
-        let done = stage.run("job", &["-n", "--", "true"]).done().code(75);
+        fixture.redis::<()>(&["DEL", "job"]);
+        fixture.redis::<()>(args);
+        let done = fixture.run("job", &["-n", "--", "true"]).done().code(75);
         assert!(!done.stderr.contains("WRONGTYPE"), "{kind}: {}", done.stderr);
-        let done = stage.rlock(["inspect", "job"]).done().code(0);
+        let done = fixture.rlock(["inspect", "job"]).done().code(0);
         assert!(done.stdout.contains(kind), "{kind}: {}", done.stdout);
     }
     // A waiter gets the key when the other program lets go, without a wake-up.
-    let waiter = stage.waiter("job", 1, &["--", "true"]);
-    stage.redis::<()>(&["DEL", "job"]);
+    let waiter = fixture.waiter("job", 1, &["--", "true"]);
+    fixture.redis::<()>(&["DEL", "job"]);
     waiter.done().code(0);
 }
 
 #[test]
 fn a_deleted_key_is_taken_again_with_its_old_token() {
-    let stage = Fixture::new();
-    let run = stage.run("job", &["--ttl", "3s", "--", "sh", "-c", "echo $RLOCK_TOKEN > token; exec sleep 4"]).start();
-    let token = stage.written("token");
-    stage.redis::<()>(&["DEL", "job"]);
-    let value = stage.value("job");
+    let fixture = Fixture::new();
+    let run = fixture.run("job", &["--ttl", "3s", "--", "sh", "-c", "echo $RLOCK_TOKEN > token; exec sleep 4"]).start();
+    let token = fixture.written("token");
+    fixture.redis::<()>(&["DEL", "job"]);
+    let value = fixture.value("job");
     assert!(value.contains(&format!("\"token\":{token},")), "{value}");
     run.done().code(0);
     let log = until("the log says it", || {
-        let text = format!("{:?}", stage.redis::<Value>(&["XRANGE", "job:rlock1:log:{job}", "-", "+"]));
+        let text = format!("{:?}", fixture.redis::<Value>(&["XRANGE", "job:rlock1:log:{job}", "-", "+"]));
         text.contains("restored").then_some(text)
     });
     assert!(log.contains("released"), "{log}");
@@ -112,70 +112,70 @@ fn a_deleted_key_is_taken_again_with_its_old_token() {
 
 #[test]
 fn a_free_key_is_1_and_one_without_expiry_is_minus_1() {
-    let stage = Fixture::new();
-    stage.redis::<()>(&["SET", "theirs", "x"]);
-    let free = stage.rlock(["inspect", "free"]).done().code(1);
+    let fixture = Fixture::new();
+    fixture.redis::<()>(&["SET", "theirs", "x"]);
+    let free = fixture.rlock(["inspect", "free"]).done().code(1);
     assert!(free.stdout.contains("free"), "{free:?}");
-    stage.rlock(["ttl", "--ms", "theirs"]).done().is(0, "-1\n");
-    stage.rlock(["ttl", "theirs", "free"]).done().code(1);
+    fixture.rlock(["ttl", "--ms", "theirs"]).done().is(0, "-1\n");
+    fixture.rlock(["ttl", "theirs", "free"]).done().code(1);
 }
 
 #[test]
 fn inspecting_renewing_and_granting_work_on_a_server_out_of_memory() {
-    let stage = Fixture::on(Server::with(&["maxmemory-policy noeviction"]));
-    let holder = stage.run("job:a", &["--ttl", "3s", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"]).start();
-    let pid = stage.written("pid");
-    stage.redis::<()>(&["RPUSH", "job:list", "x"]);
-    let waiter = stage.waiter("job:a", 1, &["-q", "--", "true"]);
-    stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
-    let done = stage.rlock(["inspect", "job:a", "job:list", "job:free"]).done().code(1);
+    let fixture = Fixture::on(Server::with(&["maxmemory-policy noeviction"]));
+    let holder = fixture.run("job:a", &["--ttl", "3s", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"]).start();
+    let pid = fixture.written("pid");
+    fixture.redis::<()>(&["RPUSH", "job:list", "x"]);
+    let waiter = fixture.waiter("job:a", 1, &["-q", "--", "true"]);
+    fixture.redis::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+    let done = fixture.rlock(["inspect", "job:a", "job:list", "job:free"]).done().code(1);
     for words in ["(sh)", "waiting", "another program's list with 1 element", "free"] {
         assert!(done.stdout.contains(words), "{words}: {done:?}");
     }
-    assert!(stage.rlock(["list"]).done().code(0).stdout.contains("job:a"));
-    let first = stage.rlock(["ttl", "--ms", "job:a"]).done().code(0);
+    assert!(fixture.rlock(["list"]).done().code(0).stdout.contains("job:a"));
+    let first = fixture.rlock(["ttl", "--ms", "job:a"]).done().code(0);
     assert!((1..=3000).contains(&first.stdout.trim().parse::<u32>().unwrap()), "{first:?}");
     // It is renewed beyond its ttl.
-    let until_ms = || stage.held("job:a").until_ms;
+    let until_ms = || fixture.held("job:a").until_ms;
     let seen = until_ms();
     until("it is renewed", || until_ms() > seen + 3_000);
     assert!(is_alive(&pid));
-    stage.rlock(["force-release", "--yes", "job:a"]).done().code(0);
+    fixture.rlock(["force-release", "--yes", "job:a"]).done().code(0);
     holder.done().tells(79, &["force-release"]);
     waiter.done().is(0, "");
-    stage.run("job:b", &["-n", "--", "true"]).done().is(0, "");
+    fixture.run("job:b", &["-n", "--", "true"]).done().is(0, "");
 }
 
 #[test]
-fn looking_needs_no_write_permission() {
-    let stage = Fixture::single();
-    let _holder = stage.holder("job:a", &["--", "sleep", "100"]);
-    stage.redis::<()>(&["ACL", "SETUSER", "looker", "on", ">pw", "~*", "+@read", "+multi", "+exec", "+time"]);
-    stage.secret("pw", "pw");
-    let url = format!("redis://looker@127.0.0.1:{}", stage.server().port());
+fn inspecting_needs_no_write_permission() {
+    let fixture = Fixture::single();
+    let _holder = fixture.holder("job:a", &["--", "sleep", "100"]);
+    fixture.redis::<()>(&["ACL", "SETUSER", "looker", "on", ">pw", "~*", "+@read", "+multi", "+exec", "+time"]);
+    fixture.secret("pw", "pw");
+    let url = format!("redis://looker@127.0.0.1:{}", fixture.server().port());
     for args in [&["inspect", "job:a"][..], &["ttl", "job:a"], &["list", "job:*"]] {
-        stage.rlock([&["--url", &url, "--password-file", "pw"], args].concat()).done().code(0);
+        fixture.rlock([&["--url", &url, "--password-file", "pw"], args].concat()).done().code(0);
     }
     let args = ["--url", &url, "--password-file", "pw", "run", "-k", "job:b", "--", "touch", "ran"];
-    stage.rlock(args).done().says(77, &["looker", "~job:b"]);
-    assert!(!stage.path("ran").exists());
+    fixture.rlock(args).done().says(77, &["looker", "~job:b"]);
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn a_lost_wake_up_costs_at_most_a_refresh() {
-    let stage = Fixture::single();
-    stage.fifo("go");
+    let fixture = Fixture::single();
+    fixture.fifo("go");
     // The holder may not RPUSH: the wake-up fails, but the release must succeed.
-    stage.redis::<()>(&["ACL", "SETUSER", "mute", "on", ">pw", "~*", "+@all", "-rpush"]);
-    stage.secret("pw", "pw");
-    let url = format!("redis://mute@127.0.0.1:{}", stage.server().port());
+    fixture.redis::<()>(&["ACL", "SETUSER", "mute", "on", ">pw", "~*", "+@all", "-rpush"]);
+    fixture.secret("pw", "pw");
+    let url = format!("redis://mute@127.0.0.1:{}", fixture.server().port());
     let args = ["--url", &url, "--password-file", "pw", "run", "-k", "job", "--", "sh", "-c", "read x < go"];
-    let holder = stage.rlock(args).start();
-    stage.held("job");
-    let waiter = stage.waiter("job", 1, &["--", "sh", "-c", "echo in > in"]);
+    let holder = fixture.rlock(args).start();
+    fixture.held("job");
+    let waiter = fixture.waiter("job", 1, &["--", "sh", "-c", "echo in > in"]);
     let freed = rlock::clock::BootInstant::now();
-    stage.go();
-    stage.written("in");
+    fixture.go();
+    fixture.written("in");
     let took = rlock::clock::BootInstant::now().since(freed);
     assert!(took < Duration::from_secs(3), "it took {took:?}: a window and its place");
     holder.done().code(0);
@@ -184,23 +184,23 @@ fn a_lost_wake_up_costs_at_most_a_refresh() {
 
 #[test]
 fn the_password_leaks_into_no_environment_command_line_or_output() {
-    let stage = Fixture::new();
-    stage.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
-    stage.secret("password", "geheim\n");
+    let fixture = Fixture::new();
+    fixture.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
+    fixture.secret("password", "geheim\n");
     let line = "env; cat /proc/$PPID/cmdline";
     let args = ["-v", "--password-file", "password", "--report", "report", "--", "sh", "-c", line];
-    let run = stage.run("job", &args).done().code(0);
-    let report = stage.lines("report").concat();
+    let run = fixture.run("job", &args).done().code(0);
+    let report = fixture.lines("report").concat();
     assert!(!format!("{}{}{report}", run.stdout, run.stderr).contains("geheim"), "{run:?} {report}");
-    stage.secret("password", "falsch\n");
-    stage.run("job", &["--password-file", "password", "--", "true"]).done().says(77, &["WRONGPASS"]);
-    stage.run("job", &["--", "true"]).done().says(77, &["wants a login", "--password-file"]);
+    fixture.secret("password", "falsch\n");
+    fixture.run("job", &["--password-file", "password", "--", "true"]).done().says(77, &["WRONGPASS"]);
+    fixture.run("job", &["--", "true"]).done().says(77, &["wants a login", "--password-file"]);
 }
 
 #[test]
 fn a_world_readable_password_file_causes_one_warning() {
-    let stage = Fixture::new();
-    stage.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
+    let fixture = Fixture::new();
+    fixture.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
     let outer = tempfile::tempdir().unwrap();
     let dir = outer.path();
     let file = outer.path().join("password");
@@ -212,7 +212,7 @@ fn a_world_readable_password_file_causes_one_warning() {
         set(&file, of_file);
         let login = ["--password-file", file.to_str().unwrap()];
         for args in [&["run", "-k", "k", "--ttl", "2s", "--", "sleep", "3"][..], &["ttl", "k"], &["list"]] {
-            let done = stage.rlock(login.iter().chain(args)).done();
+            let done = fixture.rlock(login.iter().chain(args)).done();
             let told = done.stderr.matches("can be read by every user of this host (mode 644)").count();
             assert_eq!(
                 (told, done.stderr.lines().count()),
@@ -225,11 +225,11 @@ fn a_world_readable_password_file_causes_one_warning() {
 
 #[test]
 fn a_failed_login_mentions_a_password_file_bound_to_another_url() {
-    let stage = Fixture::single();
-    stage.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
-    stage.secret("password", "geheim\n");
-    let file = stage.path("config.toml");
-    let port = stage.server().port();
+    let fixture = Fixture::single();
+    fixture.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
+    fixture.secret("password", "geheim\n");
+    let file = fixture.path("config.toml");
+    let port = fixture.server().port();
     let hint = format!("{}:1: `password-file` applies only to the `url` in that file", file.display());
     let own = format!("url = 'redis://127.0.0.1:{port}'");
     for (rest, url, is_reported) in [
@@ -238,40 +238,40 @@ fn a_failed_login_mentions_a_password_file_bound_to_another_url() {
         ("", format!("redis://word@127.0.0.1:{port}"), true),
         ("", format!("redis://:falsch@127.0.0.1:{port}"), false),
     ] {
-        std::fs::write(&file, format!("password-file = '{}'\n{rest}\n", stage.path("password").display())).unwrap();
+        std::fs::write(&file, format!("password-file = '{}'\n{rest}\n", fixture.path("password").display())).unwrap();
         for args in [&["run", "-k", "k", "--", "touch", "ran"][..], &["inspect", "k"]] {
-            let refused = stage.rlock(args).env("RLOCK_URL", &url).env("RLOCK_CONFIG", &file).done().code(77).stderr;
+            let refused = fixture.rlock(args).env("RLOCK_URL", &url).env("RLOCK_CONFIG", &file).done().code(77).stderr;
             assert_eq!(refused.contains(&hint), is_reported, "{rest} {url}: {refused}");
             assert!(!["word@", "user word", "geheim"].iter().any(|secret| refused.contains(secret)), "{refused}");
         }
     }
-    std::fs::write(&file, format!("password-file = '{}'\n{own}\n", stage.path("password").display())).unwrap();
+    std::fs::write(&file, format!("password-file = '{}'\n{own}\n", fixture.path("password").display())).unwrap();
     let url = format!("redis://127.0.0.1:{port}");
-    stage.run("k", &["--", "true"]).env("RLOCK_URL", url).env("RLOCK_CONFIG", &file).done().is(0, "");
-    assert!(!stage.path("ran").exists());
+    fixture.run("k", &["--", "true"]).env("RLOCK_URL", url).env("RLOCK_CONFIG", &file).done().is(0, "");
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn escape_sequences_of_others_never_reach_the_terminal() {
-    let stage = Fixture::new();
-    stage.redis::<()>(&["SET", "theirs", "x\u{1b}]0;title\u{7}\r\n"]);
+    let fixture = Fixture::new();
+    fixture.redis::<()>(&["SET", "theirs", "x\u{1b}]0;title\u{7}\r\n"]);
     for args in [&["inspect", "theirs"][..], &["inspect", "--json", "theirs"], &["list"]] {
-        let done = stage.rlock(args).done().code(0);
+        let done = fixture.rlock(args).done().code(0);
         for bad in ['\u{1b}', '\u{7}', '\r'] {
             assert!(!done.stdout.contains(bad) && !done.stderr.contains(bad), "{bad:?} in {done:?}");
         }
     }
 }
 
-/// A replica of the stage's server that has caught up with it.
-fn replica(stage: &Fixture) -> Server {
+/// A replica of the fixture's server that has caught up with it.
+fn replica(fixture: &Fixture) -> Server {
     let replica = Server::start();
-    let port = stage.server().port().to_string();
+    let port = fixture.server().port().to_string();
     redis::cmd("REPLICAOF").arg("127.0.0.1").arg(port).exec(&mut replica.connect()).unwrap();
     // The first write arrives with the snapshot; only the second shows that the stream has begun.
     for _ in 0..2 {
-        stage.redis::<()>(&["SET", "seen", "x", "PX", "60000"]);
-        until("the replica follows", || stage.redis::<u32>(&["WAIT", "1", "100"]) == 1);
+        fixture.redis::<()>(&["SET", "seen", "x", "PX", "60000"]);
+        until("the replica follows", || fixture.redis::<u32>(&["WAIT", "1", "100"]) == 1);
     }
     replica
 }
@@ -279,38 +279,38 @@ fn replica(stage: &Fixture) -> Server {
 /// WAIT covers only its own connection's writes, so it succeeds trivially on a new one.
 #[test]
 fn wait_is_sent_only_on_the_connection_that_got_the_grant() {
-    let stage = Fixture::single();
-    let replica = replica(&stage);
+    let fixture = Fixture::single();
+    let replica = replica(&fixture);
     replica.freeze();
     let is_grant = |answer: &[u8]| answer.windows(7).any(|word| word == b"granted");
     let filter = move |reply: &[u8]| if is_grant(reply) { Fate::PassAndClose } else { Fate::Pass };
-    let proxy = Proxy::on_replies(stage.server().port(), filter);
+    let proxy = Proxy::on_replies(fixture.server().port(), filter);
     let args = ["-q", "--wait-replicas", "1", "--store-timeout", "2s", "--", "touch", "ran"];
-    stage.run("job", &args).env("RLOCK_URL", proxy.url()).done().says(69, &["closed", "not run"]);
-    assert!(!stage.path("ran").exists());
+    fixture.run("job", &args).env("RLOCK_URL", proxy.url()).done().says(69, &["closed", "not run"]);
+    assert!(!fixture.path("ran").exists());
     replica.thaw();
 }
 
 #[test]
-fn a_grant_that_too_few_replicas_have_is_dropped_and_nothing_runs() {
-    let stage = Fixture::single();
+fn a_grant_that_too_few_replicas_have_is_released_and_nothing_runs() {
+    let fixture = Fixture::single();
     let args = ["--wait-replicas", "1", "--report", "report", "--", "touch", "ran"];
-    stage.run("job", &args).done().says(69, &["0 of the 1 replicas", "--wait-replicas", "not run"]);
-    assert!(!stage.is_held("job") && !stage.path("ran").exists());
-    let _replica = replica(&stage);
-    stage.run("job", &["--wait-replicas", "2", "--", "touch", "ran"]).done().says(69, &["1 of the 2 replicas"]);
-    assert!(!stage.is_held("job") && !stage.path("ran").exists());
-    stage.run("job", &args).done().is(0, "");
-    assert!(stage.path("ran").exists() && !stage.is_held("job"));
+    fixture.run("job", &args).done().says(69, &["0 of the 1 replicas", "--wait-replicas", "not run"]);
+    assert!(!fixture.is_held("job") && !fixture.path("ran").exists());
+    let _replica = replica(&fixture);
+    fixture.run("job", &["--wait-replicas", "2", "--", "touch", "ran"]).done().says(69, &["1 of the 2 replicas"]);
+    assert!(!fixture.is_held("job") && !fixture.path("ran").exists());
+    fixture.run("job", &args).done().is(0, "");
+    assert!(fixture.path("ran").exists() && !fixture.is_held("job"));
 }
 
 #[test]
 fn a_renewal_that_too_few_replicas_have_does_not_count() {
-    let stage = Fixture::single();
-    let replica = replica(&stage);
+    let fixture = Fixture::single();
+    let replica = replica(&fixture);
     let args = ["--ttl", "3s", "--wait-replicas", "1", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"];
-    let run = stage.run("job", &args).start();
-    let pid = stage.written("pid");
+    let run = fixture.run("job", &args).start();
+    let pid = fixture.written("pid");
     // Let two replicated renewals happen first.
     sleep(Duration::from_secs(3));
     assert!(is_alive(&pid));
@@ -323,62 +323,62 @@ fn a_renewal_that_too_few_replicas_have_does_not_count() {
 #[test]
 fn a_step_of_the_servers_clock_causes_a_warning() {
     for (ahead_ms, words) in [(3_000, "was set forward by at least 2."), (-3_000, "was set back by at least 2.")] {
-        let stage = Fixture::on(Server::with_own_clock(&[]));
+        let fixture = Fixture::on(Server::with_own_clock(&[]));
         let line = "echo $$ > pid; while ! [ -e stop ]; do sleep 0.01; done";
-        let run = stage.run("job", &["--ttl", "6s", "--", "sh", "-c", line]).start();
-        stage.written("pid");
-        let renewed = |stage: &Fixture| stage.held("job").until_ms;
-        let first = renewed(&stage);
+        let run = fixture.run("job", &["--ttl", "6s", "--", "sh", "-c", line]).start();
+        fixture.written("pid");
+        let renewed = |fixture: &Fixture| fixture.held("job").until_ms;
+        let first = renewed(&fixture);
         // Control: a renewal under an unchanged clock causes no warning.
-        until("it is renewed", || renewed(&stage) > first);
-        stage.server().set_clock(ahead_ms);
-        let second = renewed(&stage);
-        until("it is renewed under the new clock", || renewed(&stage) != second);
-        stage.write("stop", "");
+        until("it is renewed", || renewed(&fixture) > first);
+        fixture.server().set_clock(ahead_ms);
+        let second = renewed(&fixture);
+        until("it is renewed under the new clock", || renewed(&fixture) != second);
+        fixture.write("stop", "");
         run.done().says(0, &["`job`: the clock of ", words, "time service"]);
     }
 }
 
 #[test]
 fn a_failed_renewal_is_reported_once_per_reason() {
-    let mut stage = Fixture::new();
-    let run = stage.holder("job", &["-v", "--ttl", "9s", "--", "sleep", "100"]);
-    stage.stop();
-    let said = run.done().code(79).stderr;
-    let failed: Vec<_> = said.lines().filter(|line| line.contains("a renewal failed")).collect();
-    assert!(failed.iter().any(|line| line.contains("refused")), "{said}");
-    assert!(failed.windows(2).all(|pair| pair[0] != pair[1]), "{said}");
+    let mut fixture = Fixture::new();
+    let run = fixture.holder("job", &["-v", "--ttl", "9s", "--", "sleep", "100"]);
+    fixture.stop();
+    let printed = run.done().code(79).stderr;
+    let failed: Vec<_> = printed.lines().filter(|line| line.contains("a renewal failed")).collect();
+    assert!(failed.iter().any(|line| line.contains("refused")), "{printed}");
+    assert!(failed.windows(2).all(|pair| pair[0] != pair[1]), "{printed}");
 }
 
 #[test]
 fn the_status_line_updates_while_the_server_is_silent() {
-    let stage = Fixture::new();
-    let _holder = stage.holder("job", &["--ttl", "1h", "--", "sleep", "100"]);
-    let terminal = Terminal::open(&stage);
+    let fixture = Fixture::new();
+    let _holder = fixture.holder("job", &["--ttl", "1h", "--", "sleep", "100"]);
+    let terminal = Terminal::open(&fixture);
     terminal.line("$R run -k job -- true");
     terminal.shows("rlock: held by ");
-    stage.freeze();
+    fixture.freeze();
     // After two updates of the line, no reply is still in flight.
     for _ in 0..3 {
         let line = terminal.shows("did not answer in time; tried for ");
         until("the line changes", || terminal.shows("; tried for ") != line);
     }
-    stage.thaw();
+    fixture.thaw();
     terminal.shows("rlock: held by ");
 }
 
 /// How the first waiter's line ends.
-fn position(stage: &Fixture) -> &'static str {
-    if stage.can().ordered { ", position 1" } else { "" }
+fn position(fixture: &Fixture) -> &'static str {
+    if fixture.can().ordered { ", position 1" } else { "" }
 }
 
 #[test]
 fn run_and_inspect_describe_a_foreign_key_alike() {
-    let stage = Fixture::new();
-    stage.redis::<()>(&["SET", "timed", "2b8fd0a6c3f611ee8a6a0242ac120002", "PX", "600000"]);
-    stage.redis::<()>(&["SET", "endless", "2b8fd0a6c3f611ee8a6a0242ac120002"]);
-    stage.redis::<()>(&["RPUSH", "a b", "x"]);
-    stage.redis::<()>(&["SET", "newer", r#"{"rlock":9,"id":"?"}"#, "PX", "600000"]);
+    let fixture = Fixture::new();
+    fixture.redis::<()>(&["SET", "timed", "2b8fd0a6c3f611ee8a6a0242ac120002", "PX", "600000"]);
+    fixture.redis::<()>(&["SET", "endless", "2b8fd0a6c3f611ee8a6a0242ac120002"]);
+    fixture.redis::<()>(&["RPUSH", "a b", "x"]);
+    fixture.redis::<()>(&["SET", "newer", r#"{"rlock":9,"id":"?"}"#, "PX", "600000"]);
     let renewed = " left unless its program renews it";
     let ends =
         |key: &str| format!(": it never expires; only its program or `rlock force-release --now {key}` frees it");
@@ -388,25 +388,25 @@ fn run_and_inspect_describe_a_foreign_key_alike() {
         ("a b", "another program's list with 1 element, without end", ends("'a b'")),
         ("newer", "the lock of a newer rlock (string), 9m", renewed.to_owned()),
     ] {
-        let busy = stage.run(key, &["-n", "--", "touch", "ran"]).done();
-        let inspect = stage.rlock(["inspect", key]).done().code(0).stdout;
+        let busy = fixture.run(key, &["-n", "--", "touch", "ran"]).done();
+        let inspect = fixture.rlock(["inspect", key]).done().code(0).stdout;
         assert!(inspect.contains(&format!("  held by {what}")), "{inspect}");
         busy.says(75, &[&format!("is held by {what}"), &ends, "; not run (see: rlock inspect "]);
-        let waited = stage.run(key, &["-w", "1500ms", "--", "touch", "ran"]).done().code(75).stderr;
+        let waited = fixture.run(key, &["-w", "1500ms", "--", "touch", "ran"]).done().code(75).stderr;
         let [waiting, busy] = waited.lines().collect::<Vec<_>>()[..] else { panic!("{waited}") };
         assert!(waiting.starts_with(&format!("rlock: `{key}` is held by {what}")), "{waited}");
-        assert!(waiting.contains(&(ends.clone() + "; waiting")) && waiting.ends_with(position(&stage)), "{waited}");
+        assert!(waiting.contains(&(ends.clone() + "; waiting")) && waiting.ends_with(position(&fixture)), "{waited}");
         assert!(busy.contains("gave up after 1.5s") && busy.contains(what), "{waited}");
     }
-    assert!(!stage.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn a_silent_store_is_reported_during_retries_and_gets_its_full_timeout() {
-    let stage = Fixture::new();
-    stage.freeze();
+    let fixture = Fixture::new();
+    fixture.freeze();
     let began = BootInstant::now();
-    let done = stage.run("job", &["--store-timeout", "4s", "--", "touch", "ran"]).done().code(69);
+    let done = fixture.run("job", &["--store-timeout", "4s", "--", "touch", "ran"]).done().code(69);
     assert!(BootInstant::now().since(began) >= Duration::from_secs(4));
     let lines: Vec<_> = done.stderr.lines().collect();
     let [while_tried, at_the_end] = lines[..] else { panic!("{done:?}") };
@@ -414,77 +414,77 @@ fn a_silent_store_is_reported_during_retries_and_gets_its_full_timeout() {
     assert!(while_tried.ends_with(" more"), "{while_tried}");
     assert!(at_the_end.contains("; tried for 4s, not run"), "{at_the_end}");
     // A terminal shows one status line, which is erased at the end.
-    let terminal = Terminal::open(&stage);
+    let terminal = Terminal::open(&fixture);
     terminal.line("$R run -k job --store-timeout 5s -- touch ran");
     let first = terminal.shows("; tried for ");
     until("the line changes", || terminal.shows("; tried for ") != first);
     terminal.shows("; tried for 5s, not run");
     assert_eq!(terminal.screen().matches("; tried for ").count(), 1, "{}", terminal.screen());
-    stage.thaw();
-    assert!(!stage.path("ran").exists());
+    fixture.thaw();
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn a_flapping_store_is_reported_once_a_minute() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let began = BootInstant::now();
-    let holder = stage.holder("job", &["--ttl", "1h", "--", "sleep", "1000"]);
-    let waiter = stage.through("sh", &["-c", "exec \"$R\" run -k job -- true 2> said"]).start();
-    stage.waiting("job", 1);
-    let silences = || stage.lines("said").iter().filter(|line| line.contains("; tried for ")).count();
-    let asks = || stage.server().calls("evalsha");
-    stage.freeze();
+    let holder = fixture.holder("job", &["--ttl", "1h", "--", "sleep", "1000"]);
+    let waiter = fixture.through("sh", &["-c", "exec \"$R\" run -k job -- true 2> stderr"]).start();
+    fixture.waiting("job", 1);
+    let silences = || fixture.lines("stderr").iter().filter(|line| line.contains("; tried for ")).count();
+    let requests = || fixture.server().calls("evalsha");
+    fixture.freeze();
     until("the outage is reported", || silences() == 1);
     for _ in 0..2 {
-        stage.thaw();
-        let before = asks();
-        until("the store has answered", || asks() > before + 2);
-        stage.freeze();
+        fixture.thaw();
+        let before = requests();
+        until("the store has answered", || requests() > before + 2);
+        fixture.freeze();
         sleep(Duration::from_secs(5));
     }
-    stage.thaw();
+    fixture.thaw();
     holder.signal(Signal::SIGTERM);
     holder.done().died(Signal::SIGTERM);
     waiter.done().is(0, "");
     let minutes = usize::try_from(BootInstant::now().since(began).as_secs() / 60).unwrap();
-    assert!(silences() <= 1 + minutes, "{:?}", stage.lines("said"));
+    assert!(silences() <= 1 + minutes, "{:?}", fixture.lines("stderr"));
 }
 
 #[test]
 fn a_wait_that_never_ends_by_itself_says_so_at_once() {
-    let stage = Fixture::new();
-    stage.redis::<()>(&["SET", "job", "x", "PX", "600000"]);
+    let fixture = Fixture::new();
+    fixture.redis::<()>(&["SET", "job", "x", "PX", "600000"]);
     let words = "never expires";
-    let early = stage.run("job", &["-w", "500ms", "--", "true"]).done().code(75).stderr;
+    let early = fixture.run("job", &["-w", "500ms", "--", "true"]).done().code(75).stderr;
     assert_eq!(early.lines().count(), 1, "{early}");
-    stage.redis::<()>(&["SET", "job", "x"]);
-    let early = stage.run("job", &["-w", "500ms", "--", "true"]).done().code(75).stderr;
+    fixture.redis::<()>(&["SET", "job", "x"]);
+    let early = fixture.run("job", &["-w", "500ms", "--", "true"]).done().code(75).stderr;
     let [waiting, _] = early.lines().collect::<Vec<_>>()[..] else { panic!("{early}") };
-    assert!(waiting.ends_with(&format!("; waiting{}", position(&stage))) && waiting.contains(words), "{early}");
-    stage.run("job", &["-q", "-w", "500ms", "--", "true"]).done().says(75, &["is held by"]);
+    assert!(waiting.ends_with(&format!("; waiting{}", position(&fixture))) && waiting.contains(words), "{early}");
+    fixture.run("job", &["-q", "-w", "500ms", "--", "true"]).done().says(75, &["is held by"]);
     // On a terminal the warning stays above the status line.
-    let terminal = Terminal::open(&stage);
+    let terminal = Terminal::open(&fixture);
     terminal.line("$R run -k job -- echo it runs; echo rc=$?");
     terminal.shows("rlock: held by ");
     assert_eq!(terminal.screen().matches(words).count(), 1, "{}", terminal.screen());
-    stage.redis::<()>(&["DEL", "job"]);
+    fixture.redis::<()>(&["DEL", "job"]);
     terminal.shows("rc=0");
     assert!(terminal.screen().contains(words), "{}", terminal.screen());
 }
 
 #[test]
 fn a_clock_that_is_set_back_keeps_nobody_out_for_longer_than_a_ttl() {
-    let stage = Fixture::on(Server::with_own_clock(&[]));
+    let fixture = Fixture::on(Server::with_own_clock(&[]));
     let line = "echo $$ > pid; exec sleep 1000";
-    let run = stage.run("job", &["--ttl", "3s", "--", "sh", "-c", line]).start();
-    let pid = stage.written("pid");
-    stage.server().set_clock(-300_000);
+    let run = fixture.run("job", &["--ttl", "3s", "--", "sh", "-c", line]).start();
+    let pid = fixture.written("pid");
+    fixture.server().set_clock(-300_000);
     // This ends rlock and its command; the keeper then has nothing left to do.
     run.signal(Signal::SIGKILL);
     dies(&pid);
     // A dead waiter at the head costs its heartbeat, not the size of the clock step.
-    let waiter = stage.waiter("job", 1, &["-q", "--", "true"]);
+    let waiter = fixture.waiter("job", 1, &["-q", "--", "true"]);
     waiter.signal(Signal::SIGKILL);
-    stage.server().set_clock(-600_000);
-    stage.run("job", &["-q", "-w", "50s", "--", "true"]).done().is(0, "");
+    fixture.server().set_clock(-600_000);
+    fixture.run("job", &["-q", "-w", "50s", "--", "true"]).done().is(0, "");
 }

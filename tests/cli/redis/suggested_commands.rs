@@ -17,35 +17,35 @@ fn between<'a>(done: &'a Done, before: &str, after: &str) -> &'a str {
 
 #[test]
 fn suggested_rlock_commands_quote_the_key() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for name in NAMES {
-        stage.redis::<()>(&["SET", name, "x"]);
-        let busy = stage.rlock(["run", &format!("--key={name}"), "-n", "--", "true"]).done().code(75);
+        fixture.redis::<()>(&["SET", name, "x"]);
+        let busy = fixture.rlock(["run", &format!("--key={name}"), "-n", "--", "true"]).done().code(75);
         let inspect = pasted(&format!("rlock {}", between(&busy, "(see: rlock ", ")\n")));
         assert_eq!(inspect.last().unwrap(), name);
-        stage.rlock(&inspect[1..]).done().code(0);
+        fixture.rlock(&inspect[1..]).done().code(0);
         let force = pasted(between(&busy, "only its program or `", "` frees it"));
         assert_eq!(force.last().unwrap(), name);
-        stage.rlock([&force[1..2], &["-y".into()], &force[2..]].concat()).done().code(0);
-        assert!(!stage.is_held(name));
+        fixture.rlock([&force[1..2], &["-y".into()], &force[2..]].concat()).done().code(0);
+        assert!(!fixture.is_held(name));
     }
-    let free = stage.rlock(["inspect", "--", "-*"]).done().code(1);
+    let free = fixture.rlock(["inspect", "--", "-*"]).done().code(1);
     let list = pasted(between(&free, "(see: ", ")\n"));
     assert_eq!(list, ["rlock", "list", "--", "-*"]);
-    stage.rlock(&list[1..]).done().code(0);
+    fixture.rlock(&list[1..]).done().code(0);
 }
 
 #[test]
 fn a_line_for_redis_cli_names_the_user_and_the_key() {
-    let stage = Fixture::single();
+    let fixture = Fixture::single();
     for (user, encoded) in [("app", "app"), ("we;ird'&-", "we%3bird%27%26-")] {
-        stage.redis::<()>(&["ACL", "SETUSER", user, "on", ">pw", "~*", "+@all"]);
-        let file = stage.path("pw");
-        stage.secret("pw", "pw");
-        let port = stage.server().port();
-        let socket = stage.server().socket().display().to_string();
+        fixture.redis::<()>(&["ACL", "SETUSER", user, "on", ">pw", "~*", "+@all"]);
+        let file = fixture.path("pw");
+        fixture.secret("pw", "pw");
+        let port = fixture.server().port();
+        let socket = fixture.server().socket().display().to_string();
         for name in NAMES {
-            stage.redis::<()>(&["RPUSH", name, "x"]);
+            fixture.redis::<()>(&["RPUSH", name, "x"]);
             for (url, place) in [
                 (
                     format!("redis://{encoded}@127.0.0.1:{port}"),
@@ -55,26 +55,26 @@ fn a_line_for_redis_cli_names_the_user_and_the_key() {
             ] {
                 let login = ["--url", &url, "--password-file", file.to_str().unwrap()];
                 let done =
-                    stage.rlock(login.iter().chain(&["force-release", "-y", "--now", "--", name])).done().code(1);
+                    fixture.rlock(login.iter().chain(&["force-release", "-y", "--now", "--", name])).done().code(1);
                 let told = pasted(between(&done, "(to remove it: ", ")\n"));
                 let rest = ["--user", user, "--askpass", "DEL", name].map(str::to_owned);
                 assert_eq!(told, [vec!["redis-cli".to_owned()], place, rest.to_vec()].concat());
             }
         }
-        stage.redis::<()>(&["FLUSHALL"]);
+        fixture.redis::<()>(&["FLUSHALL"]);
     }
 }
 
 #[test]
 fn a_rule_for_a_user_names_that_user() {
-    let stage = Fixture::single();
+    let fixture = Fixture::single();
     for (user, encoded) in [("we;ird'&#~", "we%3bird%27%26%23~"), ("$HOME", "$HOME"), ("*", "*")] {
-        stage.redis::<()>(&["ACL", "SETUSER", user, "on", "nopass"]);
-        let url = format!("redis://{encoded}@127.0.0.1:{}", stage.server().port());
+        fixture.redis::<()>(&["ACL", "SETUSER", user, "on", "nopass"]);
+        let url = format!("redis://{encoded}@127.0.0.1:{}", fixture.server().port());
         let run = ["--url", &url, "run", "-k", "a;b", "-n", "--", "true"];
-        let refused = stage.rlock(run).done().code(77);
+        let refused = fixture.rlock(run).done().code(77);
         let rule = pasted(between(&refused, "grant it with: ", "\n"));
-        stage.redis::<()>(&rule.iter().map(String::as_str).collect::<Vec<_>>());
-        stage.rlock(run).done().is(0, "");
+        fixture.redis::<()>(&rule.iter().map(String::as_str).collect::<Vec<_>>());
+        fixture.rlock(run).done().is(0, "");
     }
 }

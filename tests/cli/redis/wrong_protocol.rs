@@ -40,18 +40,18 @@ fn an_http_server_is_78_at_once() {
 /// Any OpenSSL server silently closes a connection that does not speak TLS.
 #[test]
 fn a_tls_server_is_78_at_once() {
-    let stage = Fixture::new();
-    let words = ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "key", "-out", "cert", "-subj", "/CN=db1"];
+    let fixture = Fixture::new();
+    let args = ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "key", "-out", "cert", "-subj", "/CN=db1"];
     let made =
-        Command::new("openssl").args(words).current_dir(stage.dir.path()).stderr(Stdio::null()).status().unwrap();
+        Command::new("openssl").args(args).current_dir(fixture.dir.path()).stderr(Stdio::null()).status().unwrap();
     assert!(made.success());
     let port = free_port().to_string();
-    let path = |name: &str| stage.path(name).display().to_string();
+    let path = |name: &str| fixture.path(name).display().to_string();
     let cert = path("cert");
     let key = path("key");
-    let words = ["--port", "0", "--tls-port", &port, "--tls-cert-file", &cert, "--tls-key-file", &key, "--save", ""];
+    let args = ["--port", "0", "--tls-port", &port, "--tls-cert-file", &cert, "--tls-key-file", &key, "--save", ""];
     let redis =
-        Command::new("redis-server").args(words).args(["--tls-ca-cert-file", &cert]).stdout(Stdio::null()).spawn();
+        Command::new("redis-server").args(args).args(["--tls-ca-cert-file", &cert]).stdout(Stdio::null()).spawn();
     let _redis = Killed(redis.unwrap());
     until("it listens", || TcpStream::connect(("127.0.0.1", port.parse().unwrap())).ok());
     for database in ["", "/3"] {
@@ -99,12 +99,12 @@ fn silence_and_closing_are_69() {
 /// A server without a password denies all clients outside the loopback network.
 #[test]
 fn a_server_in_protected_mode_is_77() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let script = "ip link set lo up && ip address add 192.0.2.77/32 dev lo || exit 99; \
                   redis-server --port 6379 --bind 0.0.0.0 --protected-mode yes --save '' >log 2>&1 & \
                   until redis-cli ping >pong 2>&1; do sleep 0.02; done; \
                   \"$R\" run --store-timeout 24h -k job -- touch ran; code=$?; kill $!; wait; exit $code";
-    let done = stage.through("unshare", &["--net", "sh", "-c", script]).env("RLOCK_URL", "redis://192.0.2.77").done();
+    let done = fixture.through("unshare", &["--net", "sh", "-c", script]).env("RLOCK_URL", "redis://192.0.2.77").done();
     done.says(77, &["refuses connections", "protected mode"]);
-    assert!(!stage.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
 }

@@ -8,66 +8,66 @@ use crate::RLOCK;
 
 #[test]
 fn every_code_of_the_command_comes_through() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for code in 0..=255 {
-        stage.run(&format!("code:{code}"), &["--", "sh", "-c", &format!("exit {code}")]).done().is(code, "");
+        fixture.run(&format!("code:{code}"), &["--", "sh", "-c", &format!("exit {code}")]).done().is(code, "");
     }
-    assert_eq!(stage.keys(), Vec::<String>::new());
+    assert_eq!(fixture.keys(), Vec::<String>::new());
 }
 
 #[test]
 fn rlock_dies_of_the_commands_signal() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for signal in [Signal::SIGTERM, Signal::SIGKILL, Signal::SIGSEGV, Signal::SIGINT, Signal::SIGABRT] {
         let line = format!("kill -{} $$", signal as i32);
-        let done = stage.run("job", &["--", "sh", "-c", &line]).done().died(signal);
+        let done = fixture.run("job", &["--", "sh", "-c", &line]).done().died(signal);
         assert_eq!((done.stdout.as_str(), done.stderr.as_str()), ("", ""), "{signal}");
     }
 }
 
 #[test]
 fn the_output_is_the_commands_alone() {
-    let stage = Fixture::new();
-    stage.run("job", &["--", "echo", "a  b", "$HOME", "--key"]).done().is(0, "a  b $HOME --key\n");
-    stage.run("job", &["-c", "echo one; exit 3"]).done().is(3, "one\n");
-    stage.run("job", &["echo", "-n", "no dashes"]).done().is(0, "no dashes");
+    let fixture = Fixture::new();
+    fixture.run("job", &["--", "echo", "a  b", "$HOME", "--key"]).done().is(0, "a  b $HOME --key\n");
+    fixture.run("job", &["-c", "echo one; exit 3"]).done().is(3, "one\n");
+    fixture.run("job", &["echo", "-n", "no dashes"]).done().is(0, "no dashes");
 }
 
 #[test]
 fn a_command_that_cannot_run_is_126_or_127_and_the_store_is_not_asked() {
-    let stage = Fixture::new();
-    stage.run("job", &["--", "no-such-command-anywhere"]).done().says(127, &["no-such-command-anywhere", "PATH"]);
-    stage.run("job", &["--", "./missing"]).done().says(127, &["./missing"]);
-    stage.write("plain", "text");
-    stage.run("job", &["--", "./plain"]).done().says(126, &["./plain"]);
-    stage.run("job", &["--", "/tmp"]).done().says(126, &["/tmp"]);
-    assert_eq!(stage.keys(), Vec::<String>::new());
+    let fixture = Fixture::new();
+    fixture.run("job", &["--", "no-such-command-anywhere"]).done().says(127, &["no-such-command-anywhere", "PATH"]);
+    fixture.run("job", &["--", "./missing"]).done().says(127, &["./missing"]);
+    fixture.write("plain", "text");
+    fixture.run("job", &["--", "./plain"]).done().says(126, &["./plain"]);
+    fixture.run("job", &["--", "/tmp"]).done().says(126, &["/tmp"]);
+    assert_eq!(fixture.keys(), Vec::<String>::new());
 }
 
 #[test]
 fn busy_is_75_with_the_holder_named() {
-    let stage = Fixture::new();
-    let holder = stage.holder("job:backup", &["--label", "nightly", "--", "sleep", "100"]);
+    let fixture = Fixture::new();
+    let holder = fixture.holder("job:backup", &["--label", "nightly", "--", "sleep", "100"]);
     let pid = holder.pid().to_string();
-    let done = stage.run("job:backup", &["-n", "--", "touch", "ran"]).done();
+    let done = fixture.run("job:backup", &["-n", "--", "touch", "ran"]).done();
     let who = format!("pid {pid}");
     let parts = ["`job:backup` is held by ", &who, "(sleep, nightly)", "lease ", "not run", "rlock inspect job:backup"];
     done.says(75, &parts);
-    stage.run("job:backup", &["-w", "300ms", "--", "touch", "ran"]).done().says(75, &["`job:backup`", &pid, "300ms"]);
-    stage.run("job:backup", &["-n", "-E", "0", "--", "touch", "ran"]).done().says(0, &["is held by"]);
-    stage.run("job:backup", &["-n", "-E", "9", "-qq", "--", "touch", "ran"]).done().is(9, "");
-    stage.run("job:backup", &["--skip", "--", "touch", "ran"]).done().is(0, "");
-    assert!(!stage.path("ran").exists());
+    fixture.run("job:backup", &["-w", "300ms", "--", "touch", "ran"]).done().says(75, &["`job:backup`", &pid, "300ms"]);
+    fixture.run("job:backup", &["-n", "-E", "0", "--", "touch", "ran"]).done().says(0, &["is held by"]);
+    fixture.run("job:backup", &["-n", "-E", "9", "-qq", "--", "touch", "ran"]).done().is(9, "");
+    fixture.run("job:backup", &["--skip", "--", "touch", "ran"]).done().is(0, "");
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn the_report_tells_a_commands_own_75_from_a_busy_lock() {
-    let stage = Fixture::new();
-    stage.run("job", &["--report", "report", "--", "sh", "-c", "exit 75"]).done().is(75, "");
-    let holder = stage.holder("job", &["--", "sleep", "100"]);
-    stage.run("job", &["-n", "--report", "report", "--", "true"]).done().code(75);
+    let fixture = Fixture::new();
+    fixture.run("job", &["--report", "report", "--", "sh", "-c", "exit 75"]).done().is(75, "");
+    let holder = fixture.holder("job", &["--", "sleep", "100"]);
+    fixture.run("job", &["-n", "--report", "report", "--", "true"]).done().code(75);
     drop(holder);
-    let reports = stage.reports("report");
+    let reports = fixture.reports("report");
     let [own, busy] = &reports[..] else { panic!("{reports:?}") };
     assert_eq!(
         (&own["v"], &own["outcome"], &own["code"], &own["key"]),
@@ -82,10 +82,10 @@ fn the_report_tells_a_commands_own_75_from_a_busy_lock() {
 
 #[test]
 fn the_report_records_user_host_and_times() {
-    let stage = Fixture::new();
-    stage.run("job", &["--label", "nightly", "--report", "report", "--", "true"]).done().is(0, "");
-    stage.run("job", &["--label", "nightly", "--report", "report", "--", "./none"]).done().code(127);
-    let reports = stage.reports("report");
+    let fixture = Fixture::new();
+    fixture.run("job", &["--label", "nightly", "--report", "report", "--", "true"]).done().is(0, "");
+    fixture.run("job", &["--label", "nightly", "--report", "report", "--", "./none"]).done().code(127);
+    let reports = fixture.reports("report");
     let [ran, not_found] = &reports[..] else { panic!("{reports:?}") };
     assert_eq!((&ran["cmd"], &not_found["cmd"]), (&"true".into(), &"none".into()));
     for report in [ran, not_found] {
@@ -101,34 +101,34 @@ fn the_report_records_user_host_and_times() {
 
 #[test]
 fn the_report_tells_rlocks_own_70_and_64_from_the_commands() {
-    let stage = Fixture::new();
-    let report = |name| stage.reports(name).remove(0);
-    let run = stage.run("job", &["--report", "killed", "--", "sh", "-c", "echo in > in; exec sleep 100"]).start();
-    stage.written("in");
+    let fixture = Fixture::new();
+    let report = |name| fixture.reports(name).remove(0);
+    let run = fixture.run("job", &["--report", "killed", "--", "sh", "-c", "echo in > in; exec sleep 100"]).start();
+    fixture.written("in");
     send(&run.keeper(), Signal::SIGKILL);
     run.done().code(70);
     let killed = report("killed");
     assert_eq!((&killed["outcome"], &killed["code"]), (&"failed".into(), &70.into()), "{killed}");
     assert!(killed["why"].as_str().unwrap().contains("keeper"), "{killed}");
     let inner = format!("RLOCK_CLAIM= '{RLOCK}' run -k job --report nested -- true");
-    stage.run("job", &["-c", &inner]).done().code(64);
+    fixture.run("job", &["-c", &inner]).done().code(64);
     let nested = report("nested");
     assert_eq!((&nested["outcome"], &nested["code"]), (&"config".into(), &64.into()), "{nested}");
 }
 
 #[test]
 fn a_report_that_cannot_be_opened_is_73() {
-    let stage = Fixture::new();
-    stage.run("job", &["--report", "no/such/dir", "--", "touch", "ran"]).done().says(73, &["no/such/dir"]);
-    stage.run("job", &["--report", "fd:77", "--", "touch", "ran"]).done().says(73, &["77"]);
-    assert!(!stage.path("ran").exists());
+    let fixture = Fixture::new();
+    fixture.run("job", &["--report", "no/such/dir", "--", "touch", "ran"]).done().says(73, &["no/such/dir"]);
+    fixture.run("job", &["--report", "fd:77", "--", "touch", "ran"]).done().says(73, &["77"]);
+    assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn the_report_may_go_to_a_descriptor_that_the_command_does_not_see() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let line = "exec 7>report; exec \"$R\" run -k job --report fd:7 -- sh -c 'ls /proc/self/fd > fds'";
-    stage.through("sh", &["-c", line]).done().is(0, "");
-    assert!(!stage.lines("fds").contains(&"7".to_owned()), "{:?}", stage.lines("fds"));
-    assert_eq!(stage.report()["outcome"], "ran");
+    fixture.through("sh", &["-c", line]).done().is(0, "");
+    assert!(!fixture.lines("fds").contains(&"7".to_owned()), "{:?}", fixture.lines("fds"));
+    assert_eq!(fixture.report()["outcome"], "ran");
 }

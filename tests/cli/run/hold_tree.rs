@@ -10,78 +10,78 @@ const LOGS: &str = "trap 'echo TERM >> got' TERM; trap 'echo USR1 >> got' USR1; 
                     while [ -e pid ] && ! [ -e end ]; do sleep 0.05; done 2> /dev/null";
 
 /// A run whose first process has exited with 3 and left `daemon` in a session of its own. Its stderr is in `log`.
-fn holding(stage: &Fixture, options: &str, daemon: &str) -> Running {
-    stage.write("daemon", daemon);
+fn holding(fixture: &Fixture, options: &str, daemon: &str) -> Running {
+    fixture.write("daemon", daemon);
     let line =
         format!("exec \"$R\" run -vkjob --hold-tree --report report {options} -c 'setsid sh daemon & exit 3' 2> log");
-    let run = stage.through("sh", &["-c", &line]).start();
-    logged(stage, "the command has exited; waiting for ");
-    stage.written("pid");
+    let run = fixture.through("sh", &["-c", &line]).start();
+    logged(fixture, "the command has exited; waiting for ");
+    fixture.written("pid");
     run
 }
 
 #[track_caller]
-fn logged(stage: &Fixture, text: &str) {
-    until(text, || stage.lines("log").iter().any(|line| line.contains(text)));
+fn logged(fixture: &Fixture, text: &str) {
+    until(text, || fixture.lines("log").iter().any(|line| line.contains(text)));
 }
 
 #[test]
 fn hold_tree_renews_until_the_last_descendant_has_ended() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     // The daemon ends in a chain of processes, each of which forks the next and exits.
     let chain = "hop() { if [ $1 = 300 ]; then \"$R\" ttl job && echo held > last; else hop $(($1 + 1)) & fi; }; hop 0";
-    let run = holding(&stage, "--ttl 3s", &format!("{LOGS}; {chain}"));
-    let first = stage.held("job").until_ms;
+    let run = holding(&fixture, "--ttl 3s", &format!("{LOGS}; {chain}"));
+    let first = fixture.held("job").until_ms;
     run.signal(Signal::SIGUSR1);
-    until("a renewal", || stage.held("job").until_ms > first);
-    stage.write("end", "");
+    until("a renewal", || fixture.held("job").until_ms > first);
+    fixture.write("end", "");
     run.done().code(3);
-    assert_eq!(stage.lines("last"), ["held"]);
-    assert_eq!(stage.report()["left_running"], 0);
-    assert!(!stage.is_held("job") && stage.lines("got").is_empty());
+    assert_eq!(fixture.lines("last"), ["held"]);
+    assert_eq!(fixture.report()["left_running"], 0);
+    assert!(!fixture.is_held("job") && fixture.lines("got").is_empty());
 }
 
 #[test]
 fn hold_tree_is_silent_and_can_be_set_in_the_file() {
-    let stage = Fixture::new();
-    stage.write("config", "hold-tree = true");
-    stage.run("job", &["--config=config", "-c", "(sleep 0.2; echo late) &"]).done().is(0, "late\n");
-    stage.run("job", &["--hold-tree", "false"]).done().is(1, "");
+    let fixture = Fixture::new();
+    fixture.write("config", "hold-tree = true");
+    fixture.run("job", &["--config=config", "-c", "(sleep 0.2; echo late) &"]).done().is(0, "late\n");
+    fixture.run("job", &["--hold-tree", "false"]).done().is(1, "");
 }
 
 #[test]
 fn a_held_tree_is_stopped_by_a_signal_by_max_runtime_and_by_a_lost_lease() {
     for (code, options, why) in [(3, "", "SIGTERM stops"), (124, "--max-runtime 2s", "has run for"), (79, "", "lost")] {
-        let stage = Fixture::new();
-        let run = holding(&stage, &format!("--kill-after 0.5 {options}"), LOGS);
+        let fixture = Fixture::new();
+        let run = holding(&fixture, &format!("--kill-after 0.5 {options}"), LOGS);
         match code {
             3 => run.signal(Signal::SIGTERM),
-            79 => drop(stage.rlock(["force-release", "job", "--yes"]).done().code(0)),
+            79 => drop(fixture.rlock(["force-release", "job", "--yes"]).done().code(0)),
             _ => {}
         }
-        stage.freed("job");
-        assert!(!is_alive(&stage.written("pid")), "{why}");
+        fixture.freed("job");
+        assert!(!is_alive(&fixture.written("pid")), "{why}");
         run.done().code(code);
-        assert_eq!(stage.lines("got"), ["TERM"], "{why}");
-        assert!(stage.report()["why"].as_str().unwrap().contains(why), "{}", stage.report());
+        assert_eq!(fixture.lines("got"), ["TERM"], "{why}");
+        assert!(fixture.report()["why"].as_str().unwrap().contains(why), "{}", fixture.report());
     }
 }
 
 #[test]
 fn a_held_tree_dies_with_rlock_or_its_keeper() {
     for victim in [Running::keeper, |run: &Running| run.pid().to_string()] {
-        let stage = Fixture::new();
-        let run = holding(&stage, "", LOGS);
+        let fixture = Fixture::new();
+        let run = holding(&fixture, "", LOGS);
         send(&victim(&run), Signal::SIGKILL);
-        dies(&stage.written("pid"));
+        dies(&fixture.written("pid"));
         assert!(matches!(run.done().status.code(), None | Some(70)));
     }
 }
 
 /// A shell that is rlock's parent, and is killed on drop. `before` precedes rlock on its line.
-fn parent(stage: &Fixture, before: &str, options: &str, command: &str) -> Running {
+fn parent(fixture: &Fixture, before: &str, options: &str, command: &str) -> Running {
     let line = format!("{before} \"$R\" run -qkjob --report report {options} -c \"$0\" 2> log; exit");
-    stage.through("sh", &["-c", &line, command]).start()
+    fixture.through("sh", &["-c", &line, command]).start()
 }
 
 #[test]
@@ -92,60 +92,60 @@ fn the_death_of_the_parent_stops_the_command() {
         ("trap '' TERM CHLD;", "", 137, "KILL"),
         ("exec unshare -pf --mount-proc", "", 0, "TERM"),
     ] {
-        let stage = Fixture::new();
-        let shell = parent(&stage, before, &format!("--die-with-parent {options}"), OBEYS);
-        stage.written("pid");
+        let fixture = Fixture::new();
+        let shell = parent(&fixture, before, &format!("--die-with-parent {options}"), OBEYS);
+        fixture.written("pid");
         drop(shell);
-        stage.written("report");
-        logged(&stage, &format!("has died (--die-with-parent); the command gets SIG{signal}"));
-        assert_eq!(stage.report()["code"], code, "{before}{options}");
-        assert!(!stage.is_held("job"));
+        fixture.written("report");
+        logged(&fixture, &format!("has died (--die-with-parent); the command gets SIG{signal}"));
+        assert_eq!(fixture.report()["code"], code, "{before}{options}");
+        assert!(!fixture.is_held("job"));
     }
 }
 
 #[test]
 fn the_death_of_the_parent_ends_a_wait() {
     for before in ["", "trap '' TERM;"] {
-        let stage = Fixture::new();
-        let _holder = stage.holder_until_go(&[]);
-        let shell = parent(&stage, before, "--die-with-parent", "true");
-        stage.waiting("job", 1);
+        let fixture = Fixture::new();
+        let _holder = fixture.holder_until_go(&[]);
+        let shell = parent(&fixture, before, "--die-with-parent", "true");
+        fixture.waiting("job", 1);
         drop(shell);
-        stage.written("report");
-        logged(&stage, "(--die-with-parent); not run");
-        assert_eq!(stage.report()["code"], 143);
-        assert!(stage.look("job").queue.is_empty());
+        fixture.written("report");
+        logged(&fixture, "(--die-with-parent); not run");
+        assert_eq!(fixture.report()["code"], 143);
+        assert!(fixture.look("job").queue.is_empty());
     }
 }
 
 #[test]
 fn the_death_of_the_parent_stops_a_held_tree() {
-    let stage = Fixture::new();
-    let shell = parent(&stage, "", "-v --die-with-parent --hold-tree", "sleep 100 & echo $! > pid");
-    logged(&stage, "the command has exited");
+    let fixture = Fixture::new();
+    let shell = parent(&fixture, "", "-v --die-with-parent --hold-tree", "sleep 100 & echo $! > pid");
+    logged(&fixture, "the command has exited");
     drop(shell);
-    stage.freed("job");
-    assert!(!is_alive(&stage.written("pid")));
+    fixture.freed("job");
+    assert!(!is_alive(&fixture.written("pid")));
 }
 
 /// Asserts what [`LOGS`] has logged once rlock has handled all that came before, then ends it.
 #[track_caller]
-fn has_got(stage: &Fixture, rlock: &str, signals: &[&str]) {
+fn has_got(fixture: &Fixture, rlock: &str, signals: &[&str]) {
     // Twice, because rlock may read the first before an older signal with a higher number.
     for count in 1..=2 {
         send(rlock, Signal::SIGUSR1);
-        until("USR1 arrives", || stage.lines("got").len() >= signals.len() + count);
+        until("USR1 arrives", || fixture.lines("got").len() >= signals.len() + count);
     }
-    stage.write("end", "");
+    fixture.write("end", "");
     dies(rlock);
-    assert_eq!(stage.lines("got"), [signals, &["USR1"; 2]].concat());
+    assert_eq!(fixture.lines("got"), [signals, &["USR1"; 2]].concat());
 }
 
 #[test]
 fn the_end_of_the_thread_that_started_rlock_is_not_a_death() {
-    let stage = Fixture::new();
-    let command = stage.run("job", &["--die-with-parent", "-c", LOGS]);
-    let pid = stage.path("pid");
+    let fixture = Fixture::new();
+    let command = fixture.run("job", &["--die-with-parent", "-c", LOGS]);
+    let pid = fixture.path("pid");
     let thread = std::thread::spawn(move || {
         let run = command.start();
         until("the command runs", || pid.exists());
@@ -153,22 +153,22 @@ fn the_end_of_the_thread_that_started_rlock_is_not_a_death() {
     });
     let (run, thread) = thread.join().unwrap();
     until("the thread is gone", || state(&thread).is_none());
-    has_got(&stage, &run.pid().to_string(), &[]);
+    has_got(&fixture, &run.pid().to_string(), &[]);
     run.done().is(0, "");
 }
 
 #[test]
 fn the_death_of_the_parent_is_ignored_by_default_and_after_a_term() {
     for (options, signals) in [("", &[][..]), ("--die-with-parent", &["TERM"])] {
-        let stage = Fixture::new();
-        let shell = parent(&stage, "", options, LOGS);
-        stage.written("pid");
+        let fixture = Fixture::new();
+        let shell = parent(&fixture, "", options, LOGS);
+        fixture.written("pid");
         let rlock = children(&shell.pid().to_string()).remove(0);
         if !signals.is_empty() {
             send(&rlock, Signal::SIGTERM);
-            stage.written("got");
+            fixture.written("got");
         }
         drop(shell);
-        has_got(&stage, &rlock, signals);
+        has_got(&fixture, &rlock, signals);
     }
 }

@@ -6,10 +6,10 @@ use super::Fixture;
 
 #[test]
 fn the_command_has_the_descriptors_that_rlock_was_given_and_no_more() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let listed = |command: &str| {
         let line = format!("exec 5</dev/null 9>/dev/null; exec {command} ls /proc/self/fd");
-        stage.through("bash", &["-c", &line]).done().code(0).stdout
+        fixture.through("bash", &["-c", &line]).done().code(0).stdout
     };
     let given = listed("");
     assert!(given.contains("5\n") && given.contains("9\n"), "{given}");
@@ -18,17 +18,17 @@ fn the_command_has_the_descriptors_that_rlock_was_given_and_no_more() {
 
 #[test]
 fn stdin_is_the_commands() {
-    let stage = Fixture::new();
-    stage.write("in", "to the command\n");
-    let input = std::fs::File::open(stage.path("in")).unwrap();
-    stage.run("job", &["--", "cat"]).stdin(input).done().is(0, "to the command\n");
+    let fixture = Fixture::new();
+    fixture.write("in", "to the command\n");
+    let input = std::fs::File::open(fixture.path("in")).unwrap();
+    fixture.run("job", &["--", "cat"]).stdin(input).done().is(0, "to the command\n");
 }
 
 #[test]
 fn the_environment_is_as_given_plus_three() {
-    let stage = Fixture::new();
-    let mut run = stage.run("job:a b", &["--", "env"]);
-    run.0.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("RLOCK_URL", stage.url());
+    let fixture = Fixture::new();
+    let mut run = fixture.run("job:a b", &["--", "env"]);
+    run.0.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("RLOCK_URL", fixture.url());
     run.0.env("RLOCK_TOKEN", "an outer one").env("RLOCK_CONFIG", "/dev/null").env("EMPTY", "");
     let done = run.done().code(0);
     let mut names: Vec<_> = done.stdout.lines().filter_map(|line| line.split_once('=')).map(|(name, _)| name).collect();
@@ -36,8 +36,8 @@ fn the_environment_is_as_given_plus_three() {
     assert_eq!(names, ["EMPTY", "PATH", "RLOCK_CLAIM", "RLOCK_CONFIG", "RLOCK_KEY", "RLOCK_TOKEN", "RLOCK_URL"]);
     let value = |name: &str| done.stdout.lines().find_map(|line| line.strip_prefix(&format!("{name}="))).unwrap();
     assert_eq!(value("RLOCK_KEY"), "job:a b");
-    // A number that rlock keeps itself starts from the clock; the others are the server's count of writes.
-    let floor = if stage.can().remembers { 1_000_000_000_000_000 } else { 0 };
+    // A token that rlock keeps itself starts from the clock; the others are the server's count of writes.
+    let floor = if fixture.can().remembers { 1_000_000_000_000_000 } else { 0 };
     assert!(value("RLOCK_TOKEN").parse::<u64>().unwrap() > floor);
     let (id, key) = value("RLOCK_CLAIM").split_once('@').unwrap();
     assert_eq!((id.len(), key), (32, "job:a%20b"));
@@ -45,12 +45,12 @@ fn the_environment_is_as_given_plus_three() {
 
 #[test]
 fn a_hang_up_that_was_ignored_at_entry_stays_ignored() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let line = "echo $$ > pid; while ! [ -e stop ]; do sleep 0.01; done; grep -E 'Sig(Ign|Blk)' /proc/self/status";
-    let run = stage.run("job", &["--", "sh", "-c", line]).under(&["nohup"]).start();
-    stage.written("pid");
+    let run = fixture.run("job", &["--", "sh", "-c", line]).under(&["nohup"]).start();
+    fixture.written("pid");
     run.signal(Signal::SIGHUP);
-    stage.write("stop", "");
+    fixture.write("stop", "");
     let done = run.done().code(0);
     // The command ignores the signals that we ignore, plus SIGHUP.
     let own = std::fs::read_to_string("/proc/self/status").unwrap();
@@ -66,24 +66,24 @@ fn a_hang_up_that_was_ignored_at_entry_stays_ignored() {
 
 #[test]
 fn an_empty_environment_is_enough() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     // Cron's environment, then an empty one.
     for given in ["HOME=/ LOGNAME=root SHELL=/bin/sh PATH=/usr/bin:/bin", ""] {
         let line = format!(
             "exec env -i {given} \"$R\" --recovery-grace 0 --url \"$RLOCK_URL\" run -k job -- sh -c 'echo ran; exit 3'"
         );
-        let done = stage.through("sh", &["-c", &line]).done().code(3);
+        let done = fixture.through("sh", &["-c", &line]).done().code(3);
         assert_eq!((done.stdout.as_str(), done.stderr.as_str()), ("ran\n", ""), "{given}");
     }
 }
 
 #[test]
 fn signals_are_forwarded_in_a_session_without_a_terminal() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let line = "trap 'echo TERM > got; exit 6' TERM; echo $$ > pid; while :; do sleep 0.01; done";
-    let run = stage.run("job", &["--", "sh", "-c", line]).under(&["setsid", "-w"]).start();
-    stage.written("pid");
+    let run = fixture.run("job", &["--", "sh", "-c", line]).under(&["setsid", "-w"]).start();
+    fixture.written("pid");
     run.signal(Signal::SIGTERM);
-    assert_eq!(stage.written("got"), "TERM");
+    assert_eq!(fixture.written("got"), "TERM");
     run.done().code(6);
 }

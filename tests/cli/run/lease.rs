@@ -10,34 +10,34 @@ use super::Fixture;
 
 #[test]
 fn a_command_four_times_as_long_as_its_ttl_keeps_the_lock() {
-    let stage = Fixture::new();
-    let mut run = stage.run("job", &["--ttl", "2s", "--", "sh", "-c", "echo $$ > pid; exec sleep 8"]).start();
-    let pid = stage.written("pid");
-    let held = stage.held("job");
-    let mut looks = 0;
+    let fixture = Fixture::new();
+    let mut run = fixture.run("job", &["--ttl", "2s", "--", "sh", "-c", "echo $$ > pid; exec sleep 8"]).start();
+    let pid = fixture.written("pid");
+    let held = fixture.held("job");
+    let mut reads = 0;
     while !run.is_over() {
-        let look = stage.look("job");
+        let status = fixture.look("job");
         if !is_alive(&pid) {
             break;
         }
-        looks += 1;
-        let [now] = &look.holders[..] else { panic!("{look:?}") };
-        let left = now.until_ms.saturating_sub(look.now_ms);
+        reads += 1;
+        let [now] = &status.holders[..] else { panic!("{status:?}") };
+        let left = now.until_ms.saturating_sub(status.now_ms);
         assert!((1..=2000).contains(&left), "its lease has {left} ms left");
         assert_eq!((now.id, now.number), (held.id, held.number));
         sleep(Duration::from_millis(20));
     }
     run.done().is(0, "");
-    assert!(looks > 100, "only {looks} looks");
+    assert!(reads > 100, "only {reads} looks");
 }
 
 #[test]
 fn the_key_is_gone_within_100_ms_of_the_commands_end() {
-    let stage = Fixture::new();
-    let run = stage.run("job", &["--", "sh", "-c", "echo $$ > pid; exec sleep 100"]).start();
-    let pid = stage.written("pid");
+    let fixture = Fixture::new();
+    let run = fixture.run("job", &["--", "sh", "-c", "echo $$ > pid; exec sleep 100"]).start();
+    let pid = fixture.written("pid");
     kit::send(&pid, Signal::SIGTERM);
-    let gone = within(Duration::from_millis(100), || !stage.is_held("job"));
+    let gone = within(Duration::from_millis(100), || !fixture.is_held("job"));
     assert!(gone.is_some(), "the key is still there");
     run.done().died(Signal::SIGTERM);
 }

@@ -10,57 +10,57 @@ use crate::RLOCK;
 use crate::support::paused::{BEATER, Beating, OPTIONS, ends, pausing};
 use crate::support::tmux::Terminal;
 
-fn stopped<'a, P: kit::Place>(stage: &'a kit::Fixture<P>, words: &[&str]) -> (Running, Beating<'a, P>) {
-    let (run, tree) = Beating::start(stage, pausing(stage, words));
+fn stopped<'a, P: kit::Place>(fixture: &'a kit::Fixture<P>, args: &[&str]) -> (Running, Beating<'a, P>) {
+    let (run, tree) = Beating::start(fixture, pausing(fixture, args));
     run.signal(SIGSTOP);
     (run, tree)
 }
 
 #[test]
 fn the_keeper_pauses_and_a_reader_in_between_does_no_harm() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().remembers);
-    let (run, tree) = stopped(&stage, &["-k", "other"]);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().remembers);
+    let (run, tree) = stopped(&fixture, &["-k", "other"]);
     send(&run.keeper(), SIGSTOP);
     let beats = tree.outlives_lease();
-    let shown = stage.rlock(["inspect", "job"]).done().code(1).stdout;
+    let shown = fixture.rlock(["inspect", "job"]).done().code(1).stdout;
     assert!(shown.contains("\n  paused  ") && shown.contains("of at most 1h\n"), "{shown}");
     tree.pids.iter().for_each(|pid| send(pid, SIGCONT));
-    stage.run("job", &["-ns", "true"]).done().code(0);
+    fixture.run("job", &["-ns", "true"]).done().code(0);
     assert_eq!(tree.beats(), beats);
     run.signal(SIGCONT);
     tree.completes(run);
-    assert!(!stage.rlock(["inspect", "job"]).done().stdout.contains("paused"));
+    assert!(!fixture.rlock(["inspect", "job"]).done().stdout.contains("paused"));
 }
 
 #[test]
 fn one_overtaken_key_kills_the_command_while_it_is_stopped() {
-    let stage = Fixture::new();
-    let (run, tree) = stopped(&stage, &["-k", "other"]);
+    let fixture = Fixture::new();
+    let (run, tree) = stopped(&fixture, &["-k", "other"]);
     let beats = tree.outlives_lease();
-    stage.run("other", &["true"]).done().code(0);
+    fixture.run("other", &["true"]).done().code(0);
     killpg(run.pid(), SIGCONT).unwrap();
     tree.dies_after(beats);
     let overtaken = "`other`: the lease is lost: another held the key during the pause";
-    ends(run, 79, if stage.can().remembers { overtaken } else { "the lease is lost" });
+    ends(run, 79, if fixture.can().remembers { overtaken } else { "the lease is lost" });
 }
 
 #[test]
 fn force_release_keeps_a_paused_command_from_resuming() {
-    let stage = Fixture::new();
-    let (run, tree) = stopped(&stage, &[]);
+    let fixture = Fixture::new();
+    let (run, tree) = stopped(&fixture, &[]);
     let beats = tree.outlives_lease();
-    stage.rlock(["force-release", "--yes", "job"]).done().says(0, &["was held by"]);
+    fixture.rlock(["force-release", "--yes", "job"]).done().says(0, &["was held by"]);
     run.signal(SIGCONT);
     tree.dies_after(beats);
-    ends(run, 79, if stage.can().remembers { "force-release revoked it" } else { "the lease is lost" });
+    ends(run, 79, if fixture.can().remembers { "force-release revoked it" } else { "the lease is lost" });
 }
 
 #[test]
 fn the_keeper_ends_a_pause_that_lasts_too_long() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     // Longer than the ttl, since Consul frees the key only after twice that.
-    let (run, tree) = stopped(&stage, &["--pause-at-most=5s"]);
+    let (run, tree) = stopped(&fixture, &["--pause-at-most=5s"]);
     tree.dies_after(tree.outlives_lease());
     run.signal(SIGCONT);
     ends(run, 79, "--pause-at-most 5s");
@@ -68,8 +68,8 @@ fn the_keeper_ends_a_pause_that_lasts_too_long() {
 
 #[test]
 fn a_paused_tree_dies_even_if_rlock_and_its_keeper_are_killed_together() {
-    let stage = Fixture::new();
-    let (run, tree) = stopped(&stage, &[]);
+    let fixture = Fixture::new();
+    let (run, tree) = stopped(&fixture, &[]);
     let beats = tree.outlives_lease();
     let keeper = run.keeper();
     let _suspended = suspend([&keeper]);
@@ -80,9 +80,9 @@ fn a_paused_tree_dies_even_if_rlock_and_its_keeper_are_killed_together() {
 
 #[test]
 fn a_process_that_was_stopped_before_stays_stopped() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().remembers);
-    let (run, tree) = stopped(&stage, &[]);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().remembers);
+    let (run, tree) = stopped(&fixture, &[]);
     send(&tree.pids[1], SIGSTOP);
     let beats = tree.outlives_lease();
     run.signal(SIGCONT);
@@ -95,13 +95,13 @@ fn a_process_that_was_stopped_before_stays_stopped() {
 /// script reads a signalfd and stops itself along with its child; each perl fails if waitpid tells it of a stop.
 #[test]
 fn parents_do_not_notice_that_their_children_were_paused() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().remembers);
-    stage.write("beater", BEATER);
-    stage.write("parents", "for (1..8) { fork or next; waitpid -1, 2; exit !!${^CHILD_ERROR_NATIVE} } exec @ARGV");
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().remembers);
+    fixture.write("beater", BEATER);
+    fixture.write("parents", "for (1..8) { fork or next; waitpid -1, 2; exit !!${^CHILD_ERROR_NATIVE} } exec @ARGV");
     let options = ["--on-lost=pause", "--ttl=6s", "--kill-after=2s", "--report=report"];
     let script = ["script", "-qec", "perl parents perl beater", "/dev/null"];
-    let (run, tree) = Beating::start(&stage, stage.run("job", &[options, script].concat()));
+    let (run, tree) = Beating::start(&fixture, fixture.run("job", &[options, script].concat()));
     run.signal(SIGSTOP);
     let beats = tree.outlives_lease();
     run.signal(SIGCONT);
@@ -111,9 +111,9 @@ fn parents_do_not_notice_that_their_children_were_paused() {
 
 #[test]
 fn a_command_with_a_nested_run_is_killed_in_time() {
-    let stage = Fixture::new();
-    let (run, tree) = stopped(&stage, &[RLOCK, "run", "-k", "inner"]);
-    stage.freed("job");
+    let fixture = Fixture::new();
+    let (run, tree) = stopped(&fixture, &[RLOCK, "run", "-k", "inner"]);
+    fixture.freed("job");
     assert!(!tree.pids.iter().any(|pid| is_alive(pid)));
     run.signal(SIGCONT);
     ends(run, 79, "a nested rlock");
@@ -121,12 +121,12 @@ fn a_command_with_a_nested_run_is_killed_in_time() {
 
 #[test]
 fn ctrl_z_may_outlast_the_lease_and_fg_waits_for_the_store() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().remembers);
-    let terminal = Terminal::open(&stage);
-    stage.write("beater", BEATER);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().remembers);
+    let terminal = Terminal::open(&fixture);
+    fixture.write("beater", BEATER);
     terminal.line(&format!("$R run -k job {} perl beater", OPTIONS.join(" ")));
-    let tree = Beating::of(&stage);
+    let tree = Beating::of(&fixture);
     terminal.key("C-z");
     let beats = tree.outlives_lease();
     terminal.line("fg");
@@ -134,7 +134,7 @@ fn ctrl_z_may_outlast_the_lease_and_fg_waits_for_the_store() {
     until("it runs", || tree.beats() > beats);
     terminal.key("C-z");
     let beats = tree.outlives_lease();
-    stage.run("job", &["true"]).done().code(0);
+    fixture.run("job", &["true"]).done().code(0);
     terminal.line("fg; echo rc=$?");
     terminal.shows("rc=79");
     tree.dies_after(beats);
@@ -156,29 +156,29 @@ fn threads_and_a_parent_in_vfork_are_paused_resumed_and_killed() {
             dprintf(fileno(fopen("returned", "a")), "\n");
             pause();
         }"#;
-    let stage = Fixture::new();
-    kit::needs!(stage.can().remembers);
-    stage.write("forker.c", SOURCE);
-    stage.through("cc", &["-pthread", "-o", "forker", "forker.c"]).done().code(0);
-    let run = stage.run("job", &[&OPTIONS[..], &["./forker"]].concat()).start();
-    let pid = until("it runs", || stage.lines("beats").pop());
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().remembers);
+    fixture.write("forker.c", SOURCE);
+    fixture.through("cc", &["-pthread", "-o", "forker", "forker.c"]).done().code(0);
+    let run = fixture.run("job", &[&OPTIONS[..], &["./forker"]].concat()).start();
+    let pid = until("it runs", || fixture.lines("beats").pop());
     run.signal(SIGSTOP);
-    stage.freed("job");
-    stage.go();
+    fixture.freed("job");
+    fixture.go();
     run.signal(SIGCONT);
-    stage.written("returned");
+    fixture.written("returned");
     run.signal(SIGSTOP);
-    stage.run("job", &["true"]).done().code(0);
-    let beats = stage.lines("beats");
+    fixture.run("job", &["true"]).done().code(0);
+    let beats = fixture.lines("beats");
     run.signal(SIGCONT);
     dies(&pid);
     ends(run, 79, "resumed after");
-    assert_eq!((stage.lines("beats"), &stage.report()["unkilled"]), (beats, &serde_json::json!([])));
+    assert_eq!((fixture.lines("beats"), &fixture.report()["unkilled"]), (beats, &serde_json::json!([])));
 }
 
 #[test]
 fn a_limit_needs_a_pause_and_a_sane_length() {
-    let stage = Fixture::new();
-    stage.run("job", &["--pause-at-most=1m", "true"]).done().says(64, &["add --on-lost pause"]);
-    pausing(&stage, &["--pause-at-most=25h"]).done().says(64, &["--pause-at-most"]);
+    let fixture = Fixture::new();
+    fixture.run("job", &["--pause-at-most=1m", "true"]).done().says(64, &["add --on-lost pause"]);
+    pausing(&fixture, &["--pause-at-most=25h"]).done().says(64, &["--pause-at-most"]);
 }

@@ -13,35 +13,35 @@ use super::Fixture;
 use crate::RLOCK;
 
 /// `rlock run` of a command that creates `ran`, started by the wrapper command `through`.
-fn run(stage: &Fixture, through: &[&str], rlock: &str) -> Cmd {
+fn run(fixture: &Fixture, through: &[&str], rlock: &str) -> Cmd {
     let run = [rlock, "run", "-k", "job", "--ttl", "5s", "--store-timeout", "0.4", "--", "touch", "ran"];
-    stage.through(through[0], &[&through[1..], &run].concat())
+    fixture.through(through[0], &[&through[1..], &run].concat())
 }
 
-/// The processes that work in the stage's directory: rlock, its keeper and its command.
-fn processes(stage: &Fixture) -> Vec<String> {
+/// The processes that work in the fixture's directory: rlock, its keeper and its command.
+fn processes(fixture: &Fixture) -> Vec<String> {
     let all = fs::read_dir("/proc").unwrap().flatten().filter_map(|name| name.file_name().into_string().ok());
-    let here = |pid: &String| fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == stage.dir.path());
+    let here = |pid: &String| fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == fixture.dir.path());
     all.filter(|pid| here(pid) && is_alive(pid)).collect()
 }
 
 /// Asserts that nothing is left and that the exit status matches what happened. Returns whether the command ran.
 #[track_caller]
-fn is_clean(stage: &Fixture, done: &Done, limit: u64) -> bool {
-    until("all its processes end", || processes(stage).is_empty());
-    let look = stage.look("job");
-    assert!(look.is_free() && look.queue.is_empty(), "{limit}: {look:?} is left by {done:?}");
-    let ran = fs::remove_file(stage.path("ran")).is_ok();
+fn is_clean(fixture: &Fixture, done: &Done, limit: u64) -> bool {
+    until("all its processes end", || processes(fixture).is_empty());
+    let status = fixture.look("job");
+    assert!(status.is_free() && status.queue.is_empty(), "{limit}: {status:?} is left by {done:?}");
+    let ran = fs::remove_file(fixture.path("ran")).is_ok();
     assert_eq!(ran, done.status.success(), "{limit}: {done:?}");
     ran
 }
 
 /// The run works, or names the missing resource in one line.
 #[track_caller]
-fn works_or_says(stage: &Fixture, done: Done, limit: u64) -> bool {
+fn works_or_says(fixture: &Fixture, done: Done, limit: u64) -> bool {
     // The dynamic loader may hit the limit before rlock starts.
     let is_ours = !done.stderr.contains("shared libraries");
-    let worked = is_clean(stage, &done, limit);
+    let worked = is_clean(fixture, &done, limit);
     if worked {
         done.is(0, "");
     } else if is_ours {
@@ -52,10 +52,10 @@ fn works_or_says(stage: &Fixture, done: Done, limit: u64) -> bool {
 
 #[test]
 fn out_of_descriptors() {
-    let stage = Fixture::new();
-    let works = |limit: &u64| works_or_says(&stage, under(&stage, "nofile", *limit), *limit);
+    let fixture = Fixture::new();
+    let works = |limit: &u64| works_or_says(&fixture, under(&fixture, "nofile", *limit), *limit);
     // Each server of a quorum has two connections and an eventfd.
-    let most = 20 + 3 * stage.quorum_size();
+    let most = 20 + 3 * fixture.quorum_size();
     let worked: Vec<u64> = (3..=most).filter(works).collect();
     // Every sufficient limit is above every insufficient one.
     assert!(worked.windows(2).all(|pair| pair[0] + 1 == pair[1]) && worked.ends_with(&[most]), "{worked:?}");
@@ -71,17 +71,17 @@ fn out_of_processes() {
         .filter(|limit| {
             // A fresh user for each run: the kernel counts dead processes a little longer.
             let user = 64_400 + u32::try_from(*limit).unwrap() + if Fixture::detects_death() { 20 } else { 0 };
-            let stage = Fixture::new();
-            fs::set_permissions(stage.dir.path(), Permissions::from_mode(0o777)).unwrap();
-            copied(RLOCK, &stage.path("rlock"));
-            give_store(&stage, user);
+            let fixture = Fixture::new();
+            fs::set_permissions(fixture.dir.path(), Permissions::from_mode(0o777)).unwrap();
+            copied(RLOCK, &fixture.path("rlock"));
+            give_store(&fixture, user);
             let id = format!("--reuid={user}");
             let limits = format!("--nproc={limit}");
             let groups = format!("--groups={}", kit::group::GROUP);
-            let words = ["setpriv", &id, &groups, "prlimit", &limits];
-            let done = run(&stage, &words, "./rlock").done();
-            give_store(&stage, 0);
-            works_or_says(&stage, done, *limit)
+            let args = ["setpriv", &id, &groups, "prlimit", &limits];
+            let done = run(&fixture, &args, "./rlock").done();
+            give_store(&fixture, 0);
+            works_or_says(&fixture, done, *limit)
         })
         .collect();
     // rlock, its one thread, the keeper, the command; and for a moment a thread that looks up the user's name.
@@ -89,8 +89,8 @@ fn out_of_processes() {
 }
 
 /// Gives a local store's directory to this user.
-fn give_store(stage: &Fixture, user: u32) {
-    let url = stage.url();
+fn give_store(fixture: &Fixture, user: u32) {
+    let url = fixture.url();
     let Some(directory) = url.strip_prefix("local:").map(Path::new) else { return };
     if !directory.exists() {
         DirBuilder::new().mode(0o700).create(directory).unwrap();
@@ -103,20 +103,20 @@ fn give_store(stage: &Fixture, user: u32) {
 /// while a thread starts, and then rlock prints nothing.
 #[test]
 fn out_of_memory() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let kib = 1 << 10;
     // Find a sufficient limit, then cross the threshold in small steps.
     let enough = (1..200)
         .map(|at| at * 1024 * kib)
-        .find(|limit| is_clean(&stage, &under(&stage, "as", *limit), *limit))
+        .find(|limit| is_clean(&fixture, &under(&fixture, "as", *limit), *limit))
         .unwrap();
     let mut told = 0;
     for step in 0..60 {
         let limit = enough - 4096 * kib + step * 100 * kib;
         for kind in ["as", "data"] {
             let limit = if kind == "as" { limit } else { step * 128 * kib };
-            let done = under(&stage, kind, limit);
-            if !is_clean(&stage, &done, limit) && done.status.code() == Some(71) {
+            let done = under(&fixture, kind, limit);
+            if !is_clean(&fixture, &done, limit) && done.status.code() == Some(71) {
                 assert!(done.stderr.starts_with("rlock: ") && done.stderr.contains("ulimit"), "{done:?}");
                 told += 1;
             } else {
@@ -128,6 +128,6 @@ fn out_of_memory() {
     assert!(told > 10, "too few limits had an effect: {told}");
 }
 
-fn under(stage: &Fixture, kind: &str, limit: u64) -> Done {
-    run(stage, &["prlimit", &format!("--{kind}={limit}")], RLOCK).done()
+fn under(fixture: &Fixture, kind: &str, limit: u64) -> Done {
+    run(fixture, &["prlimit", &format!("--{kind}={limit}")], RLOCK).done()
 }

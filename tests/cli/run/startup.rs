@@ -8,36 +8,36 @@ use nix::sys::signal::Signal;
 use super::Fixture;
 
 /// A run and its first process, whose exec hangs as on a dead file server until the last result is dropped.
-fn hanging(stage: &Fixture) -> (Running, String, Killed) {
-    copied("/bin/touch", &stage.path("touch"));
+fn hanging(fixture: &Fixture) -> (Running, String, Killed) {
+    copied("/bin/touch", &fixture.path("touch"));
     // `F_SETLEASE` with `F_WRLCK` holds up every open for 45 s.
     let line = "$SIG{IO} = 'IGNORE'; open F, '<', 'touch'; fcntl F, 1024, 1 or die $!; mkdir 'leased'; <STDIN>";
-    let perl = Command::new("perl").args(["-e", line]).current_dir(stage.dir.path()).stdin(Stdio::piped()).spawn();
+    let perl = Command::new("perl").args(["-e", line]).current_dir(fixture.dir.path()).stdin(Stdio::piped()).spawn();
     let lease = Killed(perl.unwrap());
-    until("the file is leased", || stage.path("leased").exists());
-    let run = stage.run("job", &["--ttl", "2s", "--", "./touch", "ran"]).start();
-    stage.held("job");
+    until("the file is leased", || fixture.path("leased").exists());
+    let run = fixture.run("job", &["--ttl", "2s", "--", "./touch", "ran"]).start();
+    fixture.held("job");
     let keeper = run.keeper();
     (run, until("it is starting", || children(&keeper).pop()), lease)
 }
 
 #[test]
 fn an_exec_may_outlast_a_lease_that_is_renewed() {
-    let stage = Fixture::new();
-    let (run, _, lease) = hanging(&stage);
-    stage.run("job", &["-qq", "--wait", "2.5s", "true"]).done().code(75);
+    let fixture = Fixture::new();
+    let (run, _, lease) = hanging(&fixture);
+    fixture.run("job", &["-qq", "--wait", "2.5s", "true"]).done().code(75);
     drop(lease);
     run.done().code(0);
-    assert!(stage.path("ran").exists());
+    assert!(fixture.path("ran").exists());
 }
 
 #[test]
 fn an_exec_that_hangs_is_killed_before_the_key_passes() {
     for signal in [Signal::SIGSTOP, Signal::SIGKILL, Signal::SIGTERM] {
-        let stage = Fixture::new();
-        let (run, first, _lease) = hanging(&stage);
+        let fixture = Fixture::new();
+        let (run, first, _lease) = hanging(&fixture);
         run.signal(signal);
-        stage.freed("job");
+        fixture.freed("job");
         assert!(!is_alive(&first), "{signal}");
         run.signal(Signal::SIGCONT);
         if signal == Signal::SIGSTOP {
@@ -50,10 +50,10 @@ fn an_exec_that_hangs_is_killed_before_the_key_passes() {
 
 #[test]
 fn the_command_starts_in_memory_of_its_own_and_after_the_renewal_thread() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let strace = ["strace", "-f", "-o", "trace", "-e", "trace=clone,clone3,fork,vfork"];
-    stage.run("job", &["true"]).under(&strace).done().is(0, "");
-    let trace = stage.lines("trace");
+    fixture.run("job", &["true"]).under(&strace).done().is(0, "");
+    let trace = fixture.lines("trace");
     let calls: Vec<_> = trace.iter().filter(|line| line.contains("fork(") || line.contains("flags=")).collect();
     let is_thread = |call: &&String| call.contains("CLONE_THREAD");
     let command_at = calls.iter().rposition(|call| !is_thread(call)).unwrap();

@@ -79,25 +79,25 @@ impl Case {
     }
 
     /// Starts rlock under strace, which does not follow into the command.
-    fn start(&self, stage: &Fixture) -> Running {
+    fn start(&self, fixture: &Fixture) -> Running {
         let tag = format!("RLOCK_TEST_TAG={}", self.tag);
-        let words = ["--ttl", "2s", "--store-timeout", "2s", "--", "env", &tag, "sh", "-c", self.line];
+        let args = ["--ttl", "2s", "--store-timeout", "2s", "--", "env", &tag, "sh", "-c", self.line];
         let strace =
             ["strace", "-f", "-qqq", "-b", "execve", "-o", "/dev/null", "-e", &format!("inject={}", self.inject)];
-        stage.run(&self.tag, &words).under(&strace).start()
+        fixture.run(&self.tag, &args).under(&strace).start()
     }
 
-    fn play(&self, stage: &Fixture) {
+    fn play(&self, fixture: &Fixture) {
         let key = self.tag.as_str();
-        let ran = stage.path("ran");
+        let ran = fixture.path("ran");
         let _ = std::fs::remove_file(&ran);
         let began = BootInstant::now();
-        let mut run = self.start(stage);
+        let mut run = self.start(fixture);
         until("everything has ended", || {
             for (pid, claim) in tagged(key) {
-                let look = stage.look(key);
-                let is_held = look.holders.iter().any(|held| held.id.to_string() == claim);
-                assert!(is_held || !is_alive(&pid), "{pid} runs under {claim} without its key, {look:?}: {self:?}");
+                let status = fixture.look(key);
+                let is_held = status.holders.iter().any(|held| held.id.to_string() == claim);
+                assert!(is_held || !is_alive(&pid), "{pid} runs under {claim} without its key, {status:?}: {self:?}");
                 if self.line == LOOPS && ran.exists() {
                     // rlock is strace's child. Repeat the signal in case it came too early.
                     for rlock in children(&run.pid().to_string()) {
@@ -110,7 +110,7 @@ impl Case {
         });
         let done = run.done();
         self.check_outcome(&done.stderr, done.status.code(), ran.exists());
-        stage.freed(key);
+        fixture.freed(key);
     }
 
     /// Asserts that the reported outcome matches what happened.
@@ -137,21 +137,21 @@ fn after_any_syscall_error_the_tree_dies_before_the_key_passes_and_the_outcome_i
     std::thread::scope(|scope| {
         for lane in 0..LANES {
             scope.spawn(move || {
-                let stage = Fixture::new();
+                let fixture = Fixture::new();
                 for at in (lane..count).step_by(LANES) {
                     let mut random = Random::of(&[seed, at as u64]);
-                    let store = stage.url().split_once(':').unwrap().0.to_owned();
-                    Case::new(&mut random, format!("errors:{store}:{seed}:{at}")).play(&stage);
+                    let store = fixture.url().split_once(':').unwrap().0.to_owned();
+                    Case::new(&mut random, format!("errors:{store}:{seed}:{at}")).play(&fixture);
                 }
             });
         }
     });
 }
 
-/// The carrier waits in `ppoll`. If that keeps failing, it must still hear the order to release.
+/// The worker waits in `ppoll`. If that keeps failing, it must still get the command to release.
 #[test]
-fn a_run_ends_although_its_carrier_can_no_longer_wait() {
-    let stage = Fixture::new();
-    let tag = format!("errors:{}", stage.dir.path().display());
-    Case { tag, inject: "ppoll:error=ENOMEM:when=3+".into(), line: ENDS }.play(&stage);
+fn a_run_ends_although_its_worker_can_no_longer_wait() {
+    let fixture = Fixture::new();
+    let tag = format!("errors:{}", fixture.dir.path().display());
+    Case { tag, inject: "ppoll:error=ENOMEM:when=3+".into(), line: ENDS }.play(&fixture);
 }

@@ -15,91 +15,91 @@ const STUBBORN: &str = "trap 'echo TERM >> got' TERM; (trap '' TERM; echo $BASHP
 
 #[test]
 fn a_command_that_runs_too_long_is_stopped_with_its_tree_and_then_the_key_passes() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let args = ["--max-runtime", "1s", "--kill-after", "500ms", "--report", "report", "--", "bash", "-c", STUBBORN];
-    let run = stage.run("job", &args).start();
-    let pid = stage.written("pid");
-    let child = stage.written("child");
+    let run = fixture.run("job", &args).start();
+    let pid = fixture.written("pid");
+    let child = fixture.written("child");
     let alive = format!("grep -qs '^State:.[^ZX]' /proc/{pid}/status /proc/{child}/status && echo overlap; true");
-    let next = stage.waiter("job", 1, &["-q", "--", "sh", "-c", &alive]);
-    assert_eq!(stage.written("got"), "TERM");
+    let next = fixture.waiter("job", 1, &["-q", "--", "sh", "-c", &alive]);
+    assert_eq!(fixture.written("got"), "TERM");
     run.done().tells(124, &["`job`", "--max-runtime", "SIGTERM"]);
     assert!(!is_alive(&pid) && !is_alive(&child));
     next.done().is(0, "");
-    let report = stage.report();
+    let report = fixture.report();
     assert_eq!((&report["outcome"], &report["code"]), (&"max_runtime".into(), &124.into()), "{report}");
     assert!(report["why"].as_str().unwrap().contains("--max-runtime"), "{report}");
 }
 
 #[test]
 fn an_overrun_is_124_even_after_a_clean_exit_and_a_timely_command_keeps_its_code() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let line = "trap 'exit 0' TERM; while :; do sleep 0.1; done";
-    stage.run("job", &["--max-runtime", "500ms", "--", "sh", "-c", line]).done().tells(124, &["--max-runtime"]);
+    fixture.run("job", &["--max-runtime", "500ms", "--", "sh", "-c", line]).done().tells(124, &["--max-runtime"]);
     let line = "trap 'exit 0' INT; while :; do sleep 0.1; done";
     let args = ["--max-runtime", "500ms", "--signal", "INT", "--", "sh", "-c", line];
-    stage.run("job", &args).done().tells(124, &["SIGINT"]);
-    stage.run("job", &["--max-runtime", "100s", "--", "sh", "-c", "exit 9"]).done().is(9, "");
-    stage.run("job", &["--max-runtime", "0", "--", "sleep", "0.2"]).done().is(0, "");
-    assert!(!stage.is_held("job"));
+    fixture.run("job", &args).done().tells(124, &["SIGINT"]);
+    fixture.run("job", &["--max-runtime", "100s", "--", "sh", "-c", "exit 9"]).done().is(9, "");
+    fixture.run("job", &["--max-runtime", "0", "--", "sleep", "0.2"]).done().is(0, "");
+    assert!(!fixture.is_held("job"));
 }
 
 #[test]
 fn a_kept_lock_outlives_its_run_says_so_and_ends_by_itself() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
     let began = BootInstant::now();
     let args = ["--hold-at-least", "3s", "--ttl", "20s", "--", "sh", "-c", "exit 4"];
-    stage.run("job", &args).done().is(4, "");
+    fixture.run("job", &args).done().is(4, "");
     assert!(BootInstant::now().since(began) < Duration::from_secs(3), "rlock stayed for the lock's sake");
-    assert!(!stage.held("job").process);
-    let busy = stage.run("job", &["-n", "--", "true"]).done();
+    assert!(!fixture.held("job").process);
+    let busy = fixture.run("job", &["-n", "--", "true"]).done();
     busy.says(75, &["`job` is kept until ", " after a run of ", " that ended"]);
-    let inspect = stage.rlock(["inspect", "job"]).done().code(0);
+    let inspect = fixture.rlock(["inspect", "job"]).done().code(0);
     assert!(inspect.stdout.contains("a run that ended"), "{}", inspect.stdout);
     // A waiter gets the key as soon as the time is up, and not before.
-    stage.run("job", &["-q", "--", "sh", "-c", "exit 5"]).done().is(5, "");
+    fixture.run("job", &["-q", "--", "sh", "-c", "exit 5"]).done().is(5, "");
     let took = BootInstant::now().since(began);
     assert!((3_000..5_000).contains(&took.as_millis()), "the next one ran after {took:?}");
-    assert!(!stage.is_held("job"));
+    assert!(!fixture.is_held("job"));
 }
 
 #[test]
 fn a_kept_lock_may_outlast_its_ttl_but_not_a_longer_run() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    stage.run("long", &["--ttl", "2s", "--hold-at-least", "1h", "--", "true"]).done().is(0, "");
-    assert!(stage.left("long") > Duration::from_secs(3_590));
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    fixture.run("long", &["--ttl", "2s", "--hold-at-least", "1h", "--", "true"]).done().is(0, "");
+    assert!(fixture.left("long") > Duration::from_secs(3_590));
     // There is no process to notify, so the key is freed at once.
-    stage.rlock(["force-release", "long", "--yes"]).done().code(0);
-    assert!(!stage.is_held("long"));
-    stage.run("short", &["--hold-at-least", "100ms", "--", "sleep", "0.3"]).done().is(0, "");
-    assert!(!stage.is_held("short"));
-    stage.run("missing", &["--hold-at-least", "1h", "--", "/dev/null"]).done().code(126);
-    assert!(!stage.is_held("missing"));
+    fixture.rlock(["force-release", "long", "--yes"]).done().code(0);
+    assert!(!fixture.is_held("long"));
+    fixture.run("short", &["--hold-at-least", "100ms", "--", "sleep", "0.3"]).done().is(0, "");
+    assert!(!fixture.is_held("short"));
+    fixture.run("missing", &["--hold-at-least", "1h", "--", "/dev/null"]).done().code(126);
+    assert!(!fixture.is_held("missing"));
 }
 
 #[test]
 fn the_report_of_a_kept_lock_says_until_when_it_is_kept() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
     let args = ["-v", "--hold-at-least", "1h", "--report", "report", "--", "true"];
-    let said = stage.run("job", &args).done().code(0).stderr;
-    let kept = stage.report()["kept_until_at"].as_str().unwrap().to_owned();
+    let printed = fixture.run("job", &args).done().code(0).stderr;
+    let kept = fixture.report()["kept_until_at"].as_str().unwrap().to_owned();
     let kept_ms = millis(&kept);
     // Matches the store, give or take the reply's latency.
-    let until_ms = stage.held("job").until_ms;
+    let until_ms = fixture.held("job").until_ms;
     assert!(kept_ms.abs_diff(until_ms) <= 1_000, "{kept} is {kept_ms}, and it ends at {until_ms}");
     let line = format!("rlock: `job`: kept until {kept}, as --hold-at-least asks\n");
-    assert!(said.ends_with(&line), "{said}");
+    assert!(printed.ends_with(&line), "{printed}");
     // A contender sees the same time.
-    let busy = stage.run("job", &["-n", "--", "true"]).done().code(75).stderr;
+    let busy = fixture.run("job", &["-n", "--", "true"]).done().code(75).stderr;
     let told = busy.split("is kept until ").nth(1).unwrap().split(',').next().unwrap();
     assert!(millis(told).abs_diff(kept_ms) <= 1_000, "{busy} {kept}");
     // Null if nothing is kept: the command ran longer, or the option was not given.
-    stage.run("other", &["--hold-at-least", "100ms", "--report", "over", "--", "sleep", "0.3"]).done().is(0, "");
-    stage.run("other", &["--report", "over", "--", "true"]).done().is(0, "");
-    let over = stage.reports("over");
+    fixture.run("other", &["--hold-at-least", "100ms", "--report", "over", "--", "sleep", "0.3"]).done().is(0, "");
+    fixture.run("other", &["--report", "over", "--", "true"]).done().is(0, "");
+    let over = fixture.reports("over");
     assert!(over.len() == 2 && over.iter().all(|one| one.get("kept_until_at") == Some(&Value::Null)), "{over:?}");
 }
 
@@ -112,69 +112,69 @@ fn millis(instant: &str) -> u64 {
 /// The timeout starts after the delay. The report measures both on the same clock as the timeout.
 #[test]
 fn a_wait_does_not_count_the_random_delay() {
-    let stage = Fixture::new();
-    let holder = stage.holder("job", &["--ttl", "1h", "--", "sleep", "1000"]);
+    let fixture = Fixture::new();
+    let holder = fixture.holder("job", &["--ttl", "1h", "--", "sleep", "1000"]);
     let mut longest = Duration::ZERO;
     // Only a delay at least as long as the timeout is conclusive; two in three are.
     for at in 1.. {
         let began = BootInstant::now();
         let args = ["-v", "--jitter", "4s", "-w", "1200ms", "--report", "report", "--", "touch", "ran"];
-        let said = stage.run("job", &args).done().code(75).stderr;
+        let printed = fixture.run("job", &args).done().code(75).stderr;
         let took = BootInstant::now().since(began);
-        let delay = said.split("asking for it in ").nth(1).unwrap().split(' ').next().unwrap();
+        let delay = printed.split("asking for it in ").nth(1).unwrap().split(' ').next().unwrap();
         let delay = match delay.strip_suffix("ms") {
             Some(ms) => Duration::from_millis(ms.parse().unwrap()),
             None => Duration::from_secs_f64(delay.trim_end_matches('s').parse().unwrap()),
         };
-        let report = stage.reports("report").remove(at - 1);
+        let report = fixture.reports("report").remove(at - 1);
         let waited = report["waited_ms"].as_u64().unwrap();
-        assert!(waited >= 1_200, "{report} after {took:?}: {said}");
-        assert!(took >= delay + Duration::from_millis(1_200), "{took:?}: {said}");
+        assert!(waited >= 1_200, "{report} after {took:?}: {printed}");
+        assert!(took >= delay + Duration::from_millis(1_200), "{took:?}: {printed}");
         longest = longest.max(delay);
         if longest >= Duration::from_millis(1_200) || at == 8 {
             break;
         }
     }
     drop(holder);
-    assert!(longest > Duration::ZERO && !stage.path("ran").exists());
+    assert!(longest > Duration::ZERO && !fixture.path("ran").exists());
 }
 
 #[test]
-fn a_signal_ends_the_random_delay_before_any_ask() {
-    let stage = Fixture::new();
-    let run = stage.run("job", &["-v", "--jitter", "24h", "--report", "report", "--", "true"]).start();
-    until("the report exists", || std::fs::exists(stage.path("report")).unwrap());
+fn a_signal_ends_the_random_delay_before_any_request() {
+    let fixture = Fixture::new();
+    let run = fixture.run("job", &["-v", "--jitter", "24h", "--report", "report", "--", "true"]).start();
+    until("the report exists", || std::fs::exists(fixture.path("report")).unwrap());
     until("its signals are blocked", || {
         let status = std::fs::read_to_string(format!("/proc/{}/status", run.pid())).unwrap();
         let blocked = status.lines().find_map(|line| line.strip_prefix("SigBlk:\t")).unwrap().to_owned();
         u64::from_str_radix(&blocked, 16).unwrap() & 1 << (Signal::SIGTERM as u64 - 1) != 0
     });
-    assert!(stage.look("job").queue.is_empty() && !stage.is_held("job"));
+    assert!(fixture.look("job").queue.is_empty() && !fixture.is_held("job"));
     run.signal(Signal::SIGTERM);
     let done = run.done().died(Signal::SIGTERM);
     assert!(done.stderr.contains("(--jitter)"), "{done:?}");
-    assert_eq!(stage.report()["outcome"], "interrupted");
-    stage.run("job", &["--jitter", "100ms", "--", "true"]).done().is(0, "");
+    assert_eq!(fixture.report()["outcome"], "interrupted");
+    fixture.run("job", &["--jitter", "100ms", "--", "true"]).done().is(0, "");
 }
 
 #[test]
 fn bounds_that_make_no_sense_are_refused() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for (option, value) in
         [("--max-runtime", "x"), ("--hold-at-least", "25h"), ("--jitter", "-1"), ("--wait-replicas", "-1")]
     {
-        stage.run("job", &[option, value, "--", "true"]).done().says(64, &[option]);
+        fixture.run("job", &[option, value, "--", "true"]).done().says(64, &[option]);
     }
 }
 
 #[test]
 fn under_an_adopted_claim_a_chosen_grace_stays_and_the_message_has_the_one_in_force() {
     for (outer, inner, in_force) in [("30m", "--ttl=6s --kill-after=1s", "1s"), ("12s", "--ttl=30s", "2s")] {
-        let stage = Fixture::new();
+        let fixture = Fixture::new();
         let command = "trap \"\" TERM; sleep 5; touch late";
         let line = format!("exec \"$R\" run -k job {inner} --max-runtime 0.3s -c '{command}'");
-        let run = stage.run("job", &["--ttl", outer, "-c", &line]).env("R", kit::binary());
+        let run = fixture.run("job", &["--ttl", outer, "-c", &line]).env("R", kit::binary());
         run.done().says(124, &[&format!("KILL after {in_force}")]);
-        assert!(!stage.path("late").exists());
+        assert!(!fixture.path("late").exists());
     }
 }

@@ -17,9 +17,9 @@ struct Tree {
 }
 
 impl Tree {
-    fn start(stage: &Fixture, args: &[&str], line: &str) -> Self {
-        let run = stage.run("job", &[args, &["--", "sh", "-c", line]].concat()).start();
-        let pids = ["first", "child", "session"].map(|name| stage.written(name)).to_vec();
+    fn start(fixture: &Fixture, args: &[&str], line: &str) -> Self {
+        let run = fixture.run("job", &[args, &["--", "sh", "-c", line]].concat()).start();
+        let pids = ["first", "child", "session"].map(|name| fixture.written(name)).to_vec();
         Self { run, pids }
     }
 
@@ -42,12 +42,12 @@ impl Tree {
 }
 
 /// Polls until the tree is dead. Fails if the claim was gone while some process was alive both before and after that
-/// look.
+/// read.
 #[track_caller]
-fn dies_before_the_key_passes(stage: &Fixture, tree: &Tree, id: ClaimId) {
+fn dies_before_the_key_passes(fixture: &Fixture, tree: &Tree, id: ClaimId) {
     until("the tree dies", || {
         let before: Vec<_> = tree.pids.iter().filter(|pid| is_alive(pid)).collect();
-        let holders = stage.look("job").holders;
+        let holders = fixture.look("job").holders;
         let after = before.iter().filter(|pid| is_alive(pid)).count();
         let passed = !holders.iter().any(|held| held.id == id);
         assert!(!(passed && after > 0), "the key has passed while {before:?} run");
@@ -57,18 +57,18 @@ fn dies_before_the_key_passes(stage: &Fixture, tree: &Tree, id: ClaimId) {
 
 #[test]
 fn when_rlock_is_killed_its_tree_is_dead_within_100_ms_and_then_the_next_runs() {
-    let stage = Fixture::new();
-    let tree = Tree::start(&stage, &["--ttl", "3s"], &stubborn_tree());
+    let fixture = Fixture::new();
+    let tree = Tree::start(&fixture, &["--ttl", "3s"], &stubborn_tree());
     let pids = tree.pids.join(" ");
     let next = format!(
         "for pid in {pids}; do grep -qs '^State:.[^ZX]' /proc/$pid/status && echo overlap; done; echo next > next"
     );
-    let next = stage.waiter("job", 1, &["--", "sh", "-c", &next]);
-    let left = stage.left("job");
+    let next = fixture.waiter("job", 1, &["--", "sh", "-c", &next]);
+    let left = fixture.left("job");
     let killed = BootInstant::now();
     tree.run.signal(Signal::SIGKILL);
     tree.is_dead_within(Duration::from_millis(100));
-    stage.written("next");
+    fixture.written("next");
     let took = BootInstant::now().since(killed);
     if Fixture::detects_death() {
         assert!(took < Duration::from_secs(1), "it ran only after {took:?}");
@@ -80,30 +80,30 @@ fn when_rlock_is_killed_its_tree_is_dead_within_100_ms_and_then_the_next_runs() 
 
 #[test]
 fn when_the_keeper_is_killed_the_tree_is_dead_within_100_ms_and_rlock_ends_with_70() {
-    let stage = Fixture::new();
-    let tree = Tree::start(&stage, &[], &stubborn_tree());
+    let fixture = Fixture::new();
+    let tree = Tree::start(&fixture, &[], &stubborn_tree());
     send(&tree.keeper(), Signal::SIGKILL);
     tree.is_dead_within(Duration::from_millis(100));
     tree.run.done().says(70, &["keeper"]);
-    assert!(!stage.is_held("job"));
+    assert!(!fixture.is_held("job"));
 }
 
 #[test]
 fn a_stopped_rlock_whose_keeper_is_killed_resumes_and_ends_the_tree() {
-    let stage = Fixture::new();
-    let tree = Tree::start(&stage, &["--ttl", "60s"], &stubborn_tree());
+    let fixture = Fixture::new();
+    let tree = Tree::start(&fixture, &["--ttl", "60s"], &stubborn_tree());
     tree.run.signal(Signal::SIGSTOP);
     send(&tree.keeper(), Signal::SIGKILL);
     until("the tree is dead", || tree.is_dead());
     tree.run.done().says(70, &["keeper"]);
-    assert!(!stage.is_held("job"));
+    assert!(!fixture.is_held("job"));
 }
 
 #[test]
 fn when_both_are_killed_the_first_process_is_dead() {
-    let stage = Fixture::new();
-    let run = stage.run("job", &["--", "sh", "-c", "echo $$ > first; exec sleep 100"]).start();
-    let first = stage.written("first");
+    let fixture = Fixture::new();
+    let run = fixture.run("job", &["--", "sh", "-c", "echo $$ > first; exec sleep 100"]).start();
+    let first = fixture.written("first");
     let keeper = run.keeper();
     // A running rlock would resume its keeper.
     run.signal(Signal::SIGSTOP);
@@ -118,70 +118,70 @@ fn when_both_are_killed_the_first_process_is_dead() {
 #[test]
 fn a_stopped_rlock_loses_its_tree_before_its_lease() {
     for line in [TREE.to_owned(), stubborn_tree()] {
-        let stage = Fixture::new();
-        let tree = Tree::start(&stage, &["--ttl", "2s"], &line);
-        let id = stage.held("job").id;
+        let fixture = Fixture::new();
+        let tree = Tree::start(&fixture, &["--ttl", "2s"], &line);
+        let id = fixture.held("job").id;
         tree.run.signal(Signal::SIGSTOP);
-        dies_before_the_key_passes(&stage, &tree, id);
-        stage.freed("job");
+        dies_before_the_key_passes(&fixture, &tree, id);
+        fixture.freed("job");
         tree.run.signal(Signal::SIGCONT);
         tree.run.done().says(79, &["`job`", "lease"]);
         // The store's thread resumed too, and may have renewed the expired claim.
-        assert!(!stage.is_held("job"));
+        assert!(!fixture.is_held("job"));
     }
 }
 
 #[test]
 fn with_on_lost_kill_a_stopped_rlock_ends_with_79_and_not_with_the_keepers_kill() {
-    let stage = Fixture::new();
-    let tree = Tree::start(&stage, &["--ttl", "2s", "--on-lost", "kill"], TREE);
-    let id = stage.held("job").id;
+    let fixture = Fixture::new();
+    let tree = Tree::start(&fixture, &["--ttl", "2s", "--on-lost", "kill"], TREE);
+    let id = fixture.held("job").id;
     tree.run.signal(Signal::SIGSTOP);
-    dies_before_the_key_passes(&stage, &tree, id);
+    dies_before_the_key_passes(&fixture, &tree, id);
     tree.run.signal(Signal::SIGCONT);
     tree.run.done().says(79, &["`job`", "lease"]);
 }
 
 #[test]
 fn a_timely_exit_is_not_a_loss_even_if_rlock_was_stopped() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let line = "echo $$ > first; while ! [ -e go ]; do sleep 0.01; done; exit 6";
     // Long enough for the command to end in time on a busy machine.
-    let run = stage.run("job", &["--ttl", "6s", "--", "sh", "-c", line]).start();
-    let first = stage.written("first");
+    let run = fixture.run("job", &["--ttl", "6s", "--", "sh", "-c", line]).start();
+    let first = fixture.written("first");
     run.signal(Signal::SIGSTOP);
-    stage.go();
+    fixture.go();
     dies(&first);
-    stage.freed("job");
+    fixture.freed("job");
     run.signal(Signal::SIGCONT);
     run.done().code(6);
-    assert!(!stage.is_held("job"));
+    assert!(!fixture.is_held("job"));
 }
 
 #[test]
 fn a_stopped_rlock_and_keeper_lose_their_tree_before_the_lease() {
-    let stage = Fixture::new();
-    let tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn_tree());
-    let id = stage.held("job").id;
+    let fixture = Fixture::new();
+    let tree = Tree::start(&fixture, &["--ttl", "2s"], &stubborn_tree());
+    let id = fixture.held("job").id;
     let keeper = tree.keeper();
     tree.run.signal(Signal::SIGSTOP);
     send(&keeper, Signal::SIGSTOP);
-    dies_before_the_key_passes(&stage, &tree, id);
+    dies_before_the_key_passes(&fixture, &tree, id);
     tree.run.signal(Signal::SIGCONT);
     tree.run.done().code(79);
 }
 
 #[test]
 fn a_wholly_stopped_tree_is_dead_before_the_lease() {
-    let stage = Fixture::new();
-    let tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn_tree());
-    let id = stage.held("job").id;
+    let fixture = Fixture::new();
+    let tree = Tree::start(&fixture, &["--ttl", "2s"], &stubborn_tree());
+    let id = fixture.held("job").id;
     let keeper = tree.keeper();
     tree.run.signal(Signal::SIGSTOP);
     for pid in tree.pids.iter().chain([&keeper]) {
         send(pid, Signal::SIGSTOP);
     }
-    dies_before_the_key_passes(&stage, &tree, id);
+    dies_before_the_key_passes(&fixture, &tree, id);
     tree.run.signal(Signal::SIGCONT);
     tree.run.done().code(79);
 }
@@ -215,32 +215,32 @@ pub(crate) fn suspend<'a>(pids: impl IntoIterator<Item = &'a String>) -> Killed 
 #[test]
 fn after_a_suspend_beyond_the_lease_the_tree_ends_at_once() {
     for args in [&["--ttl", "2s"][..], &["--ttl", "2s", "--on-lost", "kill"]] {
-        let stage = Fixture::new();
-        let tree = Tree::start(&stage, args, &stubborn_tree());
+        let fixture = Fixture::new();
+        let tree = Tree::start(&fixture, args, &stubborn_tree());
         let rlock = tree.run.pid().to_string();
         let keeper = tree.keeper();
         let suspended = suspend(tree.pids.iter().chain([&rlock, &keeper]));
-        stage.freed("job");
+        fixture.freed("job");
         assert!(tree.pids.iter().all(|pid| is_alive(pid)), "they were not suspended");
         drop(suspended);
         tree.is_dead_within(Duration::from_millis(500));
         tree.run.done().says(79, &["`job`", "lease"]);
-        assert!(!stage.is_held("job") && !is_alive(&keeper));
+        assert!(!fixture.is_held("job") && !is_alive(&keeper));
     }
 }
 
 #[test]
 fn a_short_suspend_costs_nothing() {
-    let stage = Fixture::new();
-    let mut tree = Tree::start(&stage, &["--ttl", "20s"], TREE);
+    let fixture = Fixture::new();
+    let mut tree = Tree::start(&fixture, &["--ttl", "20s"], TREE);
     let rlock = tree.run.pid().to_string();
     let keeper = tree.keeper();
-    let before = stage.held("job");
+    let before = fixture.held("job");
     let suspended = suspend(tree.pids.iter().chain([&rlock, &keeper]));
     // The renewal is overdue then.
-    until("a third of the lease is over", || stage.left("job") < Duration::from_secs(13));
+    until("a third of the lease is over", || fixture.left("job") < Duration::from_secs(13));
     drop(suspended);
-    until("it is renewed", || stage.held("job").until_ms > before.until_ms);
+    until("it is renewed", || fixture.held("job").until_ms > before.until_ms);
     assert!(!tree.run.is_over() && tree.pids.iter().all(|pid| is_alive(pid)));
     tree.run.signal(Signal::SIGTERM);
     tree.run.done().died(Signal::SIGTERM);
@@ -248,46 +248,46 @@ fn a_short_suspend_costs_nothing() {
 
 #[test]
 fn a_stop_signal_aborts_a_start_that_a_frozen_keeper_never_carries_out() {
-    let stage = Fixture::new();
-    let holder = stage.holder("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]);
-    let report = stage.path("report");
+    let fixture = Fixture::new();
+    let holder = fixture.holder("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]);
+    let report = fixture.path("report");
     let args = ["--ttl", "5s", "--kill-after", "100ms", "--report", report.to_str().unwrap(), "--", "touch", "wrong"];
-    let run = stage.waiter("job", 1, &args);
+    let run = fixture.waiter("job", 1, &args);
     let keeper = run.keeper();
-    // The keeper sets itself up while rlock asks: it creates its timer last, then sleeps.
+    // The keeper sets itself up while rlock acquires: it creates its timer last, then sleeps.
     until("the keeper is ready", || {
         let timers = std::fs::read_to_string(format!("/proc/{keeper}/timers")).unwrap();
         timers.contains("ID:") && state(&keeper) == Some('S')
     });
     // After a plain SIGSTOP, rlock would resume it.
     let suspended = suspend([&keeper]);
-    stage.go();
+    fixture.go();
     holder.done().code(0);
     let pid = format!("\"pid\":{}", run.pid());
-    let granted = until("it holds", || Some(stage.held("job")).filter(|held| held.record.contains(&pid)));
+    let granted = until("it holds", || Some(fixture.held("job")).filter(|held| held.record.contains(&pid)));
     // A signal that races the grant would only end the wait, so await a renewal, which comes long after the start
     // order. Merely confirming the 3 s window extends the lease by 2 s.
-    until("it is renewed", || stage.held("job").until_ms > granted.until_ms + 3_000);
+    until("it is renewed", || fixture.held("job").until_ms > granted.until_ms + 3_000);
     run.signal(Signal::SIGTERM);
     run.done().died(Signal::SIGTERM);
     drop(suspended);
-    assert!(!is_alive(&keeper) && !stage.path("wrong").exists());
-    assert!(!stage.is_held("job"));
+    assert!(!is_alive(&keeper) && !fixture.path("wrong").exists());
+    assert!(!fixture.is_held("job"));
     // Once the start was ordered the command may have run, so this is not reported as an interrupted wait.
-    let report = stage.report();
+    let report = fixture.report();
     assert_eq!((&report["outcome"], &report["signal"]), (&"failed".into(), &15.into()), "{report}");
 }
 
 #[test]
 fn with_only_the_keeper_stopped_rlock_keeps_renewing() {
-    let stage = Fixture::new();
-    let mut tree = Tree::start(&stage, &["--ttl", "2s"], &stubborn_tree());
-    let id = stage.held("job").id;
+    let fixture = Fixture::new();
+    let mut tree = Tree::start(&fixture, &["--ttl", "2s"], &stubborn_tree());
+    let id = fixture.held("job").id;
     let keeper = tree.keeper();
     send(&keeper, Signal::SIGSTOP);
     let end = BootInstant::now() + Duration::from_secs(5);
     until("two and a half leases have passed", || {
-        assert!(stage.held("job").id == id && !tree.run.is_over());
+        assert!(fixture.held("job").id == id && !tree.run.is_over());
         assert!(tree.pids.iter().all(|pid| is_alive(pid)), "one of the tree died");
         BootInstant::now() >= end
     });
@@ -316,45 +316,45 @@ fn ten_dead_waiters_cost_the_next_at_most_15_s() {
 
 /// How long a hand-over takes if the first `count` waiters were killed just before it.
 pub(crate) fn hand_over(count: usize) -> Duration {
-    let stage = Fixture::new();
-    let holder = stage.holder_until_go(&[]);
-    let dead: Vec<_> = (1..=count).map(|at| stage.waiter("job", at, &["--", "touch", "wrong"])).collect();
-    let next = stage.waiter("job", count + 1, &["--", "sh", "-c", "echo next > next"]);
+    let fixture = Fixture::new();
+    let holder = fixture.holder_until_go(&[]);
+    let dead: Vec<_> = (1..=count).map(|at| fixture.waiter("job", at, &["--", "touch", "wrong"])).collect();
+    let next = fixture.waiter("job", count + 1, &["--", "sh", "-c", "echo next > next"]);
     for waiter in &dead {
         waiter.signal(Signal::SIGKILL);
     }
     let freed = BootInstant::now();
-    stage.go();
-    stage.written("next");
+    fixture.go();
+    fixture.written("next");
     let took = BootInstant::now().since(freed);
     holder.done().code(0);
     next.done().code(0);
-    assert!(!stage.path("wrong").exists());
+    assert!(!fixture.path("wrong").exists());
     took
 }
 
 #[test]
 fn a_keeper_that_is_stopped_before_it_is_ready_is_resumed() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     // Only the keeper creates a timer.
     let stopper = ["strace", "-fo", "trace", "-e", "timer_create", "-e", "inject=timer_create:signal=STOP"];
-    stage.run("job", &["-q", "echo", "ran"]).under(&stopper).done().is(0, "ran\n");
-    assert!(stage.lines("trace").iter().any(|line| line.contains("stopped by SIGSTOP")));
+    fixture.run("job", &["-q", "echo", "ran"]).under(&stopper).done().is(0, "ran\n");
+    assert!(fixture.lines("trace").iter().any(|line| line.contains("stopped by SIGSTOP")));
 }
 
 #[test]
 fn a_stopped_keeper_hides_neither_the_start_nor_the_exit() {
-    let stage = Fixture::new();
-    let holder = stage.holder("job", &["--", "sh", "-c", "while ! [ -e over ]; do sleep 0.01; done"]);
+    let fixture = Fixture::new();
+    let holder = fixture.holder("job", &["--", "sh", "-c", "while ! [ -e over ]; do sleep 0.01; done"]);
     // Stop the keeper during the wait, and again while the command runs.
     let line = "echo in > in; while ! [ -e end ]; do sleep 0.01; done; exit 5";
-    let run = stage.waiter("job", 1, &["--ttl", "1h", "--", "sh", "-c", line]);
+    let run = fixture.waiter("job", 1, &["--ttl", "1h", "--", "sh", "-c", line]);
     let keeper = until("it has a keeper", || children(&run.pid().to_string()).pop());
     send(&keeper, Signal::SIGSTOP);
-    stage.write("over", "");
-    stage.written("in");
+    fixture.write("over", "");
+    fixture.written("in");
     send(&keeper, Signal::SIGSTOP);
-    stage.write("end", "");
+    fixture.write("end", "");
     run.done().code(5);
     holder.done().code(0);
 }

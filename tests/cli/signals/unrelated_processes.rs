@@ -7,16 +7,16 @@ use super::Fixture;
 
 /// Starts a run through `exec` from a shell whose background job then leaves an orphan, which rlock inherits. Returns
 /// the run and the orphan's pid. The command begins with `before`.
-fn with_an_orphan(stage: &Fixture, options: &str, before: &str) -> (Running, String) {
-    stage.fifo("go");
-    stage.fifo("orphan.go");
-    stage.write("job", "read x < orphan.go; setsid sleep 100 & echo $! > orphan");
+fn with_an_orphan(fixture: &Fixture, options: &str, before: &str) -> (Running, String) {
+    fixture.fifo("go");
+    fixture.fifo("orphan.go");
+    fixture.write("job", "read x < orphan.go; setsid sleep 100 & echo $! > orphan");
     let command = format!("{before} echo $$ > pid; read x < go");
     let line = format!("sh job > /dev/null 2>&1 & exec \"$R\" run -k job --report report {options} -c '{command}'");
-    let run = stage.through("sh", &["-c", &line]).start();
-    stage.written("pid");
-    stage.write("orphan.go", "x\n");
-    let orphan = stage.written("orphan");
+    let run = fixture.through("sh", &["-c", &line]).start();
+    fixture.written("pid");
+    fixture.write("orphan.go", "x\n");
+    let orphan = fixture.written("orphan");
     until("rlock has inherited it and reaped its parent", || {
         let children = children(&run.pid().to_string());
         children.len() == 2 && children.contains(&orphan)
@@ -32,8 +32,8 @@ fn assert_spared(orphan: &str) {
 
 #[test]
 fn a_stop_signal_spares_what_the_command_did_not_start() {
-    let stage = Fixture::new();
-    let (run, orphan) = with_an_orphan(&stage, "", "");
+    let fixture = Fixture::new();
+    let (run, orphan) = with_an_orphan(&fixture, "", "");
     run.signal(Signal::SIGTERM);
     run.done().died(Signal::SIGTERM);
     assert_spared(&orphan);
@@ -41,19 +41,19 @@ fn a_stop_signal_spares_what_the_command_did_not_start() {
 
 #[test]
 fn so_does_a_lost_lease() {
-    let stage = Fixture::new();
-    let (run, orphan) = with_an_orphan(&stage, "--on-lost kill", "");
-    stage.rlock(["force-release", "--yes", "job"]).done().code(0);
+    let fixture = Fixture::new();
+    let (run, orphan) = with_an_orphan(&fixture, "--on-lost kill", "");
+    fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
     run.done().code(79);
     assert_spared(&orphan);
 }
 
 #[test]
 fn so_does_the_death_of_the_keeper() {
-    let stage = Fixture::new();
-    let (run, orphan) = with_an_orphan(&stage, "", "");
+    let fixture = Fixture::new();
+    let (run, orphan) = with_an_orphan(&fixture, "", "");
     // rlock notes the orphan just after it has reaped the parent, and before it reads a later signal.
-    let pid = stage.written("pid");
+    let pid = fixture.written("pid");
     run.signal(Signal::SIGWINCH);
     until("rlock has read its signals", || !has_pending_signals(&run.pid().to_string()));
     let keeper = children(&run.pid().to_string()).into_iter().find(|child| *child != orphan).unwrap();
@@ -69,23 +69,23 @@ fn has_pending_signals(pid: &str) -> bool {
 
 #[test]
 fn hold_tree_does_not_wait_for_it() {
-    let stage = Fixture::new();
-    stage.fifo("daemon.go");
+    let fixture = Fixture::new();
+    fixture.fifo("daemon.go");
     // The tree must outlive the first process, or rlock has no need to look at it.
-    let (run, orphan) = with_an_orphan(&stage, "--hold-tree", "(read x < daemon.go) &");
-    stage.go();
-    dies(&stage.written("pid"));
-    stage.write("daemon.go", "x\n");
+    let (run, orphan) = with_an_orphan(&fixture, "--hold-tree", "(read x < daemon.go) &");
+    fixture.go();
+    dies(&fixture.written("pid"));
+    fixture.write("daemon.go", "x\n");
     run.done().code(0);
-    assert_eq!(stage.report()["left_running"], 0);
+    assert_eq!(fixture.report()["left_running"], 0);
     assert_spared(&orphan);
 }
 
 #[test]
 fn killing_rlock_by_name_misses_the_keeper() {
-    let stage = Fixture::new();
-    let run = stage.run("job", &["-c", "sleep 100 & echo $! > child; wait"]).start();
-    let child = stage.written("child");
+    let fixture = Fixture::new();
+    let run = fixture.run("job", &["-c", "sleep 100 & echo $! > child; wait"]).start();
+    let child = fixture.written("child");
     let keeper = run.keeper();
     for file in ["comm", "cmdline"] {
         let name = std::fs::read_to_string(format!("/proc/{keeper}/{file}")).unwrap();

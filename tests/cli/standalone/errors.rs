@@ -16,8 +16,8 @@ use crate::RLOCK;
 use crate::support::socket_server::Server;
 
 /// rlock without a store, with this environment.
-fn rlock(words: &[&str], environment: &[(&str, &str)]) -> Done {
-    kit::rlock(words).under(&["setsid", "--wait"]).0.envs(environment.iter().copied()).output().unwrap().into()
+fn rlock(args: &[&str], environment: &[(&str, &str)]) -> Done {
+    kit::rlock(args).under(&["setsid", "--wait"]).0.envs(environment.iter().copied()).output().unwrap().into()
 }
 
 #[test]
@@ -46,8 +46,8 @@ fn an_empty_variable_is_78_whichever_it_is() {
     for (name, way_out) in
         [("RLOCK_URL", "give a URL, as in redis://db1, or unset it"), ("RLOCK_CONFIG", "give a file, or unset it")]
     {
-        for words in [&["list"][..], &["run", "-k", "k", "--", "true"]] {
-            let ended = rlock(words, &[(name, "")]);
+        for args in [&["list"][..], &["run", "-k", "k", "--", "true"]] {
+            let ended = rlock(args, &[(name, "")]);
             ended.notes(78, &format!("{name} is empty; {way_out}"));
         }
     }
@@ -57,8 +57,8 @@ fn an_empty_variable_is_78_whichever_it_is() {
 
 #[test]
 fn help_and_version_go_to_stdout() {
-    for words in [&["--help"][..], &["-h"], &["run", "--help"], &["--version"], &["force-release", "-h"]] {
-        let ended = rlock(words, &[("RLOCK_URL", "redis://u:hunter2@h")]);
+    for args in [&["--help"][..], &["-h"], &["run", "--help"], &["--version"], &["force-release", "-h"]] {
+        let ended = rlock(args, &[("RLOCK_URL", "redis://u:hunter2@h")]);
         assert!(ended.status.code() == Some(0) && ended.stderr.is_empty() && !ended.stdout.is_empty(), "{ended:?}");
         assert!(!ended.stdout.contains("hunter2"), "{ended:?}");
     }
@@ -93,12 +93,12 @@ fn a_dead_or_silent_store_is_69_in_time() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = format!("redis://{}", silent.local_addr().unwrap());
     for url in ["redis://127.0.0.1:1", silent.as_str(), "unix:///proc/nonexistent/redis.sock"] {
-        for words in [&["inspect", "k"][..], &["list"], &["ttl", "k"], &["force-release", "-y", "k"]] {
+        for args in [&["inspect", "k"][..], &["list"], &["ttl", "k"], &["force-release", "-y", "k"]] {
             let start = BootInstant::now();
-            let words = [&["--url", url, "--store-timeout", "0.5"], words].concat();
-            rlock(&words, &[]).notes(69, "no answer within 500ms");
+            let args = [&["--url", url, "--store-timeout", "0.5"], args].concat();
+            rlock(&args, &[]).notes(69, "no answer within 500ms");
             let took = BootInstant::now().since(start);
-            assert!((Duration::from_millis(500)..Duration::from_secs(3)).contains(&took), "{took:?}: {words:?}");
+            assert!((Duration::from_millis(500)..Duration::from_secs(3)).contains(&took), "{took:?}: {args:?}");
         }
     }
 }
@@ -106,11 +106,11 @@ fn a_dead_or_silent_store_is_69_in_time() {
 /// Retries back off even in the last millisecond before the timeout.
 #[test]
 fn a_store_that_refuses_at_once_is_retried_with_backoff() {
-    let gate = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("redis://{}", gate.local_addr().unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("redis://{}", listener.local_addr().unwrap());
     let asked = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&asked);
-    thread::spawn(move || gate.incoming().for_each(|_| _ = count.fetch_add(1, Relaxed)));
+    thread::spawn(move || listener.incoming().for_each(|_| _ = count.fetch_add(1, Relaxed)));
     for _ in 0..8 {
         let before = asked.load(Relaxed);
         rlock(&["--url", &url, "--store-timeout", "0.31", "ttl", "k"], &[]).notes(69, "no answer within 310ms");
@@ -126,12 +126,12 @@ fn a_refused_login_is_77() {
     let file = server.0.socket().with_file_name("password");
     std::fs::write(&file, "wrong-one\n").unwrap();
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
-    let words = ["--password-file", file.to_str().unwrap(), "inspect", "k"];
-    let refused = server.rlock(&words);
+    let args = ["--password-file", file.to_str().unwrap(), "inspect", "k"];
+    let refused = server.rlock(&args);
     refused.notes(77, "");
     assert!(!refused.stderr.contains("wrong-one"), "{refused:?}");
     std::fs::write(&file, "hunter2\n").unwrap();
-    server.rlock(&words).is(1, &format!("k\n  store   {}\n  free\n", server.url()));
+    server.rlock(&args).is(1, &format!("k\n  store   {}\n  free\n", server.url()));
 }
 
 #[test]

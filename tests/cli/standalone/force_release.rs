@@ -17,12 +17,12 @@ const DB1: &str = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump""#;
 const ID: ClaimId = ClaimId::from_bits(1);
 const TTL: Duration = Duration::from_secs(60);
 
-/// Renews until condemned, then releases after `dying`.
-fn obey(server: &Server, dying: Duration) {
+/// Renews until revoked, then releases after `dying`.
+fn hold_until_revoked(server: &Server, dying: Duration) {
     let mut store = server.open();
     let renew = RenewRequest { ttl_ms: 60_000, ..kit::renew(1) };
     promptly("it is told to stop", || store.renew(&key("k"), &renew, ample()) == Ok(RenewResult::Condemned));
-    assert!(!server.look("k").is_free());
+    assert!(!server.status("k").is_free());
     sleep(dying);
     store.drop_claim(&key("k"), ID, TTL, ample()).unwrap();
 }
@@ -39,20 +39,20 @@ fn a_free_key_was_not_held() {
 #[test]
 fn confirmation_without_a_terminal_is_64() {
     let server = Server::start();
-    server.ask("k", 1, 60_000, DB1);
+    server.acquire("k", 1, 60_000, DB1);
     let ended = server.rlock(&["force-release", "k"]);
     ended.notes(64, "`k` is held by backup@db1 pid 4121 (pg_dump) for");
     ended.notes(64, "give --yes");
-    assert_eq!(server.look("k").condemned, []);
+    assert_eq!(server.status("k").condemned, []);
 }
 
 #[test]
 fn the_holder_is_told_to_stop_and_then_the_key_passes() {
     let server = Server::start();
-    server.ask("k", 1, 60_000, DB1);
+    server.acquire("k", 1, 60_000, DB1);
     let dying = Duration::from_millis(300);
     let ended = thread::scope(|scope| {
-        scope.spawn(|| obey(&server, dying));
+        scope.spawn(|| hold_until_revoked(&server, dying));
         let start = BootInstant::now();
         let ended = server.rlock(&["force-release", "k", "--yes"]);
         assert!(BootInstant::now().since(start) >= dying, "it did not wait");
@@ -61,28 +61,28 @@ fn the_holder_is_told_to_stop_and_then_the_key_passes() {
     ended.notes(0, "`k` was held by backup@db1 pid 4121 (pg_dump) for");
     ended.notes(0, "s; it is free");
     assert!(!ended.stderr.contains("lease"), "{ended:?}");
-    assert!(server.look("k").is_free());
+    assert!(server.status("k").is_free());
 }
 
 #[test]
 fn a_dead_holder_expires_with_its_lease() {
     let server = Server::start();
-    server.ask("k", 1, 2_000, DB1);
+    server.acquire("k", 1, 2_000, DB1);
     server.rlock(&["force-release", "k", "-y", "-w", "0.3"]).notes(75, "`k` is still held by backup@db1");
     server.rlock(&["force-release", "k", "-y", "-q"]).notes(0, "; it is free");
-    assert!(server.look("k").is_free());
+    assert!(server.status("k").is_free());
 }
 
 #[test]
 fn it_says_whom_it_waits_for_and_how_long() {
     let server = Server::start();
-    server.ask("k", 1, 6_000, DB1);
+    server.acquire("k", 1, 6_000, DB1);
     // A terminal gets a status line, which is erased afterwards.
     let ended = server.on_terminal(&["force-release", "k", "-y"], "");
     assert!(ended.stdout.matches("s for backup@db1 pid 4121 (pg_dump) to stop, lease ").count() > 1, "{ended:?}");
     let (_, last) = ended.stdout.rsplit_once("\x1b[J\r").unwrap();
     assert!(last.contains("`k` was held by") && last.contains("it is free"), "{ended:?}");
-    server.ask("k", 2, 9_000, DB1);
+    server.acquire("k", 2, 9_000, DB1);
     promptly("it has missed a renewal", || {
         let shown = server.rlock(&["inspect", "--json", "k"]).json().remove(0);
         shown["holders"][0]["not_renewed_ms"].is_u64()
@@ -98,13 +98,13 @@ fn it_says_whom_it_waits_for_and_how_long() {
 #[test]
 fn several_keys_are_released_in_turn() {
     let server = Server::start();
-    server.ask("a", 1, 2_000, DB1);
-    server.ask("b", 2, 60_000, DB1);
-    server.ask("c", 3, 2_000, DB1);
+    server.acquire("a", 1, 2_000, DB1);
+    server.acquire("b", 2, 60_000, DB1);
+    server.acquire("c", 3, 2_000, DB1);
     server.cli(&["SET", "s", "x"]);
     // If one key cannot be confirmed, none is released.
     server.rlock(&["force-release", "free", "a", "b"]).notes(64, "`a` is held by");
-    assert_eq!(server.look("a").condemned, []);
+    assert_eq!(server.status("a").condemned, []);
     let ended = server.rlock(&["force-release", "-yq", "-w", "9", "free", "a", "s", "c"]);
     let lines: Vec<_> = ended.stderr.lines().collect();
     assert_eq!((ended.status.code(), lines.len()), (Some(1), 4), "{ended:?}");
@@ -122,25 +122,25 @@ fn several_keys_are_released_in_turn() {
 fn all_keys_are_confirmed_before_any_is_released() {
     let server = Server::start();
     for (key, id) in [("a", 1), ("b", 2), ("c", 3)] {
-        server.ask(key, id, 60_000, DB1);
+        server.acquire(key, id, 60_000, DB1);
     }
     let ended = server.on_terminal(&["force-release", "--now", "a", "b", "c"], "y\nn\ny\n");
     let (asked, done) = ended.stdout.split_at(ended.stdout.rfind("[y/N]").unwrap());
     assert!(asked.matches("[y/N]").count() == 2 && !asked.contains("passed on"), "{ended:?}");
     assert!(done.contains("`b` is left alone") && done.matches("passed on").count() == 2, "{ended:?}");
     assert_eq!(ended.status.code(), Some(1), "{ended:?}");
-    assert!(server.look("a").is_free() && !server.look("b").is_free() && server.look("c").is_free());
+    assert!(server.status("a").is_free() && !server.status("b").is_free() && server.status("c").is_free());
 }
 
 #[test]
 fn a_mark_that_the_store_lost_is_set_again() {
     let server = Server::start();
-    server.ask("k", 1, 60_000, DB1);
+    server.acquire("k", 1, 60_000, DB1);
     let ended = thread::scope(|scope| {
         scope.spawn(|| {
-            promptly("it is marked", || !server.look("k").condemned.is_empty());
+            promptly("it is marked", || !server.status("k").condemned.is_empty());
             assert_eq!(server.cli(&["DEL", "k:rlock1:gone:{k}"]), "1");
-            obey(&server, Duration::ZERO);
+            hold_until_revoked(&server, Duration::ZERO);
         });
         server.rlock(&["force-release", "k", "-y"])
     });
@@ -150,13 +150,13 @@ fn a_mark_that_the_store_lost_is_set_again() {
 #[test]
 fn it_says_to_whom_the_key_has_passed() {
     let server = Server::start();
-    server.ask("k", 1, 2_000, DB1);
-    server.ask("k", 2, 60_000, r#""host":"db2","pid":7,"user":"deploy","cmd":"make""#);
+    server.acquire("k", 1, 2_000, DB1);
+    server.acquire("k", 2, 60_000, r#""host":"db2","pid":7,"user":"deploy","cmd":"make""#);
     let ended = thread::scope(|scope| {
         scope.spawn(|| {
             promptly("the next one holds", || {
                 let record = r#""host":"db2","pid":7,"user":"deploy","cmd":"make""#;
-                matches!(server.ask("k", 2, 60_000, record), AcquireResult::Granted { .. })
+                matches!(server.acquire("k", 2, 60_000, record), AcquireResult::Granted { .. })
             });
         });
         server.rlock(&["force-release", "k", "-y"])
@@ -193,29 +193,29 @@ fn a_removal_with_a_late_reply_is_reported_as_done() {
 #[test]
 fn only_the_named_claim_is_removed() {
     let server = Server::start();
-    server.ask("k", 1, 60_000, DB1);
-    server.ask("k", 2, 60_000, "");
+    server.acquire("k", 1, 60_000, DB1);
+    server.acquire("k", 2, 60_000, "");
     let name = |id| ClaimId::from_bits(id).to_string();
     server.rlock(&["force-release", "k", "-y", "--claim", &name(3)]).notes(1, "not by that claim; left alone");
     server.rlock(&["force-release", "k", "-y", "--claim", &name(2)]).notes(0, "waited for `k`; removed");
-    assert_eq!(server.ask("k", 2, 60_000, ""), AcquireResult::Gone);
-    let look = server.look("k");
-    assert!(look.queue.is_empty() && look.condemned.is_empty() && look.holders[0].id == ID);
+    assert_eq!(server.acquire("k", 2, 60_000, ""), AcquireResult::Gone);
+    let status = server.status("k");
+    assert!(status.queue.is_empty() && status.condemned.is_empty() && status.holders[0].id == ID);
 }
 
 #[test]
 fn now_passes_the_key_in_the_same_step() {
     let server = Server::start();
-    server.ask("k", 1, 60_000, DB1);
-    server.ask("k", 2, 60_000, "");
+    server.acquire("k", 1, 60_000, DB1);
+    server.acquire("k", 2, 60_000, "");
     let ended = server.rlock(&["force-release", "k", "--yes", "--now", "--json"]);
     let json = ended.json();
     assert_eq!(
         (ended.status.code(), &json[0]["outcome"], &json[0]["holders"][0]["host"]),
         (Some(0), &"passed_at_once".into(), &"db1".into())
     );
-    assert_eq!(server.look("k").holders[0].id, ClaimId::from_bits(2));
-    server.ask("other", 3, 60_000, DB1);
+    assert_eq!(server.status("k").holders[0].id, ClaimId::from_bits(2));
+    server.acquire("other", 3, 60_000, DB1);
     server.rlock(&["force-release", "other", "-y", "--now"]).notes(0, "two may run side by side");
 }
 
@@ -249,7 +249,7 @@ fn a_foreign_key_is_removed_only_with_now() {
 #[test]
 fn on_a_terminal_it_shows_the_holder_and_asks() {
     let server = Server::start();
-    server.ask("k", 1, 60_000, DB1);
+    server.acquire("k", 1, 60_000, DB1);
     for no in ["n\n", "\n"] {
         let ended = server.on_terminal(&["force-release", "k"], no);
         assert_eq!(ended.status.code(), Some(1), "{ended:?}");
@@ -259,33 +259,33 @@ fn on_a_terminal_it_shows_the_holder_and_asks() {
         );
         assert!(ended.stdout.contains("`k` is left alone"), "{ended:?}");
     }
-    assert_eq!(server.look("k").condemned, []);
+    assert_eq!(server.status("k").condemned, []);
     let ended = server.on_terminal(&["force-release", "k", "--now"], "y\n");
     assert!(ended.status.code() == Some(0) && ended.stdout.contains("passed on at once"), "{ended:?}");
-    assert!(server.look("k").is_free());
+    assert!(server.status("k").is_free());
 }
 
 #[test]
-fn a_signal_ends_the_wait_and_the_holder_stays_condemned() {
+fn a_signal_ends_the_wait_and_the_holder_stays_revoked() {
     let server = Server::start();
-    server.ask("k", 1, 60_000, DB1);
+    server.acquire("k", 1, 60_000, DB1);
     let signalled = |signal| {
         let mut command = kit::rlock(["force-release", "k", "-yv"]).env("RLOCK_URL", server.url()).0;
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         // This line appears once the signal handler is installed and the mark is acknowledged.
-        let mut said = BufReader::new(child.stderr.take().unwrap());
+        let mut printed = BufReader::new(child.stderr.take().unwrap());
         let mut line = String::new();
-        said.read_line(&mut line).unwrap();
+        printed.read_line(&mut line).unwrap();
         assert!(line.contains("told to stop; its lease has"), "{line}");
         send(&child.id().to_string(), signal);
         Done::from(child.wait_with_output().unwrap()).died(signal);
         let mut rest = String::new();
-        said.read_to_string(&mut rest).unwrap();
+        printed.read_to_string(&mut rest).unwrap();
         rest
     };
-    let said = signalled(Signal::SIGINT);
-    assert!(said.contains("the holder of `k` has already been told to stop"), "{said}");
-    assert_eq!(server.look("k").condemned, [ID]);
+    let printed = signalled(Signal::SIGINT);
+    assert!(printed.contains("the holder of `k` has already been told to stop"), "{printed}");
+    assert_eq!(server.status("k").condemned, [ID]);
     for plain in [Signal::SIGTERM, Signal::SIGHUP] {
         assert_eq!(signalled(plain), "", "their default action is kept");
     }

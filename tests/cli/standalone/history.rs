@@ -34,66 +34,66 @@ fn on_a_server() -> Fixture<Redis> {
 
 #[test]
 fn logging_a_run_takes_no_request_of_its_own() {
-    let stage = on_a_server();
-    stage.run("job", &["true"]).done().is(0, "");
-    stage.rlock(["acquire", "-k", "job"]).done().code(0);
-    stage.run("job", &["--skip", "true"]).done().is(0, "");
-    assert_eq!(stage.server().calls("evalsha"), 2 + 1 + 1);
-    assert_eq!(stage.rlock(["stats", "--json"]).done().json()[0]["runs"], 2);
+    let fixture = on_a_server();
+    fixture.run("job", &["true"]).done().is(0, "");
+    fixture.rlock(["acquire", "-k", "job"]).done().code(0);
+    fixture.run("job", &["--skip", "true"]).done().is(0, "");
+    assert_eq!(fixture.server().calls("evalsha"), 2 + 1 + 1);
+    assert_eq!(fixture.rlock(["stats", "--json"]).done().json()[0]["runs"], 2);
 }
 
 #[test]
 fn a_quorum_counts_each_run_once_and_has_no_queue_to_bound() {
-    let stage = Fixture::<kit::Quorum<3>>::new();
-    stage.run("job", &["true"]).done().is(0, "");
-    let holder = stage.holder("job", &["-c", "echo > up; exec sleep 600"]);
-    stage.written("up");
-    stage.run("job", &["--skip", "true"]).done().is(0, "");
-    stage.run("job", &["--max-queue=1", "true"]).done().notes(78, "omit --max-queue");
-    stage.rlock(["force-release", "-y", "--reason=stuck", "job"]).done().code(0);
+    let fixture = Fixture::<kit::Quorum<3>>::new();
+    fixture.run("job", &["true"]).done().is(0, "");
+    let holder = fixture.holder("job", &["-c", "echo > up; exec sleep 600"]);
+    fixture.written("up");
+    fixture.run("job", &["--skip", "true"]).done().is(0, "");
+    fixture.run("job", &["--max-queue=1", "true"]).done().notes(78, "omit --max-queue");
+    fixture.rlock(["force-release", "-y", "--reason=stuck", "job"]).done().code(0);
     holder.done().says(79, &["stuck"]);
-    let stats = stage.rlock(["stats", "--json"]).done().json().remove(0);
+    let stats = fixture.rlock(["stats", "--json"]).done().json().remove(0);
     assert_eq!(["runs", "succeeded", "busy", "force_released"].map(|name| &stats[name]), [3, 1, 1, 1]);
 }
 
 #[test]
 fn older_and_newer_entries_are_shown() {
-    let stage = on_a_server();
+    let fixture = on_a_server();
     let claim = id(1);
     for fields in [
         format!(r#"event released id {claim} limit 1 token 7 held_ms 1500 record "user":"old""#),
         format!(r#"entry {{"event":"moved","id":"{claim}","to":["b"]}} zone eu"#),
         "entry {".into(),
     ] {
-        stage.redis::<()>(&format!("XADD job:rlock1:log:{{job}} * {fields}").split(' ').collect::<Vec<_>>());
+        fixture.redis::<()>(&format!("XADD job:rlock1:log:{{job}} * {fields}").split(' ').collect::<Vec<_>>());
     }
-    let table = stage.rlock(["history", "job"]).done().code(0).stdout;
+    let table = fixture.rlock(["history", "job"]).done().code(0).stdout;
     assert!(["1.5s  old", "moved", r#"to=["b"], zone="eu""#].iter().all(|part| table.contains(part)), "{table}");
     assert_eq!(
-        stage.rlock(["history", "--json", "job"]).done().json()[1]["unknown"],
+        fixture.rlock(["history", "--json", "job"]).done().json()[1]["unknown"],
         json!({"to": ["b"], "zone": "eu"})
     );
-    assert_eq!(stage.rlock(["stats", "--json"]).done().json()[0]["held"]["max_ms"], 1500);
+    assert_eq!(fixture.rlock(["stats", "--json"]).done().json()[0]["held"]["max_ms"], 1500);
 }
 
 #[test]
 fn a_log_that_cannot_be_written_does_not_affect_the_lock() {
-    let stage = on_a_server();
+    let fixture = on_a_server();
     for side in ["log", "log-open", "log-totals"] {
         let name = format!("job:rlock1:{side}:{{job}}");
-        stage.redis::<()>(&["DEL", &name]);
-        stage.redis::<()>(&["RPUSH", &name, "x"]);
-        stage.run("job", &["-n", "true"]).done().is(0, "");
+        fixture.redis::<()>(&["DEL", &name]);
+        fixture.redis::<()>(&["RPUSH", &name, "x"]);
+        fixture.run("job", &["-n", "true"]).done().is(0, "");
     }
-    stage.rlock(["history", "job"]).done().notes(78, "WRONGTYPE");
-    let stage = Fixture::<Directory>::new();
+    fixture.rlock(["history", "job"]).done().notes(78, "WRONGTYPE");
+    let fixture = Fixture::<Directory>::new();
     for damage in ["true", "echo junk > job", "rm job; mkfifo job", "rm job; ln -s ../../target job", "true"] {
-        stage
-            .run("job", &["-n", "-c", &format!("cd {}/logs; {damage}", stage.place.path().display())])
+        fixture
+            .run("job", &["-n", "-c", &format!("cd {}/logs; {damage}", fixture.place.path().display())])
             .done()
             .is(0, "");
     }
-    assert!(!stage.place.path().join("../target").exists());
+    assert!(!fixture.place.path().join("../target").exists());
 }
 
 /// Runs a script with the local store on a disk of its own.
@@ -118,40 +118,40 @@ fn logs_leave_the_last_of_the_disk_to_the_locks() {
 
 #[test]
 fn a_damaged_key_does_not_stop_the_metrics_of_others() {
-    let stage = Fixture::<Directory>::new();
-    stage.run("job", &["-k", "other", "true"]).done().is(0, "");
+    let fixture = Fixture::<Directory>::new();
+    fixture.run("job", &["-k", "other", "true"]).done().is(0, "");
     for copy in ["a", "b"] {
-        fs::write(stage.place.path().join("keys/other").join(copy), "junk").unwrap();
+        fs::write(fixture.place.path().join("keys/other").join(copy), "junk").unwrap();
     }
-    assert!(stage.rlock(["metrics", "j*"]).done().code(0).stdout.contains(r#"{key="job",result="succeeded"} 1"#));
+    assert!(fixture.rlock(["metrics", "j*"]).done().code(0).stdout.contains(r#"{key="job",result="succeeded"} 1"#));
 }
 
 #[test]
 fn a_success_from_before_the_clock_was_set_back_does_not_satisfy_check() {
-    let stage = on_a_server();
+    let fixture = on_a_server();
     let totals = json!({"last_success_ms": rlock::clock::wall_ms() + 3_600_000});
-    stage.redis::<()>(&["SET", "job:rlock1:log-totals:{job}", &totals.to_string()]);
-    assert!(stage.rlock(["check", "job", "--max-age=1m"]).done().code(1).stdout.contains("the store's clock"));
+    fixture.redis::<()>(&["SET", "job:rlock1:log-totals:{job}", &totals.to_string()]);
+    assert!(fixture.rlock(["check", "job", "--max-age=1m"]).done().code(1).stdout.contains("the store's clock"));
 }
 
 #[test]
 fn dead_waiters_behind_a_live_one_do_not_count_for_max_queue() {
-    let stage = on_a_server();
-    let holder = stage.holder_until_go(&[]);
-    let _live = stage.waiter("job", 1, &["true"]);
+    let fixture = on_a_server();
+    let holder = fixture.holder_until_go(&[]);
+    let _live = fixture.waiter("job", 1, &["true"]);
     // A place without a heartbeat.
-    stage.redis::<()>(&["ZADD", "job:rlock1:queue:{job}", "2", &id(1).to_string()]);
-    stage.run("job", &["--max-queue=0", "true"]).done().notes(75, "; 1 waiting is more");
-    stage.run("job", &["-q", "--max-queue=1", "-w1", "true"]).done().notes(75, "gave up");
-    stage.redis::<()>(&["ACL", "SETUSER", "default", "-getrange"]);
-    stage.run("job", &["--max-queue=0", "true"]).done().says(75, &["--max-queue", &holder.pid().to_string()]);
+    fixture.redis::<()>(&["ZADD", "job:rlock1:queue:{job}", "2", &id(1).to_string()]);
+    fixture.run("job", &["--max-queue=0", "true"]).done().notes(75, "; 1 waiting is more");
+    fixture.run("job", &["-q", "--max-queue=1", "-w1", "true"]).done().notes(75, "gave up");
+    fixture.redis::<()>(&["ACL", "SETUSER", "default", "-getrange"]);
+    fixture.run("job", &["--max-queue=0", "true"]).done().says(75, &["--max-queue", &holder.pid().to_string()]);
 }
 
 #[test]
 fn stats_adds_up_and_fits_eighty_columns() {
-    let stage = Fixture::<Directory>::new();
-    stage.through("sh", &["-c", "$R release $($R acquire -k job:backup)"]).done().is(0, "");
-    let terminal = Terminal::open(&stage);
+    let fixture = Fixture::<Directory>::new();
+    fixture.through("sh", &["-c", "$R release $($R acquire -k job:backup)"]).done().is(0, "");
+    let terminal = Terminal::open(&fixture);
     terminal.resize(80, 24);
     terminal.line("$R stats");
     terminal.shows("job:backup  1     0   0       0     0     0       1 ");
@@ -160,38 +160,38 @@ fn stats_adds_up_and_fits_eighty_columns() {
 
 #[test]
 fn stats_skips_the_logs_that_its_user_may_not_read() {
-    let stage = on_a_server();
-    stage.run("job", &["-k", "a", "true"]).done().is(0, "");
-    stage.redis::<()>(&["ACL", "SETUSER", "default", "resetkeys", "~job*"]);
-    assert_eq!(stage.rlock(["stats", "--json"]).done().code(0).json().len(), 1);
-    stage.redis::<()>(&["ACL", "SETUSER", "default", "-xrevrange"]);
-    stage.rlock(["stats"]).done().notes(77, "+xrevrange");
+    let fixture = on_a_server();
+    fixture.run("job", &["-k", "a", "true"]).done().is(0, "");
+    fixture.redis::<()>(&["ACL", "SETUSER", "default", "resetkeys", "~job*"]);
+    assert_eq!(fixture.rlock(["stats", "--json"]).done().code(0).json().len(), 1);
+    fixture.redis::<()>(&["ACL", "SETUSER", "default", "-xrevrange"]);
+    fixture.rlock(["stats"]).done().notes(77, "+xrevrange");
 }
 
 #[test]
 fn stats_over_a_thousand_full_logs_takes_few_round_trips_and_can_be_interrupted() {
-    let stage = on_a_server();
-    (0..22).for_each(|_| stage.run("job", &["true"]).done().is(0, ""));
+    let fixture = on_a_server();
+    (0..22).for_each(|_| fixture.run("job", &["true"]).done().is(0, ""));
     let copy = "for n = 1, 1000 do for _, side in ipairs({'log', 'log-totals', 'token'}) do \
         redis.call('RESTORE', 'k' .. n .. ':rlock1:' .. side .. ':{k' .. n .. '}', 0, \
         redis.call('DUMP', 'job:rlock1:' .. side .. ':{job}')) end end";
-    stage.redis::<()>(&["EVAL", copy, "0"]);
-    stage.redis::<()>(&["CONFIG", "RESETSTAT"]);
+    fixture.redis::<()>(&["EVAL", copy, "0"]);
+    fixture.redis::<()>(&["CONFIG", "RESETSTAT"]);
     let began = BootInstant::now();
-    let done = stage.through("bash", &["-c", "time $R stats 'k*' > table"]).done().code(0);
+    let done = fixture.through("bash", &["-c", "time $R stats 'k*' > table"]).done().code(0);
     let took = BootInstant::now().since(began);
-    let reads: u64 = stage.redis::<redis::InfoDict>(&["INFO", "stats"]).get("total_reads_processed").unwrap();
+    let reads: u64 = fixture.redis::<redis::InfoDict>(&["INFO", "stats"]).get("total_reads_processed").unwrap();
     println!("{took:?}, {reads} requests; {}", done.stderr);
-    assert_eq!((stage.lines("table").len(), stage.server().calls("xrevrange")), (1001, 1000));
+    assert_eq!((fixture.lines("table").len(), fixture.server().calls("xrevrange")), (1001, 1000));
     // 3,000 keys / 250 per SCAN + 1,000 logs / 16 per request are 75.
     assert!(reads < 100, "{reads}");
 
-    let proxy = Proxy::before(stage.server().port());
-    let terminal = Terminal::open(&stage);
+    let proxy = Proxy::before(fixture.server().port());
+    let terminal = Terminal::open(&fixture);
     proxy.set(Way::Slow(Duration::from_millis(100)), Way::Open);
     terminal.line(&format!("$R stats --url {}", proxy.url()));
     terminal.shows("of 1001 logs");
-    stage.server().freeze();
+    fixture.server().freeze();
     terminal.key("C-c");
     terminal.line("echo $? > code");
     terminal.wrote("code", &["130"]);
@@ -200,9 +200,9 @@ fn stats_over_a_thousand_full_logs_takes_few_round_trips_and_can_be_interrupted(
 
 #[test]
 fn a_watch_follows_locks_the_window_and_the_store_and_leaves_the_terminal_clean() {
-    let stage = Fixture::<Directory>::new();
+    let fixture = Fixture::<Directory>::new();
     let mut server = Server::start();
-    let terminal = Terminal::open(&stage);
+    let terminal = Terminal::open(&fixture);
     let modes = || terminal.tmux(&["display", "-p", "#{alternate_on} #{cursor_flag}"]).output().unwrap().stdout;
     terminal.resize(80, 24);
     terminal.line(&format!("$R list --watch --url {}", server.url()));
@@ -243,43 +243,43 @@ fn a_watch_follows_locks_the_window_and_the_store_and_leaves_the_terminal_clean(
 
 #[test]
 fn a_watch_without_a_terminal_prints_each_change_once_and_ends_with_its_reader() {
-    let stage = Fixture::<Directory>::new();
+    let fixture = Fixture::<Directory>::new();
     let lines = ["exec $R inspect --watch job > text", "exec $R list --watch --json > json"];
-    let _watches = lines.map(|line| stage.through("sh", &["-c", line]).start());
+    let _watches = lines.map(|line| fixture.through("sh", &["-c", line]).start());
     let printed =
-        |count| until("both print", || [stage.lines("text").len(), stage.lines("json").len() + 1] == [count; 2]);
+        |count| until("both print", || [fixture.lines("text").len(), fixture.lines("json").len() + 1] == [count; 2]);
     printed(1);
-    let holder = stage.holder_until_go(&["--ttl=3s"]);
+    let holder = fixture.holder_until_go(&["--ttl=3s"]);
     printed(2);
-    let until_ms = stage.held("job").until_ms;
-    until("two renewals", || stage.held("job").until_ms > until_ms + 1500);
-    stage.go();
+    let until_ms = fixture.held("job").until_ms;
+    until("two renewals", || fixture.held("job").until_ms > until_ms + 1500);
+    fixture.go();
     holder.done().is(0, "");
     printed(3);
-    let text = stage.lines("text");
-    let json = stage.reports("json");
+    let text = fixture.lines("text");
+    let json = fixture.reports("json");
     assert!(text[1].contains("job  held by") && text[2].ends_with("job  free"), "{text:?}");
     assert_eq!([&json[0]["free"], &json[1]["free"]], [false, true]);
-    stage.through("sh", &["-c", "$R inspect --watch job | head -n1"]).done().code(0);
+    fixture.through("sh", &["-c", "$R inspect --watch job | head -n1"]).done().code(0);
 }
 
 #[test]
 fn the_examples_of_the_manual_work() {
-    let stage = on_a_server();
+    let fixture = on_a_server();
     let page = include_str!("../../../man/rlock-monitoring.7").replace(r"\-", "-");
     let blocks: Vec<_> = page.split(".EX\n").skip(1).map(|rest| rest.split(".EE").next().unwrap()).collect();
     let [config, switch, export, rules] = blocks[..] else { panic!("an example has no test") };
-    stage.write("config", config);
-    stage.write("rules.yml", rules);
+    fixture.write("config", config);
+    fixture.write("rules.yml", rules);
     let mut script = "set -e; ln -s $R rlock; ln -s /bin/true backup; PATH=$PWD:$PATH\n".to_owned();
     for line in switch.lines().chain(export.lines()).filter(|line| !line.contains('=')) {
         let command = line.split_whitespace().skip(5).collect::<Vec<_>>().join(" ");
         writeln!(script, "{}", command.replace("/var/lib/prometheus/node-exporter/", "")).unwrap();
     }
-    stage.through("sh", &["-c", &script]).env("RLOCK_CONFIG", "config").done().is(0, "");
-    stage.through("promtool", &["check", "rules", "rules.yml"]).done().code(0);
-    stage.run("job", &["--metrics=run.prom", "true"]).done().is(0, "");
-    let exported = stage.written("rlock.prom") + "\n" + &stage.written("run.prom");
+    fixture.through("sh", &["-c", &script]).env("RLOCK_CONFIG", "config").done().is(0, "");
+    fixture.through("promtool", &["check", "rules", "rules.yml"]).done().code(0);
+    fixture.run("job", &["--metrics=run.prom", "true"]).done().is(0, "");
+    let exported = fixture.written("rlock.prom") + "\n" + &fixture.written("run.prom");
     let names = |text: &str| -> std::collections::BTreeSet<String> {
         let words = text.split(|c: char| !c.is_ascii_lowercase() && c != '_');
         words.filter(|word| word.starts_with("rlock_")).map(Into::into).collect()

@@ -12,11 +12,11 @@ const DB2: &str = r#""host":"db2","pid":7,"user":"app","cmd":"sh""#;
 #[test]
 fn inspect_shows_who_holds_and_who_waits() {
     let server = Server::start();
-    server.ask("job:a", 1, 60_000, DB1);
-    server.ask("job:a", 2, 60_000, DB2);
-    server.ask("job:a", 3, 60_000, "");
+    server.acquire("job:a", 1, 60_000, DB1);
+    server.acquire("job:a", 2, 60_000, DB2);
+    server.acquire("job:a", 3, 60_000, "");
     let shown = server.rlock(&["inspect", "job:a"]);
-    let token = server.look("job:a").holders[0].number;
+    let token = server.status("job:a").holders[0].number;
     assert_eq!((shown.status.code(), shown.stderr.as_str()), (Some(0), ""), "{shown:?}");
     let mut lines: Vec<&str> = shown.stdout.lines().collect();
     assert_eq!((lines[0], lines.remove(2)), ("job:a", "  kind    exclusive"));
@@ -33,8 +33,8 @@ fn inspect_shows_who_holds_and_who_waits() {
 #[test]
 fn inspect_is_1_when_one_is_free_and_json_is_one_object_a_line() {
     let server = Server::start();
-    server.ask("a", 1, 60_000, DB1);
-    server.ask("a", 2, 60_000, DB2);
+    server.acquire("a", 1, 60_000, DB1);
+    server.acquire("a", 2, 60_000, DB2);
     server.rlock(&["inspect", "b"]).is(1, &format!("b\n  store   {}\n  free\n", server.url()));
     let shown = server.rlock(&["inspect", "--json", "a", "b"]);
     assert_eq!(shown.status.code(), Some(1));
@@ -54,8 +54,8 @@ fn inspect_is_1_when_one_is_free_and_json_is_one_object_a_line() {
 fn inspect_shows_missed_renewals() {
     let server = Server::start();
     // The holder should renew every 2 s, so its lease outlasts a missed renewal by 4 s.
-    server.ask("dead", 1, 6_000, DB1);
-    server.ask("alive", 2, 60_000, DB1);
+    server.acquire("dead", 1, 6_000, DB1);
+    server.acquire("alive", 2, 60_000, DB1);
     let holder = |key| server.rlock(&["inspect", "--json", key]).json().remove(0)["holders"][0].clone();
     let alive = holder("alive");
     assert_eq!((&alive["not_renewed_ms"], &alive["renew_every_ms"]), (&().into(), &20_000.into()));
@@ -75,15 +75,15 @@ fn inspect_shows_missed_renewals() {
 #[test]
 fn a_pattern_given_as_a_key_suggests_list() {
     let server = Server::start();
-    for words in [&["inspect", "job:*"][..], &["ttl", "job:*"], &["force-release", "job:*"]] {
-        let ended = server.rlock(words);
+    for args in [&["inspect", "job:*"][..], &["ttl", "job:*"], &["force-release", "job:*"]] {
+        let ended = server.rlock(args);
         let hint = "rlock: `job:*` is a key here, not a pattern (see: rlock list 'job:*')\n";
-        assert!(ended.stderr.contains(hint), "{words:?}: {ended:?}");
+        assert!(ended.stderr.contains(hint), "{args:?}: {ended:?}");
     }
-    server.ask("job:*", 1, 60_000, DB1);
-    for words in [&["inspect", "job:*", "none"][..], &["ttl", "job:*", "none"], &["force-release", "job:*", "-yw0"]] {
-        let ended = server.rlock(words);
-        assert!(!ended.stderr.contains("pattern"), "{words:?}: {ended:?}");
+    server.acquire("job:*", 1, 60_000, DB1);
+    for args in [&["inspect", "job:*", "none"][..], &["ttl", "job:*", "none"], &["force-release", "job:*", "-yw0"]] {
+        let ended = server.rlock(args);
+        assert!(!ended.stderr.contains("pattern"), "{args:?}: {ended:?}");
     }
     let ended = server.rlock(&["ttl", "--", "-[a]"]);
     let (_, hint) = ended.stderr.trim_end().trim_end_matches(')').split_once("(see: rlock ").unwrap();
@@ -116,10 +116,10 @@ fn a_foreign_key_is_described() {
 #[test]
 fn nothing_that_moves_a_cursor_is_printed_raw() {
     let server = Server::start();
-    server.ask("a", 1, 60_000, r#""host":"\u001b[2Jdb1","user":"\u202eu","cmd":"c\nd","label":"\u0007""#);
+    server.acquire("a", 1, 60_000, r#""host":"\u001b[2Jdb1","user":"\u202eu","cmd":"c\nd","label":"\u0007""#);
     server.cli(&["SET", "f", "\u{1b}]0;evil\u{7}\n\u{9b}", "PX", "50000"]);
     server.cli(&["HSET", "h", "\u{1b}[31m", "\u{202e}"]);
-    for words in [
+    for args in [
         &["inspect", "a", "f", "h"][..],
         &["inspect", "--json", "a", "f", "h"],
         &["list"],
@@ -131,9 +131,9 @@ fn nothing_that_moves_a_cursor_is_printed_raw() {
         &["ttl", "--b\u{1b}[2Jad"],
         &["--url", "x\u{1b}[2J", "list"],
     ] {
-        let shown = server.rlock(words);
+        let shown = server.rlock(args);
         for c in (shown.stdout + &shown.stderr).chars().filter(|c| *c != '\n') {
-            assert!(!c.is_control() && c != '\u{202e}', "{words:?} printed {c:?}");
+            assert!(!c.is_control() && c != '\u{202e}', "{args:?} printed {c:?}");
         }
     }
     let shown = server.rlock(&["inspect", "a"]);
@@ -143,7 +143,7 @@ fn nothing_that_moves_a_cursor_is_printed_raw() {
 #[test]
 fn ttl_prints_the_remaining_time() {
     let server = Server::start();
-    server.ask("a", 1, 60_000, DB1);
+    server.acquire("a", 1, 60_000, DB1);
     let left: u64 = server.rlock(&["ttl", "--ms", "a"]).stdout.trim().parse().unwrap();
     assert!((30_000..=60_000).contains(&left), "{left}");
     assert!(server.rlock(&["ttl", "a"]).stdout.ends_with("s\n"));
@@ -162,10 +162,10 @@ fn ttl_prints_the_remaining_time() {
 fn list_shows_the_keys_in_order() {
     let server = Server::start();
     server.rlock(&["list"]).is(0, "");
-    server.ask("job:b", 1, 60_000, DB1);
-    server.ask("job:b", 2, 60_000, DB2);
-    server.ask("job:a", 3, 60_000, DB2);
-    server.ask("other", 4, 60_000, "");
+    server.acquire("job:b", 1, 60_000, DB1);
+    server.acquire("job:b", 2, 60_000, DB2);
+    server.acquire("job:a", 3, 60_000, DB2);
+    server.acquire("other", 4, 60_000, "");
     server.cli(&["SET", "foreign", "x"]);
     let all = server.rlock(&["list"]);
     let rows: Vec<Vec<&str>> = all
@@ -184,7 +184,7 @@ fn list_shows_the_keys_in_order() {
 #[test]
 fn a_reader_that_went_away_is_no_error() {
     let server = Server::start();
-    server.ask("a", 1, 60_000, DB1);
+    server.acquire("a", 1, 60_000, DB1);
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let ended = server.command(&["inspect", "a"]).stdin(Stdio::null()).stdout(writer).output().unwrap();

@@ -14,44 +14,44 @@ const NO_BLPOP: &str = "rename-command BLPOP \"\"";
 const NO_TRACKING: &str = "rename-command CLIENT \"\"";
 
 /// Waits until a holder has opened the connection on which it listens.
-fn await_listener(stage: &Fixture) {
-    until("it listens", || stage.redis::<String>(&["CLIENT", "LIST"]).contains(" flags=t"));
+fn await_listener(fixture: &Fixture) {
+    until("it listens", || fixture.redis::<String>(&["CLIENT", "LIST"]).contains(" flags=t"));
 }
 
 /// Waits until the holder of `job` has renewed `count` times.
-fn renewals(stage: &Fixture, count: usize) {
+fn renewals(fixture: &Fixture, count: usize) {
     for _ in 0..count {
-        let before = stage.held("job").until_ms;
-        until("it is renewed", || stage.held("job").until_ms > before);
+        let before = fixture.held("job").until_ms;
+        until("it is renewed", || fixture.held("job").until_ms > before);
     }
 }
 
 /// At `url`, waiters keep their order, and a holder hears of a `force-release` long before its renewal is due.
-fn the_key_passes(stage: &Fixture, url: &str, meanwhile: impl Fn()) {
-    let holder = stage.holder("job", &["--url", url, "--ttl", "1h", "--", "sleep", "100"]);
-    let waiters = [1, 2].map(|at| stage.waiter("job", at, &["--url", url, "-q", "-c", &format!("echo {at} >> ran")]));
+fn the_key_passes(fixture: &Fixture, url: &str, meanwhile: impl Fn()) {
+    let holder = fixture.holder("job", &["--url", url, "--ttl", "1h", "--", "sleep", "100"]);
+    let waiters = [1, 2].map(|at| fixture.waiter("job", at, &["--url", url, "-q", "-c", &format!("echo {at} >> ran")]));
     meanwhile();
-    stage.rlock(["force-release", "-q", "--yes", "-w", "10s", "job"]).done().code(0);
+    fixture.rlock(["force-release", "-q", "--yes", "-w", "10s", "job"]).done().code(0);
     holder.done().tells(79, &["force-release"]);
     for waiter in waiters {
         waiter.done().is(0, "");
     }
-    assert_eq!(stage.lines("ran"), ["1", "2"]);
+    assert_eq!(fixture.lines("ran"), ["1", "2"]);
 }
 
 #[test]
 fn without_blpop_everybody_polls() {
-    let stage = Fixture::on(Server::with(&[NO_BLPOP, NO_TRACKING]));
-    the_key_passes(&stage, &stage.url(), || renewals(&stage, 1));
+    let fixture = Fixture::on(Server::with(&[NO_BLPOP, NO_TRACKING]));
+    the_key_passes(&fixture, &fixture.url(), || renewals(&fixture, 1));
 }
 
 #[test]
 fn without_blpop_a_holder_polls_for_each_of_its_keys() {
-    let stage = Fixture::on(Server::with(&[NO_BLPOP, NO_TRACKING]));
-    let _holder = stage.holder("job", &["-ka", "-kb", "--ttl", "1h", "--", "sleep", "100"]);
+    let fixture = Fixture::on(Server::with(&[NO_BLPOP, NO_TRACKING]));
+    let _holder = fixture.holder("job", &["-ka", "-kb", "--ttl", "1h", "--", "sleep", "100"]);
     for key in ["a", "b", "job"] {
-        let before = stage.held(key).until_ms;
-        promptly("it is renewed", || stage.held(key).until_ms > before + 1000);
+        let before = fixture.held(key).until_ms;
+        promptly("it is renewed", || fixture.held(key).until_ms > before + 1000);
     }
 }
 
@@ -59,17 +59,17 @@ fn without_blpop_a_holder_polls_for_each_of_its_keys() {
 #[test]
 fn a_proxy_that_rejects_blpop_is_not_asked_again_and_again() {
     for (reply, tries) in [(Some("-unsupported command 'blpop'\r\n"), 1), (None, 3)] {
-        let stage = Fixture::on(Server::with(&[NO_TRACKING]));
+        let fixture = Fixture::on(Server::with(&[NO_TRACKING]));
         let pops = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&pops);
-        let proxy = Proxy::on_requests(stage.server().port(), move |_, request| {
+        let proxy = Proxy::on_requests(fixture.server().port(), move |_, request| {
             if !request.windows(7).any(|word| word == b"\nBLPOP\r") {
                 return Fate::Pass;
             }
             counter.fetch_add(1, Ordering::SeqCst);
             reply.map_or(Fate::Close, Fate::Reply)
         });
-        the_key_passes(&stage, &proxy.url(), || renewals(&stage, tries + 1));
+        the_key_passes(&fixture, &proxy.url(), || renewals(&fixture, tries + 1));
         assert!(pops.load(Ordering::SeqCst) <= 3 * tries, "{pops:?} from three runs");
     }
 }
@@ -77,82 +77,82 @@ fn a_proxy_that_rejects_blpop_is_not_asked_again_and_again() {
 /// The timeouts are shorter than any BLPOP and any pause between two requests.
 #[test]
 fn a_haproxy_may_cut_idle_connections_and_long_requests() {
-    let stage = Fixture::on(Server::start());
+    let fixture = Fixture::on(Server::start());
     let port = free_port();
     let timeouts = "timeout connect 5s\ntimeout client 300ms\ntimeout server 300ms";
-    let route = format!("bind 127.0.0.1:{port}\nserver one 127.0.0.1:{}", stage.server().port());
-    stage.write("haproxy.cfg", format!("global\nmaxconn 100\nlisten redis\n{timeouts}\n{route}\n"));
-    let proxy = Command::new("haproxy").arg("-f").arg(stage.path("haproxy.cfg")).stderr(Stdio::null()).spawn();
+    let route = format!("bind 127.0.0.1:{port}\nserver one 127.0.0.1:{}", fixture.server().port());
+    fixture.write("haproxy.cfg", format!("global\nmaxconn 100\nlisten redis\n{timeouts}\n{route}\n"));
+    let proxy = Command::new("haproxy").arg("-f").arg(fixture.path("haproxy.cfg")).stderr(Stdio::null()).spawn();
     let _proxy = Killed(proxy.expect("haproxy must be installed; tests/run.sh does that"));
     until("it listens", || TcpStream::connect(("127.0.0.1", port)).is_ok());
-    the_key_passes(&stage, &format!("redis://127.0.0.1:{port}"), || renewals(&stage, 4));
+    the_key_passes(&fixture, &format!("redis://127.0.0.1:{port}"), || renewals(&fixture, 4));
 }
 
 /// Like a firewall that forgets connections without telling either end.
 #[test]
 fn a_release_gets_past_connections_that_died_silently() {
-    let stage = Fixture::on(Server::start());
+    let fixture = Fixture::on(Server::start());
     let forgotten = Arc::new(AtomicUsize::new(0));
     let last = Arc::clone(&forgotten);
-    let proxy = Proxy::on_requests(stage.server().port(), move |connection, _| {
+    let proxy = Proxy::on_requests(fixture.server().port(), move |connection, _| {
         if connection <= last.load(Ordering::SeqCst) { Fate::Drop } else { Fate::Pass }
     });
-    let holder = stage.holder_until_go(&["--url", &proxy.url()]);
-    await_listener(&stage);
+    let holder = fixture.holder_until_go(&["--url", &proxy.url()]);
+    await_listener(&fixture);
     forgotten.store(proxy.made(), Ordering::SeqCst);
-    stage.go();
+    fixture.go();
     holder.done().is(0, "");
-    assert!(!stage.is_held("job"));
+    assert!(!fixture.is_held("job"));
 }
 
-/// A holder at `store:port` that looks names up in the stage's file `hosts`, then at the name server 127.0.53.53.
-fn holder_by_name(stage: &Fixture, port: u16) -> Running {
-    stage.write("hosts", "127.0.0.1 store\n");
-    stage.write("nsswitch.conf", "hosts: files dns\npasswd: files\n");
-    stage.write("resolv.conf", "nameserver 127.0.53.53\noptions timeout:30\n");
-    stage.fifo("go");
+/// A holder at `store:port` that looks names up in the fixture's file `hosts`, then at the name server 127.0.53.53.
+fn holder_by_name(fixture: &Fixture, port: u16) -> Running {
+    fixture.write("hosts", "127.0.0.1 store\n");
+    fixture.write("nsswitch.conf", "hosts: files dns\npasswd: files\n");
+    fixture.write("resolv.conf", "nameserver 127.0.53.53\noptions timeout:30\n");
+    fixture.fifo("go");
     let mount = "for f in hosts nsswitch.conf resolv.conf; do mount --bind $f /etc/$f || exit; done; exec \"$@\"";
-    let run = stage.run("job", &["--url", &format!("redis://store:{port}"), "--ttl", "5s", "-c", "read x < go"]);
+    let run = fixture.run("job", &["--url", &format!("redis://store:{port}"), "--ttl", "5s", "-c", "read x < go"]);
     let run = run
         .env("RESOLV_MULTI", "on")
         .under(&["unshare", "--mount", "--propagation", "private", "sh", "-c", mount, "sh"])
         .start();
-    await_listener(stage);
-    stage.held("job");
+    await_listener(fixture);
+    fixture.held("job");
     run
 }
 
 #[test]
 fn a_silent_name_server_costs_a_holder_nothing() {
-    let stage = Fixture::on(Server::start());
+    let fixture = Fixture::on(Server::start());
     let dns = UdpSocket::bind("127.0.53.53:53").expect("this test needs root");
-    let holder = holder_by_name(&stage, stage.server().port());
-    stage.write("hosts", "");
+    let holder = holder_by_name(&fixture, fixture.server().port());
+    fixture.write("hosts", "");
     for _ in 0..2 {
-        stage.redis::<i64>(&["CLIENT", "KILL", "TYPE", "normal"]);
-        renewals(&stage, 1);
+        fixture.redis::<i64>(&["CLIENT", "KILL", "TYPE", "normal"]);
+        renewals(&fixture, 1);
     }
     dns.set_nonblocking(true).unwrap();
     assert!(dns.recv(&mut [0]).is_ok(), "the name server was not asked");
-    stage.go();
+    fixture.go();
     holder.done().is(0, "");
-    assert!(!stage.is_held("job"));
+    assert!(!fixture.is_held("job"));
 }
 
 /// The old address still accepts connections, but has nothing behind it.
 #[test]
 fn a_holder_follows_a_name_to_its_new_address() {
     for hosts in ["127.0.0.2 store\n", "127.0.0.1 store\n127.0.0.2 store\n"] {
-        let stage = Fixture::on(Server::start());
-        let old = Proxy::before(stage.server().port());
-        let holder = holder_by_name(&stage, old.port());
-        stage.redis::<()>(&["CONFIG", "SET", "bind", "127.0.0.2"]);
-        stage.redis::<()>(&["CONFIG", "SET", "port", &old.port().to_string()]);
-        stage.write("hosts", hosts);
+        let fixture = Fixture::on(Server::start());
+        let old = Proxy::before(fixture.server().port());
+        let holder = holder_by_name(&fixture, old.port());
+        fixture.redis::<()>(&["CONFIG", "SET", "bind", "127.0.0.2"]);
+        fixture.redis::<()>(&["CONFIG", "SET", "port", &old.port().to_string()]);
+        fixture.write("hosts", hosts);
         old.set(Way::Held, Way::Held);
-        renewals(&stage, 2);
-        stage.go();
+        renewals(&fixture, 2);
+        fixture.go();
         holder.done().code(0);
-        assert!(!stage.is_held("job"));
+        assert!(!fixture.is_held("job"));
     }
 }

@@ -17,18 +17,18 @@ const UNTIL_GO: [&str; 4] = ["--", "sh", "-c", "echo in > in; read x < go; exit 
 const UNPROVEN: &str = "another run may have held it meanwhile";
 
 /// Starts a holder of `job` whose first renewal is due long after the test has lost its patience.
-fn holder<P: kit::Place>(stage: &kit::Fixture<P>, options: &[&str]) -> Running {
-    stage.fifo("go");
-    let run = stage.run("job", &[&["--ttl=1h"], options, &UNTIL_GO].concat()).start();
-    stage.written("in");
+fn holder<P: kit::Place>(fixture: &kit::Fixture<P>, options: &[&str]) -> Running {
+    fixture.fifo("go");
+    let run = fixture.run("job", &[&["--ttl=1h"], options, &UNTIL_GO].concat()).start();
+    fixture.written("in");
     run
 }
 
-fn is_stored(stage: &Fixture, id: ClaimId) -> bool {
-    stage.redis::<bool>(&["EXISTS", "job"]) && stage.look("job").holders.iter().any(|held| held.id == id)
+fn is_stored(fixture: &Fixture, id: ClaimId) -> bool {
+    fixture.redis::<bool>(&["EXISTS", "job"]) && fixture.look("job").holders.iter().any(|held| held.id == id)
 }
 
-/// The lines of CLIENT LIST for connections over TCP. The test itself uses the unix socket, except to look.
+/// The lines of CLIENT LIST for connections over TCP. The test itself uses the unix socket, except to inspect.
 fn connections(server: &Server) -> Vec<String> {
     let all: String = server.query(&["CLIENT", "LIST"]);
     all.lines().filter(|line| line.contains(" addr=127.0.0.1:")).map(str::to_owned).collect()
@@ -43,13 +43,13 @@ fn field(line: &str, name: &str) -> u64 {
 }
 
 /// Evicts every key that the server's policy allows.
-fn evict(stage: &Fixture) {
-    stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+fn evict(fixture: &Fixture) {
+    fixture.redis::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
     until("no key with a TTL is left", || {
-        let keyspace: String = stage.redis(&["INFO", "keyspace"]);
+        let keyspace: String = fixture.redis(&["INFO", "keyspace"]);
         !keyspace.contains("expires=") || keyspace.contains("expires=0,")
     });
-    stage.redis::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
+    fixture.redis::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
 }
 
 /// Stops rlock, but not its command.
@@ -60,10 +60,10 @@ fn suspend(run: &Running) {
 
 #[test]
 fn a_run_that_would_not_wait_gets_the_lock_of_a_new_server_after_the_grace() {
-    let stage = Fixture::single();
-    let uptime = format!("redis-cli -p {} INFO server | grep uptime_in_seconds; exit 7", stage.server().port());
+    let fixture = Fixture::single();
+    let uptime = format!("redis-cli -p {} INFO server | grep uptime_in_seconds; exit 7", fixture.server().port());
     let start =
-        |option: &str| stage.run(&format!("job{option}"), &[option, "-c", &uptime]).with_default_grace().start();
+        |option: &str| fixture.run(&format!("job{option}"), &[option, "-c", &uptime]).with_default_grace().start();
     for (option, run) in ["-n", "-w1", "--skip"].map(|option| (option, start(option))) {
         let done = run.done().code(7);
         let seconds: u64 = done.stdout.trim().rsplit(':').next().unwrap().parse().unwrap();
@@ -74,45 +74,45 @@ fn a_run_that_would_not_wait_gets_the_lock_of_a_new_server_after_the_grace() {
 
 #[test]
 fn the_store_timeout_bounds_the_grace() {
-    let stage = Fixture::single();
+    let fixture = Fixture::single();
     for wait in ["-n", "-w1h"] {
         let args = [wait, "--ttl=10m", "--recovery-grace=10m", "--store-timeout=1s", "touch", "ran"];
         // On a busy machine the last try may time out, and so give another reason.
-        until("it names the grace", || stage.run("job", &args).done().code(69).stderr.contains("--recovery-grace"));
+        until("it names the grace", || fixture.run("job", &args).done().code(69).stderr.contains("--recovery-grace"));
     }
-    assert!(!stage.path("ran").exists());
+    assert!(!fixture.path("ran").exists());
 }
 
 /// A holder with these options puts its claim back after each loss.
-fn notices_a_loss(stage: &Fixture, options: &[&str], listens: impl Fn()) {
-    let run = holder(stage, options);
-    let id = stage.held("job").id;
+fn notices_a_loss(fixture: &Fixture, options: &[&str], listens: impl Fn()) {
+    let run = holder(fixture, options);
+    let id = fixture.held("job").id;
     for loss in [&["FLUSHALL"][..], &["DEL", "job"]] {
         listens();
-        stage.redis::<()>(loss);
-        until("it is reclaimed", || is_stored(stage, id));
+        fixture.redis::<()>(loss);
+        until("it is reclaimed", || is_stored(fixture, id));
     }
-    stage.go();
+    fixture.go();
     let done = run.done().code(7);
-    assert!(done.stderr.contains(UNPROVEN) && !stage.is_held("job"), "{done:?}");
+    assert!(done.stderr.contains(UNPROVEN) && !fixture.is_held("job"), "{done:?}");
 }
 
 #[test]
 fn a_holder_that_tracks_its_key_notices_a_loss_before_its_renewal() {
     for kind in ["-x", "-s", "--permits=2"] {
-        let stage = Fixture::single();
-        notices_a_loss(&stage, &[kind], || await_tracking(stage.server()));
+        let fixture = Fixture::single();
+        notices_a_loss(&fixture, &[kind], || await_tracking(fixture.server()));
     }
 }
 
 #[test]
 fn a_holder_that_may_not_track_notices_a_loss_before_its_renewal() {
-    let stage = Fixture::single();
-    stage.redis::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-client", "-hello", "-info"]);
-    stage.secret("pw", "pw");
-    let url = format!("--url=redis://app@127.0.0.1:{}", stage.server().port());
-    let blocks = || until("it blocks", || connections(stage.server()).iter().any(|line| line.contains(" flags=b ")));
-    notices_a_loss(&stage, &[&url, "--password-file=pw"], blocks);
+    let fixture = Fixture::single();
+    fixture.redis::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-client", "-hello", "-info"]);
+    fixture.secret("pw", "pw");
+    let url = format!("--url=redis://app@127.0.0.1:{}", fixture.server().port());
+    let blocks = || until("it blocks", || connections(fixture.server()).iter().any(|line| line.contains(" flags=b ")));
+    notices_a_loss(&fixture, &[&url, "--password-file=pw"], blocks);
 }
 
 fn sends(request: &[u8], command: &str) -> bool {
@@ -121,182 +121,182 @@ fn sends(request: &[u8], command: &str) -> bool {
 
 #[test]
 fn a_holder_behind_a_proxy_notices_a_loss_before_its_renewal() {
-    let stage = Fixture::single();
+    let fixture = Fixture::single();
     // As twemproxy does.
-    let proxy = Proxy::on_requests(stage.server().port(), |_, request| {
+    let proxy = Proxy::on_requests(fixture.server().port(), |_, request| {
         if ["HELLO", "CLIENT", "BLPOP"].iter().any(|command| sends(request, command)) {
             Fate::Close
         } else {
             Fate::Pass
         }
     });
-    notices_a_loss(&stage, &["--url", &proxy.url()], || until("it has tried to listen", || proxy.made() > 4));
+    notices_a_loss(&fixture, &["--url", &proxy.url()], || until("it has tried to listen", || proxy.made() > 4));
 }
 
 #[test]
 fn a_holder_tracks_its_key_again_after_an_outage() {
-    let mut stage = Fixture::single();
-    let run = holder(&stage, &[]);
-    await_tracking(stage.server());
-    stage.stop();
+    let mut fixture = Fixture::single();
+    let run = holder(&fixture, &[]);
+    await_tracking(fixture.server());
+    fixture.stop();
     // Long enough for a try to listen between two failed renewals.
     thread::sleep(Duration::from_secs(2));
-    stage.restart();
-    await_tracking(stage.server());
-    stage.go();
+    fixture.restart();
+    await_tracking(fixture.server());
+    fixture.go();
     run.done().code(7);
 }
 
 #[test]
 fn a_holder_that_cannot_reclaim_pauses_between_its_tries() {
-    let stage = Fixture::single();
+    let fixture = Fixture::single();
     let tries = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&tries);
-    let proxy = Proxy::on_replies(stage.server().port(), move |reply| {
+    let proxy = Proxy::on_replies(fixture.server().port(), move |reply| {
         counter.fetch_add(usize::from(reply.starts_with(b"-NOREPLICAS")), Ordering::SeqCst);
         Fate::Pass
     });
-    let run = holder(&stage, &["--url", &proxy.url()]);
-    await_tracking(stage.server());
+    let run = holder(&fixture, &["--url", &proxy.url()]);
+    await_tracking(fixture.server());
     let began = BootInstant::now();
     let mut commands = redis::pipe();
     commands.del("job").cmd("CONFIG").arg(&["SET", "min-replicas-to-write", "1"]);
-    commands.exec(&mut stage.server().connect()).unwrap();
+    commands.exec(&mut fixture.server().connect()).unwrap();
     until("it has tried often", || tries.load(Ordering::SeqCst) >= 7);
     assert!(BootInstant::now().since(began) > Duration::from_secs(1));
-    stage.redis::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
-    stage.value("job");
-    stage.go();
+    fixture.redis::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    fixture.value("job");
+    fixture.go();
     run.done().code(7);
 }
 
 #[test]
 fn a_holder_follows_the_sentinels_before_its_renewal() {
-    let stage = kit::Fixture::<Sentinel>::new();
-    let servers = stage.place.servers();
+    let fixture = kit::Fixture::<Sentinel>::new();
+    let servers = fixture.place.servers();
     servers[0].await_replicas(2);
     // The old master goes on serving the holder, and is never told of its successor.
-    stage.place.partition();
-    let run = holder(&stage, &[]);
-    stage.place.fail_over();
+    fixture.place.partition();
+    let run = holder(&fixture, &[]);
+    fixture.place.fail_over();
     let master = until("a replica is promoted", || servers[1..].iter().find(|server| server.is_master()));
     until("the new master has the lock", || master.query::<bool>(&["EXISTS", "job"]));
-    stage.go();
+    fixture.go();
     run.done().code(7);
 }
 
 #[test]
 fn an_idle_timeout_closes_no_connection_of_a_holder() {
-    let stage = Fixture::on(Server::with(&["timeout 3"]));
-    let run = holder(&stage, &[]);
-    let old = || connections(stage.server()).iter().filter(|line| field(line, "age") > 5).count();
+    let fixture = Fixture::on(Server::with(&["timeout 3"]));
+    let run = holder(&fixture, &[]);
+    let old = || connections(fixture.server()).iter().filter(|line| field(line, "age") > 5).count();
     until("both have outlived the timeout", || old() == 2);
-    stage.go();
+    fixture.go();
     run.done().is(7, "");
 }
 
 #[test]
 fn a_holder_uses_its_second_connection_if_the_first_is_lost_and_new_ones_are_refused() {
-    let stage = Fixture::single();
-    let run = holder(&stage, &[]);
-    await_tracking(stage.server());
-    let others = connections(stage.server());
-    stage.redis::<()>(&["CONFIG", "SET", "requirepass", "new"]);
+    let fixture = Fixture::single();
+    let run = holder(&fixture, &[]);
+    await_tracking(fixture.server());
+    let others = connections(fixture.server());
+    fixture.redis::<()>(&["CONFIG", "SET", "requirepass", "new"]);
     for line in others.iter().filter(|line| !line.contains(" flags=t ")) {
-        stage.redis::<()>(&["CLIENT", "KILL", "ID", &field(line, "id").to_string()]);
+        fixture.redis::<()>(&["CLIENT", "KILL", "ID", &field(line, "id").to_string()]);
     }
-    until("it stops tracking", || !stage.redis::<String>(&["CLIENT", "LIST"]).contains(" flags=t "));
-    stage.go();
+    until("it stops tracking", || !fixture.redis::<String>(&["CLIENT", "LIST"]).contains(" flags=t "));
+    fixture.go();
     run.done().is(7, "");
-    assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
+    assert!(!fixture.redis::<bool>(&["EXISTS", "job"]));
 }
 
 #[test]
 fn a_stall_while_new_connections_are_refused_leaves_a_holder_one_for_its_release() {
-    let stage = Fixture::single();
-    let proxy = Proxy::before(stage.server().port());
-    let run = holder(&stage, &["--url", &proxy.url()]);
-    await_tracking(stage.server());
+    let fixture = Fixture::single();
+    let proxy = Proxy::before(fixture.server().port());
+    let run = holder(&fixture, &["--url", &proxy.url()]);
+    await_tracking(fixture.server());
     proxy.refuse();
     proxy.set(Way::Open, Way::Held);
     let made = proxy.made();
     until("both connections have timed out", || proxy.made() > made + 2);
     proxy.set(Way::Open, Way::Open);
-    stage.go();
+    fixture.go();
     let done = run.done().code(7);
-    assert!(!stage.redis::<bool>(&["EXISTS", "job"]), "{done:?}");
+    assert!(!fixture.redis::<bool>(&["EXISTS", "job"]), "{done:?}");
 }
 
 /// Ends the holder, and checks how many unproven reclaims each output shows.
-fn reports_unproven(stage: &Fixture, run: Running, count: usize) {
-    stage.go();
+fn reports_unproven(fixture: &Fixture, run: Running, count: usize) {
+    fixture.go();
     let done = run.done().code(7);
     assert_eq!((done.stderr.matches(UNPROVEN).count(), done.stderr.lines().count()), (count, count), "{done:?}");
-    assert_eq!(stage.report()["unproven_reclaims"], count);
-    let history = stage.rlock(["history", "--json", "job"]).done().json();
+    assert_eq!(fixture.report()["unproven_reclaims"], count);
+    let history = fixture.rlock(["history", "--json", "job"]).done().json();
     let restored: Vec<_> = history.iter().filter(|entry| entry["event"] == "restored").collect();
     assert!(restored.len() == 1 && (restored[0]["outcome"] == "unproven") == (count == 1), "{history:?}");
-    assert_eq!(stage.rlock(["history", "job"]).done().stdout.matches(UNPROVEN).count(), count);
-    let metrics = stage.rlock(["metrics", "job"]).done().code(0).stdout;
+    assert_eq!(fixture.rlock(["history", "job"]).done().stdout.matches(UNPROVEN).count(), count);
+    let metrics = fixture.rlock(["metrics", "job"]).done().code(0).stdout;
     assert!(metrics.contains(&format!("rlock_unproven_reclaims_total{{key=\"job\"}} {count}\n")), "{metrics}");
-    let of_run = stage.lines("metrics");
+    let of_run = fixture.lines("metrics");
     assert!(of_run.contains(&format!("rlock_run_unproven_reclaims{{key=\"job\"}} {count}")), "{of_run:?}");
 }
 
 #[test]
 fn a_reclaim_after_a_flush_is_reported_everywhere() {
-    let stage = Fixture::single();
-    let run = holder(&stage, &["--report=report", "--metrics=metrics"]);
-    stage.redis::<()>(&["FLUSHALL"]);
-    stage.value("job");
-    reports_unproven(&stage, run, 1);
+    let fixture = Fixture::single();
+    let run = holder(&fixture, &["--report=report", "--metrics=metrics"]);
+    fixture.redis::<()>(&["FLUSHALL"]);
+    fixture.value("job");
+    reports_unproven(&fixture, run, 1);
 }
 
 #[test]
 fn a_reclaim_within_the_grace_is_quiet() {
-    let mut stage = Fixture::on(Server::with_own_clock(&[]));
+    let mut fixture = Fixture::on(Server::with_own_clock(&[]));
     // Ends the grace after the first start.
-    stage.server().set_clock(3_600_000);
-    let run = holder(&stage, &["--report=report", "--metrics=metrics", "--recovery-grace=10m"]);
-    stage.restart();
-    stage.value("job");
-    reports_unproven(&stage, run, 0);
+    fixture.server().set_clock(3_600_000);
+    let run = holder(&fixture, &["--report=report", "--metrics=metrics", "--recovery-grace=10m"]);
+    fixture.restart();
+    fixture.value("job");
+    reports_unproven(&fixture, run, 0);
 }
 
 /// Two runs that both hold `job` on an `allkeys-lru` server, with their claims. The first is suspended.
-fn two_holders(stage: &Fixture) -> [(Running, ClaimId); 2] {
-    let first = stage.holder("job", &["--ttl=1h", "-c", "echo in > first; exec sleep 600"]);
-    let first_id = stage.held("job").id;
-    stage.written("first");
+fn two_holders(fixture: &Fixture) -> [(Running, ClaimId); 2] {
+    let first = fixture.holder("job", &["--ttl=1h", "-c", "echo in > first; exec sleep 600"]);
+    let first_id = fixture.held("job").id;
+    fixture.written("first");
     suspend(&first);
-    evict(stage);
-    let second = holder(stage, &[]);
-    [(first, first_id), (second, stage.held("job").id)]
+    evict(fixture);
+    let second = holder(fixture, &[]);
+    [(first, first_id), (second, fixture.held("job").id)]
 }
 
 #[test]
 fn of_two_holders_that_meet_the_earlier_is_stopped() {
-    let stage = Fixture::on(Server::with(&["maxmemory-policy allkeys-lru"]));
-    let [(first, _), (second, _)] = two_holders(&stage);
+    let fixture = Fixture::on(Server::with(&["maxmemory-policy allkeys-lru"]));
+    let [(first, _), (second, _)] = two_holders(&fixture);
     first.signal(Signal::SIGCONT);
     first.done().tells(79, &["`job`", "the lease is lost"]);
-    stage.go();
+    fixture.go();
     second.done().code(7);
 }
 
 #[test]
 fn two_holders_that_never_meet_do_not_restore_in_turn_for_ever() {
-    let stage = Fixture::on(Server::with(&["maxmemory-policy allkeys-lru"]));
-    let [mut next, mut last] = two_holders(&stage);
+    let fixture = Fixture::on(Server::with(&["maxmemory-policy allkeys-lru"]));
+    let [mut next, mut last] = two_holders(&fixture);
     let has_ended = |run: &Running| !kit::is_alive(&run.pid().to_string());
     until("one is stopped", || {
         suspend(&last.0);
         if has_ended(&last.0) {
             return true;
         }
-        evict(&stage);
+        evict(&fixture);
         next.0.signal(Signal::SIGCONT);
-        until("it reclaims", || is_stored(&stage, next.1) || has_ended(&next.0));
+        until("it reclaims", || is_stored(&fixture, next.1) || has_ended(&next.0));
         std::mem::swap(&mut next, &mut last);
         false
     });
@@ -311,120 +311,120 @@ fn pinning() -> Fixture {
 #[test]
 fn an_evicted_holder_is_still_shown_excludes_others_and_can_be_force_released() {
     for kind in ["-x", "-s"] {
-        let stage = pinning();
-        let run = holder(&stage, &[kind]);
+        let fixture = pinning();
+        let run = holder(&fixture, &[kind]);
         suspend(&run);
-        evict(&stage);
-        assert!(!stage.redis::<bool>(&["EXISTS", "job"]));
-        let shown = stage.rlock(["inspect", "--json", "job"]).done().json().remove(0);
+        evict(&fixture);
+        assert!(!fixture.redis::<bool>(&["EXISTS", "job"]));
+        let shown = fixture.rlock(["inspect", "--json", "job"]).done().json().remove(0);
         assert_eq!(shown["holders"][0]["pid"], run.pid().as_raw(), "{shown}");
-        stage.run("job", &["-n", "true"]).done().code(75);
-        evict(&stage);
-        let force = stage.rlock(["force-release", "--yes", "job"]).start();
-        until("it is condemned", || !stage.look("job").condemned.is_empty());
+        fixture.run("job", &["-n", "true"]).done().code(75);
+        evict(&fixture);
+        let force = fixture.rlock(["force-release", "--yes", "job"]).start();
+        until("it is revoked", || !fixture.look("job").condemned.is_empty());
         run.signal(Signal::SIGCONT);
         run.done().tells(79, &["force-release"]);
         force.done().says(0, &["was held by"]);
-        stage.run("job", &["-n", "true"]).done().is(0, "");
+        fixture.run("job", &["-n", "true"]).done().is(0, "");
     }
 }
 
 #[test]
 fn an_evicted_claim_can_be_released() {
-    let stage = pinning();
-    let claim = stage.rlock(["acquire", "-kjob", "--ttl=1h"]).done().code(0).stdout;
-    evict(&stage);
-    stage.rlock(["release", claim.trim()]).done().is(0, "");
-    assert_eq!(stage.redis::<Vec<String>>(&["KEYS", "*:pins*"]), [""; 0]);
-    stage.run("job", &["-n", "true"]).done().is(0, "");
+    let fixture = pinning();
+    let claim = fixture.rlock(["acquire", "-kjob", "--ttl=1h"]).done().code(0).stdout;
+    evict(&fixture);
+    fixture.rlock(["release", claim.trim()]).done().is(0, "");
+    assert_eq!(fixture.redis::<Vec<String>>(&["KEYS", "*:pins*"]), [""; 0]);
+    fixture.run("job", &["-n", "true"]).done().is(0, "");
 }
 
 #[test]
 fn the_pins_of_an_abandoned_key_are_swept_and_live_ones_stay() {
-    let stage = pinning();
-    let pinned = || stage.redis::<Vec<String>>(&["KEYS", "*:pins*"]).len();
-    stage.rlock(["acquire", "-kunused", "--ttl=2s"]).done().code(0);
+    let fixture = pinning();
+    let pinned = || fixture.redis::<Vec<String>>(&["KEYS", "*:pins*"]).len();
+    fixture.rlock(["acquire", "-kunused", "--ttl=2s"]).done().code(0);
     // More than one sweep examines, and all sorted before the abandoned one.
     let live = 17;
     for at in 0..live {
-        stage.rlock(["acquire", &format!("-klive{at}"), "--ttl=1h"]).done().code(0);
+        fixture.rlock(["acquire", &format!("-klive{at}"), "--ttl=1h"]).done().code(0);
     }
     assert_eq!(pinned(), live + 1);
-    stage.freed("unused");
+    fixture.freed("unused");
     until("they are swept", || {
-        stage.run("job", &["true"]).done().code(0);
+        fixture.run("job", &["true"]).done().code(0);
         pinned() == live
     });
-    assert!(!stage.redis::<bool>(&["EXISTS", "unused:rlock1:pins:{unused}"]));
+    assert!(!fixture.redis::<bool>(&["EXISTS", "unused:rlock1:pins:{unused}"]));
 }
 
 #[test]
 fn a_free_lock_on_a_healthy_server_takes_one_round_trip() {
-    let stage = Fixture::single();
+    let fixture = Fixture::single();
     // Outlasts the grace, and loads the script.
-    stage.run("other", &["true"]).with_default_grace().done().code(0);
+    fixture.run("other", &["true"]).with_default_grace().done().code(0);
     let requests = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&requests);
-    let proxy = Proxy::on_requests(stage.server().port(), move |_, _| {
+    let proxy = Proxy::on_requests(fixture.server().port(), move |_, _| {
         counter.fetch_add(1, Ordering::SeqCst);
         Fate::Pass
     });
     // On a busy machine a request may be repeated, or the holder may begin to listen.
-    until("a run sends only its ask and its drop", || {
-        stage.run("job", &["--url", &proxy.url(), "true"]).with_default_grace().done().code(0);
+    until("a run sends only its acquire and its release", || {
+        fixture.run("job", &["--url", &proxy.url(), "true"]).with_default_grace().done().code(0);
         requests.swap(0, Ordering::SeqCst) == 2
     });
 }
 
 /// A server that was promoted just now, and has written too little to show how long ago.
 fn promoted() -> Fixture {
-    let stage = Fixture::single();
+    let fixture = Fixture::single();
     let master = Server::with(&["repl-diskless-sync-delay 0"]);
-    stage.redis::<()>(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]);
-    until("it replicates", || stage.redis::<String>(&["INFO", "replication"]).contains("master_link_status:up"));
-    stage.redis::<()>(&["REPLICAOF", "NO", "ONE"]);
-    stage
+    fixture.redis::<()>(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]);
+    until("it replicates", || fixture.redis::<String>(&["INFO", "replication"]).contains("master_link_status:up"));
+    fixture.redis::<()>(&["REPLICAOF", "NO", "ONE"]);
+    fixture
 }
 
-fn has_own_grace(stage: &Fixture, key: &str) -> bool {
-    stage.redis(&["EXISTS", &format!("{key}:rlock1:promoted:{{{key}}}")])
+fn has_own_grace(fixture: &Fixture, key: &str) -> bool {
+    fixture.redis(&["EXISTS", &format!("{key}:rlock1:promoted:{{{key}}}")])
 }
 
 #[test]
 fn the_keys_of_one_run_share_the_grace_of_a_promotion() {
-    let stage = promoted();
-    stage.fifo("go");
+    let fixture = promoted();
+    fixture.fifo("go");
     let run =
-        stage.run("a", &[&["-q", "-kb", "-kc", "--ttl=1h", "--recovery-grace=1s"][..], &UNTIL_GO].concat()).start();
-    stage.written("in");
-    assert_eq!(["a", "b", "c"].map(|key| has_own_grace(&stage, key)), [true, false, false]);
-    stage.go();
+        fixture.run("a", &[&["-q", "-kb", "-kc", "--ttl=1h", "--recovery-grace=1s"][..], &UNTIL_GO].concat()).start();
+    fixture.written("in");
+    assert_eq!(["a", "b", "c"].map(|key| has_own_grace(&fixture, key)), [true, false, false]);
+    fixture.go();
     run.done().code(7);
 }
 
 #[test]
 fn the_grace_of_a_promotion_begins_with_a_request_that_needs_no_grant() {
-    let stage = promoted();
-    let run = holder(&stage, &[]);
-    assert!(!has_own_grace(&stage, "job"));
-    stage.run("job", &["-qq", "-n", "--recovery-grace=1s", "true"]).done().code(75);
-    assert!(has_own_grace(&stage, "job"));
-    stage.go();
+    let fixture = promoted();
+    let run = holder(&fixture, &[]);
+    assert!(!has_own_grace(&fixture, "job"));
+    fixture.run("job", &["-qq", "-n", "--recovery-grace=1s", "true"]).done().code(75);
+    assert!(has_own_grace(&fixture, "job"));
+    fixture.go();
     run.done().code(7);
 }
 
 #[test]
-fn a_holder_hears_at_once_that_a_waiter_has_put_its_claim_back() {
-    let stage = Fixture::single();
-    let run = holder(&stage, &[]);
-    let id = stage.held("job").id;
-    let waiter = stage.waiter("job", 1, &["-q", "true"]);
+fn a_holder_learns_at_once_that_a_waiter_has_put_its_claim_back() {
+    let fixture = Fixture::single();
+    let run = holder(&fixture, &[]);
+    let id = fixture.held("job").id;
+    let waiter = fixture.waiter("job", 1, &["-q", "true"]);
     suspend(&run);
-    stage.redis::<()>(&["FLUSHALL"]);
-    until("the waiter puts it back", || is_stored(&stage, id));
+    fixture.redis::<()>(&["FLUSHALL"]);
+    until("the waiter puts it back", || is_stored(&fixture, id));
     run.signal(Signal::SIGCONT);
-    until("it has reclaimed", || !stage.redis::<bool>(&["EXISTS", "job:rlock1:awaited:{job}"]));
-    stage.go();
+    until("it has reclaimed", || !fixture.redis::<bool>(&["EXISTS", "job:rlock1:awaited:{job}"]));
+    fixture.go();
     run.done().says(7, &[UNPROVEN]);
     waiter.done().code(0);
 }

@@ -21,8 +21,8 @@ const FILES: &str = "--tls-ca ca.pem --tls-cert client.pem --tls-key client.key"
 
 /// Makes the server present this certificate with its own key.
 fn present(tls: &Tls, file: &str) {
-    let words = ["SET", "tls-cert-file", &tls.certificates.path(file)];
-    redis::cmd("CONFIG").arg(&words).exec(&mut tls.servers()[0].connect()).unwrap();
+    let args = ["SET", "tls-cert-file", &tls.certificates.path(file)];
+    redis::cmd("CONFIG").arg(&args).exec(&mut tls.servers()[0].connect()).unwrap();
 }
 
 /// Issues `NAME-YEAR.pem`, a copy of `NAME.pem` that is valid in January of that year only.
@@ -179,11 +179,11 @@ fn the_config_files_password_for_tls_is_never_sent_in_plain_text() {
 
 #[test]
 fn a_holder_outlives_the_replacement_of_every_certificate() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let new = Certificates::new();
-    let old = &stage.place.certificates;
-    let server = &stage.place.servers()[0];
-    let holder = stage.holder_until_go(&[]);
+    let old = &fixture.place.certificates;
+    let server = &fixture.place.servers()[0];
+    let holder = fixture.holder_until_go(&[]);
     let reconnects = || {
         redis::cmd("CLIENT").arg(&["KILL", "TYPE", "normal"]).exec(&mut server.connect()).unwrap();
         let before = server.calls("evalsha");
@@ -195,18 +195,18 @@ fn a_holder_outlives_the_replacement_of_every_certificate() {
     for file in ["client.pem", "ca.pem", "server.key", "server.pem"] {
         fs::copy(new.path(file), old.path(file)).unwrap();
     }
-    present(&stage.place, "./server.pem");
+    present(&fixture.place, "./server.pem");
     reconnects();
-    stage.go();
+    fixture.go();
     holder.done().is(0, "");
-    assert!(!stage.is_held("job"));
+    assert!(!fixture.is_held("job"));
 }
 
 #[test]
 fn the_suggested_redis_cli_command_works() {
-    let stage = Fixture::new();
-    redis::cmd("RPUSH").arg(&["job", "x"]).exec(&mut stage.place.servers()[0].connect()).unwrap();
-    let said = stage.rlock(["force-release", "--yes", "--now", "job"]).done().stderr;
-    let line = said[said.find("redis-cli -u").expect(&said)..].trim_end_matches([')', '\n']);
-    stage.through("sh", &["-c", line]).done().is(0, "1\n");
+    let fixture = Fixture::new();
+    redis::cmd("RPUSH").arg(&["job", "x"]).exec(&mut fixture.place.servers()[0].connect()).unwrap();
+    let printed = fixture.rlock(["force-release", "--yes", "--now", "job"]).done().stderr;
+    let line = printed[printed.find("redis-cli -u").expect(&printed)..].trim_end_matches([')', '\n']);
+    fixture.through("sh", &["-c", line]).done().is(0, "1\n");
 }

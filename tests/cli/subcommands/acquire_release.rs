@@ -10,69 +10,69 @@ use super::Fixture;
 use crate::RLOCK;
 use crate::support::job::Job;
 
-/// Acquires `job` and returns the claim word.
+/// Acquires `job` and returns the claim reference.
 #[track_caller]
-pub(crate) fn acquire(stage: &Fixture, options: &[&str]) -> String {
-    let done = stage.rlock([&["acquire", "-q", "-k", "job"], options].concat()).done().code(0);
+pub(crate) fn acquire(fixture: &Fixture, options: &[&str]) -> String {
+    let done = fixture.rlock([&["acquire", "-q", "-k", "job"], options].concat()).done().code(0);
     assert!(done.stderr.is_empty() && done.stdout.split_whitespace().count() == 1, "{done:?}");
     done.stdout.strip_suffix('\n').unwrap().to_owned()
 }
 
-fn release(stage: &Fixture, claim: &str) -> Done {
-    stage.rlock(["release", claim]).done()
+fn release(fixture: &Fixture, claim: &str) -> Done {
+    fixture.rlock(["release", claim]).done()
 }
 
 #[test]
 fn a_key_is_held_from_acquire_to_release() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let claim = acquire(&stage, &[]);
-    assert_eq!(claim, format!("{}@job", stage.held("job").id));
-    stage.run("job", &["-n", "echo"]).done().notes(75, "`job`");
-    stage.rlock(["acquire", "-k", "job", "-n"]).done().notes(75, "`job`");
-    stage.rlock(["acquire", "-k", "a", "-k", "job", "-qw0.1", "-E9"]).done().notes(9, "`job`");
-    stage.rlock(["acquire", "-k", "job"]).env("RLOCK_CLAIM", &claim).done().notes(64, "`job`");
-    assert_eq!(stage.keys(), ["job"]);
-    let next = stage.rlock(["acquire", "-k", "job", "--ttl=1h"]).start();
-    stage.waiting("job", 1);
-    release(&stage, &claim).is(0, "");
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let claim = acquire(&fixture, &[]);
+    assert_eq!(claim, format!("{}@job", fixture.held("job").id));
+    fixture.run("job", &["-n", "echo"]).done().notes(75, "`job`");
+    fixture.rlock(["acquire", "-k", "job", "-n"]).done().notes(75, "`job`");
+    fixture.rlock(["acquire", "-k", "a", "-k", "job", "-qw0.1", "-E9"]).done().notes(9, "`job`");
+    fixture.rlock(["acquire", "-k", "job"]).env("RLOCK_CLAIM", &claim).done().notes(64, "`job`");
+    assert_eq!(fixture.keys(), ["job"]);
+    let next = fixture.rlock(["acquire", "-k", "job", "--ttl=1h"]).start();
+    fixture.waiting("job", 1);
+    release(&fixture, &claim).is(0, "");
     let next = next.done().code(0).stdout;
     // A second release is no error and leaves the new holder alone.
-    release(&stage, &claim).is(0, "");
-    stage.rlock(["renew", &claim]).done().notes(79, "`job`");
-    assert_eq!(next, format!("{}@job\n", stage.held("job").id));
-    assert!(stage.left("job") > Duration::from_secs(3_000));
-    release(&stage, next.trim_end()).is(0, "");
-    assert_eq!(stage.keys(), [""; 0]);
+    release(&fixture, &claim).is(0, "");
+    fixture.rlock(["renew", &claim]).done().notes(79, "`job`");
+    assert_eq!(next, format!("{}@job\n", fixture.held("job").id));
+    assert!(fixture.left("job") > Duration::from_secs(3_000));
+    release(&fixture, next.trim_end()).is(0, "");
+    assert_eq!(fixture.keys(), [""; 0]);
 }
 
 #[test]
 fn renew_uses_the_claims_ttl_and_never_shortens_the_lease() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let claim = acquire(&stage, &["--ttl=20s"]);
-    let before = stage.held("job");
-    stage.rlock(["renew", &claim]).done().is(0, "");
-    let after = stage.held("job");
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let claim = acquire(&fixture, &["--ttl=20s"]);
+    let before = fixture.held("job");
+    fixture.rlock(["renew", &claim]).done().is(0, "");
+    let after = fixture.held("job");
     assert!(after.until_ms > before.until_ms && after.ttl_ms == 20_000 && !after.process, "{after:?}");
     for ttl in ["1h", "2s"] {
-        stage.rlock(["renew", &claim, "--ttl", ttl]).done().is(0, "");
-        assert!(stage.left("job") > Duration::from_secs(3_000));
+        fixture.rlock(["renew", &claim, "--ttl", ttl]).done().is(0, "");
+        assert!(fixture.left("job") > Duration::from_secs(3_000));
     }
-    release(&stage, &claim).is(0, "");
+    release(&fixture, &claim).is(0, "");
 }
 
 #[test]
 fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key() {
     kit::needs!(Fixture::new().can().detached);
-    let stages = [(); 3].map(|()| Fixture::new());
-    let claims = stages.each_ref().map(|stage| acquire(stage, &["--ttl=2s"]));
-    for (stage, claim) in stages.iter().zip(&claims) {
-        stage.freed("job");
-        stage.rlock(["renew", claim]).done().notes(79, "`job`");
-        assert!(!stage.is_held("job"));
+    let fixtures = [(); 3].map(|()| Fixture::new());
+    let claims = fixtures.each_ref().map(|fixture| acquire(fixture, &["--ttl=2s"]));
+    for (fixture, claim) in fixtures.iter().zip(&claims) {
+        fixture.freed("job");
+        fixture.rlock(["renew", claim]).done().notes(79, "`job`");
+        assert!(!fixture.is_held("job"));
     }
-    let [untouched, taken, taken_and_freed] = &stages;
+    let [untouched, taken, taken_and_freed] = &fixtures;
     release(untouched, &claims[0]).code(0);
     let next = acquire(taken, &[]);
     release(taken, &claims[1]).notes(79, "`job`");
@@ -84,12 +84,12 @@ fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key()
 
 #[test]
 fn every_format_carries_the_claim_the_key_and_the_token() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
     for key in ["job", "-it's a,b@c %41 $(touch wrong) `x` \"\\ 鍵"] {
         let script = |line: &str| {
             let line = format!("{line}; $R run -n --key=\"$0\" printenv RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN");
-            stage.through("sh", &["-ec", &line, key]).done().code(0).stdout
+            fixture.through("sh", &["-ec", &line, key]).done().code(0).stdout
         };
         let show = "printenv RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN";
         for import in [
@@ -98,142 +98,143 @@ fn every_format_carries_the_claim_the_key_and_the_token() {
         ] {
             let out = script(&format!("{import}; {show}"));
             let claim = out.lines().next().unwrap();
-            assert_eq!(out, format!("{claim}\n{key}\n{}\n", stage.held(key).number).repeat(2));
-            release(&stage, claim).is(0, "");
+            assert_eq!(out, format!("{claim}\n{key}\n{}\n", fixture.held(key).number).repeat(2));
+            release(&fixture, claim).is(0, "");
         }
-        let json = stage.rlock(["acquire", &format!("--key={key}"), "--format=json"]).done().json().remove(0);
-        assert!(json["v"] == 1 && json["key"] == key && json["token"] == stage.held(key).number, "{json}");
-        release(&stage, json["claim"].as_str().unwrap()).is(0, "");
+        let json = fixture.rlock(["acquire", &format!("--key={key}"), "--format=json"]).done().json().remove(0);
+        assert!(json["v"] == 1 && json["key"] == key && json["token"] == fixture.held(key).number, "{json}");
+        release(&fixture, json["claim"].as_str().unwrap()).is(0, "");
     }
-    assert!(stage.keys().is_empty() && !stage.path("wrong").exists());
+    assert!(fixture.keys().is_empty() && !fixture.path("wrong").exists());
 }
 
 #[test]
-fn claims_add_up_in_the_environment_and_one_word_releases_them_all() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    kit::needs!(stage.takes("-s"));
+fn claims_add_up_in_the_environment_and_one_argument_releases_them_all() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.takes("-s"));
     let line = "eval \"$($R acquire -k b -k a --format sh)\"; echo \"$RLOCK_KEY\"; \
                 eval \"$($R acquire -s -k c --format sh)\"; echo ${RLOCK_TOKEN-unset}; \
                 $R run -n -s -k a -k b -k c -k d true; $R renew $RLOCK_CLAIM; $R release $RLOCK_CLAIM; \
                 eval \"$($R acquire -k a --format sh)\"; $R renew $RLOCK_CLAIM; $R release $RLOCK_CLAIM";
-    stage.through("sh", &["-ec", line]).done().is(0, "a\nb\nunset\n");
-    assert_eq!(stage.keys(), [""; 0]);
+    fixture.through("sh", &["-ec", line]).done().is(0, "a\nb\nunset\n");
+    assert_eq!(fixture.keys(), [""; 0]);
     // Runners reject a file with a line that is not an assignment.
-    let env = stage.rlock(["acquire", "-k", "a", "-k", "b", "--format=env"]).done().code(0).stdout;
+    let env = fixture.rlock(["acquire", "-k", "a", "-k", "b", "--format=env"]).done().code(0).stdout;
     assert!(env.lines().all(|line| line.starts_with("RLOCK_") && line.contains('=')), "{env}");
 }
 
 #[test]
 fn losing_one_key_of_a_set_fails_renew_but_release_frees_the_others() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let claims = acquire(&stage, &["-k", "a", "-k", "z"]);
-    stage.rlock(["force-release", "--yes", "-w", "5s", "job"]).done().code(0);
-    stage.rlock(["renew", &claims, "--ttl=1h"]).done().notes(79, "`job`");
-    assert!(stage.left("z") > Duration::from_secs(3_000));
-    release(&stage, &claims);
-    assert_eq!(stage.keys(), [""; 0]);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let claims = acquire(&fixture, &["-k", "a", "-k", "z"]);
+    fixture.rlock(["force-release", "--yes", "-w", "5s", "job"]).done().code(0);
+    fixture.rlock(["renew", &claims, "--ttl=1h"]).done().notes(79, "`job`");
+    assert!(fixture.left("z") > Duration::from_secs(3_000));
+    release(&fixture, &claims);
+    assert_eq!(fixture.keys(), [""; 0]);
 }
 
 #[test]
-fn odd_words_are_refused_and_touch_nothing() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let claim = acquire(&stage, &[]);
-    let id = stage.held("job").id.to_string();
-    release(&stage, "").is(0, "");
-    stage.rlock(["renew", ""]).done().says(64, &[]);
+fn malformed_claim_references_are_refused_and_touch_nothing() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let claim = acquire(&fixture, &[]);
+    let id = fixture.held("job").id.to_string();
+    release(&fixture, "").is(0, "");
+    fixture.rlock(["renew", ""]).done().says(64, &[]);
     let long = "k".repeat(513);
     let bad_keys = ["", "%00", "%FF", "%1B[2J", "a:rlock1:b", &long].map(|key| format!("{id}@{key}"));
     let partly = format!("{claim},job");
     for verb in ["renew", "release"] {
-        stage.rlock([verb]).env("RLOCK_CLAIM", &claim).done().says(64, &[]);
+        fixture.rlock([verb]).env("RLOCK_CLAIM", &claim).done().says(64, &[]);
         let malformed = ["job", "@job", "../../x@job", "\u{1b}[2J\n", &id, &claim[1..], &partly];
-        for word in malformed.into_iter().chain(bad_keys.iter().map(String::as_str)) {
-            let done = stage.rlock([verb, word]).done();
+        for reference in malformed.into_iter().chain(bad_keys.iter().map(String::as_str)) {
+            let done = fixture.rlock([verb, reference]).done();
             done.says(64, &[]);
             assert!(!done.stderr.contains('\u{1b}'), "{done:?}");
         }
     }
-    // Well-formed, but not this claim: neither it nor its gate may suffer.
-    release(&stage, &format!("{:032}@job", 7)).notes(79, "`job`");
-    release(&stage, &format!("{id}@jo")).notes(64, "another key");
+    // Well-formed, but not this claim: neither it nor its claim file may suffer.
+    release(&fixture, &format!("{:032}@job", 7)).notes(79, "`job`");
+    release(&fixture, &format!("{id}@jo")).notes(64, "another key");
     release(&Fixture::new(), &claim).notes(78, "--url");
-    stage.run("job", &["-n", "true"]).env("RLOCK_CLAIM", &claim).done().is(0, "");
-    release(&stage, &format!("{claim},{claim}")).is(0, "");
-    assert_eq!(stage.keys(), [""; 0]);
+    fixture.run("job", &["-n", "true"]).env("RLOCK_CLAIM", &claim).done().is(0, "");
+    release(&fixture, &format!("{claim},{claim}")).is(0, "");
+    assert_eq!(fixture.keys(), [""; 0]);
 }
 
 #[test]
 fn a_signal_ends_a_waiting_acquire_and_leaves_nothing() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let claim = acquire(&stage, &[]);
-    let waiter = || stage.rlock(["acquire", "-k", "a", "-k", "job", "--ttl=1h"]);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let claim = acquire(&fixture, &[]);
+    let waiter = || fixture.rlock(["acquire", "-k", "a", "-k", "job", "--ttl=1h"]);
     for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGUSR1] {
         let run = waiter().start();
-        stage.waiting("job", 1);
+        fixture.waiting("job", 1);
         run.signal(signal);
         assert_eq!(run.done().died(signal).stdout, "");
-        assert!(stage.look("job").queue.is_empty() && !stage.is_held("a"), "{signal}");
+        assert!(fixture.look("job").queue.is_empty() && !fixture.is_held("a"), "{signal}");
     }
     let run = waiter().under(&["nohup"]).start();
-    stage.waiting("job", 1);
+    fixture.waiting("job", 1);
     for harmless in [Signal::SIGHUP, Signal::SIGWINCH, Signal::SIGCHLD, Signal::SIGCONT] {
         run.signal(harmless);
     }
-    release(&stage, &claim).is(0, "");
-    release(&stage, run.done().code(0).stdout.trim_end()).is(0, "");
+    release(&fixture, &claim).is(0, "");
+    release(&fixture, run.done().code(0).stdout.trim_end()).is(0, "");
 }
 
 #[test]
 fn an_acquire_killed_in_the_queue_does_not_cost_its_ttl() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let claim = acquire(&stage, &[]);
-    let killed = stage.rlock(["acquire", "-k", "job", "--ttl=1h"]).start();
-    stage.waiting("job", 1);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let claim = acquire(&fixture, &[]);
+    let killed = fixture.rlock(["acquire", "-k", "job", "--ttl=1h"]).start();
+    fixture.waiting("job", 1);
     drop(killed);
-    release(&stage, &claim).is(0, "");
-    promptly("the key is free", || !stage.is_held("job"));
+    release(&fixture, &claim).is(0, "");
+    promptly("the key is free", || !fixture.is_held("job"));
 }
 
 #[test]
-fn a_claim_that_cannot_be_printed_is_dropped() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    stage.fifo("pipe");
+fn a_claim_that_cannot_be_printed_is_released() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    fixture.fifo("pipe");
     for line in ["$R acquire -k job > /dev/full", "exec 3<> pipe 4> pipe 3<&-; $R acquire -k job >&4"] {
-        let done = stage.through("sh", &["-c", line]).done();
-        assert!(!done.status.success() && !stage.is_held("job"), "{line}: {done:?}");
+        let done = fixture.through("sh", &["-c", line]).done();
+        assert!(!done.status.success() && !fixture.is_held("job"), "{line}: {done:?}");
     }
 }
 
 #[test]
 fn the_claim_outlives_a_step_that_adopted_it_however_that_ends() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let claim = acquire(&stage, &["--ttl=1h"]);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let claim = acquire(&fixture, &["--ttl=1h"]);
     for line in ["true", "kill -KILL $PPID", "read -r _ _ _ up _ < /proc/$PPID/stat; kill -KILL $up", "false"] {
-        let done = stage.run("job", &["-nc", &format!("echo $RLOCK_CLAIM; {line}")]).env("RLOCK_CLAIM", &claim).done();
+        let done =
+            fixture.run("job", &["-nc", &format!("echo $RLOCK_CLAIM; {line}")]).env("RLOCK_CLAIM", &claim).done();
         assert_eq!(done.stdout.trim_end(), claim);
-        stage.run("job", &["-n", "echo"]).done().notes(75, "`job`");
+        fixture.run("job", &["-n", "echo"]).done().notes(75, "`job`");
     }
-    release(&stage, &claim).is(0, "");
-    assert!(!stage.is_held("job"));
+    release(&fixture, &claim).is(0, "");
+    assert!(!fixture.is_held("job"));
 }
 
 #[test]
 fn release_waits_for_adopters() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let inner = Job::new(&stage, "inner");
-    let claim = acquire(&stage, &["--ttl=3s"]);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let inner = Job::new(&fixture, "inner");
+    let claim = acquire(&fixture, &["--ttl=3s"]);
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claim).start();
     assert_eq!(inner.inside().claim, claim);
-    let [interrupted, mut first, second] = [(); 3].map(|()| stage.rlock(["release", &claim]).start());
-    outlasts_its_lease(&stage);
+    let [interrupted, mut first, second] = [(); 3].map(|()| fixture.rlock(["release", &claim]).start());
+    outlasts_its_lease(&fixture);
     interrupted.signal(Signal::SIGTERM);
     interrupted.done().died(Signal::SIGTERM);
     assert!(!first.is_over() && inner.is_running());
@@ -241,105 +242,105 @@ fn release_waits_for_adopters() {
     for run in [adopter, first, second] {
         run.done().code(0);
     }
-    assert!(!stage.is_held("job"));
+    assert!(!fixture.is_held("job"));
 }
 
 #[test]
 fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let inner = Job::new(&stage, "inner");
-    let claims = acquire(&stage, &["-ka", "--ttl=1h"]);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let inner = Job::new(&fixture, "inner");
+    let claims = acquire(&fixture, &["-ka", "--ttl=1h"]);
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claims).start();
     inner.inside();
     for option in ["-n", "-w0", "-w0.1"] {
-        let done = stage.rlock(["release", "-q", option, &claims]).done().code(75);
+        let done = fixture.rlock(["release", "-q", option, &claims]).done().code(75);
         let [job, a] = done.stderr.lines().collect::<Vec<_>>()[..] else { panic!("{done:?}") };
         assert!(job.contains("`job`: not released") && job.contains(&format!("pid {} (", adopter.pid())), "{job}");
         assert!(a.contains("`a`: not released"), "{a}");
     }
-    stage.run("a", &["-n", "-kjob", "true"]).env("RLOCK_CLAIM", &claims).done().is(0, "");
-    stage.rlock(["release", "-w", "soon", &claims]).done().notes(64, "--wait");
-    stage.rlock(["release", "-n", "-w1", &claims]).done().notes(64, "--wait");
+    fixture.run("a", &["-n", "-kjob", "true"]).env("RLOCK_CLAIM", &claims).done().is(0, "");
+    fixture.rlock(["release", "-w", "soon", &claims]).done().notes(64, "--wait");
+    fixture.rlock(["release", "-n", "-w1", &claims]).done().notes(64, "--wait");
     // The config file's `nonblock` is about taking keys.
-    stage.write("config", "nonblock = true");
+    fixture.write("config", "nonblock = true");
     let waiting = ["--config=config", "-w1h"].map(|option| {
-        let release = stage.through("sh", &["-c", "exec $R release \"$0\" $1 2> said$0", option, &claims]).start();
-        assert!(stage.written(&format!("said{option}")).contains("waiting for the runs"));
+        let release = fixture.through("sh", &["-c", "exec $R release \"$0\" $1 2> stderr$0", option, &claims]).start();
+        assert!(fixture.written(&format!("stderr{option}")).contains("waiting for the runs"));
         release
     });
     inner.exit(0);
     for run in waiting.into_iter().chain([adopter]) {
         run.done().code(0);
     }
-    assert_eq!(stage.keys(), [""; 0]);
-    stage.rlock(["release", "-n", &claims]).done().is(0, "");
+    assert_eq!(fixture.keys(), [""; 0]);
+    fixture.rlock(["release", "-n", &claims]).done().is(0, "");
 }
 
 #[test]
 fn a_claim_of_another_store_does_not_keep_the_others_held() {
-    let [stage, other] = [(); 2].map(|()| Fixture::new());
-    kit::needs!(stage.can().detached);
-    let claims = format!("{},{}", acquire(&other, &[]), acquire(&stage, &[]));
-    release(&stage, &claims).notes(78, "--url");
-    assert!(!stage.is_held("job") && other.is_held("job"));
+    let [fixture, other] = [(); 2].map(|()| Fixture::new());
+    kit::needs!(fixture.can().detached);
+    let claims = format!("{},{}", acquire(&other, &[]), acquire(&fixture, &[]));
+    release(&fixture, &claims).notes(78, "--url");
+    assert!(!fixture.is_held("job") && other.is_held("job"));
 }
 
 #[test]
 fn patterns_match_characters() {
-    let stage = Fixture::new();
-    let _holder = stage.holder("é", &["sleep", "100"]);
+    let fixture = Fixture::new();
+    let _holder = fixture.holder("é", &["sleep", "100"]);
     for (pattern, count) in [("[à-ü]", 1), ("[^à-ü]", 0), ("*[^é]", 0), ("?", 1)] {
-        assert_eq!(stage.rlock(["list", "--json", pattern]).done().code(0).json().len(), count, "{pattern}");
+        assert_eq!(fixture.rlock(["list", "--json", pattern]).done().code(0).json().len(), count, "{pattern}");
     }
 }
 
 #[test]
 fn a_release_under_a_running_command_is_refused() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
     let line = "$R release $RLOCK_CLAIM; code=$?; $R ttl job > /dev/null && exit $code";
-    let run = || stage.run("job", &["-c", line]).env("R", RLOCK);
+    let run = || fixture.run("job", &["-c", line]).env("R", RLOCK);
     run().done().notes(64, "`job`");
-    let claim = acquire(&stage, &[]);
+    let claim = acquire(&fixture, &[]);
     run().env("RLOCK_CLAIM", &claim).done().notes(64, "`job`");
     // A run of another key is no adopter.
-    stage.run("other", &[RLOCK, "release", &claim]).env("RLOCK_CLAIM", &claim).done().is(0, "");
+    fixture.run("other", &[RLOCK, "release", &claim]).env("RLOCK_CLAIM", &claim).done().is(0, "");
 }
 
 #[test]
 fn another_host_can_renew_and_release_but_not_under_an_adopter() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let claim = acquire(&stage, &[]);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let claim = acquire(&fixture, &[]);
     for verb in ["renew", "release", "release"] {
-        stage.rlock([verb, &claim]).under(&ELSEWHERE).done().is(0, "");
+        fixture.rlock([verb, &claim]).under(&ELSEWHERE).done().is(0, "");
     }
-    let claim = acquire(&stage, &["-n"]);
-    let inner = Job::new(&stage, "inner");
+    let claim = acquire(&fixture, &["-n"]);
+    let inner = Job::new(&fixture, "inner");
     let _adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claim).start();
     inner.inside();
-    stage.rlock(["release", &claim]).under(&ELSEWHERE).done().notes(75, "`job`");
-    assert!(stage.is_held("job"));
+    fixture.rlock(["release", &claim]).under(&ELSEWHERE).done().notes(75, "`job`");
+    assert!(fixture.is_held("job"));
 }
 
 #[test]
 fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let [inner, stranger] = ["inner", "stranger"].map(|name| Job::new(&stage, name));
-    let claim = acquire(&stage, &["--ttl=3s"]);
-    let adopter = stage.run("job", &["-c", "trap '' TERM; sh inner"]).env("RLOCK_CLAIM", &claim).start();
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let [inner, stranger] = ["inner", "stranger"].map(|name| Job::new(&fixture, name));
+    let claim = acquire(&fixture, &["--ttl=3s"]);
+    let adopter = fixture.run("job", &["-c", "trap '' TERM; sh inner"]).env("RLOCK_CLAIM", &claim).start();
     assert_eq!(inner.inside().claim, claim);
-    let _next = stage.waiter("job", 1, &["sh", "stranger"]);
-    let force = stage.rlock(["force-release", "--yes", "job"]).start();
+    let _next = fixture.waiter("job", 1, &["sh", "stranger"]);
+    let force = fixture.rlock(["force-release", "--yes", "job"]).start();
     adopter.done().says(79, &["force-release"]);
-    stage.rlock(["renew", &claim]).done().notes(79, "`job`");
+    fixture.rlock(["renew", &claim]).done().notes(79, "`job`");
     // Without a queue, the next run could rightly win the free key with a claim of its own.
-    if !stage.can().ordered {
+    if !fixture.can().ordered {
         stranger.inside();
     }
-    let late = stage.run("job", &["-n", "echo"]).env("RLOCK_CLAIM", &claim).done();
+    let late = fixture.run("job", &["-n", "echo"]).env("RLOCK_CLAIM", &claim).done();
     assert!(!late.status.success() && late.stdout.is_empty(), "{late:?}");
     until("the key passes", || stranger.has_started());
     force.done().code(0);
@@ -347,12 +348,12 @@ fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
 
 #[test]
 fn force_release_need_not_wait_for_the_lease_once_the_adopters_have_ended() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let claim = acquire(&stage, &["--ttl=1h"]);
-    stage.run("job", &["true"]).env("RLOCK_CLAIM", &claim).done().is(0, "");
-    stage.rlock(["force-release", "--yes", "-w10", "job"]).done().code(0);
-    assert!(!stage.is_held("job"));
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let claim = acquire(&fixture, &["--ttl=1h"]);
+    fixture.run("job", &["true"]).env("RLOCK_CLAIM", &claim).done().is(0, "");
+    fixture.rlock(["force-release", "--yes", "-w10", "job"]).done().code(0);
+    assert!(!fixture.is_held("job"));
 }
 
 #[test]
@@ -365,28 +366,28 @@ fn a_released_claim_is_not_carried_into_the_next_acquire() {
 
 #[test]
 fn acquire_never_prints_a_set_whose_first_key_was_taken_away_during_the_wait() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    let first = acquire(&stage, &[]);
-    let waiting = stage.rlock(["acquire", "-q", "-ka", "-kjob", "--ttl=1h"]).start();
-    stage.waiting("job", 1);
-    stage.rlock(["force-release", "--yes", "a"]).done().code(0);
-    release(&stage, &first).is(0, "");
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    let first = acquire(&fixture, &[]);
+    let waiting = fixture.rlock(["acquire", "-q", "-ka", "-kjob", "--ttl=1h"]).start();
+    fixture.waiting("job", 1);
+    fixture.rlock(["force-release", "--yes", "a"]).done().code(0);
+    release(&fixture, &first).is(0, "");
     let done = waiting.done().code(79);
-    assert!(done.stdout.is_empty() && stage.keys().is_empty(), "{done:?}");
+    assert!(done.stdout.is_empty() && fixture.keys().is_empty(), "{done:?}");
 }
 
 #[test]
 fn an_expired_permit_was_overtaken_only_if_no_permit_is_left() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
-    kit::needs!(stage.has_permits());
-    let [one, two] = [(); 2].map(|()| acquire(&stage, &["--permits=2", "--ttl=2s"]));
-    stage.freed("job");
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.has_permits());
+    let [one, two] = [(); 2].map(|()| acquire(&fixture, &["--permits=2", "--ttl=2s"]));
+    fixture.freed("job");
     // Consul keeps no history that could show that there was room all along, so it must warn.
-    let with_room = if stage.url().starts_with("consul:") { 79 } else { 0 };
+    let with_room = if fixture.url().starts_with("consul:") { 79 } else { 0 };
     for (claim, code) in [(one, with_room), (two, 79)] {
-        acquire(&stage, &["--permits=2"]);
-        release(&stage, &claim).notes(code, "`job`");
+        acquire(&fixture, &["--permits=2"]);
+        release(&fixture, &claim).notes(code, "`job`");
     }
 }

@@ -21,10 +21,10 @@ fn example(heading: &str) -> String {
 }
 
 /// Runs a line in a process group of its own, with the variables of `lock.env`.
-fn step(stage: &Fixture, wrapper: &[&str], shell: &str, line: &str) -> Done {
+fn step(fixture: &Fixture, wrapper: &[&str], shell: &str, line: &str) -> Done {
     let path = format!("bin:{}:{}", Path::new(RLOCK).parent().unwrap().display(), std::env::var("PATH").unwrap());
-    let mut step = stage.through(shell, &["-c", line]).env("PATH", path).env("GITHUB_ENV", "lock.env");
-    step.0.envs(stage.lines("lock.env").iter().map(|line| line.split_once('=').unwrap()));
+    let mut step = fixture.through(shell, &["-c", line]).env("PATH", path).env("GITHUB_ENV", "lock.env");
+    step.0.envs(fixture.lines("lock.env").iter().map(|line| line.split_once('=').unwrap()));
     step.under(wrapper).under(&["setsid", "--wait"]).done()
 }
 
@@ -40,17 +40,17 @@ fn pipeline(lines: &[&str], run: impl Fn(&str) -> Done) -> bool {
 fn always_releases(play: impl Fn(&Fixture) -> bool) {
     kit::needs!(Fixture::new().can().detached);
     for (then, works) in [("true", 2), ("false", 1), ("kill -TERM 0", 1), ("", 0)] {
-        let stage = Fixture::new();
-        stage.write("work", WORK);
-        stage.write("then", then);
-        stage.through("sh", &["-c", "install work migrate.sh; install work deploy.sh"]).done().is(0, "");
+        let fixture = Fixture::new();
+        fixture.write("work", WORK);
+        fixture.write("then", then);
+        fixture.through("sh", &["-c", "install work migrate.sh; install work deploy.sh"]).done().is(0, "");
         if works == 0 {
-            stage.write("rlock", format!("#!/bin/sh\n[ $1 != acquire ] && exec '{RLOCK}' \"$@\"\n"));
-            stage.through("install", &["-D", "rlock", "bin/rlock"]).done().is(0, "");
+            fixture.write("rlock", format!("#!/bin/sh\n[ $1 != acquire ] && exec '{RLOCK}' \"$@\"\n"));
+            fixture.through("install", &["-D", "rlock", "bin/rlock"]).done().is(0, "");
         }
-        assert_eq!(play(&stage), works == 2, "{then}");
-        assert_eq!(stage.lines("log"), ["./migrate.sh", "./deploy.sh"][..works], "{then}");
-        assert!(!stage.is_held("deploy"), "{then}");
+        assert_eq!(play(&fixture), works == 2, "{then}");
+        assert_eq!(fixture.lines("log"), ["./migrate.sh", "./deploy.sh"][..works], "{then}");
+        assert!(!fixture.is_held("deploy"), "{then}");
     }
 }
 
@@ -58,14 +58,14 @@ fn always_releases(play: impl Fn(&Fixture) -> bool) {
 fn github_actions() {
     let text = example("GITHUB");
     let lines: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("  - run: ")).collect();
-    always_releases(|stage| pipeline(&lines, |line| step(stage, &["env"], "bash", line)));
+    always_releases(|fixture| pipeline(&lines, |line| step(fixture, &["env"], "bash", line)));
 }
 
 #[test]
 fn gitlab_ci_with_every_job_on_another_host() {
     let text = example("GITLAB");
     let lines: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("    - ")).collect();
-    always_releases(|stage| pipeline(&lines, |line| step(stage, &ELSEWHERE, "bash", line)));
+    always_releases(|fixture| pipeline(&lines, |line| step(fixture, &ELSEWHERE, "bash", line)));
 }
 
 #[test]
@@ -73,11 +73,11 @@ fn jenkins() {
     let text = example("JENKINS");
     let steps = text.lines().filter(|line| line.contains("sh '") || line.contains("script: '"));
     let lines: Vec<_> = steps.map(|line| line.split('\'').nth(1).unwrap()).collect();
-    always_releases(|stage| {
+    always_releases(|fixture| {
         pipeline(&lines, |line| {
-            let done = step(stage, &["env"], "sh", line);
+            let done = step(fixture, &["env"], "sh", line);
             if line == lines[0] {
-                stage.write("lock.env", format!("RLOCK_CLAIM={}", done.stdout.trim()));
+                fixture.write("lock.env", format!("RLOCK_CLAIM={}", done.stdout.trim()));
             }
             done
         })
@@ -88,7 +88,7 @@ fn jenkins() {
 fn shell_scripts() {
     for (heading, wrapper) in [("SHELL", &["env"][..]), ("SHELL", &[RLOCK, "run", "-k", "outer"]), ("EVAL", &["env"])] {
         for shell in ["dash", "bash"] {
-            always_releases(|stage| step(stage, wrapper, shell, &example(heading)).status.success());
+            always_releases(|fixture| step(fixture, wrapper, shell, &example(heading)).status.success());
         }
     }
 }
@@ -100,28 +100,28 @@ fn the_example_jobs_take_turns_and_release_when_their_shell_is_cancelled() {
         include_str!("../../../examples/gitlab-ci.yml").split_once("script:").unwrap().1.replace("\n    - ", "\n");
     let path = format!("{}:{}", Path::new(RLOCK).parent().unwrap().display(), std::env::var("PATH").unwrap());
     for (script, id) in [(github, "GITHUB_RUN_ID"), (&gitlab, "CI_JOB_ID")] {
-        let stage = Fixture::new();
-        stage.write("script", script);
-        stage.write("work", "#!/bin/sh\necho $$ >> pids\nexec $WORK\n");
-        stage.through("install", &["work", "deploy.sh"]).done().is(0, "");
+        let fixture = Fixture::new();
+        fixture.write("script", script);
+        fixture.write("work", "#!/bin/sh\necho $$ >> pids\nexec $WORK\n");
+        fixture.through("install", &["work", "deploy.sh"]).done().is(0, "");
         let job = |work: &str, position| {
-            let shell = stage.through("bash", &["-eo", "pipefail", "script"]);
+            let shell = fixture.through("bash", &["-eo", "pipefail", "script"]);
             let job = shell.env("PATH", &path).env(id, "4711").env("WORK", work).start();
-            stage.waiting("deploy", position);
+            fixture.waiting("deploy", position);
             job
         };
         let running = job("sleep 100", 0);
-        let pid = stage.written("pids");
-        assert!(stage.held("deploy").record.contains(" 4711"));
+        let pid = fixture.written("pids");
+        assert!(fixture.held("deploy").record.contains(" 4711"));
         let waiting = job("true", 1);
         let failing = job("false", 2);
         let passing = job("true", 3);
         waiting.signal(Signal::SIGTERM);
-        stage.waiting("deploy", 2);
+        fixture.waiting("deploy", 2);
         running.signal(Signal::SIGTERM);
         assert_eq!(failing.done().code(1).stdout, "");
         assert_eq!(passing.done().code(0).stdout, "deployed\n");
-        assert_eq!(stage.lines("pids").len(), 3);
-        assert!(!kit::is_alive(&pid) && !stage.is_held("deploy"));
+        assert_eq!(fixture.lines("pids").len(), 3);
+        assert!(!kit::is_alive(&pid) && !fixture.is_held("deploy"));
     }
 }

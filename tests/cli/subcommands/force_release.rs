@@ -9,41 +9,41 @@ use super::Fixture;
 
 #[test]
 fn force_release_stops_the_holder_and_then_the_key_passes() {
-    let stage = Fixture::new();
-    let holder = stage.run("job", &["--ttl", "20s", "--", "sh", "-c", OBEYS]).start();
-    let pid = stage.written("pid");
+    let fixture = Fixture::new();
+    let holder = fixture.run("job", &["--ttl", "20s", "--", "sh", "-c", OBEYS]).start();
+    let pid = fixture.written("pid");
     let line = format!("grep -qs '^State:.[^ZX]' /proc/{pid}/status && echo overlap; echo next > next");
-    let next = stage.waiter("job", 1, &["-q", "--", "sh", "-c", &line]);
+    let next = fixture.waiter("job", 1, &["-q", "--", "sh", "-c", &line]);
     let asked = BootInstant::now();
-    let done = stage.rlock(["force-release", "job", "--yes"]).done().code(0);
+    let done = fixture.rlock(["force-release", "job", "--yes"]).done().code(0);
     assert!(format!("{}{}", done.stdout, done.stderr).contains("was held by"), "{done:?}");
-    stage.written("next");
+    fixture.written("next");
     assert!(BootInstant::now().since(asked) < Duration::from_secs(5), "the holder noticed only at a renewal");
-    assert_eq!(stage.written("got"), "TERM");
+    assert_eq!(fixture.written("got"), "TERM");
     holder.done().tells(79, &["`job`", "force-release"]);
     next.done().is(0, "");
-    stage.rlock(["force-release", "free", "--yes"]).done().code(0);
+    fixture.rlock(["force-release", "free", "--yes"]).done().code(0);
 }
 
 #[test]
 fn force_release_without_yes_and_without_a_terminal_asks_nobody() {
-    let stage = Fixture::new();
-    let _holder = stage.holder("job", &["--", "sleep", "100"]);
-    let done = stage.rlock(["force-release", "job"]).done().code(64);
+    let fixture = Fixture::new();
+    let _holder = fixture.holder("job", &["--", "sleep", "100"]);
+    let done = fixture.rlock(["force-release", "job"]).done().code(64);
     assert!(done.stderr.contains("--yes"), "{done:?}");
-    stage.rlock(["force-release", "job", "--yes", "--claim", &"0".repeat(32)]).done().code(1);
-    assert!(stage.is_held("job"));
+    fixture.rlock(["force-release", "job", "--yes", "--claim", &"0".repeat(32)]).done().code(1);
+    assert!(fixture.is_held("job"));
 }
 
 #[test]
 fn force_release_of_a_kept_key_does_not_warn_of_overlap() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().detached);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().detached);
     for now in [&["--now"][..], &[]] {
-        stage.run("job", &["--hold-at-least", "1h", "--", "true"]).done().is(0, "");
-        assert!(stage.is_held("job"));
-        let done = stage.rlock([&["force-release", "--yes", "job"], now].concat()).done().code(0);
+        fixture.run("job", &["--hold-at-least", "1h", "--", "true"]).done().is(0, "");
+        assert!(fixture.is_held("job"));
+        let done = fixture.rlock([&["force-release", "--yes", "job"], now].concat()).done().code(0);
         assert!(!done.stderr.contains("side by side") && done.stderr.contains("was held by"), "{done:?}");
-        assert!(!stage.is_held("job"));
+        assert!(!fixture.is_held("job"));
     }
 }

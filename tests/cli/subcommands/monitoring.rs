@@ -17,31 +17,35 @@ use crate::standalone::history::Tombstones as _;
 
 const LANES: u64 = 20;
 
-fn rlock(stage: &Fixture, line: &str) -> kit::Done {
-    stage.rlock(line.split(' ')).done()
+fn rlock(fixture: &Fixture, line: &str) -> kit::Done {
+    fixture.rlock(line.split(' ')).done()
 }
 
 /// The output, which may be larger than a pipe.
-fn output(stage: &Fixture, line: &str) -> String {
-    stage.through("sh", &["-c", &format!("$R {line} > output")]).done().is(0, "");
-    fs::read_to_string(stage.path("output")).unwrap()
+fn output(fixture: &Fixture, line: &str) -> String {
+    fixture.through("sh", &["-c", &format!("$R {line} > output")]).done().is(0, "");
+    fs::read_to_string(fixture.path("output")).unwrap()
 }
 
-fn passes_promtool(stage: &Fixture, file: &str) {
-    stage.through("promtool", &["check", "metrics"]).stdin(fs::File::open(stage.path(file)).unwrap()).done().is(0, "");
+fn passes_promtool(fixture: &Fixture, file: &str) {
+    fixture
+        .through("promtool", &["check", "metrics"])
+        .stdin(fs::File::open(fixture.path(file)).unwrap())
+        .done()
+        .is(0, "");
 }
 
 /// Ten runs in each lane, all lanes at once: 4 succeed, 1 fails, 2 are busy, 2 are lost and 1 is force-released.
-fn round(stage: &Fixture) {
+fn round(fixture: &Fixture) {
     let start = |line: &str| -> Vec<Running> {
-        let words = |lane: u64| format!("--config=config {}", line.replace('#', &lane.to_string()));
-        (0..LANES).map(|lane| stage.rlock(words(lane).split(' ')).start()).collect()
+        let args = |lane: u64| format!("--config=config {}", line.replace('#', &lane.to_string()));
+        (0..LANES).map(|lane| fixture.rlock(args(lane).split(' ')).start()).collect()
     };
     let end = |all: Vec<Running>, code| all.into_iter().for_each(|run| drop(run.done().code(code)));
     let hold = |ttl: &str| {
         let holders = start(&format!("run -k k# --ttl={ttl} sh hold"));
         for lane in 0..LANES {
-            until("the command runs", || fs::remove_file(stage.path(&format!("k{lane}"))).is_ok());
+            until("the command runs", || fs::remove_file(fixture.path(&format!("k{lane}"))).is_ok());
         }
         holders
     };
@@ -68,17 +72,17 @@ fn round(stage: &Fixture) {
 
 #[test]
 fn stats_history_metrics_and_reports_agree_with_what_was_done() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let rounds = kit::env_number("RLOCK_RUNS").unwrap_or(1).div_ceil(10 * LANES);
-    kit::needs!(stage.keeps_log());
-    stage.write("config", "log-entries = 10000\nreport = 'report'\nquiet = true");
-    stage.write("hold", "touch $RLOCK_KEY; exec sleep 600");
-    (0..rounds).for_each(|_| round(&stage));
+    kit::needs!(fixture.keeps_log());
+    fixture.write("config", "log-entries = 10000\nreport = 'report'\nquiet = true");
+    fixture.write("hold", "touch $RLOCK_KEY; exec sleep 600");
+    (0..rounds).for_each(|_| round(&fixture));
 
-    let stats = kit::json_lines(&output(&stage, "stats --json"));
-    let history = kit::json_lines(&output(&stage, "history --json all $(seq -f k%g 0 19)"));
-    let metrics = output(&stage, "metrics");
-    passes_promtool(&stage, "output");
+    let stats = kit::json_lines(&output(&fixture, "stats --json"));
+    let history = kit::json_lines(&output(&fixture, "history --json all $(seq -f k%g 0 19)"));
+    let metrics = output(&fixture, "metrics");
+    passes_promtool(&fixture, "output");
     assert_eq!(stats.len() as u64, LANES + 1);
     for of_key in &stats {
         let key = &of_key["key"];
@@ -95,7 +99,7 @@ fn stats_history_metrics_and_reports_agree_with_what_was_done() {
     let essence = |run: &Value| {
         (run["claim"].to_string(), ["key", "outcome", "code", "token", "held_ms", "pid"].map(|name| run[name].clone()))
     };
-    let reports: BTreeMap<_, _> = stage.reports("report").iter().map(essence).collect();
+    let reports: BTreeMap<_, _> = fixture.reports("report").iter().map(essence).collect();
     let finished: Vec<_> = history.iter().filter(|entry| entry["event"] == "finished").map(essence).collect();
     assert_eq!([reports.len() as u64, finished.len() as u64], [9 * LANES * rounds; 2], "all but the killed");
     for (claim, entry) in finished {
@@ -105,130 +109,130 @@ fn stats_history_metrics_and_reports_agree_with_what_was_done() {
 
 #[test]
 fn history_selects_entries_and_shows_local_times() {
-    let stage = Fixture::new();
-    kit::needs!(stage.keeps_log());
-    rlock(&stage, "history job").notes(0, "`job` has no log entries");
-    stage.run("job", &["-c", "exit 3"]).done().is(3, "");
-    stage.run("job", &["-k", "other", "true"]).done().is(0, "");
-    let holder = stage.holder_until_go(&[]);
-    let waiter = stage.run("job", &["-q", "-k", "a", "true"]).start();
-    stage.waiting("job", 1);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.keeps_log());
+    rlock(&fixture, "history job").notes(0, "`job` has no log entries");
+    fixture.run("job", &["-c", "exit 3"]).done().is(3, "");
+    fixture.run("job", &["-k", "other", "true"]).done().is(0, "");
+    let holder = fixture.holder_until_go(&[]);
+    let waiter = fixture.run("job", &["-q", "-k", "a", "true"]).start();
+    fixture.waiting("job", 1);
     waiter.signal(Signal::SIGTERM);
     waiter.done().died(Signal::SIGTERM);
     let codes = |options: &str| -> Value {
-        rlock(&stage, &format!("history --json {options}")).json().iter().map(|entry| entry["code"].clone()).collect()
+        rlock(&fixture, &format!("history --json {options}")).json().iter().map(|entry| entry["code"].clone()).collect()
     };
     assert_eq!(codes("job --since=1h"), json!([null, 3, null, 0, null, 143]));
     assert_eq!([codes("job --failed"), codes("other -n1")], [json!([3, 143]), json!([0])]);
     until("the entries are old", || codes("job --since=50ms") == json!([]));
-    let at = rlock(&stage, "history --json -n1 job").json()[0]["logged_at"].as_str().unwrap().to_owned();
-    let local = stage.through("date", &["-d", &at, "+%F %T"]).env("TZ", "IST-5:30").done().stdout;
-    let table = stage.rlock(["history", "-n1", "job"]).env("TZ", "IST-5:30").done().stdout;
+    let at = rlock(&fixture, "history --json -n1 job").json()[0]["logged_at"].as_str().unwrap().to_owned();
+    let local = fixture.through("date", &["-d", &at, "+%F %T"]).env("TZ", "IST-5:30").done().stdout;
+    let table = fixture.rlock(["history", "-n1", "job"]).env("TZ", "IST-5:30").done().stdout;
     assert!(table.contains(local.trim_end()) && table.ends_with("interrupted, exit 143\n"), "{table}");
     drop(holder);
 }
 
 #[test]
 fn check_sees_the_last_success_beyond_both_bounds_of_the_log() {
-    let stage = Fixture::new();
-    kit::needs!(stage.keeps_log());
+    let fixture = Fixture::new();
+    kit::needs!(fixture.keeps_log());
     let check = |options: &str, code, part: &str| {
-        let done = rlock(&stage, &format!("check job {options}")).code(code);
+        let done = rlock(&fixture, &format!("check job {options}")).code(code);
         assert!(done.stdout.lines().next().unwrap().contains(part) && done.stderr.is_empty(), "{done:?}");
     };
-    let whose = stage.look("job").whose.map(|whose| format!(" in {whose}")).unwrap_or_default();
+    let whose = fixture.look("job").whose.map(|whose| format!(" in {whose}")).unwrap_or_default();
     check("--max-age=1h", 1, &format!("RLOCK WARNING - job: no success on record; free{whose} | held=0s waiters=0"));
     check("x* --max-held=1h", 64, "RLOCK UNKNOWN - x*: `x*` is a key here, not a pattern");
-    rlock(&stage, "run -k x* true").is(0, "");
+    rlock(&fixture, "run -k x* true").is(0, "");
     check("x* --max-held=1h", 0, "RLOCK OK");
-    rlock(&stage, "run -k job --log-max-age=100ms true").is(0, "");
-    until("the entries have expired", || rlock(&stage, "history job").stderr.contains("last success"));
+    rlock(&fixture, "run -k job --log-max-age=100ms true").is(0, "");
+    until("the entries have expired", || rlock(&fixture, "history job").stderr.contains("last success"));
     check("--max-age=32d", 0, "RLOCK OK - job: last success");
     check("--max-age=50ms", 1, "ago, more than 50ms");
     check("--max-age=93d", 78, "RLOCK UNKNOWN - job: a success is remembered for only 45d: set log-max-age to 93d");
-    let _holder = stage.holder_until_go(&[]);
-    (0..5).for_each(|_| rlock(&stage, "run -k job --log-entries=3 --log-max-age=93d --skip true").is(0, ""));
+    let _holder = fixture.holder_until_go(&[]);
+    (0..5).for_each(|_| rlock(&fixture, "run -k job --log-entries=3 --log-max-age=93d --skip true").is(0, ""));
     check("--max-age=93d --max-held=1h", 0, "RLOCK OK");
-    let stats = rlock(&stage, "stats --json j*").json().remove(0);
+    let stats = rlock(&fixture, "stats --json j*").json().remove(0);
     assert!(stats["busy"] == 3 && stats["cut_off"] == 3 && stats["last_success_at"].is_string(), "{stats}");
     check("--max-held=1ms", 1, "more than 1ms");
     check("a|b --max-age=1h", 1, r"RLOCK WARNING - a\x7cb: no success");
-    rlock(&stage, "check -q job --max-age=1h").is(0, "");
+    rlock(&fixture, "check -q job --max-age=1h").is(0, "");
     check("--max-age=1h --url=unix:///nonexistent --store-timeout=0.1", 69, "RLOCK UNKNOWN - job: ");
 }
 
 #[test]
 fn a_long_queue_and_an_old_holder_are_reported() {
-    let stage = Fixture::new();
-    kit::needs!(stage.can().ordered);
-    let _holder = stage.holder_until_go(&[]);
-    let _first = stage.waiter("job", 1, &["--max-queue=0", "true"]);
-    let _second = stage.waiter("job", 2, &["--max-queue=1", "true"]);
-    rlock(&stage, "run -k job --max-queue=1 echo").notes(75, "2 waiting is more than --max-queue");
-    rlock(&stage, "check job --max-queue=2").code(0);
-    assert!(rlock(&stage, "check job --max-queue=1").code(1).stdout.contains("2 waiting, more than 1"));
-    rlock(&stage, "run -k job --skip --warn-held=1h echo").is(0, "");
-    rlock(&stage, "run -k job --skip --warn-held=1ms echo").notes(0, "longer than --warn-held 1ms");
-    kit::needs!(stage.keeps_log());
-    assert_eq!(rlock(&stage, "stats --json").json()[0]["busy"], 3);
+    let fixture = Fixture::new();
+    kit::needs!(fixture.can().ordered);
+    let _holder = fixture.holder_until_go(&[]);
+    let _first = fixture.waiter("job", 1, &["--max-queue=0", "true"]);
+    let _second = fixture.waiter("job", 2, &["--max-queue=1", "true"]);
+    rlock(&fixture, "run -k job --max-queue=1 echo").notes(75, "2 waiting is more than --max-queue");
+    rlock(&fixture, "check job --max-queue=2").code(0);
+    assert!(rlock(&fixture, "check job --max-queue=1").code(1).stdout.contains("2 waiting, more than 1"));
+    rlock(&fixture, "run -k job --skip --warn-held=1h echo").is(0, "");
+    rlock(&fixture, "run -k job --skip --warn-held=1ms echo").notes(0, "longer than --warn-held 1ms");
+    kit::needs!(fixture.keeps_log());
+    assert_eq!(rlock(&fixture, "stats --json").json()[0]["busy"], 3);
 }
 
 #[test]
 fn the_holder_and_the_log_learn_who_forced_the_release() {
     kit::needs!(Fixture::new().keeps_log());
     for option in ["-q", "--now"] {
-        let stage = Fixture::new();
-        let holder = stage.holder("job", &["--metrics=run.prom", "-c", "echo > up; exec sleep 600"]);
-        stage.written("up");
+        let fixture = Fixture::new();
+        let holder = fixture.holder("job", &["--metrics=run.prom", "-c", "echo > up; exec sleep 600"]);
+        fixture.written("up");
         let force =
-            stage.rlock(["force-release", "-y", option, "--label=on call", "--reason=disk\x1b full", "job"]).start();
+            fixture.rlock(["force-release", "-y", option, "--label=on call", "--reason=disk\x1b full", "job"]).start();
         let told = format!(r" pid {} (on call): disk\x1b full", force.pid());
         force.done().code(0);
         holder.done().says(79, &["force-release", &told]);
-        let failed = rlock(&stage, "history --failed job").stdout;
+        let failed = rlock(&fixture, "history --failed job").stdout;
         assert!(failed.contains(&told) && failed.lines().count() == 2, "{failed}");
-        assert!(stage.written("run.prom").contains(r#"rlock_run_result{key="job",result="force_released"} 1"#));
+        assert!(fixture.written("run.prom").contains(r#"rlock_run_result{key="job",result="force_released"} 1"#));
     }
 }
 
 #[test]
 fn renew_and_release_say_who_forced_the_release() {
-    let stage = Fixture::new();
-    kit::needs!(stage.keeps_log());
+    let fixture = Fixture::new();
+    kit::needs!(fixture.keeps_log());
     for code in [0, 79] {
-        let claim = acquire(&stage, &[]);
-        rlock(&stage, "force-release -y --label=ann --reason=stuck job").code(0);
-        stage.rlock(["renew", &claim]).done().notes(79, "(ann): stuck");
+        let claim = acquire(&fixture, &[]);
+        rlock(&fixture, "force-release -y --label=ann --reason=stuck job").code(0);
+        fixture.rlock(["renew", &claim]).done().notes(79, "(ann): stuck");
         if code == 79 {
-            stage.run("job", &["true"]).done().is(0, "");
+            fixture.run("job", &["true"]).done().is(0, "");
         }
-        stage.rlock(["release", &claim]).done().notes(code, "(ann): stuck");
+        fixture.rlock(["release", &claim]).done().notes(code, "(ann): stuck");
     }
 }
 
 #[test]
 fn metrics_files_are_valid_and_replaced_in_one_step() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     let key = r#"a"\ü"#;
-    let _holder = stage.holder(key, &["sleep", "600"]);
-    stage.run(key, &["--skip", "--metrics=m.prom", "true"]).done().is(0, "");
-    assert!(stage.written("m.prom").contains(r#"rlock_run_result{key="a\"\\ü",result="busy"} 1"#));
-    passes_promtool(&stage, "m.prom");
-    let before = fs::metadata(stage.path("m.prom")).unwrap();
-    stage.through("sh", &["-c", "umask 077; $R metrics --output=m.prom"]).done().is(0, "");
-    let after = fs::metadata(stage.path("m.prom")).unwrap();
+    let _holder = fixture.holder(key, &["sleep", "600"]);
+    fixture.run(key, &["--skip", "--metrics=m.prom", "true"]).done().is(0, "");
+    assert!(fixture.written("m.prom").contains(r#"rlock_run_result{key="a\"\\ü",result="busy"} 1"#));
+    passes_promtool(&fixture, "m.prom");
+    let before = fs::metadata(fixture.path("m.prom")).unwrap();
+    fixture.through("sh", &["-c", "umask 077; $R metrics --output=m.prom"]).done().is(0, "");
+    let after = fs::metadata(fixture.path("m.prom")).unwrap();
     assert!(before.ino() != after.ino() && after.mode() & 0o777 == 0o644);
-    assert!(stage.written("m.prom").contains(r#"rlock_holders{key="a\"\\ü"} 1"#));
-    passes_promtool(&stage, "m.prom");
-    stage.fifo("fifo");
-    rlock(&stage, "metrics --output=fifo").notes(73, "fifo: it is not a regular file");
-    rlock(&stage, "run -k job --metrics=no/m.prom false").notes(1, "cannot write the metrics to no/m.prom");
-    assert_eq!(fs::read_dir(stage.path("")).unwrap().count(), 2);
+    assert!(fixture.written("m.prom").contains(r#"rlock_holders{key="a\"\\ü"} 1"#));
+    passes_promtool(&fixture, "m.prom");
+    fixture.fifo("fifo");
+    rlock(&fixture, "metrics --output=fifo").notes(73, "fifo: it is not a regular file");
+    rlock(&fixture, "run -k job --metrics=no/m.prom false").notes(1, "cannot write the metrics to no/m.prom");
+    assert_eq!(fs::read_dir(fixture.path("")).unwrap().count(), 2);
 }
 
 #[test]
 fn bad_options_are_named() {
-    let stage = Fixture::new();
+    let fixture = Fixture::new();
     for (line, part) in [
         ("check job", "give --max-age"),
         ("check job --max-queue -1", "--max-queue `-1`"),
@@ -237,17 +241,17 @@ fn bad_options_are_named() {
         ("stats --log-entries=10001", "0 to 10000"),
         ("run -k job --metrics= true", "--metrics is empty"),
     ] {
-        rlock(&stage, line).notes(64, part);
+        rlock(&fixture, line).notes(64, part);
     }
-    rlock(&stage, "run -k job --log-entries=0 true").is(0, "");
-    kit::needs!(stage.keeps_log());
-    rlock(&stage, "stats").is(0, "");
+    rlock(&fixture, "run -k job --log-entries=0 true").is(0, "");
+    kit::needs!(fixture.keeps_log());
+    rlock(&fixture, "stats").is(0, "");
 }
 
 #[test]
 fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
-    let stage = Fixture::new();
-    kit::needs!(stage.keeps_log());
+    let fixture = Fixture::new();
+    kit::needs!(fixture.keeps_log());
     // The kind of the claim, that of the run that comes and goes, and the code.
     let cases = [
         ("-x", None, 0),
@@ -258,15 +262,15 @@ fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
         ("-s", Some("-x"), 79),
     ];
     let cases = cases.into_iter().flat_map(|case| [(case, &["env"][..]), (case, &ELSEWHERE)]).enumerate();
-    let take = |at, kind| rlock(&stage, &format!("acquire -k k{at} --ttl=2s {kind}")).code(0).stdout;
+    let take = |at, kind| rlock(&fixture, &format!("acquire -k k{at} --ttl=2s {kind}")).code(0).stdout;
     let claims: Vec<_> = cases.clone().map(|(at, ((kind, ..), _))| take(at, kind)).collect();
     for ((at, ((_, other, code), host)), claim) in cases.zip(claims) {
         let key = format!("k{at}");
-        stage.freed(&key);
+        fixture.freed(&key);
         if let Some(other) = other {
-            stage.run(&key, &[other, "true"]).done().is(0, "");
+            fixture.run(&key, &[other, "true"]).done().is(0, "");
         }
-        let release = || stage.rlock(["release", claim.trim_end()]).under(host).done();
+        let release = || fixture.rlock(["release", claim.trim_end()]).under(host).done();
         release().notes(code, &key);
         take(at, "-x");
         release().is(0, "");
@@ -277,13 +281,13 @@ fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
 fn a_second_release_from_another_host_is_0_when_only_the_log_remembers_the_first() {
     kit::needs!(Fixture::new().keeps_log());
     for others in [0, 40] {
-        let stage = Fixture::new();
-        let claim = acquire(&stage, &[]);
-        let release = || stage.rlock(["release", &claim]).under(&ELSEWHERE).done().is(0, "");
+        let fixture = Fixture::new();
+        let claim = acquire(&fixture, &[]);
+        let release = || fixture.rlock(["release", &claim]).under(&ELSEWHERE).done().is(0, "");
         release();
-        stage.forget_tombstones();
-        (0..others).for_each(|_| stage.run("job", &["true"]).done().is(0, ""));
-        acquire(&stage, &[]);
+        fixture.forget_tombstones();
+        (0..others).for_each(|_| fixture.run("job", &["true"]).done().is(0, ""));
+        acquire(&fixture, &[]);
         release();
     }
 }

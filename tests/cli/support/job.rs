@@ -16,7 +16,7 @@ exit "$code"
 
 /// The command `sh NAME`. Names that end in different numbers have different witnesses.
 pub(crate) struct Job<'a, P> {
-    stage: &'a Fixture<P>,
+    fixture: &'a Fixture<P>,
     name: String,
     fifo: File,
 }
@@ -30,30 +30,30 @@ pub(crate) struct Inside {
 }
 
 impl<'a, P: Place> Job<'a, P> {
-    pub(crate) fn new(stage: &'a Fixture<P>, name: &str) -> Self {
-        stage.write(name, SCRIPT);
-        stage.fifo(&format!("{name}.go"));
-        let fifo = File::options().read(true).write(true).open(stage.path(&format!("{name}.go"))).unwrap();
-        Self { stage, name: name.to_owned(), fifo }
+    pub(crate) fn new(fixture: &'a Fixture<P>, name: &str) -> Self {
+        fixture.write(name, SCRIPT);
+        fixture.fifo(&format!("{name}.go"));
+        let fifo = File::options().read(true).write(true).open(fixture.path(&format!("{name}.go"))).unwrap();
+        Self { fixture, name: name.to_owned(), fifo }
     }
 
     /// `rlock run` of this job.
     pub(crate) fn run(&self, key: &str, options: &[&str]) -> Cmd {
-        self.stage.run(key, &[options, &["-q", "--", "sh", &self.name]].concat())
+        self.fixture.run(key, &[options, &["-q", "--", "sh", &self.name]].concat())
     }
 
     /// Also fails the test if any two jobs have overlapped.
     #[track_caller]
     pub(crate) fn has_started(&self) -> bool {
-        assert_eq!(self.stage.lines("overlaps"), [""; 0], "two at once");
-        self.stage.path(&format!("{}.in", self.name)).exists()
+        assert_eq!(self.fixture.lines("overlaps"), [""; 0], "two at once");
+        self.fixture.path(&format!("{}.in", self.name)).exists()
     }
 
     /// Waits until the job has started.
     #[track_caller]
     pub(crate) fn inside(&self) -> Inside {
         kit::until(&format!("{} starts", self.name), || self.has_started());
-        let line = self.stage.written(&format!("{}.in", self.name));
+        let line = self.fixture.written(&format!("{}.in", self.name));
         let [pid, claim, token] = line.split(' ').map(str::to_owned).collect::<Vec<_>>().try_into().unwrap();
         Inside { pid, claim, token }
     }

@@ -17,35 +17,35 @@ pub(crate) const OPTIONS: [&str; 3] = ["--on-lost=pause", "--ttl=3s", "--report=
 
 /// The processes of a command.
 pub(crate) struct Beating<'a, P> {
-    stage: &'a Fixture<P>,
+    fixture: &'a Fixture<P>,
     pub(crate) pids: Vec<String>,
 }
 
-/// `rlock run` with these `words` in front of the command.
-pub(crate) fn pausing<P: Place>(stage: &Fixture<P>, words: &[&str]) -> Cmd {
-    stage.write("beater", BEATER);
-    stage.run("job", &[&OPTIONS, words, &["perl", "beater"]].concat())
+/// `rlock run` with these `args` in front of the command.
+pub(crate) fn pausing<P: Place>(fixture: &Fixture<P>, args: &[&str]) -> Cmd {
+    fixture.write("beater", BEATER);
+    fixture.run("job", &[&OPTIONS, args, &["perl", "beater"]].concat())
 }
 
 impl<'a, P: Place> Beating<'a, P> {
     /// Starts the run in a process group of its own, as a shell does.
-    pub(crate) fn start(stage: &'a Fixture<P>, mut run: Cmd) -> (Running, Self) {
+    pub(crate) fn start(fixture: &'a Fixture<P>, mut run: Cmd) -> (Running, Self) {
         run.0.process_group(0);
-        (run.start(), Self::of(stage))
+        (run.start(), Self::of(fixture))
     }
 
-    pub(crate) fn of(stage: &'a Fixture<P>) -> Self {
-        Self { stage, pids: until("it runs", || Some(stage.lines("pids")).filter(|pids| pids.len() == 2)) }
+    pub(crate) fn of(fixture: &'a Fixture<P>) -> Self {
+        Self { fixture, pids: until("it runs", || Some(fixture.lines("pids")).filter(|pids| pids.len() == 2)) }
     }
 
     pub(crate) fn beats(&self) -> usize {
-        self.stage.lines("beats").len()
+        self.fixture.lines("beats").len()
     }
 
     /// Waits for the lease to expire, by when the command must have stopped. Returns its beats.
     #[track_caller]
     pub(crate) fn outlives_lease(&self) -> usize {
-        self.stage.freed("job");
+        self.fixture.freed("job");
         let states: Vec<_> = self.pids.iter().map(|pid| state(pid)).collect();
         assert!(states.iter().all(|state| matches!(state, Some('t' | 'T'))), "{states:?}");
         self.beats()
@@ -60,16 +60,16 @@ impl<'a, P: Place> Beating<'a, P> {
     /// Lets the command finish, which it must do after one pause.
     #[track_caller]
     pub(crate) fn completes(&self, run: Running) {
-        self.stage.write("stop", "");
+        self.fixture.write("stop", "");
         ends(run, 0, "resumed after a pause of ");
-        let report = self.stage.report();
+        let report = self.fixture.report();
         assert!(report["outcome"] == "ran" && report["pauses"] == 1 && report["paused_ms"] != 0, "{report}");
     }
 }
 
 #[track_caller]
-pub(crate) fn ends(run: Running, code: i32, said: &str) {
+pub(crate) fn ends(run: Running, code: i32, printed: &str) {
     let done = run.done().code(code);
     println!("{}", done.stderr);
-    assert_eq!(done.stderr.matches(said).count(), 1, "{done:?}");
+    assert_eq!(done.stderr.matches(printed).count(), 1, "{done:?}");
 }

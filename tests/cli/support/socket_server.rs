@@ -9,7 +9,7 @@ use rlock::store::{KeyStatus, Store};
 
 use crate::RLOCK;
 
-/// A server reached over its unix socket. Unlike a stage, threads can share it.
+/// A server reached over its unix socket. Unlike a fixture, threads can share it.
 pub(crate) struct Server(pub(crate) kit::Server);
 
 impl Server {
@@ -26,36 +26,36 @@ impl Server {
     }
 
     /// Runs redis-cli and returns its output.
-    pub(crate) fn cli(&self, words: &[&str]) -> String {
-        let output = Command::new("redis-cli").arg("-s").arg(self.0.socket()).args(words).output().unwrap();
+    pub(crate) fn cli(&self, args: &[&str]) -> String {
+        let output = Command::new("redis-cli").arg("-s").arg(self.0.socket()).args(args).output().unwrap();
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }
 
     /// Takes a key, or a place in its queue.
-    pub(crate) fn ask(&self, name: &str, id: u128, ttl_ms: u64, record: &str) -> AcquireResult {
+    pub(crate) fn acquire(&self, name: &str, id: u128, ttl_ms: u64, record: &str) -> AcquireResult {
         self.open()
             .ask(&key(name), &AcquireRequest { ttl_ms, record: record.into(), ..kit::ask(id, true) }, ample())
             .unwrap()
     }
 
-    pub(crate) fn look(&self, name: &str) -> KeyStatus {
+    pub(crate) fn status(&self, name: &str) -> KeyStatus {
         self.open().look(&key(name), ample()).unwrap()
     }
 
-    pub(crate) fn rlock(&self, words: &[&str]) -> Done {
-        self.command(words).output().unwrap().into()
+    pub(crate) fn rlock(&self, args: &[&str]) -> Done {
+        self.command(args).output().unwrap().into()
     }
 
     /// rlock in a session without a terminal.
-    pub(crate) fn command(&self, words: &[&str]) -> Command {
-        let mut command = kit::rlock(words).under(&["setsid", "--wait"]).0;
+    pub(crate) fn command(&self, args: &[&str]) -> Command {
+        let mut command = kit::rlock(args).under(&["setsid", "--wait"]).0;
         command.env("RLOCK_URL", self.url()).env_remove("TERM");
         command
     }
 
     /// Starts rlock on a terminal whose keyboard and screen are the child's stdin and stdout.
-    pub(crate) fn start_on_terminal(&self, words: &[&str]) -> Child {
-        let line = format!("'{RLOCK}' '{}'", words.join("' '"));
+    pub(crate) fn start_on_terminal(&self, args: &[&str]) -> Child {
+        let line = format!("'{RLOCK}' '{}'", args.join("' '"));
         let mut script = Command::new("script");
         script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
         script.env("RLOCK_URL", self.url()).env("RLOCK_CONFIG", "/dev/null");
@@ -63,8 +63,8 @@ impl Server {
     }
 
     /// Runs rlock on a terminal and types `typed`.
-    pub(crate) fn on_terminal(&self, words: &[&str], typed: &str) -> Done {
-        let mut child = self.start_on_terminal(words);
+    pub(crate) fn on_terminal(&self, args: &[&str], typed: &str) -> Done {
+        let mut child = self.start_on_terminal(args);
         child.stdin.as_mut().unwrap().write_all(typed.as_bytes()).unwrap();
         child.wait_with_output().unwrap().into()
     }

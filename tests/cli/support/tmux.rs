@@ -5,28 +5,28 @@ use std::process::{Command, Stdio};
 
 use kit::{Fixture, PATIENCE, Place, until, within};
 
-/// A shell on its own terminal, in which `$R` is rlock on the stage's store.
+/// A shell on its own terminal, in which `$R` is rlock on the fixture's store.
 pub(crate) struct Terminal<'a, P> {
-    pub(crate) stage: &'a Fixture<P>,
+    pub(crate) fixture: &'a Fixture<P>,
     socket: PathBuf,
 }
 
 impl<'a, P: Place> Terminal<'a, P> {
-    pub(crate) fn open(stage: &'a Fixture<P>) -> Self {
-        Self::running(stage, "exec bash --norc --noprofile")
+    pub(crate) fn open(fixture: &'a Fixture<P>) -> Self {
+        Self::running(fixture, "exec bash --norc --noprofile")
     }
 
     /// Runs `line` instead of an interactive shell.
-    pub(crate) fn running(stage: &'a Fixture<P>, line: &str) -> Self {
-        let terminal = Self { stage, socket: stage.path("tmux") };
+    pub(crate) fn running(fixture: &'a Fixture<P>, line: &str) -> Self {
+        let terminal = Self { fixture, socket: fixture.path("tmux") };
         let mut tmux = terminal.tmux(&["-f", "/dev/null", "new-session", "-d", "-x", "180", "-y", "50", line]);
         assert!(tmux.env("TERM", "screen").status().unwrap().success(), "tmux is installed and starts");
         terminal
     }
 
-    pub(crate) fn tmux(&self, words: &[&str]) -> Command {
-        let mut tmux = self.stage.through("tmux", &["-S"]).0;
-        tmux.arg(&self.socket).args(words);
+    pub(crate) fn tmux(&self, args: &[&str]) -> Command {
+        let mut tmux = self.fixture.through("tmux", &["-S"]).0;
+        tmux.arg(&self.socket).args(args);
         tmux
     }
 
@@ -78,17 +78,17 @@ impl<'a, P: Place> Terminal<'a, P> {
     /// Waits until `name` has enough lines, and asserts that they equal `lines`.
     #[track_caller]
     pub(crate) fn wrote(&self, name: &str, lines: &[&str]) {
-        until(&format!("{name} has {lines:?}"), || self.stage.lines(name).len() >= lines.len());
-        assert_eq!(self.stage.lines(name), lines);
+        until(&format!("{name} has {lines:?}"), || self.fixture.lines(name).len() >= lines.len());
+        assert_eq!(self.fixture.lines(name), lines);
     }
 }
 
 /// The raw terminal output of a shell line, which must exit with `code`; `$R` is rlock.
 #[track_caller]
-pub(crate) fn raw<P: Place>(stage: &Fixture<P>, line: &str, code: i32) -> String {
-    let script = stage.through("script", &["-qec", line, "typescript"]);
+pub(crate) fn raw<P: Place>(fixture: &Fixture<P>, line: &str, code: i32) -> String {
+    let script = fixture.through("script", &["-qec", line, "typescript"]);
     script.env("SHELL", "/bin/sh").done().code(code);
-    let text = std::fs::read(stage.path("typescript")).unwrap();
+    let text = std::fs::read(fixture.path("typescript")).unwrap();
     let text = String::from_utf8_lossy(&text).into_owned();
     let (_, text) = text.split_once("]\n").expect("script's own first line");
     text.rsplit_once("\nScript done").expect("its last").0.to_owned()

@@ -11,12 +11,12 @@ use super::{Stored, Tokens};
 use crate::snapshot::{Snapshot, renumbered};
 
 impl Stored for ConsulPrefix {
-    fn dump(&self, fixture: &mut Snapshot) {
-        fixture.add(&format!("at_ms {}", wall_ms()), "");
+    fn dump(&self, snapshot: &mut Snapshot) {
+        snapshot.add(&format!("at_ms {}", wall_ms()), "");
         for session in self.agent.call("GET", "session/list", "").as_array().unwrap() {
             let terms = ["Name", "TTL", "LockDelay", "Behavior", "NodeChecks"].map(|name| (name, &session[name]));
             let terms: serde_json::Value = terms.into_iter().map(|(name, value)| (name, value.clone())).collect();
-            fixture.add(&format!("session {}", session["ID"].as_str().unwrap()), &terms.to_string());
+            snapshot.add(&format!("session {}", session["ID"].as_str().unwrap()), &terms.to_string());
         }
         let mut pairs = self.stored().as_array().unwrap().clone();
         pairs.sort_by_key(|pair| pair["CreateIndex"].as_u64());
@@ -24,23 +24,23 @@ impl Stored for ConsulPrefix {
             let text = |name: &str| pair[name].as_str().unwrap_or_default();
             let key = text("Key").strip_prefix(&self.prefix).unwrap();
             let head = format!("consul {key} {} {} {}", pair["Flags"], pair["CreateIndex"], text("Session"));
-            fixture.add(head.trim_end(), str::from_utf8(&STANDARD.decode(text("Value")).unwrap()).unwrap());
+            snapshot.add(head.trim_end(), str::from_utf8(&STANDARD.decode(text("Value")).unwrap()).unwrap());
         }
     }
 
     /// Consul chooses the ids of sessions, and the times are by the host's clock.
-    fn load(&self, fixture: &Snapshot) -> Tokens {
+    fn load(&self, snapshot: &Snapshot) -> Tokens {
         let mut sessions = Vec::new();
-        for section in fixture.all("session") {
+        for section in snapshot.all("session") {
             let created = self.agent.call("PUT", "session/create", &section.text);
             sessions.push((&section.words[1], created["ID"].as_str().unwrap().to_owned()));
         }
         let now_ms = wall_ms();
         let renewed = |text: &str| {
-            let text = renumbered(text, "until_ms", |ms| ms + now_ms - fixture.at_ms());
+            let text = renumbered(text, "until_ms", |ms| ms + now_ms - snapshot.at_ms());
             sessions.iter().fold(text, |text, (old, new)| text.replace(*old, new))
         };
-        let sections: Vec<_> = fixture.all("consul").collect();
+        let sections: Vec<_> = snapshot.all("consul").collect();
         // Indexes never go back.
         for count in 0..sections.last().unwrap().number(3) {
             self.agent.call("PUT", &format!("kv/{}-other", self.prefix), &count.to_string());

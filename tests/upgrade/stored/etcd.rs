@@ -12,19 +12,19 @@ use super::{EARLIER_MS, Stored, Tokens};
 use crate::snapshot::Snapshot;
 
 impl Stored for Etcd {
-    fn dump(&self, fixture: &mut Snapshot) {
+    fn dump(&self, snapshot: &mut Snapshot) {
         let all = post(self, "kv/range", &json!({"key": "AA==", "range_end": "AA==", "sort_target": "CREATE"}));
         let text = |value: &Value| String::from_utf8(STANDARD.decode(value.as_str().unwrap()).unwrap()).unwrap();
         for pair in all["kvs"].as_array().unwrap() {
             let ttl = number(&post(self, "lease/timetolive", &json!({"ID": pair["lease"]}))["grantedTTL"]);
             let [lease, revision] = ["lease", "mod_revision"].map(|name| number(&pair[name]));
-            fixture.add(&format!("etcd {} {lease} {ttl} {revision}", text(&pair["key"])), &text(&pair["value"]));
+            snapshot.add(&format!("etcd {} {lease} {ttl} {revision}", text(&pair["key"])), &text(&pair["value"]));
         }
     }
 
-    fn load(&self, fixture: &Snapshot) -> Tokens {
+    fn load(&self, snapshot: &Snapshot) -> Tokens {
         let mut tokens = Tokens::new();
-        for section in fixture.all("etcd") {
+        for section in snapshot.all("etcd") {
             let [key, value] = [&section.words[1], &section.text].map(|text| STANDARD.encode(text));
             // A waiter's lease is only seconds long.
             let ttl = section.number(3).max(EARLIER_MS / 1000);
@@ -36,7 +36,7 @@ impl Stored for Etcd {
             }
         }
         // Revisions never go back.
-        let last = fixture.all("etcd").map(|section| section.number(4)).max().unwrap();
+        let last = snapshot.all("etcd").map(|section| section.number(4)).max().unwrap();
         for _ in 0..last {
             post(self, "kv/put", &json!({"key": STANDARD.encode("other")}));
         }

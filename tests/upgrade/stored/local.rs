@@ -24,15 +24,15 @@ impl Stored for Directory {
     /// The record has room for four.
     const WAITERS: usize = 6;
 
-    fn dump(&self, fixture: &mut Snapshot) {
-        fixture.add(&format!("at_ms {}", wall_ms()), "");
+    fn dump(&self, snapshot: &mut Snapshot) {
+        snapshot.add(&format!("at_ms {}", wall_ms()), "");
         let mut add = |path: PathBuf| {
             let name = path.strip_prefix(self.path()).unwrap().display();
             let bytes = fs::read(&path).unwrap();
             let size = if path.ends_with("queue") { SLOT } else { bytes.len() };
             for (at, part) in bytes.chunks(size).enumerate() {
                 let text = str::from_utf8(part).unwrap().trim_end_matches('\0');
-                fixture.add(&format!("file {name} {}", at * size), text);
+                snapshot.add(&format!("file {name} {}", at * size), text);
             }
         };
         for folder in entries(&self.path().join("keys")) {
@@ -41,18 +41,18 @@ impl Stored for Directory {
         }
         entries(&self.path().join("logs")).into_iter().for_each(add);
         for held in kit::record::state(&self.path().join("keys/step")).holders {
-            let text = fs::read_to_string(gate(&held.id.to_string())).unwrap();
-            fixture.add(&format!("gate {}", held.id), &text.replace(&self.url(), STORE));
+            let text = fs::read_to_string(claim_file(&held.id.to_string())).unwrap();
+            snapshot.add(&format!("gate {}", held.id), &text.replace(&self.url(), STORE));
         }
     }
 
     /// A record gets this boot's id and clock, and a log present times. No other byte changes.
-    fn load(&self, fixture: &Snapshot) -> Tokens {
+    fn load(&self, snapshot: &Snapshot) -> Tokens {
         let now_ms = wall_ms();
-        let origin_us = (fixture.at_ms() - EARLIER_MS) * 1000 - us(BootInstant::now().since_boot());
-        write_files(self, fixture, |name, text| {
+        let origin_us = (snapshot.at_ms() - EARLIER_MS) * 1000 - us(BootInstant::now().since_boot());
+        write_files(self, snapshot, |name, text| {
             if name.starts_with("logs/") {
-                renumbered(text, "at_ms", |ms| ms + now_ms - fixture.at_ms())
+                renumbered(text, "at_ms", |ms| ms + now_ms - snapshot.at_ms())
             } else if name.ends_with("/queue") || text.is_empty() {
                 text.to_owned()
             } else {
@@ -67,8 +67,8 @@ impl Stored for Directory {
 }
 
 /// Writes the files of a fixture. `edit` gets the path and the text of each section.
-pub(crate) fn write_files(place: &Directory, fixture: &Snapshot, edit: impl Fn(&str, &str) -> String) {
-    for section in fixture.all("file") {
+pub(crate) fn write_files(place: &Directory, snapshot: &Snapshot, edit: impl Fn(&str, &str) -> String) {
+    for section in snapshot.all("file") {
         let path = place.path().join(&section.words[1]);
         DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap()).unwrap();
         let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(path).unwrap();
@@ -129,25 +129,25 @@ fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap().trim().to_owned()
 }
 
-fn gate(claim: &str) -> String {
+fn claim_file(claim: &str) -> String {
     format!("/dev/shm/rlock-{}-{claim}", boot_id())
 }
 
 #[test]
 fn the_claim_file_of_the_second_release_admits_a_step() {
-    let fixture = Snapshot::parse(SECOND);
-    let stage = Fixture::<Directory>::new();
-    stage.place.load(&fixture);
+    let snapshot = Snapshot::parse(SECOND);
+    let fixture = Fixture::<Directory>::new();
+    fixture.place.load(&snapshot);
     // The name of a claim file is the same for the whole host, so it needs a claim that no other test has.
-    let section = fixture.get(&["gate"]);
+    let section = snapshot.get(&["gate"]);
     let claim = format!("{:032x}", u128::from(wall_ms()) << 32 | u128::from(std::process::id()));
-    kit::record::rewrite(&stage.place.path().join("keys/step"), |json| json.replace(&section.words[1], &claim));
-    stage.secret("gate", &section.text.replace(STORE, &stage.url()));
-    fs::copy(stage.path("gate"), gate(&claim)).unwrap();
+    kit::record::rewrite(&fixture.place.path().join("keys/step"), |json| json.replace(&section.words[1], &claim));
+    fixture.secret("gate", &section.text.replace(STORE, &fixture.url()));
+    fs::copy(fixture.path("gate"), claim_file(&claim)).unwrap();
     let claim = format!("{claim}@step");
-    let token = stage.held("step").number;
-    let step = Present.run(&stage, "-n -k step", "echo $RLOCK_TOKEN").env("RLOCK_CLAIM", &claim).done();
-    Present.with(&stage, &["release", &claim]).done().is(0, "");
+    let token = fixture.held("step").number;
+    let step = Present.run(&fixture, "-n -k step", "echo $RLOCK_TOKEN").env("RLOCK_CLAIM", &claim).done();
+    Present.with(&fixture, &["release", &claim]).done().is(0, "");
     step.is(0, &format!("{token}\n"));
-    assert!(!stage.is_held("step"));
+    assert!(!fixture.is_held("step"));
 }

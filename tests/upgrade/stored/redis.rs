@@ -35,8 +35,8 @@ impl<const N: usize> Place for Servers<N> {
 }
 
 impl<const N: usize> Stored for Servers<N> {
-    fn dump(&self, fixture: &mut Snapshot) {
-        fixture.add(&format!("at_ms {}", wall_ms() - AGE_MS), "");
+    fn dump(&self, snapshot: &mut Snapshot) {
+        snapshot.add(&format!("at_ms {}", wall_ms() - AGE_MS), "");
         for (at, server) in self.0.iter().enumerate() {
             let mut keys: Vec<String> = server.query(&["KEYS", "*"]);
             keys.sort();
@@ -44,15 +44,15 @@ impl<const N: usize> Stored for Servers<N> {
                 for mut words in commands(server, &key) {
                     let last = words.pop().unwrap();
                     assert!(words.iter().all(|word| !word.contains(' ')), "{words:?}");
-                    fixture.add(&format!("redis {at} {}", words.join(" ")), &last);
+                    snapshot.add(&format!("redis {at} {}", words.join(" ")), &last);
                 }
             }
         }
     }
 
-    fn load(&self, fixture: &Snapshot) -> Tokens {
-        self.set_clocks(fixture.at_ms() - EARLIER_MS);
-        for section in fixture.all("redis") {
+    fn load(&self, snapshot: &Snapshot) -> Tokens {
+        self.set_clocks(snapshot.at_ms() - EARLIER_MS);
+        for section in snapshot.all("redis") {
             let words: Vec<_> = section.words[2..].iter().chain([&section.text]).map(String::as_str).collect();
             self.0[usize::try_from(section.number(1)).unwrap()].query::<()>(&words);
         }

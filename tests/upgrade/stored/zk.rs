@@ -22,17 +22,17 @@ paths = [zk.create(path, data.encode(), ephemeral=True, makepath=True) for path,
 result = [zk.exists(path).czxid for path in paths]";
 
 impl Stored for ZooKeeper {
-    fn dump(&self, fixture: &mut Snapshot) {
+    fn dump(&self, snapshot: &mut Snapshot) {
         let nodes: Vec<(u64, String, String)> = serde_json::from_value(kazoo(self, DUMP, &Value::Null)).unwrap();
         for (czxid, path, data) in nodes {
-            fixture.add(&format!("zk {path} {czxid}"), &data);
+            snapshot.add(&format!("zk {path} {czxid}"), &data);
         }
     }
 
-    fn load(&self, fixture: &Snapshot) -> Tokens {
-        let nodes = fixture.all("zk").map(|section| json!([section.words[1], section.text])).collect();
+    fn load(&self, snapshot: &Snapshot) -> Tokens {
+        let nodes = snapshot.all("zk").map(|section| json!([section.words[1], section.text])).collect();
         let created: Vec<u64> = serde_json::from_value(kazoo(self, LOAD, &nodes)).unwrap();
-        fixture.all("zk").map(|section| section.number(2)).zip(created).collect()
+        snapshot.all("zk").map(|section| section.number(2)).zip(created).collect()
     }
 }
 
