@@ -14,8 +14,10 @@ mod redis;
 mod standalone;
 mod support;
 
-/// [`kit::binary`] as a constant. Cargo rebuilds this suite when the variable changes.
-const RLOCK: &str = match option_env!("RLOCK_TEST_BINARY") {
-    Some(path) => path,
-    None => env!("CARGO_BIN_EXE_rlock"),
-};
+use std::sync::LazyLock;
+
+/// [`kit::binary`] as a string.
+fn program() -> &'static str {
+    static PATH: LazyLock<String> = LazyLock::new(|| kit::binary().into_os_string().into_string().unwrap());
+    &PATH
+}

@@ -132,6 +132,7 @@ fn the_fields_of_a_quorum_remain() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn the_fields_of_etcd_remain() {
     let fixture = Fixture::<Etcd>::new();
     let mut facts = Facts::default();
@@ -150,11 +151,13 @@ fn doctor_of<P: Place>() -> Facts {
 }
 
 #[test]
+#[ignore = "needs ZooKeeper"]
 fn the_fields_of_zookeeper_remain() {
     doctor_of::<ZooKeeper>().include("json-zk.txt");
 }
 
 #[test]
+#[ignore = "needs Consul"]
 fn the_fields_of_consul_remain() {
     doctor_of::<ConsulPrefix>().include("json-consul.txt");
 }

@@ -12,7 +12,7 @@ use rlock::keeper::{Environment, KeeperEvent};
 
 use crate::rig::{Rig, alive, signal, stop};
 
-pub(crate) const TESTS: &[(&str, fn())] = named![
+pub(crate) const TESTS: &[crate::Test] = named![
     every_exit_code_comes_through,
     every_fatal_signal_comes_through,
     the_command_has_exactly_the_given_descriptors,
@@ -30,8 +30,8 @@ pub(crate) const TESTS: &[(&str, fn())] = named![
     a_missing_program_forks_no_keeper,
     it_works_with_closed_streams,
     it_works_with_few_descriptors,
-    it_works_as_pid_1,
-    a_foreign_proc_is_refused,
+    it_works_as_pid_1 => "needs user namespaces",
+    a_foreign_proc_is_refused => "needs user namespaces",
     done_leaves_the_background_alone,
     signals_are_read_with_their_sender,
     the_parent_can_die_of_any_signal,

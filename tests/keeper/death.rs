@@ -10,7 +10,7 @@ use rlock::keeper::KeeperEvent;
 
 use crate::rig::{Parent, Rig, alive, all_alive, all_die, signal, state, stop};
 
-pub(crate) const TESTS: &[(&str, fn())] = named![
+pub(crate) const TESTS: &[crate::Test] = named![
     the_keeper_has_died_unnoticed,
     the_parent_is_killed,
     the_keeper_is_killed,
@@ -32,7 +32,12 @@ pub(crate) const TESTS: &[(&str, fn())] = named![
 ];
 
 /// The slack promised at a short ttl: from the time of KILL until the whole tree is dead.
-const SLACK: Duration = Duration::from_millis(100);
+fn slack() -> Duration {
+    kit::allowed(Duration::from_millis(100))
+}
+
+/// Enough time to set a test up before its first deadline.
+const SETUP: Duration = Duration::from_secs(2);
 
 /// A shell with a background child, a child in its own session and an orphan. It logs TERM and keeps running.
 const FAMILY: &str = r#"
@@ -80,7 +85,7 @@ fn the_parent_is_killed() {
     let all = tree(&parent);
     all_alive(&pids);
     signal(parent.pid(), libc::SIGKILL);
-    assert!(all_die(&all, SLACK), "{all:?}");
+    assert!(all_die(&all, slack()), "{all:?}");
     promptly("the keeper exits last", || !alive(parent.keeper));
     assert_eq!(parent.processes(), []);
 }
@@ -91,7 +96,7 @@ fn the_keeper_is_killed() {
     let pids = parent.pids_of("pids", 4);
     let unrelated = parent.pids_of("unrelated", 1)[0];
     signal(parent.keeper, libc::SIGKILL);
-    assert!(all_die(&[first], SLACK), "the first process dies with it");
+    assert!(all_die(&[first], slack()), "the first process dies with it");
     assert_eq!(parent.event(), KeeperEvent::Gone);
     assert_eq!(parent.kill_tree(5000), []);
     assert!(all_die(&pids, Duration::ZERO), "{pids:?}");
@@ -104,13 +109,13 @@ fn both_are_killed() {
     stop(parent.keeper);
     signal(parent.pid(), libc::SIGKILL);
     signal(parent.keeper, libc::SIGKILL);
-    assert!(all_die(&[first], SLACK));
+    assert!(all_die(&[first], slack()));
 }
 
-/// Stops the given processes, and checks that TERM still comes after 1 s and KILL after 1.5 s.
+/// Stops the given processes, and checks that TERM and KILL still come on time.
 fn dies_on_time(stopped: impl Fn(&Parent) -> Vec<Pid>) {
-    let signal_at = BootInstant::now() + Duration::from_secs(1);
-    let kill_at = signal_at + Duration::from_millis(500);
+    let signal_at = BootInstant::now() + SETUP;
+    let kill_at = signal_at + kit::allowed(Duration::from_millis(500));
     let (mut parent, _, pids) = family_until(Some((Some(signal_at), kill_at)));
     let all = tree(&parent);
     let stopped = stopped(&parent);
@@ -127,7 +132,7 @@ fn dies_on_time(stopped: impl Fn(&Parent) -> Vec<Pid>) {
 
     promptly("the tree is dead", || !all.iter().any(|pid| alive(*pid)));
     let dead = BootInstant::now();
-    assert!(dead >= kill_at && dead < kill_at + SLACK, "{:?} late", dead.since(kill_at));
+    assert!(dead >= kill_at && dead < kill_at + slack(), "{:?} late", dead.since(kill_at));
     assert_eq!(tree(&parent), [], "processes forked later are dead too");
     assert_eq!(parent.lines_of("signals", 1), ["TERM"], "once");
 
@@ -163,17 +168,17 @@ fn everything_is_stopped() {
 }
 
 fn the_parent_is_killed_while_the_keeper_is_stopped() {
-    let kill_at = BootInstant::now() + Duration::from_secs(1);
+    let kill_at = BootInstant::now() + SETUP;
     let (parent, _, _) = family_until(Some((None, kill_at)));
     let all = tree(&parent);
     stop(parent.keeper);
     signal(parent.pid(), libc::SIGKILL);
     promptly("the tree is dead", || !all.iter().any(|pid| alive(*pid)));
-    assert!(BootInstant::now() < kill_at + SLACK);
+    assert!(BootInstant::now() < kill_at + slack());
 }
 
 fn a_stopped_keeper_misses_no_renewal() {
-    let first_kill = BootInstant::now() + Duration::from_secs(1);
+    let first_kill = BootInstant::now() + 2 * SETUP;
     let first_signal = first_kill.before(Duration::from_millis(100));
     let (mut parent, _, pids) = family_until(Some((Some(first_signal), first_kill)));
     stop(parent.keeper);
@@ -192,7 +197,7 @@ fn a_stopped_keeper_misses_no_renewal() {
     // The keeper still works.
     let now = BootInstant::now();
     parent.deadlines(None, now);
-    assert!(all_die(&pids, SLACK));
+    assert!(all_die(&pids, slack()));
 }
 
 fn without_a_first_signal_there_is_only_kill() {
@@ -209,10 +214,10 @@ fn without_a_first_signal_there_is_only_kill() {
 
 fn deadlines_can_be_cancelled() {
     let (mut parent, _, pids) = family();
-    let kill_at = BootInstant::now() + Duration::from_millis(200);
+    let kill_at = BootInstant::now() + SETUP;
     parent.deadlines(None, kill_at);
     parent.execute("deadlines - -");
-    promptly("the deadline is past", || BootInstant::now() > kill_at + SLACK);
+    promptly("the deadline is past", || BootInstant::now() > kill_at + Duration::from_millis(100));
     all_alive(&pids);
 }
 
@@ -233,14 +238,14 @@ fn a_command_that_stops_its_keeper_at_once_dies_in_time() {
     let mut parent = Rig::new().start(&["sh", "-c", "kill -STOP $PPID; echo $$ >pids; sleep 1000"]);
     // The keeper reads both commands in one iteration.
     stop(parent.keeper);
-    let kill_at = BootInstant::now() + Duration::from_secs(1);
+    let kill_at = BootInstant::now() + SETUP;
     parent.deadlines(None, kill_at);
     parent.execute("spawn {\"set\":[],\"unset\":[]}");
     signal(parent.keeper, libc::SIGCONT);
     let pids = parent.pids_of("pids", 1);
     promptly("it is dead", || !alive(pids[0]));
     let late = BootInstant::now().since(kill_at);
-    assert!(late < SLACK, "dead {late:?} after the deadline");
+    assert!(late < slack(), "dead {late:?} after the deadline");
 }
 
 /// A parent whose stopped keeper has not yet read `spawn`.
@@ -281,7 +286,7 @@ fn a_keeper_that_was_not_ready_to_start_is_killed_too() {
 }
 
 fn a_keeper_that_has_killed_ends_with_its_parent() {
-    let kill_at = BootInstant::now() + Duration::from_millis(500);
+    let kill_at = BootInstant::now() + SETUP;
     let (parent, _, pids) = family_until(Some((None, kill_at)));
     stop(parent.pid());
     promptly("the tree is dead", || !pids.iter().any(|pid| alive(*pid)));

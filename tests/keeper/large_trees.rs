@@ -1,5 +1,5 @@
-//! Large trees die before their lease ends. `RLOCK_TREES=20 cargo test --test keeper large_trees` repeats each case and
-//! prints its time beside that of killpg(2). It must run alone: on a busy machine nothing kills thousands of processes in time.
+//! Large trees die when their lease cannot be renewed. Only the long forms assert that they are dead before it ends: on
+//! a busy machine nothing kills thousands of processes in time. `RLOCK_TREES=20` repeats each case.
 
 #![allow(clippy::print_stdout, reason = "what was measured")]
 
@@ -8,10 +8,10 @@ use std::io::{BufRead, BufReader, Read};
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use kit::{Redis, until};
+use kit::{PATIENCE, Redis, Running, Watchdog, until};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, kill, killpg};
@@ -19,8 +19,10 @@ use nix::sys::stat::Mode;
 use nix::unistd::Pid;
 use rlock::clock::{BootInstant, wall_ms};
 
-pub(crate) const TESTS: &[(&str, fn())] =
-    named![large_trees_are_dead_before_their_lease_ends, so_are_trees_that_grew_after_the_last_renewal];
+pub(crate) const TESTS: &[crate::Test] = named![
+    large_trees_die_with_their_lease => "slow: takes 20 s",
+    so_do_trees_that_grew_after_the_last_renewal => "slow: takes 10 s",
+];
 
 type Fixture = kit::Fixture<Redis>;
 
@@ -41,14 +43,16 @@ impl Watch {
     /// Waits until the tree's last process is dead.
     fn await_end(mut self) {
         fcntl(&self.0, FcntlArg::F_SETFL(OFlag::empty())).unwrap();
-        poll(&mut [PollFd::new(std::os::fd::AsFd::as_fd(&self.0), PollFlags::POLLIN)], PollTimeout::NONE).unwrap();
+        let mut fifo = [PollFd::new(std::os::fd::AsFd::as_fd(&self.0), PollFlags::POLLIN)];
+        assert_eq!(poll(&mut fifo, PollTimeout::try_from(PATIENCE).unwrap()), Ok(1), "the tree is still alive");
         assert_eq!(self.0.read(&mut [0]).unwrap(), 0);
     }
 }
 
-fn ready(out: impl Read) {
+fn await_ready(child: &mut Child) {
+    let _watchdog = Watchdog::on(child);
     let mut line = String::new();
-    BufReader::new(out).read_line(&mut line).unwrap();
+    BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
     assert_eq!(line, "ready\n");
 }
 
@@ -56,7 +60,7 @@ fn ready(out: impl Read) {
 fn time_to_die(fixture: &Fixture, mut command: Command, send: fn(Pid, Signal) -> nix::Result<()>) -> Duration {
     let watch = Watch::new(&fixture.path("fifo"));
     let mut child = command.spawn().unwrap();
-    ready(child.stdout.take().unwrap());
+    await_ready(&mut child);
     let began = BootInstant::now();
     send(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGKILL).unwrap();
     watch.await_end();
@@ -85,7 +89,7 @@ fn run(fixture: &Fixture, tree: &[&str; 3]) -> Command {
 fn before_the_end(fixture: &Fixture, tree: &[&str; 3]) -> i64 {
     let watch = Watch::new(&fixture.path("fifo"));
     let mut child = run(fixture, tree).spawn().unwrap();
-    ready(child.stdout.take().unwrap());
+    await_ready(&mut child);
     // Freeze just after a renewal, so that no other renewal moves the expiry that was read.
     let first = fixture.held("job").until_ms;
     let end = until("it is renewed", || Some(fixture.held("job").until_ms).filter(|end| *end != first));
@@ -93,11 +97,9 @@ fn before_the_end(fixture: &Fixture, tree: &[&str; 3]) -> i64 {
     watch.await_end();
     let dead = wall_ms();
     fixture.server().thaw();
-    let done = child.wait_with_output().unwrap();
-    let printed = String::from_utf8_lossy(&done.stderr);
+    let printed = Running::from(child).done().code(79).stderr;
     let spare = i64::try_from(end).unwrap() - i64::try_from(dead).unwrap();
-    assert_eq!(done.status.code(), Some(79), "{printed}");
-    assert!(!printed.contains("by hand"), "{spare} ms before the end: {printed}");
+    assert!(!kit::is_timed() || !printed.contains("by hand"), "{spare} ms before the end: {printed}");
     until("the key is free", || (!fixture.is_held("job")).then_some(()));
     spare
 }
@@ -110,7 +112,7 @@ fn fixture_with_tree() -> Fixture {
     fixture
 }
 
-fn large_trees_are_dead_before_their_lease_ends() {
+fn large_trees_die_with_their_lease() {
     let runs = kit::env_number("RLOCK_TREES").unwrap_or(1);
     let fixture = fixture_with_tree();
     for tree in TREES {
@@ -119,7 +121,7 @@ fn large_trees_are_dead_before_their_lease_ends() {
             let keeper = time_to_die(&fixture, run(&fixture, tree), kill);
             let spare = before_the_end(&fixture, tree);
             println!("{tree:?}: killpg {group:?}, the keeper {keeper:?}, {spare} ms before the end of the lease");
-            assert!(spare >= 0, "{tree:?} was dead {} ms after its lease had ended", -spare);
+            assert!(!kit::is_timed() || spare >= 0, "{tree:?} was dead {} ms after its lease had ended", -spare);
         }
     }
 }
@@ -131,7 +133,7 @@ fn grown_in_an_outage(fixture: &Fixture, tree: &[&str; 3]) -> i64 {
     fixture.fifo("go");
     let line = format!("read x < go; exec ./tree {} fifo", tree.join(" "));
     let mut run = fixture.run("job", &["--ttl", "3s", "-c", &line]).0;
-    let mut child = run.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let run = Running::from(run.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
     let first = fixture.held("job").until_ms;
     let end = until("it is renewed", || Some(fixture.held("job").until_ms).filter(|end| *end != first));
     fixture.server().freeze();
@@ -139,18 +141,18 @@ fn grown_in_an_outage(fixture: &Fixture, tree: &[&str; 3]) -> i64 {
     watch.await_end();
     let dead = wall_ms();
     fixture.server().thaw();
-    assert_eq!(child.wait().unwrap().code(), Some(79));
+    run.done().code(79);
     fixture.freed("job");
     i64::try_from(end).unwrap() - i64::try_from(dead).unwrap()
 }
 
-fn so_are_trees_that_grew_after_the_last_renewal() {
+fn so_do_trees_that_grew_after_the_last_renewal() {
     let fixture = fixture_with_tree();
     for tree in TREES {
         for _ in 0..kit::env_number("RLOCK_TREES").unwrap_or(1) {
             let spare = grown_in_an_outage(&fixture, tree);
             println!("{tree:?}: {spare} ms before the end of the lease");
-            assert!(spare >= 0, "{tree:?} was dead {} ms after its lease had ended", -spare);
+            assert!(!kit::is_timed() || spare >= 0, "{tree:?} was dead {} ms after its lease had ended", -spare);
         }
     }
 }

@@ -5,9 +5,11 @@
 
 #![allow(clippy::unwrap_used, reason = "clippy does not recognise tests outside the default harness")]
 
-/// Pairs each test function with its name.
+/// Lists tests by their functions. One that is ignored is followed by `=> "the reason"`.
 macro_rules! named {
-    ($($test:ident),* $(,)?) => { &[$((stringify!($test), $test)),*] };
+    ($($test:ident $(=> $reason:literal)?),* $(,)?) => {
+        &[$(crate::Test { name: stringify!($test), run: $test, ignored_because: concat!($($reason)?) }),*]
+    };
 }
 
 mod command;
@@ -23,6 +25,30 @@ use std::process::ExitCode;
 
 use libtest_mimic::{Arguments, Trial};
 
+#[derive(Clone, Copy)]
+struct Test {
+    name: &'static str,
+    run: fn(),
+    /// Empty for a test that runs by default.
+    ignored_because: &'static str,
+}
+
+fn trial(test: Test) -> Trial {
+    let trial = Trial::test(test.name, move || {
+        (test.run)();
+        Ok(())
+    });
+    trial.with_kind(test.ignored_because).with_ignored_flag(!test.ignored_because.is_empty())
+}
+
+fn long_form(test: Test) -> Trial {
+    let trial = Trial::test(format!("long_timed::{}", test.name), move || {
+        kit::timed(test.run);
+        Ok(())
+    });
+    trial.with_kind("long: asserts speed").with_ignored_flag(true)
+}
+
 fn main() -> ExitCode {
     let args: Vec<_> = env::args_os().collect();
     if args.get(1).is_some_and(|word| word == parent::ROLE) {
@@ -31,13 +57,9 @@ fn main() -> ExitCode {
     if args.get(1).is_some_and(|word| word == panics::ROLE) {
         return panics::main(&args[2..]);
     }
-    let trials = [command::TESTS, death::TESTS, panics::TESTS, trees::TESTS, large_trees::TESTS].concat();
-    let trials = trials.into_iter().map(|(name, test)| {
-        Trial::test(name, move || {
-            test();
-            Ok(())
-        })
-    });
+    let tests = [command::TESTS, death::TESTS, panics::TESTS, trees::TESTS, large_trees::TESTS].concat();
+    let timed = [death::TESTS, large_trees::TESTS].concat();
+    let trials = tests.into_iter().map(trial).chain(timed.into_iter().map(long_form));
     let mut arguments = Arguments::from_args();
     // Some tests measure how fast a tree dies.
     arguments.test_threads = Some(1);

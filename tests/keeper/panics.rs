@@ -16,7 +16,7 @@ use rlock::store::{Capabilities, ConnectionState, Foreign, KeyStatus, Options, S
 /// The first argument that makes this program act as rlock.
 pub(crate) const ROLE: &str = "rlock-that-panics";
 
-pub(crate) const TESTS: &[(&str, fn())] =
+pub(crate) const TESTS: &[crate::Test] =
     named![a_panic_in_a_renewal_is_a_lost_lease, a_panic_in_an_acquire_is_an_internal_error,];
 
 /// A store that panics on a renewal or, with `at_once`, on the acquire.
@@ -92,9 +92,10 @@ pub(crate) fn main(args: &[OsString]) -> ExitCode {
 /// Runs an rlock that panics, and returns its stderr lines, its report and its directory.
 fn played(when: &str, code: i32) -> (Vec<String>, String, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
-    let rlock = Command::new(env::current_exe().unwrap()).arg(ROLE).arg(dir.path()).arg(when).output().unwrap();
-    assert_eq!(rlock.status.code(), Some(code), "{rlock:?}");
-    let printed: Vec<_> = String::from_utf8(rlock.stderr).unwrap().lines().map(str::to_owned).collect();
+    let mut rlock = Command::new(env::current_exe().unwrap());
+    rlock.arg(ROLE).arg(dir.path()).arg(when);
+    let rlock = kit::Cmd(rlock).stdin(std::process::Stdio::null()).done().code(code);
+    let printed: Vec<_> = rlock.stderr.lines().map(str::to_owned).collect();
     assert!(printed.iter().all(|line| line.starts_with("rlock: ")), "{printed:?}");
     assert!(
         printed[0].contains("internal error at ") && printed[0].contains("\\nthat failed; please report"),

@@ -67,7 +67,7 @@ impl Parent {
                 PollFd::new(self.socket.as_fd(), PollFlags::POLLIN),
                 PollFd::new(self.signals.as_fd(), PollFlags::POLLIN),
             ];
-            if let Some(keeper) = self.keeper.as_ref().filter(|_| !is_gone) {
+            if !is_gone && let Some(keeper) = &self.keeper {
                 fds.push(PollFd::new(keeper.as_fd(), PollFlags::POLLIN));
             }
             poll(&mut fds, PollTimeout::NONE).unwrap();

@@ -73,7 +73,8 @@ impl<'a> Rig<'a> {
             .stdout(File::create(self.path().join("stdout")).unwrap())
             .spawn()
             .unwrap();
-        let socket = listener.accept().unwrap().0;
+        listener.set_nonblocking(true).unwrap();
+        let (socket, _) = kit::until("the parent connects", || listener.accept().ok());
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
         let lines = BufReader::new(socket.try_clone().unwrap());
         let mut parent = Parent { child, socket, lines, keeper: Pid::from_raw(0), dir: self.dir, hello: String::new() };
@@ -248,11 +249,14 @@ impl Parent {
 
 impl Drop for Parent {
     fn drop(&mut self) {
-        while !self.processes().is_empty() {
-            for pid in self.processes() {
-                let _ = sys::kill(pid, libc::SIGKILL);
+        kit::within(PATIENCE, || {
+            let left = self.processes();
+            for pid in &left {
+                let _ = sys::kill(*pid, libc::SIGKILL);
             }
-        }
+            left.is_empty()
+        });
+        let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }

@@ -8,11 +8,11 @@ use rlock::keeper::KeeperEvent;
 
 use crate::rig::{Rig, alive, signal};
 
-pub(crate) const TESTS: &[(&str, fn())] = named![
+pub(crate) const TESTS: &[crate::Test] = named![
     a_forking_tree_is_killed,
     a_process_that_keeps_changing_its_pid_is_caught,
     a_forking_tree_dies_with_the_parent,
-    a_process_that_may_not_be_killed_is_reported,
+    a_process_that_may_not_be_killed_is_reported => "needs root",
 ];
 
 /// One process that keeps changing its pid and one that never exits; both keep forking sleeps.

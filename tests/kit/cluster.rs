@@ -75,7 +75,7 @@ impl Cluster {
                 if crosses && is_partitioned.load(Ordering::Relaxed) { Fate::Drop } else { Fate::Pass }
             })
         };
-        let bus: Vec<_> = (0..count).filter(|_| has_proxies).map(proxy).collect();
+        let bus: Vec<_> = if has_proxies { (0..count).map(proxy).collect() } else { Vec::new() };
         let bus_port = |at: usize| bus.get(at).map_or(ports[at] + BUS, Proxy::port);
         let start = |own: usize| {
             let nodes = (0..count).map(|at| {

@@ -40,9 +40,8 @@ fn relay(member: usize, port: u16, isolated: &Isolated) {
     thread::spawn(move || {
         for caller in listener.incoming().flatten() {
             let Some(isolated) = isolated.upgrade() else { return };
-            let (Ok(source), Ok(server)) = (caller.peer_addr(), TcpStream::connect((bound(member), port))) else {
-                continue;
-            };
+            let Ok(source) = caller.peer_addr() else { continue };
+            let Ok(server) = TcpStream::connect((bound(member), port)) else { continue };
             let peer = (0..3).find(|peer| bound(*peer) == source.ip()).unwrap_or(member);
             for (mut from, mut to) in [(caller.try_clone().unwrap(), server.try_clone().unwrap()), (server, caller)] {
                 let isolated = Arc::clone(&isolated);

@@ -163,7 +163,9 @@ impl Place for Redis {
         for line in BufReader::new(monitor).lines() {
             let line = line.unwrap_or_default();
             let now = BootInstant::now();
-            if let Some((_, rest)) = line.split_once(&wake_list).filter(|_| line.contains(" \"ask ")) {
+            if line.contains(" \"ask ")
+                && let Some((_, rest)) = line.split_once(&wake_list)
+            {
                 let seen = requests.entry(rest[..32].to_owned()).or_insert((0, now));
                 *seen = (seen.0 + 1, now);
             }

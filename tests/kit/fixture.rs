@@ -3,10 +3,12 @@
 use std::cell::RefCell;
 use std::ffi::OsStr;
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
+use std::io::Write as _;
+use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 use rlock::claim::{Entry, Limit};
@@ -16,17 +18,6 @@ use rlock::store::{Capabilities, KeyStatus, Requirement, SearchEvent, Store};
 use serde_json::Value;
 
 use crate::{Cmd, PATIENCE, Running, binary, json_lines, open, rlock, until};
-
-/// Ends a test that is about something which the store says it cannot do. `tests/deployments.sh` lists these.
-#[macro_export]
-macro_rules! needs {
-    ($capability:expr) => {
-        if !$capability {
-            let test = std::thread::current();
-            return println!("does not apply: {} needs {}", test.name().unwrap_or_default(), stringify!($capability));
-        }
-    };
-}
 
 /// Where locks are kept in a test.
 pub trait Place {
@@ -199,8 +190,15 @@ impl<P: Place> Fixture<P> {
         self.write("go", "x\n");
     }
 
+    /// Writes a file, or a few bytes to a FIFO as soon as that has a reader.
+    #[track_caller]
     pub fn write(&self, name: &str, content: impl AsRef<[u8]>) {
-        fs::write(self.path(name), content).unwrap();
+        let path = self.path(name);
+        if !fs::metadata(&path).is_ok_and(|file| file.file_type().is_fifo()) {
+            return fs::write(path, content).unwrap();
+        }
+        let open = || fs::File::options().write(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(&path).ok();
+        until(&format!("{name} has a reader"), open).write_all(content.as_ref()).unwrap();
     }
 
     /// Creates a FIFO unless it exists.

@@ -98,7 +98,10 @@ fn give(path: &Path, mode: u32) {
 }
 
 fn next_member(url: &str) -> Option<u32> {
-    let path = url.strip_prefix("local:").filter(|_| is_deployed())?;
+    if !is_deployed() {
+        return None;
+    }
+    let path = url.strip_prefix("local:")?;
     fs::metadata(path).ok().filter(|stat| stat.gid() == GROUP)?;
     let [now, next] = TURNS.get();
     TURNS.set([next, now]);

@@ -7,6 +7,7 @@ use std::io::{PipeReader, PipeWriter, Read, Write as _};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::sync::mpsc;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::signal::{Signal, kill};
@@ -122,6 +123,31 @@ impl Cmd {
 
 /// A running command, killed on drop.
 pub struct Running(Killed);
+
+impl From<Child> for Running {
+    fn from(child: Child) -> Self {
+        Self(Killed(child))
+    }
+}
+
+/// Kills a process after [`PATIENCE`] unless it is dropped first, which ends a blocking read of its output.
+#[must_use]
+pub struct Watchdog {
+    _cancel: mpsc::Sender<()>,
+}
+
+impl Watchdog {
+    pub fn on(child: &Child) -> Self {
+        let pid = Pid::from_raw(i32::try_from(child.id()).unwrap());
+        let (cancel, cancelled) = mpsc::channel();
+        std::thread::spawn(move || {
+            if cancelled.recv_timeout(PATIENCE) == Err(mpsc::RecvTimeoutError::Timeout) {
+                let _ = kill(pid, Signal::SIGKILL);
+            }
+        });
+        Self { _cancel: cancel }
+    }
+}
 
 impl Running {
     pub fn pid(&self) -> Pid {
@@ -298,7 +324,7 @@ pub fn state(pid: &str) -> Option<char> {
 /// Splits a suggested command line into words, as a POSIX shell does.
 #[track_caller]
 pub fn pasted(line: &str) -> Vec<String> {
-    let read = Command::new("dash").args(["-c", &format!("printf '%s\\0' {line}")]).output().unwrap();
+    let read = Command::new("sh").args(["-c", &format!("printf '%s\\0' {line}")]).output().unwrap();
     assert!(read.status.success() && read.stderr.is_empty(), "{line}: {read:?}");
     String::from_utf8(read.stdout).unwrap().split_terminator('\0').map(str::to_owned).collect()
 }

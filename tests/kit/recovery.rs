@@ -307,7 +307,10 @@ impl Script<'_> {
                 self.leave(latest);
                 self.keys.awaited.remove(&Awaited::Claim(latest));
             } else {
-                let Some(other) = self.unconfirmed().filter(|_| is_own) else { return false };
+                if !is_own {
+                    return false;
+                }
+                let Some(other) = self.unconfirmed() else { return false };
                 self.leave(other.id);
                 let renewed_until = if other.process { self.now + other.ttl_ms } else { 0 };
                 self.await_until(Awaited::Claim(other.id), other.until_ms.max(renewed_until));
@@ -372,7 +375,7 @@ impl Script<'_> {
     }
 
     fn withdraw_grant(&mut self, seen: &Entry) -> bool {
-        let served = self.find(self.id).filter(|_| !self.has(Flaw::GrantKept));
+        let served = if self.has(Flaw::GrantKept) { None } else { self.find(self.id) };
         if self.is_overtaken(seen) {
             if !served.as_ref().is_some_and(|it| it.limit.is_exclusive() && it.number == self.keys.state.number) {
                 return false;
@@ -481,7 +484,7 @@ impl Script<'_> {
             _ => 0,
         };
         let awaited_ms = if is_refused { left } else { 0 };
-        let own = self.find(self.id).filter(|_| is_leased);
+        let own = if is_leased { self.find(self.id) } else { None };
         Outcome { said, envelope: Envelope { put_off_ms, awaited_ms, reclaim: self.reclaim, has_pins, own }, events }
     }
 
@@ -538,13 +541,14 @@ impl Script<'_> {
             }
         }
         for held in &after.holders {
-            let own_role = role.filter(|_| held.id == self.id);
+            let own_role = if held.id == self.id { role } else { None };
             if own_role.is_some() || !before.holders.contains(held) {
                 self.pin(own_role.unwrap_or(Role::Holds), held);
             }
         }
         if matches!(self.op, Op::Ask(_))
-            && let Some(waiter) = self.waiter(self.id).filter(|_| !self.has_trace()).cloned()
+            && !self.has_trace()
+            && let Some(waiter) = self.waiter(self.id).cloned()
         {
             self.pin(Role::Waits, &waiter);
         }

@@ -102,6 +102,7 @@ impl Server {
     /// A direct connection for the test itself. Panics if the server does not reply.
     pub fn connect(&self) -> redis::Connection {
         let mut connection = self.client().get_connection_with_timeout(Duration::from_secs(10)).expect("a connection");
+        connection.set_read_timeout(Some(crate::PATIENCE)).expect("a timeout");
         // Any reply proves that the server has accepted the connection.
         redis::ConnectionLike::req_command(&mut connection, redis::cmd("ECHO").arg("")).expect("a reply");
         connection
@@ -218,7 +219,7 @@ impl Server {
 
     /// Waits for PONG, or for the process to exit.
     fn answers(&mut self) -> bool {
-        let until = BootInstant::now() + Duration::from_secs(10);
+        let until = BootInstant::now() + crate::PATIENCE;
         let client = self.client();
         while BootInstant::now() < until {
             let pong = client

@@ -44,12 +44,15 @@ pub fn promptly<F: Fact>(what: &str, check: impl FnMut() -> F) -> F::Value {
 
 /// Waits for a fact; `None` on timeout.
 pub fn within<F: Fact>(timeout: Duration, mut check: impl FnMut() -> F) -> Option<F::Value> {
-    let end = BootInstant::now() + timeout;
+    let began = BootInstant::now();
+    let end = began + timeout;
     loop {
         let found = check().value();
         if found.is_some() || BootInstant::now() >= end {
             return found;
         }
-        std::thread::sleep(Duration::from_millis(2));
+        // A long wait polls less often, or the waiting tests would take the processors from the others.
+        let pause = BootInstant::now().since(began) / 100;
+        std::thread::sleep(pause.clamp(Duration::from_millis(2), Duration::from_millis(10)));
     }
 }

@@ -31,7 +31,7 @@ fn kazoo(port: u16, ms: u64, expression: &str) -> Vec<u8> {
         "import os, kazoo.client; zk = kazoo.client.KazooClient('127.0.0.1:{port}', {ms} / 1000); zk.start(); \
          print({expression}, flush=True); os._exit(0)"
     );
-    let done = Command::new("/usr/bin/python3").args(["-c", &script]).output().unwrap();
+    let done = Command::new("timeout").args(["60", "/usr/bin/python3", "-c", &script]).output().unwrap();
     assert!(done.status.success(), "{done:?}");
     done.stdout
 }

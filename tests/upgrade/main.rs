@@ -1,15 +1,15 @@
-//! Upgrades never break a lock. The default tests load what each release stored into real stores; the ignored ones run
+//! Upgrades never break a lock. Most tests load what each release stored into real stores; the long forms run
 //! the releases themselves, and `tests/upgrades.sh` builds those.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 #![allow(clippy::print_stdout, reason = "the figures of the long tests")]
 
-/// The releases and the present build on one store at the same time.
-mod contend;
 /// Fence state and config files.
 mod files;
 /// The layouts and checksums of a local record.
 mod layouts;
+/// The releases and the present build on one store at the same time.
+mod long_contend;
 /// The text format of the fixtures.
 mod snapshot;
 /// What the releases stored on each kind of store.

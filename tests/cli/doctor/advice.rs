@@ -144,6 +144,7 @@ fn a_single_server_keeps_its_locks_over_a_restart() {
 }
 
 #[test]
+#[ignore = "slow: takes 29 s"]
 fn a_server_that_cannot_be_changed_outwaits_the_leases_that_it_forgot() {
     let mut operator = Operator::new("12s");
     let mut servers = [Server::start()];
@@ -162,6 +163,7 @@ fn a_server_that_cannot_be_changed_outwaits_the_leases_that_it_forgot() {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn a_cache_keeps_its_locks_when_it_is_full() {
     let mut operator = Operator::new("18s");
     let servers = [Server::with(&[DURABLE[0], DURABLE[1], "maxmemory 4mb", "maxmemory-policy allkeys-lru"])];
@@ -196,6 +198,7 @@ fn under_sentinel_jobs_outlive_the_master() {
 }
 
 #[test]
+#[ignore = "slow: takes 11 s"]
 fn under_sentinel_a_master_that_is_cut_off_stops_granting() {
     let mut operator = Operator::new("30s");
     let place = Sentinel::with_failover();
@@ -218,6 +221,7 @@ fn small_cluster(lines: &[&str]) -> Cluster {
 }
 
 #[test]
+#[ignore = "slow: takes 44 s"]
 fn in_a_cluster_with_one_replica_each_jobs_outlive_a_master() {
     let mut operator = Operator::new("3s");
     let mut place = small_cluster(&[]);
@@ -227,6 +231,7 @@ fn in_a_cluster_with_one_replica_each_jobs_outlive_a_master() {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn settings_that_need_every_replica_are_taken_back() {
     let mut operator = Operator::new("30s");
     let mut place = small_cluster(&["min-replicas-to-write 1"]);
@@ -239,6 +244,7 @@ fn settings_that_need_every_replica_are_taken_back() {
 }
 
 #[test]
+#[ignore = "slow: takes 7 s"]
 fn a_quorum_keeps_its_locks_over_the_restart_of_every_server() {
     let mut operator = Operator::new("18s");
     let mut servers = [(); 3].map(|()| operator.server());

@@ -25,6 +25,7 @@ pub(super) fn linked(replica: &Server) {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn over_tls() {
     let place = Tls::with(&[DURABLE[0]]);
     assert_eq!(finds(&place.url(), "", 1, "fsync")["nodes"][0]["facts"]["tls"], true);

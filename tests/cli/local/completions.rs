@@ -6,7 +6,7 @@ use std::path::Path;
 use kit::{Directory, Running};
 
 use super::Fixture;
-use crate::RLOCK;
+use crate::program;
 use crate::support::tmux::Terminal;
 
 /// Keys that each need different quoting.
@@ -22,7 +22,7 @@ fn completions() -> String {
 
 /// PATH with rlock's directory prepended.
 fn path() -> OsString {
-    let own = Path::new(RLOCK).parent().unwrap();
+    let own = Path::new(program()).parent().unwrap();
     let all = std::env::var_os("PATH").unwrap();
     std::env::join_paths([own.to_owned()].into_iter().chain(std::env::split_paths(&all))).unwrap()
 }
@@ -80,6 +80,7 @@ const IN_EACH: [(&str, &str); 26] = [
 ];
 
 #[test]
+#[ignore = "needs tmux"]
 fn bash_completes_options_held_keys_and_the_command() {
     let fixture = Fixture::new();
     let _runs = held(&fixture);
@@ -107,6 +108,7 @@ fn bash_completes_options_held_keys_and_the_command() {
 }
 
 #[test]
+#[ignore = "needs tmux and zsh"]
 fn zsh_completes_options_held_keys_and_the_command() {
     let fixture = Fixture::new();
     let _runs = held(&fixture);
@@ -134,6 +136,7 @@ fn zsh_completes_options_held_keys_and_the_command() {
 }
 
 #[test]
+#[ignore = "needs fish"]
 fn fish_completes_options_held_keys_and_the_command() {
     let fixture = Fixture::new();
     let _runs = held(&fixture);

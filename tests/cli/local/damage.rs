@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Write};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::thread::JoinHandle;
 use std::thread::sleep;
 use std::time::Duration;
@@ -12,26 +12,23 @@ use std::time::Duration;
 use kit::{Cmd, Done, pasted, until};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
-use nix::unistd::geteuid;
+
 use rlock::clock::BootInstant;
 
 use super::Fixture;
 use super::dead_processes::fixture_with_go;
-use crate::RLOCK;
+use crate::program;
 
-/// A small file system mounted for one test, if mounting is allowed.
+/// A small file system mounted for one test.
 struct Disk(tempfile::TempDir);
 
 impl Disk {
-    fn mount() -> Option<Self> {
+    fn mount() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=256k,mode=700", "rlock-test"]).arg(dir.path()).stderr(Stdio::null());
-        if !geteuid().is_root() || !mount.status().unwrap().success() {
-            println!("skipped: only root can mount a small disk, where mounts are allowed");
-            return None;
-        }
-        Some(Self(dir))
+        mount.args(["-t", "tmpfs", "-o", "size=256k,mode=700", "rlock-test"]).arg(dir.path());
+        Cmd(mount).done().code(0);
+        Self(dir)
     }
 
     fn path(&self) -> &Path {
@@ -61,8 +58,9 @@ impl Drop for Disk {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_stops_no_running_command_and_wedges_no_key() {
-    let Some(disk) = Disk::mount() else { return };
+    let disk = Disk::mount();
     let fixture = fixture_with_go();
     let url = format!("local:{}", disk.path().join("locks").display());
     let run = |key: &str, args: &[&str]| fixture.run(key, args).env("RLOCK_URL", &url);
@@ -155,6 +153,7 @@ fn a_corrupt_record_is_not_a_free_key() {
 }
 
 #[test]
+#[ignore = "slow: takes 9 s"]
 fn a_corrupt_record_is_78_however_short_the_timeouts() {
     for how in CORRUPTIONS {
         let fixture = Fixture::new();
@@ -292,7 +291,7 @@ fn a_directory_that_rlock_may_not_use_is_78_and_one_line() {
 fn a_file_size_limit_is_one_line_and_corrupts_no_record() {
     let fixture = Fixture::new();
     let limited = |wait: &[&str]| {
-        let run = [&["--fsize=512", RLOCK, "run", "-k", "job"], wait, &["--", "touch", "ran"]].concat();
+        let run = [&["--fsize=512", program(), "run", "-k", "job"], wait, &["--", "touch", "ran"]].concat();
         fixture.through("prlimit", &run).done()
     };
     limited(&["-n"]).says(71, &[&fixture.url(), "File too large", "ulimit -f"]);
@@ -306,7 +305,7 @@ fn a_file_size_limit_is_one_line_and_corrupts_no_record() {
     limited(&["-n"]).says(75, &["`job`"]);
     // Adding a mark to the holder's long record exceeds the limit too.
     fixture
-        .through("prlimit", &["--fsize=512", RLOCK, "force-release", "job", "--yes"])
+        .through("prlimit", &["--fsize=512", program(), "force-release", "job", "--yes"])
         .done()
         .says(71, &["ulimit -f"]);
     fixture.go();
@@ -322,7 +321,7 @@ fn too_few_descriptors_are_one_line_and_sixteen_are_enough() {
     for most in 9..=16 {
         // Close the descriptors inherited from the test runner.
         let line = format!(
-            "for fd in $(seq 3 15); do eval \"exec $fd>&-\"; done; ulimit -n {most}; exec {RLOCK} run -q -k job --store-timeout 2s -n -- echo in"
+            "for fd in $(seq 3 15); do eval \"exec $fd>&-\"; done; ulimit -n {most}; exec \"$R\" run -q -k job --store-timeout 2s -n -- echo in"
         );
         let done = fixture.through("bash", &["-c", &line]).done();
         let code = done.status.code().unwrap();
@@ -338,8 +337,9 @@ fn too_few_descriptors_are_one_line_and_sixteen_are_enough() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn after_a_read_only_remount_inspect_works_and_the_command_ends_with_its_lease() {
-    let Some(disk) = Disk::mount() else { return };
+    let disk = Disk::mount();
     let fixture = Fixture::new();
     let url = format!("local:{}", disk.path().join("locks").display());
     let rlock = |args: &[&str]| fixture.rlock(args).env("RLOCK_URL", &url);
@@ -355,34 +355,28 @@ fn after_a_read_only_remount_inspect_works_and_the_command_ends_with_its_lease()
     assert!(!fixture.path("ran").exists());
 }
 
-/// An empty FUSE file system, if mounting is allowed.
+/// An empty FUSE file system.
 struct Fuse {
     dir: tempfile::TempDir,
     serving: Option<JoinHandle<()>>,
 }
 
 impl Fuse {
-    fn mount(kind: &str) -> Option<Self> {
+    fn mount(kind: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let device = OpenOptions::new().read(true).write(true).open("/dev/fuse").ok();
-        let mount = device.as_ref().and_then(|device| {
-            let mut mount = Command::new("mount");
-            mount.args(["-i", "-t", kind, "-o", "fd=0,rootmode=40700,user_id=0,group_id=0", "none"]).arg(dir.path());
-            let done = mount.stdin(device.try_clone().unwrap()).stderr(Stdio::null()).status().unwrap();
-            done.success().then_some(())
-        });
-        if mount.is_none() {
-            println!("skipped: only root can mount, where mounts and /dev/fuse are allowed");
-            return None;
-        }
-        let serving = std::thread::spawn(move || serve(device.unwrap()));
-        Some(Self { dir, serving: Some(serving) })
+        let device = OpenOptions::new().read(true).write(true).open("/dev/fuse").expect("/dev/fuse");
+        let mut mount = Command::new("mount");
+        mount.args(["-i", "-t", kind, "-o", "fd=0,rootmode=40700,user_id=0,group_id=0", "none"]).arg(dir.path());
+        Cmd(mount).stdin(device.try_clone().unwrap()).done().code(0);
+        let serving = std::thread::spawn(move || serve(device));
+        Self { dir, serving: Some(serving) }
     }
 }
 
 impl Drop for Fuse {
     fn drop(&mut self) {
-        let _ = Command::new("umount").arg(self.dir.path()).status();
+        // Forcing it ends the connection, and so the thread, even if a process still uses the mount.
+        let _ = Command::new("umount").args(["--force", "--lazy"]).arg(self.dir.path()).status();
         self.serving.take().unwrap().join().unwrap();
     }
 }
@@ -424,8 +418,9 @@ fn serve(mut device: File) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_network_file_system_is_refused() {
-    let Some(fuse) = Fuse::mount("fuse.sshfs") else { return };
+    let fuse = Fuse::mount("fuse.sshfs");
     let fixture = Fixture::new();
     let url = format!("local:{}", fuse.dir.path().display());
     for args in [&["run", "-k", "job", "--", "touch", "ran"][..], &["list"], &["inspect", "job"]] {

@@ -34,8 +34,8 @@ fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_50_ms() {
     let took: Vec<_> = (0..TRIES).map(|_| [0, 1, 10].map(hand_over)).collect();
     let [without, one, ten] = [0, 1, 2].map(|at| median(took.iter().map(|times| times[at]).collect()));
     println!("handed over in {without:?}, past a dead waiter in {one:?}, past ten in {ten:?}");
-    assert!(one <= without + Duration::from_millis(50), "{one:?} instead of {without:?}");
-    assert!(ten <= without + Duration::from_millis(500), "{ten:?} instead of {without:?}");
+    assert!(one <= without + kit::allowed(Duration::from_millis(50)), "{one:?} instead of {without:?}");
+    assert!(ten <= without + kit::allowed(Duration::from_millis(500)), "{ten:?} instead of {without:?}");
 }
 
 /// The time from SIGKILL of the holding rlock to the next command, which checks that the old tree is dead.
@@ -58,7 +58,7 @@ fn passed_on() -> Duration {
 #[test]
 fn when_the_holding_rlock_is_killed_its_tree_is_dead_first_and_the_next_runs_within_200_ms() {
     let took = median((0..TRIES).map(|_| passed_on()).collect());
-    assert!(took <= Duration::from_millis(200), "{took:?}");
+    assert!(took <= kit::allowed(Duration::from_millis(200)), "{took:?}");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn a_revoked_holder_notices_within_a_second() {
     let release = fixture.rlock(["force-release", "job", "--yes"]).start();
     fixture.written("got");
     let took = BootInstant::now().since(told);
-    assert!(took < Duration::from_secs(1), "{took:?}");
+    assert!(took < kit::allowed(Duration::from_secs(1)), "{took:?}");
     release.done().code(0);
     holder.done().tells(79, &["force-release"]);
 }
@@ -166,11 +166,17 @@ fn kill_whole_tree(rlock: &String, keepers: &[String]) {
 }
 
 #[test]
+#[ignore = "slow: takes 14 s"]
 fn a_thousand_killed_trees_leave_neither_two_holders_nor_a_wedged_key() {
     const KILLS: usize = 1_000;
     let fixture = Fixture::new();
     fixture.fifo("never");
     let kills = AtomicUsize::new(0);
+    let log = fixture.path("log");
+    // On a busy machine more of them are killed before they get inside.
+    let is_too_few = |kills: usize| {
+        kills < KILLS || kills < 10 * KILLS && fs::read_to_string(&log).unwrap_or_default().lines().count() <= 100
+    };
     let victim = |command: Cmd, seed: u64| {
         let run = command.start();
         let rlock = run.pid().to_string();
@@ -188,10 +194,11 @@ fn a_thousand_killed_trees_leave_neither_two_holders_nor_a_wedged_key() {
         for worker in 0..8_u64 {
             let kills = &kills;
             let victim = &victim;
+            let is_too_few = &is_too_few;
             let fixture = fixture.starter();
             scope.spawn(move || {
                 let mut turn = 0;
-                while kills.load(Ordering::Relaxed) < KILLS {
+                while is_too_few(kills.load(Ordering::Relaxed)) {
                     turn += 1;
                     // Seeds are unique, and each worker uses every kind of kill.
                     let seed = turn * 9 + worker;
@@ -247,3 +254,9 @@ fn wait_replicas_is_refused() {
     fixture.run("job", &["--wait-replicas", "1", "--", "true"]).done().says(78, &["local:", "--wait-replicas"]);
     fixture.run("job", &["--wait-replicas", "0", "--", "true"]).done().is(0, "");
 }
+
+kit::long_forms![
+    a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_50_ms,
+    when_the_holding_rlock_is_killed_its_tree_is_dead_first_and_the_next_runs_within_200_ms,
+    a_revoked_holder_notices_within_a_second,
+];

@@ -126,6 +126,7 @@ fn a_waiter_does_not_trust_a_file_that_was_replaced() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn the_token_is_on_disk_before_the_command_starts() {
     let fixture = Fixture::new();
     let strace = ["strace", "-fqqo", "trace", "-e", "signal=none", "-e", "trace=pwrite64,fsync,linkat,flock,execve"];
@@ -138,6 +139,7 @@ fn the_token_is_on_disk_before_the_command_starts() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_crash_or_an_error_at_any_step_runs_nothing_and_leaves_a_usable_file() {
     let creating = [("pwrite64", 1), ("fsync", 1), ("linkat", 1), ("pwrite64", 2)].map(|step| (false, step));
     let updating = [("flock", 1), ("pwrite64", 1), ("fsync", 1), ("fsync", 2)].map(|step| (true, step));
@@ -175,10 +177,9 @@ fn whichever_process_is_killed_the_tree_dies_before_the_file_is_unlocked() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_process_that_rlock_may_not_kill_keeps_the_file_locked() {
-    if !nix::unistd::geteuid().is_root() {
-        return println!("left out: only root can start a process as another user");
-    }
+    assert!(nix::unistd::geteuid().is_root(), "only root can start a process as another user");
     let fixture = Fixture::new();
     let line = "setpriv --reuid 65534 sh -c 'echo $$; exec sleep 100' > pid; true";
     let run = fence(&fixture, 1, &format!("{CLOSE_LOCK}; {line}"))
@@ -278,6 +279,7 @@ fn signals_are_forwarded_and_a_stop_signal_ends_the_whole_tree() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn job_control_works_on_a_terminal() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);

@@ -10,22 +10,19 @@ use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 
 use super::Fixture;
-use crate::RLOCK;
+use crate::program;
 
 const USERS: [&str; 3] = ["daemon", "bin", "root"];
 
-/// A group's store, and a copy of rlock that everybody can reach; `None` unless we are root.
-fn shared() -> Option<Fixture> {
-    if !geteuid().is_root() {
-        println!("skipped: only root can act as other users");
-        return None;
-    }
+/// A group's store, and a copy of rlock that everybody can reach.
+fn shared() -> Fixture {
+    assert!(geteuid().is_root(), "only root can act as other users");
     let fixture = Fixture::new();
     if !fixture.place.path().exists() {
         group::create(&fixture.place.path());
     }
-    copied(RLOCK, &fixture.path("rlock"));
-    Some(fixture)
+    copied(program(), &fixture.path("rlock"));
+    fixture
 }
 
 /// A shell line as `user`, with the strictest umask. The group is a supplementary one, which root and nobody lack.
@@ -47,9 +44,10 @@ fn holder(fixture: &Fixture, user: &str) -> Running {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn members_and_root_exclude_see_stop_and_outlive_each_other() {
     for (first, second) in [("daemon", "bin"), ("root", "daemon"), ("bin", "root")] {
-        let Some(fixture) = shared() else { return };
+        let fixture = shared();
         let run = holder(&fixture, first);
         let who = format!("{first}@");
         rlock(&fixture, second, "run -k job -n true").done().says(75, &[&who]);
@@ -69,8 +67,9 @@ fn members_and_root_exclude_see_stop_and_outlive_each_other() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn every_entry_of_a_long_queue_is_the_groups_and_sixteen_descriptors_are_enough() {
-    let Some(fixture) = shared() else { return };
+    let fixture = shared();
     let run = holder(&fixture, "root");
     let line = "for fd in {3..15}; do exec {fd}>&-; done; ulimit -n 16; exec ./rlock run -qk job printenv RLOCK_TOKEN";
     let waiters = (1..=7).map(|position| {
@@ -88,8 +87,9 @@ fn every_entry_of_a_long_queue_is_the_groups_and_sixteen_descriptors_are_enough(
 }
 
 #[test]
+#[ignore = "needs root and strace"]
 fn a_member_that_is_killed_while_it_creates_entries_locks_nobody_out() {
-    let Some(fixture) = shared() else { return };
+    let fixture = shared();
     for call in ["fchmodat", "fchmod", "renameat2"] {
         for nth in 1.. {
             let line =
@@ -106,8 +106,9 @@ fn a_member_that_is_killed_while_it_creates_entries_locks_nobody_out() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_directory_that_is_not_quite_a_groups_is_refused_with_the_way_out() {
-    let Some(fixture) = shared() else { return };
+    let fixture = shared();
     let run = |owner, mode, user| {
         chown(fixture.place.path(), Some(owner), None).unwrap();
         fs::set_permissions(fixture.place.path(), Permissions::from_mode(mode)).unwrap();
@@ -130,8 +131,10 @@ fn a_directory_that_is_not_quite_a_groups_is_refused_with_the_way_out() {
 
 /// Root makes the hard links here, as a member can where `fs.protected_hardlinks` is off.
 #[test]
+#[ignore = "needs root"]
 fn nothing_that_a_member_plants_makes_root_touch_another_store() {
-    let (Some(fixture), other) = (shared(), tempfile::tempdir().unwrap()) else { return };
+    let fixture = shared();
+    let other = tempfile::tempdir().unwrap();
     let victim = other.path().join("locks");
     let line = |user, line: &str| shell(&fixture, user, line).env("V", &victim).done();
     line("root", "./rlock --url local:$V run -k job true; chgrp users $V/keys/job/b").is(0, "");
@@ -167,8 +170,9 @@ fn nothing_that_a_member_plants_makes_root_touch_another_store() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_wake_up_is_written_only_to_a_fifo_of_the_group() {
-    let Some(fixture) = shared() else { return };
+    let fixture = shared();
     shell(&fixture, "root", "mkfifo -m 600 fifo; touch file; chmod 600 file").done().is(0, "");
     for (name, how) in [("file", "ln -sf"), ("file", "ln -f"), ("fifo", "ln -sf"), ("fifo", "ln -f"), ("fifo", "mv")] {
         let mut victim = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(fixture.path(name)).unwrap();

@@ -8,10 +8,10 @@ use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 
 use super::Fixture;
-use super::users::in_sandbox;
+use crate::support::sandbox::in_sandbox;
 
 /// Runs rlock on each of these store paths in a sandbox; returns each exit code and output.
-fn at_each(set_up: &str, paths: &[&str]) -> Option<Vec<(String, String)>> {
+fn at_each(set_up: &str, paths: &[&str]) -> Vec<(String, String)> {
     let mut script = format!(
         "set -e; {set_up}set +e; try() {{ RLOCK_URL=local:$PWD/$1 \"$2\" ./rlock run -k job -n -- true 2>&1; echo $?; }}; \
          as_root() {{ \"$@\"; }}; "
@@ -20,7 +20,7 @@ fn at_each(set_up: &str, paths: &[&str]) -> Option<Vec<(String, String)>> {
         let (path, who) = path.split_once(' ').unwrap_or((path, "as_root"));
         let _ = write!(script, "try {path} {who}; ");
     }
-    let (_, out, err) = in_sandbox(&script)?;
+    let (_, out, err) = in_sandbox(&script);
     assert_eq!(err, "", "{out}");
     let mut told = Vec::new();
     let mut text = String::new();
@@ -32,10 +32,11 @@ fn at_each(set_up: &str, paths: &[&str]) -> Option<Vec<(String, String)>> {
         }
     }
     assert_eq!(told.len(), paths.len(), "{out}");
-    Some(told)
+    told
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_path_that_others_can_change_is_refused_and_names_who_could() {
     let set_up = "mkdir -m 777 all; mkdir -m 755 toms; chown 54321 toms; mkdir -m 775 groups; chgrp daemon groups; \
                   mkdir -m 755 all/mine toms/mine groups/mine; mkdir -m 1777 sticky; mkdir sticky/mine sticky/toms; \
@@ -53,7 +54,7 @@ fn a_path_that_others_can_change_is_refused_and_names_who_could() {
     ];
     let fine = ["sticky/n", "sticky/mine/n", "both/n", "sticky/tom as_tom", "toms/n as_tom", "sticky/toms/m as_tom"];
     let paths: Vec<_> = refused.iter().map(|(path, _)| *path).chain(fine).collect();
-    let Some(told) = at_each(set_up, &paths) else { return };
+    let told = at_each(set_up, &paths);
     for ((path, words), (code, line)) in refused.iter().zip(&told) {
         assert_eq!(code, "78", "{path}: {line}");
         assert!(line.contains(words) && line.contains("RLOCK_URL=local:/path"), "{path}: {line}");
@@ -65,6 +66,7 @@ fn a_path_that_others_can_change_is_refused_and_names_who_could() {
 
 /// Distributions with per-user groups make homes and their contents group-writable.
 #[test]
+#[ignore = "needs root"]
 fn a_home_is_accepted_only_if_no_other_user_can_change_it() {
     let script = "cp /etc/group group; echo tom:x:54321: >> group; cp group group.shared; \
         sed -i 's/^tom:.*/tom:x:54321:daemon/' group.shared; mount --bind group /etc/group; export RLOCK_URL=local:; \
@@ -75,7 +77,7 @@ fn a_home_is_accepted_only_if_no_other_user_can_change_it() {
         chmod 777 real; n WRONG; chmod 755 real; mkdir -m 1777 open; ln -s $PWD/real/tom open/tom; \
         sed -i \"s#^tom:.*#tom:x:54321:54321::$PWD/open/tom:/bin/sh#\" passwd; umount /etc/passwd; mount --bind passwd /etc/passwd; n by-roots-link; \
         chown -h 1 open/tom; n WRONG; find real -name keys";
-    let Some((_, out, err)) = in_sandbox(script) else { return };
+    let (_, out, err) = in_sandbox(script);
     let expected =
         "private\n0\nprivate\n0\n78\nown\n0\nlinked\n0\n78\nby-roots-link\n0\n78\nreal/tom/.local/state/rlock/keys\n";
     assert_eq!(out, expected, "{err}");
@@ -87,6 +89,7 @@ fn a_home_is_accepted_only_if_no_other_user_can_change_it() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn new_files_have_the_right_mode_under_every_umask() {
     let script = "\
         for as in as_tom env; do for u in 000 022 077 0277 0777; do at=$as$u; mkdir -m 755 $at; \
@@ -94,7 +97,7 @@ fn new_files_have_the_right_mode_under_every_umask() {
         (umask $u; RLOCK_URL=local:$PWD/$at/a/b $as ./rlock run -k job --report $at/report -- sh -c \"umask\"); stat -c %a $at/report; rm -f $at/report; \
         (umask 022; RLOCK_URL=local:$PWD/$at/a/b $as ./rlock run -k job -- find $PWD/$at/a -printf '%m %y\\n' | LC_ALL=C sort | uniq -c); \
         done; done";
-    let Some((_, out, err)) = in_sandbox(script) else { return };
+    let (_, out, err) = in_sandbox(script);
     assert_eq!(err, "");
     // Two path components, claims/ with its FIFO, logs/ with its file, keys/, and the key's directory with its two files.
     let made = "      3 600 f\n      1 600 p\n      6 700 d\n";
@@ -104,6 +107,7 @@ fn new_files_have_the_right_mode_under_every_umask() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_store_that_was_made_under_a_strict_umask_works_later() {
     let script = "export RLOCK_URL=local:; n() { as_tom ./rlock run -k job -n -- echo $1; echo $?; }; \
         mkdir -m 0 tom/.local; chown 54321 tom/.local; n empty; \
@@ -114,7 +118,7 @@ fn a_store_that_was_made_under_a_strict_umask_works_later() {
         mkdir -p tom/archive/old; chown -R 54321 tom/archive; chmod 500 tom/archive; \
         for at in archive archive/n; do RLOCK_URL=local:$PWD/tom/$at n WRONG; stat -c %a tom/archive; done";
     let script = format!("mkfifo tom/go; chmod 666 tom/go; {script}");
-    let Some((_, out, err)) = in_sandbox(&script) else { return };
+    let (_, out, err) = in_sandbox(&script);
     let expected = "empty\n0\n0\n0\n500\n0\n300\n0\n400\n0\n75\n1\nafter\n0\n600 f\n700 d\n78\n500\n78\n500\n";
     assert_eq!(out, expected, "{err}");
     let lines: Vec<_> = err.lines().collect();
@@ -144,6 +148,16 @@ fn an_impossible_parent_is_reported_at_once() {
 
 #[test]
 fn a_record_must_be_a_regular_file() {
+    refuses_as_a_record(&["FIFO", "directory", "link"]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_record_must_not_be_a_device() {
+    refuses_as_a_record(&["device"]);
+}
+
+fn refuses_as_a_record(kinds: &[&str]) {
     let fixture = Fixture::new();
     fixture.run("job", &["--", "true"]).done().is(0, "");
     let folder = fixture.place.path().join("keys/job");
@@ -152,7 +166,7 @@ fn a_record_must_be_a_regular_file() {
         let path = folder.join(name);
         let whole = fs::read(&path).unwrap();
         let mode = fs::metadata(&path).unwrap().permissions();
-        for kind in ["FIFO", "directory", "link", "device"] {
+        for &kind in kinds {
             fs::remove_file(&path).unwrap();
             match kind {
                 "FIFO" => mkfifo(&path, Mode::S_IRWXU).unwrap(),
@@ -160,11 +174,7 @@ fn a_record_must_be_a_regular_file() {
                 "link" => symlink(null, &path).unwrap(),
                 _ => {
                     let device = fs::metadata(null).map(|null| std::os::unix::fs::MetadataExt::rdev(&null)).unwrap();
-                    if nix::sys::stat::mknod(&path, nix::sys::stat::SFlag::S_IFCHR, Mode::S_IRWXU, device).is_err() {
-                        println!("skipped: only root can make a device, where that is allowed");
-                        fs::write(&path, &whole).unwrap();
-                        continue;
-                    }
+                    nix::sys::stat::mknod(&path, nix::sys::stat::SFlag::S_IFCHR, Mode::S_IRWXU, device).unwrap();
                 }
             }
             for args in [&["run", "-k", "job", "--store-timeout", "1h", "--", "touch", "ran"][..], &["inspect", "job"]]

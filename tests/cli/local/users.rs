@@ -1,51 +1,18 @@
 //! Ownership and default location of the directory.
 
-use std::fmt::Write as _;
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
-use std::process::{Command, Stdio};
-
-use kit::copied;
-
 use super::Fixture;
-use crate::RLOCK;
-
-/// Runs a script as root in a new mount namespace, with a private /run and a user tom who has a home. Returns the exit
-/// code, stdout and stderr; `None` if mounting is not allowed.
-pub(super) fn in_sandbox(script: &str) -> Option<(i32, String, String)> {
-    let dir = tempfile::tempdir().unwrap();
-    let at = dir.path().display();
-    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
-    copied(RLOCK, &dir.path().join("rlock"));
-    let mut users = fs::read_to_string("/etc/passwd").unwrap();
-    let _ = writeln!(users, "tom:x:54321:54321::{at}/tom:/bin/sh");
-    fs::write(dir.path().join("passwd"), users).unwrap();
-    let set_up = format!(
-        "set -e; mount -t tmpfs -o mode=755 none /run; mount --bind {at}/passwd /etc/passwd; mkdir {at}/tom; \
-         chown 54321:54321 {at}/tom; cd {at}; echo ready > ready; set +e; \
-         as_tom() {{ setpriv --reuid=54321 --regid=54321 --clear-groups -- \"$@\"; }}; "
-    );
-    let mut command = Command::new("unshare");
-    command.args(["--mount", "--propagation", "private", "sh", "-c", &(set_up + script)]);
-    command.env_remove("RLOCK_URL").env("RLOCK_CONFIG", "/dev/null").stdin(Stdio::null());
-    let output = command.output().unwrap();
-    if !dir.path().join("ready").exists() {
-        println!("skipped: only root can mount another /run, where mounts are allowed");
-        return None;
-    }
-    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap().replace(&at.to_string(), "");
-    Some((output.status.code().unwrap(), text(&output.stdout), text(&output.stderr)))
-}
+use crate::support::sandbox::in_sandbox;
 
 const NOTICE: &str = "rlock: no store is configured: locking on this host only, in local:";
 
 #[test]
+#[ignore = "needs root"]
 fn with_nothing_configured_it_locks_in_the_users_own_directory_and_says_so() {
     let script = "./rlock run -k job -- echo hi; HOME=/elsewhere as_tom ./rlock run -k job -- echo ho; \
                   stat -c '%a %U' /run/rlock tom/.local/state/rlock; find . -name elsewhere; \
                   RLOCK_URL=local: ./rlock run -k job -- echo silent; ./rlock run -q -k job -- true; \
                   ./rlock run --skip -k job -- true; ./rlock list";
-    let Some((code, out, err)) = in_sandbox(script) else { return };
+    let (code, out, err) = in_sandbox(script);
     assert_eq!((code, out.as_str()), (0, "hi\nho\n700 root\n700 tom\nsilent\n"), "{err}");
     let lines: Vec<_> = err.lines().collect();
     // -q silences the lines about waiting, and nothing else.
@@ -57,13 +24,14 @@ fn with_nothing_configured_it_locks_in_the_users_own_directory_and_says_so() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn two_users_share_no_locks_and_cannot_use_each_others_directory() {
     let script = "export RLOCK_URL=local:; \
         ./rlock run -k job -- setpriv --reuid=54321 --regid=54321 --clear-groups ./rlock run -k job -n -- echo both; \
         as_tom ./rlock run --url local:/run/rlock -k job -- echo WRONG; echo $?; \
         ./rlock run --url local:$PWD/tom/.local/state/rlock -k job -- echo WRONG; echo $?; \
         as_tom ./rlock list; as_tom ./rlock inspect job; echo $?";
-    let Some((_, out, err)) = in_sandbox(script) else { return };
+    let (_, out, err) = in_sandbox(script);
     assert_eq!(
         out,
         "both\n78\n78\njob\n  store   local:/tom/.local/state/rlock\n  free    in tom's directory /tom/.local/state/rlock\n1\n",
@@ -76,11 +44,12 @@ fn two_users_share_no_locks_and_cannot_use_each_others_directory() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_user_without_a_home_gets_advice() {
     let script = "sed -i '/^tom/d' passwd; umount /etc/passwd; mount --bind passwd /etc/passwd; \
                   RLOCK_URL=local: as_tom ./rlock run -k job -- echo WRONG; echo $?; \
                   mkdir -m 700 own; chown 54321 own; RLOCK_URL=local:$PWD/own as_tom ./rlock run -k job -- echo hi";
-    let Some((_, out, err)) = in_sandbox(script) else { return };
+    let (_, out, err) = in_sandbox(script);
     assert_eq!(out, "78\nhi\n", "{err}");
     assert!(
         err.starts_with("rlock: local: user 54321 is in no password database")
@@ -91,13 +60,14 @@ fn a_user_without_a_home_gets_advice() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_user_whose_home_is_missing_or_empty_is_told_so_in_one_line() {
     for (home, words) in [("/nohome", "the home /nohome cannot be used"), ("", "user 54321 has no home")] {
         let script = format!(
             "sed -i 's#^tom:.*#tom:x:54321:54321::{home}:/bin/sh#' passwd; umount /etc/passwd; \
              mount --bind passwd /etc/passwd; as_tom ./rlock run -k job -- echo WRONG; echo $?; as_tom ./rlock list; echo $?"
         );
-        let Some((_, out, err)) = in_sandbox(&script) else { return };
+        let (_, out, err) = in_sandbox(&script);
         assert_eq!(out, "78\n78\n", "{err}");
         // Nothing is locked, so the notice about local locking must not appear.
         let is_advice = |line: &str| line.contains(words) && line.contains("RLOCK_URL=local:/var/tmp/rlock-54321");
@@ -107,20 +77,22 @@ fn a_user_whose_home_is_missing_or_empty_is_told_so_in_one_line() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_user_with_an_unwritable_home_gets_advice() {
     let script = "chown root tom; as_tom ./rlock run -k job -- echo WRONG; echo $?; \
                   RLOCK_URL=local:/var/tmp/rlock-54321 as_tom ./rlock run -k job -- echo hi; rm -r /var/tmp/rlock-54321";
-    let Some((_, out, err)) = in_sandbox(script) else { return };
+    let (_, out, err) = in_sandbox(script);
     assert_eq!(out, "78\nhi\n", "{err}");
     assert!(err.contains("Permission denied; use a directory that this user owns, as in RLOCK_URL=local:/var/tmp/"));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_link_or_foreign_directory_at_the_default_path_is_never_used() {
     let script = "mkdir -m 700 elsewhere; ln -s $PWD/elsewhere /run/rlock; ./rlock run -k job -- echo WRONG; echo $?; \
                   rm /run/rlock; mkdir -m 700 /run/rlock; chown 54321 /run/rlock; \
                   ./rlock run -k job -- echo WRONG; echo $?; ls elsewhere /run/rlock";
-    let Some((_, out, err)) = in_sandbox(script) else { return };
+    let (_, out, err) = in_sandbox(script);
     assert_eq!(out, "78\n78\n/run/rlock:\n\nelsewhere:\n", "{err}");
     assert!(err.contains("`rlock` is a symbolic link") && err.contains("belongs to tom, not to root"), "{err}");
 }
@@ -151,6 +123,7 @@ fn a_path_may_contain_anything_but_must_be_absolute() {
 /// rlock is killed, and tom may not kill the command. The keeper stays and holds the key until the command exits or the
 /// lease expires.
 #[test]
+#[ignore = "needs root"]
 fn a_keeper_that_cannot_kill_the_command_stays_until_the_lease_expires() {
     let script = "cp /usr/bin/setpriv /run/setuid; chmod 4755 /run/setuid; export RLOCK_URL=local:; \
         held() { as_tom ./rlock inspect job > seen; [ $? -eq 0 ]; }; \
@@ -163,12 +136,13 @@ fn a_keeper_that_cannot_kill_the_command_stays_until_the_lease_expires() {
         kill -9 $privileged; while held; do :; done; echo free after the end of it; \
         start 2s; while held; do :; done; kill -0 $privileged && echo free after the end of the lease; \
         while [ -d /proc/$keeper ] && ! grep -q '^State:.Z' /proc/$keeper/status; do :; done; kill -9 $privileged";
-    let Some((_, out, err)) = in_sandbox(script) else { return };
+    let (_, out, err) = in_sandbox(script);
     assert_eq!(out, "free after the end of it\nfree after the end of the lease\n", "{err}");
 }
 
 /// Likewise if rlock is alive and revoked: it exits, and its keeper holds the key until the lease expires.
 #[test]
+#[ignore = "needs root"]
 fn a_revoked_lock_stays_held_while_an_unkillable_process_and_the_lease_last() {
     let script = "cp /usr/bin/setpriv /run/setuid; chmod 4755 /run/setuid; mkdir -m 777 free; export RLOCK_URL=local:; \
         held() { as_tom ./rlock inspect job > seen; [ $? -eq 0 ]; }; \
@@ -178,13 +152,14 @@ fn a_revoked_lock_stays_held_while_an_unkillable_process_and_the_lease_last() {
         as_tom ./rlock force-release job --yes -w 100ms 2> /dev/null; echo $?; wait $rlock; echo $?; \
         n=0; while [ $n -lt 100 ]; do held || echo WRONG: free; n=$((n + 1)); done; \
         kill -9 $privileged; while held; do sleep 0.01; done; echo free";
-    let Some((_, out, err)) = in_sandbox(script) else { return };
+    let (_, out, err) = in_sandbox(script);
     assert_eq!(out, "75\n79\nfree\n", "{err}");
     assert!(err.lines().any(|line| line.contains("cannot stop pid")), "{err}");
 }
 
 /// Only a missing file allows the local default; a link into an unmounted volume does not.
 #[test]
+#[ignore = "needs root"]
 fn an_unreadable_configuration_is_an_error_and_removal_is_not_suggested() {
     let script = "cp -a /etc /run/etc; mount --bind /run/etc /etc; rm -rf /etc/rlock; unset RLOCK_CONFIG; \
         try() { rm -rf /etc/rlock; eval \"$1\"; ./rlock run -k job -- echo alone; echo $?; }; \
@@ -192,7 +167,7 @@ fn an_unreadable_configuration_is_an_error_and_removal_is_not_suggested() {
         for what in 'mkdir /etc/rlock; ln -s /mnt/gone/config.toml /etc/rlock/config.toml' 'ln -s /mnt/gone /etc/rlock' \
             'mkdir /etc/rlock; ln -s config.toml /etc/rlock/config.toml' 'mkdir -p /etc/rlock/config.toml' \
             ': > /etc/rlock' 'mkdir /etc/rlock; : > /etc/rlock/config.toml'; do try \"$what\"; done";
-    let Some((_, out, err)) = in_sandbox(script) else { return };
+    let (_, out, err) = in_sandbox(script);
     assert_eq!(out, format!("alone\n0\nalone\n0\n{}", "78\n".repeat(6)), "{err}");
     let lines: Vec<_> = err.lines().collect();
     let [_, _, file, directory, .., empty] = lines[..] else { panic!("{err}") };

@@ -74,7 +74,7 @@ fn a_higher_layout_keeps_every_kind_out_until_it_is_removed_by_force() {
 fn a_higher_layout_is_waited_for() {
     let fixture = Fixture::new();
     let earliest = rlock::clock::wall_ms() + 1_000;
-    drop(hold_in_a_higher_layout(&fixture, Some(1_000)));
+    let _stored = hold_in_a_higher_layout(&fixture, Some(1_000));
     let started = fixture.run("job", &["-q", "date", "+%s%3N"]).done().code(0).stdout;
     assert!(started.trim().parse::<u64>().unwrap() >= earliest);
 }

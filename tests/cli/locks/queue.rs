@@ -80,7 +80,7 @@ fn a_wait_is_reported_once_a_minute_however_the_queue_moves() {
             let line = format!("echo in > {at}; until [ -e queued ]; do sleep 0.05; done; sleep 0.4");
             let run = fixture.run("job", &["-q", "-c", &line]).start();
             if at == 0 {
-                drop(fixture.held("job"));
+                fixture.held("job");
             } else {
                 fixture.waiting("job", at);
             }

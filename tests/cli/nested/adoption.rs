@@ -7,16 +7,13 @@ use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 
 use super::Fixture;
-use crate::RLOCK;
+use crate::program;
 use crate::support::job::Job;
-
-/// A wrapper under which no claim file is visible, as on another host.
-pub(crate) const ELSEWHERE: [&str; 6] =
-    ["unshare", "--mount", "sh", "-c", "mount -t tmpfs none /dev/shm && exec \"$@\"", "sh"];
+use crate::support::sandbox::ELSEWHERE;
 
 /// A run of `job` whose shell line can start rlock as `$R`.
 fn around(fixture: &Fixture, options: &[&str], line: &str) -> Cmd {
-    fixture.run("job", &[options, &["-c", line]].concat()).env("R", RLOCK)
+    fixture.run("job", &[options, &["-c", line]].concat()).env("R", program())
 }
 
 /// Queues `sh stranger` for `job`.
@@ -127,10 +124,15 @@ fn the_owner_lingers_for_its_last_adopter_and_then_gives_its_commands_code() {
         owner.done().code(5);
         next.done().is(0, "");
     };
-    std::thread::scope(|scope| drop(["-x", "-s", "--permits=2"].map(|kind| scope.spawn(move || case(kind)))));
+    std::thread::scope(|scope| {
+        for kind in ["-x", "-s", "--permits=2"] {
+            scope.spawn(move || case(kind));
+        }
+    });
 }
 
 #[test]
+#[ignore = "needs make"]
 fn the_targets_of_a_parallel_make_run_side_by_side_before_any_stranger() {
     let fixture = Fixture::new();
     let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
@@ -174,7 +176,11 @@ fn adopters_in_the_tree_of_a_stopped_or_killed_owner_die_before_the_key_passes()
         owner.ended();
     };
     let cases = [(Signal::SIGTERM, false), (Signal::SIGTERM, true), (Signal::SIGKILL, false), (Signal::SIGKILL, true)];
-    std::thread::scope(|scope| drop(cases.map(|each| scope.spawn(move || case(each)))));
+    std::thread::scope(|scope| {
+        for each in cases {
+            scope.spawn(move || case(each));
+        }
+    });
 }
 
 #[test]
@@ -201,10 +207,15 @@ fn an_adopter_outside_the_tree_keeps_the_key_whatever_happens_to_the_owner() {
         next.done().is(0, "");
     };
     let cases = [(Signal::SIGTERM, false), (Signal::SIGKILL, false), (Signal::SIGSTOP, false), (Signal::SIGKILL, true)];
-    std::thread::scope(|scope| drop(cases.map(|each| scope.spawn(move || case(each)))));
+    std::thread::scope(|scope| {
+        for each in cases {
+            scope.spawn(move || case(each));
+        }
+    });
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_keeper_of_a_killed_adopter_holds_the_owner_back_until_the_tree_is_dead() {
     let fixture = Fixture::new();
     let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
@@ -212,7 +223,7 @@ fn the_keeper_of_a_killed_adopter_holds_the_owner_back_until_the_tree_is_dead() 
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", outer.inside().claim).start();
     inner.inside();
     let _next = queue_stranger(&fixture);
-    let suspended = super::super::signals::kill_and_stop::suspend([&adopter.keeper()]);
+    let suspended = crate::support::suspend::suspend([&adopter.keeper()]);
     adopter.signal(Signal::SIGKILL);
     outer.exit(0);
     outlasts_its_lease(&fixture);
@@ -345,6 +356,7 @@ fn waiting_for_an_ancestor_that_is_an_adopter_is_refused_too() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_claim_carried_to_another_host_is_refused() {
     let fixture = Fixture::new();
     let outer = Job::new(&fixture, "outer");

@@ -149,20 +149,27 @@ fn at_every_step(paused: Paused, kills: bool) {
 }
 
 fn resumed_and_killed(paused: Paused) {
-    std::thread::scope(|scope| drop([false, true].map(|kills| scope.spawn(move || at_every_step(paused, kills)))));
+    std::thread::scope(|scope| {
+        for kills in [false, true] {
+            scope.spawn(move || at_every_step(paused, kills));
+        }
+    });
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_owner_ends_at_every_step_of_an_adopters_start() {
     resumed_and_killed(Paused::Adopter);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_adopter_starts_at_every_step_of_the_owners_end() {
     resumed_and_killed(Paused::Owner);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_adopter_starts_at_every_step_of_a_release() {
     kit::needs!(super::Fixture::new().can().detached);
     resumed_and_killed(Paused::Release);

@@ -25,6 +25,7 @@ fn ends_without(words: &[&str], terminal: &Terminal<impl Place>, holder: Running
 const WORDS: &[&str] = &["waited", "held by", "position", "lease", "left,"];
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -44,6 +45,7 @@ fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_wait_stays_one_line_across_resizes() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -79,6 +81,7 @@ fn a_wait_stays_one_line_across_resizes() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_background_wait_prints_plain_lines_and_leaves_the_prompt_alone() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -93,6 +96,7 @@ fn a_background_wait_prints_plain_lines_and_leaves_the_prompt_alone() {
 }
 
 #[test]
+#[ignore = "slow: takes 14 s"]
 fn output_follows_term_and_no_color() {
     let fixture = Fixture::new();
     let _holder = holder(&fixture, "job");

@@ -61,6 +61,7 @@ fn a_stderr_whose_reader_is_gone_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow: takes 11 s"]
 fn a_stderr_that_nobody_reads_changes_nothing() {
     let (_reader, writer) = full_pipe();
     tolerates_stderr(&|| writer.try_clone().unwrap().into());

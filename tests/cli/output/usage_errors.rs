@@ -5,7 +5,7 @@ use std::fs;
 use kit::rlock;
 
 use super::Fixture;
-use crate::RLOCK;
+use crate::program;
 
 #[test]
 fn times_out_of_range_are_refused_with_the_range() {
@@ -107,7 +107,7 @@ fn the_last_of_a_repeated_option_wins() {
         ["-n", "-n", "-q", "-q", "-E", "3", "--ttl", "nonsense", "--ttl", "9s", "-E", "4", "--", "touch", "ran"];
     fixture.run("job", &twice).done().is(4, "");
     let last = ["--signal", "NOPE", "--signal", "INT", "--label", "first", "--label", "last", "--", "sh", "-c"];
-    let inspect = format!("{RLOCK} inspect other");
+    let inspect = format!("{} inspect other", program());
     let seen = fixture.run("other", &[&last[..], &[&inspect]].concat()).done().code(0).stdout;
     assert!(seen.contains("last") && !seen.contains("first"), "{seen}");
     fixture.rlock(["--url", "local:/a", "--url", "local:/b", "list"]).done().says(64, &["quorum"]);

@@ -7,8 +7,8 @@ use kit::{Done, Fate, Proxy, Server, until};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
-use super::nested::adoption::ELSEWHERE;
 use super::subcommands::acquire_release::acquire;
+use crate::support::sandbox::ELSEWHERE;
 
 /// Has the server refuse a release of `claim`.
 fn refuse_release(fixture: &Fixture, claim: &str) {
@@ -159,6 +159,7 @@ fn a_store_that_is_down_gets_every_key_named() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_release_in_the_wrong_database_says_that_it_found_nothing() {
     let fixture = Fixture::single();
     let claim = acquire(&fixture, &["--ttl=1h"]);

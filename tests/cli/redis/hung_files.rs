@@ -28,6 +28,7 @@ fn readers(run: &Running) -> usize {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_file_that_hangs_at_startup_is_78() {
     let fixture = super::Fixture::single();
     let cases = [("--config", "cannot read hung/file"), ("--password-file", "cannot read the password file hung/file")];
@@ -39,6 +40,7 @@ fn a_file_that_hangs_at_startup_is_78() {
 }
 
 #[test]
+#[ignore = "needs root and openssl"]
 fn a_tls_file_that_hangs_is_69_on_every_store() {
     let fixture = Fixture::<Tls>::new();
     fixture.fifo("roots");
@@ -53,6 +55,7 @@ fn a_tls_file_that_hangs_is_69_on_every_store() {
 }
 
 #[test]
+#[ignore = "needs root and openssl"]
 fn a_signal_ends_the_wait_for_a_file() {
     let fixture = Fixture::<Tls>::new();
     let url = format!("rediss://127.0.0.1:{}", fixture.place.port());
@@ -86,6 +89,7 @@ fn reconnects_without<P: Place>(fixture: &Fixture<P>, server: &Server, options: 
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_holder_outlives_a_password_file_that_hangs() {
     let fixture = super::Fixture::on(Server::with(&["user app on >secret ~* +@all"]));
     fixture.secret("password", "secret");
@@ -94,6 +98,7 @@ fn a_holder_outlives_a_password_file_that_hangs() {
 }
 
 #[test]
+#[ignore = "needs root and openssl"]
 fn a_holder_outlives_a_tls_file_that_hangs() {
     let fixture = Fixture::<Tls>::new();
     reconnects_without(

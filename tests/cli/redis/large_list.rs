@@ -36,6 +36,7 @@ fn a_long_search_shows_progress_only_on_a_terminal() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn ctrl_c_ends_a_long_search_at_once_and_erases_its_progress() {
     let fixture = many();
     let terminal = Terminal::open(&fixture);

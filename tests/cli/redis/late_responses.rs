@@ -12,7 +12,7 @@ fn a_claim_whose_release_is_still_on_its_way_is_not_adopted() {
     let fixture = Fixture::single();
     let proxy = Proxy::before(fixture.server().port());
     let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
-    let owner = outer.run("job", &["--url", &proxy.url()]).start();
+    let owner = outer.run("job", &["--url", &proxy.url(), "--store-timeout=3s"]).start();
     let claim = outer.inside().claim;
     let next = fixture.waiter("job", 1, &["sh", "stranger"]);
     proxy.set(Way::Held, Way::Open);
@@ -134,16 +134,17 @@ fn a_signal_ends_the_first_request_within_200_ms() {
         until("it has connected", || proxy.made() > 0);
         run.signal(Signal::SIGTERM);
         // The release takes a new connection.
-        let dropped = kit::within(std::time::Duration::from_millis(200), || proxy.made() > 1);
+        let released = kit::within(kit::allowed(std::time::Duration::from_millis(200)), || proxy.made() > 1);
         proxy.set(Way::Open, Way::Open);
         assert_eq!(run.done().died(Signal::SIGTERM).stdout, "");
         assert!(!fixture.is_held("job"));
-        dropped.is_some()
+        released.is_some()
     };
     assert!((0..3).any(is_prompt), "a busy host can delay one try, but not all");
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_run_that_is_denied_its_thread_takes_no_lock_and_starts_nothing() {
     let fixture = Fixture::single();
     // musl starts a thread with the first call, which glibc uses for the keeper.
@@ -157,8 +158,11 @@ fn a_run_that_is_denied_its_thread_takes_no_lock_and_starts_nothing() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_harmless_signal_does_not_cost_a_short_wait_its_only_try() {
     let fixture = Fixture::single();
     let strace = ["strace", "-o/dev/null", "--inject=connect:signal=WINCH"];
     fixture.run("job", &["--wait", "1ms", "echo"]).under(&strace).done().is(0, "\n");
 }
+
+kit::long_forms![a_signal_ends_the_first_request_within_200_ms];

@@ -21,7 +21,7 @@ const FAR: u128 = 41;
 /// waiter far back once took on its only connection.
 fn is_once_below(most: Duration, mut leave: impl FnMut() -> Duration) {
     let mut took = Vec::new();
-    while took.last().is_none_or(|last| *last >= most) {
+    while took.last().is_none_or(|last| *last >= kit::allowed(most)) {
         assert!(took.len() < 8, "leaving took {took:?}");
         took.push(leave());
     }
@@ -148,3 +148,9 @@ fn a_wait_behind_a_silent_proxy_times_out_on_time() {
     });
     assert!(!fixture.path("ran").exists());
 }
+
+kit::long_forms![
+    a_waiter_far_back_leaves_in_time_with_only_one_connection,
+    a_waiter_leaves_a_frozen_store_in_time,
+    a_wait_behind_a_silent_proxy_times_out_on_time,
+];

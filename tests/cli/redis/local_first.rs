@@ -7,20 +7,27 @@ use super::Fixture;
 
 type Host = kit::Fixture<Machine>;
 
+fn boot() -> Host {
+    Host::boot().expect("only root can mount another /run")
+}
+
 fn start(fixture: &Fixture, host: &Host, args: &[&str]) -> Running {
     host.hosting(fixture.run("job", &[&["-q", "--local-first"], args].concat())).start()
 }
 
 #[test]
+#[ignore = "needs root"]
 fn one_waiter_per_host_stands_in_the_servers_queue_and_each_host_keeps_its_order() {
-    let (fixture, [Some(one), Some(two)]) = (Fixture::new(), [Host::boot(), Host::boot()]) else { return };
+    let fixture = Fixture::new();
+    let one = boot();
+    let two = boot();
     let mut runs = vec![fixture.holder_until_go(&[])];
     for (name, host) in [("one", &one), ("two", &two)] {
         for at in 0..10 {
             let line = format!(
                 "mkdir inside && echo {at} >> {name} && echo $RLOCK_TOKEN >> tokens && \
                  {} inspect --json job >> seen && rmdir inside",
-                crate::RLOCK
+                crate::program()
             );
             runs.push(start(&fixture, host, &["-c", &line]));
             host.held("job");
@@ -41,8 +48,10 @@ fn one_waiter_per_host_stands_in_the_servers_queue_and_each_host_keeps_its_order
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_command_and_the_report_see_only_the_servers_claims() {
-    let (fixture, Some(host)) = (Fixture::new(), Host::boot()) else { return };
+    let fixture = Fixture::new();
+    let host = boot();
     fixture.fifo("go");
     let line = "echo $RLOCK_KEY $RLOCK_TOKEN $RLOCK_CLAIM > seen; read x < go";
     let run = start(&fixture, &host, &["-ka", "--report=report", "-c", line]);
@@ -59,8 +68,11 @@ fn the_command_and_the_report_see_only_the_servers_claims() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn permits_count_across_hosts() {
-    let (fixture, [Some(one), Some(two)]) = (Fixture::new(), [Host::boot(), Host::boot()]) else { return };
+    let fixture = Fixture::new();
+    let one = boot();
+    let two = boot();
     kit::needs!(fixture.has_permits());
     let four = |host| [(); 4].map(|()| start(&fixture, host, &["--permits=3", "sleep", "600"]));
     let _runs = [&one, &two].map(four);
@@ -71,8 +83,10 @@ fn permits_count_across_hosts() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn busy_at_either_level_leaves_nothing_at_the_other() {
-    let (fixture, Some(host)) = (Fixture::new(), Host::boot()) else { return };
+    let fixture = Fixture::new();
+    let host = boot();
     let holder = host.holder_until_go(&[]);
     for wait in ["-n", "-w0.3"] {
         // The advice must lead to the store that is busy.
@@ -91,8 +105,10 @@ fn busy_at_either_level_leaves_nothing_at_the_other() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_unreachable_server_frees_the_local_key_and_runs_nothing() {
-    let (fixture, Some(host)) = (Fixture::alone(), Host::boot()) else { return };
+    let fixture = Fixture::alone();
+    let host = boot();
     fixture.freeze();
     let done = start(&fixture, &host, &["--store-timeout=1s", "touch", "ran"]).done();
     // Of several servers, the silent one is named.
@@ -104,8 +120,10 @@ fn an_unreachable_server_frees_the_local_key_and_runs_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_next_on_the_host_steps_in_for_a_killed_waiter() {
-    let (fixture, Some(host)) = (Fixture::new(), Host::boot()) else { return };
+    let fixture = Fixture::new();
+    let host = boot();
     kit::needs!(fixture.can().ordered);
     let _holder = fixture.holder_until_go(&[]);
     let first = start(&fixture, &host, &["--ttl=1h", "true"]);
@@ -117,8 +135,10 @@ fn the_next_on_the_host_steps_in_for_a_killed_waiter() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn losing_either_level_stops_the_command_and_frees_both() {
-    let (fixture, Some(host)) = (Fixture::new(), Host::boot()) else { return };
+    let fixture = Fixture::new();
+    let host = boot();
     for (name, url) in [("server", fixture.url()), ("host", host.url())] {
         let run = start(&fixture, &host, &["--ttl=1h", "-c", &format!("echo > {name}; exec sleep 600")]);
         fixture.written(name);
@@ -129,18 +149,22 @@ fn losing_either_level_stops_the_command_and_frees_both() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_nested_run_does_not_wait_for_its_parents_local_claim() {
-    let (fixture, Some(host)) = (Fixture::new(), Host::boot()) else { return };
-    let inner = [crate::RLOCK, "run", "-n", "--local-first", "-kjob", "-kother", "echo", "in"];
+    let fixture = Fixture::new();
+    let host = boot();
+    let inner = [crate::program(), "run", "-n", "--local-first", "-kjob", "-kother", "echo", "in"];
     start(&fixture, &host, &inner).done().is(0, "in\n");
 }
 
 #[test]
+#[ignore = "needs root and strace"]
 fn a_nested_run_that_comes_too_late_to_adopt_waits_for_its_parents_local_claim() {
-    let (fixture, Some(host)) = (Fixture::new(), Host::boot()) else { return };
+    let fixture = Fixture::new();
+    let host = boot();
     fixture.fifo("go");
     let line = "(read x < go; $R run -q --local-first -k job true; echo $? > code) &";
-    let outer = fixture.run("job", &["-q", "--local-first", "-c", line]).env("R", crate::RLOCK);
+    let outer = fixture.run("job", &["-q", "--local-first", "-c", line]).env("R", crate::program());
     // The outer run stops as soon as it has closed its claim file.
     let tracer = ["strace", "-o", "trace", "-e", "trace=ftruncate", "-e", "inject=ftruncate:signal=STOP:when=1"];
     let outer = host.hosting(outer.under(&tracer)).start();
@@ -153,20 +177,24 @@ fn a_nested_run_that_comes_too_late_to_adopt_waits_for_its_parents_local_claim()
 }
 
 #[test]
+#[ignore = "needs root"]
 fn it_has_no_effect_if_the_store_is_local() {
-    let (fixture, Some(host)) = (kit::Fixture::<Directory>::new(), Host::boot()) else { return };
+    let fixture = kit::Fixture::<Directory>::new();
+    let host = boot();
     host.hosting(host.run("job", &["-n", "--local-first", "--url=local:", "true"])).done().is(0, "");
     let _holder = host.holder_until_go(&[]);
     host.hosting(fixture.run("job", &["-n", "--local-first", "true"])).done().is(0, "");
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_waiter_on_the_host_deadlocks_no_nested_run() {
-    let (fixture, Some(host)) = (Fixture::new(), Host::boot()) else { return };
+    let fixture = Fixture::new();
+    let host = boot();
     fixture.fifo("go");
     let line =
         "read x < go; $R run -n --local-first -k later echo in; RLOCK_CLAIM= $R run -n --local-first -k job true";
-    let outer = host.hosting(fixture.run("job", &["-c", line]).env("R", crate::RLOCK)).start();
+    let outer = host.hosting(fixture.run("job", &["-c", line]).env("R", crate::program())).start();
     fixture.held("job");
     let waiter = start(&fixture, &host, &["-klater", "true"]);
     fixture.waiting("job", 1);

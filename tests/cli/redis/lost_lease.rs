@@ -120,7 +120,7 @@ fn a_command_that_ignores_the_signal_is_killed_although_renewing_works_again() {
     fixture.thaw();
     dies(&pid);
     let took = BootInstant::now().since(signalled);
-    assert!(took < Duration::from_millis(1_500), "killed {took:?} after the signal");
+    assert!(took < kit::allowed(Duration::from_millis(1_500)), "killed {took:?} after the signal");
     run.done().code(79);
     assert!(!fixture.is_held("job"));
 }
@@ -201,6 +201,7 @@ fn force_release_now_passes_the_key_at_once_and_removes_foreign_ones() {
 
 /// Like `rlock run -- sudo cmd`: the command becomes a user whom rlock may not signal.
 #[test]
+#[ignore = "needs root"]
 fn a_privileged_process_is_named_and_rlock_exits_anyway() {
     let fixture = Fixture::alone();
     install_setuid(&fixture);
@@ -236,3 +237,5 @@ fn a_privileged_process_is_named_and_rlock_exits_anyway() {
         fixture.freed("job");
     }
 }
+
+kit::long_forms![a_command_that_ignores_the_signal_is_killed_although_renewing_works_again];

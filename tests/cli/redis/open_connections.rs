@@ -9,7 +9,7 @@ use kit::{Fate, Proxy, Running, copied, until};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
-use crate::RLOCK;
+use crate::program;
 
 /// A change to the server.
 pub(super) type Act = fn(&Fixture);
@@ -84,6 +84,7 @@ fn a_release_needs_no_new_login_and_no_new_connection() {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn a_renewal_needs_no_new_login_and_no_new_connection() {
     for (deny, allow) in DENIALS {
         let fixture = Fixture::new();
@@ -127,6 +128,7 @@ fn a_terminated_waiter_with_only_one_connection_leaves_no_ghost() {
 
 /// Runs in a mount namespace in which `store` resolves to this host until `hosts` is emptied.
 #[test]
+#[ignore = "needs root"]
 fn the_last_good_address_is_used_while_lookups_fail() {
     let fixture = Fixture::single();
     fixture.write("hosts", "127.0.0.1 store\n");
@@ -149,9 +151,10 @@ fn the_last_good_address_is_used_while_lookups_fail() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_release_needs_no_new_thread() {
     let fixture = Fixture::single();
-    copied(RLOCK, &fixture.path("rlock"));
+    copied(program(), &fixture.path("rlock"));
     fixture.fifo("go");
     for path in [fixture.dir.path(), &fixture.path("go"), &fixture.path("rlock")] {
         std::os::unix::fs::chown(path, Some(64_555), Some(64_555)).unwrap();

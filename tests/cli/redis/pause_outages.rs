@@ -9,8 +9,8 @@ use rlock::clock::wall_ms;
 
 use super::Fixture;
 use super::setuid::{BECOME_ROOT, install_setuid, privileged};
-use super::signals::kill_and_stop::suspend;
-use crate::support::paused::{BEATER, Beating, OPTIONS, ends, pausing};
+use crate::support::paused::{Beating, OPTIONS, beater, ends, pausing};
+use crate::support::suspend::suspend;
 use crate::support::tmux::Terminal;
 
 type CutOff<'a> = (Running, Beating<'a, kit::Redis>, Proxy);
@@ -37,7 +37,7 @@ fn cut_off_unpinned(fixture: &Fixture) -> CutOff<'_> {
 fn outage(has_waiters: bool) {
     let (seconds, ttl, jobs) = env_number("RLOCK_OUTAGE").map_or((4, 3, 4), |seconds| (seconds, 9, 20));
     let mut fixture = Fixture::on(Server::with(&["appendonly yes", "appendfsync always"]));
-    fixture.write("beater", BEATER);
+    fixture.write("beater", beater());
     let starter = fixture.starter();
     let lease = format!("--ttl={ttl}");
     let start = |key: usize, name: &str| {
@@ -45,8 +45,11 @@ fn outage(has_waiters: bool) {
         starter.run(&key.to_string(), &[&options[..], &["perl", "beater", name]].concat()).start()
     };
     let mut runs: Vec<_> = (0..jobs).map(|key| start(key, &key.to_string())).collect();
-    (0..jobs).for_each(|key| drop(fixture.written(&format!("beats{key}"))));
-    let waiters: Vec<_> = (0..jobs / 4).filter(|_| has_waiters).map(|key| start(key, &format!("w{key}"))).collect();
+    for key in 0..jobs {
+        fixture.written(&format!("beats{key}"));
+    }
+    let contended = if has_waiters { jobs / 4 } else { 0 };
+    let waiters: Vec<_> = (0..contended).map(|key| start(key, &format!("w{key}"))).collect();
     (0..waiters.len()).for_each(|key| fixture.waiting(&key.to_string(), 1));
     // A renewal after this read would excuse later beats, so the read is the last thing that the server does.
     let mut read = redis::pipe();
@@ -95,6 +98,7 @@ fn jobs_outlive_an_outage_unless_a_waiter_comes_first() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_pause_outlasts_a_suspend_and_a_loss_of_data_and_shows_without_the_store() {
     let fixture = Fixture::single();
     let (run, tree, proxy) = cut_off(&fixture, &[]);
@@ -110,6 +114,7 @@ fn a_pause_outlasts_a_suspend_and_a_loss_of_data_and_shows_without_the_store() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn after_a_suspend_beyond_the_lease_the_tree_is_paused() {
     let fixture = Fixture::single();
     let (run, tree, proxy) = cut_off(&fixture, &[]);
@@ -210,6 +215,7 @@ fn the_mark_on_a_holder_outlasts_its_longest_pause() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rlock_kills_in_time_if_the_keeper_hangs() {
     let fixture = Fixture::single();
     let (run, tree, _proxy) = cut_off(&fixture, &[]);
@@ -220,6 +226,7 @@ fn rlock_kills_in_time_if_the_keeper_hangs() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_process_of_another_user_prevents_the_pause() {
     let fixture = Fixture::single();
     install_setuid(&fixture);
@@ -248,11 +255,12 @@ fn without_ptrace_a_pause_works_but_a_stray_sigcont_kills() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_pause_is_not_ctrl_z_and_ignores_it() {
     let fixture = Fixture::single();
     let terminal = Terminal::open(&fixture);
     let proxy = Proxy::before(fixture.server().port());
-    fixture.write("beater", BEATER);
+    fixture.write("beater", beater());
     terminal.line(&format!("$R run --url {} -k job {} perl beater; echo rc=$?", proxy.url(), OPTIONS.join(" ")));
     Beating::of(&fixture);
     proxy.set(Way::Lost, Way::Lost);

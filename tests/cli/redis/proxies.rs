@@ -37,7 +37,7 @@ impl Twemproxy {
             let mut proxy = Command::new("nutcracker");
             proxy.arg("-c").arg(&file).args(["-a", "127.0.0.1", "-s", &free_port().to_string()]);
             proxy.arg("-o").arg(dir.path().join("log")).stdout(Stdio::null()).stderr(Stdio::null());
-            let mut child = Killed(proxy.spawn().expect("nutcracker must be installed; tests/run.sh does that"));
+            let mut child = Killed(proxy.spawn().expect("nutcracker must be installed; tests/run.sh --all does that"));
             let is_up = until("twemproxy listens or ends", || {
                 let is_open = TcpStream::connect(("127.0.0.1", port)).is_ok();
                 (is_open || child.0.try_wait().unwrap().is_some()).then_some(is_open)
@@ -52,8 +52,9 @@ impl Twemproxy {
     /// Runs redis-cli. The redis crate would first identify itself, which twemproxy rejects.
     fn cli(&self, args: &[&str]) -> String {
         let port = self.url.rsplit(':').next().unwrap();
-        let output = Command::new("redis-cli").args(["-p", port]).args(args).output().unwrap();
-        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+        let mut cli = Command::new("redis-cli");
+        cli.args(["-p", port]).args(args);
+        kit::Cmd(cli).done().stdout.trim().to_owned()
     }
 }
 
@@ -84,6 +85,7 @@ fn all_but_list_works(fixture: &Fixture, url: &str) {
 }
 
 #[test]
+#[ignore = "needs twemproxy"]
 fn all_but_list_works_through_a_twemproxy() {
     let fixture = Fixture::single();
     let proxy = Twemproxy::before(&fixture);
@@ -103,6 +105,7 @@ fn all_but_list_works_through_a_twemproxy() {
 
 /// twemproxy routes a direct request for a side key by that key's own name.
 #[test]
+#[ignore = "needs twemproxy"]
 fn a_side_key_is_read_where_its_lock_is_kept() {
     let fixture = Fixture::single();
     let proxy = Twemproxy::before(&fixture);
@@ -155,6 +158,7 @@ fn a_closed_connection_is_not_mistaken_for_a_proxy() {
 }
 
 #[test]
+#[ignore = "needs twemproxy"]
 fn doctor_says_what_twemproxy_lacks_and_hides() {
     let fixture = Fixture::new();
     let proxy = Twemproxy::before(&fixture);

@@ -55,6 +55,7 @@ fn a_stop_signal_cuts_the_retries_short() {
 }
 
 #[test]
+#[ignore = "needs Consul"]
 fn where_an_outage_restarts_the_lease_the_message_says_so() {
     let fixture = kit::Fixture::at(kit::ConsulPrefix::alone());
     // Twice the ttl: the URL of the tests asks for no lock delay.

@@ -177,7 +177,7 @@ fn a_lost_wake_up_costs_at_most_a_refresh() {
     fixture.go();
     fixture.written("in");
     let took = rlock::clock::BootInstant::now().since(freed);
-    assert!(took < Duration::from_secs(3), "it took {took:?}: a window and its place");
+    assert!(took < kit::allowed(Duration::from_secs(3)), "it took {took:?}: a window and its place");
     holder.done().code(0);
     waiter.done().code(0);
 }
@@ -198,6 +198,7 @@ fn the_password_leaks_into_no_environment_command_line_or_output() {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn a_world_readable_password_file_causes_one_warning() {
     let fixture = Fixture::new();
     fixture.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
@@ -305,6 +306,7 @@ fn a_grant_that_too_few_replicas_have_is_released_and_nothing_runs() {
 }
 
 #[test]
+#[ignore = "slow: takes 11 s"]
 fn a_renewal_that_too_few_replicas_have_does_not_count() {
     let fixture = Fixture::single();
     let replica = replica(&fixture);
@@ -340,6 +342,7 @@ fn a_step_of_the_servers_clock_causes_a_warning() {
 }
 
 #[test]
+#[ignore = "slow: takes 9 s"]
 fn a_failed_renewal_is_reported_once_per_reason() {
     let mut fixture = Fixture::new();
     let run = fixture.holder("job", &["-v", "--ttl", "9s", "--", "sleep", "100"]);
@@ -351,6 +354,7 @@ fn a_failed_renewal_is_reported_once_per_reason() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn the_status_line_updates_while_the_server_is_silent() {
     let fixture = Fixture::new();
     let _holder = fixture.holder("job", &["--ttl", "1h", "--", "sleep", "100"]);
@@ -402,6 +406,7 @@ fn run_and_inspect_describe_a_foreign_key_alike() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_silent_store_is_reported_during_retries_and_gets_its_full_timeout() {
     let fixture = Fixture::new();
     fixture.freeze();
@@ -425,6 +430,7 @@ fn a_silent_store_is_reported_during_retries_and_gets_its_full_timeout() {
 }
 
 #[test]
+#[ignore = "slow: takes 17 s"]
 fn a_flapping_store_is_reported_once_a_minute() {
     let fixture = Fixture::new();
     let began = BootInstant::now();
@@ -451,6 +457,7 @@ fn a_flapping_store_is_reported_once_a_minute() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_wait_that_never_ends_by_itself_says_so_at_once() {
     let fixture = Fixture::new();
     fixture.redis::<()>(&["SET", "job", "x", "PX", "600000"]);
@@ -488,3 +495,5 @@ fn a_clock_that_is_set_back_keeps_nobody_out_for_longer_than_a_ttl() {
     fixture.server().set_clock(-600_000);
     fixture.run("job", &["-q", "-w", "50s", "--", "true"]).done().is(0, "");
 }
+
+kit::long_forms![a_lost_wake_up_costs_at_most_a_refresh];

@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::{Uid, User, geteuid};
 
 use super::Fixture;
-use crate::RLOCK;
+use crate::program;
 
 /// Becomes root, writes its pid to `privileged` and sleeps.
 pub(super) const BECOME_ROOT: &str =
@@ -24,7 +24,7 @@ pub(super) fn install_setuid(fixture: &Fixture) {
     assert_eq!(User::from_uid(Uid::from_raw(USER)).unwrap(), None, "this test would give root to that user");
     fs::set_permissions(fixture.dir.path(), Permissions::from_mode(0o700)).unwrap();
     chown(fixture.dir.path(), Some(USER), None).unwrap();
-    copied(RLOCK, &fixture.path("rlock"));
+    copied(program(), &fixture.path("rlock"));
     copied("/usr/bin/setpriv", &fixture.path("setuid"));
     fs::set_permissions(fixture.path("setuid"), Permissions::from_mode(0o4755)).unwrap();
 }
@@ -70,6 +70,7 @@ fn assert_printed(fixture: &Fixture, parts: &[&str]) {
 const KEPT: &str = "`job`: the key stays held, and its lease renewed, until these processes have ended";
 
 #[test]
+#[ignore = "needs root"]
 fn no_other_user_can_run_the_setuid_program() {
     let fixture = Fixture::new();
     install_setuid(&fixture);
@@ -84,6 +85,7 @@ fn no_other_user_can_run_the_setuid_program() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_signal_that_cannot_be_forwarded_is_reported_once_with_advice() {
     let fixture = Fixture::new();
     let run = run(&fixture, &[], &format!("exec {BECOME_ROOT}"));
@@ -104,6 +106,7 @@ fn a_signal_that_cannot_be_forwarded_is_reported_once_with_advice() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn after_max_runtime_the_key_is_held_until_unkillable_processes_exit() {
     for line in [format!("exec {BECOME_ROOT}"), format!("{BECOME_ROOT} & wait")] {
         let fixture = Fixture::new();
@@ -123,6 +126,7 @@ fn after_max_runtime_the_key_is_held_until_unkillable_processes_exit() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn after_a_stop_signal_the_key_is_held_until_unkillable_processes_exit() {
     let fixture = Fixture::new();
     let run = run(&fixture, &["--ttl=2s", "--kill-after=100ms"], &format!("{BECOME_ROOT} & echo $$ > first; wait"));

@@ -25,10 +25,12 @@ fn server(serve: impl Fn(TcpStream) + Send + 'static) -> u16 {
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn an_http_server_is_78_at_once() {
     let mut http = Command::new("python3");
     http.args(["-u", "-m", "http.server", "--bind", "127.0.0.1", "0"]).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut http = Killed(http.spawn().unwrap());
+    let _watchdog = kit::Watchdog::on(&http.0);
     let mut line = String::new();
     BufReader::new(http.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
     let port = line.split_whitespace().find_map(|word| word.parse().ok()).unwrap();
@@ -39,6 +41,7 @@ fn an_http_server_is_78_at_once() {
 
 /// Any OpenSSL server silently closes a connection that does not speak TLS.
 #[test]
+#[ignore = "needs openssl"]
 fn a_tls_server_is_78_at_once() {
     let fixture = Fixture::new();
     let args = ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "key", "-out", "cert", "-subj", "/CN=db1"];
@@ -50,8 +53,11 @@ fn a_tls_server_is_78_at_once() {
     let cert = path("cert");
     let key = path("key");
     let args = ["--port", "0", "--tls-port", &port, "--tls-cert-file", &cert, "--tls-key-file", &key, "--save", ""];
-    let redis =
-        Command::new("redis-server").args(args).args(["--tls-ca-cert-file", &cert]).stdout(Stdio::null()).spawn();
+    let redis = Command::new("redis-server")
+        .args(args)
+        .args(["--bind", "127.0.0.1", "--tls-ca-cert-file", &cert])
+        .stdout(Stdio::null())
+        .spawn();
     let _redis = Killed(redis.unwrap());
     until("it listens", || TcpStream::connect(("127.0.0.1", port.parse().unwrap())).ok());
     for database in ["", "/3"] {
@@ -90,14 +96,20 @@ fn silence_and_closing_are_69() {
         let url = format!("redis://127.0.0.1:{port}");
         rlock(["run", "-q", "--store-timeout", "1500ms", "-k", "job", "--url", &url, "--", "true"]).done()
     };
-    run(server(|client| drop(spawn(move || while { &client }.read(&mut [0; 4096]).is_ok_and(|count| count > 0) {}))))
-        .says(69, &["did not answer in time"]);
+    let stay_silent = |mut client: TcpStream| {
+        spawn(move || while client.read(&mut [0; 4096]).is_ok_and(|count| count > 0) {});
+    };
+    let close_after_the_request = |mut client: TcpStream| {
+        let _ = client.read(&mut [0; 4096]);
+    };
+    run(server(stay_silent)).says(69, &["did not answer in time"]);
     run(server(drop)).says(69, &["broke the connection"]);
-    run(server(|mut client| drop(client.read(&mut [0; 4096])))).says(69, &["broke the connection"]);
+    run(server(close_after_the_request)).says(69, &["broke the connection"]);
 }
 
 /// A server without a password denies all clients outside the loopback network.
 #[test]
+#[ignore = "needs root"]
 fn a_server_in_protected_mode_is_77() {
     let fixture = Fixture::new();
     let script = "ip link set lo up && ip address add 192.0.2.77/32 dev lo || exit 99; \

@@ -56,7 +56,9 @@ fn a_held_tree_is_stopped_by_a_signal_by_max_runtime_and_by_a_lost_lease() {
         let run = holding(&fixture, &format!("--kill-after 0.5 {options}"), LOGS);
         match code {
             3 => run.signal(Signal::SIGTERM),
-            79 => drop(fixture.rlock(["force-release", "job", "--yes"]).done().code(0)),
+            79 => {
+                fixture.rlock(["force-release", "job", "--yes"]).done().code(0);
+            }
             _ => {}
         }
         fixture.freed("job");
@@ -84,23 +86,28 @@ fn parent(fixture: &Fixture, before: &str, options: &str, command: &str) -> Runn
     fixture.through("sh", &["-c", &line, command]).start()
 }
 
+fn stops_with_its_parent(before: &str, options: &str, code: i32, signal: &str) {
+    let fixture = Fixture::new();
+    let shell = parent(&fixture, before, &format!("--die-with-parent {options}"), OBEYS);
+    fixture.written("pid");
+    drop(shell);
+    fixture.written("report");
+    logged(&fixture, &format!("has died (--die-with-parent); the command gets SIG{signal}"));
+    assert_eq!(fixture.report()["code"], code, "{before}{options}");
+    assert!(!fixture.is_held("job"));
+}
+
 #[test]
 fn the_death_of_the_parent_stops_the_command() {
-    for (before, options, code, signal) in [
-        ("", "", 0, "TERM"),
-        ("", "--no-forward", 0, "TERM"),
-        ("trap '' TERM CHLD;", "", 137, "KILL"),
-        ("exec unshare -pf --mount-proc", "", 0, "TERM"),
-    ] {
-        let fixture = Fixture::new();
-        let shell = parent(&fixture, before, &format!("--die-with-parent {options}"), OBEYS);
-        fixture.written("pid");
-        drop(shell);
-        fixture.written("report");
-        logged(&fixture, &format!("has died (--die-with-parent); the command gets SIG{signal}"));
-        assert_eq!(fixture.report()["code"], code, "{before}{options}");
-        assert!(!fixture.is_held("job"));
-    }
+    stops_with_its_parent("", "", 0, "TERM");
+    stops_with_its_parent("", "--no-forward", 0, "TERM");
+    stops_with_its_parent("trap '' TERM CHLD;", "", 137, "KILL");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_death_of_a_parent_outside_the_pid_namespace_stops_the_command() {
+    stops_with_its_parent("exec unshare -pf --mount-proc", "", 0, "TERM");
 }
 
 #[test]

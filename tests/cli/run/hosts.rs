@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 
 use super::Fixture;
-use crate::RLOCK;
+use crate::program;
 
 #[test]
 fn sixteen_descriptors_are_enough() {
@@ -21,10 +21,11 @@ fn sixteen_descriptors_are_enough() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_system_that_refuses_processes_and_threads_is_71() {
     assert!(geteuid().is_root(), "this test must run as root: it limits another user");
     let fixture = Fixture::new();
-    copied(RLOCK, &fixture.path("rlock"));
+    copied(program(), &fixture.path("rlock"));
     fs::set_permissions(fixture.dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
     // This user has no other processes, so 1 is rlock, 2 its keeper, 3 and 4 its threads.
     for most in 1..=4 {
@@ -40,6 +41,7 @@ fn a_system_that_refuses_processes_and_threads_is_71() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rlock_can_be_pid_1_of_a_container() {
     assert!(geteuid().is_root(), "this test must run as root: it makes a PID namespace");
     let fixture = Fixture::new();
@@ -57,6 +59,7 @@ fn rlock_can_be_pid_1_of_a_container() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_zombie_is_left_to_an_init_that_does_not_reap() {
     assert!(geteuid().is_root(), "this test must run as root: it makes a PID namespace");
     let fixture = Fixture::new();
@@ -73,7 +76,7 @@ fn no_zombie_is_left_to_an_init_that_does_not_reap() {
 #[test]
 fn nesting_adopts_the_claim_on_the_same_key_and_appends_one_on_another() {
     let fixture = Fixture::new();
-    let inner = |key: &str, args: &[&str]| fixture.run("outer", &[&["--", RLOCK, "run", "-k", key], args].concat());
+    let inner = |key: &str, args: &[&str]| fixture.run("outer", &[&["--", program(), "run", "-k", key], args].concat());
     inner("outer", &["--", "echo", "adopted"]).done().is(0, "adopted\n");
     let done = inner("inner", &["--", "sh", "-c", "echo $RLOCK_CLAIM; echo $RLOCK_KEY"]).done().code(0);
     let lines: Vec<_> = done.stdout.lines().collect();

@@ -37,7 +37,9 @@ fn the_key_is_gone_within_100_ms_of_the_commands_end() {
     let run = fixture.run("job", &["--", "sh", "-c", "echo $$ > pid; exec sleep 100"]).start();
     let pid = fixture.written("pid");
     kit::send(&pid, Signal::SIGTERM);
-    let gone = within(Duration::from_millis(100), || !fixture.is_held("job"));
+    let gone = within(kit::allowed(Duration::from_millis(100)), || !fixture.is_held("job"));
     assert!(gone.is_some(), "the key is still there");
     run.done().died(Signal::SIGTERM);
 }
+
+kit::long_forms![the_key_is_gone_within_100_ms_of_the_commands_end];

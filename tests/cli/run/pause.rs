@@ -4,10 +4,10 @@ use kit::{Running, dies, is_alive, send, state, until};
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
 use nix::sys::signal::killpg;
 
-use super::super::signals::kill_and_stop::suspend;
 use super::Fixture;
-use crate::RLOCK;
-use crate::support::paused::{BEATER, Beating, OPTIONS, ends, pausing};
+use crate::program;
+use crate::support::paused::{Beating, OPTIONS, beater, ends, pausing};
+use crate::support::suspend::suspend;
 use crate::support::tmux::Terminal;
 
 fn stopped<'a, P: kit::Place>(fixture: &'a kit::Fixture<P>, args: &[&str]) -> (Running, Beating<'a, P>) {
@@ -67,6 +67,7 @@ fn the_keeper_ends_a_pause_that_lasts_too_long() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_paused_tree_dies_even_if_rlock_and_its_keeper_are_killed_together() {
     let fixture = Fixture::new();
     let (run, tree) = stopped(&fixture, &[]);
@@ -97,7 +98,7 @@ fn a_process_that_was_stopped_before_stays_stopped() {
 fn parents_do_not_notice_that_their_children_were_paused() {
     let fixture = Fixture::new();
     kit::needs!(fixture.can().remembers);
-    fixture.write("beater", BEATER);
+    fixture.write("beater", beater());
     fixture.write("parents", "for (1..8) { fork or next; waitpid -1, 2; exit !!${^CHILD_ERROR_NATIVE} } exec @ARGV");
     let options = ["--on-lost=pause", "--ttl=6s", "--kill-after=2s", "--report=report"];
     let script = ["script", "-qec", "perl parents perl beater", "/dev/null"];
@@ -112,7 +113,7 @@ fn parents_do_not_notice_that_their_children_were_paused() {
 #[test]
 fn a_command_with_a_nested_run_is_killed_in_time() {
     let fixture = Fixture::new();
-    let (run, tree) = stopped(&fixture, &[RLOCK, "run", "-k", "inner"]);
+    let (run, tree) = stopped(&fixture, &[program(), "run", "-k", "inner"]);
     fixture.freed("job");
     assert!(!tree.pids.iter().any(|pid| is_alive(pid)));
     run.signal(SIGCONT);
@@ -120,11 +121,12 @@ fn a_command_with_a_nested_run_is_killed_in_time() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn ctrl_z_may_outlast_the_lease_and_fg_waits_for_the_store() {
     let fixture = Fixture::new();
     kit::needs!(fixture.can().remembers);
     let terminal = Terminal::open(&fixture);
-    fixture.write("beater", BEATER);
+    fixture.write("beater", beater());
     terminal.line(&format!("$R run -k job {} perl beater", OPTIONS.join(" ")));
     let tree = Beating::of(&fixture);
     terminal.key("C-z");
@@ -143,6 +145,7 @@ fn ctrl_z_may_outlast_the_lease_and_fg_waits_for_the_store() {
 
 /// One thread waits in vfork for a child that is stopped before its exec, while another beats.
 #[test]
+#[ignore = "needs root"]
 fn threads_and_a_parent_in_vfork_are_paused_resumed_and_killed() {
     const SOURCE: &str = r#"
         #include <pthread.h>

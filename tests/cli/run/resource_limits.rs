@@ -10,7 +10,7 @@ use kit::{Cmd, Done, copied, is_alive, until};
 use nix::unistd::geteuid;
 
 use super::Fixture;
-use crate::RLOCK;
+use crate::program;
 
 /// `rlock run` of a command that creates `ran`, started by the wrapper command `through`.
 fn run(fixture: &Fixture, through: &[&str], rlock: &str) -> Cmd {
@@ -63,6 +63,7 @@ fn out_of_descriptors() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn out_of_processes() {
     assert!(geteuid().is_root(), "this test must run as root: it limits another user");
     // Each server of a quorum has a thread.
@@ -73,7 +74,7 @@ fn out_of_processes() {
             let user = 64_400 + u32::try_from(*limit).unwrap() + if Fixture::detects_death() { 20 } else { 0 };
             let fixture = Fixture::new();
             fs::set_permissions(fixture.dir.path(), Permissions::from_mode(0o777)).unwrap();
-            copied(RLOCK, &fixture.path("rlock"));
+            copied(program(), &fixture.path("rlock"));
             give_store(&fixture, user);
             let id = format!("--reuid={user}");
             let limits = format!("--nproc={limit}");
@@ -129,5 +130,5 @@ fn out_of_memory() {
 }
 
 fn under(fixture: &Fixture, kind: &str, limit: u64) -> Done {
-    run(fixture, &["prlimit", &format!("--{kind}={limit}")], RLOCK).done()
+    run(fixture, &["prlimit", &format!("--{kind}={limit}")], program()).done()
 }

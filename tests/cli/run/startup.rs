@@ -49,6 +49,7 @@ fn an_exec_that_hangs_is_killed_before_the_key_passes() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn the_command_starts_in_memory_of_its_own_and_after_the_renewal_thread() {
     let fixture = Fixture::new();
     let strace = ["strace", "-f", "-o", "trace", "-e", "trace=clone,clone3,fork,vfork"];

@@ -60,7 +60,10 @@ fn a_kept_lock_outlives_its_run_says_so_and_ends_by_itself() {
     // A waiter gets the key as soon as the time is up, and not before.
     fixture.run("job", &["-q", "--", "sh", "-c", "exit 5"]).done().is(5, "");
     let took = BootInstant::now().since(began);
-    assert!((3_000..5_000).contains(&took.as_millis()), "the next one ran after {took:?}");
+    assert!(
+        (Duration::from_secs(3)..kit::allowed(Duration::from_secs(5))).contains(&took),
+        "the next one ran after {took:?}"
+    );
     assert!(!fixture.is_held("job"));
 }
 
@@ -178,3 +181,5 @@ fn under_an_adopted_claim_a_chosen_grace_stays_and_the_message_has_the_one_in_fo
         assert!(!fixture.path("late").exists());
     }
 }
+
+kit::long_forms![a_kept_lock_outlives_its_run_says_so_and_ends_by_itself];

@@ -1,15 +1,14 @@
 //! SIGKILL and SIGSTOP of rlock, its keeper, its tree and of waiters.
 
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use kit::{Killed, Running, TREE, children, dies, is_alive, send, state, stubborn_tree, until, within};
+use kit::{Running, TREE, allowed, children, dies, is_alive, send, state, stubborn_tree, until, within};
 use nix::sys::signal::Signal;
 use rlock::claim::ClaimId;
 use rlock::clock::BootInstant;
 
 use super::Fixture;
+use crate::support::suspend::suspend;
 
 struct Tree {
     run: Running,
@@ -35,7 +34,7 @@ impl Tree {
 
     #[track_caller]
     fn is_dead_within(&self, limit: Duration) {
-        let dead = within(limit, || self.is_dead());
+        let dead = within(allowed(limit), || self.is_dead());
         let alive: Vec<_> = self.pids.iter().filter(|pid| is_alive(pid)).collect();
         assert!(dead.is_some(), "alive after {limit:?}: {alive:?} of {:?}", self.pids);
     }
@@ -64,14 +63,14 @@ fn when_rlock_is_killed_its_tree_is_dead_within_100_ms_and_then_the_next_runs() 
         "for pid in {pids}; do grep -qs '^State:.[^ZX]' /proc/$pid/status && echo overlap; done; echo next > next"
     );
     let next = fixture.waiter("job", 1, &["--", "sh", "-c", &next]);
-    let left = fixture.left("job");
     let killed = BootInstant::now();
+    let left = fixture.left("job");
     tree.run.signal(Signal::SIGKILL);
     tree.is_dead_within(Duration::from_millis(100));
     fixture.written("next");
     let took = BootInstant::now().since(killed);
     if Fixture::detects_death() {
-        assert!(took < Duration::from_secs(1), "it ran only after {took:?}");
+        assert!(took < allowed(Duration::from_secs(1)), "it ran only after {took:?}");
     } else {
         assert!(took + Duration::from_millis(50) >= left, "it ran before the lease ended");
     }
@@ -186,33 +185,8 @@ fn a_wholly_stopped_tree_is_dead_before_the_lease() {
     tree.run.done().code(79);
 }
 
-/// Simulates a system suspend: until the result is dropped, these processes do not run, even for a signal.
-pub(crate) fn suspend<'a>(pids: impl IntoIterator<Item = &'a String>) -> Killed {
-    let threads = |pid: &String| std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
-    let pids: Vec<_> = pids.into_iter().collect();
-    // A thread that started after the listing would run on.
-    for pid in pids.iter().filter(|pid| std::fs::read(format!("/proc/{pid}/comm")).unwrap() == b"rlock\n") {
-        let renews =
-            |thread: std::fs::DirEntry| std::fs::read(thread.path().join("comm")).unwrap_or_default() == b"renewal\n";
-        until("rlock has its renewal thread", || threads(pid).any(renews));
-    }
-    let threads = pids.into_iter().flat_map(threads).map(|thread| thread.path()).collect::<Vec<_>>();
-    let ids = threads.iter().map(|thread| thread.file_name().unwrap());
-    // `PTRACE_SEIZE`, then `PTRACE_INTERRUPT`. The threads resume when their tracer exits.
-    let line = "my $call = shift; for my $id (@ARGV) { for my $what (0x4206, 0x4207) { \
-                syscall($call, $what, $id + 0, 0, 0) == 0 or die \"$id: $!\" } } <STDIN>";
-    let mut perl = Command::new("perl");
-    perl.args(["-e", line, &libc::SYS_ptrace.to_string()]).args(ids).stdin(Stdio::piped());
-    let suspended = Killed(perl.spawn().unwrap());
-    let is_suspended = |thread: &PathBuf| {
-        let stat = std::fs::read_to_string(thread.join("stat")).unwrap();
-        stat.rsplit(')').next().unwrap().trim_start().starts_with('t')
-    };
-    until("all are suspended", || threads.iter().all(is_suspended));
-    suspended
-}
-
 #[test]
+#[ignore = "needs root"]
 fn after_a_suspend_beyond_the_lease_the_tree_ends_at_once() {
     for args in [&["--ttl", "2s"][..], &["--ttl", "2s", "--on-lost", "kill"]] {
         let fixture = Fixture::new();
@@ -230,6 +204,7 @@ fn after_a_suspend_beyond_the_lease_the_tree_ends_at_once() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_short_suspend_costs_nothing() {
     let fixture = Fixture::new();
     let mut tree = Tree::start(&fixture, &["--ttl", "20s"], TREE);
@@ -247,6 +222,7 @@ fn a_short_suspend_costs_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_stop_signal_aborts_a_start_that_a_frozen_keeper_never_carries_out() {
     let fixture = Fixture::new();
     let holder = fixture.holder("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]);
@@ -304,14 +280,15 @@ fn with_only_the_keeper_stopped_rlock_keeps_renewing() {
 fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s() {
     kit::needs!(Fixture::new().can().grant_window);
     let took = hand_over(1);
-    assert!(took <= Duration::from_secs(4), "{took:?}");
+    assert!(took <= allowed(Duration::from_secs(4)), "{took:?}");
 }
 
 #[test]
+#[ignore = "slow: takes 12 s"]
 fn ten_dead_waiters_cost_the_next_at_most_15_s() {
     kit::needs!(Fixture::new().can().grant_window);
     let took = hand_over(10);
-    assert!(took <= Duration::from_secs(15), "{took:?}");
+    assert!(took <= allowed(Duration::from_secs(15)), "{took:?}");
 }
 
 /// How long a hand-over takes if the first `count` waiters were killed just before it.
@@ -334,6 +311,7 @@ pub(crate) fn hand_over(count: usize) -> Duration {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_keeper_that_is_stopped_before_it_is_ready_is_resumed() {
     let fixture = Fixture::new();
     // Only the keeper creates a timer.
@@ -358,3 +336,11 @@ fn a_stopped_keeper_hides_neither_the_start_nor_the_exit() {
     run.done().code(5);
     holder.done().code(0);
 }
+
+kit::long_forms![
+    when_rlock_is_killed_its_tree_is_dead_within_100_ms_and_then_the_next_runs,
+    when_the_keeper_is_killed_the_tree_is_dead_within_100_ms_and_rlock_ends_with_70,
+    after_a_suspend_beyond_the_lease_the_tree_ends_at_once,
+    a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s,
+    ten_dead_waiters_cost_the_next_at_most_15_s,
+];

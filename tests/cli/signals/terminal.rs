@@ -39,6 +39,7 @@ fn end(terminal: &Terminal<impl Place>, code: u8) {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn ctrl_c_reaches_the_command_once_and_kills_nobody() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -52,6 +53,7 @@ fn ctrl_c_reaches_the_command_once_and_kills_nobody() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn ctrl_c_kills_a_command_without_a_handler_and_rlock_too() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -66,6 +68,7 @@ fn ctrl_c_kills_a_command_without_a_handler_and_rlock_too() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_stopped_job_resumes_within_its_lease() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -85,6 +88,7 @@ fn a_stopped_job_resumes_within_its_lease() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_job_that_stays_stopped_is_ended_before_its_lease_and_fg_shows_79() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -108,6 +112,7 @@ fn a_job_that_stays_stopped_is_ended_before_its_lease_and_fg_shows_79() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn the_command_reads_the_terminal_and_stops_in_the_background_until_fg() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -130,6 +135,7 @@ fn the_command_reads_the_terminal_and_stops_in_the_background_until_fg() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_pager_beside_it_keeps_the_terminal() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -143,6 +149,7 @@ fn a_pager_beside_it_keeps_the_terminal() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_full_screen_program_stops_and_resumes() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -162,6 +169,7 @@ fn a_full_screen_program_stops_and_resumes() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_hang_up_ends_the_command_and_frees_the_key() {
     let script = "trap 'echo HUP >> got; exit' HUP; echo $$ > pid; while :; do sleep 0.01; done";
     for leader in [false, true] {
@@ -183,6 +191,7 @@ fn a_hang_up_ends_the_command_and_frees_the_key() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_wait_ends_on_ctrl_c_and_survives_ctrl_z() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -209,6 +218,7 @@ fn a_wait_ends_on_ctrl_c_and_survives_ctrl_z() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_resize_reaches_the_command_once() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -221,6 +231,7 @@ fn a_resize_reaches_the_command_once() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_job_in_the_background_runs_and_is_waited_for() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -231,6 +242,7 @@ fn a_job_in_the_background_runs_and_is_waited_for() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_script_with_job_control_runs_it_in_foreground_and_background() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -261,7 +273,7 @@ const DRAWS: &str =
 /// The terminal's flags: alternate screen, visible cursor, mouse reporting.
 fn flags(terminal: &Terminal<impl Place>) -> String {
     let shown = terminal.tmux(&["display-message", "-p", "#{alternate_on} #{cursor_flag} #{mouse_any_flag}"]);
-    String::from_utf8({ shown }.output().unwrap().stdout).unwrap().trim_end().to_owned()
+    shown.stdout.trim_end().to_owned()
 }
 
 /// Whether a command finds the terminal in canonical mode with echo.
@@ -276,6 +288,7 @@ fn is_sane(terminal: &Terminal<impl Place>) -> bool {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn after_a_kill_the_terminal_is_restored_and_the_message_is_visible() {
     for (args, code, line) in [
         ("", 79, "rlock: `job`: the lease is lost: "),
@@ -303,6 +316,7 @@ fn after_a_kill_the_terminal_is_restored_and_the_message_is_visible() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn terminal_settings_survive_a_normal_exit() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -312,6 +326,7 @@ fn terminal_settings_survive_a_normal_exit() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_background_job_leaves_the_foreground_programs_terminal_alone() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
@@ -331,6 +346,7 @@ fn a_background_job_leaves_the_foreground_programs_terminal_alone() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn the_shell_sees_why_a_background_job_stopped() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);

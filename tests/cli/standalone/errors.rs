@@ -9,15 +9,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::Duration;
 
-use kit::{Done, full_pipe};
+use kit::{Done, Running, full_pipe};
 use rlock::clock::BootInstant;
 
-use crate::RLOCK;
+use crate::program;
 use crate::support::socket_server::Server;
 
 /// rlock without a store, with this environment.
 fn rlock(args: &[&str], environment: &[(&str, &str)]) -> Done {
-    kit::rlock(args).under(&["setsid", "--wait"]).0.envs(environment.iter().copied()).output().unwrap().into()
+    let mut command = kit::rlock(args).under(&["setsid", "--wait"]);
+    command.0.envs(environment.iter().copied());
+    command.done()
 }
 
 #[test]
@@ -110,7 +112,11 @@ fn a_store_that_refuses_at_once_is_retried_with_backoff() {
     let url = format!("redis://{}", listener.local_addr().unwrap());
     let asked = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&asked);
-    thread::spawn(move || listener.incoming().for_each(|_| _ = count.fetch_add(1, Relaxed)));
+    thread::spawn(move || {
+        for _ in listener.incoming() {
+            count.fetch_add(1, Relaxed);
+        }
+    });
     for _ in 0..8 {
         let before = asked.load(Relaxed);
         rlock(&["--url", &url, "--store-timeout", "0.31", "ttl", "k"], &[]).notes(69, "no answer within 310ms");
@@ -138,7 +144,6 @@ fn a_refused_login_is_77() {
 fn a_stderr_that_nobody_reads_holds_nothing_up() {
     let (_reader, writer) = full_pipe();
     let start = BootInstant::now();
-    let ended = Command::new(RLOCK).arg("frobnicate").stderr(writer).status().unwrap();
-    assert_eq!(ended.code(), Some(64));
+    Running::from(Command::new(program()).arg("frobnicate").stderr(writer).spawn().unwrap()).done().code(64);
     assert!(BootInstant::now().since(start) < Duration::from_secs(10));
 }

@@ -6,7 +6,7 @@ use std::thread;
 use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{Calls as _, Done, ample, key, promptly, send};
+use kit::{Calls as _, Done, Watchdog, ample, key, promptly, send};
 use nix::sys::signal::Signal;
 use rlock::claim::{AcquireResult, ClaimId, RenewRequest, RenewResult};
 use rlock::clock::BootInstant;
@@ -74,6 +74,7 @@ fn a_dead_holder_expires_with_its_lease() {
 }
 
 #[test]
+#[ignore = "slow: takes 15 s"]
 fn it_says_whom_it_waits_for_and_how_long() {
     let server = Server::start();
     server.acquire("k", 1, 6_000, DB1);
@@ -169,6 +170,7 @@ fn a_removal_with_a_late_reply_is_reported_as_done() {
     let server = Server::start();
     server.cli(&["SET", "s", "x"]);
     let mut child = server.start_on_terminal(&["force-release", "s", "--now"]);
+    let _watchdog = Watchdog::on(&child);
     let mut typed = child.stdin.take().unwrap();
     let mut screen_end = child.stdout.take().unwrap();
     let mut screen = String::new();
@@ -225,10 +227,10 @@ fn the_suggested_command_deletes_only_in_the_right_database() {
     server.cli(&["RPUSH", "l", "x"]);
     server.cli(&["-n", "3", "RPUSH", "l", "x"]);
     let url = format!("{}?db=3", server.url());
-    let ended: Done = server.command(&["--url", &url, "force-release", "l", "-y", "--now"]).output().unwrap().into();
+    let ended = server.rlock(&["--url", &url, "force-release", "l", "-y", "--now"]);
     let (_, command) = ended.stderr.split_once("to remove it: ").unwrap();
     let (command, _) = command.rsplit_once(')').unwrap();
-    let removed = Command::new("sh").args(["-c", command]).output().unwrap();
+    let removed = Command::new("timeout").args(["60", "sh", "-c", command]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&removed.stdout).trim(), "1", "{command}");
     assert_eq!(server.cli(&["EXISTS", "l"]), "1");
 }
@@ -272,6 +274,7 @@ fn a_signal_ends_the_wait_and_the_holder_stays_revoked() {
     let signalled = |signal| {
         let mut command = kit::rlock(["force-release", "k", "-yv"]).env("RLOCK_URL", server.url()).0;
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
+        let _watchdog = Watchdog::on(&child);
         // This line appears once the signal handler is installed and the mark is acknowledged.
         let mut printed = BufReader::new(child.stderr.take().unwrap());
         let mut line = String::new();

@@ -103,6 +103,7 @@ fn on_a_small_disk(limit: &str, script: &str) -> kit::Done {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn logs_leave_the_last_of_the_disk_to_the_locks() {
     for limit in ["size=128k", "nr_inodes=40"] {
         // The removal stands in for the sweep of idle keys.
@@ -148,6 +149,7 @@ fn dead_waiters_behind_a_live_one_do_not_count_for_max_queue() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn stats_adds_up_and_fits_eighty_columns() {
     let fixture = Fixture::<Directory>::new();
     fixture.through("sh", &["-c", "$R release $($R acquire -k job:backup)"]).done().is(0, "");
@@ -169,6 +171,7 @@ fn stats_skips_the_logs_that_its_user_may_not_read() {
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn stats_over_a_thousand_full_logs_takes_few_round_trips_and_can_be_interrupted() {
     let fixture = on_a_server();
     (0..22).for_each(|_| fixture.run("job", &["true"]).done().is(0, ""));
@@ -199,15 +202,16 @@ fn stats_over_a_thousand_full_logs_takes_few_round_trips_and_can_be_interrupted(
 }
 
 #[test]
+#[ignore = "needs tmux"]
 fn a_watch_follows_locks_the_window_and_the_store_and_leaves_the_terminal_clean() {
     let fixture = Fixture::<Directory>::new();
     let mut server = Server::start();
     let terminal = Terminal::open(&fixture);
-    let modes = || terminal.tmux(&["display", "-p", "#{alternate_on} #{cursor_flag}"]).output().unwrap().stdout;
+    let modes = || terminal.tmux(&["display", "-p", "#{alternate_on} #{cursor_flag}"]).stdout;
     terminal.resize(80, 24);
     terminal.line(&format!("$R list --watch --url {}", server.url()));
     terminal.shows(" 0 held");
-    assert_eq!(modes(), b"1 0\n");
+    assert_eq!(modes(), "1 0\n");
     let mut store = kit::open(&server.url()).0;
     for at in 0..200 {
         store
@@ -229,14 +233,14 @@ fn a_watch_follows_locks_the_window_and_the_store_and_leaves_the_terminal_clean(
     until("the old rows are gone", || !terminal.screen().contains("job"));
     terminal.key("C-z");
     terminal.shows("Stopped");
-    assert_eq!(modes(), b"0 1\n");
+    assert_eq!(modes(), "0 1\n");
     terminal.line("fg");
     terminal.shows(" 0 held");
     server.freeze();
     terminal.key("C-c");
     terminal.line("echo $? > code");
     terminal.wrote("code", &["130"]);
-    assert!(modes() == b"0 1\n" && !terminal.scrollback().contains("WAITERS"));
+    assert!(modes() == "0 1\n" && !terminal.scrollback().contains("WAITERS"));
     terminal.line("$R inspect --watch job");
     terminal.shows("  free");
 }
@@ -264,6 +268,7 @@ fn a_watch_without_a_terminal_prints_each_change_once_and_ends_with_its_reader()
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn the_examples_of_the_manual_work() {
     let fixture = on_a_server();
     let page = include_str!("../../../man/rlock-monitoring.7").replace(r"\-", "-");

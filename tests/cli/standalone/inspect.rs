@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use kit::promptly;
+use kit::{Running, promptly};
 
 use crate::support::socket_server::Server;
 
@@ -187,9 +187,11 @@ fn a_reader_that_went_away_is_no_error() {
     server.acquire("a", 1, 60_000, DB1);
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
-    let ended = server.command(&["inspect", "a"]).stdin(Stdio::null()).stdout(writer).output().unwrap();
+    let ended =
+        Running::from(server.command(&["inspect", "a"]).stdout(writer).stderr(Stdio::piped()).spawn().unwrap()).done();
     assert!(ended.status.success() && ended.stderr.is_empty(), "{ended:?}");
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
-    let ended = server.command(&["inspect", "a"]).stdin(Stdio::null()).stdout(full).output().unwrap();
+    let ended =
+        Running::from(server.command(&["inspect", "a"]).stdout(full).stderr(Stdio::piped()).spawn().unwrap()).done();
     assert_eq!(ended.status.code(), Some(71), "{ended:?}");
 }

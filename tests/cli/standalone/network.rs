@@ -57,6 +57,7 @@ fn without_blpop_a_holder_polls_for_each_of_its_keys() {
 
 /// Envoy replies with an error; twemproxy hangs up.
 #[test]
+#[ignore = "slow: takes 10 s"]
 fn a_proxy_that_rejects_blpop_is_not_asked_again_and_again() {
     for (reply, tries) in [(Some("-unsupported command 'blpop'\r\n"), 1), (None, 3)] {
         let fixture = Fixture::on(Server::with(&[NO_TRACKING]));
@@ -76,6 +77,7 @@ fn a_proxy_that_rejects_blpop_is_not_asked_again_and_again() {
 
 /// The timeouts are shorter than any BLPOP and any pause between two requests.
 #[test]
+#[ignore = "needs haproxy"]
 fn a_haproxy_may_cut_idle_connections_and_long_requests() {
     let fixture = Fixture::on(Server::start());
     let port = free_port();
@@ -83,7 +85,7 @@ fn a_haproxy_may_cut_idle_connections_and_long_requests() {
     let route = format!("bind 127.0.0.1:{port}\nserver one 127.0.0.1:{}", fixture.server().port());
     fixture.write("haproxy.cfg", format!("global\nmaxconn 100\nlisten redis\n{timeouts}\n{route}\n"));
     let proxy = Command::new("haproxy").arg("-f").arg(fixture.path("haproxy.cfg")).stderr(Stdio::null()).spawn();
-    let _proxy = Killed(proxy.expect("haproxy must be installed; tests/run.sh does that"));
+    let _proxy = Killed(proxy.expect("haproxy must be installed; tests/run.sh --all does that"));
     until("it listens", || TcpStream::connect(("127.0.0.1", port)).is_ok());
     the_key_passes(&fixture, &format!("redis://127.0.0.1:{port}"), || renewals(&fixture, 4));
 }
@@ -123,6 +125,7 @@ fn holder_by_name(fixture: &Fixture, port: u16) -> Running {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_silent_name_server_costs_a_holder_nothing() {
     let fixture = Fixture::on(Server::start());
     let dns = UdpSocket::bind("127.0.53.53:53").expect("this test needs root");
@@ -141,6 +144,7 @@ fn a_silent_name_server_costs_a_holder_nothing() {
 
 /// The old address still accepts connections, but has nothing behind it.
 #[test]
+#[ignore = "needs root"]
 fn a_holder_follows_a_name_to_its_new_address() {
     for hosts in ["127.0.0.2 store\n", "127.0.0.1 store\n127.0.0.2 store\n"] {
         let fixture = Fixture::on(Server::start());

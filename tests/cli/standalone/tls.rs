@@ -39,6 +39,7 @@ fn issue_for_year(certificates: &Certificates, name: &str, year: u32) {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn the_files_come_from_options_the_url_or_the_config_file() {
     let tls = Tls::with(&[]);
     let path = |file| tls.certificates.path(file);
@@ -59,6 +60,7 @@ fn the_files_come_from_options_the_url_or_the_config_file() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn an_unusable_file_is_78() {
     let tls = Tls::with(&[]);
     tls.certificates.openssl("pkey -in client.key -aes128 -passout pass:secret -out locked.key");
@@ -76,6 +78,7 @@ fn an_unusable_file_is_78() {
 }
 
 #[test]
+#[ignore = "needs strace and openssl"]
 fn the_systems_roots_are_read_only_without_a_ca() {
     let tls = Tls::with(&["tls-auth-clients no"]);
     let with_roots = |roots: &str, options| run(&tls, options).env("SSL_CERT_FILE", roots).env("SSL_CERT_DIR", "");
@@ -89,6 +92,7 @@ fn the_systems_roots_are_read_only_without_a_ca() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_self_signed_certificate_can_be_its_own_ca() {
     let tls = Tls::with(&["tls-auth-clients no"]);
     let extensions = "-addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost";
@@ -98,6 +102,7 @@ fn a_self_signed_certificate_can_be_its_own_ca() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_flawed_server_certificate_is_78_and_nothing_is_sent() {
     let tls = Tls::with(&[]);
     for (file, extensions) in [
@@ -125,6 +130,7 @@ fn a_flawed_server_certificate_is_78_and_nothing_is_sent() {
 
 /// TLS 1.2 refuses a client in the handshake, TLS 1.3 after it.
 #[test]
+#[ignore = "needs openssl"]
 fn a_missing_or_refused_client_certificate_is_77() {
     let other = Certificates::new();
     let stranger = format!("--tls-cert {} --tls-key {}", other.path("client.pem"), other.path("client.key"));
@@ -143,6 +149,7 @@ fn a_missing_or_refused_client_certificate_is_77() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_port_without_usable_tls_is_78() {
     let tls = Tls::with(&["tls-protocols TLSv1.2", "tls-ciphers ECDHE-ECDSA-AES128-SHA"]);
     run(&tls, FILES).done().says(78, &["shares no TLS version or cipher"]);
@@ -156,6 +163,7 @@ fn a_port_without_usable_tls_is_78() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn the_hosts_name_is_sent_in_the_hello() {
     let tls = Tls::with(&[]);
     let proxy = Proxy::on_requests(tls.port(), |_, chunk| {
@@ -168,6 +176,7 @@ fn the_hosts_name_is_sent_in_the_hello() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn the_config_files_password_for_tls_is_never_sent_in_plain_text() {
     let tls = Tls::with(&["requirepass secret"]);
     let server = &tls.servers()[0];
@@ -178,6 +187,7 @@ fn the_config_files_password_for_tls_is_never_sent_in_plain_text() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_holder_outlives_the_replacement_of_every_certificate() {
     let fixture = Fixture::new();
     let new = Certificates::new();
@@ -203,6 +213,7 @@ fn a_holder_outlives_the_replacement_of_every_certificate() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn the_suggested_redis_cli_command_works() {
     let fixture = Fixture::new();
     redis::cmd("RPUSH").arg(&["job", "x"]).exec(&mut fixture.place.servers()[0].connect()).unwrap();

@@ -5,10 +5,11 @@ use std::time::Duration;
 use kit::{Done, promptly, until};
 use nix::sys::signal::Signal;
 
-use super::super::nested::adoption::{ELSEWHERE, outlasts_its_lease};
+use super::super::nested::adoption::outlasts_its_lease;
 use super::Fixture;
-use crate::RLOCK;
+use crate::program;
 use crate::support::job::Job;
+use crate::support::sandbox::ELSEWHERE;
 
 /// Acquires `job` and returns the claim reference.
 #[track_caller]
@@ -300,15 +301,16 @@ fn a_release_under_a_running_command_is_refused() {
     let fixture = Fixture::new();
     kit::needs!(fixture.can().detached);
     let line = "$R release $RLOCK_CLAIM; code=$?; $R ttl job > /dev/null && exit $code";
-    let run = || fixture.run("job", &["-c", line]).env("R", RLOCK);
+    let run = || fixture.run("job", &["-c", line]).env("R", program());
     run().done().notes(64, "`job`");
     let claim = acquire(&fixture, &[]);
     run().env("RLOCK_CLAIM", &claim).done().notes(64, "`job`");
     // A run of another key is no adopter.
-    fixture.run("other", &[RLOCK, "release", &claim]).env("RLOCK_CLAIM", &claim).done().is(0, "");
+    fixture.run("other", &[program(), "release", &claim]).env("RLOCK_CLAIM", &claim).done().is(0, "");
 }
 
 #[test]
+#[ignore = "needs root"]
 fn another_host_can_renew_and_release_but_not_under_an_adopter() {
     let fixture = Fixture::new();
     kit::needs!(fixture.can().detached);

@@ -5,9 +5,9 @@ use std::path::Path;
 use kit::Done;
 use nix::sys::signal::Signal;
 
-use super::super::nested::adoption::ELSEWHERE;
 use super::Fixture;
-use crate::RLOCK;
+use crate::program;
+use crate::support::sandbox::ELSEWHERE;
 
 /// Logs its name and a missing lock, then does what the test has put into `then`.
 const WORK: &str = "#!/bin/sh\necho $0 >> log\nrlock ttl deploy > /dev/null || echo unlocked >> log\n. ./then\n";
@@ -22,7 +22,7 @@ fn example(heading: &str) -> String {
 
 /// Runs a line in a process group of its own, with the variables of `lock.env`.
 fn step(fixture: &Fixture, wrapper: &[&str], shell: &str, line: &str) -> Done {
-    let path = format!("bin:{}:{}", Path::new(RLOCK).parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let path = format!("bin:{}:{}", Path::new(program()).parent().unwrap().display(), std::env::var("PATH").unwrap());
     let mut step = fixture.through(shell, &["-c", line]).env("PATH", path).env("GITHUB_ENV", "lock.env");
     step.0.envs(fixture.lines("lock.env").iter().map(|line| line.split_once('=').unwrap()));
     step.under(wrapper).under(&["setsid", "--wait"]).done()
@@ -45,7 +45,7 @@ fn always_releases(play: impl Fn(&Fixture) -> bool) {
         fixture.write("then", then);
         fixture.through("sh", &["-c", "install work migrate.sh; install work deploy.sh"]).done().is(0, "");
         if works == 0 {
-            fixture.write("rlock", format!("#!/bin/sh\n[ $1 != acquire ] && exec '{RLOCK}' \"$@\"\n"));
+            fixture.write("rlock", format!("#!/bin/sh\n[ $1 != acquire ] && exec '{}' \"$@\"\n", program()));
             fixture.through("install", &["-D", "rlock", "bin/rlock"]).done().is(0, "");
         }
         assert_eq!(play(&fixture), works == 2, "{then}");
@@ -62,6 +62,7 @@ fn github_actions() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn gitlab_ci_with_every_job_on_another_host() {
     let text = example("GITLAB");
     let lines: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("    - ")).collect();
@@ -86,7 +87,9 @@ fn jenkins() {
 
 #[test]
 fn shell_scripts() {
-    for (heading, wrapper) in [("SHELL", &["env"][..]), ("SHELL", &[RLOCK, "run", "-k", "outer"]), ("EVAL", &["env"])] {
+    for (heading, wrapper) in
+        [("SHELL", &["env"][..]), ("SHELL", &[program(), "run", "-k", "outer"]), ("EVAL", &["env"])]
+    {
         for shell in ["dash", "bash"] {
             always_releases(|fixture| step(fixture, wrapper, shell, &example(heading)).status.success());
         }
@@ -98,7 +101,7 @@ fn the_example_jobs_take_turns_and_release_when_their_shell_is_cancelled() {
     let github = include_str!("../../../examples/github-actions.yml").split_once("- run: |\n").unwrap().1;
     let gitlab =
         include_str!("../../../examples/gitlab-ci.yml").split_once("script:").unwrap().1.replace("\n    - ", "\n");
-    let path = format!("{}:{}", Path::new(RLOCK).parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let path = format!("{}:{}", Path::new(program()).parent().unwrap().display(), std::env::var("PATH").unwrap());
     for (script, id) in [(github, "GITHUB_RUN_ID"), (&gitlab, "CI_JOB_ID")] {
         let fixture = Fixture::new();
         fixture.write("script", script);

@@ -10,10 +10,10 @@ use kit::{Running, until};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::super::nested::adoption::ELSEWHERE;
 use super::super::subcommands::acquire_release::acquire;
 use super::Fixture;
 use crate::standalone::history::Tombstones as _;
+use crate::support::sandbox::ELSEWHERE;
 
 const LANES: u64 = 20;
 
@@ -41,7 +41,11 @@ fn round(fixture: &Fixture) {
         let args = |lane: u64| format!("--config=config {}", line.replace('#', &lane.to_string()));
         (0..LANES).map(|lane| fixture.rlock(args(lane).split(' ')).start()).collect()
     };
-    let end = |all: Vec<Running>, code| all.into_iter().for_each(|run| drop(run.done().code(code)));
+    let end = |all: Vec<Running>, code| {
+        for run in all {
+            run.done().code(code);
+        }
+    };
     let hold = |ttl: &str| {
         let holders = start(&format!("run -k k# --ttl={ttl} sh hold"));
         for lane in 0..LANES {
@@ -63,14 +67,17 @@ fn round(fixture: &Fixture) {
             holder.signal(signal);
         }
         end(start("run -k k# true"), 0);
-        for holder in holders.into_iter().filter(|_| signal == Signal::SIGSTOP) {
-            holder.signal(Signal::SIGCONT);
-            holder.done().code(79);
+        if signal == Signal::SIGSTOP {
+            for holder in holders {
+                holder.signal(Signal::SIGCONT);
+                holder.done().code(79);
+            }
         }
     }
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn stats_history_metrics_and_reports_agree_with_what_was_done() {
     let fixture = Fixture::new();
     let rounds = kit::env_number("RLOCK_RUNS").unwrap_or(1).div_ceil(10 * LANES);
@@ -211,6 +218,7 @@ fn renew_and_release_say_who_forced_the_release() {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn metrics_files_are_valid_and_replaced_in_one_step() {
     let fixture = Fixture::new();
     let key = r#"a"\ü"#;
@@ -249,6 +257,7 @@ fn bad_options_are_named() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
     let fixture = Fixture::new();
     kit::needs!(fixture.keeps_log());
@@ -278,6 +287,7 @@ fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_second_release_from_another_host_is_0_when_only_the_log_remembers_the_first() {
     kit::needs!(Fixture::new().keeps_log());
     for others in [0, 40] {

@@ -2,5 +2,7 @@
 
 pub(crate) mod job;
 pub(crate) mod paused;
+pub(crate) mod sandbox;
 pub(crate) mod socket_server;
+pub(crate) mod suspend;
 pub(crate) mod tmux;

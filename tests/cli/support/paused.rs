@@ -5,14 +5,19 @@ use std::os::unix::process::CommandExt as _;
 use kit::{Cmd, Fixture, Place, Running, dies, state, until};
 
 /// Two processes that log their pids, then beat until `stop` exists. They survive HUP and TERM, and beat at once on CONT.
-pub(crate) const BEATER: &str = r#"
-    use Time::HiRes qw(time sleep);
+const BEATER: &str = r#"
+    sub now_ms { syscall $gettimeofday, my $at = "\0" x 16, 0; my ($s, $us) = unpack "l!2", $at; $s * 1000 + int $us / 1000 }
     sub note { my ($name, $text) = @_; open my $file, ">>", "$name$ARGV[0]" or die; print $file "$text\n"; }
     $SIG{$_} = sub {} for qw(HUP TERM CONT);
     note("pids", $$);
     fork or note("pids", $$);
-    until (-e "stop") { note("beats", int time * 1000); sleep 0.02 }
+    until (-e "stop") { note("beats", now_ms()); select undef, undef, undef, 0.02 }
     wait;"#;
+/// The script [`BEATER`]. It makes the system call itself, because a minimal Perl has no finer clock than seconds.
+pub(crate) fn beater() -> String {
+    format!("my $gettimeofday = {};{BEATER}", libc::SYS_gettimeofday)
+}
+
 pub(crate) const OPTIONS: [&str; 3] = ["--on-lost=pause", "--ttl=3s", "--report=report"];
 
 /// The processes of a command.
@@ -23,7 +28,7 @@ pub(crate) struct Beating<'a, P> {
 
 /// `rlock run` with these `args` in front of the command.
 pub(crate) fn pausing<P: Place>(fixture: &Fixture<P>, args: &[&str]) -> Cmd {
-    fixture.write("beater", BEATER);
+    fixture.write("beater", beater());
     fixture.run("job", &[&OPTIONS, args, &["perl", "beater"]].concat())
 }
 

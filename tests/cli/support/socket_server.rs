@@ -3,11 +3,11 @@
 use std::io::Write as _;
 use std::process::{Child, Command, Stdio};
 
-use kit::{Calls as _, Done, ample, key};
+use kit::{Calls as _, Cmd, Done, Watchdog, ample, key};
 use rlock::claim::{AcquireRequest, AcquireResult};
 use rlock::store::{KeyStatus, Store};
 
-use crate::RLOCK;
+use crate::program;
 
 /// A server reached over its unix socket. Unlike a fixture, threads can share it.
 pub(crate) struct Server(pub(crate) kit::Server);
@@ -27,8 +27,9 @@ impl Server {
 
     /// Runs redis-cli and returns its output.
     pub(crate) fn cli(&self, args: &[&str]) -> String {
-        let output = Command::new("redis-cli").arg("-s").arg(self.0.socket()).args(args).output().unwrap();
-        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+        let mut cli = Command::new("redis-cli");
+        cli.arg("-s").arg(self.0.socket()).args(args);
+        Cmd(cli).done().stdout.trim().to_owned()
     }
 
     /// Takes a key, or a place in its queue.
@@ -43,7 +44,7 @@ impl Server {
     }
 
     pub(crate) fn rlock(&self, args: &[&str]) -> Done {
-        self.command(args).output().unwrap().into()
+        Cmd(self.command(args)).done()
     }
 
     /// rlock in a session without a terminal.
@@ -55,7 +56,7 @@ impl Server {
 
     /// Starts rlock on a terminal whose keyboard and screen are the child's stdin and stdout.
     pub(crate) fn start_on_terminal(&self, args: &[&str]) -> Child {
-        let line = format!("'{RLOCK}' '{}'", args.join("' '"));
+        let line = format!("'{}' '{}'", program(), args.join("' '"));
         let mut script = Command::new("script");
         script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
         script.env("RLOCK_URL", self.url()).env("RLOCK_CONFIG", "/dev/null");
@@ -66,6 +67,7 @@ impl Server {
     pub(crate) fn on_terminal(&self, args: &[&str], typed: &str) -> Done {
         let mut child = self.start_on_terminal(args);
         child.stdin.as_mut().unwrap().write_all(typed.as_bytes()).unwrap();
+        let _watchdog = Watchdog::on(&child);
         child.wait_with_output().unwrap().into()
     }
 }

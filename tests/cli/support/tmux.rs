@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use kit::{Fixture, PATIENCE, Place, until, within};
+use kit::{Cmd, Done, Fixture, PATIENCE, Place, until, within};
 
 /// A shell on its own terminal, in which `$R` is rlock on the fixture's store.
 pub(crate) struct Terminal<'a, P> {
@@ -19,20 +19,28 @@ impl<'a, P: Place> Terminal<'a, P> {
     /// Runs `line` instead of an interactive shell.
     pub(crate) fn running(fixture: &'a Fixture<P>, line: &str) -> Self {
         let terminal = Self { fixture, socket: fixture.path("tmux") };
-        let mut tmux = terminal.tmux(&["-f", "/dev/null", "new-session", "-d", "-x", "180", "-y", "50", line]);
-        assert!(tmux.env("TERM", "screen").status().unwrap().success(), "tmux is installed and starts");
+        terminal
+            .command(&["-f", "/dev/null", "new-session", "-d", "-x", "180", "-y", "50", line])
+            .env("TERM", "screen")
+            .done()
+            .code(0);
         terminal
     }
 
-    pub(crate) fn tmux(&self, args: &[&str]) -> Command {
-        let mut tmux = self.fixture.through("tmux", &["-S"]).0;
-        tmux.arg(&self.socket).args(args);
+    fn command(&self, args: &[&str]) -> Cmd {
+        let mut tmux = self.fixture.through("tmux", &["-S"]);
+        tmux.0.arg(&self.socket).args(args);
         tmux
     }
 
     #[track_caller]
+    pub(crate) fn tmux(&self, args: &[&str]) -> Done {
+        self.command(args).done()
+    }
+
+    #[track_caller]
     pub(crate) fn key(&self, key: &str) {
-        assert!(self.tmux(&["send-keys", key]).status().unwrap().success(), "{key}");
+        self.tmux(&["send-keys", key]).code(0);
     }
 
     #[track_caller]
@@ -43,25 +51,23 @@ impl<'a, P: Place> Terminal<'a, P> {
 
     #[track_caller]
     pub(crate) fn text(&self, text: &str) {
-        assert!(self.tmux(&["send-keys", "-l", text]).status().unwrap().success(), "{text}");
+        self.tmux(&["send-keys", "-l", text]).code(0);
     }
 
     pub(crate) fn screen(&self) -> String {
-        let shown = self.tmux(&["capture-pane", "-p", "-J"]).output().unwrap();
-        String::from_utf8_lossy(&shown.stdout).into_owned()
+        self.tmux(&["capture-pane", "-p", "-J"]).stdout
     }
 
     /// The screen and its scrollback.
     pub(crate) fn scrollback(&self) -> String {
-        let shown = self.tmux(&["capture-pane", "-p", "-J", "-S", "-"]).output().unwrap();
-        String::from_utf8_lossy(&shown.stdout).into_owned()
+        self.tmux(&["capture-pane", "-p", "-J", "-S", "-"]).stdout
     }
 
     #[track_caller]
     pub(crate) fn resize(&self, columns: u16, lines: u16) {
         let columns = columns.to_string();
         let lines = lines.to_string();
-        assert!(self.tmux(&["resize-window", "-x", &columns, "-y", &lines]).status().unwrap().success());
+        self.tmux(&["resize-window", "-x", &columns, "-y", &lines]).code(0);
     }
 
     /// Waits for a screen line that contains `text`, and returns it.
@@ -96,7 +102,7 @@ pub(crate) fn raw<P: Place>(fixture: &Fixture<P>, line: &str, code: i32) -> Stri
 
 impl<P> Drop for Terminal<'_, P> {
     fn drop(&mut self) {
-        let mut tmux = Command::new("tmux");
-        let _ = tmux.arg("-S").arg(&self.socket).arg("kill-server").stderr(Stdio::null()).status();
+        let mut tmux = Command::new("timeout");
+        let _ = tmux.args(["60", "tmux", "-S"]).arg(&self.socket).arg("kill-server").stderr(Stdio::null()).status();
     }
 }

@@ -160,7 +160,7 @@ fn steps(fixture: &Fixture<impl Place>, one: Build, other: Build) {
 macro_rules! on {
     ($($name:ident: $place:ty, $releases:expr;)*) => {$(
         #[test]
-        #[ignore = "needs the released binaries: tests/upgrades.sh"]
+        #[ignore = "long: runs the releases, which tests/upgrades.sh builds"]
         fn $name() {
             for release in $releases {
                 upgrade::<$place>(release, stringify!($name));
@@ -181,7 +181,7 @@ on! {
 }
 
 #[test]
-#[ignore = "needs the released binaries: tests/upgrades.sh"]
+#[ignore = "long: runs the releases, which tests/upgrades.sh builds"]
 fn all_three_builds_take_turns_in_one_directory() {
     let fixture = Fixture::<Directory>::new();
     fixture.fifo("go");
@@ -207,7 +207,7 @@ fn all_three_builds_take_turns_in_one_directory() {
 
 /// Nothing can keep the first release from running beside a record that the second wrote last.
 #[test]
-#[ignore = "needs the released binaries: tests/upgrades.sh"]
+#[ignore = "long: runs the releases, which tests/upgrades.sh builds"]
 fn a_holder_that_the_first_release_has_overtaken_says_so() {
     let fixture = Fixture::<Directory>::new();
     let holder = fixture.holder_until_go(&["--ttl", "1h"]);

@@ -1,0 +1,32 @@
+//! A system suspend, for some processes. Where Yama restricts ptrace(2), this needs root.
+
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use kit::{Killed, until};
+
+/// Simulates a system suspend: until the result is dropped, these processes do not run, even for a signal.
+pub(crate) fn suspend<'a>(pids: impl IntoIterator<Item = &'a String>) -> Killed {
+    let threads = |pid: &String| std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    let pids: Vec<_> = pids.into_iter().collect();
+    // A thread that started after the listing would run on.
+    for pid in pids.iter().filter(|pid| std::fs::read(format!("/proc/{pid}/comm")).unwrap() == b"rlock\n") {
+        let renews =
+            |thread: std::fs::DirEntry| std::fs::read(thread.path().join("comm")).unwrap_or_default() == b"renewal\n";
+        until("rlock has its renewal thread", || threads(pid).any(renews));
+    }
+    let threads = pids.into_iter().flat_map(threads).map(|thread| thread.path()).collect::<Vec<_>>();
+    let ids = threads.iter().map(|thread| thread.file_name().unwrap());
+    // `PTRACE_SEIZE`, then `PTRACE_INTERRUPT`. The threads resume when their tracer exits.
+    let line = "my $call = shift; for my $id (@ARGV) { for my $what (0x4206, 0x4207) { \
+                syscall($call, $what, $id + 0, 0, 0) == 0 or die \"$id: $!\" } } <STDIN>";
+    let mut perl = Command::new("perl");
+    perl.args(["-e", line, &libc::SYS_ptrace.to_string()]).args(ids).stdin(Stdio::piped());
+    let suspended = Killed(perl.spawn().unwrap());
+    let is_suspended = |thread: &PathBuf| {
+        let stat = std::fs::read_to_string(thread.join("stat")).unwrap();
+        stat.rsplit(')').next().unwrap().trim_start().starts_with('t')
+    };
+    until("all are suspended", || threads.iter().all(is_suspended));
+    suspended
+}

@@ -1,0 +1,33 @@
+//! Tests that do not apply to a store. A store's own word is not enough: one that loses a capability must fail.
+
+/// For each store, the only conditions of [`needs!`](crate::needs) that may be false, each by a part of its text. Redis
+/// and the local store must meet all.
+const MAY_LACK: &[(&str, &[&str])] = &[
+    ("quorum", &["ordered", "has_permits", "Limits::Any", "takes(kind)"]),
+    ("etcd", &["grant_window", "remembers", "keeps_log", "speaks_redis"]),
+    ("zk", &["grant_window", "detached", "remembers", "keeps_log", "speaks_redis"]),
+    ("consul", &["ordered", "remembers", "Limits::Any", "takes(", "keeps_log", "speaks_redis"]),
+];
+
+/// Ends a test that is about something which the store cannot do. Fails unless that store is known to lack it.
+#[macro_export]
+macro_rules! needs {
+    ($capability:expr) => {
+        if !$capability {
+            return $crate::skip(stringify!($capability));
+        }
+    };
+}
+
+/// The store is the one that `RLOCK_DEPLOYMENT` or a module of the running test names.
+#[track_caller]
+#[allow(clippy::print_stdout, reason = "tests/deployments.sh counts these lines")]
+pub fn skip(condition: &str) {
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or_default();
+    let deployment = std::env::var("RLOCK_DEPLOYMENT").unwrap_or_default();
+    let is_under_test = |store: &str| test.split("::").chain([&*deployment]).any(|name| name.starts_with(store));
+    let mut lacking = MAY_LACK.iter().filter(|(store, _)| is_under_test(store)).flat_map(|(_, parts)| *parts);
+    assert!(lacking.any(|part| condition.contains(part)), "the store has lost a capability: {condition}");
+    println!("does not apply: {test} needs {condition}");
+}

@@ -1,0 +1,42 @@
+//! Assertions on speed. They are exact only in a test's long form, which is for a quiet machine.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+/// How long a busy machine may delay a process. The shortest leases in the tests assume as much.
+const BUSY_MACHINE: Duration = Duration::from_secs(2);
+
+thread_local! {
+    static IS_TIMED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `test` as its long form.
+pub fn timed(test: fn()) {
+    IS_TIMED.set(true);
+    test();
+    IS_TIMED.set(false);
+}
+
+/// Whether the test runs as its long form.
+pub fn is_timed() -> bool {
+    IS_TIMED.get()
+}
+
+/// The time allowed for what takes at most `limit` on a quiet machine.
+pub fn allowed(limit: Duration) -> Duration {
+    if is_timed() { limit } else { limit + BUSY_MACHINE }
+}
+
+/// Declares the long forms of these tests.
+#[macro_export]
+macro_rules! long_forms {
+    ($($test:ident),* $(,)?) => {
+        mod long_timed {$(
+            #[test]
+            #[ignore = "long: asserts speed, on a quiet machine"]
+            fn $test() {
+                $crate::timed(super::$test);
+            }
+        )*}
+    };
+}
