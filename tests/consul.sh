@@ -6,17 +6,15 @@
 #   tests/consul.sh --path    installs the version in use under target/servers, and prints its directory
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=tests/common.sh
+source tests/common.sh
 
 if [[ ${1-} != --path ]]; then
     export RLOCK_CONSUL=${RLOCK_CONSUL:-1.14}
     tests/consul.sh --path >/dev/null
-    exec env --default-signal=HUP,INT,QUIT cargo test --locked --test store -- --include-ignored consul
+    cargo_test store --include-ignored consul
+    exit
 fi
-
-die() {
-    echo "tests/consul.sh: $*" >&2
-    exit 1
-}
 
 version=${RLOCK_CONSUL:-1.7}
 dir=$(realpath -m "${CARGO_TARGET_DIR:-target}/servers")/consul-$version

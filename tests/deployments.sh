@@ -1,50 +1,88 @@
 #!/usr/bin/env bash
 # Runs the command-line suite on other deployments than one plain Redis and one private directory.
 #
-#   tests/deployments.sh                  all of them, a few minutes each
-#   tests/deployments.sh tls cluster      those named
+#   tests/deployments.sh                  all of them, some minutes each
+#   tests/deployments.sh tls cluster      those named; also `tcp` and `local`, on which the suite runs by default
+#   tests/deployments.sh --short          only the tests in tests/cli/core.txt: what CI does
 #
-# It lists the tests that do not apply, by the store's own word. The logs are kept in target/deployments.
+# Needs what tests/run.sh --all needs. It counts the tests that do not apply to a store; tests/kit/skips.rs pins the
+# reasons that each store may have. The logs are kept in target/deployments.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=tests/common.sh
+source tests/common.sh
+
+# What knows neither Redis's protocol nor its keys.
+ANY_STORE='^redis::(locks|nested|output|run|signals|subcommands|random_signals|local_first|lost_lease|setuid)::'
+# Tests beside this one would rightly be warned of a slow store.
+CROWD=::two_hundred_contenders
+
+# run TARGET WANTED [UNWANTED]: on the present deployment.
+run() {
+    RLOCK_DEPLOYMENT=${name#local} run_matching "$1" "$2" "$LONG${3:+|$3}" --include-ignored --show-output >>"$log" 2>&1 ||
+        has_failed=yes
+}
+
+run_everything() {
+    case $name in
+    etcd | zk | consul)
+        run cli "$ANY_STORE" $CROWD
+        run cli "^redis::.*$CROWD"
+        ;;
+    *) run cli "^$half::" ;;
+    esac
+    # The store suite has a line for each of the others.
+    [[ $name != @(unix|group) ]] || run store .
+}
+
+# The lines of core.txt as alternatives of a regular expression. One that names no test is an error.
+core_pattern() {
+    local names starts start
+    names=$(test_names cli)
+    mapfile -t starts < <(grep -v '^#' tests/cli/core.txt)
+    for start in "${starts[@]}"; do
+        grep -q "^redis::$start" <<<"$names" || die "tests/cli/core.txt: no test is called $start"
+    done
+    local IFS='|'
+    echo "${starts[*]}"
+}
+
+cargo test -q --locked --no-run --test cli
+core=
+if [[ ${1-} == --short ]]; then
+    shift
+    core=$(core_pattern)
+fi
+
+# The members of the group must be able to run rlock, wherever the project is.
+bin=$(mktemp -d)
+trap 'rm -rf "$bin"' EXIT
+chmod 755 "$bin"
+install "${RLOCK_TEST_BINARY:-${CARGO_TARGET_DIR:-target}/debug/rlock}" "$bin/rlock"
+export RLOCK_TEST_BINARY=$bin/rlock
 
 logs=${CARGO_TARGET_DIR:-target}/deployments
 mkdir -p "$logs"
-unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN
-# The tests mostly wait.
-export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
-
-# Runs the current deployment's suites with these filters.
-run() {
-    RLOCK_DEPLOYMENT=$name env --default-signal=HUP,INT,QUIT \
-        cargo test --locked --no-fail-fast "${suites[@]}" -- --show-output "$@" >>"$logs/$name" 2>&1 || status=1
-}
-
 (($# > 0)) || set -- unix tls sentinel cluster quorum3 quorum5 group etcd zk consul
-status=0
+failed=()
 for name; do
-    suites=(--test cli) crowd=
     case $name in
-    tcp | tls | sentinel | cluster | quorum[35]) filters=(redis::) ;;
-    # The store suite has a line for each of those, but not for these two.
-    unix) filters=(redis::) suites+=(--test store) ;;
-    group) filters=(local::) suites+=(--test store) ;;
-    etcd | zk | consul)
-        # The modules that Redis and the local store share.
-        mapfile -t filters < <(sed -n 's/^    mod \(.*\);/redis::\1::/p' tests/cli/main.rs | sort | uniq -d)
-        # And those that need a server, but neither Redis's protocol nor its keys.
-        filters+=(redis::{chance,local_first,lost,risen}::)
-        # The crowd runs alone, afterwards: tests beside it would rightly be warned of a slow store.
-        crowd=redis::kinds::two_hundred
-        ;;
-    *)
-        echo "tests/deployments.sh: no deployment is called '$name'" >&2
-        exit 64
-        ;;
+    tcp | unix | tls | sentinel | cluster | quorum[35] | etcd | zk | consul) half=redis ;;
+    local | group) half=local ;;
+    *) die "no deployment is called '$name'" ;;
     esac
-    : >"$logs/$name"
-    run "${filters[@]}" ${crowd:+--skip "$crowd"}
-    [[ -z $crowd ]] || run "$crowd"
-    sed -En "s/^(does not apply|test result|test .*FAILED|error)/$name: &/p" "$logs/$name"
+    log=$logs/$name
+    has_failed=
+    : >"$log"
+    if [[ $core ]]; then
+        run cli "^$half::($core)"
+    else
+        run_everything
+    fi
+    if [[ $has_failed ]]; then
+        failed+=("$name")
+        sed -En '/^(failures:|error)/,$p' "$log"
+    fi
+    result_in "$log" | sed "s/^/$name: /; \$s/\$/; $(grep -c '^does not apply' "$log") do not apply/"
 done
-exit $status
+((${#failed[@]} == 0)) || die "failed on ${failed[*]}; the logs are in $logs"

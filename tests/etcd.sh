@@ -8,9 +8,10 @@
 # minutes. They are kept in target/servers.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=tests/common.sh
+source tests/common.sh
 
 cache=$(realpath -m "${CARGO_TARGET_DIR:-target}/servers")
-unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN
 
 fetch() (
     dir=$cache/etcd-$1
@@ -43,8 +44,7 @@ fi
 (($# > 0)) || set -- 3.3 3.6
 for version; do
     fetch "$version"
-    tests=(--include-ignored etcd::)
-    [[ $version != 3.3 ]] || tests=(suite::etcd::)
-    PATH=$cache/etcd-$version/bin:$PATH RLOCK_SECTIONS=200 env --default-signal=HUP,INT,QUIT \
-        cargo test --locked --test store -- "${tests[@]}"
+    filter=etcd::
+    [[ $version != 3.3 ]] || filter=suite::etcd::
+    PATH=$cache/etcd-$version/bin:$PATH RLOCK_SECTIONS=200 cargo_test store --include-ignored $filter
 done

@@ -1,61 +1,170 @@
-#!/bin/sh
-# Runs every test. Installs the Debian packages that the tests need and this host lacks, if it may.
-set -eu
+#!/usr/bin/env bash
+# Runs the tests. See tests/run.sh --help.
+set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=tests/common.sh
+source tests/common.sh
 
-missing=''
-need() {
-    command -v "$1" >/dev/null 2>&1 || missing="$missing $2"
+usage() {
+    cat <<END
+usage: tests/run.sh [--all | --ignored | --long | --install] [TARGET...]
+
+Without an option it runs the tests that need only Rust, its C compiler and Redis, in about five minutes after the build.
+Any user can run them. For root on Debian it installs Redis. Every other test is shown as ignored, with the reason.
+
+  --all       also run the tests that are slow, or need root or another program
+  --ignored   run only those
+  --long      run the long forms: measurements, assertions on speed, longer random tests, every deployment, other
+              versions of the servers, upgrades, the static build and aarch64. They take hours, and want a quiet machine.
+  --install   only install what --all needs
+  --help      print this help
+
+These options need root on Debian, and micromamba. They install some 35 Debian packages, and Consul under target/servers.
+--long also needs Go, pip and the git history. A test that lacks what it needs fails.
+
+A TARGET is one of: ${all_targets[*]}
+With a TARGET, --long leaves out the long scripts. The logs are kept in $logs.
+To run single tests, use cargo: cargo test --test cli -- --include-ignored local::fence::
+END
 }
-need redis-server redis-server
-need redis-cli redis-tools
-need shellcheck shellcheck
-need zsh zsh
-need fish fish
-need man man-db
-need script bsdutils
-need setsid util-linux
-need tmux tmux
-need ps procps
-need perl perl
-need strace strace
-need setfacl acl
-need cc gcc
-need make make
-need dash dash
-need ip iproute2
-need hostname hostname
-need sqlite3 sqlite3
-need systemd-analyze systemd
-need git git
-need openssl openssl
-need promtool prometheus
-need nutcracker nutcracker
-need haproxy haproxy
-need etcd etcd-server
-need etcdctl etcd-client
-need javac default-jdk-headless
-[ -e /usr/share/java/zookeeper.jar ] || missing="$missing libzookeeper-java"
-[ -e /usr/share/java/curator-recipes.jar ] || missing="$missing libcurator-recipes-java"
-[ -e /usr/lib/python3/dist-packages/kazoo ] || missing="$missing python3-kazoo"
-need psql postgresql-client
-# Debian keeps the server's programs out of PATH.
-ls /usr/lib/postgresql/*/bin/pg_ctl >/dev/null 2>&1 || need pg_ctl postgresql
 
-if [ -n "$missing" ]; then
-    if [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null 2>&1; then
-        echo "tests/run.sh: installing$missing"
-        apt-get update -q
-        # shellcheck disable=SC2086 # it is a list of words
-        DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends $missing
-    else
-        echo "tests/run.sh: missing:$missing; tests that need them will fail. As root: apt-get install$missing" >&2
+need_basics() {
+    need cc gcc
+    need redis-server redis-server
+    need redis-cli redis-tools
+}
+
+need_everything() {
+    ((EUID == 0)) || die "$mode needs root, since it creates namespaces and acts as other users"
+    need dash dash
+    need etcd etcd-server
+    need etcdctl etcd-client
+    need fish fish
+    need git git
+    need haproxy haproxy
+    need hostname hostname
+    need ip iproute2
+    need javac default-jdk-headless
+    need less less
+    need make make
+    need man man-db
+    need nutcracker nutcracker
+    need openssl openssl
+    need promtool prometheus
+    need ps procps
+    need psql postgresql-client
+    need python3 python3
+    need setfacl acl
+    need shellcheck shellcheck
+    need sqlite3 sqlite3
+    need strace strace
+    need systemd-analyze systemd
+    need tmux tmux
+    need zsh zsh
+    need /usr/lib/python3/dist-packages/kazoo python3-kazoo
+    need /usr/share/java/curator-recipes.jar libcurator-recipes-java
+    need /usr/share/java/zookeeper.jar libzookeeper-java
+    # Debian keeps the server's programs out of PATH.
+    compgen -G '/usr/lib/postgresql/*/bin/pg_ctl' >/dev/null || need pg_ctl postgresql
+}
+
+# step NAME COMMAND...: shows its output, and adds a line to the summary.
+step() {
+    local name=$1 log=$logs/${1// /-} result=ok
+    shift
+    : >"$log"
+    # Not a pipe, which a process that a test left behind would keep open.
+    "$@" >"$log" 2>&1 &
+    tail --follow --lines=+1 --sleep-interval=0.1 --pid=$! "$log"
+    wait $! || result=FAILED
+    [[ $result == ok ]] || status=1
+    if [[ $1 != tests/* ]]; then
+        result=$(result_in "$log" | tail -n 1 | sed -E "s/^(ok|FAILED)/$result/")
     fi
+    summary+=("$(printf '%-12s %s' "$name" "$result")")
+    mapfile -t -O ${#summary[@]} summary < <(sed -En 's/^test (.*[^ ]) +\.\.\. FAILED$/    failed: \1/p' "$log")
+}
+
+run_target() {
+    # The tests that `capture` replace fixtures, which only tests/upgrades.sh does.
+    local unwanted="$LONG|::capture_"
+    # Nearly all of this target's time is spent waiting for leases.
+    [[ $1 != cli ]] || local -x RUST_TEST_THREADS=$cli_threads
+    case $mode in
+    '') cargo_test "$1" ;;
+    --all) run_matching "$1" . "$unwanted" --include-ignored ;;
+    --ignored) run_matching "$1" . "$unwanted" --ignored ;;
+    # The scripts for etcd, Consul and upgrades build what those long forms need, and run them.
+    --long) run_matching "$1" "$LONG" '^(etcd|consul|long_contend)::' --ignored --test-threads=1 ;;
+    esac
+}
+
+# The tests that a variable makes longer, and the scripts.
+run_long_scripts() {
+    local random='::(random_signals|syscall_errors|races)::|::jobs_outlive_an_outage|::stats_history_metrics'
+    RLOCK_KILLS=1000 RLOCK_ERRORS=1000 RLOCK_EVERY_CALL=1 RLOCK_OUTAGE=90 RLOCK_RUNS=1000 \
+        step "cli random" run_matching cli "$random" "$LONG" --include-ignored
+    RLOCK_SECONDS=1800 step "chaos redis" cargo_test chaos --include-ignored whatever
+    for store in etcd zk consul; do
+        RLOCK_ENSEMBLE=$store RLOCK_SECONDS=300 RLOCK_LANES=2 step "chaos $store" cargo_test chaos --include-ignored whatever
+    done
+    for script in deployments servers upgrades etcd consul static aarch64; do
+        step "$script.sh" "tests/$script.sh"
+    done
+}
+
+all_targets=(lib)
+for path in tests/*/main.rs tests/*.rs; do
+    path=${path%/main.rs}
+    all_targets+=("$(basename "$path" .rs)")
+done
+logs=${CARGO_TARGET_DIR:-target}/test-logs
+cli_threads=$((RUST_TEST_THREADS * 3 / 2))
+
+mode=
+targets=()
+for argument; do
+    case $argument in
+    -h | --help)
+        usage
+        exit
+        ;;
+    --all | --ignored | --long | --install) mode=$argument ;;
+    *)
+        [[ " ${all_targets[*]} " == *" $argument "* ]] || die "'$argument' is no option and no target; try: tests/run.sh --help"
+        targets+=("$argument")
+        ;;
+    esac
+done
+
+command -v cargo >/dev/null || die "cargo is not in PATH; install Rust (https://rustup.rs)"
+need_basics
+[[ -z $mode ]] || need_everything
+install_missing
+[[ -z $mode ]] || tests/consul.sh --path >/dev/null
+[[ $mode != --install ]] || exit 0
+[[ $mode == --long ]] || export RLOCK_TEST_LIMIT=${RLOCK_TEST_LIMIT:-20m}
+
+# Without targets, build all at once, which keeps every core busy.
+((${#targets[@]} > 0)) || cargo test --locked --no-run --lib --tests
+mkdir -p "$logs"
+summary=()
+status=0
+SECONDS=0
+for target in "${targets[@]:-${all_targets[@]}}"; do
+    step "$target" run_target "$target"
+done
+if [[ $mode == --long && ${#targets[@]} == 0 ]]; then
+    run_long_scripts
 fi
 
-# Most tests wait, so run two on each core.
-export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$((2 * $(nproc)))}"
-# The user's own lock settings must not affect the tests.
-unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN
-# Nor must signals that nohup or a background job ignores: rlock would rightly leave them ignored.
-exec env --default-signal=HUP,INT,QUIT cargo test --locked --no-fail-fast --lib --bins --tests "$@"
+printf '\nSummary\n'
+printf '  %s\n' "${summary[@]}"
+if ((status != 0)); then
+    echo "tests/run.sh: FAILED after $SECONDS s; the logs are in $logs"
+elif [[ -z $mode ]]; then
+    echo "tests/run.sh: passed in $SECONDS s; for the ignored tests, see tests/run.sh --help"
+else
+    echo "tests/run.sh: passed in $SECONDS s"
+fi
+((status == 0))

@@ -1,14 +1,44 @@
-#!/bin/sh
-# Installs the static binary as a user would, and runs the command-line suite on it. Arguments go to the test runner.
-# Needs root, the programs that tests/run.sh installs, and the tools that install.sh --static asks for.
-set -eu
+#!/usr/bin/env bash
+# Installs the static binary as a user would, and runs the command-line suite on it.
+#
+#   tests/static.sh                     the optimised build, and the whole suite
+#   tests/static.sh --short             an unoptimised build, and the core of the suite: what CI does
+#   tests/static.sh --short --no-run    only builds
+#
+# Needs what tests/run.sh --all needs. If Rust's target for musl is not installed, tests/musl.sh builds it.
+set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=tests/common.sh
+source tests/common.sh
 
-# A fixed path, because the suite is rebuilt when it changes.
-prefix=$PWD/target/static
-PREFIX=$prefix ./install.sh --static >/dev/null
+# Where musl differs from glibc: starting a program, signal numbers, scheduling, and looking up names.
+C_LIBRARY='^local::run::(hosts|inheritance|startup)::|^redis::open_connections::the_last_good_address|::tls::the_files'
+
+prefix=$(realpath -m "${CARGO_TARGET_DIR:-target}/static")
+
+build() (
+    need musl-gcc musl-tools
+    install_missing
+    host=$(rustc --print host-tuple)
+    if [[ ! -d $(rustc --print target-libdir --target "${host/-gnu/-musl}") ]]; then
+        bin=$(tests/musl.sh)
+        export PATH=$bin:$PATH RUSTC=$bin/rustc
+    fi
+    if [[ $1 == --short ]]; then
+        export CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
+    fi
+    PREFIX=$prefix ./install.sh --static >/dev/null
+)
+
+build "${1-}"
 # There are no libraries in this root.
 chroot "$prefix" /bin/rlock --version
+[[ ${2-} != --no-run ]] || exit 0
 
-export RLOCK_TEST_BINARY="$prefix/bin/rlock"
-exec env --default-signal=HUP,INT,QUIT cargo test --locked --test cli -- "$@"
+export RLOCK_TEST_BINARY=$prefix/bin/rlock
+if [[ ${1-} == --short ]]; then
+    tests/deployments.sh --short tcp local
+    run_matching cli "$C_LIBRARY" "$LONG" --include-ignored --quiet
+else
+    run_matching cli . "$LONG" --include-ignored
+fi

@@ -8,6 +8,10 @@
 # RLOCK_RELEASE_3073D74 and RLOCK_RELEASE_2B857DE may name binaries that are already built, by absolute path.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# Each test runs ten workers.
+export RUST_TEST_THREADS=${RUST_TEST_THREADS:-2}
+# shellcheck source=tests/common.sh
+source tests/common.sh
 
 releases=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases")
 for commit in 3073d74 2b857de; do
@@ -34,7 +38,4 @@ if [[ ${1-} == --capture ]]; then
 else
     filters=("${@/#/contend::}")
 fi
-unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN
-# Each test runs ten workers.
-export RUST_TEST_THREADS=${RUST_TEST_THREADS:-2}
-exec env --default-signal=HUP,INT,QUIT cargo test --locked --test upgrade -- --ignored --show-output "${filters[@]:-contend::}"
+cargo_test upgrade --ignored --show-output "${filters[@]:-contend::}"

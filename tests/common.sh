@@ -1,0 +1,67 @@
+# shellcheck shell=bash
+# What the scripts in this folder share. They source it from the root of the project.
+
+# The user's own lock settings must not affect the tests.
+unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN
+# Most tests wait, so run two on each core.
+export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((2 * $(nproc)))}
+
+# Matches the names of the long forms. `--skip long_` would not do: it also matches a_long_queue.
+# shellcheck disable=SC2034 # the scripts use it
+LONG='(^|::)long_'
+
+die() {
+    echo "tests/${0##*/}: $*" >&2
+    exit 1
+}
+
+# cargo_test TARGET [ARGUMENT...]: the arguments go to the test program. TARGET is `lib` for the unit tests.
+cargo_test() {
+    local selection=(--test "$1")
+    [[ $1 != lib ]] || selection=(--lib)
+    shift
+    # rlock would rightly go on ignoring the signals that nohup or a background job ignores.
+    env --default-signal=HUP,INT,QUIT \
+        cargo test --locked --config "target.'cfg(unix)'.runner = 'tests/runner.sh'" "${selection[@]}" -- "$@"
+}
+
+# test_names TARGET [ARGUMENT...]: one name a line.
+test_names() {
+    CARGO_TERM_QUIET=true cargo_test "$@" --list | sed -En 's/^(\[.*\] )?(.*): test$/\2/p'
+}
+
+# run_matching TARGET WANTED UNWANTED [ARGUMENT...]: runs the tests whose names match the first regular expression, but
+# not the second.
+run_matching() {
+    local target=$1 wanted=$2 unwanted=$3 names name skips=()
+    shift 3
+    names=$(set -o pipefail && test_names "$target") || return
+    for name in $names; do
+        [[ $name =~ $wanted && ! $name =~ $unwanted ]] || skips+=(--skip "$name")
+    done
+    cargo_test "$target" --exact "${skips[@]}" "$@"
+}
+
+# The figures of the test programs that wrote this log.
+result_in() {
+    sed -En 's/^test result: (.* ignored).* finished in (.*)/\1; \2/p' "$1" | grep . || echo "FAILED without a result"
+}
+
+# The Debian packages that the `need` calls have found missing.
+missing=()
+
+# need PROGRAM-OR-PATH PACKAGE
+need() {
+    command -v "$1" >/dev/null || [[ $1 == /* && -e $1 ]] || missing+=("$2")
+}
+
+install_missing() {
+    ((${#missing[@]} > 0)) || return 0
+    if ((EUID != 0)) || ! command -v apt-get >/dev/null; then
+        die "install what the tests need first; on Debian: sudo apt-get install ${missing[*]}"
+    fi
+    echo "tests/${0##*/}: installing ${missing[*]}"
+    apt-get update -q
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${missing[@]}"
+    missing=()
+}
