@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds Rust's standard library for musl, for a host on which `rustup target add` cannot reach rustup's server. Prints
+# Builds Rust's standard library for musl, for a host on which `rustup target add` is not possible. Prints
 # a directory to put first in PATH, whose rustc has that target. The toolchain itself is left as it is.
 #
 # Needs micromamba, for conda-forge's copy of the library's source, and Debian with musl-tools. All is kept in target/musl.

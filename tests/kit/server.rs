@@ -102,7 +102,7 @@ impl Server {
     /// A direct connection for the test itself. Panics if the server does not reply.
     pub fn connect(&self) -> redis::Connection {
         let mut connection = self.client().get_connection_with_timeout(Duration::from_secs(10)).expect("a connection");
-        connection.set_read_timeout(Some(crate::PATIENCE)).expect("a timeout");
+        // No read timeout: with one, even an ignored SIGCHLD interrupts a read, and the client does not repeat it.
         // Any reply proves that the server has accepted the connection.
         redis::ConnectionLike::req_command(&mut connection, redis::cmd("ECHO").arg("")).expect("a reply");
         connection

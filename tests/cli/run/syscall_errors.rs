@@ -130,6 +130,7 @@ impl Case {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn after_any_syscall_error_the_tree_dies_before_the_key_passes_and_the_outcome_is_true() {
     let seed = kit::seed();
     let count = kit::env_number("RLOCK_ERRORS").map_or(FEW, |count| usize::try_from(count).unwrap());
@@ -150,6 +151,7 @@ fn after_any_syscall_error_the_tree_dies_before_the_key_passes_and_the_outcome_i
 
 /// The worker waits in `ppoll`. If that keeps failing, it must still get the command to release.
 #[test]
+#[ignore = "needs strace"]
 fn a_run_ends_although_its_worker_can_no_longer_wait() {
     let fixture = Fixture::new();
     let tag = format!("errors:{}", fixture.dir.path().display());

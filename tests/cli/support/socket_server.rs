@@ -59,7 +59,11 @@ impl Server {
         let line = format!("'{}' '{}'", program(), args.join("' '"));
         let mut script = Command::new("script");
         script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
-        script.env("RLOCK_URL", self.url()).env("RLOCK_CONFIG", "/dev/null");
+        script
+            .env("RLOCK_URL", self.url())
+            .env("RLOCK_CONFIG", "/dev/null")
+            .env("SHELL", "/bin/sh")
+            .env("TERM", "xterm");
         script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
     }
 

@@ -93,7 +93,7 @@ impl<'a, P: Place> Terminal<'a, P> {
 #[track_caller]
 pub(crate) fn raw<P: Place>(fixture: &Fixture<P>, line: &str, code: i32) -> String {
     let script = fixture.through("script", &["-qec", line, "typescript"]);
-    script.env("SHELL", "/bin/sh").done().code(code);
+    script.env("SHELL", "/bin/sh").env("TERM", "xterm").done().code(code);
     let text = std::fs::read(fixture.path("typescript")).unwrap();
     let text = String::from_utf8_lossy(&text).into_owned();
     let (_, text) = text.split_once("]\n").expect("script's own first line");
