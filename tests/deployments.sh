@@ -32,7 +32,7 @@ run_everything() {
     *) run cli "^$half::" ;;
     esac
     # The store suite has a line for each of the others.
-    [[ $name != @(unix|group) ]] || run store .
+    [[ $name != @(unix|group) ]] || run store "$half::"
 }
 
 # The lines of core.txt as alternatives of a regular expression. One that names no test is an error.

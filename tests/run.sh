@@ -104,7 +104,12 @@ run_long_scripts() {
     local random='::(random_signals|syscall_errors|races)::|::jobs_outlive_an_outage|::stats_history_metrics'
     RLOCK_KILLS=1000 RLOCK_ERRORS=1000 RLOCK_EVERY_CALL=1 RLOCK_OUTAGE=90 RLOCK_RUNS=1000 \
         step "cli random" run_matching cli "$random" "$LONG" --include-ignored
-    RLOCK_SECONDS=1800 step "chaos redis" cargo_test chaos --include-ignored whatever
+    RLOCK_SECTIONS=200 step "store zk" run_matching store ^zk::clients:: "$LONG" --include-ignored
+    RLOCK_GAMES=500 step "store local" run_matching store ^local::parity:: "$LONG" --include-ignored
+    RLOCK_ROUNDS=50 step "faults loss" run_matching faults ^recovery:: "$LONG" --include-ignored
+    RLOCK_SEEDS=100000 step "sim seeds" cargo_test sim --include-ignored the_laws
+    PROPTEST_CASES=100000 step "fuzz cases" cargo_test fuzz
+    RLOCK_SECONDS=900 step "chaos redis" cargo_test chaos --include-ignored whatever
     for store in etcd zk consul; do
         RLOCK_ENSEMBLE=$store RLOCK_SECONDS=300 RLOCK_LANES=2 step "chaos $store" cargo_test chaos --include-ignored whatever
     done

@@ -30,6 +30,7 @@ LANES=4
 cache=$(realpath -m "${CARGO_TARGET_DIR:-target}/servers")
 seconds=${RLOCK_SECONDS:-60}
 mapfile -t known < <(cut -d ' ' -f 1 <<<"$SERVERS")
+repeated=
 unset RLOCK_SECONDS
 
 # Installs a server as $cache/NAME/bin/redis-server, which is what the tests start.
@@ -74,6 +75,8 @@ if [[ ${1-} == --short ]]; then
     # No further world starts after the first second.
     seconds=$((seconds > 0))
     export RLOCK_OPS=2000 RLOCK_SEEDS=25 RLOCK_HAND_OVERS=200
+    # With those, each of these tests repeats its quicker relative.
+    repeated='|_at_length$'
 fi
 
 (($# > 0)) || set -- "${known[@]}"
@@ -83,7 +86,7 @@ cargo test -q --locked --no-run --test store --test chaos
 failed=()
 for name; do
     # The other stores' tests start no Redis.
-    unwanted="$LONG|local::|directory|etcd|zk|consul"
+    unwanted="$LONG|local::|directory|etcd|zk|consul$repeated"
     if ! grep -q SSL_CTX_new "$cache/$name/bin/redis-server"; then
         echo "$name: this build has no TLS, so those tests are left out"
         unwanted+='|tls'

@@ -27,7 +27,7 @@ build() (
     if [[ $1 == --short ]]; then
         export CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
     fi
-    PREFIX=$prefix ./install.sh --static >/dev/null
+    CARGO_TARGET_DIR=$prefix/build PREFIX=$prefix ./install.sh --static >/dev/null
 )
 
 build "${1-}"

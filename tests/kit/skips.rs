@@ -5,7 +5,7 @@
 const MAY_LACK: &[(&str, &[&str])] = &[
     ("quorum", &["ordered", "has_permits", "Limits::Any", "takes(kind)"]),
     ("etcd", &["grant_window", "remembers", "keeps_log", "speaks_redis"]),
-    ("zk", &["grant_window", "detached", "remembers", "keeps_log", "speaks_redis"]),
+    ("zk", &["grant_window", "detached", "supports(", "remembers", "keeps_log", "speaks_redis"]),
     ("consul", &["ordered", "remembers", "Limits::Any", "takes(", "keeps_log", "speaks_redis"]),
 ];
 

@@ -42,9 +42,11 @@ impl<'a, P: Place> Race<'a, P> {
     }
 
     /// The claim, and the process that ends it: a run when its command exits, a release when its stdin closes.
-    fn owner(&self, paused: Paused) -> (String, Running, Option<std::io::PipeWriter>) {
+    fn owner(&self, paused: Paused, kills: bool) -> (String, Running, Option<std::io::PipeWriter>) {
         if paused == Paused::Release {
-            let claim = self.fixture.rlock(["acquire", TTL, "-k", &self.key]).done().code(0).stdout.trim().to_owned();
+            // Nobody renews this claim, and a release that comes after its lease rightly fails.
+            let ttl = if kills { TTL } else { "--ttl=1h" };
+            let claim = self.fixture.rlock(["acquire", ttl, "-k", &self.key]).done().code(0).stdout.trim().to_owned();
             let (release, cue) = on_cue(self.fixture.rlock(["release", &claim]));
             return (claim, release, Some(cue));
         }
@@ -54,7 +56,7 @@ impl<'a, P: Place> Race<'a, P> {
 
     /// Returns whether the paused side had that many steps.
     fn play(&mut self, paused: Paused, kills: bool) -> bool {
-        let (claim, owner, owners_cue) = self.owner(paused);
+        let (claim, owner, owners_cue) = self.owner(paused, kills);
         self.survivors.push(self.stranger.run(&self.key, &[]).start());
         self.fixture.waiting(&self.key, 1);
         let (adopter, cue) = on_cue(self.inner.run(&self.key, &[]).env("RLOCK_CLAIM", &claim));

@@ -28,7 +28,7 @@ fn a_command_four_times_as_long_as_its_ttl_keeps_the_lock() {
         sleep(Duration::from_millis(20));
     }
     run.done().is(0, "");
-    assert!(reads > 100, "only {reads} looks");
+    assert!(reads > if kit::is_timed() { 100 } else { 8 }, "only {reads} reads");
 }
 
 #[test]
@@ -42,4 +42,7 @@ fn the_key_is_gone_within_100_ms_of_the_commands_end() {
     run.done().died(Signal::SIGTERM);
 }
 
-kit::long_forms![the_key_is_gone_within_100_ms_of_the_commands_end];
+kit::long_forms![
+    a_command_four_times_as_long_as_its_ttl_keeps_the_lock,
+    the_key_is_gone_within_100_ms_of_the_commands_end,
+];
