@@ -1,5 +1,7 @@
 //! The binary under network and server faults: cut off, slow, frozen, restarted, flushed, full, reconfigured. Each test
 //! has its own server and, if needed, its own proxy.
+//!
+//! A lease that must last has a ttl of at least 6 s, which rides out a stall of 2 s. Tighter bounds are in long forms.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -7,15 +9,41 @@ type Fixture = kit::Fixture<kit::Redis>;
 
 /// Requests per hand-over and tombstones, as counted by the server.
 mod costs;
-/// Cut off from the server: both ways or one, for longer and for less than the tolerance.
-mod cut;
 /// Sentinel and Cluster: masters that are replaced, and slots that move, under running commands.
 mod failover;
 /// Requests that arrive after their sender has given up.
-mod late;
+mod late_requests;
+/// Cut off from the server: both ways or one, for longer and for less than the tolerance.
+mod partition;
 /// A quorum with servers that are dead, frozen, cut off, restarted or in disagreement.
 mod quorum;
 /// A Redis that loses locks, under rlock's defaults: holders reclaim them before anything new is granted.
 mod recovery;
 /// A server that is flushed, restarted, frozen, full or demoted, or whose ACLs change.
-mod upheaval;
+mod server_faults;
+
+/// Runs the cases side by side, since they mostly wait.
+fn in_parallel<T: Send>(cases: impl IntoIterator<Item = T>, test: impl Fn(T) + Sync) {
+    std::thread::scope(|scope| {
+        for case in cases {
+            scope.spawn(|| test(case));
+        }
+    });
+}
+
+/// Waits until the holder of `job` has renewed its lease.
+fn await_renewal(fixture: &Fixture) {
+    let before = fixture.value("job");
+    kit::until("the lease is renewed", || fixture.value("job") != before);
+}
+
+/// Asserts that a run gave up on its store for this reason. One that has tried for 2 s prints a warning first.
+#[track_caller]
+fn assert_gave_up(mut done: kit::Done, parts: &[&str]) {
+    if let [warning, last] = done.stderr.lines().collect::<Vec<_>>()[..]
+        && warning.contains("; tried for ")
+    {
+        done.stderr = format!("{last}\n");
+    }
+    done.says(69, parts);
+}

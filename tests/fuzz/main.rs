@@ -7,11 +7,11 @@
 // Tells clippy that the helpers are test code too.
 #![cfg(test)]
 
+mod binary;
 mod envelope;
-mod lines;
+mod parsers;
 mod replies;
 mod stored;
-mod words;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -36,7 +36,9 @@ fn mutated(whole: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u
                 0 => bytes.truncate(at),
                 1 => bytes.insert(at, byte),
                 2 if at < bytes.len() => bytes[at] ^= 1 << (byte % 8),
-                3 if at < bytes.len() => drop(bytes.remove(at)),
+                3 if at < bytes.len() => {
+                    bytes.remove(at);
+                }
                 4 => bytes.extend_from_within(at..),
                 _ => {}
             }
@@ -83,6 +85,6 @@ fn assert_printable(text: &str) {
 fn assert_one_short_line(text: &str) {
     assert!(!text.is_empty() && !text.contains('\n'), "{text:?}");
     // Messages are printed escaped, which must not inflate them.
-    let said = rlock::text::escape(text);
-    assert!(said.chars().count() < 2000, "{} characters: {said:.200}", said.chars().count());
+    let escaped = rlock::text::escape(text);
+    assert!(escaped.chars().count() < 2000, "{} characters: {escaped:.200}", escaped.chars().count());
 }

@@ -1,0 +1,128 @@
+//! The worker's side of the connection: what it waits for, and how each wait ends.
+
+use std::time::Duration;
+
+use rlock::claim::{AcquireResult, Op, OpResult};
+use rlock::clock::BootInstant;
+use rlock::lock::claimant;
+use rlock::store::{ConnectionState, KeyStatus, StoreError};
+use rlock::timing;
+
+use crate::owner::Owner;
+
+/// As in the Redis store: how late a BLPOP may time out, and the shortest wait that is worth a BLPOP.
+const TICK: Duration = Duration::from_millis(110);
+const LEAST_WAIT: Duration = Duration::from_millis(50);
+/// As there: the longest BLPOP of a waiter near the head.
+const LONGEST_BLOCK: Duration = Duration::from_millis(800);
+
+/// A request to the server.
+#[derive(Clone, Debug)]
+pub(crate) enum Call {
+    Op(Op),
+    Inspect,
+    /// BLPOP on the claim's wake list.
+    Listen(Duration),
+}
+
+/// The server's reply.
+#[derive(Clone, Debug)]
+pub(crate) enum Response {
+    Op(OpResult),
+    Status,
+    WakeUp(bool),
+}
+
+/// How a wait ended.
+#[derive(Clone, Debug)]
+pub(crate) enum Woken {
+    Response(Response, Duration),
+    Failed(StoreError),
+    Time,
+}
+
+/// What the claim waits for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Waits {
+    /// The reply to a request.
+    Reply { sent: BootInstant },
+    /// A wake-up, in BLPOP.
+    WakeUp { until: BootInstant },
+    /// The remainder of such a wait, too short for a BLPOP.
+    Remainder { until: BootInstant },
+    /// An instant, or a command.
+    Rest,
+}
+
+/// A claim's end of a connection to the server.
+#[derive(Default)]
+pub(crate) struct Connection {
+    pub(crate) is_up: bool,
+    round_trips: [Option<Duration>; 2],
+    /// The position that the last acquire request found, and when it was answered.
+    queued: Option<(usize, BootInstant)>,
+}
+
+impl Connection {
+    pub(crate) fn shown(&self) -> ConnectionState {
+        let round_trip = self.round_trips.into_iter().flatten().min();
+        ConnectionState { round_trip, is_up: self.is_up, ..ConnectionState::default() }
+    }
+
+    /// The BLPOP that fits into `left`, unless it would be too short.
+    pub(crate) fn listen(&self, left: Duration) -> Option<Call> {
+        let round_trip = self.shown().round_trip.unwrap_or_default();
+        let rest = left.checked_sub(TICK + round_trip * 3).filter(|rest| *rest > LEAST_WAIT)?;
+        let is_near = self.queued.is_some_and(|(position, _)| position <= timing::NEAR);
+        let parts = if is_near { rest.as_micros().div_ceil(LONGEST_BLOCK.as_micros()) } else { 1 };
+        Some(Call::Listen(rest / u32::try_from(parts).expect("a few")))
+    }
+}
+
+impl Owner {
+    /// Tells the claimant how its wait ended. If the wait continues, returns its end instead.
+    pub(crate) fn handle_result(&mut self, now: BootInstant, woken: Woken, is_blind: bool) -> Option<BootInstant> {
+        let Some(claimant) = &mut self.claimant else { return None };
+        let is_cancelled = matches!(woken, Woken::Failed(StoreError::Cancelled));
+        if !matches!(self.waits, Waits::Rest | Waits::Remainder { .. }) {
+            self.connection.is_up = !matches!(woken, Woken::Failed(_));
+        }
+        let rest = if is_blind { |_, _| Duration::from_secs(24 * 3600) } else { timing::rest_in_crowd };
+        match (self.waits, woken) {
+            (Waits::Reply { sent }, Woken::Response(response, round_trip)) => {
+                self.connection.round_trips = [Some(round_trip), self.connection.round_trips[0]];
+                self.connection.queued = match response {
+                    Response::Op(OpResult::Ask(AcquireResult::Waiting { position, .. })) => Some((position, now)),
+                    _ => None,
+                };
+                let heard = match response {
+                    Response::Op(result) => claimant::Response::Said(result),
+                    _ => claimant::Response::Look(KeyStatus::default()),
+                };
+                claimant.heard((sent, now), &self.connection.shown(), rest, Ok(heard));
+            }
+            (Waits::Reply { sent }, Woken::Failed(error)) => {
+                claimant.heard((sent, now), &self.connection.shown(), rest, Err(error));
+            }
+            (Waits::WakeUp { until }, Woken::Response(Response::WakeUp(false), _)) => {
+                let is_due =
+                    self.connection.queued.is_some_and(|(_, answered)| now >= answered + timing::EARLY_REFRESH);
+                if !is_due || self.connection.listen(until.since(now)).is_some() {
+                    return Some(until);
+                }
+                claimant.listened(now, until, Ok(true));
+            }
+            (Waits::WakeUp { until }, Woken::Response(..)) => claimant.listened(now, until, Ok(true)),
+            (Waits::WakeUp { until } | Waits::Remainder { until }, Woken::Failed(error)) => {
+                claimant.listened(now, until, Err(error));
+            }
+            (Waits::Remainder { until }, _) => claimant.listened(now, until, Ok(false)),
+            (Waits::Rest, _) | (_, Woken::Time) => {}
+        }
+        if is_cancelled {
+            self.is_cancel_fired = false;
+            claimant.interrupted(self.commands.pop_front(), now);
+        }
+        None
+    }
+}
