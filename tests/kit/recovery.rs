@@ -1,4 +1,4 @@
-//! A model of `recovery.lua` and `pins.lua`, on top of the plain rule. `tests/store/same/losses.rs` compares it with the
+//! A model of `recovery.lua` and `pins.lua`, on top of the plain rule. `tests/store/lua_parity/losses.rs` compares it with the
 //! script, and `tests/sim/recovery.rs` checks the laws on it.
 
 use std::collections::BTreeMap;

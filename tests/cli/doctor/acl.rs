@@ -6,6 +6,7 @@ use clap::CommandFactory as _;
 use kit::{Server, rlock, until};
 
 use super::{as_app, at, doctor, paste};
+use crate::support::manual;
 
 /// Runs each subcommand as a user who has only that subcommand's rule.
 pub(super) fn each_rule_suffices(url: &str, servers: &[Server]) {
@@ -83,10 +84,11 @@ fn the_rule_needs_no_server_and_shows_no_password() {
 
 #[test]
 fn the_manual_has_the_rule_of_every_subcommand() {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/man/rlock-redis.7")).unwrap();
-    let page = page.replace("\\-", "-").replace("\n ", " ");
+    let page = manual::read("docs/redis.md");
+    let table = manual::blocks(&page, "text").into_iter().find(|block| block.starts_with("LOCK = ")).unwrap();
+    let table = table.replace("\n ", " ");
     let mut rules = BTreeMap::<_, BTreeSet<_>>::new();
-    for (names, words) in page.lines().filter_map(|line| line.split_once(" = ")) {
+    for (names, words) in table.lines().filter_map(|line| line.split_once(" = ")) {
         let expand = |word| rules.get(word).cloned().unwrap_or(BTreeSet::from([word]));
         let all: BTreeSet<_> = words.split_whitespace().flat_map(expand).collect();
         rules.extend(names.trim().split(", ").map(|name| (name, all.clone())));

@@ -1,4 +1,4 @@
-//! The log where it depends on the store, `--watch`, and the examples of rlock-monitoring(7).
+//! The log where it depends on the store, `--watch`, and the examples of docs/monitoring.md.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -9,6 +9,7 @@ use rlock::claim::{AcquireRequest, Op};
 use rlock::clock::BootInstant;
 use serde_json::json;
 
+use crate::support::manual;
 use crate::support::tmux::Terminal;
 
 /// Stands in for the minute and a half after which the tombstones of `job` expire.
@@ -271,9 +272,10 @@ fn a_watch_without_a_terminal_prints_each_change_once_and_ends_with_its_reader()
 #[ignore = "needs promtool"]
 fn the_examples_of_the_manual_work() {
     let fixture = on_a_server();
-    let page = include_str!("../../../man/rlock-monitoring.7").replace(r"\-", "-");
-    let blocks: Vec<_> = page.split(".EX\n").skip(1).map(|rest| rest.split(".EE").next().unwrap()).collect();
-    let [config, switch, export, rules] = blocks[..] else { panic!("an example has no test") };
+    let page = manual::read("docs/monitoring.md");
+    let [config] = manual::blocks(&page, "toml")[..] else { panic!("a config file has no test") };
+    let [switch, export] = manual::blocks(&page, "crontab")[..] else { panic!("a crontab has no test") };
+    let [rules] = manual::blocks(&page, "yaml")[..] else { panic!("a file of rules has no test") };
     fixture.write("config", config);
     fixture.write("rules.yml", rules);
     let mut script = "set -e; ln -s $R rlock; ln -s /bin/true backup; PATH=$PWD:$PATH\n".to_owned();

@@ -7,18 +7,11 @@ use nix::sys::signal::Signal;
 
 use super::Fixture;
 use crate::program;
+use crate::support::manual::{self, example};
 use crate::support::sandbox::ELSEWHERE;
 
 /// Logs its name and a missing lock, then does what the test has put into `then`.
-const WORK: &str = "#!/bin/sh\necho $0 >> log\nrlock ttl deploy > /dev/null || echo unlocked >> log\n. ./then\n";
-
-/// The example under a heading of rlock-steps(7).
-fn example(heading: &str) -> String {
-    let mut sections = include_str!("../../../man/rlock-steps.7").split("\n.SH ");
-    let section = sections.find(|section| section.trim_start_matches('"').starts_with(heading)).unwrap();
-    let text = section.split_once(".EX\n").unwrap().1.split_once(".EE").unwrap().0;
-    text.replace("\\-", "-").replace("\\(aq", "'").replace("\\&", "")
-}
+const WORK: &str = "#!/bin/sh\necho $0 >> log\nrlock ttl job:deploy > /dev/null || echo unlocked >> log\n. ./then\n";
 
 /// Runs a line in a process group of its own, with the variables of `lock.env`.
 fn step(fixture: &Fixture, wrapper: &[&str], shell: &str, line: &str) -> Done {
@@ -50,13 +43,13 @@ fn always_releases(play: impl Fn(&Fixture) -> bool) {
         }
         assert_eq!(play(&fixture), works == 2, "{then}");
         assert_eq!(fixture.lines("log"), ["./migrate.sh", "./deploy.sh"][..works], "{then}");
-        assert!(!fixture.is_held("deploy"), "{then}");
+        assert!(!fixture.is_held("job:deploy"), "{then}");
     }
 }
 
 #[test]
 fn github_actions() {
-    let text = example("GITHUB");
+    let text = example("ci.md", "GitHub Actions");
     let lines: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("  - run: ")).collect();
     always_releases(|fixture| pipeline(&lines, |line| step(fixture, &["env"], "bash", line)));
 }
@@ -64,14 +57,14 @@ fn github_actions() {
 #[test]
 #[ignore = "needs root"]
 fn gitlab_ci_with_every_job_on_another_host() {
-    let text = example("GITLAB");
+    let text = example("ci.md", "GitLab CI");
     let lines: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("    - ")).collect();
     always_releases(|fixture| pipeline(&lines, |line| step(fixture, &ELSEWHERE, "bash", line)));
 }
 
 #[test]
 fn jenkins() {
-    let text = example("JENKINS");
+    let text = example("ci.md", "Jenkins");
     let steps = text.lines().filter(|line| line.contains("sh '") || line.contains("script: '"));
     let lines: Vec<_> = steps.map(|line| line.split('\'').nth(1).unwrap()).collect();
     always_releases(|fixture| {
@@ -87,20 +80,22 @@ fn jenkins() {
 
 #[test]
 fn shell_scripts() {
-    for (heading, wrapper) in
-        [("SHELL", &["env"][..]), ("SHELL", &[program(), "run", "-k", "outer"]), ("EVAL", &["env"])]
-    {
+    for (heading, wrapper) in [
+        ("Shell script", &["env"][..]),
+        ("Shell script", &[program(), "run", "-k", "outer"]),
+        ("Exporting the variables", &["env"]),
+    ] {
         for shell in ["dash", "bash"] {
-            always_releases(|fixture| step(fixture, wrapper, shell, &example(heading)).status.success());
+            always_releases(|fixture| step(fixture, wrapper, shell, &example("steps.md", heading)).status.success());
         }
     }
 }
 
 #[test]
 fn the_example_jobs_take_turns_and_release_when_their_shell_is_cancelled() {
-    let github = include_str!("../../../examples/github-actions.yml").split_once("- run: |\n").unwrap().1;
-    let gitlab =
-        include_str!("../../../examples/gitlab-ci.yml").split_once("script:").unwrap().1.replace("\n    - ", "\n");
+    let workflow = manual::read("examples/github-actions.yml");
+    let github = workflow.split_once("- run: |\n").unwrap().1;
+    let gitlab = manual::read("examples/gitlab-ci.yml").split_once("script:").unwrap().1.replace("\n    - ", "\n");
     let path = format!("{}:{}", Path::new(program()).parent().unwrap().display(), std::env::var("PATH").unwrap());
     for (script, id) in [(github, "GITHUB_RUN_ID"), (&gitlab, "CI_JOB_ID")] {
         let fixture = Fixture::new();
@@ -110,21 +105,21 @@ fn the_example_jobs_take_turns_and_release_when_their_shell_is_cancelled() {
         let job = |work: &str, position| {
             let shell = fixture.through("bash", &["-eo", "pipefail", "script"]);
             let job = shell.env("PATH", &path).env(id, "4711").env("WORK", work).start();
-            fixture.waiting("deploy", position);
+            fixture.waiting("job:deploy", position);
             job
         };
         let running = job("sleep 100", 0);
         let pid = fixture.written("pids");
-        assert!(fixture.held("deploy").record.contains(" 4711"));
+        assert!(fixture.held("job:deploy").record.contains(" 4711"));
         let waiting = job("true", 1);
         let failing = job("false", 2);
         let passing = job("true", 3);
         waiting.signal(Signal::SIGTERM);
-        fixture.waiting("deploy", 2);
+        fixture.waiting("job:deploy", 2);
         running.signal(Signal::SIGTERM);
         assert_eq!(failing.done().code(1).stdout, "");
         assert_eq!(passing.done().code(0).stdout, "deployed\n");
         assert_eq!(fixture.lines("pids").len(), 3);
-        assert!(!kit::is_alive(&pid) && !fixture.is_held("deploy"));
+        assert!(!kit::is_alive(&pid) && !fixture.is_held("job:deploy"));
     }
 }

@@ -1,6 +1,7 @@
 //! Helpers that several folders use.
 
 pub(crate) mod job;
+pub(crate) mod manual;
 pub(crate) mod paused;
 pub(crate) mod sandbox;
 pub(crate) mod socket_server;

@@ -1,0 +1,21 @@
+//! The examples of the manual, which the tests run as they are written.
+
+use std::path::Path;
+
+/// A file of the project.
+pub(crate) fn read(path: &str) -> String {
+    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect(path)
+}
+
+/// The first code block under a heading of a page in docs/.
+pub(crate) fn example(page: &str, heading: &str) -> String {
+    let text = read(&format!("docs/{page}"));
+    let (_, section) = text.split_once(&format!("# {heading}\n")).expect(heading);
+    blocks(section, "")[0].to_owned()
+}
+
+/// The code blocks whose language starts with `language`.
+pub(crate) fn blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
+    let all = text.split("```").skip(1).step_by(2);
+    all.filter(|block| block.starts_with(language)).map(|block| block.split_once('\n').unwrap().1).collect()
+}
