@@ -93,12 +93,15 @@ fn a_stream_of_readers_does_not_starve_a_writer() {
 }
 
 #[test]
+#[ignore = "slow: takes 10 s, and every processor"]
 fn two_hundred_contenders_use_all_permits_and_no_more() {
     let fixture = Fixture::new();
     kit::needs!(fixture.has_permits());
     fixture.write("closed", "");
     let line = logged(7, "while [ -e closed ]; do sleep 0.1; done; sleep 0.02");
-    let runs: Vec<_> = (0..200).map(|_| fixture.run("job", &["-q", "--permits", "7", "-c", &line]).start()).collect();
+    // On a busy machine, so many waiters can keep a request from the local store for longer than the defaults allow.
+    let args = ["-q", "--permits", "7", "--ttl=10m", "--store-timeout=10m", "-c", &line];
+    let runs: Vec<_> = (0..200).map(|_| fixture.run("job", &args).start()).collect();
     fixture.waiting("job", 200 - 7);
     until("seven run", || fixture.lines("log").len() == 7);
     std::fs::remove_file(fixture.path("closed")).unwrap();

@@ -17,8 +17,8 @@ pub(super) const BECOME_ROOT: &str =
 /// The user id that runs rlock in these tests.
 const USER: u32 = 64340;
 
-/// Puts rlock and the setuid-root program `setuid` into the fixture's directory. Only [`USER`], which is nobody's account,
-/// may enter it, so a `setuid` that a killed test leaves behind gives root to nobody.
+/// Puts rlock and the setuid-root program `setuid` into the fixture's directory. Only [`USER`], which is nobody's
+/// account, may enter it, so a program that a killed test leaves behind gives root to nobody.
 pub(super) fn install_setuid(fixture: &Fixture) {
     assert!(geteuid().is_root(), "this test must run as root: it creates a setuid program");
     assert_eq!(User::from_uid(Uid::from_raw(USER)).unwrap(), None, "this test would give root to that user");
