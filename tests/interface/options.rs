@@ -87,17 +87,17 @@ fn subcommands_and_options_remain() {
 
 #[test]
 fn config_keys_take_the_same_types() {
-    let stage = Fixture::<Directory>::new();
+    let fixture = Fixture::<Directory>::new();
     let list_with = |line: String| {
-        stage.secret("config", &line);
-        typed(&stage, "list --config config").done()
+        fixture.secret("config", &line);
+        typed(&fixture, "list --config config").done()
     };
     let samples = [
         ("boolean", "true".to_owned()),
         ("integer", "3".to_owned()),
         ("float", "2.5".to_owned()),
         ("string", "'3s'".to_owned()),
-        ("list", format!("['{}']", stage.url())),
+        ("list", format!("['{}']", fixture.url())),
     ];
     let mut facts = Facts::default();
     let refusal = list_with("no-such-key = 1".into()).code(78).stderr;
@@ -129,28 +129,28 @@ fn assignments(text: &str) -> Vec<String> {
 
 #[test]
 fn variables_are_set_as_before() {
-    let stage = Fixture::<Directory>::new();
+    let fixture = Fixture::<Directory>::new();
     let mut facts = Facts::default();
     let print = r#"for name in KEY TOKEN CLAIM; do echo "RLOCK_$name=$(printenv RLOCK_$name | paste -sd '|')"; done"#;
     for line in ["run -k a", "run -k b -k a", "run -k a -s"] {
-        let done = stage.rlock(line.split(' ').chain(["-c", print])).done().code(0);
+        let done = fixture.rlock(line.split(' ').chain(["-c", print])).done().code(0);
         facts.add(line, assignments(&done.stdout));
     }
     for line in ["acquire -k c --format env", "acquire -k d --format sh", "acquire -k e -k f --format env"] {
-        facts.add(line, assignments(&output(&stage, line)));
+        facts.add(line, assignments(&output(&fixture, line)));
     }
     facts.include("variables.txt");
 }
 
 #[test]
 fn variables_are_read_as_before() {
-    let stage = Fixture::<Directory>::new();
+    let fixture = Fixture::<Directory>::new();
     let other = Fixture::<Directory>::new();
-    stage.secret("config", &format!("url = '{}'\nttl = '1h'", other.url()));
+    fixture.secret("config", &format!("url = '{}'\nttl = '1h'", other.url()));
     // RLOCK_CONFIG gives the ttl, and RLOCK_URL overrides the file.
-    let claim = typed(&stage, "acquire -k job").env("RLOCK_CONFIG", "config").done().code(0).stdout;
-    assert_eq!(stage.held("job").ttl_ms, 3_600_000);
+    let claim = typed(&fixture, "acquire -k job").env("RLOCK_CONFIG", "config").done().code(0).stdout;
+    assert_eq!(fixture.held("job").ttl_ms, 3_600_000);
     assert!(!other.is_held("job"));
-    typed(&stage, "run -k job -n true").done().code(75);
-    typed(&stage, "run -k job -n true").env("RLOCK_CLAIM", claim.trim_end()).done().code(0);
+    typed(&fixture, "run -k job -n true").done().code(75);
+    typed(&fixture, "run -k job -n true").env("RLOCK_CLAIM", claim.trim_end()).done().code(0);
 }

@@ -10,7 +10,7 @@ use rlock::keeper::KeeperEvent;
 
 use crate::rig::{Parent, Rig, alive, all_alive, all_die, signal, state, stop};
 
-pub(crate) const TESTS: &[(&str, fn())] = named![
+pub(crate) const TESTS: &[crate::Test] = named![
     the_keeper_has_died_unnoticed,
     the_parent_is_killed,
     the_keeper_is_killed,
@@ -21,18 +21,23 @@ pub(crate) const TESTS: &[(&str, fn())] = named![
     the_parent_is_killed_while_the_keeper_is_stopped,
     a_stopped_keeper_misses_no_renewal,
     without_a_first_signal_there_is_only_kill,
-    instants_can_be_cancelled,
+    deadlines_can_be_cancelled,
     nothing_was_spawned,
     a_command_that_stops_its_keeper_at_once_dies_in_time,
-    an_order_that_the_parent_did_not_survive_starts_nothing,
-    an_order_that_outlived_the_lease_starts_nothing,
+    a_spawn_command_that_the_parent_did_not_survive_starts_nothing,
+    a_spawn_command_that_outlived_the_lease_starts_nothing,
     a_keeper_that_was_not_ready_to_start_is_killed_too,
     a_keeper_that_has_killed_ends_with_its_parent,
     a_kill_is_reported_before_the_exit_it_causes,
 ];
 
 /// The slack promised at a short ttl: from the time of KILL until the whole tree is dead.
-const SLACK: Duration = Duration::from_millis(100);
+fn slack() -> Duration {
+    kit::allowed(Duration::from_millis(100))
+}
+
+/// Enough time to set a test up before its first deadline.
+const SETUP: Duration = Duration::from_secs(2);
 
 /// A shell with a background child, a child in its own session and an orphan. It logs TERM and keeps running.
 const FAMILY: &str = r#"
@@ -47,11 +52,11 @@ fn family() -> (Parent, Pid, Vec<Pid>) {
     family_until(None)
 }
 
-/// The family, with the keeper armed for these instants from the start.
-fn family_until(instants: Option<(Option<BootInstant>, BootInstant)>) -> (Parent, Pid, Vec<Pid>) {
+/// The family, with the keeper armed for these deadlines from the start.
+fn family_until(deadlines: Option<(Option<BootInstant>, BootInstant)>) -> (Parent, Pid, Vec<Pid>) {
     let mut parent = Rig::new().start(&["sh", "-c", FAMILY]);
-    if let Some((signal_at, kill_at)) = instants {
-        parent.instants(signal_at, kill_at);
+    if let Some((signal_at, kill_at)) = deadlines {
+        parent.deadlines(signal_at, kill_at);
     }
     let first = parent.spawn();
     let pids = parent.pids_of("pids", 4);
@@ -80,7 +85,7 @@ fn the_parent_is_killed() {
     let all = tree(&parent);
     all_alive(&pids);
     signal(parent.pid(), libc::SIGKILL);
-    assert!(all_die(&all, SLACK), "{all:?}");
+    assert!(all_die(&all, slack()), "{all:?}");
     promptly("the keeper exits last", || !alive(parent.keeper));
     assert_eq!(parent.processes(), []);
 }
@@ -91,7 +96,7 @@ fn the_keeper_is_killed() {
     let pids = parent.pids_of("pids", 4);
     let unrelated = parent.pids_of("unrelated", 1)[0];
     signal(parent.keeper, libc::SIGKILL);
-    assert!(all_die(&[first], SLACK), "the first process dies with it");
+    assert!(all_die(&[first], slack()), "the first process dies with it");
     assert_eq!(parent.event(), KeeperEvent::Gone);
     assert_eq!(parent.kill_tree(5000), []);
     assert!(all_die(&pids, Duration::ZERO), "{pids:?}");
@@ -104,13 +109,13 @@ fn both_are_killed() {
     stop(parent.keeper);
     signal(parent.pid(), libc::SIGKILL);
     signal(parent.keeper, libc::SIGKILL);
-    assert!(all_die(&[first], SLACK));
+    assert!(all_die(&[first], slack()));
 }
 
-/// Stops the given processes, and checks that TERM still comes after 1 s and KILL after 1.5 s.
+/// Stops the given processes, and checks that TERM and KILL still come on time.
 fn dies_on_time(stopped: impl Fn(&Parent) -> Vec<Pid>) {
-    let signal_at = BootInstant::now() + Duration::from_secs(1);
-    let kill_at = signal_at + Duration::from_millis(500);
+    let signal_at = BootInstant::now() + SETUP;
+    let kill_at = signal_at + kit::allowed(Duration::from_millis(500));
     let (mut parent, _, pids) = family_until(Some((Some(signal_at), kill_at)));
     let all = tree(&parent);
     let stopped = stopped(&parent);
@@ -127,7 +132,7 @@ fn dies_on_time(stopped: impl Fn(&Parent) -> Vec<Pid>) {
 
     promptly("the tree is dead", || !all.iter().any(|pid| alive(*pid)));
     let dead = BootInstant::now();
-    assert!(dead >= kill_at && dead < kill_at + SLACK, "{:?} late", dead.since(kill_at));
+    assert!(dead >= kill_at && dead < kill_at + slack(), "{:?} late", dead.since(kill_at));
     assert_eq!(tree(&parent), [], "processes forked later are dead too");
     assert_eq!(parent.lines_of("signals", 1), ["TERM"], "once");
 
@@ -145,7 +150,7 @@ fn dies_on_time(stopped: impl Fn(&Parent) -> Vec<Pid>) {
     assert_eq!(events[0], KeeperEvent::Signalled { left: vec![] });
     assert!(events[1..].contains(&KeeperEvent::Ended(ChildStatus::Signal(libc::SIGKILL))), "{events:?}");
     assert!(events[1..].contains(&KeeperEvent::Killed { left: vec![] }), "{events:?}");
-    parent.order("done");
+    parent.send("done");
     assert_eq!(parent.end(), 0);
     promptly("the keeper exits", || !alive(parent.keeper));
 }
@@ -163,41 +168,42 @@ fn everything_is_stopped() {
 }
 
 fn the_parent_is_killed_while_the_keeper_is_stopped() {
-    let kill_at = BootInstant::now() + Duration::from_secs(1);
+    let kill_at = BootInstant::now() + SETUP;
     let (parent, _, _) = family_until(Some((None, kill_at)));
     let all = tree(&parent);
     stop(parent.keeper);
     signal(parent.pid(), libc::SIGKILL);
     promptly("the tree is dead", || !all.iter().any(|pid| alive(*pid)));
-    assert!(BootInstant::now() < kill_at + SLACK);
+    assert!(BootInstant::now() < kill_at + slack());
 }
 
 fn a_stopped_keeper_misses_no_renewal() {
-    let first_kill = BootInstant::now() + Duration::from_secs(1);
+    let first_kill = BootInstant::now() + 2 * SETUP;
     let first_signal = first_kill.before(Duration::from_millis(100));
     let (mut parent, _, pids) = family_until(Some((Some(first_signal), first_kill)));
     stop(parent.keeper);
     // Far more renewals than a message queue would hold.
     for step in 1..=3000 {
-        parent.instants(Some(first_kill + Duration::from_millis(step)), first_kill + Duration::from_millis(step + 100));
+        parent
+            .deadlines(Some(first_kill + Duration::from_millis(step)), first_kill + Duration::from_millis(step + 100));
     }
     let last = BootInstant::now() + Duration::from_secs(3600);
-    parent.instants(Some(last), last + Duration::from_secs(1));
+    parent.deadlines(Some(last), last + Duration::from_secs(1));
     assert!(BootInstant::now() < first_signal, "the machine is too slow for this test");
     promptly("its timer wakes the keeper", || state(parent.keeper) != Some('T'));
-    promptly("all old instants are past", || BootInstant::now() > first_kill + Duration::from_millis(3200));
+    promptly("all old deadlines are past", || BootInstant::now() > first_kill + Duration::from_millis(3200));
     all_alive(&pids);
     assert_eq!(parent.lines_of("signals", 0), [""; 0]);
     // The keeper still works.
     let now = BootInstant::now();
-    parent.instants(None, now);
-    assert!(all_die(&pids, SLACK));
+    parent.deadlines(None, now);
+    assert!(all_die(&pids, slack()));
 }
 
 fn without_a_first_signal_there_is_only_kill() {
     let (mut parent, _, pids) = family();
     let kill_at = BootInstant::now() + Duration::from_millis(300);
-    parent.instants(None, kill_at);
+    parent.deadlines(None, kill_at);
     promptly("the tree is dead", || !pids.iter().any(|pid| alive(*pid)));
     assert!(BootInstant::now() >= kill_at);
     let events = [parent.event(), parent.event()];
@@ -206,12 +212,12 @@ fn without_a_first_signal_there_is_only_kill() {
     assert_eq!(parent.lines_of("signals", 0), [""; 0]);
 }
 
-fn instants_can_be_cancelled() {
+fn deadlines_can_be_cancelled() {
     let (mut parent, _, pids) = family();
-    let kill_at = BootInstant::now() + Duration::from_millis(200);
-    parent.instants(None, kill_at);
-    parent.obeyed("instants - -");
-    promptly("the instant is past", || BootInstant::now() > kill_at + SLACK);
+    let kill_at = BootInstant::now() + SETUP;
+    parent.deadlines(None, kill_at);
+    parent.execute("deadlines - -");
+    promptly("the deadline is past", || BootInstant::now() > kill_at + Duration::from_millis(100));
     all_alive(&pids);
 }
 
@@ -221,8 +227,8 @@ fn nothing_was_spawned() {
     promptly("the keeper exits", || !alive(parent.keeper));
 
     let mut parent = Rig::new().start(&["sleep", "1000"]);
-    parent.instants(None, BootInstant::now());
-    parent.order("done");
+    parent.deadlines(None, BootInstant::now());
+    parent.send("done");
     assert_eq!(parent.end(), 0);
     promptly("the keeper exits", || !alive(parent.keeper));
 }
@@ -230,30 +236,30 @@ fn nothing_was_spawned() {
 /// The keeper may be stopped as soon as the command starts, so it must set its timer first.
 fn a_command_that_stops_its_keeper_at_once_dies_in_time() {
     let mut parent = Rig::new().start(&["sh", "-c", "kill -STOP $PPID; echo $$ >pids; sleep 1000"]);
-    // The keeper reads both orders in one iteration.
+    // The keeper reads both commands in one iteration.
     stop(parent.keeper);
-    let kill_at = BootInstant::now() + Duration::from_secs(1);
-    parent.instants(None, kill_at);
-    parent.obeyed("spawn {\"set\":[],\"unset\":[]}");
+    let kill_at = BootInstant::now() + SETUP;
+    parent.deadlines(None, kill_at);
+    parent.execute("spawn {\"set\":[],\"unset\":[]}");
     signal(parent.keeper, libc::SIGCONT);
     let pids = parent.pids_of("pids", 1);
     promptly("it is dead", || !alive(pids[0]));
     let late = BootInstant::now().since(kill_at);
-    assert!(late < SLACK, "dead {late:?} after the instant");
+    assert!(late < slack(), "dead {late:?} after the deadline");
 }
 
-/// A parent whose stopped keeper has not yet read the order to start the command.
-fn ordered(instants: Option<(Option<BootInstant>, BootInstant)>) -> Parent {
+/// A parent whose stopped keeper has not yet read `spawn`.
+fn ordered(deadlines: Option<(Option<BootInstant>, BootInstant)>) -> Parent {
     let mut parent = Rig::new().start(&["sh", "-c", "echo ran >ran"]);
     stop(parent.keeper);
-    if let Some((signal_at, kill_at)) = instants {
-        parent.instants(signal_at, kill_at);
+    if let Some((signal_at, kill_at)) = deadlines {
+        parent.deadlines(signal_at, kill_at);
     }
-    parent.obeyed(r#"spawn {"set":[],"unset":[]}"#);
+    parent.execute(r#"spawn {"set":[],"unset":[]}"#);
     parent
 }
 
-fn an_order_that_the_parent_did_not_survive_starts_nothing() {
+fn a_spawn_command_that_the_parent_did_not_survive_starts_nothing() {
     let parent = ordered(None);
     signal(parent.pid(), libc::SIGKILL);
     // Only the kernel can resume the keeper now.
@@ -261,11 +267,11 @@ fn an_order_that_the_parent_did_not_survive_starts_nothing() {
     assert!(!parent.path().join("ran").exists());
 }
 
-fn an_order_that_outlived_the_lease_starts_nothing() {
+fn a_spawn_command_that_outlived_the_lease_starts_nothing() {
     let soon = BootInstant::now() + Duration::from_millis(200);
-    for instants in [(Some(soon), soon + Duration::from_secs(100)), (None, soon)] {
-        let mut parent = ordered(Some(instants));
-        promptly("the instant passes", || soon.left().is_zero());
+    for deadlines in [(Some(soon), soon + Duration::from_secs(100)), (None, soon)] {
+        let mut parent = ordered(Some(deadlines));
+        promptly("the deadline passes", || soon.left().is_zero());
         signal(parent.keeper, libc::SIGCONT);
         assert_eq!(parent.event(), KeeperEvent::NotStarted { errno: libc::ETIME });
         assert!(!parent.path().join("ran").exists());
@@ -280,7 +286,7 @@ fn a_keeper_that_was_not_ready_to_start_is_killed_too() {
 }
 
 fn a_keeper_that_has_killed_ends_with_its_parent() {
-    let kill_at = BootInstant::now() + Duration::from_millis(500);
+    let kill_at = BootInstant::now() + SETUP;
     let (parent, _, pids) = family_until(Some((None, kill_at)));
     stop(parent.pid());
     promptly("the tree is dead", || !pids.iter().any(|pid| alive(*pid)));
@@ -291,7 +297,7 @@ fn a_keeper_that_has_killed_ends_with_its_parent() {
 
 fn a_kill_is_reported_before_the_exit_it_causes() {
     let (mut parent, _) = Rig::new().run(&["sleep", "1000"]);
-    parent.instants(None, BootInstant::now());
+    parent.deadlines(None, BootInstant::now());
     assert_eq!(parent.event(), KeeperEvent::Killed { left: vec![] });
     assert_eq!(parent.ending(), ChildStatus::Signal(libc::SIGKILL));
 }

@@ -8,11 +8,11 @@ use rlock::keeper::KeeperEvent;
 
 use crate::rig::{Rig, alive, signal};
 
-pub(crate) const TESTS: &[(&str, fn())] = named![
+pub(crate) const TESTS: &[crate::Test] = named![
     a_forking_tree_is_killed,
     a_process_that_keeps_changing_its_pid_is_caught,
     a_forking_tree_dies_with_the_parent,
-    a_process_that_may_not_be_killed_is_reported,
+    a_process_that_may_not_be_killed_is_reported => "needs root",
 ];
 
 /// One process that keeps changing its pid and one that never exits; both keep forking sleeps.
@@ -61,7 +61,7 @@ fn a_process_that_may_not_be_killed_is_reported() {
 
     // The keeper reports the same survivor.
     parent.ending();
-    parent.instants(None, BootInstant::now());
+    parent.deadlines(None, BootInstant::now());
     assert_eq!(parent.event(), KeeperEvent::Killed { left });
     signal(pid, libc::SIGKILL);
 }

@@ -1,5 +1,5 @@
 //! A local store that a group shares. With `RLOCK_DEPLOYMENT=group`, which needs root, every [`crate::Directory`] is
-//! one, and two members take turns in using it. Looks, and commands behind a wrapper, remain root's.
+//! one, and two members take turns in using it. Inspections, and commands behind a wrapper, remain root's.
 
 use std::cell::Cell;
 use std::fs::{self, Permissions};
@@ -19,9 +19,9 @@ const MEMBERS: [u32; 2] = [1, 2];
 
 /// Parts of the names of the tests in which one member has every turn.
 const ONE_MEMBER: &[&str] = &[
-    // A claim's gate is open only to its own user.
+    // A claim file is open only to its own user.
     "::nested::",
-    "::steps::",
+    "::acquire_release::",
     "the_keeper_pauses_and_a_reader",
 ];
 /// Likewise for root.
@@ -98,7 +98,10 @@ fn give(path: &Path, mode: u32) {
 }
 
 fn next_member(url: &str) -> Option<u32> {
-    let path = url.strip_prefix("local:").filter(|_| is_deployed())?;
+    if !is_deployed() {
+        return None;
+    }
+    let path = url.strip_prefix("local:")?;
     fs::metadata(path).ok().filter(|stat| stat.gid() == GROUP)?;
     let [now, next] = TURNS.get();
     TURNS.set([next, now]);

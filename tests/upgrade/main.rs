@@ -1,15 +1,15 @@
-//! Upgrades never break a lock. The default tests load what each release stored into real stores; the ignored ones run
+//! Upgrades never break a lock. Most tests load what each release stored into real stores; the long forms run
 //! the releases themselves, and `tests/upgrades.sh` builds those.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 #![allow(clippy::print_stdout, reason = "the figures of the long tests")]
 
-/// The releases and the present build on one store at the same time.
-mod contend;
 /// Fence state and config files.
 mod files;
 /// The layouts and checksums of a local record.
 mod layouts;
+/// The releases and the present build on one store at the same time.
+mod long_contend;
 /// The text format of the fixtures.
 mod snapshot;
 /// What the releases stored on each kind of store.
@@ -34,31 +34,31 @@ impl Build {
         }
     }
 
-    /// This build with these arguments, on the stage's store.
-    fn with(self, stage: &Fixture<impl Place>, words: &[&str]) -> Cmd {
+    /// This build with these arguments, on the fixture's store.
+    fn with(self, fixture: &Fixture<impl Place>, args: &[&str]) -> Cmd {
         if self == Self::Present {
-            return stage.rlock(words);
+            return fixture.rlock(args);
         }
         let variable = format!("RLOCK_RELEASE_{}", self.name().to_uppercase());
         let program = std::env::var(&variable).unwrap_or_else(|_| panic!("tests/upgrades.sh sets {variable}"));
-        stage.through(&program, words)
+        fixture.through(&program, args)
     }
 
     /// Like [`Self::with`], for arguments that blanks separate.
-    fn on(self, stage: &Fixture<impl Place>, line: &str) -> Cmd {
-        self.with(stage, &line.split(' ').collect::<Vec<_>>())
+    fn on(self, fixture: &Fixture<impl Place>, line: &str) -> Cmd {
+        self.with(fixture, &line.split(' ').collect::<Vec<_>>())
     }
 
     /// `run` with these options and a shell command.
-    fn run(self, stage: &Fixture<impl Place>, options: &str, script: &str) -> Cmd {
-        let words: Vec<_> = ["run"].into_iter().chain(options.split(' ')).chain(["-c", script]).collect();
-        self.with(stage, &words)
+    fn run(self, fixture: &Fixture<impl Place>, options: &str, script: &str) -> Cmd {
+        let args: Vec<_> = ["run"].into_iter().chain(options.split(' ')).chain(["-c", script]).collect();
+        self.with(fixture, &args)
     }
 
     /// Runs a command under `key`, and returns its token.
     #[track_caller]
-    fn token(self, stage: &Fixture<impl Place>, key: &str) -> u64 {
-        let done = self.run(stage, &format!("-k {key}"), "echo $RLOCK_TOKEN").done().code(0);
+    fn token(self, fixture: &Fixture<impl Place>, key: &str) -> u64 {
+        let done = self.run(fixture, &format!("-k {key}"), "echo $RLOCK_TOKEN").done().code(0);
         done.stdout.trim().parse().unwrap()
     }
 }

@@ -1,0 +1,9 @@
+//! Helpers that several folders use.
+
+pub(crate) mod job;
+pub(crate) mod manual;
+pub(crate) mod paused;
+pub(crate) mod sandbox;
+pub(crate) mod socket_server;
+pub(crate) mod suspend;
+pub(crate) mod tmux;
