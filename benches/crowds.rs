@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use kit::{Calls as _, Directory, Fixture, Machine, Place as _, Redis, Server, TTL, ample, id, until};
+use kit::{Calls as _, Directory, Fixture, Machine, Redis, Server, TTL, TestStore as _, ample, id, until};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::time::ClockId;
 use nix::unistd::Pid;
@@ -99,8 +99,8 @@ impl Crowd {
 
     fn request(&mut self, claim: u32, limit: Limit, wait: bool) -> AcquireResult {
         self.store.enrol(id(claim.into()));
-        let request = AcquireRequest { limit, ttl_ms: 3_600_000, ..kit::ask(claim.into(), wait) };
-        self.store.ask(&self.key, &request, ample()).unwrap()
+        let request = AcquireRequest { limit, ttl_ms: 3_600_000, ..kit::acquire_request(claim.into(), wait) };
+        self.store.send_acquire(&self.key, &request, ample()).unwrap()
     }
 
     fn acquire(&mut self, claim: u32, limit: Limit) {
@@ -111,12 +111,12 @@ impl Crowd {
     }
 
     fn renew(&mut self, claim: u32) {
-        let renewal = self.store.renew(&self.key, &kit::renew(claim.into()), ample());
+        let renewal = self.store.send_renew(&self.key, &kit::renew_request(claim.into()), ample());
         assert!(matches!(renewal, Ok(RenewResult::Renewed { .. })));
     }
 
     fn release(&mut self, claim: u32) {
-        self.store.drop_claim(&self.key, id(claim.into()), TTL, ample()).unwrap();
+        self.store.send_release(&self.key, id(claim.into()), TTL, ample()).unwrap();
     }
 
     fn commands(&self) -> Option<u64> {
@@ -186,10 +186,10 @@ fn fleet(options: &[&str]) -> Option<[String; 4]> {
     let args = [options, &["-q", "--", "sleep", "0.02"]].concat();
     let all = HOSTS * WAITERS_PER_HOST;
     let mut runs = Vec::new();
-    let queued = || fixture.look("job").queue.len();
+    let queued = || fixture.inspect("job").queue.len();
     while runs.len() < all {
         runs.extend(hosts.iter().map(|host| host.hosting(fixture.run("job", &args)).start()));
-        let at_home = || hosts.iter().map(|host| host.look("job").queue.len()).sum::<usize>();
+        let at_home = || hosts.iter().map(|host| host.inspect("job").queue.len()).sum::<usize>();
         until("all are queued", || queued() + at_home() == runs.len());
     }
     let in_queue = queued();

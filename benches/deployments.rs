@@ -7,7 +7,7 @@ use std::io::Read as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use kit::{Cluster, Place as _, Quorum, Sentinel, Server, Tls};
+use kit::{Cluster, Quorum, Sentinel, Server, TestStore as _, Tls};
 use rlock::clock::BootInstant;
 
 const RUNS: usize = 200;

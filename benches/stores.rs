@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use kit::{Cmd, Etcd, Fixture, Killed, Place, ZooKeeper, until};
+use kit::{Cmd, Etcd, Fixture, Killed, TestStore, ZooKeeper, until};
 use rlock::clock::BootInstant;
 
 const RUNS: usize = 15;
@@ -43,13 +43,13 @@ fn main() {
         match name.as_str() {
             "consul" => {
                 let fixture = Fixture::<kit::ConsulPrefix>::new();
-                let lock = ["lock", "-shell=false", &format!("{}/job", fixture.place.prefix)];
-                compare(&fixture, "consul lock", &|args| fixture.place.agent.client(&[&lock, args].concat()));
+                let lock = ["lock", "-shell=false", &format!("{}/job", fixture.store.prefix)];
+                compare(&fixture, "consul lock", &|args| fixture.store.agent.client(&[&lock, args].concat()));
             }
             "etcd" => {
                 let fixture = Fixture::<Etcd>::new();
                 compare(&fixture, "etcdctl lock", &|args| {
-                    fixture.place.client(&[&["lock", "job", "--"], args].concat())
+                    fixture.store.client(&[&["lock", "job", "--"], args].concat())
                 });
             }
             "zk" | "zk-cold" => curator(name == "zk-cold"),
@@ -58,7 +58,7 @@ fn main() {
     }
 }
 
-fn compare<P: Place>(fixture: &Fixture<P>, name: &str, theirs: Wrapper<'_>) {
+fn compare<P: TestStore>(fixture: &Fixture<P>, name: &str, theirs: Wrapper<'_>) {
     uncontended(fixture, name, RUNS, theirs);
     contended(fixture, name, ROUNDS, &|args| start(fixture, theirs(args)));
 }
@@ -66,7 +66,7 @@ fn compare<P: Place>(fixture: &Fixture<P>, name: &str, theirs: Wrapper<'_>) {
 fn curator(is_cold: bool) {
     let fixture = Fixture::<ZooKeeper>::new();
     let mut lock = ZooKeeper::curator(fixture.dir.path());
-    lock.extend([format!("127.0.0.1:{}", fixture.place.port), format!("{}/job", fixture.place.chroot)]);
+    lock.extend([format!("127.0.0.1:{}", fixture.store.port), format!("{}/job", fixture.store.chroot)]);
     let lock: Vec<_> = lock.iter().map(String::as_str).collect();
     let cold = |args: &[&str]| fixture.through("java", &[&lock, args].concat());
     let mut java = Command::new("java");
@@ -90,15 +90,15 @@ fn curator(is_cold: bool) {
     }
 }
 
-fn rlock<P: Place>(fixture: &Fixture<P>, args: &[&str]) -> Cmd {
+fn rlock<P: TestStore>(fixture: &Fixture<P>, args: &[&str]) -> Cmd {
     fixture.run("job", &[&["-q", "--"], args].concat())
 }
 
-fn flock<P: Place>(fixture: &Fixture<P>, args: &[&str]) -> Cmd {
+fn flock<P: TestStore>(fixture: &Fixture<P>, args: &[&str]) -> Cmd {
     fixture.through("flock", &[&["job"], args].concat())
 }
 
-fn start<P: Place>(fixture: &Fixture<P>, mut command: Cmd) -> Join<'static> {
+fn start<P: TestStore>(fixture: &Fixture<P>, mut command: Cmd) -> Join<'static> {
     command.0.current_dir(fixture.dir.path());
     let run = command.env("LC_ALL", "C").start();
     Box::new(|| {
@@ -106,7 +106,7 @@ fn start<P: Place>(fixture: &Fixture<P>, mut command: Cmd) -> Join<'static> {
     })
 }
 
-fn uncontended<P: Place>(fixture: &Fixture<P>, name: &str, runs: usize, theirs: Wrapper<'_>) {
+fn uncontended<P: TestStore>(fixture: &Fixture<P>, name: &str, runs: usize, theirs: Wrapper<'_>) {
     row(&format!("{name}: `true`"), runs, || {
         [flock(fixture, &["true"]), theirs(&["true"]), rlock(fixture, &["true"])].map(|mut command| {
             let began = BootInstant::now();
@@ -116,13 +116,13 @@ fn uncontended<P: Place>(fixture: &Fixture<P>, name: &str, runs: usize, theirs: 
     });
 }
 
-fn contended<P: Place>(fixture: &Fixture<P>, name: &str, rounds: usize, theirs: Contender<'_>) {
+fn contended<P: TestStore>(fixture: &Fixture<P>, name: &str, rounds: usize, theirs: Contender<'_>) {
     let arrive = || {
-        if !fixture.can().ordered {
+        if !fixture.capabilities().ordered {
             return thread::sleep(ARRIVING);
         }
         until("all wait", || {
-            let status = fixture.look("job");
+            let status = fixture.inspect("job");
             status.queue.len() + status.foreign_queue.len() == WAITERS
         });
     };
@@ -147,7 +147,7 @@ fn row(title: &str, rounds: usize, round: impl Fn() -> [Vec<f64>; 3]) {
 }
 
 /// The seconds from the end of each command to the start of the next.
-fn hand_overs<P: Place>(fixture: &Fixture<P>, contender: Contender<'_>, arrive: impl Fn()) -> Vec<f64> {
+fn hand_overs<P: TestStore>(fixture: &Fixture<P>, contender: Contender<'_>, arrive: impl Fn()) -> Vec<f64> {
     let start = |role| contender(&["bash", "-c", SECTION, role]);
     fixture.fifo("go");
     fixture.write("times", "");

@@ -21,7 +21,7 @@ pub struct Global {
     ///
     /// Redis and Valkey are redis[s]://[USER@]HOST[:PORT][/DB] or unix:///PATH[?db=N]. Redis Sentinel is
     /// redis[s]+sentinel://[USER@]HOST,HOST,HOST/SERVICE[/DB], and Redis Cluster is
-    /// redis[s]+cluster://[USER@]HOST,HOST; see rlock-redis(7) and rlock-redis-failover(7).
+    /// redis[s]+cluster://[USER@]HOST,HOST; see rlock-redis-failover(7) and rlock-redis-failover(7).
     ///
     /// etcd is etcd[s]://HOST,HOST,HOST, ZooKeeper is zk[s]://HOST,HOST,HOST[/CHROOT], and Consul is consul[s]://HOST;
     /// see rlock-stores(7). In every scheme, the s means TLS.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kit::{Cluster, Cmd, Place as _, Sentinel, Server, pasted, rlock, until};
+use kit::{Cluster, Cmd, Sentinel, Server, TestStore as _, pasted, rlock, until};
 
 use crate::{files_in, pages, read};
 

@@ -2,7 +2,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use kit::{Cluster, Fixture, OBEYS, Place, Running, SERVICE, Sentinel, Server, is_alive, until};
+use kit::{Cluster, Fixture, OBEYS, Running, SERVICE, Sentinel, Server, TestStore, is_alive, until};
 use nix::sys::signal::Signal;
 
 /// What happens to the master of `job`.
@@ -17,7 +17,7 @@ enum Fault {
 }
 
 /// A deployment whose server 0 is the master of `job`.
-trait Replicated: Place + Sized {
+trait Replicated: TestStore + Sized {
     const REPLICAS: [usize; 2];
 
     fn fixture() -> Fixture<Self>;
@@ -123,7 +123,7 @@ const DETECTS_OVERLAP: &str =
     r#"exec 9>>judge; flock -n 9 || echo $1 >> overlaps; echo $1 $RLOCK_TOKEN >> served; eval "$2""#;
 
 /// Starts a holder that runs until [`Fixture::go`], and the waiters behind it.
-fn crowd<P: Place>(fixture: &Fixture<P>, options: &[&str]) -> Vec<Running> {
+fn crowd<P: TestStore>(fixture: &Fixture<P>, options: &[&str]) -> Vec<Running> {
     fixture.fifo("go");
     let start = |at: usize| {
         let command =
@@ -137,7 +137,7 @@ fn crowd<P: Place>(fixture: &Fixture<P>, options: &[&str]) -> Vec<Running> {
 
 /// Ends the holder's command; all must succeed, one at a time, in order and with growing tokens. Up to `most_refused`
 /// may give up instead because a replica acknowledged their grant too late.
-fn is_served_in_order<P: Place>(fixture: &Fixture<P>, mut runs: Vec<Running>, most_refused: usize) {
+fn is_served_in_order<P: TestStore>(fixture: &Fixture<P>, mut runs: Vec<Running>, most_refused: usize) {
     assert!(!runs[0].is_over(), "{:?}", runs.remove(0).done());
     assert_eq!(fixture.lines("served").len(), 1);
     fixture.go();
@@ -168,25 +168,25 @@ fn renews_on(master: &Server) {
 fn a_replicated_lock_survives<P: Replicated>(fault: Fault, replicas: &str, most_refused: usize) {
     let mut fixture = P::fixture();
     // A stall while the waiters start must not cause a failover of its own.
-    let usual_timeout = fixture.place.set_failure_timeout("15000");
+    let usual_timeout = fixture.store.set_failure_timeout("15000");
     let runs = crowd(&fixture, &["--ttl", "24s", "--kill-after", "1s", "--wait-replicas", replicas]);
-    fixture.place.nodes()[0].await_replicas(2);
-    fixture.place.set_failure_timeout(&usual_timeout);
-    renews_on(fixture.place.inject(fault));
+    fixture.store.nodes()[0].await_replicas(2);
+    fixture.store.set_failure_timeout(&usual_timeout);
+    renews_on(fixture.store.inject(fault));
     is_served_in_order(&fixture, runs, most_refused);
 }
 
-/// The price of asynchronous replication, as rlock-redis(7) describes it.
+/// The price of asynchronous replication, as docs/redis-recovery.md describes it.
 fn an_unreplicated_lock_is_granted_twice<P: Replicated>() {
     let mut fixture = P::fixture();
-    fixture.place.nodes()[0].cut_replicas();
+    fixture.store.nodes()[0].cut_replicas();
     fixture.run("job", &["-q", "--wait-replicas", "1", "--", "touch", "ran"]).done().says(69, &["0 of the 1 replicas"]);
     let first = fixture.holder("job", &["--ttl", "10m", "--", "sh", "-c", DETECTS_OVERLAP, "sh", "first", OBEYS]);
     let pid = fixture.written("pid");
     let token = fixture.held("job").number;
     // Or it might reach the new master first, and restore its claim.
     first.signal(Signal::SIGSTOP);
-    fixture.place.inject(Fault::Killed);
+    fixture.store.inject(Fault::Killed);
     fixture
         .run("job", &["--", "sh", "-c", DETECTS_OVERLAP, "sh", "second", "echo $RLOCK_TOKEN > token"])
         .done()
@@ -217,7 +217,7 @@ fn overlaps_in_heavy_traffic<P: Replicated>(fault: Fault, replicas: &str, grace:
     let failed: Vec<_> = thread::scope(|scope| {
         let clients = [(); 4].map(|()| scope.spawn(client));
         until("the key has passed a few times", || fixture.lines("served").len() > 10);
-        fixture.place.inject(fault);
+        fixture.store.inject(fault);
         let before = fixture.lines("served").len();
         until("it passes again", || fixture.lines("served").len() > before + 100);
         is_over.store(true, Ordering::Relaxed);
@@ -305,11 +305,11 @@ fn resharding_keeps_the_holder_and_the_queue() {
     let fixture = Fixture::<Cluster>::new();
     let runs = crowd(&fixture, &["--ttl", "9s"]);
     for (from, to) in [(0, 1), (1, 2)] {
-        fixture.place.migrate("job", from, to).finish();
-        renews_on(&fixture.place.servers()[to]);
+        fixture.store.migrate("job", from, to).finish();
+        renews_on(&fixture.store.servers()[to]);
     }
     // The last migration stays open, so the key passes by ASK.
-    let migration = fixture.place.migrate("job", 2, 0);
+    let migration = fixture.store.migrate("job", 2, 0);
     migration.remaining().iter().for_each(|name| migration.carry(name));
     is_served_in_order(&fixture, runs, 0);
 }
@@ -319,7 +319,7 @@ fn keys_on_three_masters_are_taken_in_order_and_any_can_be_force_released() {
     let fixture = Fixture::<Cluster>::new();
     let blocker = fixture.holder("b", &["--", "sleep", "60"]);
     let run = fixture.waiter("b", 1, &["-k", "c", "-k", "a", "-q", "--ttl", "10m", "--", "sh", "-c", OBEYS]);
-    assert!(fixture.is_held("a") && fixture.look("c").is_unknown());
+    assert!(fixture.is_held("a") && fixture.inspect("c").is_unknown());
     blocker.signal(Signal::SIGTERM);
     fixture.written("pid");
     assert_eq!(fixture.rlock(["list", "--json"]).done().json().len(), 3);
@@ -333,7 +333,7 @@ fn keys_on_three_masters_are_taken_in_order_and_any_can_be_force_released() {
 fn fits_in_16_descriptors<P: Replicated>() {
     let mut fixture = Fixture::<P>::new();
     fixture.through("sh", &["-c", r#"ulimit -n 16; exec "$R" run -k job --ttl 6s -- sleep 5"#]).done().is(0, "");
-    assert!(fixture.place.nodes()[0].calls("hello") > 0);
+    assert!(fixture.store.nodes()[0].calls("hello") > 0);
 }
 
 #[test]
@@ -341,7 +341,7 @@ fn a_run_fits_in_16_descriptors() {
     both(fits_in_16_descriptors::<Sentinel>, fits_in_16_descriptors::<Cluster>);
 }
 
-fn the_advised_command_removes<P: Place>(fixture: &Fixture<P>, master: &Server) {
+fn the_advised_command_removes<P: TestStore>(fixture: &Fixture<P>, master: &Server) {
     master.query::<()>(&["RPUSH", "a", "x"]);
     let advice = fixture.rlock(["force-release", "a", "--yes", "--now"]).done().stderr;
     let command = &advice[advice.find("redis-cli -u").expect(&advice)..advice.rfind(')').expect(&advice)];
@@ -352,6 +352,6 @@ fn the_advised_command_removes<P: Place>(fixture: &Fixture<P>, master: &Server) 
 fn the_advised_command_finds_the_master_of_a_foreign_key() {
     let sentinel = Fixture::<Sentinel>::new();
     let cluster = Fixture::<Cluster>::new();
-    the_advised_command_removes(&sentinel, &sentinel.place.servers()[0]);
-    the_advised_command_removes(&cluster, &cluster.place.servers()[2]);
+    the_advised_command_removes(&sentinel, &sentinel.store.servers()[0]);
+    the_advised_command_removes(&cluster, &cluster.store.servers()[2]);
 }

@@ -63,14 +63,14 @@ impl Outage {
     /// The command must write `started`.
     fn begin(count: usize, fault: Fault, args: &[&str], started: &str) -> Self {
         let mut fixture = Fixture::<Quorum<5>>::new();
-        let (proxies, url) = proxied(fixture.place.servers());
+        let (proxies, url) = proxied(fixture.store.servers());
         fixture.fifo("go");
         let holder = fixture.run("job", args).env("RLOCK_URL", url).start();
-        everywhere(fixture.place.servers());
+        everywhere(fixture.store.servers());
         fixture.written(started);
-        let first = lease(&fixture.place.servers()[4]);
-        let end_ms = until("it is renewed", || lease(&fixture.place.servers()[4]).filter(|end| Some(*end) > first));
-        for (server, proxy) in fixture.place.servers_mut().iter_mut().zip(&proxies).take(count) {
+        let first = lease(&fixture.store.servers()[4]);
+        let end_ms = until("it is renewed", || lease(&fixture.store.servers()[4]).filter(|end| Some(*end) > first));
+        for (server, proxy) in fixture.store.servers_mut().iter_mut().zip(&proxies).take(count) {
             match fault {
                 Fault::Killed => server.stop(),
                 Fault::Frozen => server.freeze(),
@@ -96,7 +96,7 @@ fn losing_two_of_five_disturbs_nothing() {
     in_parallel(FAULTS, |fault| {
         let args = ["--ttl", "6s", "-c", "echo > began; read x < go"];
         let Outage { fixture, proxies, holder, end_ms } = Outage::begin(2, fault, &args, "began");
-        until("that lease is over", || lease(&fixture.place.servers()[4]) > Some(end_ms + 6000));
+        until("that lease is over", || lease(&fixture.store.servers()[4]) > Some(end_ms + 6000));
         shortages(fixture.run("job", &["-n", "true"]).done()).1.says(75, &["is held by"]);
         fixture.go();
         let (warnings, rest) = shortages(holder.done());
@@ -129,12 +129,12 @@ fn long_losing_three_of_five_kills_a_stubborn_tree_before_its_lease() {
 fn ten_contenders_all_get_their_turn() {
     for frozen in [0, 2] {
         let fixture = Fixture::<Quorum<5>>::new();
-        let servers = fixture.place.servers();
+        let servers = fixture.store.servers();
         let starter = fixture.starter();
         let turns = kit::env_number("RLOCK_TURNS").unwrap_or(3);
         servers[..frozen].iter().for_each(Server::freeze);
         // With a limit, each vote and each write-back reads the uptime, which the server counts.
-        let url = fixture.place.bare_url() + "?quorum-max-ttl=6s";
+        let url = fixture.store.bare_url() + "?quorum-max-ttl=6s";
         let args = ["-q", "--ttl", "6s", "-c", GUARDED];
         let run = || shortages(starter.run("job", &args).env("RLOCK_URL", &url).done()).1.is(0, "");
         run();
@@ -150,7 +150,7 @@ fn ten_contenders_all_get_their_turn() {
 #[test]
 fn of_several_that_do_not_wait_exactly_one_wins() {
     let fixture = Fixture::<Quorum<3>>::new();
-    fixture.place.servers()[0].freeze();
+    fixture.store.servers()[0].freeze();
     let mut names = (0..).map(|at| format!("key{at}"));
     let mut in_a_row = 0;
     // A stall can make all of them lose, but never two of them win.
@@ -169,7 +169,7 @@ fn of_several_that_do_not_wait_exactly_one_wins() {
 fn a_frozen_server_finds_the_release_when_it_thaws() {
     let fixture = Fixture::<Quorum<3>>::new();
     let holder = fixture.holder_until_go(&[]);
-    let servers = fixture.place.servers();
+    let servers = fixture.store.servers();
     everywhere(servers);
     servers[0].freeze();
     fixture.go();
@@ -182,9 +182,9 @@ fn a_frozen_server_finds_the_release_when_it_thaws() {
 #[test]
 fn a_distant_server_outvotes_a_leftover() {
     let fixture = Fixture::<Quorum<3>>::new();
-    let (proxies, url) = proxied(fixture.place.servers());
+    let (proxies, url) = proxied(fixture.store.servers());
     let slow = Way::Slow(Duration::from_millis(40));
-    redis(&fixture.place.servers()[0], &["SET", "job", "leftover"]);
+    redis(&fixture.store.servers()[0], &["SET", "job", "leftover"]);
     proxies[2].set(slow, slow);
     // A stall makes the distant vote late, and the key then counts as held. One quick try is enough.
     let done = until("the distant vote counts", || {
@@ -207,13 +207,13 @@ fn renewals(server: &Server, count: usize) {
 fn a_distant_server_stands_in_for_a_near_one() {
     let mut fixture = Fixture::<Quorum<3>>::new();
     // A round trip of 500 ms, where a try among the near servers gets 6 s / 15 = 400 ms.
-    let (proxies, url) = proxied(fixture.place.servers());
+    let (proxies, url) = proxied(fixture.store.servers());
     let slow = Way::Slow(Duration::from_millis(250));
     proxies[2].set(slow, slow);
     fixture.fifo("go");
     let mut holder = fixture.run("job", &["--ttl", "6s", "-c", "read x < go"]).env("RLOCK_URL", url).start();
-    let end_ms = until("the distant server has the claim", || lease(&fixture.place.servers()[2]));
-    fixture.place.servers_mut()[0].stop();
+    let end_ms = until("the distant server has the claim", || lease(&fixture.store.servers()[2]));
+    fixture.store.servers_mut()[0].stop();
     until("that lease is over", || rlock::clock::wall_ms() > end_ms);
     assert!(!holder.is_over(), "{}", holder.done().stderr);
     fixture.go();
@@ -225,7 +225,7 @@ fn a_distant_server_stands_in_for_a_near_one() {
 fn a_frozen_server_does_not_use_up_the_descriptors() {
     let fixture = Fixture::<Quorum<3>>::new();
     let holder = fixture.holder_until_go(&["--ttl", "6s"]);
-    let servers = fixture.place.servers();
+    let servers = fixture.store.servers();
     let descriptors = || std::fs::read_dir(format!("/proc/{}/fd", holder.pid())).unwrap().count();
     renewals(&servers[1], 2);
     let healthy = descriptors();
@@ -245,15 +245,15 @@ fn a_frozen_server_does_not_use_up_the_descriptors() {
 #[test]
 fn a_claim_acquired_on_a_bare_majority_survives_the_loss_of_a_server() {
     let mut fixture = Fixture::<Quorum<3>>::new();
-    fixture.place.servers_mut()[0].stop();
+    fixture.store.servers_mut()[0].stop();
     let [renewed, adopted, overtaken] =
         ["a", "b", "c"].map(|name| fixture.rlock(["acquire", "-k", name]).done().code(0).stdout);
-    fixture.place.servers_mut()[0].restart();
-    fixture.place.servers()[1].freeze();
+    fixture.store.servers_mut()[0].restart();
+    fixture.store.servers()[1].freeze();
     fixture.rlock(["renew", "--store-timeout", "20s", renewed.trim()]).done().is(0, "");
     fixture.run("b", &["-n", "true"]).env("RLOCK_CLAIM", adopted.trim()).done().is(0, "");
     // A later token on the server that lacks the claim: another may have held the key.
-    fixture.run("c", &["true"]).env("RLOCK_URL", fixture.place.servers()[0].url()).done().is(0, "");
+    fixture.run("c", &["true"]).env("RLOCK_URL", fixture.store.servers()[0].url()).done().is(0, "");
     fixture.rlock(["renew", "--store-timeout", "1s", overtaken.trim()]).done().code(69);
 }
 
@@ -261,11 +261,11 @@ fn a_claim_acquired_on_a_bare_majority_survives_the_loss_of_a_server() {
 #[ignore = "slow: takes 10 s"]
 fn new_servers_sit_out_and_say_so() {
     let fixture = Fixture::<Quorum<3>>::new();
-    let url = fixture.place.bare_url();
+    let url = fixture.store.bare_url();
     let run = |wait| fixture.run("job", &["-q", wait, "--store-timeout", "2s", "true"]).env("RLOCK_URL", &url).done();
     run("-n").says(69, &["has just started", "add ?quorum-max-ttl=0"]);
     run("-w3").says(69, &["has just started", "add ?quorum-max-ttl=0"]);
-    fixture.place.servers().iter().for_each(|server| redis(server, &["ACL", "SETUSER", "default", "-info"]));
+    fixture.store.servers().iter().for_each(|server| redis(server, &["ACL", "SETUSER", "default", "-info"]));
     run("-w60").says(77, &["ACL SETUSER default +info"]);
     fixture.run("job", &["true"]).done().is(0, "");
 }
@@ -274,24 +274,24 @@ fn new_servers_sit_out_and_say_so() {
 #[ignore = "slow: takes 25 s"]
 fn a_sit_out_counts_against_the_wait_but_a_dead_majority_does_not() {
     let mut fixture = Fixture::<Quorum<3>>::new();
-    let url = fixture.place.bare_url() + "?quorum-max-ttl=8s";
+    let url = fixture.store.bare_url() + "?quorum-max-ttl=8s";
     let starter = fixture.starter();
     let options = ["-q", "-w", "10m", "--ttl", "8s", "--store-timeout", "3s", "true"];
     let run = || starter.run("job", &options).env("RLOCK_URL", &url).done();
     run().is(0, "");
     // One has a vote, one sits out and one is dead.
-    fixture.place.servers_mut()[1].restart();
-    fixture.place.servers_mut()[2].stop();
+    fixture.store.servers_mut()[1].restart();
+    fixture.store.servers_mut()[2].stop();
     shortages(run()).1.is(0, "");
-    fixture.place.servers_mut()[1].restart();
-    fixture.place.servers_mut()[0].stop();
+    fixture.store.servers_mut()[1].restart();
+    fixture.store.servers_mut()[0].stop();
     run().says(69, &["no majority", "cannot be reached"]);
 }
 
 #[test]
 fn a_short_run_names_a_dead_minority_in_one_line() {
     let mut fixture = Fixture::<Quorum<5>>::new();
-    fixture.place.servers_mut()[..2].iter_mut().for_each(Server::stop);
+    fixture.store.servers_mut()[..2].iter_mut().for_each(Server::stop);
     for command in [&["run", "-nk", "job", "true"][..], &["acquire", "-sk", "job"]] {
         // No run waits for a minority, so on a busy host one may end before it has heard from them.
         let warning = until("a run names both", || {
@@ -300,7 +300,7 @@ fn a_short_run_names_a_dead_minority_in_one_line() {
             warnings.contains("2 servers short").then_some(warnings)
         });
         let named =
-            fixture.place.servers().iter().map(|server| warning.contains(&(server.url() + " cannot be reached")));
+            fixture.store.servers().iter().map(|server| warning.contains(&(server.url() + " cannot be reached")));
         assert_eq!((warning.lines().count(), named.collect()), (1, vec![true, true, false, false, false]), "{warning}");
     }
 }
@@ -309,7 +309,7 @@ fn a_short_run_names_a_dead_minority_in_one_line() {
 #[ignore = "slow: takes 10 s"]
 fn a_slow_minority_is_not_named_but_one_that_stays_silent_is() {
     let fixture = Fixture::<Quorum<5>>::new();
-    let servers = fixture.place.servers();
+    let servers = fixture.store.servers();
     let (proxies, url) = proxied(servers);
     proxies[0].set(Way::Slow(Duration::from_millis(50)), Way::Open);
     servers[1].freeze();
@@ -324,15 +324,15 @@ fn a_slow_minority_is_not_named_but_one_that_stays_silent_is() {
 #[ignore = "slow: takes 10 s"]
 fn restarted_servers_take_the_holder_back_and_elect_no_rival() {
     let mut fixture = Fixture::<Quorum<3>>::new();
-    let url = fixture.place.bare_url() + "?quorum-max-ttl=9s";
+    let url = fixture.store.bare_url() + "?quorum-max-ttl=9s";
     let starter = fixture.starter();
     let run = |args: &[&str]| starter.run("job", &[&["-q", "--ttl", "9s"], args].concat()).env("RLOCK_URL", &url);
     fixture.fifo("go");
     let holder = run(&["-c", "echo > began; read x < go"]).start();
     fixture.written("began");
-    fixture.place.servers_mut()[..2].iter_mut().for_each(Server::restart);
+    fixture.store.servers_mut()[..2].iter_mut().for_each(Server::restart);
     run(&["-n", "true"]).done().says(75, &["is held by"]);
-    everywhere(fixture.place.servers());
+    everywhere(fixture.store.servers());
     fixture.go();
     // It may have caught a server while that was down.
     shortages(holder.done()).1.is(0, "");
@@ -341,20 +341,20 @@ fn restarted_servers_take_the_holder_back_and_elect_no_rival() {
 #[test]
 fn renew_copies_an_acquired_claim_to_a_server_that_lacks_it() {
     let mut fixture = Fixture::<Quorum<3>>::new();
-    fixture.place.servers_mut()[0].stop();
+    fixture.store.servers_mut()[0].stop();
     let claim = fixture.rlock(["acquire", "-k", "job"]).done().code(0).stdout;
-    fixture.place.servers_mut()[0].restart();
+    fixture.store.servers_mut()[0].restart();
     fixture.rlock(["renew", claim.trim()]).done().is(0, "");
-    everywhere(fixture.place.servers());
+    everywhere(fixture.store.servers());
     fixture.run("job", &["-n", "true"]).env("RLOCK_CLAIM", claim.trim()).done().is(0, "");
     fixture.rlock(["release", claim.trim()]).done().is(0, "");
-    promptly("no server has the claim", || fixture.place.servers().iter().all(|server| on(server).is_free()));
+    promptly("no server has the claim", || fixture.store.servers().iter().all(|server| on(server).is_free()));
 }
 
 #[test]
 fn every_kind_of_run_works_without_one_server() {
     let fixture = Fixture::<Quorum<3>>::new();
-    fixture.place.servers()[1].freeze();
+    fixture.store.servers()[1].freeze();
     let reader = fixture.holder_until_go(&["-s"]);
     fixture.run("job", &["-ns", "true"]).done().is(0, "");
     fixture.run("job", &["-qw", "0.3", "-k", "a", "true"]).done().says(75, &["`job`", "gave up"]);
@@ -372,8 +372,8 @@ fn every_kind_of_run_works_without_one_server() {
 #[test]
 fn the_commands_that_inspect_show_every_server() {
     let mut fixture = Fixture::<Quorum<5>>::new();
-    fixture.place.servers_mut()[0].stop();
-    let servers = fixture.place.servers();
+    fixture.store.servers_mut()[0].stop();
+    let servers = fixture.store.servers();
     redis(&servers[1], &["SET", "job", "other"]);
     let holder = fixture.holder("job", &["-c", OBEYS]);
     fixture.written("pid");
@@ -393,7 +393,7 @@ fn the_commands_that_inspect_show_every_server() {
 #[test]
 fn a_foreign_lock_on_a_majority_is_respected_and_can_be_removed() {
     let fixture = Fixture::<Quorum<3>>::new();
-    fixture.place.servers()[1..].iter().for_each(|server| redis(server, &["SET", "job", "other"]));
+    fixture.store.servers()[1..].iter().for_each(|server| redis(server, &["SET", "job", "other"]));
     fixture.run("job", &["-n", "true"]).done().says(75, &["another program"]);
     let waiter = fixture.run("job", &["-q", "true"]).start();
     fixture.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
@@ -403,12 +403,12 @@ fn a_foreign_lock_on_a_majority_is_respected_and_can_be_removed() {
 #[test]
 fn a_minority_that_refuses_the_login_is_warned_of() {
     let fixture = Fixture::<Quorum<3>>::new();
-    redis(&fixture.place.servers()[0], &["CONFIG", "SET", "requirepass", "x"]);
+    redis(&fixture.store.servers()[0], &["CONFIG", "SET", "requirepass", "x"]);
     let holder =
         fixture.through("sh", &["-c", r#""$R" run -k job --ttl 6s -c 'until [ -s err ]; do sleep 0.05; done' 2> err"#]);
     holder.done().is(0, "");
     assert!(matches!(&fixture.lines("err")[..], [line] if line.contains("wants a login")));
-    redis(&fixture.place.servers()[1], &["CONFIG", "SET", "requirepass", "x"]);
+    redis(&fixture.store.servers()[1], &["CONFIG", "SET", "requirepass", "x"]);
     fixture.run("job", &["true"]).done().says(77, &["wants a login"]);
 }
 

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::thread;
 use std::time::Duration;
 
-use kit::{Cluster, Fixture, Place, Sentinel, Server, until};
+use kit::{Cluster, Fixture, Sentinel, Server, TestStore, until};
 
 use self::round::{Round, Tally, repeat};
 
@@ -15,7 +15,7 @@ use self::round::{Round, Tally, repeat};
 const KEYS: [&str; 4] = ["{job}0", "{job}1", "{job}2", "{job}3"];
 
 /// Starts an exclusive holder on each key.
-fn holders<P: Place>(fixture: &Fixture<P>) -> Round {
+fn holders<P: TestStore>(fixture: &Fixture<P>) -> Round {
     let mut round = Round::new(fixture);
     for key in KEYS {
         round.hold(key, &[], "-x", key);
@@ -103,11 +103,11 @@ fn promoted<'a>(replicas: &[&'a Server]) -> &'a Server {
 
 /// The master dies, and its replicas know nothing of the locks. Half of the rivals wait already; the others arrive
 /// after the promotion.
-fn lagging_replica<P: Place>(place: P, servers: fn(&mut P) -> &mut [Server], replicas: [usize; 2]) -> Tally {
+fn lagging_replica<P: TestStore>(place: P, servers: fn(&mut P) -> &mut [Server], replicas: [usize; 2]) -> Tally {
     let mut fixture = Fixture::at(place);
-    servers(&mut fixture.place)[0].cut_replicas();
+    servers(&mut fixture.store)[0].cut_replicas();
     let mut round = holders(&fixture);
-    let servers = servers(&mut fixture.place);
+    let servers = servers(&mut fixture.store);
     let (early, late) = KEYS.split_at(KEYS.len() / 2);
     for key in early {
         round.contend(key, &[], "-x", key);
@@ -125,14 +125,14 @@ fn lagging_replica<P: Place>(place: P, servers: fn(&mut P) -> &mut [Server], rep
 /// the first two sentinels, so it learns nothing from a `leader` that is the third.
 fn planned_failover(leader: usize) -> Tally {
     let fixture = Fixture::<Sentinel>::new();
-    let servers = fixture.place.servers();
+    let servers = fixture.store.servers();
     // Otherwise the grace after the servers' start would cover the failover.
     fixture.run("other", &["-q", "--", "true"]).with_default_grace().done().code(0);
     servers[0].await_replicas(2);
-    fixture.place.fail_over_by(leader);
+    fixture.store.fail_over_by(leader);
     let master = promoted(&[&servers[1], &servers[2]]);
     let mut round = holders(&fixture);
-    until("the sentinels agree", || (0..3).all(|sentinel| fixture.place.master_of(sentinel) != 0));
+    until("the sentinels agree", || (0..3).all(|sentinel| fixture.store.master_of(sentinel) != 0));
     rivals(&mut round);
     round.finish(master)
 }
@@ -163,9 +163,9 @@ fn no_command_overlaps_and_no_holder_is_stopped_in_a_failover() {
 fn acquire_takes_no_grant_from_a_master_that_any_sentinel_is_replacing() {
     let is_on_the_new_master = |_| {
         let fixture = Fixture::<Sentinel>::new();
-        let servers = fixture.place.servers();
+        let servers = fixture.store.servers();
         servers[0].await_replicas(2);
-        fixture.place.fail_over_by(2);
+        fixture.store.fail_over_by(2);
         let master = promoted(&[&servers[1], &servers[2]]);
         fixture.rlock(["acquire", "-q", "-k", "job"]).done().code(0);
         master.query::<bool>(&["EXISTS", "job"])

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use kit::{Calls as _, TTL, after, ask, id, key, open, renew};
+use kit::{Calls as _, TTL, acquire_request, after, id, key, open, renew_request};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -146,14 +146,14 @@ fn every_request(store: &mut dyn Store) -> Vec<StoreError> {
     };
     let shown =
         Foreign { kind: "string".into(), what: String::new(), value: vec![], left: None, seen: vec![b"x".to_vec()] };
-    check("ask", &mut |deadline| store.ask(&key, &ask(1, true), deadline).err());
-    check("renew", &mut |deadline| store.renew(&key, &renew(1), deadline).err());
-    check("wait", &mut |deadline| store.hears(&key, id(1), deadline).err());
+    check("ask", &mut |deadline| store.send_acquire(&key, &acquire_request(1, true), deadline).err());
+    check("renew", &mut |deadline| store.send_renew(&key, &renew_request(1), deadline).err());
+    check("wait", &mut |deadline| store.wait_for(&key, id(1), deadline).err());
     check("look", &mut |deadline| store.look(&key, deadline).err());
-    check("condemn", &mut |deadline| store.condemn(&key, id(1), TTL, deadline).err());
+    check("condemn", &mut |deadline| store.send_revoke(&key, id(1), TTL, deadline).err());
     check("remove", &mut |deadline| store.remove_foreign(&key, &shown, deadline).err());
-    check("finish", &mut |deadline| store.finish(&key, id(1), TTL, TTL, deadline).err());
-    check("drop", &mut |deadline| store.drop_claim(&key, id(1), TTL, deadline).err());
+    check("finish", &mut |deadline| store.send_finish(&key, id(1), TTL, TTL, deadline).err());
+    check("drop", &mut |deadline| store.send_release(&key, id(1), TTL, deadline).err());
     // A listing takes many requests, and this server may never run out of keys.
     let mut left = 50;
     let listed = store.list(None, Duration::from_millis(10), &mut |_| {

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use kit::{Calls as _, Server, TTL, after, ample, ask, id, key, open, record, renew};
+use kit::{Calls as _, Server, TTL, acquire_request, after, ample, id, key, open, record, renew_request};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rlock::claim::{AcquireRequest, Limit};
@@ -19,15 +19,15 @@ fn every_operation(store: &mut dyn Store) -> Vec<(&'static str, StoreError)> {
     let mut all = Vec::new();
     let mut note = |what, error: Option<StoreError>| all.extend(error.map(|error| (what, error)));
     note("look", store.look(&key, ample()).err());
-    note("ask", store.ask(&key, &ask(1, true), ample()).err());
-    note("ask again", store.ask(&key, &ask(2, false), ample()).err());
-    note("renew", store.renew(&key, &renew(1), ample()).err());
-    note("renew another", store.renew(&key, &renew(3), ample()).err());
-    note("wait", store.hears(&key, id(1), after(1)).err());
-    note("condemn", store.condemn(&key, id(2), TTL, ample()).err());
-    note("finish", store.finish(&key, id(1), TTL, TTL, ample()).err());
+    note("ask", store.send_acquire(&key, &acquire_request(1, true), ample()).err());
+    note("ask again", store.send_acquire(&key, &acquire_request(2, false), ample()).err());
+    note("renew", store.send_renew(&key, &renew_request(1), ample()).err());
+    note("renew another", store.send_renew(&key, &renew_request(3), ample()).err());
+    note("wait", store.wait_for(&key, id(1), after(1)).err());
+    note("condemn", store.send_revoke(&key, id(2), TTL, ample()).err());
+    note("finish", store.send_finish(&key, id(1), TTL, TTL, ample()).err());
     note("list", store.list(None, TTL, &mut |_| true).err());
-    note("drop", store.drop_claim(&key, id(1), TTL, ample()).err());
+    note("drop", store.send_release(&key, id(1), TTL, ample()).err());
     note("look again", store.look(&key, ample()).err());
     all
 }
@@ -63,7 +63,7 @@ proptest! {
             redis::cmd("FLUSHALL").exec(&mut redis).unwrap();
             let (mut store, _) = open(&server.unix_url());
             for bits in 0..readers {
-                store.ask(&key("k"), &AcquireRequest { limit: Limit::SHARED, ..ask(bits, false) }, ample()).unwrap();
+                store.send_acquire(&key("k"), &AcquireRequest { limit: Limit::SHARED, ..acquire_request(bits, false) }, ample()).unwrap();
             }
             for words in &puts {
                 // One command may conflict with an earlier one.
@@ -82,11 +82,11 @@ fn local() -> (tempfile::TempDir, PathBuf, String) {
     fs::DirBuilder::new().mode(0o700).create(&root).unwrap();
     let url = format!("local:{}", root.display());
     let (mut store, _) = open(&url);
-    store.ask(&key("k"), &ask(1, false), ample()).unwrap();
+    store.send_acquire(&key("k"), &acquire_request(1, false), ample()).unwrap();
     for claim in [2, 4, 5, 6, 7, 8] {
-        store.ask(&key("k"), &ask(claim, true), ample()).unwrap();
+        store.send_acquire(&key("k"), &acquire_request(claim, true), ample()).unwrap();
     }
-    store.condemn(&key("k"), id(3), TTL, ample()).unwrap();
+    store.send_revoke(&key("k"), id(3), TTL, ample()).unwrap();
     (dir, root.join("keys/k"), url)
 }
 

@@ -1,6 +1,6 @@
 //! The ACL rules that the releases gave out still suffice. An administrator does not revisit them at an upgrade.
 
-use kit::{Cluster, Cmd, Fixture, Place, Quorum, Redis, Sentinel, Server, pasted, until};
+use kit::{Cluster, Cmd, Fixture, Quorum, Redis, Sentinel, Server, TestStore, pasted, until};
 
 use crate::facts::{Facts, recorded};
 use crate::{output, started, typed};
@@ -10,7 +10,7 @@ const SUBCOMMANDS: &str = "run acquire renew release force-release inspect ttl l
 /// A store that has a user for each subcommand, of the same name.
 struct Limited<'a, P>(&'a Fixture<P>);
 
-impl<'a, P: Place> Limited<'a, P> {
+impl<'a, P: TestStore> Limited<'a, P> {
     /// Gives each user the release's rule `name`, or without a name the rule for its own subcommand.
     fn new(fixture: &'a Fixture<P>, servers: &[Server], release: &str, name: Option<&str>) -> Self {
         let rules = Facts::parse(&recorded(release, "acl.txt"));
@@ -61,7 +61,7 @@ impl<'a, P: Place> Limited<'a, P> {
         self.rlock("run -k job:a -w 0.3 true").done().code(75);
         let waiter = self.rlock("run -k job:a true").start();
         // A quorum stores nothing of a waiter.
-        if self.0.can().ordered {
+        if self.0.capabilities().ordered {
             self.0.waiting("job:a", 1);
         }
         for line in ["inspect job:a", "ttl --json job:a", "list"] {
@@ -157,7 +157,7 @@ fn doctors_rule_for_each_subcommand_suffices() {
     holder.done().code(0);
 }
 
-fn suffices<'a, P: Place>(fixture: &'a Fixture<P>, servers: &[Server], name: &str) -> Limited<'a, P> {
+fn suffices<'a, P: TestStore>(fixture: &'a Fixture<P>, servers: &[Server], name: &str) -> Limited<'a, P> {
     let limited = Limited::new(fixture, servers, "2b857de", Some(name));
     limited.locks_and_inspects();
     limited.satisfies_doctor();
@@ -166,7 +166,7 @@ fn suffices<'a, P: Place>(fixture: &'a Fixture<P>, servers: &[Server], name: &st
 
 struct ThirdDatabase(Server);
 
-impl Place for ThirdDatabase {
+impl TestStore for ThirdDatabase {
     const DETECTS_DEATH: bool = false;
 
     fn start() -> Self {
@@ -181,24 +181,24 @@ impl Place for ThirdDatabase {
 #[test]
 fn doctors_rule_suffices_in_another_database() {
     let fixture = Fixture::<ThirdDatabase>::new();
-    suffices(&fixture, std::slice::from_ref(&fixture.place.0), "database");
+    suffices(&fixture, std::slice::from_ref(&fixture.store.0), "database");
 }
 
 #[test]
 fn doctors_rule_suffices_under_sentinel() {
     let fixture = Fixture::<Sentinel>::new();
-    fixture.place.servers()[0].await_replicas(2);
-    suffices(&fixture, fixture.place.servers(), "sentinel").works("run -k job:w --wait-replicas 1 true");
+    fixture.store.servers()[0].await_replicas(2);
+    suffices(&fixture, fixture.store.servers(), "sentinel").works("run -k job:w --wait-replicas 1 true");
 }
 
 #[test]
 fn doctors_rule_suffices_in_a_cluster() {
     let fixture = Fixture::<Cluster>::new();
-    suffices(&fixture, fixture.place.servers(), "cluster");
+    suffices(&fixture, fixture.store.servers(), "cluster");
 }
 
 #[test]
 fn doctors_rule_suffices_on_a_quorum() {
     let fixture = Fixture::<Quorum<3>>::new();
-    suffices(&fixture, fixture.place.servers(), "quorum");
+    suffices(&fixture, fixture.store.servers(), "quorum");
 }

@@ -2,7 +2,7 @@
 
 use std::os::unix::process::ExitStatusExt as _;
 
-use kit::{Done, Fixture, Place, Redis};
+use kit::{Done, Fixture, Redis, TestStore};
 use nix::sys::signal::Signal;
 
 use crate::facts::Facts;
@@ -74,7 +74,7 @@ const ON_A_STORE: &[&str] = &[
 ];
 
 /// How the process ended, and the outcome in its report. Empties the report for the next one.
-fn ending<P: Place>(fixture: &Fixture<P>, done: &Done) -> Vec<String> {
+fn ending<P: TestStore>(fixture: &Fixture<P>, done: &Done) -> Vec<String> {
     let signal = || format!("signal={}", done.status.signal().unwrap());
     let mut args = vec![done.status.code().map_or_else(signal, |code| code.to_string())];
     for report in fixture.reports("report") {

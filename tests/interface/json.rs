@@ -1,6 +1,6 @@
 //! The fields of `--json` and `--report`, with their types.
 
-use kit::{ConsulPrefix, Directory, Etcd, Fixture, Place, Quorum, Redis, Server, ZooKeeper, json_lines, until};
+use kit::{ConsulPrefix, Directory, Etcd, Fixture, Quorum, Redis, Server, TestStore, ZooKeeper, json_lines, until};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -46,14 +46,14 @@ impl Facts {
     }
 
     /// Runs `line` with `--json`, and adds its output to the facts of its subcommand.
-    fn add_output<P: Place>(&mut self, fixture: &Fixture<P>, line: &str) {
+    fn add_output<P: TestStore>(&mut self, fixture: &Fixture<P>, line: &str) {
         let done = typed(fixture, &format!("--json {line}")).done();
         assert_ne!(done.stdout, "", "{line}: {done:?}");
         self.add_json(line.split(' ').next().unwrap(), &done.json());
     }
 
     /// Leaves out the findings, which on most stores depend on the host.
-    fn add_doctor<P: Place>(&mut self, fixture: &Fixture<P>) {
+    fn add_doctor<P: TestStore>(&mut self, fixture: &Fixture<P>) {
         let mut report = typed(fixture, "doctor --json").done().json().remove(0);
         report["findings"].as_array_mut().unwrap().clear();
         self.add_json("doctor", &[report]);
@@ -63,7 +63,7 @@ impl Facts {
 /// Every optional field of an owner has a value. A holder that misses a wake-up renews before the test gives up.
 const OWNER: &str = "-k job -k other --ttl 1m --label note --on-lost pause --report report";
 
-fn a_holder_and_a_waiter<P: Place>(fixture: &Fixture<P>, facts: &mut Facts) {
+fn a_holder_and_a_waiter<P: TestStore>(fixture: &Fixture<P>, facts: &mut Facts) {
     output(fixture, &format!("run {OWNER} true"));
     let holder = started(fixture, typed(fixture, &format!("run {OWNER}")));
     let waiter = typed(fixture, &format!("run {OWNER} true")).start();
@@ -83,7 +83,7 @@ fn a_holder_and_a_waiter<P: Place>(fixture: &Fixture<P>, facts: &mut Facts) {
     holder.done().code(79);
 }
 
-fn json_of<P: Place>(fixture: &Fixture<P>) -> Facts {
+fn json_of<P: TestStore>(fixture: &Fixture<P>) -> Facts {
     let mut facts = Facts::default();
     a_holder_and_a_waiter(fixture, &mut facts);
     output(fixture, "run -k kept --hold-at-least 1h --report report true");
@@ -122,7 +122,7 @@ fn fields_remain_on_redis() {
 #[test]
 fn the_fields_of_a_quorum_remain() {
     let mut fixture = Fixture::<Quorum<3>>::new();
-    fixture.place.servers_mut()[2].stop();
+    fixture.store.servers_mut()[2].stop();
     let mut facts = Facts::default();
     output(&fixture, "acquire -k job --ttl 1h");
     for line in ["inspect job", "list", "ttl job", "force-release --yes --now job"] {
@@ -138,13 +138,13 @@ fn the_fields_of_etcd_remain() {
     let mut facts = Facts::default();
     facts.add_doctor(&fixture);
     output(&fixture, "acquire -k job --ttl 1h");
-    let _waiter = fixture.place.client(&["lock", "job"]).start();
-    until("etcdctl waits", || fixture.look("job").foreign_queue.len() == 1);
+    let _waiter = fixture.store.client(&["lock", "job"]).start();
+    until("etcdctl waits", || fixture.inspect("job").foreign_queue.len() == 1);
     facts.add_output(&fixture, "inspect -v job");
     facts.include("json-etcd.txt");
 }
 
-fn doctor_of<P: Place>() -> Facts {
+fn doctor_of<P: TestStore>() -> Facts {
     let mut facts = Facts::default();
     facts.add_doctor(&Fixture::<P>::new());
     facts

@@ -13,21 +13,21 @@ mod json;
 mod options;
 mod text;
 
-use kit::{Cmd, Fixture, Place, Running, rlock};
+use kit::{Cmd, Fixture, Running, TestStore, rlock};
 
 /// rlock with the arguments in `line`.
-fn typed<P: Place>(fixture: &Fixture<P>, line: &str) -> Cmd {
+fn typed<P: TestStore>(fixture: &Fixture<P>, line: &str) -> Cmd {
     fixture.rlock(line.split_whitespace())
 }
 
 /// The output of a command line that must succeed.
 #[track_caller]
-fn output<P: Place>(fixture: &Fixture<P>, line: &str) -> String {
+fn output<P: TestStore>(fixture: &Fixture<P>, line: &str) -> String {
     typed(fixture, line).done().code(0).stdout
 }
 
 /// Starts `run` and waits until its command runs. The command ends on [`Fixture::go`].
-fn started<P: Place>(fixture: &Fixture<P>, mut run: Cmd) -> Running {
+fn started<P: TestStore>(fixture: &Fixture<P>, mut run: Cmd) -> Running {
     fixture.fifo("go");
     fixture.write("started", "");
     run.0.args(["-c", "echo yes > started; read x < go"]);

@@ -105,7 +105,7 @@ impl Parent {
                     rest.split(' ').map(|ms| ms.parse().ok().map(|ms| BootInstant::at(Duration::from_millis(ms))));
                 let signal_at = at.next().unwrap();
                 let kill_at = at.next().unwrap();
-                keeper.set_instants(kill_at.map(|kill_at| Deadlines { signal_at, kill_at }), None);
+                keeper.set_deadlines(kill_at.map(|kill_at| Deadlines { signal_at, kill_at }), None);
             }
             "kill" | "kill-alone" => {
                 if command == "kill-alone" {

@@ -23,16 +23,21 @@ fn obey(store: &mut (impl Store + ?Sized), key: &Key, op: &Op, deadline: BootIns
 }
 
 pub trait Calls {
-    fn ask(&mut self, key: &Key, ask: &AcquireRequest, deadline: BootInstant) -> StoreResult<AcquireResult>;
-    fn renew(&mut self, key: &Key, renew: &RenewRequest, deadline: BootInstant) -> StoreResult<RenewResult>;
-    fn drop_claim(
+    fn send_acquire(
+        &mut self,
+        key: &Key,
+        request: &AcquireRequest,
+        deadline: BootInstant,
+    ) -> StoreResult<AcquireResult>;
+    fn send_renew(&mut self, key: &Key, request: &RenewRequest, deadline: BootInstant) -> StoreResult<RenewResult>;
+    fn send_release(
         &mut self,
         key: &Key,
         id: ClaimId,
         ttl: Duration,
         deadline: BootInstant,
     ) -> StoreResult<ReleaseResult>;
-    fn finish(
+    fn send_finish(
         &mut self,
         key: &Key,
         id: ClaimId,
@@ -40,23 +45,34 @@ pub trait Calls {
         ttl: Duration,
         deadline: BootInstant,
     ) -> StoreResult<RenewResult>;
-    fn condemn(&mut self, key: &Key, id: ClaimId, ttl: Duration, deadline: BootInstant) -> StoreResult<RevokeResult>;
+    fn send_revoke(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        ttl: Duration,
+        deadline: BootInstant,
+    ) -> StoreResult<RevokeResult>;
     /// Whether something may have changed for the claim.
-    fn hears(&mut self, key: &Key, id: ClaimId, until: BootInstant) -> StoreResult<bool>;
+    fn wait_for(&mut self, key: &Key, id: ClaimId, until: BootInstant) -> StoreResult<bool>;
     fn list(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Listed) -> bool) -> StoreResult<()>;
     fn is_up(&self) -> bool;
 }
 
 impl<S: Store + ?Sized> Calls for S {
-    fn ask(&mut self, key: &Key, ask: &AcquireRequest, deadline: BootInstant) -> StoreResult<AcquireResult> {
-        unwrap_result!(obey(self, key, &Op::Ask(ask.clone()), deadline), Ask)
+    fn send_acquire(
+        &mut self,
+        key: &Key,
+        request: &AcquireRequest,
+        deadline: BootInstant,
+    ) -> StoreResult<AcquireResult> {
+        unwrap_result!(obey(self, key, &Op::Ask(request.clone()), deadline), Ask)
     }
 
-    fn renew(&mut self, key: &Key, renew: &RenewRequest, deadline: BootInstant) -> StoreResult<RenewResult> {
-        unwrap_result!(obey(self, key, &Op::Renew(renew.clone()), deadline), Renew)
+    fn send_renew(&mut self, key: &Key, request: &RenewRequest, deadline: BootInstant) -> StoreResult<RenewResult> {
+        unwrap_result!(obey(self, key, &Op::Renew(request.clone()), deadline), Renew)
     }
 
-    fn drop_claim(
+    fn send_release(
         &mut self,
         key: &Key,
         id: ClaimId,
@@ -66,7 +82,7 @@ impl<S: Store + ?Sized> Calls for S {
         unwrap_result!(obey(self, key, &Op::Drop { id, ttl_ms: ms(ttl) }, deadline), Drop)
     }
 
-    fn finish(
+    fn send_finish(
         &mut self,
         key: &Key,
         id: ClaimId,
@@ -77,11 +93,17 @@ impl<S: Store + ?Sized> Calls for S {
         unwrap_result!(obey(self, key, &Op::Finish { id, left_ms: ms(left), ttl_ms: ms(ttl) }, deadline), Renew)
     }
 
-    fn condemn(&mut self, key: &Key, id: ClaimId, ttl: Duration, deadline: BootInstant) -> StoreResult<RevokeResult> {
+    fn send_revoke(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        ttl: Duration,
+        deadline: BootInstant,
+    ) -> StoreResult<RevokeResult> {
         unwrap_result!(obey(self, key, &Op::Condemn { id, ttl_ms: ms(ttl) }, deadline), Condemn)
     }
 
-    fn hears(&mut self, key: &Key, id: ClaimId, until: BootInstant) -> StoreResult<bool> {
+    fn wait_for(&mut self, key: &Key, id: ClaimId, until: BootInstant) -> StoreResult<bool> {
         Ok(self.wait(&[(key, id)], until)?.is_some_and(|called| called == id))
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::{Fate, Place, Proxy, Server, free_port, hosts, until};
+use crate::{Fate, Proxy, Server, TestStore, free_port, hosts, until};
 
 /// The slots of each master. The first has `job` (2906) and `b`, the second `c`, the third `a`.
 const SHARDS: [(u16, u16); 3] = [(0, 5460), (5461, 10_922), (10_923, 16_383)];
@@ -17,7 +17,7 @@ pub struct Cluster {
     is_partitioned: Arc<AtomicBool>,
 }
 
-impl Place for Cluster {
+impl TestStore for Cluster {
     const DETECTS_DEATH: bool = false;
 
     fn start() -> Self {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::{Cmd, Killed, Place, free_port, is_alive, until};
+use crate::{Cmd, Killed, TestStore, free_port, is_alive, until};
 
 /// The token with every permission, if a server has ACLs.
 pub const CONSUL_ROOT: &str = "root-token";
@@ -156,7 +156,7 @@ impl ConsulPrefix {
     }
 }
 
-impl Place for ConsulPrefix {
+impl TestStore for ConsulPrefix {
     const DETECTS_DEATH: bool = false;
 
     fn own_server(&self) -> Option<u32> {

@@ -10,12 +10,12 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 
-use crate::{Cluster, Fixture, PATIENCE, Place, Quorum, Sentinel, Server, Tls, until};
+use crate::{Cluster, Fixture, PATIENCE, Quorum, Sentinel, Server, TestStore, Tls, until};
 
 /// A waiter on a quorum pauses for at most a second between two tries; the rest is for a busy machine.
 const LONGEST_PAUSE: Duration = Duration::from_millis(1500);
 
-/// A [`Place`] of any type.
+/// A [`TestStore`] of any type.
 trait AnyPlace {
     fn any_url(&self) -> String;
     fn signal_any(&self, signal: Signal);
@@ -23,7 +23,7 @@ trait AnyPlace {
     fn hold_any(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>>;
 }
 
-impl<P: Place> AnyPlace for P {
+impl<P: TestStore> AnyPlace for P {
     fn signal_any(&self, signal: Signal) {
         crate::send(&self.own_server().expect("Fixture::alone").to_string(), signal);
     }
@@ -111,7 +111,7 @@ impl Redis {
     }
 }
 
-impl Place for Redis {
+impl TestStore for Redis {
     const DETECTS_DEATH: bool = false;
 
     fn start() -> Self {
@@ -195,11 +195,11 @@ impl Fixture<Redis> {
 
     /// Whether [`Fixture::redis`] works.
     pub fn speaks_redis(&self) -> bool {
-        !self.place.deployment.masters().is_empty()
+        !self.store.deployment.masters().is_empty()
     }
 
     fn signal_other(&self, signal: Signal) {
-        if let Deployment::Other(place) = &self.place.deployment {
+        if let Deployment::Other(place) = &self.store.deployment {
             place.signal_any(signal);
         }
     }
@@ -211,40 +211,40 @@ impl Fixture<Redis> {
 
     /// The first master. In a cluster it has the key `job`.
     pub fn server(&self) -> &Server {
-        &self.place.deployment.masters()[0]
+        &self.store.deployment.masters()[0]
     }
 
     pub fn server_mut(&mut self) -> &mut Server {
-        &mut self.place.deployment.servers_mut()[0]
+        &mut self.store.deployment.servers_mut()[0]
     }
 
     /// Freezes every master.
     pub fn freeze(&self) {
-        self.place.deployment.masters().iter().for_each(Server::freeze);
+        self.store.deployment.masters().iter().for_each(Server::freeze);
         self.signal_other(Signal::SIGSTOP);
     }
 
     pub fn thaw(&self) {
-        self.place.deployment.masters().iter().for_each(Server::thaw);
+        self.store.deployment.masters().iter().for_each(Server::thaw);
         self.signal_other(Signal::SIGCONT);
     }
 
     /// Kills every data server.
     pub fn stop(&mut self) {
-        self.place.deployment.servers_mut().iter_mut().for_each(Server::stop);
+        self.store.deployment.servers_mut().iter_mut().for_each(Server::stop);
         self.signal_other(Signal::SIGKILL);
     }
 
     /// Kills every data server and restarts it with its persisted data.
     pub fn restart(&mut self) {
-        self.place.deployment.servers_mut().iter_mut().for_each(Server::restart);
-        self.place.connections.replace(self.place.deployment.masters().iter().map(Server::connect).collect());
+        self.store.deployment.servers_mut().iter_mut().for_each(Server::restart);
+        self.store.connections.replace(self.store.deployment.masters().iter().map(Server::connect).collect());
     }
 
     /// Runs a command on every master that serves its key, and returns the first reply. An error fails the test.
     #[track_caller]
     pub fn redis<T: redis::FromRedisValue>(&self, args: &[&str]) -> T {
-        let mut connections = self.place.connections.borrow_mut();
+        let mut connections = self.store.connections.borrow_mut();
         let replies = connections.iter_mut().map(|connection| redis::Cmd::new().arg(args).query(connection));
         let served = replies.filter(|reply| !reply.as_ref().is_err_and(|error| error.code() == Some("MOVED")));
         served.collect::<Result<Vec<T>, _>>().unwrap().remove(0)

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use crate::{Cmd, Ensemble, Fate, Killed, Place, Proxy, free_port, until};
+use crate::{Cmd, Ensemble, Fate, Killed, Proxy, TestStore, free_port, until};
 
 /// A single server has nobody to wait for.
 const ALONE: [&str; 2] = ["--heartbeat-interval=20", "--election-timeout=100"];
@@ -106,12 +106,12 @@ impl Etcd {
 
     /// The output of an `etcdctl` that must succeed. Blanks separate the arguments.
     #[track_caller]
-    pub fn tell(&self, line: &str) -> String {
+    pub fn etcdctl(&self, line: &str) -> String {
         self.client(&line.split(' ').collect::<Vec<_>>()).done().code(0).stdout
     }
 }
 
-impl Place for Etcd {
+impl TestStore for Etcd {
     const DETECTS_DEATH: bool = false;
 
     fn own_server(&self) -> Option<u32> {
@@ -127,9 +127,9 @@ impl Place for Etcd {
     }
 
     fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
-        let granted = ms.map(|ms| self.tell(&format!("lease grant {}", ms.div_ceil(1000))));
+        let granted = ms.map(|ms| self.etcdctl(&format!("lease grant {}", ms.div_ceil(1000))));
         let lease = granted.as_ref().map_or("0", |line| line.split(' ').nth(1).unwrap());
-        self.tell(&format!(r#"put --lease={lease} job/{lease:0>16} {{"rlock":2}}"#));
+        self.etcdctl(&format!(r#"put --lease={lease} job/{lease:0>16} {{"rlock":2}}"#));
         let get = std::cell::RefCell::new(self.client(&["get", "--prefix", "job/"]));
         Box::new(move || get.borrow_mut().0.output().unwrap().stdout)
     }
@@ -208,7 +208,7 @@ impl EtcdCluster {
     }
 }
 
-impl Place for EtcdCluster {
+impl TestStore for EtcdCluster {
     const DETECTS_DEATH: bool = false;
 
     fn start() -> Self {

@@ -20,14 +20,14 @@ use serde_json::Value;
 use crate::{Cmd, PATIENCE, Running, binary, json_lines, open, rlock, until};
 
 /// Where locks are kept in a test.
-pub trait Place {
+pub trait TestStore {
     /// Whether a key is free as soon as rlock and its keeper die, rather than when the lease expires.
     const DETECTS_DEATH: bool;
 
     fn start() -> Self;
     fn url(&self) -> String;
 
-    /// The process of the place's only server, if no other test uses it.
+    /// The process of the store's only server, if no other test uses it.
     fn own_server(&self) -> Option<u32> {
         None
     }
@@ -57,7 +57,7 @@ impl Directory {
     }
 }
 
-impl Place for Directory {
+impl TestStore for Directory {
     const DETECTS_DEATH: bool = true;
 
     fn start() -> Self {
@@ -79,37 +79,37 @@ impl Place for Directory {
 
 /// A store, and a working directory for the commands that run under its locks.
 pub struct Fixture<P> {
-    pub place: P,
+    pub store: P,
     pub dir: tempfile::TempDir,
-    store: RefCell<Box<dyn Store>>,
+    client: RefCell<Box<dyn Store>>,
 }
 
-impl<P: Place> Fixture<P> {
+impl<P: TestStore> Fixture<P> {
     pub fn new() -> Self {
         Self::at(P::start())
     }
 
-    pub fn at(place: P) -> Self {
-        let store = RefCell::new(open(&place.url()).0);
-        Self { place, dir: crate::group::working_directory(), store }
+    pub fn at(store: P) -> Self {
+        let client = RefCell::new(open(&store.url()).0);
+        Self { store, dir: crate::group::working_directory(), client }
     }
 
     pub fn url(&self) -> String {
-        self.place.url()
+        self.store.url()
     }
 
     /// The store's name in messages.
     pub fn name(&self) -> String {
-        self.store.borrow().name()
+        self.client.borrow().name()
     }
 
-    pub fn can(&self) -> Capabilities {
-        self.store.borrow().can()
+    pub fn capabilities(&self) -> Capabilities {
+        self.client.borrow().can()
     }
 
     /// Whether the store grants claims with this limit.
     pub fn grants(&self, limit: Limit) -> bool {
-        let can = self.can();
+        let can = self.capabilities();
         can.refusal(Requirement::Claim { limit, ttl: can.least_ttl, detached: false, replicas: 0 }).is_none()
     }
 
@@ -121,11 +121,11 @@ impl<P: Place> Fixture<P> {
 
     /// Zero for a store that is not a quorum.
     pub fn quorum_size(&self) -> u64 {
-        self.look("job").servers.len() as u64
+        self.inspect("job").servers.len() as u64
     }
 
     pub fn keeps_log(&self) -> bool {
-        crate::keeps_log(self.store.borrow_mut().as_mut())
+        crate::keeps_log(self.client.borrow_mut().as_mut())
     }
 
     pub fn has_permits(&self) -> bool {
@@ -243,14 +243,14 @@ impl<P: Place> Fixture<P> {
     }
 
     /// The state of `key` in the store.
-    pub fn look(&self, key: &str) -> KeyStatus {
-        self.store.borrow_mut().look(&Key::parse(key).unwrap(), BootInstant::now() + PATIENCE).unwrap()
+    pub fn inspect(&self, key: &str) -> KeyStatus {
+        self.client.borrow_mut().look(&Key::parse(key).unwrap(), BootInstant::now() + PATIENCE).unwrap()
     }
 
     /// The keys that somebody holds or waits for.
     pub fn keys(&self) -> Vec<String> {
         let mut keys = Vec::new();
-        let listed = self.store.borrow_mut().search(None, PATIENCE, &mut |find| {
+        let listed = self.client.borrow_mut().search(None, PATIENCE, &mut |find| {
             keys.extend(if let SearchEvent::Key(listed) = find { Some(listed.key.to_string()) } else { None });
             true
         });
@@ -259,27 +259,27 @@ impl<P: Place> Fixture<P> {
     }
 
     pub fn is_held(&self, key: &str) -> bool {
-        !self.look(key).is_free()
+        !self.inspect(key).is_free()
     }
 
     /// Waits until `key` is held by a claim, and returns it.
     pub fn held(&self, key: &str) -> Entry {
-        until(&format!("{key} is held"), || self.look(key).holders.into_iter().next())
+        until(&format!("{key} is held"), || self.inspect(key).holders.into_iter().next())
     }
 
     /// The time left on the lease of `key`.
     pub fn left(&self, key: &str) -> Duration {
         let held = self.held(key);
-        let now_ms = self.look(key).now_ms;
+        let now_ms = self.inspect(key).now_ms;
         Duration::from_millis(held.until_ms.saturating_sub(now_ms))
     }
 
     /// Waits until `key` has exactly `count` waiters.
     pub fn waiting(&self, key: &str, count: usize) {
-        if !self.can().ordered {
-            return self.place.await_contenders(key, count);
+        if !self.capabilities().ordered {
+            return self.store.await_contenders(key, count);
         }
-        until(&format!("{count} wait for {key}"), || self.look(key).queue.len() == count);
+        until(&format!("{count} wait for {key}"), || self.inspect(key).queue.len() == count);
     }
 }
 

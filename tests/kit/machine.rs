@@ -1,11 +1,11 @@
 //! Several hosts on one kernel, each with its own default local store.
 
-use crate::{Cmd, Fixture, Place, rlock};
+use crate::{Cmd, Fixture, TestStore, rlock};
 
 /// Root's default local store on a host that has its own `/run`.
 pub struct Machine(tempfile::TempDir);
 
-impl Place for Machine {
+impl TestStore for Machine {
     const DETECTS_DEATH: bool = true;
 
     fn start() -> Self {
@@ -27,7 +27,7 @@ impl Fixture<Machine> {
     /// Moves `command` to this host. The wrappers exec it, so the pid is the command's.
     pub fn hosting(&self, command: Cmd) -> Cmd {
         let line = r#"mount -n --bind "$0" /run && exec "$@""#;
-        let run = self.place.0.path().to_str().unwrap();
+        let run = self.store.0.path().to_str().unwrap();
         command.under(&["unshare", "--mount", "--propagation", "private", "sh", "-c", line, run])
     }
 }

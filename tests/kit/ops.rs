@@ -32,12 +32,12 @@ pub fn id(bits: u128) -> ClaimId {
     ClaimId::from_bits(bits)
 }
 
-pub fn ask(bits: u128, wait: bool) -> AcquireRequest {
+pub fn acquire_request(bits: u128, wait: bool) -> AcquireRequest {
     let record = r#""host":"db1","pid":7"#.to_owned();
     AcquireRequest { id: id(bits), limit: Limit::EXCLUSIVE, ttl_ms: 30_000, process: true, wait, record }
 }
 
-pub fn renew(bits: u128) -> RenewRequest {
+pub fn renew_request(bits: u128) -> RenewRequest {
     RenewRequest {
         id: id(bits),
         limit: Limit::EXCLUSIVE,

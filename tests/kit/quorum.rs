@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use crate::{Place, Server};
+use crate::{Server, TestStore};
 
 /// `N` independent servers.
 pub struct Quorum<const N: usize>([Server; N]);
@@ -22,7 +22,7 @@ impl<const N: usize> Quorum<N> {
     }
 }
 
-impl<const N: usize> Place for Quorum<N> {
+impl<const N: usize> TestStore for Quorum<N> {
     const DETECTS_DEATH: bool = false;
 
     fn start() -> Self {

@@ -100,7 +100,7 @@ pub struct Keys {
 /// What an operation answered and did.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    pub said: OpResult,
+    pub result: OpResult,
     pub envelope: Envelope,
     /// Those of the plain rule.
     pub events: Vec<Event>,
@@ -217,7 +217,7 @@ impl Script<'_> {
         self.keys.state.holders.retain(|held| held.id != id);
     }
 
-    fn keep_number(&mut self, number: u64) {
+    fn keep_token(&mut self, number: u64) {
         self.keys.state.number = number;
         self.keys.has_token = true;
     }
@@ -321,7 +321,7 @@ impl Script<'_> {
 
     fn put_back(&mut self, role: Role, entry: Entry) {
         self.keys.state.queue.retain(|waiter| waiter.id != entry.id);
-        self.keep_number(self.keys.state.number.max(entry.number));
+        self.keep_token(self.keys.state.number.max(entry.number));
         self.put(role, entry);
     }
 
@@ -380,7 +380,7 @@ impl Script<'_> {
             if !served.as_ref().is_some_and(|it| it.limit.is_exclusive() && it.number == self.keys.state.number) {
                 return false;
             }
-            self.keep_number(seen.number);
+            self.keep_token(seen.number);
         }
         if let Some(served) = served {
             self.leave(self.id);
@@ -425,7 +425,7 @@ impl Script<'_> {
         let has_gone_back = number < oldest.number && number > 0;
         let has_forgotten = number < oldest.number || !self.keys.has_token;
         if number < oldest.number && self.find(oldest.id).is_some() {
-            self.keep_number(oldest.number);
+            self.keep_token(oldest.number);
         }
         let was_pinned = self.keys.pins.as_ref().is_some_and(|pins| pins.since_ms <= witness.seen_ms);
         if was_pinned && !has_gone_back && self.began() <= witness.seen_ms || self.has(Flaw::WaitersIgnored) {
@@ -453,19 +453,19 @@ impl Script<'_> {
     fn operate(mut self) -> Outcome {
         let had_trace = self.has_trace();
         let before = self.keys.state.clone();
-        let (said, events) = self.apply();
+        let (result, events) = self.apply();
         self.keys.has_token |= events.iter().any(|event| event.what == EventKind::Served);
-        let is_restored = matches!(said, OpResult::Renew(RenewResult::Renewed { restored: true, .. }));
+        let is_restored = matches!(result, OpResult::Renew(RenewResult::Renewed { restored: true, .. }));
         let number = self.keys.state.number;
         let is_exclusive = matches!(self.op, Op::Renew(renew) if renew.limit.is_exclusive());
         let may_be_old = is_exclusive && number < self.began() * 1000;
         if is_restored && (!self.keys.has_token || before.number != number || may_be_old) {
             self.reclaimed();
         }
-        let is_renewed = matches!(said, OpResult::Renew(RenewResult::Renewed { .. }));
+        let is_renewed = matches!(result, OpResult::Renew(RenewResult::Renewed { .. }));
         let is_finished = is_renewed && matches!(self.op, Op::Finish { .. });
-        let is_leased = is_renewed && !is_finished || matches!(said, OpResult::Ask(AcquireResult::Granted { .. }));
-        let is_waiting = matches!(said, OpResult::Ask(AcquireResult::Waiting { .. }));
+        let is_leased = is_renewed && !is_finished || matches!(result, OpResult::Ask(AcquireResult::Granted { .. }));
+        let is_waiting = matches!(result, OpResult::Ask(AcquireResult::Waiting { .. }));
         self.keys.has_token |= is_leased || is_waiting;
         self.follow_with_pins(&before, &events, is_leased.then_some(Role::Holds).or(is_finished.then_some(Role::Kept)));
         let has_pins = self.keys.pins.is_some();
@@ -474,7 +474,7 @@ impl Script<'_> {
             self.keys.pins.take_if(|pins| pins.claims.is_empty());
         }
         let left = self.awaited_left();
-        let is_refused = is_waiting || matches!(said, OpResult::Ask(AcquireResult::Busy { .. }));
+        let is_refused = is_waiting || matches!(result, OpResult::Ask(AcquireResult::Busy { .. }));
         let put_off_ms = match self.op {
             Op::Ask(ask) if is_refused && self.fits(ask.limit) => self.grace_left(),
             Op::Renew(renew) if !is_renewed && !had_trace && self.find(self.id).is_none() && self.fits(renew.limit) => {
@@ -485,7 +485,7 @@ impl Script<'_> {
         };
         let awaited_ms = if is_refused { left } else { 0 };
         let own = if is_leased { self.find(self.id) } else { None };
-        Outcome { said, envelope: Envelope { put_off_ms, awaited_ms, reclaim: self.reclaim, has_pins, own }, events }
+        Outcome { result, envelope: Envelope { put_off_ms, awaited_ms, reclaim: self.reclaim, has_pins, own }, events }
     }
 
     /// Runs the plain rule, which grants nothing during a recovery or behind a marker.
@@ -504,7 +504,7 @@ impl Script<'_> {
             });
         }
         let mut step = self.keys.state.at(self.conditions.now_us);
-        let mut said = step.apply(self.op);
+        let mut result = step.apply(self.op);
         let mut events = step.events;
         self.keys.state.holders.retain(|held| held.id != BLOCKER);
         // The operation may have ended the last claim that was awaited.
@@ -514,17 +514,17 @@ impl Script<'_> {
             events.extend(step.events);
         }
         if let OpResult::Ask(AcquireResult::Busy { count, holders } | AcquireResult::Waiting { count, holders, .. }) =
-            &mut said
+            &mut result
         {
             holders.retain(|held| held.id != BLOCKER);
             *count = holders.len();
             holders.sort_by_key(|held| (held.since_ms, held.id));
             holders.truncate(MOST_SHOWN);
         }
-        if let OpResult::Ask(AcquireResult::Waiting { lapse_ms, count: 0, .. }) = &mut said {
+        if let OpResult::Ask(AcquireResult::Waiting { lapse_ms, count: 0, .. }) = &mut result {
             *lapse_ms = marker.map(|until| until - self.now);
         }
-        (said, events)
+        (result, events)
     }
 
     /// Makes the pins follow what the plain rule did. `role` is the client's, if its entry was stored as a holder's.

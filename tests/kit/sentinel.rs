@@ -1,6 +1,6 @@
 //! Three sentinels that monitor one master with two replicas.
 
-use crate::{Place, Server, free_port, until};
+use crate::{Server, TestStore, free_port, until};
 
 /// The name under which the sentinels monitor the master.
 pub const SERVICE: &str = "locks";
@@ -11,7 +11,7 @@ pub struct Sentinel {
     servers: Vec<Server>,
 }
 
-impl Place for Sentinel {
+impl TestStore for Sentinel {
     const DETECTS_DEATH: bool = false;
 
     fn start() -> Self {

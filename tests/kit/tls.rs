@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-use crate::{Place, Server, free_port};
+use crate::{Server, TestStore, free_port};
 
 const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 /// The names of this host.
@@ -94,7 +94,7 @@ impl Tls {
     }
 }
 
-impl Place for Tls {
+impl TestStore for Tls {
     const DETECTS_DEATH: bool = false;
 
     fn start() -> Self {

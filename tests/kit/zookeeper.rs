@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use crate::{Ensemble, Killed, Place, Proxy, Way, free_port, until};
+use crate::{Ensemble, Killed, Proxy, TestStore, Way, free_port, until};
 
 /// Options for a JVM that starts quickly and stays small.
 const SMALL_JVM: [&str; 4] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx256m"];
@@ -130,7 +130,7 @@ impl ZooKeeper {
     }
 }
 
-impl Place for ZooKeeper {
+impl TestStore for ZooKeeper {
     const DETECTS_DEATH: bool = false;
 
     fn own_server(&self) -> Option<u32> {

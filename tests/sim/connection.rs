@@ -99,10 +99,10 @@ impl Owner {
                     Response::Op(result) => claimant::Response::Said(result),
                     _ => claimant::Response::Look(KeyStatus::default()),
                 };
-                claimant.heard((sent, now), &self.connection.shown(), rest, Ok(heard));
+                claimant.on_response((sent, now), &self.connection.shown(), rest, Ok(heard));
             }
             (Waits::Reply { sent }, Woken::Failed(error)) => {
-                claimant.heard((sent, now), &self.connection.shown(), rest, Err(error));
+                claimant.on_response((sent, now), &self.connection.shown(), rest, Err(error));
             }
             (Waits::WakeUp { until }, Woken::Response(Response::WakeUp(false), _)) => {
                 let is_due =

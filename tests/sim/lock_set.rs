@@ -181,7 +181,7 @@ impl World {
             if self.has_faults && self.random.one_in(3000) {
                 let member = self.random.index(self.runs[one].members.len());
                 let (store, claimant) = &self.runs[one].members[member];
-                self.states[*store].at((1_000_000 + self.now_ms) * 1000).condemn(claimant.id(), 5000);
+                self.states[*store].at((1_000_000 + self.now_ms) * 1000).revoke(claimant.id(), 5000);
             }
         }
         self.check()?;
@@ -264,7 +264,7 @@ impl World {
             return Ok(());
         }
         self.runs[one].is_released = true;
-        let actions = self.runs[one].lock_set.order(ClaimCommand::release(deadline, now, None));
+        let actions = self.runs[one].lock_set.on_command(ClaimCommand::release(deadline, now, None));
         self.carry_out(one, actions)
     }
 
@@ -286,7 +286,7 @@ impl World {
                     let reply = self.respond(self.runs[one].members[member].0, request);
                     let took = if reply.is_err() { Duration::from_millis(300) } else { Duration::ZERO };
                     let (_, claimant) = &mut self.runs[one].members[member];
-                    claimant.heard((now, now + took), &connection, timing::rest, reply);
+                    claimant.on_response((now, now + took), &connection, timing::rest, reply);
                 }
                 ClaimAction::Listen(until) if is_called => claimant.listened(now, until, Ok(true)),
                 _ => {}
@@ -304,7 +304,7 @@ impl World {
         let arrives = !(is_frozen || is_lost && self.random.one_in(2));
         let response = match request {
             Request::Op(op) if arrives => {
-                Response::Said(self.states[store].at((1_000_000 + self.now_ms) * 1000).obey(&op))
+                Response::Said(self.states[store].at((1_000_000 + self.now_ms) * 1000).apply(&op))
             }
             _ => Response::Look(KeyStatus::default()),
         };
@@ -313,7 +313,7 @@ impl World {
 
     fn handle_result(&mut self, one: usize, member: usize) -> Result<(), String> {
         let now = at(self.now_ms);
-        for event in self.runs[one].members[member].1.news() {
+        for event in self.runs[one].members[member].1.take_events() {
             let run = &mut self.runs[one];
             if let ClaimEvent::Granted { sent, left, .. } | ClaimEvent::Renewed { sent, left, .. } = event {
                 run.deadlines[member] = deadline(sent, left, run.ttl);
@@ -334,7 +334,7 @@ impl World {
                 continue;
             }
             let told = if self.bug == Some(Bug::StaleStart) { at(0) } else { now };
-            let mut actions = run.lock_set.heard(member, event, told);
+            let mut actions = run.lock_set.on_event(member, event, told);
             if is_end && self.bug == Some(Bug::OthersKept) {
                 actions.retain(|action| !matches!(action, LockSetAction::Order(..)));
             }
@@ -359,7 +359,7 @@ impl World {
                     }
                     run.deadline = Some(ends);
                     run.granted_ttl = ttl;
-                    run.tokens = run.lock_set.numbers();
+                    run.tokens = run.lock_set.tokens();
                     run.work_until = now + Duration::from_millis(1 + self.random.below(9000));
                     self.check_start(one)?;
                 }
@@ -511,13 +511,16 @@ fn a_set_that_is_never_fresh_gives_up() {
         let now = at(turn * 400 + 400);
         let granted = ClaimEvent::Granted { number: 1, sent, left: ttl, ttl };
         let event = if turn < 3 { granted } else { ClaimEvent::Renewed { sent, left: ttl, restored: false } };
-        matches!(lock_set.heard(member, event, now)[..], [LockSetAction::Order(_, ClaimCommand::Release { .. }), _, _])
-            .then_some(now)
+        matches!(
+            lock_set.on_event(member, event, now)[..],
+            [LockSetAction::Order(_, ClaimCommand::Release { .. }), _, _]
+        )
+        .then_some(now)
     });
     let now = at(3 * 400) + STORE_TIMEOUT;
     assert_eq!(gave_up, Some(now));
     let told: Vec<_> =
-        (0..3).flat_map(|member| lock_set.heard(member, ClaimEvent::Released(Release::Done), now)).collect();
+        (0..3).flat_map(|member| lock_set.on_event(member, ClaimEvent::Released(Release::Done), now)).collect();
     assert!(
         matches!(told[..], [LockSetAction::Tell(_, ClaimEvent::NotObtained(AcquireFailure::Silent { .. }))]),
         "{told:?}"

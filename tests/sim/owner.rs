@@ -173,7 +173,7 @@ impl World {
             let rests = woken.take().and_then(|woken| one.handle_result(now, woken, is_blind));
             let Some(claimant) = &mut one.claimant else { return };
             let due = rests.map_or_else(|| claimant.next(now, &one.connection.shown()), ClaimAction::Listen);
-            one.events.extend(claimant.news());
+            one.events.extend(claimant.take_events());
             let turn = one.turn;
             let is_up = one.connection.is_up;
             let is_cancel_fired = one.is_cancel_fired;

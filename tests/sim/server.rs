@@ -53,7 +53,7 @@ impl Server {
             *id = state.holders.first().map_or(*id, |held| held.id);
         }
         let mut step = state.at(now_us);
-        let result = (step.obey(&op), step.events);
+        let result = (step.apply(&op), step.events);
         match self.bug {
             Some(Bug::HeartbeatIgnored) => state.queue.iter_mut().for_each(|waiter| waiter.until_ms = now_us),
             Some(Bug::NoTombstone) => state.traces.clear(),

@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kit::{
-    Calls as _, ConsulPrefix, Fate, OBEYS, Place as _, Proxy, TTL, ample, ask, consul_url, id, key, open, until,
+    Calls as _, ConsulPrefix, Fate, OBEYS, Proxy, TTL, TestStore as _, acquire_request, ample, consul_url, id, key,
+    open, until,
 };
 use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewRequest, RenewResult};
 use rlock::clock::BootInstant;
@@ -54,18 +55,18 @@ fn a_waiter_does_not_get_the_room_that_it_saw_once_another_has_taken_it() {
     for limit in [1, 2] {
         let place = ConsulPrefix::start();
         let [mut holder, mut first, mut second] = runs(&place.url());
-        let claim = |bits| AcquireRequest { limit: Limit::of(limit), ..ask(bits, true) };
+        let claim = |bits| AcquireRequest { limit: Limit::of(limit), ..acquire_request(bits, true) };
         for at in 0..limit.into() {
-            holder.ask(&key("job"), &claim(10 + at), ample()).unwrap();
+            holder.send_acquire(&key("job"), &claim(10 + at), ample()).unwrap();
         }
-        expect!(first.ask(&key("job"), &claim(2), ample()), Ok(AcquireResult::Waiting { position: 0, .. }));
-        expect!(second.ask(&key("job"), &claim(3), ample()), Ok(AcquireResult::Waiting { .. }));
+        expect!(first.send_acquire(&key("job"), &claim(2), ample()), Ok(AcquireResult::Waiting { position: 0, .. }));
+        expect!(second.send_acquire(&key("job"), &claim(3), ample()), Ok(AcquireResult::Waiting { .. }));
         holder.try_renew("job", 10).unwrap();
         first.stays_asleep("job", 2);
         holder.release("job", 10);
         first.is_woken("job", 2);
-        expect!(second.ask(&key("job"), &claim(3), ample()), Ok(AcquireResult::Granted { .. }));
-        expect!(first.ask(&key("job"), &claim(2), ample()), Ok(AcquireResult::Waiting { .. }));
+        expect!(second.send_acquire(&key("job"), &claim(3), ample()), Ok(AcquireResult::Granted { .. }));
+        expect!(first.send_acquire(&key("job"), &claim(2), ample()), Ok(AcquireResult::Waiting { .. }));
     }
 }
 
@@ -76,11 +77,11 @@ fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
         let fixture = Fixture::new();
         let sent = Arc::new(Mutex::new(Vec::new()));
         let log = Arc::clone(&sent);
-        let proxy = Proxy::on_requests(fixture.place.agent.port, move |_, chunk| {
+        let proxy = Proxy::on_requests(fixture.store.agent.port, move |_, chunk| {
             log.lock().unwrap().push(String::from_utf8_lossy(chunk).into_owned());
             Fate::Pass
         });
-        let url = consul_url(&[proxy.port()], &fixture.place.prefix);
+        let url = consul_url(&[proxy.port()], &fixture.store.prefix);
         // A run that takes a while also listens, and one that a stall delays repeats a request.
         until("a run makes five requests", || {
             sent.lock().unwrap().clear();
@@ -91,12 +92,12 @@ fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
         let sent = sent.lock().unwrap();
         let replay = || {
             for request in sent.iter().filter(|request| request.starts_with("PUT /v1/txn")) {
-                let reply = fixture.place.agent.call("PUT", "txn", request.split_once("\r\n\r\n").unwrap().1);
+                let reply = fixture.store.agent.call("PUT", "txn", request.split_once("\r\n\r\n").unwrap().1);
                 assert!(reply["Errors"].is_array(), "{request}");
             }
         };
         replay();
-        assert_nothing_is_left(&fixture.place);
+        assert_nothing_is_left(&fixture.store);
         let _next = fixture.holder_until_go(&[kind]);
         replay();
     }
@@ -115,15 +116,15 @@ fn a_run_survives_the_loss_of_any_reply_and_any_transient_error() {
     for (nth, error) in (0..5).flat_map(|nth| errors.map(Some).into_iter().chain([None]).map(move |error| (nth, error)))
     {
         let count = AtomicUsize::new(0);
-        let port = fixture.place.agent.port;
+        let port = fixture.store.agent.port;
         let fate = move |bad| if count.fetch_add(1, Ordering::Relaxed) == nth { bad } else { Fate::Pass };
         let proxy = match error {
             Some(error) => Proxy::on_requests(port, move |_, _| fate(Fate::Reply(error))),
             None => Proxy::on_replies(port, move |_| fate(Fate::Close)),
         };
-        let url = consul_url(&[kit::free_port(), proxy.port()], &fixture.place.prefix);
+        let url = consul_url(&[kit::free_port(), proxy.port()], &fixture.store.prefix);
         fixture.run("job", &["-qn", "--url", &url, "echo", "ran"]).done().is(0, "ran\n");
-        assert_eq!(fixture.place.stored(), Value::Null, "{nth} {error:?}");
+        assert_eq!(fixture.store.stored(), Value::Null, "{nth} {error:?}");
     }
 }
 
@@ -133,10 +134,10 @@ fn a_run_that_gives_up_after_an_unanswered_grant_leaves_no_ghost() {
     let fixture = Fixture::new();
     let replies = AtomicUsize::new(0);
     // The read and the session are answered.
-    let proxy = Proxy::on_replies(fixture.place.agent.port, move |_| {
+    let proxy = Proxy::on_replies(fixture.store.agent.port, move |_| {
         if replies.fetch_add(1, Ordering::Relaxed) < 2 { Fate::Pass } else { Fate::Drop }
     });
-    let url = consul_url(&[proxy.port()], &fixture.place.prefix);
+    let url = consul_url(&[proxy.port()], &fixture.store.prefix);
     fixture.run("job", &["--store-timeout=4s", "--url", &url, "true"]).done().code(69);
     kit::promptly("the key is free", || !fixture.is_held("job"));
 }
@@ -149,8 +150,8 @@ fn a_waiter_whose_session_ends_starts_over() {
     holder.acquire("job", 1);
     let waiter = fixture.waiter("job", 1, &["-q", "touch", "ran"]);
     let end_session = || {
-        let own = fixture.place.sessions("job").into_iter().find(|(_, pid)| *pid == waiter.pid().to_string());
-        destroy(&fixture.place, &own.unwrap().0);
+        let own = fixture.store.sessions("job").into_iter().find(|(_, pid)| *pid == waiter.pid().to_string());
+        destroy(&fixture.store, &own.unwrap().0);
     };
     end_session();
     fixture.waiting("job", 1);
@@ -158,7 +159,7 @@ fn a_waiter_whose_session_ends_starts_over() {
     end_session();
     holder.release("job", 1);
     waiter.done().is(0, "");
-    assert_nothing_is_left(&fixture.place);
+    assert_nothing_is_left(&fixture.store);
 }
 
 #[test]
@@ -170,13 +171,13 @@ fn the_lock_delay_keeps_the_place_of_a_holder_whose_session_ends_early() {
         let holder = fixture.run("job", &[kind, "--ttl=1h", "--url", &url, "-c", OBEYS]).start();
         fixture.written("pid");
         let ended = BootInstant::now();
-        destroy(&fixture.place, &fixture.place.sessions("job")[0].0);
+        destroy(&fixture.store, &fixture.store.sessions("job")[0].0);
         holder.done().tells(79, &["`job`"]);
         fixture.run("job", &["-n", "true"]).done().says(75, &["lock delay", "at most"]);
         let _other_permit = (kind != "-x").then(|| fixture.holder_until_go(&["-n", kind]));
         fixture.run("job", &["-q", kind, "true"]).done().is(0, "");
         assert!(BootInstant::now().since(ended) >= Duration::from_secs(8), "{kind}");
-        assert!(kind != "-x" || fixture.place.stored().is_null());
+        assert!(kind != "-x" || fixture.store.stored().is_null());
     };
     std::thread::scope(|scope| {
         for kind in ["-x", "--permits=2"] {
@@ -192,8 +193,8 @@ fn the_lock_delay_keeps_more_permits_than_one_transaction_can_test() {
         let place = ConsulPrefix::start();
         let mut store = open(&place.url().replace("delay=0s", delay)).0;
         let mut is_granted = |bits: &u128| {
-            let permit = AcquireRequest { limit: Limit::of(18), ..ask(*bits, false) };
-            matches!(store.ask(&key("job"), &permit, ample()).unwrap(), AcquireResult::Granted { .. })
+            let permit = AcquireRequest { limit: Limit::of(18), ..acquire_request(*bits, false) };
+            matches!(store.send_acquire(&key("job"), &permit, ample()).unwrap(), AcquireResult::Granted { .. })
         };
         assert_eq!((1..20).filter(&mut is_granted).count(), 18);
         for (session, _) in place.sessions("job") {
@@ -221,9 +222,9 @@ fn one_lock_delay_among_many_dead_holders_keeps_out_every_other_limit() {
         let mut store = open(&place.url()).0;
         let is_free = store.inspect("job").is_free();
         for limit in [1, 2] {
-            let result = store.ask(
+            let result = store.send_acquire(
                 &key("job"),
-                &AcquireRequest { limit: Limit::of(limit), ..ask(limit.into(), false) },
+                &AcquireRequest { limit: Limit::of(limit), ..acquire_request(limit.into(), false) },
                 ample(),
             );
             assert_eq!([matches!(result, Ok(AcquireResult::Granted { .. })), is_free], [!has_delay; 2], "{result:?}");
@@ -267,12 +268,12 @@ fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
         let place = ConsulPrefix::start();
         let [mut store, mut other] = runs(&place.url());
         let job = key("job");
-        let token = expect!(store.ask(&job, &AcquireRequest { limit, ..ask(1, false) }, ample()), Ok(AcquireResult::Granted { number: token, .. }) => token);
-        other.renew(&job, &RenewRequest { ttl_ms: 90_000, ..kit::renew(1) }, ample()).unwrap();
+        let token = expect!(store.send_acquire(&job, &AcquireRequest { limit, ..acquire_request(1, false) }, ample()), Ok(AcquireResult::Granted { number: token, .. }) => token);
+        other.send_renew(&job, &RenewRequest { ttl_ms: 90_000, ..kit::renew_request(1) }, ample()).unwrap();
         expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { left_ms: 90_000, .. }));
         assert_eq!((store.inspect("job").holders[0].number, place.sessions("job").len()), (token, 1));
         let end = BootInstant::now() + Duration::from_millis(298);
-        store.finish(&job, id(1), Duration::from_millis(300), TTL, ample()).unwrap();
+        store.send_finish(&job, id(1), Duration::from_millis(300), TTL, ample()).unwrap();
         assert_eq!(store.try_renew("job", 1), Ok(RenewResult::Gone));
         until("it passes", || matches!(other.try_acquire("job", 2), Ok(AcquireResult::Granted { .. })));
         assert!(end.left().is_zero() && place.sessions("job").len() == 2, "it passes while the session still lives");
@@ -312,7 +313,7 @@ fn what_consul_cannot_do_is_refused_with_the_way_out() {
     );
     // The first words of Consul 1.21.5 for a name with a colon.
     let refusal = "HTTP/1.1 500 \r\nContent-Length: 16\r\n\r\ninvalid key name";
-    let proxy = Proxy::on_requests(fixture.place.agent.port, move |_, _| Fate::Reply(refusal));
+    let proxy = Proxy::on_requests(fixture.store.agent.port, move |_, _| Fate::Reply(refusal));
     fixture.run("job:backup", &["--url", &consul_url(&[proxy.port()], ""), "true"]).done().says(78, &["job/backup"]);
 }
 
@@ -323,8 +324,8 @@ fn the_last_permit_removes_the_semaphore_unless_a_lock_delay_runs() {
         let place = ConsulPrefix::start();
         let mut store = open(place.url().split('?').next().unwrap()).0;
         let mut take = |bits| {
-            let claim = AcquireRequest { limit: Limit::of(2), ..ask(bits, false) };
-            expect!(store.ask(&key("job"), &claim, ample()), Ok(AcquireResult::Granted { .. }));
+            let claim = AcquireRequest { limit: Limit::of(2), ..acquire_request(bits, false) };
+            expect!(store.send_acquire(&key("job"), &claim, ample()), Ok(AcquireResult::Granted { .. }));
         };
         take(1);
         let session = place.sessions("job").remove(0).0;

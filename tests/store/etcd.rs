@@ -10,7 +10,7 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use kit::{Calls as _, Etcd, Fate, Place as _, Proxy, TTL, ample, etcd_url, id, key, open, until};
+use kit::{Calls as _, Etcd, Fate, Proxy, TTL, TestStore as _, ample, etcd_url, id, key, open, until};
 use rlock::claim::{AcquireResult, RenewRequest, RenewResult};
 use rlock::store::ClaimOutcome;
 
@@ -19,7 +19,7 @@ use crate::support::{StoreExt as _, runs};
 type Fixture = kit::Fixture<Etcd>;
 
 fn revision(etcd: &Etcd) -> u64 {
-    kit::json_lines(&etcd.tell("get none -w json"))[0]["header"]["revision"].as_u64().unwrap()
+    kit::json_lines(&etcd.etcdctl("get none -w json"))[0]["header"]["revision"].as_u64().unwrap()
 }
 
 /// The name of the key of a claim with a small number.
@@ -32,15 +32,18 @@ fn ticket(name: &str, claim: u64) -> String {
 fn a_refused_try_writes_no_key_and_a_run_leaves_nothing() {
     let fixture = Fixture::new();
     let holder = fixture.holder_until_go(&["-kj"]);
-    let before = revision(&fixture.place);
+    let before = revision(&fixture.store);
     assert_eq!(fixture.held("job").number, before);
     for kind in ["-x", "-s", "--permits=2"] {
         fixture.run("job", &["-n", kind, "true"]).done().says(75, &["held by"]);
     }
-    assert_eq!(revision(&fixture.place), before);
+    assert_eq!(revision(&fixture.store), before);
     fixture.go();
     holder.done().is(0, "");
-    assert_eq!([fixture.place.tell("get --prefix j"), fixture.place.tell("lease list")], ["", "found 0 leases\n"]);
+    assert_eq!(
+        [fixture.store.etcdctl("get --prefix j"), fixture.store.etcdctl("lease list")],
+        ["", "found 0 leases\n"]
+    );
 }
 
 #[test]
@@ -48,7 +51,7 @@ fn a_refused_try_writes_no_key_and_a_run_leaves_nothing() {
 fn data_and_longer_keys_under_a_key_do_not_hold_it() {
     let etcd = Etcd::start();
     let mut store = open(&etcd.url()).0;
-    etcd.tell("put job/config x");
+    etcd.etcdctl("put job/config x");
     (1..1200).step_by(100).for_each(|from| {
         let script = format!("(echo; seq -f 'put data/%g x' {from} {}; echo; echo) | \"$@\"", from + 99);
         etcd.client(&["txn"]).under(&["sh", "-c", &script, "sh"]).done().code(0);
@@ -89,10 +92,10 @@ fn a_waiter_whose_entry_vanished_starts_over() {
     let [mut holder, mut deleted, mut revoked, mut last] = runs(&etcd.url());
     holder.acquire("job", 1);
     assert_eq!([deleted.enqueue("job", 2), revoked.enqueue("job", 3), last.enqueue("job", 4)], [1, 2, 3]);
-    etcd.tell(&format!("del {}", ticket("job", 2)));
-    etcd.tell(&format!("lease revoke {}", &ticket("", 3)[1..]));
+    etcd.etcdctl(&format!("del {}", ticket("job", 2)));
+    etcd.etcdctl(&format!("lease revoke {}", &ticket("", 3)[1..]));
     holder.release("job", 1);
-    etcd.tell(&format!("compact {}", revision(&etcd)));
+    etcd.etcdctl(&format!("compact {}", revision(&etcd)));
     deleted.wakes("job", 2);
     revoked.wakes("job", 3);
     assert_eq!([deleted.enqueue("job", 2), revoked.enqueue("job", 3)], [1, 2]);
@@ -108,10 +111,10 @@ fn a_holder_notices_that_any_of_its_keys_was_deleted() {
         let script = format!("echo >{name}; exec sleep 600");
         let run = fixture.run("a", &["-kb", "-kc", "-kd", "-ke", "--ttl", "1h", "-c", &script]).start();
         fixture.written(name);
-        until("it watches", || fixture.place.metric("etcd_debugging_mvcc_watcher_total") == Some(3));
-        fixture.place.tell(&format!("del --prefix {name}/"));
+        until("it watches", || fixture.store.metric("etcd_debugging_mvcc_watcher_total") == Some(3));
+        fixture.store.etcdctl(&format!("del --prefix {name}/"));
         run.done().code(79);
-        fixture.place.tell("del --from-key a");
+        fixture.store.etcdctl("del --from-key a");
     }
 }
 
@@ -128,8 +131,8 @@ fn late_requests_revive_nothing() {
     let mut store = open(&etcd_url(&[proxy.port()])).0;
     store.try_acquire("job", 1).unwrap_err();
     store.acquire("job", 1);
-    assert!(etcd.tell("lease list").starts_with("found 1 leases"), "the retry uses the first try's lease");
-    store.renew(&key("job"), &RenewRequest { ttl_ms: 60_000, ..kit::renew(1) }, ample()).unwrap();
+    assert!(etcd.etcdctl("lease list").starts_with("found 1 leases"), "the retry uses the first try's lease");
+    store.send_renew(&key("job"), &RenewRequest { ttl_ms: 60_000, ..kit::renew_request(1) }, ample()).unwrap();
     let late = sent.lock().unwrap().clone();
     store.release("job", 1);
     for request in late {
@@ -180,23 +183,26 @@ fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
     ];
     for (claim, (name, wanted)) in (1..).zip(cases) {
         let token = paused.acquire(name, claim.into());
-        etcd.tell(&format!("lease revoke {}", &ticket("", claim)[1..]));
+        etcd.etcdctl(&format!("lease revoke {}", &ticket("", claim)[1..]));
         match name {
             "taken" => {
                 other.acquire(name, 9);
                 other.release(name, 9);
             }
             "compacted" => {
-                etcd.tell(&format!("compact {}", revision(&etcd)));
+                etcd.etcdctl(&format!("compact {}", revision(&etcd)));
             }
             "revoked" => {
-                other.condemn(&key(name), id(claim.into()), TTL, ample()).unwrap();
+                other.send_revoke(&key(name), id(claim.into()), TTL, ample()).unwrap();
             }
             _ => {}
         }
-        let renew =
-            RenewRequest { number: Some(token), record: r#""pause_at_most_ms":9"#.into(), ..kit::renew(claim.into()) };
-        assert_eq!(paused.renew(&key(name), &renew, ample()), Ok(wanted), "{name}");
+        let renew = RenewRequest {
+            number: Some(token),
+            record: r#""pause_at_most_ms":9"#.into(),
+            ..kit::renew_request(claim.into())
+        };
+        assert_eq!(paused.send_renew(&key(name), &renew, ample()), Ok(wanted), "{name}");
         assert_eq!(other.inspect(name).holders.pop().map(|held| held.number), (wanted == restored).then_some(token));
     }
 }
@@ -216,14 +222,14 @@ fn odd_replies_to_any_request_mean_try_again() {
     let count = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&count);
     let proxy =
-        Proxy::on_requests(fixture.place.port, move |_, request| match counted.fetch_add(1, Ordering::Relaxed) {
+        Proxy::on_requests(fixture.store.port, move |_, request| match counted.fetch_add(1, Ordering::Relaxed) {
             at if at % 5 == 0 || request.starts_with(b"POST /v3/watch") => Fate::Reply(REPLIES[at / 5 % REPLIES.len()]),
             _ => Fate::Pass,
         });
     let holder = fixture.holder_until_go(&[]);
     let waiter = fixture.run("job", &["-q", "touch", "ran"]).env("RLOCK_URL", etcd_url(&[proxy.port()])).start();
     until("each reply was given", || count.load(Ordering::Relaxed) > 5 * REPLIES.len());
-    assert!(!fixture.path("ran").exists() && fixture.look("job").queue.len() == 1);
+    assert!(!fixture.path("ran").exists() && fixture.inspect("job").queue.len() == 1);
     fixture.go();
     holder.done().code(0);
     waiter.done().code(0);
@@ -237,9 +243,9 @@ fn a_late_release_finds_its_rivals_in_the_revisions() {
         [("a", "-x", "-s", 79), ("b", "-s", "-s", 0), ("c", "--permits=2", "-s", 0), ("compacted", "-s", "-x", 79)]
     {
         let claim = fixture.rlock(["acquire", "-k", name, own]).done().code(0).stdout;
-        fixture.place.tell(&format!("del --prefix {name}/"));
+        fixture.store.etcdctl(&format!("del --prefix {name}/"));
         if name == "compacted" {
-            fixture.place.tell(&format!("compact {}", revision(&fixture.place)));
+            fixture.store.etcdctl(&format!("compact {}", revision(&fixture.store)));
         }
         fixture.run(name, &[other, "true"]).done().is(0, "");
         fixture.rlock(["release", claim.trim()]).done().says(code, &["longer --ttl"]);
@@ -258,14 +264,14 @@ fn another_host_tells_a_release_from_any_other_end() {
     fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
     let expired = acquire();
     // The tombstones end too.
-    fixture.place.tell("del --prefix job");
-    let mut store = open(&fixture.place.url()).0;
+    fixture.store.etcdctl("del --prefix job");
+    let mut store = open(&fixture.store.url()).0;
     let verdicts = [&released, &revoked, &expired].map(|claim| {
         store.retrace(&key("job"), id(u128::from_str_radix(&claim[..32], 16).unwrap()), None, ample()).unwrap().unwrap()
     });
     let [overtaken, alone] = [true, false].map(|was_overtaken| ClaimOutcome::Expired { was_overtaken });
     assert_eq!(verdicts, [ClaimOutcome::Released, overtaken, alone]);
-    fixture.place.tell(&format!("compact {}", revision(&fixture.place)));
+    fixture.store.etcdctl(&format!("compact {}", revision(&fixture.store)));
     fixture.rlock(["release", expired.trim()]).done().says(79, &["no longer shows how"]);
 }
 
@@ -275,7 +281,13 @@ fn an_unanswered_acquire_leaves_time_to_renew_the_other_keys() {
     let etcd = Etcd::start();
     let proxy = Proxy::before(etcd.port);
     let mut store = open(&etcd_url(&[proxy.port()])).0;
-    store.ask(&key("a"), &rlock::claim::AcquireRequest { ttl_ms: 8000, ..kit::ask(1, false) }, ample()).unwrap();
+    store
+        .send_acquire(
+            &key("a"),
+            &rlock::claim::AcquireRequest { ttl_ms: 8000, ..kit::acquire_request(1, false) },
+            ample(),
+        )
+        .unwrap();
     proxy.set(kit::Way::Lost, kit::Way::Open);
     store.try_acquire("b", 2).unwrap_err();
     proxy.set(kit::Way::Open, kit::Way::Open);

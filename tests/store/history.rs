@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::time::{Duration, SystemTime};
 
-use kit::{Directory, Place as _, ample, ask, id, key, open, until};
+use kit::{Directory, TestStore as _, acquire_request, ample, id, key, open, until};
 use rlock::claim::{AcquireRequest, Op, RenewRequest};
 use rlock::history::RunResult::{Busy, Failed, ForceReleased, Lost, Succeeded};
 use rlock::history::{History, LogEntry, LogEvent, MOST_ENTRIES, Retention, RunResult};
@@ -41,10 +41,10 @@ pub(crate) fn the_log_counts_each_run_once(url: &str) {
     let store = &mut *open(url).0;
     kit::needs!(kit::keeps_log(store));
     // The note of an acquire request that is granted is not logged.
-    send(store, &Op::Ask(ask(1, false)), Busy);
-    send(store, &Op::Ask(ask(2, false)), Busy);
+    send(store, &Op::Ask(acquire_request(1, false)), Busy);
+    send(store, &Op::Ask(acquire_request(2, false)), Busy);
     finish(store, 1, Succeeded);
-    store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 2000, ..ask(3, false) }), ample()).unwrap();
+    store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 2000, ..acquire_request(3, false) }), ample()).unwrap();
     until("the lease has expired", || store.inspect("job").is_free());
     store.acquire("job", 4);
     expect!(history(store).totals.runs.get(&Lost), Some(1));
@@ -61,7 +61,7 @@ pub(crate) fn the_log_counts_each_run_once(url: &str) {
     assert_eq!((totals.held.count, &totals.held.buckets[..3]), (4, &[0, 3, 4][..]));
     let [acquired, finished, released] = &entries[entries.len() - 3..] else { unreachable!() };
     assert_eq!([&acquired.event, &released.event], [&LogEvent::Acquired, &LogEvent::Released]);
-    assert_eq!(acquired.record, ask(5, false).record);
+    assert_eq!(acquired.record, acquire_request(5, false).record);
     assert_eq!(*finished, LogEntry { at_ms: finished.at_ms, ..note(5, Failed) });
     assert!(now_ms.abs_diff(finished.at_ms) < 60_000);
 }
@@ -72,10 +72,10 @@ fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
     let server = kit::Server::start();
     for url in [directory.url(), server.url()] {
         let store = &mut *open(&url).0;
-        store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..ask(1, false) }), ample()).unwrap();
+        store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..acquire_request(1, false) }), ample()).unwrap();
         until("the lease has expired", || store.inspect("job").is_free());
         let token = Some(store.inspect("job").number);
-        store.obey(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew(1) }), ample()).unwrap();
+        store.obey(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew_request(1) }), ample()).unwrap();
         finish(store, 1, Succeeded);
         assert_eq!(history(store).totals.runs, [(Succeeded, 1)].into(), "{url}");
     }
@@ -87,12 +87,12 @@ fn a_run_that_was_counted_as_lost_is_not_counted_again_after_it_resumes() {
     let server = kit::Server::start();
     for url in [directory.url(), server.url()] {
         let store = &mut *open(&url).0;
-        store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..ask(1, false) }), ample()).unwrap();
+        store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..acquire_request(1, false) }), ample()).unwrap();
         until("the lease has expired", || store.inspect("job").is_free());
         // Any other claim's request finds the expired lease.
         finish(store, 2, Busy);
         let token = Some(store.inspect("job").number);
-        store.obey(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew(1) }), ample()).unwrap();
+        store.obey(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew_request(1) }), ample()).unwrap();
         finish(store, 1, Succeeded);
         let totals = history(store).totals;
         assert_eq!(totals.runs, [(Busy, 1), (Lost, 1)].into(), "{url}");
@@ -108,8 +108,10 @@ fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
     let options = Options { log: Retention { age: days(100), ..Retention::default() }, ..Options::default() };
     let (mut store, cancel) = open(&place.url());
     Url::parse(&place.url()).unwrap().open(&options, &cancel).acquire("quarterly", 1);
-    store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..ask(1, false) }), ample()).unwrap();
-    (2..1000).for_each(|claim| send(&mut *store, &Op::Ask(ask(claim, false)), Busy));
+    store
+        .obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, false) }), ample())
+        .unwrap();
+    (2..1000).for_each(|claim| send(&mut *store, &Op::Ask(acquire_request(claim, false)), Busy));
     assert!(log("job").metadata().unwrap().len() < 100_000);
     assert_eq!(history(&mut *store).totals.count(), 998);
     for name in ["job", "quarterly"] {
@@ -126,13 +128,15 @@ fn entries_that_are_appended_during_a_local_compaction_are_kept() {
     let place = Directory::start();
     let url = &place.url();
     let store = &mut *open(&place.url()).0;
-    store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..ask(1, false) }), ample()).unwrap();
+    store
+        .obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, false) }), ample())
+        .unwrap();
     std::thread::scope(|scope| {
         for first in [1000, 2000, 3000] {
             scope.spawn(move || {
                 let mut store = open(url).0;
                 for claim in first..first + 400 {
-                    let op = Op::Ask(ask(claim, false));
+                    let op = Op::Ask(acquire_request(claim, false));
                     let note = note(claim, Busy);
                     store.obey_noted(&key("job"), &op, Some(&note), ample()).unwrap();
                 }
@@ -160,7 +164,7 @@ pub(crate) fn the_totals_outlast_a_flood_of_entries(url: &str) {
     store.acquire("job", 1);
     finish(store, 1, Succeeded);
     store.acquire("job", 2);
-    (3..203).for_each(|claim| send(store, &Op::Ask(ask(claim, false)), Busy));
+    (3..203).for_each(|claim| send(store, &Op::Ask(acquire_request(claim, false)), Busy));
     finish(store, 2, Failed);
     let History { entries, totals, .. } = history(store);
     assert_eq!((entries.len(), totals.runs), (64, [(Succeeded, 1), (Failed, 1), (Busy, 200)].into()));

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use kit::{Random, Server, ask, key};
+use kit::{Random, Server, acquire_request, key};
 use rlock::claim::{AcquireRequest, Limit, Op, OpResult, RenewRequest, RenewResult};
 use rlock::clock::{BootInstant, ms, us};
 use rlock::history::Retention;
@@ -111,12 +111,12 @@ fn no_schedule_breaks_the_laws() {
 fn a_late_undo_spares_a_claim_that_was_renewed() {
     let server = Server::start();
     let mut store = kit::open(&server.url()).0;
-    let request = ask(1, false);
+    let request = acquire_request(1, false);
     let mut contender = Contender::new(Duration::ZERO, BEGINNING);
     let vote = contender.vote(&request, Duration::ZERO);
     let (_, write_back) = contender.write_back(&request, 7, BEGINNING);
     let undo = contender.undo(&request, BEGINNING).unwrap();
-    let renewal = contender.renewal(&kit::renew(1), BEGINNING);
+    let renewal = contender.renewal(&kit::renew_request(1), BEGINNING);
     for (name, broadcasts, holds) in [
         ("renewed", [&write_back, &renewal, &write_back, &undo], true),
         ("undone", [&vote, &write_back, &undo, &write_back], false),
@@ -172,7 +172,7 @@ impl World<'_> {
 
     fn client(&mut self) -> Client {
         let limit = if self.rng.one_in(5) { Limit::SHARED } else { Limit::EXCLUSIVE };
-        let request = AcquireRequest { limit, ttl_ms: TTL_MS, ..ask(self.rng.bits().into(), false) };
+        let request = AcquireRequest { limit, ttl_ms: TTL_MS, ..acquire_request(self.rng.bits().into(), false) };
         let contender = Contender::new(Duration::from_millis(TTL_MS), self.now);
         Client {
             request,

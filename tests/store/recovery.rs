@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kit::{Calls as _, Server, TTL, ample, ask, id, key, renew, until};
+use kit::{Calls as _, Server, TTL, acquire_request, ample, id, key, renew_request, until};
 use redis::FromRedisValue;
 use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewRequest, RenewResult};
 use rlock::history::LogEvent;
@@ -44,7 +44,9 @@ fn evict_all(server: &Server) {
 }
 
 fn acquire_with(store: &mut dyn Store, claim: u128, limit: u32, wait: bool) -> AcquireResult {
-    store.ask(&key(JOB), &AcquireRequest { limit: Limit::of(limit), ..ask(claim, wait) }, ample()).unwrap()
+    store
+        .send_acquire(&key(JOB), &AcquireRequest { limit: Limit::of(limit), ..acquire_request(claim, wait) }, ample())
+        .unwrap()
 }
 
 #[track_caller]
@@ -97,7 +99,7 @@ fn a_kept_claim_stays_pinned() {
     let server = Server::with(&VOLATILE);
     let store = &mut *open(&server, Duration::ZERO);
     store.acquire(JOB, 1);
-    store.finish(&key(JOB), id(1), HOUR, TTL, ample()).unwrap();
+    store.send_finish(&key(JOB), id(1), HOUR, TTL, ample()).unwrap();
     run(&server, &["DEL", JOB]);
     expect!(store.try_acquire(JOB, 2), Ok(AcquireResult::Busy { count: 1, .. }));
 }
@@ -141,7 +143,11 @@ fn every_key_has_a_ttl_under_any_other_policy() {
     store.enqueue(JOB, 2);
     run(&server, &["FLUSHALL"]);
     store.enqueue(JOB, 2);
-    is_deferred(open(&server, HOUR).ask(&key(JOB), &AcquireRequest { limit: Limit::SHARED, ..ask(3, false) }, ample()));
+    is_deferred(open(&server, HOUR).send_acquire(
+        &key(JOB),
+        &AcquireRequest { limit: Limit::SHARED, ..acquire_request(3, false) },
+        ample(),
+    ));
     assert_eq!(query::<u64>(&server, &["EXISTS", &side("awaited"), &side("promoted")]), 2);
     assert_eq!(keys_without_ttl(&server), [""; 0]);
 }
@@ -258,8 +264,9 @@ fn a_grant_that_was_served_past_a_missing_holder_is_withdrawn_for_good() {
 fn a_permit_without_a_process_is_put_back_and_leaves_the_others_free() {
     let server = Server::with_own_clock(&[]);
     let store = &mut *open(&server, Duration::ZERO);
-    let acquired = AcquireRequest { limit: Limit::of(2), process: false, ttl_ms: 86_400_000, ..ask(1, false) };
-    store.ask(&key(JOB), &acquired, ample()).unwrap();
+    let acquired =
+        AcquireRequest { limit: Limit::of(2), process: false, ttl_ms: 86_400_000, ..acquire_request(1, false) };
+    store.send_acquire(&key(JOB), &acquired, ample()).unwrap();
     share(store, 2, 2);
     expect!(acquire_with(store, 3, 2, true), AcquireResult::Waiting { count: 2, .. });
     run(&server, &["FLUSHALL"]);
@@ -297,7 +304,7 @@ fn an_expiry_or_a_release_is_no_loss() {
     store.enqueue(JOB, 3);
     server.step_clock(HOUR_MS);
     // The client still counts on its lease, like one whose request was delayed.
-    let late = store.renew(&key(JOB), &RenewRequest { number: token, ..renew(2) }, ample());
+    let late = store.send_renew(&key(JOB), &RenewRequest { number: token, ..renew_request(2) }, ample());
     expect!(late, Ok(RenewResult::Renewed { restored: true, .. }));
     assert_eq!(store.recovery(), None);
     server.step_clock(2 * HOUR_MS);
@@ -309,12 +316,17 @@ fn after_a_rollback_a_permit_displaces_the_holder_that_had_left_and_not_one_with
     let mut server = Server::with_own_clock(&[]);
     let store = &mut *open(&server, Duration::ZERO);
     let day_ms = 86_400_000;
-    let permit = |claim, process| AcquireRequest { limit: Limit::of(2), process, ttl_ms: day_ms, ..ask(claim, false) };
-    store.ask(&key(JOB), &permit(1, false), ample()).unwrap();
-    store.ask(&key(JOB), &permit(2, true), ample()).unwrap();
+    let permit = |claim, process| AcquireRequest {
+        limit: Limit::of(2),
+        process,
+        ttl_ms: day_ms,
+        ..acquire_request(claim, false)
+    };
+    store.send_acquire(&key(JOB), &permit(1, false), ample()).unwrap();
+    store.send_acquire(&key(JOB), &permit(2, true), ample()).unwrap();
     run(&server, &["SAVE"]);
     store.release(JOB, 2);
-    store.ask(&key(JOB), &permit(3, true), ample()).unwrap();
+    store.send_acquire(&key(JOB), &permit(3, true), ample()).unwrap();
     server.step_clock(HOUR_MS);
     server.restart();
     until("the holder has noticed", || !store.is_up());

@@ -16,11 +16,11 @@ fn job() -> Key {
 }
 
 fn acquire_op(id: ClaimId, limit: Limit) -> Op {
-    Op::Ask(AcquireRequest { id, limit, ..kit::ask(0, true) })
+    Op::Ask(AcquireRequest { id, limit, ..kit::acquire_request(0, true) })
 }
 
 fn renew(id: ClaimId) -> Op {
-    Op::Renew(RenewRequest { id, ..kit::renew(0) })
+    Op::Renew(RenewRequest { id, ..kit::renew_request(0) })
 }
 
 const fn release_op(id: ClaimId) -> Op {

@@ -3,14 +3,14 @@
 
 use std::thread;
 
-use kit::{Calls as _, TTL, after, ample, ask, id, key, open};
+use kit::{Calls as _, TTL, acquire_request, after, ample, id, key, open};
 use rlock::claim::{AcquireRequest, AcquireResult, Entry, Limit, RenewResult, RevokeResult};
 use rlock::store::{Requirement, Store, StoreError};
 
 use crate::history::{the_log_counts_each_run_once, the_totals_outlast_a_flood_of_entries};
 use crate::support::{StoreExt as _, WAKE_UP, runs};
 
-/// Runs each test on a fresh [`kit::Place`] of this type. A test that is missing from the list is reported as dead
+/// Runs each test on a fresh [`kit::TestStore`] of this type. A test that is missing from the list is reported as dead
 /// code.
 macro_rules! suite {
     ($name:ident, $place:ty $(, $ignore:meta)?) => {
@@ -32,8 +32,8 @@ macro_rules! suite {
         mod $name {$(
             #[$attribute]
             fn $test() {
-                let place: $place = kit::Place::start();
-                super::$test(&kit::Place::url(&place));
+                let place: $place = kit::TestStore::start();
+                super::$test(&kit::TestStore::url(&place));
             }
         )*}
     };
@@ -65,7 +65,7 @@ fn inspecting_shows_the_holder_and_the_queue(url: &str) {
     let status = store.inspect("job");
     let ids = |entries: &[Entry]| entries.iter().map(|entry| entry.id).collect::<Vec<_>>();
     assert_eq!((ids(&status.holders), ids(&status.queue)), (vec![id(1)], queue));
-    assert_eq!((status.number, &status.holders[0].record), (token, &ask(1, false).record));
+    assert_eq!((status.number, &status.holders[0].record), (token, &acquire_request(1, false).record));
 }
 
 fn every_key_can_be_held_found_and_released(url: &str) {
@@ -104,7 +104,7 @@ fn a_revoked_holder_is_woken_and_cannot_renew(url: &str) {
     let [mut holder, mut other] = runs(url);
     kit::needs!(other.can().condemn);
     holder.acquire("job", 1);
-    expect!(other.condemn(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Marked { .. }));
+    expect!(other.send_revoke(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Marked { .. }));
     holder.is_woken("job", 1);
     assert_eq!(holder.try_renew("job", 1), Ok(RenewResult::Condemned));
     assert_eq!(other.inspect("job").condemned, [id(1)]);
@@ -132,7 +132,7 @@ fn wake_ups_come_sooner_than_a_refresh(url: &str) {
         if !holder.can().condemn {
             return is_prompt;
         }
-        holder.condemn(&key(name), id(second), TTL, ample()).unwrap();
+        holder.send_revoke(&key(name), id(second), TTL, ample()).unwrap();
         is_prompt && waiter.wakes(name, second) < WAKE_UP
     });
 }
@@ -150,7 +150,7 @@ fn one_store_waits_for_several_claims_on_several_keys(url: &str) {
     assert_eq!(ours.wait(&all, after(50)), Ok(None));
     if !ours.can().ordered {
         // The waiters poll, and the holder beside them must still hear of its revocation.
-        other.condemn(&key("a"), id(1), TTL, ample()).unwrap();
+        other.send_revoke(&key("a"), id(1), TTL, ample()).unwrap();
         kit::promptly("the holder is woken", || ours.wait(&all, after(20)) == Ok(Some(id(1))));
         other.release("c", 13);
         ours.acquire("c", 3);
@@ -164,7 +164,7 @@ fn one_store_waits_for_several_claims_on_several_keys(url: &str) {
     // Of two pending wake-ups, neither is lost.
     other.release("b", 12);
     if other.can().condemn {
-        other.condemn(&key("a"), id(1), TTL, ample()).unwrap();
+        other.send_revoke(&key("a"), id(1), TTL, ample()).unwrap();
         assert_eq!(ours.wait(&all, ample()), Ok(Some(id(1))));
     }
     assert_eq!(ours.wait(&all, ample()), Ok(Some(id(2))));
@@ -179,8 +179,9 @@ fn a_limit_admits_that_many_holders(url: &str) {
     let mut store = open(url).0;
     for (name, limit, holders) in [("one", Limit::EXCLUSIVE, 1), ("two", Limit::of(2), 2), ("all", Limit::SHARED, 3)] {
         if supports(&*store, limit, false) {
-            let answers =
-                (1..=3).map(|claim| store.ask(&key(name), &AcquireRequest { limit, ..ask(claim, false) }, ample()));
+            let answers = (1..=3).map(|claim| {
+                store.send_acquire(&key(name), &AcquireRequest { limit, ..acquire_request(claim, false) }, ample())
+            });
             let granted = answers.filter(|result| matches!(result, Ok(AcquireResult::Granted { .. }))).count();
             assert_eq!((granted, store.inspect(name).holders.len()), (holders, holders), "{name}");
         }
@@ -191,7 +192,7 @@ fn a_detached_claim_outlives_its_store(url: &str) {
     let [mut holder, mut other] = runs(url);
     kit::needs!(supports(&*holder, Limit::EXCLUSIVE, true));
     holder.acquire("job", 1);
-    expect!(holder.finish(&key("job"), id(1), TTL, TTL, ample()), Ok(RenewResult::Renewed { .. }));
+    expect!(holder.send_finish(&key("job"), id(1), TTL, TTL, ample()), Ok(RenewResult::Renewed { .. }));
     drop(holder);
     assert!(!other.inspect("job").is_free());
 }
@@ -202,7 +203,7 @@ fn a_cancel_ends_a_wait_and_every_request_until_cleared(url: &str) {
     store.acquire("job", 1);
     thread::scope(|scope| {
         scope.spawn(|| cancel.fire());
-        assert_eq!(store.hears(&key("job"), id(1), ample()), Err(StoreError::Cancelled));
+        assert_eq!(store.wait_for(&key("job"), id(1), ample()), Err(StoreError::Cancelled));
     });
     assert_eq!(store.try_renew("job", 1), Err(StoreError::Cancelled));
     assert_eq!(store.look(&key("job"), ample()), Err(StoreError::Cancelled));

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use kit::{Calls as _, TTL, after, ample, ask, id, key, renew};
+use kit::{Calls as _, TTL, acquire_request, after, ample, id, key, renew_request};
 use rlock::claim::{AcquireResult, OpResult, ReleaseResult, RenewResult};
 use rlock::clock::BootInstant;
 use rlock::store::{KeyStatus, Listed, Store, StoreError, StoreResult};
@@ -39,11 +39,11 @@ macro_rules! expect {
 pub(crate) trait StoreExt: Store {
     /// Asks without waiting.
     fn try_acquire(&mut self, name: &str, claim: u128) -> StoreResult<AcquireResult> {
-        self.ask(&key(name), &ask(claim, false), ample())
+        self.send_acquire(&key(name), &acquire_request(claim, false), ample())
     }
 
     fn try_renew(&mut self, name: &str, claim: u128) -> StoreResult<RenewResult> {
-        self.renew(&key(name), &renew(claim), ample())
+        self.send_renew(&key(name), &renew_request(claim), ample())
     }
 
     /// Returns the token.
@@ -55,12 +55,12 @@ pub(crate) trait StoreExt: Store {
     /// Returns the position in the queue, from 1.
     #[track_caller]
     fn enqueue(&mut self, name: &str, claim: u128) -> usize {
-        expect!(self.ask(&key(name), &ask(claim, true), ample()), Ok(AcquireResult::Waiting { position, .. }) => position)
+        expect!(self.send_acquire(&key(name), &acquire_request(claim, true), ample()), Ok(AcquireResult::Waiting { position, .. }) => position)
     }
 
     #[track_caller]
     fn release(&mut self, name: &str, claim: u128) {
-        expect!(self.drop_claim(&key(name), id(claim), TTL, ample()), Ok(ReleaseResult::Held(_)));
+        expect!(self.send_release(&key(name), id(claim), TTL, ample()), Ok(ReleaseResult::Held(_)));
     }
 
     #[track_caller]
@@ -85,7 +85,7 @@ pub(crate) trait StoreExt: Store {
     #[track_caller]
     fn wakes(&mut self, name: &str, claim: u128) -> Duration {
         let began = BootInstant::now();
-        assert_eq!(self.hears(&key(name), id(claim), ample()), Ok(true));
+        assert_eq!(self.wait_for(&key(name), id(claim), ample()), Ok(true));
         BootInstant::now().since(began)
     }
 
@@ -98,7 +98,7 @@ pub(crate) trait StoreExt: Store {
 
     #[track_caller]
     fn stays_asleep(&mut self, name: &str, claim: u128) {
-        assert_eq!(self.hears(&key(name), id(claim), after(50)), Ok(false));
+        assert_eq!(self.wait_for(&key(name), id(claim), after(50)), Ok(false));
     }
 }
 

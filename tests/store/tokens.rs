@@ -1,6 +1,6 @@
 //! Tokens strictly grow, even if the store forgets the last one.
 
-use kit::{Directory, Place as _, Server, open, until};
+use kit::{Directory, Server, TestStore as _, open, until};
 
 use crate::support::{StoreExt as _, run};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kit::{Calls as _, Directory, Place as _, Server, ample, id, key, record};
+use kit::{Calls as _, Directory, Server, TestStore as _, ample, id, key, record};
 use rlock::claim::{AcquireRequest, AcquireResult, MANY_TRACES, Op, RenewRequest, RenewResult};
 use rlock::store::Store;
 
@@ -14,12 +14,12 @@ const DAY_MS: u64 = 86_400_000;
 /// time. Claim 0 is forced out when the key has many tombstones already.
 fn churn(store: &mut dyn Store, jobs: usize, minutes: usize, mut skip: impl FnMut()) {
     let job = key("job");
-    let ask = |claim| AcquireRequest { ttl_ms: DAY_MS, ..kit::ask(claim, false) };
+    let ask = |claim| AcquireRequest { ttl_ms: DAY_MS, ..kit::acquire_request(claim, false) };
     for nth in 1..=jobs {
         let claim = if nth == MANY_TRACES + 2 { 0 } else { nth as u128 };
-        expect!(store.ask(&job, &ask(claim), ample()), Ok(AcquireResult::Granted { .. }));
+        expect!(store.send_acquire(&job, &ask(claim), ample()), Ok(AcquireResult::Granted { .. }));
         if claim == 0 {
-            store.drop_claim(&job, id(0), Duration::from_millis(DAY_MS), ample()).unwrap();
+            store.send_release(&job, id(0), Duration::from_millis(DAY_MS), ample()).unwrap();
         }
         let id = id(claim);
         let ttl_ms = 0;
@@ -31,9 +31,9 @@ fn churn(store: &mut dyn Store, jobs: usize, minutes: usize, mut skip: impl FnMu
     }
     let token = Some(store.inspect("job").number);
     for claim in [0, jobs as u128] {
-        assert_eq!(store.ask(&job, &ask(claim), ample()), Ok(AcquireResult::Gone));
+        assert_eq!(store.send_acquire(&job, &ask(claim), ample()), Ok(AcquireResult::Gone));
         assert_eq!(
-            store.renew(&job, &RenewRequest { number: token, ..kit::renew(claim) }, ample()),
+            store.send_renew(&job, &RenewRequest { number: token, ..kit::renew_request(claim) }, ample()),
             Ok(RenewResult::Gone)
         );
     }

@@ -7,7 +7,7 @@ use std::fs;
 use std::sync::{Arc, Mutex};
 
 use kit::{Calls as _, Fate, Proxy, TTL, Way, ZkServer, ZooKeeper};
-use kit::{after, ample, ask, id, key, open, promptly, until};
+use kit::{acquire_request, after, ample, id, key, open, promptly, until};
 use rlock::claim::{AcquireRequest, AcquireResult, RenewResult};
 use rlock::store::{Store, StoreError};
 
@@ -17,7 +17,7 @@ type Fixture = kit::Fixture<ZooKeeper>;
 
 /// Asks with a lease of four seconds.
 fn acquire_briefly(store: &mut dyn Store, name: &str, claim: u128) -> AcquireResult {
-    store.ask(&key(name), &AcquireRequest { ttl_ms: 4000, ..ask(claim, true) }, ample()).unwrap()
+    store.send_acquire(&key(name), &AcquireRequest { ttl_ms: 4000, ..acquire_request(claim, true) }, ample()).unwrap()
 }
 
 #[test]
@@ -27,8 +27,8 @@ fn a_create_whose_response_is_lost_makes_one_node() {
     // Only the response to a create has a slash before the name.
     let is_created = |chunk: &[u8]| chunk.windows(4).any(|part| part == b"/_c_");
     let proxy =
-        Proxy::on_replies(fixture.place.port, move |chunk| if is_created(chunk) { Fate::Close } else { Fate::Pass });
-    let mut store = open(&fixture.place.url_at(proxy.port())).0;
+        Proxy::on_replies(fixture.store.port, move |chunk| if is_created(chunk) { Fate::Close } else { Fate::Pass });
+    let mut store = open(&fixture.store.url_at(proxy.port())).0;
     expect!(store.try_acquire("job", 1), Err(StoreError::Indeterminate(_)));
     assert_eq!(fixture.held("job").number, store.acquire("job", 1));
 }
@@ -37,19 +37,19 @@ fn a_create_whose_response_is_lost_makes_one_node() {
 #[ignore = "needs ZooKeeper"]
 fn a_late_create_is_followed_by_the_end_of_its_session() {
     let fixture = Fixture::new();
-    let proxy = Proxy::before(fixture.place.port);
-    let mut late = open(&fixture.place.url_at(proxy.port())).0;
+    let proxy = Proxy::before(fixture.store.port);
+    let mut late = open(&fixture.store.url_at(proxy.port())).0;
     let mut other = open(&fixture.url()).0;
     other.acquire("job", 1);
     late.acquire("first", 2);
     proxy.set(Way::Held, Way::Open);
-    expect!(late.ask(&key("job"), &ask(3, true), after(50)), Err(StoreError::Indeterminate(_)));
+    expect!(late.send_acquire(&key("job"), &acquire_request(3, true), after(50)), Err(StoreError::Indeterminate(_)));
     for (name, claim) in [("job", 3), ("first", 2)] {
-        late.drop_claim(&key(name), id(claim), TTL, after(0)).unwrap_err();
+        late.send_release(&key(name), id(claim), TTL, after(0)).unwrap_err();
     }
     proxy.set(Way::Open, Way::Open);
     promptly("the session has ended", || !fixture.is_held("first"));
-    assert_eq!(fixture.look("job").queue, []);
+    assert_eq!(fixture.inspect("job").queue, []);
 }
 
 #[test]
@@ -62,10 +62,10 @@ fn after_its_session_a_holder_is_lost_and_a_waiter_starts_over() {
     next.enqueue("job", 3);
     until("both sessions have expired", || fixture.held("job").id == id(3));
     assert_eq!(until("an answer", || holder.try_renew("job", 1).ok()), RenewResult::Gone);
-    let again = until("an answer", || waiter.ask(&key("job"), &ask(2, true), ample()).ok());
+    let again = until("an answer", || waiter.send_acquire(&key("job"), &acquire_request(2, true), ample()).ok());
     expect!(again, AcquireResult::Waiting { position: 1, .. });
     // A node that somebody deletes stays deleted.
-    next.drop_claim(&key("job"), id(2), TTL, ample()).unwrap();
+    next.send_release(&key("job"), id(2), TTL, ample()).unwrap();
     next.release("job", 3);
     waiter.wakes("job", 2);
     assert_eq!(acquire_briefly(&mut *waiter, "job", 2), AcquireResult::Gone);
@@ -91,7 +91,7 @@ fn a_revoked_claim_ends_although_its_session_lives_on() {
     let [mut holder, mut other] = runs(&fixture.url());
     acquire_briefly(&mut *holder, "job", 1);
     acquire_briefly(&mut *holder, "kept", 2);
-    other.condemn(&key("job"), id(1), TTL, ample()).unwrap();
+    other.send_revoke(&key("job"), id(1), TTL, ample()).unwrap();
     assert_eq!(holder.try_renew("job", 1), Ok(RenewResult::Condemned));
     promptly("the key is free", || holder.try_renew("kept", 2).is_ok() && !fixture.is_held("job"));
     assert!(fixture.is_held("kept"));
@@ -104,14 +104,14 @@ fn a_grant_waits_for_no_write_and_that_write_hides_no_eviction() {
         let fixture = Fixture::new();
         let barrier = Arc::new(Mutex::new(()));
         let writes = Arc::clone(&barrier);
-        let proxy = Proxy::on_requests(fixture.place.port, move |_, chunk| {
+        let proxy = Proxy::on_requests(fixture.store.port, move |_, chunk| {
             if chunk.windows(6).any(|part| part == b"ttl_ms") {
                 // Blocks while the test holds the lock.
                 let _guard = writes.lock();
             }
             Fate::Pass
         });
-        let mut next = open(&fixture.place.url_at(proxy.port())).0;
+        let mut next = open(&fixture.store.url_at(proxy.port())).0;
         let mut other = open(&fixture.url()).0;
         other.acquire("job", 1);
         next.enqueue("job", 2);
@@ -119,7 +119,7 @@ fn a_grant_waits_for_no_write_and_that_write_hides_no_eviction() {
         other.release("job", 1);
         assert_eq!(next.acquire("job", 2), fixture.held("job").number);
         if is_revoked {
-            other.condemn(&key("job"), id(2), TTL, ample()).unwrap();
+            other.send_revoke(&key("job"), id(2), TTL, ample()).unwrap();
         } else {
             other.release("job", 2);
         }
@@ -198,7 +198,7 @@ fn a_hand_over_takes_as_many_requests_with_200_waiters_as_with_10() {
         let url = format!("zk://127.0.0.1:{}/{waiters}", server.port);
         let mut all: Vec<_> = (0..=waiters).map(|claim| (claim, open(&url).0)).collect();
         for (claim, store) in &mut all {
-            store.ask(&key("job"), &ask(*claim, true), ample()).unwrap();
+            store.send_acquire(&key("job"), &acquire_request(*claim, true), ample()).unwrap();
         }
         // This keeps the session, whose end is not awaited, out of the count.
         all[0].1.acquire("other", 0);
@@ -206,7 +206,9 @@ fn a_hand_over_takes_as_many_requests_with_200_waiters_as_with_10() {
         all[0].1.release("job", 0);
         all[1].1.wakes("job", 1);
         all[1].1.acquire("job", 1);
-        assert!(all[2..].iter_mut().all(|(claim, store)| store.hears(&key("job"), id(*claim), after(1)) == Ok(false)));
+        assert!(
+            all[2..].iter_mut().all(|(claim, store)| store.wait_for(&key("job"), id(*claim), after(1)) == Ok(false))
+        );
         // This follows the requests that the grant did not wait for, and takes two itself.
         all[1].1.look(&key("free"), ample()).unwrap();
         // Reading the count is a request too.

@@ -17,12 +17,12 @@ const LAYOUT_2: (&str, Checksum) = ("rlock2", Checksum::Second);
 
 fn loaded(text: &str) -> Fixture<Directory> {
     let fixture = Fixture::<Directory>::new();
-    fixture.place.load(&Snapshot::parse(text));
+    fixture.store.load(&Snapshot::parse(text));
     fixture
 }
 
 fn copy(fixture: &Fixture<Directory>, key: &str, name: &str) -> String {
-    fs::read_to_string(fixture.place.path().join("keys").join(key).join(name)).unwrap()
+    fs::read_to_string(fixture.store.path().join("keys").join(key).join(name)).unwrap()
 }
 
 #[track_caller]
@@ -56,7 +56,7 @@ fn any_acquire_gives_a_record_of_the_second_release_layout_2() {
 fn a_key_keeps_the_first_format_while_the_first_release_holds_it() {
     let fixture = loaded(FIRST);
     let waiters: Vec<_> = (1..=6).map(|position| fixture.waiter("kept", position, &["-q", "true"])).collect();
-    let folder = fixture.place.path().join("keys/kept");
+    let folder = fixture.store.path().join("keys/kept");
     assert!(!folder.join("queue").exists());
     let between_operations = Flock::lock(fs::File::open(&folder).unwrap(), FlockArg::LockExclusive);
     assert_format(&fixture, "kept", OF_FIRST_RELEASE);
@@ -86,9 +86,9 @@ fn after_a_reboot_the_unchanged_bytes_of_each_release_give_their_last_token() {
     for text in [FIRST, SECOND] {
         let snapshot = Snapshot::parse(text);
         let fixture = Fixture::<Directory>::new();
-        write_files(&fixture.place, &snapshot, |_, text| text.to_owned());
+        write_files(&fixture.store, &snapshot, |_, text| text.to_owned());
         let then: Value = serde_json::from_str(&snapshot.get(&["inspect", "kept"]).text).unwrap();
-        assert_eq!(then["holders"][0]["token"], fixture.look("kept").number);
+        assert_eq!(then["holders"][0]["token"], fixture.inspect("kept").number);
     }
 }
 
@@ -100,12 +100,12 @@ fn both_holders_count_where_the_first_release_has_ignored_the_second() {
     assert!(overwritten.starts_with("rlock1 0000000000000001 "));
     let fixture = loaded(SECOND);
     let second = fixture.held("step");
-    fs::write(fixture.place.path().join("keys/step/a"), overwritten).unwrap();
-    let status = fixture.look("step");
+    fs::write(fixture.store.path().join("keys/step/a"), overwritten).unwrap();
+    let status = fixture.inspect("step");
     assert_eq!(status.holders.iter().map(|held| held.id).collect::<Vec<_>>(), [second.id, first.held("kept").id]);
-    assert_eq!(status.number, second.number.max(first.look("kept").number));
+    assert_eq!(status.number, second.number.max(first.inspect("kept").number));
     Present.on(&fixture, "run -n -k step true").done().code(75);
-    assert_eq!(fixture.look("step").holders.len(), 2);
+    assert_eq!(fixture.inspect("step").holders.len(), 2);
     assert_format(&fixture, "step", OF_FIRST_RELEASE);
 }
 
@@ -113,7 +113,7 @@ fn both_holders_count_where_the_first_release_has_ignored_the_second() {
 #[test]
 fn an_empty_directory_is_read_again() {
     let first = loaded(FIRST);
-    let folder = first.place.path().join("keys/kept");
+    let folder = first.store.path().join("keys/kept");
     let aside = first.path("kept");
     // A busy machine may not let the record appear in time.
     kit::until("a run has waited for the record", || {

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use kit::{Cluster, ConsulPrefix, Directory, Etcd, Fixture, Place, Quorum, Redis, Sentinel, ZooKeeper};
+use kit::{Cluster, ConsulPrefix, Directory, Etcd, Fixture, Quorum, Redis, Sentinel, TestStore, ZooKeeper};
 
 use crate::Build::{self, First, Present, Second};
 
@@ -19,11 +19,11 @@ const HOLDER: &str = "echo $RLOCK_TOKEN > $RLOCK_KEY; read -r _ < go";
 const REFUSAL: &str = "a newer rlock keeps its locks here";
 
 /// The first release waits in a directory only until the present build has held the key.
-fn refuses<P: Place>(build: Build) -> bool {
+fn refuses<P: TestStore>(build: Build) -> bool {
     build == First && P::DETECTS_DEATH
 }
 
-fn upgrade<P: Place>(release: Build, store: &str) {
+fn upgrade<P: TestStore>(release: Build, store: &str) {
     let fixture = Fixture::<P>::new();
     fixture.fifo("go");
     contend(&fixture, release, store);
@@ -32,14 +32,14 @@ fn upgrade<P: Place>(release: Build, store: &str) {
         if !refuses::<P>(other) {
             force_release(&fixture, one, other);
         }
-        if release != First && fixture.can().detached {
+        if release != First && fixture.capabilities().detached {
             steps(&fixture, one, other);
         }
     }
 }
 
 /// Every round has a new key, so that the builds also race to create it.
-fn contend<P: Place>(fixture: &Fixture<P>, release: Build, store: &str) {
+fn contend<P: TestStore>(fixture: &Fixture<P>, release: Build, store: &str) {
     std::fs::create_dir(fixture.path("readers")).unwrap();
     let mut refused = 0;
     let mut builds = Vec::new();
@@ -84,7 +84,7 @@ fn contend<P: Place>(fixture: &Fixture<P>, release: Build, store: &str) {
 }
 
 /// `one` holds and renews while `other` waits.
-fn hand_over<P: Place>(fixture: &Fixture<P>, one: Build, other: Build) {
+fn hand_over<P: TestStore>(fixture: &Fixture<P>, one: Build, other: Build) {
     let key = format!("held-by-{}", one.name());
     let holder = one.run(fixture, &format!("-k {key} --ttl 6s"), HOLDER).start();
     let token: u64 = fixture.written(&key).parse().unwrap();
@@ -96,7 +96,7 @@ fn hand_over<P: Place>(fixture: &Fixture<P>, one: Build, other: Build) {
         busy.code(75);
         assert_eq!(other.on(fixture, &format!("inspect --json {key}")).done().code(0).json()[0]["token"], token);
         waiter = Some(other.run(fixture, &format!("-q -k {key}"), "echo $RLOCK_TOKEN; touch ran").start());
-        if fixture.can().ordered {
+        if fixture.capabilities().ordered {
             fixture.waiting(&key, 1);
         }
     }
@@ -112,7 +112,7 @@ fn hand_over<P: Place>(fixture: &Fixture<P>, one: Build, other: Build) {
 }
 
 /// `other` ends a run of `one`, politely and at once.
-fn force_release(fixture: &Fixture<impl Place>, one: Build, other: Build) {
+fn force_release(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     for option in ["--yes", "--now"] {
         let key = format!("forced-{}{option}", one.name());
         let holder = one.run(fixture, &format!("-k {key} --ttl 6s"), HOLDER).start();
@@ -126,7 +126,7 @@ fn force_release(fixture: &Fixture<impl Place>, one: Build, other: Build) {
 }
 
 /// `one` acquires, and `other` does the rest.
-fn steps(fixture: &Fixture<impl Place>, one: Build, other: Build) {
+fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     let key = format!("steps-{}", one.name());
     let acquire = || {
         let acquired = one.on(fixture, &format!("acquire --json -k {key} --ttl 1m")).done().code(0).json().remove(0);
@@ -214,7 +214,7 @@ fn a_holder_that_the_first_release_has_overtaken_says_so() {
     Second.on(&fixture, "run -w 100ms -k job true").done().code(75);
     let _beside = First.run(&fixture, "-n -k job --ttl 1h", "echo in > in; exec sleep 1000").start();
     fixture.written("in");
-    assert_eq!(fixture.look("job").holders.len(), 2);
+    assert_eq!(fixture.inspect("job").holders.len(), 2);
     fixture.go();
     holder.done().says(0, &["another may have run"]);
 }

@@ -15,7 +15,7 @@ mod snapshot;
 /// What the releases stored on each kind of store.
 mod stored;
 
-use kit::{Cmd, Fixture, Place};
+use kit::{Cmd, Fixture, TestStore};
 
 /// A build of rlock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl Build {
     }
 
     /// This build with these arguments, on the fixture's store.
-    fn with(self, fixture: &Fixture<impl Place>, args: &[&str]) -> Cmd {
+    fn with(self, fixture: &Fixture<impl TestStore>, args: &[&str]) -> Cmd {
         if self == Self::Present {
             return fixture.rlock(args);
         }
@@ -45,19 +45,19 @@ impl Build {
     }
 
     /// Like [`Self::with`], for arguments that blanks separate.
-    fn on(self, fixture: &Fixture<impl Place>, line: &str) -> Cmd {
+    fn on(self, fixture: &Fixture<impl TestStore>, line: &str) -> Cmd {
         self.with(fixture, &line.split(' ').collect::<Vec<_>>())
     }
 
     /// `run` with these options and a shell command.
-    fn run(self, fixture: &Fixture<impl Place>, options: &str, script: &str) -> Cmd {
+    fn run(self, fixture: &Fixture<impl TestStore>, options: &str, script: &str) -> Cmd {
         let args: Vec<_> = ["run"].into_iter().chain(options.split(' ')).chain(["-c", script]).collect();
         self.with(fixture, &args)
     }
 
     /// Runs a command under `key`, and returns its token.
     #[track_caller]
-    fn token(self, fixture: &Fixture<impl Place>, key: &str) -> u64 {
+    fn token(self, fixture: &Fixture<impl TestStore>, key: &str) -> u64 {
         let done = self.run(fixture, &format!("-k {key}"), "echo $RLOCK_TOKEN").done().code(0);
         done.stdout.trim().parse().unwrap()
     }

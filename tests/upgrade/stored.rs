@@ -11,7 +11,7 @@ mod zk;
 
 use std::collections::BTreeMap;
 
-use kit::{ConsulPrefix, Directory, Etcd, Fixture, Place, Running, ZooKeeper, until};
+use kit::{ConsulPrefix, Directory, Etcd, Fixture, Running, TestStore, ZooKeeper, until};
 use serde_json::Value;
 
 use self::redis::Servers;
@@ -29,7 +29,7 @@ const VARYING: &str = "store left_ms held_ms waiting_ms waited_ms since_at logge
 type Tokens = BTreeMap<u64, u64>;
 
 /// A store whose content can be saved and loaded.
-pub(crate) trait Stored: Place {
+pub(crate) trait Stored: TestStore {
     /// More waiters than this add nothing new.
     const WAITERS: usize = 2;
 
@@ -45,12 +45,12 @@ fn run_jobs<P: Stored>(release: Build, fixture: &Fixture<P>) -> (Vec<&'static st
     release.on(fixture, &format!("run -k {PAST} false")).done().code(1);
     let mut runs = vec![start("-k job --label nightly")];
     fixture.held("job");
-    let waiters = if fixture.can().ordered { P::WAITERS } else { 0 };
+    let waiters = if fixture.capabilities().ordered { P::WAITERS } else { 0 };
     for position in 1..=waiters {
         runs.push(start(if release == Second && position == 2 { "-k job -s" } else { "-k job" }));
         fixture.waiting("job", position);
     }
-    if fixture.can().detached {
+    if fixture.capabilities().detached {
         release.on(fixture, "run -k kept --hold-at-least 1h true").done().code(0);
         keys.push("kept");
     }
@@ -59,10 +59,10 @@ fn run_jobs<P: Stored>(release: Build, fixture: &Fixture<P>) -> (Vec<&'static st
     }
     for holders in 1..=2 {
         runs.push(start(if fixture.has_permits() { "-k pool --permits 2" } else { "-k pool -s" }));
-        until("it holds", || fixture.look("pool").holders.len() == holders);
+        until("it holds", || fixture.inspect("pool").holders.len() == holders);
     }
     keys.push("pool");
-    if fixture.can().detached {
+    if fixture.capabilities().detached {
         // The first claim leaves a tombstone.
         let claim = release.on(fixture, "acquire -k step").done().code(0).stdout;
         release.with(fixture, &["release", claim.trim()]).done().code(0);
@@ -76,7 +76,7 @@ fn capture<P: Stored>(release: Build, name: &str) {
     let fixture = Fixture::<P>::new();
     let (keys, _runs) = run_jobs(release, &fixture);
     let mut snapshot = Snapshot::default();
-    fixture.place.dump(&mut snapshot);
+    fixture.store.dump(&mut snapshot);
     for key in keys {
         snapshot.add(&format!("inspect {key}"), &report(release, &fixture, "inspect", key));
         if release == Second && fixture.keeps_log() {
@@ -88,7 +88,7 @@ fn capture<P: Stored>(release: Build, name: &str) {
 }
 
 /// The JSON lines of a subcommand, without the members that vary or are empty.
-fn report(build: Build, fixture: &Fixture<impl Place>, subcommand: &str, key: &str) -> String {
+fn report(build: Build, fixture: &Fixture<impl TestStore>, subcommand: &str, key: &str) -> String {
     let done = build.with(fixture, &[subcommand, "--json", key]).done();
     assert!(matches!(done.status.code(), Some(0 | 1)), "{done:?}");
     let mut lines = done.json();
@@ -108,7 +108,7 @@ fn trim(value: &mut Value) {
 }
 
 /// The metrics that come from a log's totals and are not zero.
-fn totals(build: Build, fixture: &Fixture<impl Place>, key: &str) -> String {
+fn totals(build: Build, fixture: &Fixture<impl TestStore>, key: &str) -> String {
     let all = build.with(fixture, &["metrics", key]).done().code(0).stdout;
     let is_total = |line: &&str| ["_total{", "_sum{", "_count{"].iter().any(|part| line.contains(part));
     all.lines().filter(is_total).filter(|line| !line.ends_with(" 0")).collect::<Vec<_>>().join("\n")
@@ -132,7 +132,7 @@ fn covers(now: &Value, then: &Value, tokens: &Tokens) -> bool {
 fn check<P: Stored>(text: &str) -> Fixture<P> {
     let snapshot = Snapshot::parse(text);
     let fixture = Fixture::<P>::new();
-    let tokens = fixture.place.load(&snapshot);
+    let tokens = fixture.store.load(&snapshot);
     for section in snapshot.all("inspect").chain(snapshot.all("history")) {
         let now = report(Present, &fixture, &section.words[0], &section.words[1]);
         let lines = |text| Value::from(kit::json_lines(text));
@@ -146,12 +146,12 @@ fn check<P: Stored>(text: &str) -> Fixture<P> {
     for section in snapshot.all("inspect") {
         let key = &section.words[1];
         let then: Value = serde_json::from_str(&section.text).unwrap();
-        let status = fixture.look(key);
+        let status = fixture.inspect(key);
         if key != PAST {
             assert!(listed.contains(key), "{key}: {listed:?}");
             Present.with(&fixture, &["run", "-n", "-k", key, "true"]).done().code(75);
         }
-        if key == "job" && fixture.can().ordered {
+        if key == "job" && fixture.capabilities().ordered {
             // Its waiters would get it next.
             assert_eq!(status.queue.len(), then["queue"].as_array().unwrap().len());
             assert!(status.queue.len() >= 2);

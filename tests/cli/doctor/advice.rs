@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write as _;
 
-use kit::{Cluster, Cmd, Place as _, Sentinel, Server, ample, key, open, until};
+use kit::{Cluster, Cmd, Sentinel, Server, TestStore as _, ample, key, open, until};
 use tempfile::{NamedTempFile, TempDir};
 
 use super::{DURABLE, at, paste};

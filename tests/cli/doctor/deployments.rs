@@ -1,6 +1,6 @@
 //! `doctor` and its ACL rules over TLS, under Sentinel, in a cluster and on a quorum.
 
-use kit::{Cluster, Place as _, Proxy, Quorum, Sentinel, Server, Tls, until};
+use kit::{Cluster, Proxy, Quorum, Sentinel, Server, TestStore as _, Tls, until};
 use serde_json::{Value, json};
 
 use super::acl::each_rule_suffices;

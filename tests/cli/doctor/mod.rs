@@ -7,7 +7,7 @@ mod protections;
 
 use std::time::Duration;
 
-use kit::{Cmd, Directory, Done, Place as _, Proxy, Server, Way, free_port, pasted, rlock, until};
+use kit::{Cmd, Directory, Done, Proxy, Server, TestStore as _, Way, free_port, pasted, rlock, until};
 use serde_json::Value;
 
 const DURABLE: [&str; 2] = ["appendonly yes", "appendfsync always"];

@@ -93,7 +93,7 @@ fn a_directory_that_is_removed_while_it_is_held_and_waited_for_changes_nothing()
     let waiter = fixture.waiter("job", 1, &["-q", "--", "sh", "-c", &judge("second")]);
     until("the first is inside", || fixture.lines("order").len() == 1);
     for _ in 0..3 {
-        fs::remove_dir_all(fixture.place.path()).unwrap();
+        fs::remove_dir_all(fixture.store.path()).unwrap();
         let removed = BootInstant::now();
         let again = fixture.held("job");
         let took = BootInstant::now().since(removed);
@@ -136,7 +136,7 @@ fn a_corrupt_record_is_not_a_free_key() {
         let fixture = Fixture::new();
         let holder = fixture.holder_until_go(&["--ttl", "1h"]);
         let waiter = fixture.waiter("job", 1, &["-q", "--", "touch", "ran"]);
-        let folder = fixture.place.path().join("keys/job");
+        let folder = fixture.store.path().join("keys/job");
         corrupt(&folder, how);
         let words = [&folder.display().to_string(), "is gone or broken", "fuser -v"];
         waiter.done().says(78, &words);
@@ -159,7 +159,7 @@ fn a_corrupt_record_is_78_however_short_the_timeouts() {
         let fixture = Fixture::new();
         let claim = fixture.rlock(["acquire", "-k", "job", "--ttl", "1h", "--json"]).done().code(0).json().remove(0);
         let claim = claim["claim"].as_str().unwrap();
-        corrupt(&fixture.place.path().join("keys/job"), how);
+        corrupt(&fixture.store.path().join("keys/job"), how);
         let lines = [
             "run -k job -w 1 -- touch ran",
             "run -k job -w 10ms -- touch ran",
@@ -188,8 +188,8 @@ fn a_record_that_is_found_corrupt_as_the_wait_ends_is_78() {
         let fixture = Fixture::new();
         let _holder = fixture.holder_until_go(&["--ttl", "1h"]);
         let mut waiter = fixture.run("job", &["-q", "-w", &seconds.to_string(), "--", "true"]).start();
-        until("it waits or has given up", || fixture.look("job").queue.len() == 1 || waiter.is_over());
-        let folder = fixture.place.path().join("keys/job");
+        until("it waits or has given up", || fixture.inspect("job").queue.len() == 1 || waiter.is_over());
+        let folder = fixture.store.path().join("keys/job");
         let between_operations = Flock::lock(File::open(&folder).unwrap(), FlockArg::LockExclusive).unwrap();
         if kit::record::state(&folder).queue.is_empty() {
             continue;
@@ -211,7 +211,7 @@ fn a_record_survives_one_corrupt_copy() {
             let fixture = Fixture::new();
             let holder = fixture.holder_until_go(&["--ttl", "1h"]);
             let held = fixture.held("job");
-            corrupt_files(&fixture.place.path().join("keys/job"), how, &[name]);
+            corrupt_files(&fixture.store.path().join("keys/job"), how, &[name]);
             fixture.run("job", &["-n", "--", "touch", "ran"]).done().code(75);
             assert_eq!(fixture.held("job").id, held.id, "{how} {name}");
             fixture.go();
@@ -227,7 +227,7 @@ fn a_holder_rewrites_a_corrupt_record_at_its_next_renewal() {
         let fixture = Fixture::new();
         let holder = fixture.holder_until_go(&["-v", "--ttl", "2s"]);
         let held = fixture.held("job");
-        corrupt(&fixture.place.path().join("keys/job"), how);
+        corrupt(&fixture.store.path().join("keys/job"), how);
         until("the record is intact", || fixture.rlock(["inspect", "job"]).done().status.code() == Some(0));
         fixture.run("job", &["-n", "--", "touch", "ran"]).done().code(75);
         let again = fixture.held("job");
@@ -244,7 +244,7 @@ fn the_advice_for_a_corrupt_record_works() {
     let fixture = Fixture::new();
     for how in CORRUPTIONS {
         fixture.run("job", &["--", "true"]).done().is(0, "");
-        let folder = fixture.place.path().join("keys/job");
+        let folder = fixture.store.path().join("keys/job");
         corrupt(&folder, how);
         let words = [&format!("in {}", folder.display()), "remove that directory when nobody holds it"];
         fixture.run("job", &["--", "touch", "ran"]).done().says(78, &words.map(|word| word as &str));
@@ -268,14 +268,14 @@ fn a_kill_while_a_key_is_created_leaves_no_corrupt_record() {
         run.ended();
         fixture.run(&key, &["-q", "-w", "20s", "--", "true"]).done().is(0, "");
     }
-    let keys = fs::read_dir(fixture.place.path().join("keys")).unwrap().count();
+    let keys = fs::read_dir(fixture.store.path().join("keys")).unwrap().count();
     println!("{} killed before a directory had its name", keys - 100);
 }
 
 #[test]
 fn a_directory_that_rlock_may_not_use_is_78_and_one_line() {
     let fixture = Fixture::new();
-    let root = fixture.place.path();
+    let root = fixture.store.path();
     fs::create_dir_all(&root).unwrap();
     fs::set_permissions(&root, fs::Permissions::from_mode(0o755)).unwrap();
     let name = fixture.url();
@@ -442,7 +442,7 @@ fn an_unusable_path_fails_at_once_with_one_line() {
         fixture.run("job", &["--", "touch", "ran"]).env("RLOCK_URL", &url).done().says(78, &[words]);
     }
     fixture.run("job", &["--", "true"]).done().is(0, "");
-    let folder = fixture.place.path().join("keys/job");
+    let folder = fixture.store.path().join("keys/job");
     fs::remove_dir_all(&folder).unwrap();
     for is_link in [false, true] {
         if is_link {

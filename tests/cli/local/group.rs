@@ -18,8 +18,8 @@ const USERS: [&str; 3] = ["daemon", "bin", "root"];
 fn shared() -> Fixture {
     assert!(geteuid().is_root(), "only root can act as other users");
     let fixture = Fixture::new();
-    if !fixture.place.path().exists() {
-        group::create(&fixture.place.path());
+    if !fixture.store.path().exists() {
+        group::create(&fixture.store.path());
     }
     copied(program(), &fixture.path("rlock"));
     fixture
@@ -30,7 +30,7 @@ fn shared() -> Fixture {
 fn shell(fixture: &Fixture, user: &str, line: &str) -> Cmd {
     let groups = if ["root", "nobody"].contains(&user) { "--clear-groups".into() } else { format!("--groups={GROUP}") };
     let args = ["--reuid", user, "--regid=65534", &groups, "bash", "-ec", &format!("umask 777; {line}")];
-    fixture.through("setpriv", &args).env("S", fixture.place.path())
+    fixture.through("setpriv", &args).env("S", fixture.store.path())
 }
 
 fn rlock(fixture: &Fixture, user: &str, args: &str) -> Cmd {
@@ -110,8 +110,8 @@ fn a_member_that_is_killed_while_it_creates_entries_locks_nobody_out() {
 fn a_directory_that_is_not_quite_a_groups_is_refused_with_the_way_out() {
     let fixture = shared();
     let run = |owner, mode, user| {
-        chown(fixture.place.path(), Some(owner), None).unwrap();
-        fs::set_permissions(fixture.place.path(), Permissions::from_mode(mode)).unwrap();
+        chown(fixture.store.path(), Some(owner), None).unwrap();
+        fs::set_permissions(fixture.store.path(), Permissions::from_mode(mode)).unwrap();
         rlock(&fixture, user, "run -k job true").done()
     };
     for (mode, user) in [(0o770, "root"), (0o770, "bin"), (0o2777, "root"), (0o2777, "bin")] {
@@ -159,7 +159,8 @@ fn nothing_that_a_member_plants_makes_root_touch_another_store() {
         let mut store = kit::open(&fixture.url()).0;
         store.enrol(kit::id(1));
         for claim in 1..=5 {
-            kit::Calls::ask(&mut *store, &kit::key("job"), &kit::ask(claim, true), kit::ample()).unwrap();
+            kit::Calls::send_acquire(&mut *store, &kit::key("job"), &kit::acquire_request(claim, true), kit::ample())
+                .unwrap();
         }
         line(user, &format!("cd $S; {plant}")).is(0, "");
         rlock(&fixture, "root", "run -qk job -w 0.05 true").done().says(code, &[]);

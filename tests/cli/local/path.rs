@@ -160,7 +160,7 @@ fn a_record_must_not_be_a_device() {
 fn refuses_as_a_record(kinds: &[&str]) {
     let fixture = Fixture::new();
     fixture.run("job", &["--", "true"]).done().is(0, "");
-    let folder = fixture.place.path().join("keys/job");
+    let folder = fixture.store.path().join("keys/job");
     let null = std::path::Path::new("/dev/null");
     for name in ["a", "b"] {
         let path = folder.join(name);

@@ -29,7 +29,7 @@ fn halfway(options: &[&str]) -> (Fixture, Running, Running) {
 #[track_caller]
 fn assert_undone(fixture: &Fixture) {
     assert_eq!(fixture.keys(), ["b"]);
-    assert!(fixture.look("b").queue.is_empty() && !fixture.path("ran").exists());
+    assert!(fixture.inspect("b").queue.is_empty() && !fixture.path("ran").exists());
 }
 
 /// `RLOCK_OPS` sets the number of rounds.
@@ -69,7 +69,7 @@ fn the_environment_and_the_report_list_the_keys_sorted_and_once() {
 fn inspect_shows_the_set_of_a_holder_and_of_a_waiter() {
     let (fixture, _blocker, _set) = halfway(&[]);
     for (key, list) in [("a", "holders"), ("b", "queue")] {
-        kit::needs!(list == "holders" || fixture.can().ordered);
+        kit::needs!(list == "holders" || fixture.capabilities().ordered);
         let claim = &fixture.rlock(["inspect", "--json", key]).done().json()[0][list][0];
         assert_eq!(json!([claim["set"], claim["set_size"]]), json!([["a", "b", "c"], 3]));
         let text = fixture.rlock(["inspect", key]).done().stdout;
@@ -100,10 +100,10 @@ fn the_largest_set_of_the_longest_keys_is_held_and_shown() {
 fn keys_are_released_in_reverse_after_a_run_and_after_a_failed_wait() {
     for is_blocked in [false, true] {
         let fixture = Fixture::new();
-        kit::needs!(fixture.can().ordered);
+        kit::needs!(fixture.capabilities().ordered);
         let _blocker = is_blocked.then(|| fixture.holder("z", &STAYS));
         let set = fixture.holder("d", &["-kb", "-kz", "-ka", "-kc", "-c", "echo > ran; exec sleep 600"]);
-        until("it runs or waits", || fixture.path("ran").exists() || !fixture.look("z").queue.is_empty());
+        until("it runs or waits", || fixture.path("ran").exists() || !fixture.inspect("z").queue.is_empty());
         let next = ["d", "c", "b", "a"].map(|key| fixture.waiter(key, 1, &["-c", "echo $RLOCK_TOKEN"]));
         let claims = ["d", "c", "b", "a"].map(|key| (key, fixture.held(key).id.to_string()));
         stop(set);
@@ -133,7 +133,7 @@ fn one_busy_key_is_named_and_undoes_the_set() {
         assert_eq!(fixture.reports("report").pop().unwrap()["outcome"], "busy");
         assert_undone(&fixture);
     }
-    assert_eq!(fixture.look("c").number, 0, "c was never taken");
+    assert_eq!(fixture.inspect("c").number, 0, "c was never taken");
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn a_held_key_is_renewed_while_the_next_is_awaited() {
     let (fixture, blocker, set) = halfway(&["--ttl=2s"]);
     let first = fixture.held("a");
     let _rival = fixture.waiter("a", 1, &STAYS);
-    until("the first lease would have expired", || fixture.look("a").now_ms > first.until_ms + 200);
+    until("the first lease would have expired", || fixture.inspect("a").now_ms > first.until_ms + 200);
     assert_eq!(fixture.held("a").id, first.id);
     stop(blocker);
     set.done().is(0, "");
@@ -203,8 +203,8 @@ fn a_revocation_halfway_is_noticed_before_the_next_renewal() {
 #[test]
 fn removal_from_the_queue_halfway_leaves_nothing() {
     let (fixture, _blocker, set) = halfway(&[]);
-    kit::needs!(fixture.can().ordered);
-    let claim = fixture.look("b").queue[0].id.to_string();
+    kit::needs!(fixture.capabilities().ordered);
+    let claim = fixture.inspect("b").queue[0].id.to_string();
     fixture.rlock(["force-release", "--yes", "--claim", &claim, "b"]).done().code(0);
     set.done().says(75, &["`b`"]);
     assert_undone(&fixture);
@@ -229,7 +229,7 @@ fn losing_one_key_stops_the_command_before_any_key_passes() {
 
 #[test]
 fn hold_at_least_keeps_every_key_but_only_after_a_run() {
-    kit::needs!(Fixture::new().can().detached);
+    kit::needs!(Fixture::new().capabilities().detached);
     let (fixture, blocker, set) = halfway(&["--hold-at-least=1h"]);
     stop(set);
     assert_undone(&fixture);

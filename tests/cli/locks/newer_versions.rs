@@ -1,6 +1,6 @@
 //! A later rlock on the same key.
 
-use kit::{Calls as _, Place as _, ample, id, key};
+use kit::{Calls as _, TestStore as _, ample, id, key};
 use rlock::claim::{AcquireRequest, AcquireResult, Limit};
 
 use super::Fixture;
@@ -12,32 +12,31 @@ const LATER: &str = r#""zone":{"id":"x","limit":9,"until_ms":1},"host":"db9","pi
 fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
     for limit in [Limit::EXCLUSIVE, Limit::SHARED, Limit::of(2)] {
         let fixture = Fixture::new();
-        kit::needs!(fixture.can().ordered);
+        kit::needs!(fixture.capabilities().ordered);
         let (mut later, _) = kit::open(&fixture.url());
-        let claim = AcquireRequest { limit, record: LATER.into(), ..kit::ask(1, true) };
+        let claim = AcquireRequest { limit, record: LATER.into(), ..kit::acquire_request(1, true) };
         let assert_shown = || {
             let text = fixture.rlock(["inspect", "job"]).done().code(0).stdout;
             assert!(text.contains("eve@db9 pid 77 (next)"), "{text}");
         };
         // This version's release moves the later version's claim from the queue to the holders.
         let holder = fixture.holder_until_go(&[]);
-        later.ask(&key("job"), &claim, ample()).unwrap();
+        later.send_acquire(&key("job"), &claim, ample()).unwrap();
         assert_shown();
         fixture.go();
         holder.done().is(0, "");
-        assert_eq!(fixture.look("job").holders[0].record, LATER);
-        assert!(matches!(later.ask(&key("job"), &claim, ample()), Ok(AcquireResult::Granted { .. })));
+        assert_eq!(fixture.inspect("job").holders[0].record, LATER);
+        assert!(matches!(later.send_acquire(&key("job"), &claim, ample()), Ok(AcquireResult::Granted { .. })));
 
         assert_shown();
         fixture.run("job", &["-q", "-w0.2", "true"]).done().says(75, &["eve@db9 pid 77 (next)"]);
         fixture.run("job", &["-n", "-s", "true"]).done().code(if limit.is_exclusive() { 75 } else { 0 });
-        fixture.rlock(["renew", &format!("{}@job", id(1)), "--ttl=1h"]).done().code(if fixture.can().detached {
-            0
-        } else {
-            78
-        });
+        fixture
+            .rlock(["renew", &format!("{}@job", id(1)), "--ttl=1h"])
+            .done()
+            .code(if fixture.capabilities().detached { 0 } else { 78 });
         fixture.rlock(["force-release", "--yes", "-w0.1", "job"]).done().code(75);
-        let [held] = &fixture.look("job").holders[..] else { panic!("not the only holder") };
+        let [held] = &fixture.inspect("job").holders[..] else { panic!("not the only holder") };
         assert_eq!((held.id, held.limit, held.record.as_str()), (id(1), limit, LATER));
     }
 }
@@ -45,7 +44,7 @@ fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
 /// Gives `job` to a later layout for `ms`, or without end. Returns a function that reads what is stored.
 fn hold_in_a_higher_layout(fixture: &Fixture, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
     fixture.run("job", &["true"]).done().is(0, "");
-    fixture.place.hold_in_a_higher_layout(ms)
+    fixture.store.hold_in_a_higher_layout(ms)
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::Fixture;
 #[test]
 fn a_hundred_waiters_run_in_order_and_no_two_at_once() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().ordered);
+    kit::needs!(fixture.capabilities().ordered);
     let holder = fixture.holder_until_go(&[]);
     let waiters: Vec<_> = (1..=100)
         .map(|at| {
@@ -73,7 +73,7 @@ fn the_end_of_a_reported_wait_is_reported_too() {
 #[test]
 fn a_wait_is_reported_once_a_minute_however_the_queue_moves() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().ordered);
+    kit::needs!(fixture.capabilities().ordered);
     let began = BootInstant::now();
     let before: Vec<_> = (0..8)
         .map(|at| {

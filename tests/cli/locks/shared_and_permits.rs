@@ -65,7 +65,7 @@ fn most_at_once(fixture: &Fixture) -> usize {
 #[test]
 fn a_stream_of_readers_does_not_starve_a_writer() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().ordered);
+    kit::needs!(fixture.capabilities().ordered);
     // A reader leaves only after another has entered, or once a writer waits: the key is never free by chance.
     let relay = "echo $$ > last; while [ \"$(cat last)\" = $$ ] && [ ! -e queued ]; do sleep 0.01; done";
     let reader = logged(0, relay);
@@ -77,11 +77,11 @@ fn a_stream_of_readers_does_not_starve_a_writer() {
     let streams = ["", "", "-n", "-n"].map(stream);
     until("readers come and go", || fixture.lines("log").len() > 20);
     let writer = fixture.run("job", &["-q", "-c", &logged(1, "sleep 0.1; touch written")]).start();
-    until("the writer waits", || !fixture.look("job").queue.is_empty());
+    until("the writer waits", || !fixture.inspect("job").queue.is_empty());
     fixture.write("queued", "");
     // Only readers hold the key, yet no new one gets in: two queue behind the writer and two are turned away.
     fixture.waiting("job", 3);
-    until("the earlier readers have left", || fixture.look("job").holders.len() == 1);
+    until("the earlier readers have left", || fixture.inspect("job").holders.len() == 1);
     let before = fixture.lines("log").len();
     fixture.run("job", &["-s", "-n", "--", "true"]).done().says(75, &["`job`", "not run"]);
     stop(first);
@@ -114,7 +114,7 @@ fn two_hundred_contenders_use_all_permits_and_no_more() {
 #[test]
 fn racing_kinds_keep_every_limit() {
     let fixture = Fixture::new();
-    let limits = match fixture.can().limits {
+    let limits = match fixture.capabilities().limits {
         Limits::ExclusiveAndPermits => vec![1, 1, 3, 3, 3, 3, 3, 3],
         _ => vec![0, 0, 0, 0, 1, 2, 2, 3, 3, 5, 5, 5],
     };
@@ -132,7 +132,7 @@ fn racing_kinds_keep_every_limit() {
 #[test]
 fn the_smallest_limit_governs_while_its_claim_holds() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().limits == Limits::Any);
+    kit::needs!(fixture.capabilities().limits == Limits::Any);
     let _five = enter(&fixture, "five", &["--permits", "5"]);
     let two = enter(&fixture, "two", &["--permits", "2"]);
     let codes =
@@ -150,7 +150,7 @@ fn the_smallest_limit_governs_while_its_claim_holds() {
 fn real_runs_follow_the_model() {
     let fixture = Fixture::new();
     let seed = kit::seed();
-    kit::needs!(fixture.can().ordered);
+    kit::needs!(fixture.capabilities().ordered);
     println!("RLOCK_SEED={seed}");
     let mut rng = Random::new(seed);
     let mut model = State::default();
@@ -162,15 +162,15 @@ fn real_runs_follow_the_model() {
         if rng.index(12) < runs.len() {
             let id = *runs.keys().nth(rng.index(runs.len())).unwrap();
             stop(runs.remove(&id).unwrap());
-            model.at(0).drop_claim(id, 0);
+            model.at(0).release(id, 0);
         } else {
             let name = format!("run{step:07}");
             let limit = rng.pick(&[0, 0, 0, 1, 2, 3, 3, 5]);
             let wait = rng.percent(70);
             let run = start(&fixture, &name, &[&option(limit), if wait { "-w1h" } else { "-n" }]);
             let record = format!(r#""label":"{name}""#);
-            let request = AcquireRequest { limit: Limit::of(limit), record, ..kit::ask(step.into(), wait) };
-            if let AcquireResult::Busy { .. } = model.at(0).ask(&request) {
+            let request = AcquireRequest { limit: Limit::of(limit), record, ..kit::acquire_request(step.into(), wait) };
+            if let AcquireResult::Busy { .. } = model.at(0).acquire(&request) {
                 run.done().code(75);
             } else {
                 runs.insert(request.id, run);
@@ -179,7 +179,7 @@ fn real_runs_follow_the_model() {
         let holders = labels(&model.holders);
         let queue = labels(&model.queue);
         promptly(&format!("{holders:?} hold and {queue:?} wait"), || {
-            let status = fixture.look("job");
+            let status = fixture.inspect("job");
             let mut holding = labels(&status.holders);
             holding.sort();
             holding == holders && labels(&status.queue) == queue
@@ -222,7 +222,7 @@ fn only_an_exclusive_run_gets_a_token() {
 #[test]
 fn inspect_and_list_show_every_claim_and_the_limit_in_force() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().ordered);
+    kit::needs!(fixture.capabilities().ordered);
     let view = |command| fixture.rlock([command, "--json", "job"]).done().json().remove(0);
     let kind = |view: &Value| json!([view["kind"], view["limit"]]);
     assert_eq!(kind(&view("inspect")), json!([null, null]));
@@ -252,11 +252,11 @@ fn force_release_stops_one_named_holder_or_all_before_the_next_starts() {
     let mut readers: Vec<_> = (0..40).map(|at| enter(&fixture, &format!("reader{at}"), &["-s"])).collect();
     let alive = "for pid in $(cat reader*); do [ ! -e /proc/$pid/exe ] || echo $pid lives; done";
     let writer = fixture.waiter("job", 1, &["-q", "-c", alive]);
-    let claim = fixture.look("job").holders[20].id.to_string();
+    let claim = fixture.inspect("job").holders[20].id.to_string();
     let named = fixture.rlock(["force-release", "--yes", "job", "--claim", &claim]).done();
     named.says(0, &["(sh, reader20) for ", "s; it is still held by ", "(sh, reader0) and 38 more"]);
     readers.remove(20).done().says(79, &["force-release"]);
-    assert!(fixture.look("job").condemned.is_empty() && !readers.iter_mut().any(Running::is_over));
+    assert!(fixture.inspect("job").condemned.is_empty() && !readers.iter_mut().any(Running::is_over));
     fixture.rlock(["force-release", "-q", "--yes", "job"]).done().says(0, &["reader0", "38 more"]);
     writer.done().is(0, "");
     for reader in readers {

@@ -26,7 +26,7 @@ fn queue_stranger(fixture: &Fixture) -> Running {
 pub(crate) fn outlasts_its_lease(fixture: &Fixture) {
     let before = fixture.held("job");
     until("the lease is over", || {
-        let status = fixture.look("job");
+        let status = fixture.inspect("job");
         assert!(status.holders.iter().any(|held| held.id == before.id), "{status:?}");
         status.now_ms > before.until_ms
     });
@@ -61,7 +61,11 @@ fn an_adopter_neither_releases_the_claim_nor_changes_its_ttl_or_owner() {
     for options in [["--ttl", "2s"], ["--ttl", "1h"], ["--hold-at-least", "1s"], ["--label", "mine"], ["-k", "more"]] {
         let done = around(&fixture, &options, "exit 3").env("RLOCK_CLAIM", &claim).done();
         if options.concat().contains("--hold-at-least") {
-            if fixture.can().detached { done.says(3, &["not kept"]) } else { done.says(78, &["--hold-at-least"]) }
+            if fixture.capabilities().detached {
+                done.says(3, &["not kept"]);
+            } else {
+                done.says(78, &["--hold-at-least"]);
+            }
         } else {
             done.is(3, "");
         }
@@ -114,7 +118,7 @@ fn the_owner_lingers_for_its_last_adopter_and_then_gives_its_commands_code() {
         // While the owner lingers, more may join, ahead of the queue.
         let adopter = outside.run("job", &[kind, "-n"]).env("RLOCK_CLAIM", &claim).start();
         assert_eq!(outside.inside().claim, claim);
-        assert!(inner.is_running() && fixture.look("job").holders.len() == 1);
+        assert!(inner.is_running() && fixture.inspect("job").holders.len() == 1);
         inner.exit(0);
         outlasts_its_lease(&fixture);
         assert!(!owner.is_over() && outside.is_running() && !stranger.has_started());
@@ -298,10 +302,10 @@ fn a_stale_or_made_up_claim_gains_nothing() {
 #[test]
 fn a_waiting_or_finished_claim_is_not_adopted() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let finished = around(&fixture, &["--hold-at-least", "1h"], "printf $RLOCK_CLAIM").done().code(0).stdout;
     let _waiter = fixture.waiter("job", 1, &["true"]);
-    for reference in fixture.look("job").queue.iter().map(|waiter| format!("{}@job", waiter.id)).chain([finished]) {
+    for reference in fixture.inspect("job").queue.iter().map(|waiter| format!("{}@job", waiter.id)).chain([finished]) {
         around(&fixture, &["-n"], "echo wrong").env("RLOCK_CLAIM", reference).done().notes(75, "`job`");
     }
     fixture.waiting("job", 1);
@@ -330,8 +334,8 @@ fn waiting_for_an_ancestor_is_refused_at_once() {
         ("-x", "run -k other $R run -k job /bin/echo"),
         ("-x", "acquire -k job"),
     ] {
-        let is_refused =
-            inner.contains(" -s ") && !fixture.takes("-s") || inner.starts_with("acquire") && !fixture.can().detached;
+        let is_refused = inner.contains(" -s ") && !fixture.takes("-s")
+            || inner.starts_with("acquire") && !fixture.capabilities().detached;
         if !fixture.takes(outer) || is_refused {
             continue;
         }
@@ -347,7 +351,7 @@ fn waiting_for_an_ancestor_is_refused_at_once() {
 #[test]
 fn waiting_for_an_ancestor_that_is_an_adopter_is_refused_too() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let adopter = around(&fixture, &[], "env -u RLOCK_CLAIM $R run -qw 5 -k job echo");
     adopter
         .env("RLOCK_CLAIM", super::super::subcommands::acquire_release::acquire(&fixture, &[]))
@@ -363,7 +367,7 @@ fn a_claim_carried_to_another_host_is_refused() {
     let _owner = outer.run("job", &[]).start();
     let carried = around(&fixture, &[], "echo wrong").env("RLOCK_CLAIM", outer.inside().claim);
     carried.under(&ELSEWHERE).done().notes(64, "`job`");
-    assert!(outer.is_running() && fixture.look("job").queue.is_empty());
+    assert!(outer.is_running() && fixture.inspect("job").queue.is_empty());
 }
 
 #[test]
@@ -408,7 +412,7 @@ fn a_frozen_adopter_holds_its_owner_back_only_until_its_command_is_dead() {
 #[test]
 fn nothing_inside_a_run_can_prolong_its_lease() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     around(&fixture, &[], "$R renew --ttl 24h $RLOCK_CLAIM").done().says(64, &["belongs to an `rlock run`"]);
     around(&fixture, &[], "$R run -k job --hold-at-least 1h true").done().says(0, &["not kept", "outer run"]);
     assert!(!fixture.is_held("job"));

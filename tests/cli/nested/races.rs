@@ -5,7 +5,7 @@ use std::fs::File;
 use std::process::Command;
 use std::time::Duration;
 
-use kit::{Cmd, Fixture, Killed, Place, Running, until, within};
+use kit::{Cmd, Fixture, Killed, Running, TestStore, until, within};
 use nix::sys::signal::Signal;
 
 use crate::support::job::Job;
@@ -35,7 +35,7 @@ struct Race<'a, P> {
     survivors: Vec<Running>,
 }
 
-impl<'a, P: Place> Race<'a, P> {
+impl<'a, P: TestStore> Race<'a, P> {
     fn new(fixture: &'a Fixture<P>, step: usize) -> Self {
         let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|n| Job::new(fixture, &format!("{n}{step}")));
         Self { fixture, step, key: format!("job{step}"), outer, inner, stranger, survivors: Vec::new() }
@@ -173,6 +173,6 @@ fn an_adopter_starts_at_every_step_of_the_owners_end() {
 #[test]
 #[ignore = "needs root"]
 fn an_adopter_starts_at_every_step_of_a_release() {
-    kit::needs!(super::Fixture::new().can().detached);
+    kit::needs!(super::Fixture::new().capabilities().detached);
     resumed_and_killed(Paused::Release);
 }

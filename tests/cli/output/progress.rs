@@ -1,6 +1,6 @@
 //! What a wait shows on a terminal.
 
-use kit::{PATIENCE, Place, Running, until, within};
+use kit::{PATIENCE, Running, TestStore, until, within};
 
 use super::Fixture;
 use crate::support::tmux::{Terminal, raw};
@@ -11,7 +11,7 @@ fn holder(fixture: &Fixture, key: &str) -> Running {
 }
 
 /// Lets the holder and the waiter finish, and asserts that none of `words` remains, even in the scrollback.
-fn ends_without(words: &[&str], terminal: &Terminal<impl Place>, holder: Running) {
+fn ends_without(words: &[&str], terminal: &Terminal<impl TestStore>, holder: Running) {
     terminal.fixture.go();
     terminal.shows("rc=0");
     let all = terminal.scrollback();
@@ -36,7 +36,7 @@ fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
     for word in ["`job`", "lease ", " left, ", "waited ", &pid, "(sh)"] {
         assert!(line.contains(word), "{word:?} in {line}");
     }
-    assert_eq!(line.contains(", position 1"), fixture.can().ordered, "{line}");
+    assert_eq!(line.contains(", position 1"), fixture.capabilities().ordered, "{line}");
     // The line is updated in place.
     until("the line changes", || terminal.shows("rlock: held by ") != line);
     assert_eq!(terminal.screen().matches("rlock:").count(), 1, "{}", terminal.screen());

@@ -75,7 +75,7 @@ fn rlock_gets_its_share_without_change_notifications() {
 #[test]
 fn the_first_waiter_retries_whenever_the_key_has_changed() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().ordered);
+    kit::needs!(fixture.capabilities().ordered);
     let is_tracking = || fixture.redis::<String>(&["CLIENT", "LIST"]).contains(" flags=t");
     fixture.redis::<()>(&["SET", "job", "0"]);
     let waiter = fixture.waiter("job", 1, &["--", "true"]);
@@ -100,7 +100,7 @@ fn the_first_waiter_retries_whenever_the_key_has_changed() {
 #[test]
 fn a_key_that_stays_held_costs_little_and_only_its_first_waiter_watches() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().ordered);
+    kit::needs!(fixture.capabilities().ordered);
     fixture.redis::<()>(&["SET", "job", "x"]);
     let waiters: Vec<_> = (0..4).map(|_| fixture.run("job", &["--", "true"]).start()).collect();
     fixture.waiting("job", 4);
@@ -155,7 +155,7 @@ fn the_first_waiter_takes_a_key_that_expires() {
 #[test]
 fn a_watch_reconnects() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().ordered);
+    kit::needs!(fixture.capabilities().ordered);
     fixture.redis::<()>(&["SET", "job", "x"]);
     let waiter = fixture.run("job", &["--", "true"]).start();
     for times in 1..=3 {

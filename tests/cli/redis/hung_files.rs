@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use kit::{Cmd, Fixture, Place, Running, Server, Tls, until};
+use kit::{Cmd, Fixture, Running, Server, TestStore, Tls, until};
 use nix::sys::signal::Signal;
 
 /// A wrapper under which every access below `hung/` blocks: it is a FUSE mount that no program serves.
@@ -17,7 +17,7 @@ const HUNG: [&str; 6] = [
     "sh",
 ];
 
-fn hung<P: Place>(fixture: &Fixture<P>, line: &str) -> Cmd {
+fn hung<P: TestStore>(fixture: &Fixture<P>, line: &str) -> Cmd {
     fixture.rlock(line.split(' ')).under(&HUNG)
 }
 
@@ -46,7 +46,7 @@ fn a_tls_file_that_hangs_is_69_on_every_store() {
     fixture.fifo("roots");
     for scheme in ["rediss", "etcds", "consuls", "zks"] {
         let run = |options: &str| {
-            let url = format!("{scheme}://127.0.0.1:{}", fixture.place.port());
+            let url = format!("{scheme}://127.0.0.1:{}", fixture.store.port());
             hung(&fixture, &format!("run -qkjob --store-timeout=0.5 --url={url} {options}echo"))
         };
         run("--tls-ca=hung/ca ").done().tells(69, &["cannot read tls-ca hung/ca in time", "file system hangs"]);
@@ -58,7 +58,7 @@ fn a_tls_file_that_hangs_is_69_on_every_store() {
 #[ignore = "needs root and openssl"]
 fn a_signal_ends_the_wait_for_a_file() {
     let fixture = Fixture::<Tls>::new();
-    let url = format!("rediss://127.0.0.1:{}", fixture.place.port());
+    let url = format!("rediss://127.0.0.1:{}", fixture.store.port());
     for option in ["--config", "--password-file", "--tls-ca"] {
         for task in ["run -kjob echo", "acquire -kjob", "list"] {
             let run = hung(&fixture, &format!("--store-timeout=1h --url={url} {option}=hung/file {task}")).start();
@@ -70,7 +70,7 @@ fn a_signal_ends_the_wait_for_a_file() {
 }
 
 /// Makes `file` hang under a holder, which must then renew on new connections, and release.
-fn reconnects_without<P: Place>(fixture: &Fixture<P>, server: &Server, options: &str, file: &std::path::Path) {
+fn reconnects_without<P: TestStore>(fixture: &Fixture<P>, server: &Server, options: &str, file: &std::path::Path) {
     fixture.fifo("go");
     fixture.write("job", "echo > started; read x < go");
     let holder = hung(fixture, &format!("run -kjob {options} sh job")).start();
@@ -103,9 +103,9 @@ fn a_holder_outlives_a_tls_file_that_hangs() {
     let fixture = Fixture::<Tls>::new();
     reconnects_without(
         &fixture,
-        &fixture.place.servers()[0],
+        &fixture.store.servers()[0],
         "-q",
-        fixture.place.certificates.path("client.key").as_ref(),
+        fixture.store.certificates.path("client.key").as_ref(),
     );
 }
 

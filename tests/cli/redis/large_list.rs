@@ -56,8 +56,8 @@ fn a_reader_that_has_seen_enough_ends_a_list_quietly() {
     let (mut store, _) = kit::open(&fixture.url());
     // More than a pipe holds.
     for number in 0..300 {
-        let request = AcquireRequest { ttl_ms: 600_000, ..kit::ask(number, false) };
-        store.ask(&kit::key(&format!("{number:0500}")), &request, BootInstant::now() + PATIENCE).unwrap();
+        let request = AcquireRequest { ttl_ms: 600_000, ..kit::acquire_request(number, false) };
+        store.send_acquire(&kit::key(&format!("{number:0500}")), &request, BootInstant::now() + PATIENCE).unwrap();
     }
     for line in ["$R list | head -1", "$R list --json | head -1 | cut -c 1-6"] {
         let done = fixture.through("bash", &["-c", &format!("{line}; echo ${{PIPESTATUS[0]}}")]).done().code(0);

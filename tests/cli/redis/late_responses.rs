@@ -19,7 +19,7 @@ fn a_claim_whose_release_is_still_on_its_way_is_not_adopted() {
     outer.exit(0);
     owner.done().code(0);
     let mut adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claim).start();
-    until("it has decided", || inner.has_started() || adopter.is_over() || fixture.look("job").queue.len() == 2);
+    until("it has decided", || inner.has_started() || adopter.is_over() || fixture.inspect("job").queue.len() == 2);
     proxy.set(Way::Open, Way::Open);
     stranger.inside();
     stranger.exit(0);

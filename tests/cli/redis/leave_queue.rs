@@ -35,7 +35,7 @@ fn others() -> impl Iterator<Item = ClaimId> {
 
 /// Whether a real rlock is queued besides the dummy waiters.
 fn is_queued(fixture: &Fixture) -> bool {
-    fixture.look("job").queue.iter().any(|one| others().all(|other| other != one.id))
+    fixture.inspect("job").queue.iter().any(|one| others().all(|other| other != one.id))
 }
 
 /// Queues the dummy waiters.
@@ -43,7 +43,11 @@ fn queue_up(fixture: &Fixture) {
     let (mut store, _) = kit::open(&fixture.url());
     for id in others() {
         store
-            .ask(&kit::key("job"), &AcquireRequest { id, ..kit::ask(0, true) }, BootInstant::now() + PATIENCE)
+            .send_acquire(
+                &kit::key("job"),
+                &AcquireRequest { id, ..kit::acquire_request(0, true) },
+                BootInstant::now() + PATIENCE,
+            )
             .unwrap();
     }
 }
@@ -73,7 +77,7 @@ fn holder(fixture: &Fixture) -> Running {
 fn a_waiter_far_back_leaves_in_time_with_only_one_connection() {
     for (deny, allow) in DENIALS {
         let fixture = Fixture::new();
-        kit::needs!(fixture.can().ordered);
+        kit::needs!(fixture.capabilities().ordered);
         let _holder = holder(&fixture);
         is_once_below(MOST, || {
             queue_up(&fixture);
@@ -81,7 +85,7 @@ fn a_waiter_far_back_leaves_in_time_with_only_one_connection() {
             deny(&fixture);
             let took = leaves(waiter);
             allow(&fixture);
-            assert!(!is_queued(&fixture), "{:?}", fixture.look("job"));
+            assert!(!is_queued(&fixture), "{:?}", fixture.inspect("job"));
             took
         });
         assert!(!fixture.path("ran").exists());
@@ -92,7 +96,7 @@ fn a_waiter_far_back_leaves_in_time_with_only_one_connection() {
 #[test]
 fn no_blocking_read_outlasts_the_time_allowed_for_leaving() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().ordered);
+    kit::needs!(fixture.capabilities().ordered);
     let _holder = holder(&fixture);
     queue_up(&fixture);
     let port = fixture.server().port().to_string();
@@ -117,7 +121,7 @@ fn no_blocking_read_outlasts_the_time_allowed_for_leaving() {
 #[test]
 fn a_waiter_leaves_a_frozen_store_in_time() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().ordered);
+    kit::needs!(fixture.capabilities().ordered);
     let _holder = holder(&fixture);
     is_once_below(MOST, || {
         let waiter = waiter(&fixture);

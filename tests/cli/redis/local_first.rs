@@ -79,7 +79,7 @@ fn permits_count_across_hosts() {
     one.waiting("job", 1);
     two.waiting("job", 1);
     fixture.waiting("job", 3);
-    assert_eq!(fixture.look("job").holders.len(), 3);
+    assert_eq!(fixture.inspect("job").holders.len(), 3);
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn busy_at_either_level_leaves_nothing_at_the_other() {
     let holder = fixture.holder_until_go(&[]);
     for wait in ["-n", "-w0.3"] {
         start(&fixture, &host, &[wait, "true"]).done().says(75, &[&format!("pid {}", holder.pid())]);
-        assert!(host.keys().is_empty() && fixture.look("job").queue.is_empty());
+        assert!(host.keys().is_empty() && fixture.inspect("job").queue.is_empty());
     }
 }
 
@@ -124,14 +124,14 @@ fn an_unreachable_server_frees_the_local_key_and_runs_nothing() {
 fn the_next_on_the_host_steps_in_for_a_killed_waiter() {
     let fixture = Fixture::new();
     let host = boot();
-    kit::needs!(fixture.can().ordered);
+    kit::needs!(fixture.capabilities().ordered);
     let _holder = fixture.holder_until_go(&[]);
     let first = start(&fixture, &host, &["--ttl=1h", "true"]);
     fixture.waiting("job", 1);
     let _second = start(&fixture, &host, &["true"]);
     host.waiting("job", 1);
     first.signal(Signal::SIGKILL);
-    promptly("the second has joined the server's queue", || fixture.look("job").queue.len() == 2);
+    promptly("the second has joined the server's queue", || fixture.inspect("job").queue.len() == 2);
 }
 
 #[test]
@@ -170,7 +170,9 @@ fn a_nested_run_that_comes_too_late_to_adopt_waits_for_its_parents_local_claim()
     let outer = host.hosting(outer.under(&tracer)).start();
     kit::until("the outer run stops", || fixture.lines("trace").iter().any(|line| line.contains("stopped by SIGSTOP")));
     fixture.go();
-    kit::until("the nested run waits or ends", || !host.look("job").queue.is_empty() || fixture.path("code").exists());
+    kit::until("the nested run waits or ends", || {
+        !host.inspect("job").queue.is_empty() || fixture.path("code").exists()
+    });
     kit::send(&kit::children(&outer.pid().to_string())[0], Signal::SIGCONT);
     outer.done().code(0);
     assert_eq!(fixture.written("code"), "0");

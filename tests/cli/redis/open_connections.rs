@@ -114,12 +114,12 @@ fn a_terminated_waiter_with_only_one_connection_leaves_no_ghost() {
         let fixture = Fixture::new();
         let run = holder(&fixture, &[]);
         let waiter = fixture.waiter("job", 1, &["-q", "--", "touch", "ran"]);
-        listening(&fixture, 1 + usize::from(fixture.can().ordered));
+        listening(&fixture, 1 + usize::from(fixture.capabilities().ordered));
         deny(&fixture);
         waiter.signal(Signal::SIGTERM);
         waiter.done().died(Signal::SIGTERM);
         allow(&fixture);
-        let status = fixture.look("job");
+        let status = fixture.inspect("job");
         assert!(status.queue.is_empty(), "{status:?}");
         fixture.go();
         run.done().is(0, "");
@@ -184,7 +184,7 @@ fn a_revoked_grant_whose_reply_was_lost_is_released() {
     let waiter = fixture.run("job", &["-q", "--ttl", "1h", "--", "touch", "ran"]).env("RLOCK_URL", proxy.url()).start();
     fixture.held("job");
     let force = fixture.rlock(["force-release", "-q", "--yes", "job"]).start();
-    until("it is revoked", || !fixture.look("job").condemned.is_empty());
+    until("it is revoked", || !fixture.inspect("job").condemned.is_empty());
     swallows.store(false, Ordering::SeqCst);
     waiter.done().says(75, &["force-release"]);
     force.done().says(0, &["was held by", "it is free"]);

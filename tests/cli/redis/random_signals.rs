@@ -170,7 +170,7 @@ fn holder(fixture: &Fixture, key: &str) -> Option<String> {
     if fixture.speaks_redis() {
         return fixture.redis(&["GET", key]);
     }
-    fixture.look(key).holders.first().map(|holder| holder.id.to_string())
+    fixture.inspect(key).holders.first().map(|holder| holder.id.to_string())
 }
 
 fn is_keeper(pid: &str) -> bool {

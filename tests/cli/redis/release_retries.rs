@@ -60,7 +60,7 @@ fn where_an_outage_restarts_the_lease_the_message_says_so() {
     let fixture = kit::Fixture::at(kit::ConsulPrefix::alone());
     // Twice the ttl: the URL of the tests asks for no lock delay.
     let run = fixture.holder_until_go(&["--ttl=30s", "--store-timeout=3s"]);
-    let server = kit::Place::own_server(&fixture.place).unwrap().to_string();
+    let server = kit::TestStore::own_server(&fixture.store).unwrap().to_string();
     until("the command runs", || !kit::children(&run.keeper()).is_empty());
     kit::send(&server, Signal::SIGSTOP);
     fixture.go();

@@ -373,7 +373,7 @@ fn the_status_line_updates_while_the_server_is_silent() {
 
 /// How the first waiter's line ends.
 fn position(fixture: &Fixture) -> &'static str {
-    if fixture.can().ordered { ", position 1" } else { "" }
+    if fixture.capabilities().ordered { ", position 1" } else { "" }
 }
 
 #[test]

@@ -121,7 +121,7 @@ fn the_death_of_the_parent_ends_a_wait() {
         fixture.written("report");
         logged(&fixture, "(--die-with-parent); not run");
         assert_eq!(fixture.report()["code"], 143);
-        assert!(fixture.look("job").queue.is_empty());
+        assert!(fixture.inspect("job").queue.is_empty());
     }
 }
 

@@ -16,7 +16,7 @@ fn a_command_four_times_as_long_as_its_ttl_keeps_the_lock() {
     let held = fixture.held("job");
     let mut reads = 0;
     while !run.is_over() {
-        let status = fixture.look("job");
+        let status = fixture.inspect("job");
         if !is_alive(&pid) {
             break;
         }

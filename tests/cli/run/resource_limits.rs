@@ -29,7 +29,7 @@ fn processes(fixture: &Fixture) -> Vec<String> {
 #[track_caller]
 fn is_clean(fixture: &Fixture, done: &Done, limit: u64) -> bool {
     until("all its processes end", || processes(fixture).is_empty());
-    let status = fixture.look("job");
+    let status = fixture.inspect("job");
     assert!(status.is_free() && status.queue.is_empty(), "{limit}: {status:?} is left by {done:?}");
     let ran = fs::remove_file(fixture.path("ran")).is_ok();
     assert_eq!(ran, done.status.success(), "{limit}: {done:?}");

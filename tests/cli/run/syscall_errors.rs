@@ -95,7 +95,7 @@ impl Case {
         let mut run = self.start(fixture);
         until("everything has ended", || {
             for (pid, claim) in tagged(key) {
-                let status = fixture.look(key);
+                let status = fixture.inspect(key);
                 let is_held = status.holders.iter().any(|held| held.id.to_string() == claim);
                 assert!(is_held || !is_alive(&pid), "{pid} runs under {claim} without its key, {status:?}: {self:?}");
                 if self.line == LOOPS && ran.exists() {

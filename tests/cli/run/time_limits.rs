@@ -47,7 +47,7 @@ fn an_overrun_is_124_even_after_a_clean_exit_and_a_timely_command_keeps_its_code
 #[test]
 fn a_kept_lock_outlives_its_run_says_so_and_ends_by_itself() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let began = BootInstant::now();
     let args = ["--hold-at-least", "3s", "--ttl", "20s", "--", "sh", "-c", "exit 4"];
     fixture.run("job", &args).done().is(4, "");
@@ -70,7 +70,7 @@ fn a_kept_lock_outlives_its_run_says_so_and_ends_by_itself() {
 #[test]
 fn a_kept_lock_may_outlast_its_ttl_but_not_a_longer_run() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     fixture.run("long", &["--ttl", "2s", "--hold-at-least", "1h", "--", "true"]).done().is(0, "");
     assert!(fixture.left("long") > Duration::from_secs(3_590));
     // There is no process to notify, so the key is freed at once.
@@ -85,7 +85,7 @@ fn a_kept_lock_may_outlast_its_ttl_but_not_a_longer_run() {
 #[test]
 fn the_report_of_a_kept_lock_says_until_when_it_is_kept() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let args = ["-v", "--hold-at-least", "1h", "--report", "report", "--", "true"];
     let printed = fixture.run("job", &args).done().code(0).stderr;
     let kept = fixture.report()["kept_until_at"].as_str().unwrap().to_owned();
@@ -152,7 +152,7 @@ fn a_signal_ends_the_random_delay_before_any_request() {
         let blocked = status.lines().find_map(|line| line.strip_prefix("SigBlk:\t")).unwrap().to_owned();
         u64::from_str_radix(&blocked, 16).unwrap() & 1 << (Signal::SIGTERM as u64 - 1) != 0
     });
-    assert!(fixture.look("job").queue.is_empty() && !fixture.is_held("job"));
+    assert!(fixture.inspect("job").queue.is_empty() && !fixture.is_held("job"));
     run.signal(Signal::SIGTERM);
     let done = run.done().died(Signal::SIGTERM);
     assert!(done.stderr.contains("(--jitter)"), "{done:?}");

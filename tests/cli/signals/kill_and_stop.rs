@@ -46,7 +46,7 @@ impl Tree {
 fn dies_before_the_key_passes(fixture: &Fixture, tree: &Tree, id: ClaimId) {
     until("the tree dies", || {
         let before: Vec<_> = tree.pids.iter().filter(|pid| is_alive(pid)).collect();
-        let holders = fixture.look("job").holders;
+        let holders = fixture.inspect("job").holders;
         let after = before.iter().filter(|pid| is_alive(pid)).count();
         let passed = !holders.iter().any(|held| held.id == id);
         assert!(!(passed && after > 0), "the key has passed while {before:?} run");
@@ -278,7 +278,7 @@ fn with_only_the_keeper_stopped_rlock_keeps_renewing() {
 
 #[test]
 fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s() {
-    kit::needs!(Fixture::new().can().grant_window);
+    kit::needs!(Fixture::new().capabilities().grant_window);
     let took = hand_over(1);
     assert!(took <= allowed(Duration::from_secs(4)), "{took:?}");
 }
@@ -286,7 +286,7 @@ fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s() {
 #[test]
 #[ignore = "slow: takes 12 s"]
 fn ten_dead_waiters_cost_the_next_at_most_15_s() {
-    kit::needs!(Fixture::new().can().grant_window);
+    kit::needs!(Fixture::new().capabilities().grant_window);
     let took = hand_over(10);
     assert!(took <= allowed(Duration::from_secs(15)), "{took:?}");
 }

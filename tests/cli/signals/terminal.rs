@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use kit::{Place, dies, is_alive, send, state, until};
+use kit::{TestStore, dies, is_alive, send, state, until};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
@@ -24,14 +24,14 @@ fn parent_of(pid: &str) -> String {
 }
 
 /// Starts [`LOGGER`] from the shell; returns its pid and rlock's.
-fn logger(terminal: &Terminal<impl Place>, args: &str) -> (String, String) {
+fn logger(terminal: &Terminal<impl TestStore>, args: &str) -> (String, String) {
     let fixture = terminal.fixture;
     fixture.write("logger", LOGGER);
     terminal.line(&format!("$R run -k job {args} -- perl logger"));
     (fixture.written("pid"), parent_of(&fixture.written("keeper")))
 }
 
-fn end(terminal: &Terminal<impl Place>, code: u8) {
+fn end(terminal: &Terminal<impl TestStore>, code: u8) {
     terminal.fixture.write("stop", "");
     terminal.line("echo rc=$?");
     terminal.shows(&format!("rc={code}"));
@@ -271,13 +271,13 @@ const DRAWS: &str =
     "stty raw -echo; printf '\\033[?1049h\\033[2J\\033[?25l\\033[?1000h\\033[?2004h\\033[3;5Hfull screen';";
 
 /// The terminal's flags: alternate screen, visible cursor, mouse reporting.
-fn flags(terminal: &Terminal<impl Place>) -> String {
+fn flags(terminal: &Terminal<impl TestStore>) -> String {
     let shown = terminal.tmux(&["display-message", "-p", "#{alternate_on} #{cursor_flag} #{mouse_any_flag}"]);
     shown.stdout.trim_end().to_owned()
 }
 
 /// Whether a command finds the terminal in canonical mode with echo.
-fn is_sane(terminal: &Terminal<impl Place>) -> bool {
+fn is_sane(terminal: &Terminal<impl TestStore>) -> bool {
     terminal.line("stty -a > modes; echo >> modes");
     let modes = until("stty has written", || {
         let lines = terminal.fixture.lines("modes");
@@ -337,7 +337,7 @@ fn a_background_job_leaves_the_foreground_programs_terminal_alone() {
     terminal.line("sh draws");
     fixture.written("up");
     fixture.rlock(["force-release", "job", "--yes"]).done().code(0);
-    until("it is gone", || fixture.look("job").holders.iter().all(|held| held.id != holder));
+    until("it is gone", || fixture.inspect("job").holders.iter().all(|held| held.id != holder));
     terminal.shows("the lease is lost");
     assert_eq!(flags(&terminal), "1 0 1");
     fixture.go();

@@ -20,11 +20,11 @@ const TTL: Duration = Duration::from_secs(60);
 /// Renews until revoked, then releases after `dying`.
 fn hold_until_revoked(server: &Server, dying: Duration) {
     let mut store = server.open();
-    let renew = RenewRequest { ttl_ms: 60_000, ..kit::renew(1) };
-    promptly("it is told to stop", || store.renew(&key("k"), &renew, ample()) == Ok(RenewResult::Condemned));
+    let renew = RenewRequest { ttl_ms: 60_000, ..kit::renew_request(1) };
+    promptly("it is told to stop", || store.send_renew(&key("k"), &renew, ample()) == Ok(RenewResult::Condemned));
     assert!(!server.status("k").is_free());
     sleep(dying);
-    store.drop_claim(&key("k"), ID, TTL, ample()).unwrap();
+    store.send_release(&key("k"), ID, TTL, ample()).unwrap();
 }
 
 #[test]

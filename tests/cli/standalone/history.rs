@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::time::Duration;
 
-use kit::{Directory, Fixture, Proxy, Redis, Server, Way, ample, ask, id, key, until};
+use kit::{Directory, Fixture, Proxy, Redis, Server, Way, acquire_request, ample, id, key, until};
 use rlock::claim::{AcquireRequest, Op};
 use rlock::clock::BootInstant;
 use serde_json::json;
@@ -19,7 +19,7 @@ pub(crate) trait Tombstones {
 
 impl Tombstones for Fixture<Directory> {
     fn forget_tombstones(&self) {
-        fs::remove_dir_all(self.place.path().join("keys/job")).unwrap();
+        fs::remove_dir_all(self.store.path().join("keys/job")).unwrap();
     }
 }
 
@@ -90,11 +90,11 @@ fn a_log_that_cannot_be_written_does_not_affect_the_lock() {
     let fixture = Fixture::<Directory>::new();
     for damage in ["true", "echo junk > job", "rm job; mkfifo job", "rm job; ln -s ../../target job", "true"] {
         fixture
-            .run("job", &["-n", "-c", &format!("cd {}/logs; {damage}", fixture.place.path().display())])
+            .run("job", &["-n", "-c", &format!("cd {}/logs; {damage}", fixture.store.path().display())])
             .done()
             .is(0, "");
     }
-    assert!(!fixture.place.path().join("../target").exists());
+    assert!(!fixture.store.path().join("../target").exists());
 }
 
 /// Runs a script with the local store on a disk of its own.
@@ -123,7 +123,7 @@ fn a_damaged_key_does_not_stop_the_metrics_of_others() {
     let fixture = Fixture::<Directory>::new();
     fixture.run("job", &["-k", "other", "true"]).done().is(0, "");
     for copy in ["a", "b"] {
-        fs::write(fixture.place.path().join("keys/other").join(copy), "junk").unwrap();
+        fs::write(fixture.store.path().join("keys/other").join(copy), "junk").unwrap();
     }
     assert!(fixture.rlock(["metrics", "j*"]).done().code(0).stdout.contains(r#"{key="job",result="succeeded"} 1"#));
 }
@@ -216,7 +216,11 @@ fn a_watch_follows_locks_the_window_and_the_store_and_leaves_the_terminal_clean(
     let mut store = kit::open(&server.url()).0;
     for at in 0..200 {
         store
-            .obey(&key(&format!("job{at:03}")), &Op::Ask(AcquireRequest { ttl_ms: 600_000, ..ask(1, false) }), ample())
+            .obey(
+                &key(&format!("job{at:03}")),
+                &Op::Ask(AcquireRequest { ttl_ms: 600_000, ..acquire_request(1, false) }),
+                ample(),
+            )
             .unwrap();
     }
     terminal.shows("and 180 more lines");

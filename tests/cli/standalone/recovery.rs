@@ -17,7 +17,7 @@ const UNTIL_GO: [&str; 4] = ["--", "sh", "-c", "echo in > in; read x < go; exit 
 const UNPROVEN: &str = "another run may have held it meanwhile";
 
 /// Starts a holder of `job` whose first renewal is due long after the test has lost its patience.
-fn holder<P: kit::Place>(fixture: &kit::Fixture<P>, options: &[&str]) -> Running {
+fn holder<P: kit::TestStore>(fixture: &kit::Fixture<P>, options: &[&str]) -> Running {
     fixture.fifo("go");
     let run = fixture.run("job", &[&["--ttl=1h"], options, &UNTIL_GO].concat()).start();
     fixture.written("in");
@@ -25,7 +25,7 @@ fn holder<P: kit::Place>(fixture: &kit::Fixture<P>, options: &[&str]) -> Running
 }
 
 fn is_stored(fixture: &Fixture, id: ClaimId) -> bool {
-    fixture.redis::<bool>(&["EXISTS", "job"]) && fixture.look("job").holders.iter().any(|held| held.id == id)
+    fixture.redis::<bool>(&["EXISTS", "job"]) && fixture.inspect("job").holders.iter().any(|held| held.id == id)
 }
 
 /// The lines of CLIENT LIST for connections over TCP. The test itself uses the unix socket, except to inspect.
@@ -173,12 +173,12 @@ fn a_holder_that_cannot_reclaim_pauses_between_its_tries() {
 #[test]
 fn a_holder_follows_the_sentinels_before_its_renewal() {
     let fixture = kit::Fixture::<Sentinel>::new();
-    let servers = fixture.place.servers();
+    let servers = fixture.store.servers();
     servers[0].await_replicas(2);
     // The old master goes on serving the holder, and is never told of its successor.
-    fixture.place.partition();
+    fixture.store.partition();
     let run = holder(&fixture, &[]);
-    fixture.place.fail_over();
+    fixture.store.fail_over();
     let master = until("a replica is promoted", || servers[1..].iter().find(|server| server.is_master()));
     until("the new master has the lock", || master.query::<bool>(&["EXISTS", "job"]));
     fixture.go();
@@ -321,7 +321,7 @@ fn an_evicted_holder_is_still_shown_excludes_others_and_can_be_force_released() 
         fixture.run("job", &["-n", "true"]).done().code(75);
         evict(&fixture);
         let force = fixture.rlock(["force-release", "--yes", "job"]).start();
-        until("it is revoked", || !fixture.look("job").condemned.is_empty());
+        until("it is revoked", || !fixture.inspect("job").condemned.is_empty());
         run.signal(Signal::SIGCONT);
         run.done().tells(79, &["force-release"]);
         force.done().says(0, &["was held by"]);

@@ -191,8 +191,8 @@ fn the_config_files_password_for_tls_is_never_sent_in_plain_text() {
 fn a_holder_outlives_the_replacement_of_every_certificate() {
     let fixture = Fixture::new();
     let new = Certificates::new();
-    let old = &fixture.place.certificates;
-    let server = &fixture.place.servers()[0];
+    let old = &fixture.store.certificates;
+    let server = &fixture.store.servers()[0];
     let holder = fixture.holder_until_go(&[]);
     let reconnects = || {
         redis::cmd("CLIENT").arg(&["KILL", "TYPE", "normal"]).exec(&mut server.connect()).unwrap();
@@ -205,7 +205,7 @@ fn a_holder_outlives_the_replacement_of_every_certificate() {
     for file in ["client.pem", "ca.pem", "server.key", "server.pem"] {
         fs::copy(new.path(file), old.path(file)).unwrap();
     }
-    present(&fixture.place, "./server.pem");
+    present(&fixture.store, "./server.pem");
     reconnects();
     fixture.go();
     holder.done().is(0, "");
@@ -216,7 +216,7 @@ fn a_holder_outlives_the_replacement_of_every_certificate() {
 #[ignore = "needs openssl"]
 fn the_suggested_redis_cli_command_works() {
     let fixture = Fixture::new();
-    redis::cmd("RPUSH").arg(&["job", "x"]).exec(&mut fixture.place.servers()[0].connect()).unwrap();
+    redis::cmd("RPUSH").arg(&["job", "x"]).exec(&mut fixture.store.servers()[0].connect()).unwrap();
     let printed = fixture.rlock(["force-release", "--yes", "--now", "job"]).done().stderr;
     let line = printed[printed.find("redis-cli -u").expect(&printed)..].trim_end_matches([')', '\n']);
     fixture.through("sh", &["-c", line]).done().is(0, "1\n");

@@ -26,7 +26,7 @@ fn release(fixture: &Fixture, claim: &str) -> Done {
 #[test]
 fn a_key_is_held_from_acquire_to_release() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let claim = acquire(&fixture, &[]);
     assert_eq!(claim, format!("{}@job", fixture.held("job").id));
     fixture.run("job", &["-n", "echo"]).done().notes(75, "`job`");
@@ -50,7 +50,7 @@ fn a_key_is_held_from_acquire_to_release() {
 #[test]
 fn renew_uses_the_claims_ttl_and_never_shortens_the_lease() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let claim = acquire(&fixture, &["--ttl=20s"]);
     let before = fixture.held("job");
     fixture.rlock(["renew", &claim]).done().is(0, "");
@@ -65,7 +65,7 @@ fn renew_uses_the_claims_ttl_and_never_shortens_the_lease() {
 
 #[test]
 fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key() {
-    kit::needs!(Fixture::new().can().detached);
+    kit::needs!(Fixture::new().capabilities().detached);
     let fixtures = [(); 3].map(|()| Fixture::new());
     let claims = fixtures.each_ref().map(|fixture| acquire(fixture, &["--ttl=2s"]));
     for (fixture, claim) in fixtures.iter().zip(&claims) {
@@ -78,7 +78,7 @@ fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key()
     let next = acquire(taken, &[]);
     release(taken, &claims[1]).notes(79, "`job`");
     taken.rlock(["renew", &next]).done().is(0, "");
-    kit::needs!(taken_and_freed.can().remembers);
+    kit::needs!(taken_and_freed.capabilities().remembers);
     taken_and_freed.run("job", &["true"]).done().is(0, "");
     release(taken_and_freed, &claims[2]).notes(79, "`job`");
 }
@@ -86,7 +86,7 @@ fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key()
 #[test]
 fn every_format_carries_the_claim_the_key_and_the_token() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     for key in ["job", "-it's a,b@c %41 $(touch wrong) `x` \"\\ 鍵"] {
         let script = |line: &str| {
             let line = format!("{line}; $R run -n --key=\"$0\" printenv RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN");
@@ -112,7 +112,7 @@ fn every_format_carries_the_claim_the_key_and_the_token() {
 #[test]
 fn claims_add_up_in_the_environment_and_one_argument_releases_them_all() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     kit::needs!(fixture.takes("-s"));
     let line = "eval \"$($R acquire -k b -k a --format sh)\"; echo \"$RLOCK_KEY\"; \
                 eval \"$($R acquire -s -k c --format sh)\"; echo ${RLOCK_TOKEN-unset}; \
@@ -128,7 +128,7 @@ fn claims_add_up_in_the_environment_and_one_argument_releases_them_all() {
 #[test]
 fn losing_one_key_of_a_set_fails_renew_but_release_frees_the_others() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let claims = acquire(&fixture, &["-k", "a", "-k", "z"]);
     fixture.rlock(["force-release", "--yes", "-w", "5s", "job"]).done().code(0);
     fixture.rlock(["renew", &claims, "--ttl=1h"]).done().notes(79, "`job`");
@@ -140,7 +140,7 @@ fn losing_one_key_of_a_set_fails_renew_but_release_frees_the_others() {
 #[test]
 fn malformed_claim_references_are_refused_and_touch_nothing() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let claim = acquire(&fixture, &[]);
     let id = fixture.held("job").id.to_string();
     release(&fixture, "").is(0, "");
@@ -169,7 +169,7 @@ fn malformed_claim_references_are_refused_and_touch_nothing() {
 #[test]
 fn a_signal_ends_a_waiting_acquire_and_leaves_nothing() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let claim = acquire(&fixture, &[]);
     let waiter = || fixture.rlock(["acquire", "-k", "a", "-k", "job", "--ttl=1h"]);
     for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGUSR1] {
@@ -177,7 +177,7 @@ fn a_signal_ends_a_waiting_acquire_and_leaves_nothing() {
         fixture.waiting("job", 1);
         run.signal(signal);
         assert_eq!(run.done().died(signal).stdout, "");
-        assert!(fixture.look("job").queue.is_empty() && !fixture.is_held("a"), "{signal}");
+        assert!(fixture.inspect("job").queue.is_empty() && !fixture.is_held("a"), "{signal}");
     }
     let run = waiter().under(&["nohup"]).start();
     fixture.waiting("job", 1);
@@ -191,7 +191,7 @@ fn a_signal_ends_a_waiting_acquire_and_leaves_nothing() {
 #[test]
 fn an_acquire_killed_in_the_queue_does_not_cost_its_ttl() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let claim = acquire(&fixture, &[]);
     let killed = fixture.rlock(["acquire", "-k", "job", "--ttl=1h"]).start();
     fixture.waiting("job", 1);
@@ -203,7 +203,7 @@ fn an_acquire_killed_in_the_queue_does_not_cost_its_ttl() {
 #[test]
 fn a_claim_that_cannot_be_printed_is_released() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     fixture.fifo("pipe");
     for line in ["$R acquire -k job > /dev/full", "exec 3<> pipe 4> pipe 3<&-; $R acquire -k job >&4"] {
         let done = fixture.through("sh", &["-c", line]).done();
@@ -214,7 +214,7 @@ fn a_claim_that_cannot_be_printed_is_released() {
 #[test]
 fn the_claim_outlives_a_step_that_adopted_it_however_that_ends() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let claim = acquire(&fixture, &["--ttl=1h"]);
     for line in ["true", "kill -KILL $PPID", "read -r _ _ _ up _ < /proc/$PPID/stat; kill -KILL $up", "false"] {
         let done =
@@ -229,7 +229,7 @@ fn the_claim_outlives_a_step_that_adopted_it_however_that_ends() {
 #[test]
 fn release_waits_for_adopters() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let inner = Job::new(&fixture, "inner");
     let claim = acquire(&fixture, &["--ttl=3s"]);
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claim).start();
@@ -249,7 +249,7 @@ fn release_waits_for_adopters() {
 #[test]
 fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let inner = Job::new(&fixture, "inner");
     let claims = acquire(&fixture, &["-ka", "--ttl=1h"]);
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claims).start();
@@ -281,7 +281,7 @@ fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact()
 #[test]
 fn a_claim_of_another_store_does_not_keep_the_others_held() {
     let [fixture, other] = [(); 2].map(|()| Fixture::new());
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let claims = format!("{},{}", acquire(&other, &[]), acquire(&fixture, &[]));
     release(&fixture, &claims).notes(78, "--url");
     assert!(!fixture.is_held("job") && other.is_held("job"));
@@ -299,7 +299,7 @@ fn patterns_match_characters() {
 #[test]
 fn a_release_under_a_running_command_is_refused() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let line = "$R release $RLOCK_CLAIM; code=$?; $R ttl job > /dev/null && exit $code";
     let run = || fixture.run("job", &["-c", line]).env("R", program());
     run().done().notes(64, "`job`");
@@ -313,7 +313,7 @@ fn a_release_under_a_running_command_is_refused() {
 #[ignore = "needs root"]
 fn another_host_can_renew_and_release_but_not_under_an_adopter() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let claim = acquire(&fixture, &[]);
     for verb in ["renew", "release", "release"] {
         fixture.rlock([verb, &claim]).under(&ELSEWHERE).done().is(0, "");
@@ -329,7 +329,7 @@ fn another_host_can_renew_and_release_but_not_under_an_adopter() {
 #[test]
 fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let [inner, stranger] = ["inner", "stranger"].map(|name| Job::new(&fixture, name));
     let claim = acquire(&fixture, &["--ttl=3s"]);
     let adopter = fixture.run("job", &["-c", "trap '' TERM; sh inner"]).env("RLOCK_CLAIM", &claim).start();
@@ -339,7 +339,7 @@ fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
     adopter.done().says(79, &["force-release"]);
     fixture.rlock(["renew", &claim]).done().notes(79, "`job`");
     // Without a queue, the next run could rightly win the free key with a claim of its own.
-    if !fixture.can().ordered {
+    if !fixture.capabilities().ordered {
         stranger.inside();
     }
     let late = fixture.run("job", &["-n", "echo"]).env("RLOCK_CLAIM", &claim).done();
@@ -351,7 +351,7 @@ fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
 #[test]
 fn force_release_need_not_wait_for_the_lease_once_the_adopters_have_ended() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let claim = acquire(&fixture, &["--ttl=1h"]);
     fixture.run("job", &["true"]).env("RLOCK_CLAIM", &claim).done().is(0, "");
     fixture.rlock(["force-release", "--yes", "-w10", "job"]).done().code(0);
@@ -360,7 +360,7 @@ fn force_release_need_not_wait_for_the_lease_once_the_adopters_have_ended() {
 
 #[test]
 fn a_released_claim_is_not_carried_into_the_next_acquire() {
-    kit::needs!(Fixture::new().can().detached);
+    kit::needs!(Fixture::new().capabilities().detached);
     let take = r#"eval "$($R acquire -k job --format sh)""#;
     let line = format!("{take}; $R release $RLOCK_CLAIM; {take}; $R renew $RLOCK_CLAIM && $R release $RLOCK_CLAIM");
     Fixture::new().through("sh", &["-c", &line]).done().is(0, "");
@@ -369,7 +369,7 @@ fn a_released_claim_is_not_carried_into_the_next_acquire() {
 #[test]
 fn acquire_never_prints_a_set_whose_first_key_was_taken_away_during_the_wait() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     let first = acquire(&fixture, &[]);
     let waiting = fixture.rlock(["acquire", "-q", "-ka", "-kjob", "--ttl=1h"]).start();
     fixture.waiting("job", 1);
@@ -382,7 +382,7 @@ fn acquire_never_prints_a_set_whose_first_key_was_taken_away_during_the_wait() {
 #[test]
 fn an_expired_permit_was_overtaken_only_if_no_permit_is_left() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().detached);
+    kit::needs!(fixture.capabilities().detached);
     kit::needs!(fixture.has_permits());
     let [one, two] = [(); 2].map(|()| acquire(&fixture, &["--permits=2", "--ttl=2s"]));
     fixture.freed("job");

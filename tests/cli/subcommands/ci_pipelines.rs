@@ -31,7 +31,7 @@ fn pipeline(lines: &[&str], run: impl Fn(&str) -> Done) -> bool {
 
 /// Plays a pattern that succeeds, fails, is cancelled, and cannot acquire. `play` returns whether it succeeded.
 fn always_releases(play: impl Fn(&Fixture) -> bool) {
-    kit::needs!(Fixture::new().can().detached);
+    kit::needs!(Fixture::new().capabilities().detached);
     for (then, works) in [("true", 2), ("false", 1), ("kill -TERM 0", 1), ("", 0)] {
         let fixture = Fixture::new();
         fixture.write("work", WORK);

@@ -14,7 +14,7 @@ fn inspect_list_and_ttl_show_a_held_key() {
     assert_eq!((&inspect["v"], &inspect["key"]), (&1.into(), &"job:backup".into()), "{inspect}");
     assert_eq!(inspect["holders"][0]["pid"], pid, "{inspect}");
     assert_eq!((&inspect["holders"][0]["cmd"], &inspect["holders"][0]["label"]), (&"sleep".into(), &"nightly".into()));
-    assert_eq!(inspect["queue"].as_array().unwrap().len(), usize::from(fixture.can().ordered), "{inspect}");
+    assert_eq!(inspect["queue"].as_array().unwrap().len(), usize::from(fixture.capabilities().ordered), "{inspect}");
     let list = json(&["list", "--json"]);
     assert_eq!((list.len(), &list[0]["key"]), (1, &"job:backup".into()));
     assert!(json(&["list", "--json", "other:*"]).is_empty());

@@ -147,7 +147,7 @@ fn check_sees_the_last_success_beyond_both_bounds_of_the_log() {
         let done = rlock(&fixture, &format!("check job {options}")).code(code);
         assert!(done.stdout.lines().next().unwrap().contains(part) && done.stderr.is_empty(), "{done:?}");
     };
-    let whose = fixture.look("job").whose.map(|whose| format!(" in {whose}")).unwrap_or_default();
+    let whose = fixture.inspect("job").whose.map(|whose| format!(" in {whose}")).unwrap_or_default();
     check("--max-age=1h", 1, &format!("RLOCK WARNING - job: no success on record; free{whose} | held=0s waiters=0"));
     check("x* --max-held=1h", 64, "RLOCK UNKNOWN - x*: `x*` is a key here, not a pattern");
     rlock(&fixture, "run -k x* true").is(0, "");
@@ -171,7 +171,7 @@ fn check_sees_the_last_success_beyond_both_bounds_of_the_log() {
 #[test]
 fn a_long_queue_and_an_old_holder_are_reported() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.can().ordered);
+    kit::needs!(fixture.capabilities().ordered);
     let _holder = fixture.holder_until_go(&[]);
     let _first = fixture.waiter("job", 1, &["--max-queue=0", "true"]);
     let _second = fixture.waiter("job", 2, &["--max-queue=1", "true"]);

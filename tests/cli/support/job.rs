@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::Write as _;
 
-use kit::{Cmd, Fixture, Place, is_alive};
+use kit::{Cmd, Fixture, TestStore, is_alive};
 
 /// Notes its surroundings, then exits with the code that it reads from a FIFO. The kernel is the witness: a command
 /// named `stranger*` locks a file exclusively, all others share it, and whoever cannot exits 99.
@@ -29,7 +29,7 @@ pub(crate) struct Inside {
     pub(crate) token: String,
 }
 
-impl<'a, P: Place> Job<'a, P> {
+impl<'a, P: TestStore> Job<'a, P> {
     pub(crate) fn new(fixture: &'a Fixture<P>, name: &str) -> Self {
         fixture.write(name, SCRIPT);
         fixture.fifo(&format!("{name}.go"));

@@ -2,7 +2,7 @@
 
 use std::os::unix::process::CommandExt as _;
 
-use kit::{Cmd, Fixture, Place, Running, dies, state, until};
+use kit::{Cmd, Fixture, Running, TestStore, dies, state, until};
 
 /// Two processes that log their pids, then beat until `stop` exists. They survive HUP and TERM, and beat at once on CONT.
 const BEATER: &str = r#"
@@ -27,12 +27,12 @@ pub(crate) struct Beating<'a, P> {
 }
 
 /// `rlock run` with these `args` in front of the command.
-pub(crate) fn pausing<P: Place>(fixture: &Fixture<P>, args: &[&str]) -> Cmd {
+pub(crate) fn pausing<P: TestStore>(fixture: &Fixture<P>, args: &[&str]) -> Cmd {
     fixture.write("beater", beater());
     fixture.run("job", &[&OPTIONS, args, &["perl", "beater"]].concat())
 }
 
-impl<'a, P: Place> Beating<'a, P> {
+impl<'a, P: TestStore> Beating<'a, P> {
     /// Starts the run in a process group of its own, as a shell does.
     pub(crate) fn start(fixture: &'a Fixture<P>, mut run: Cmd) -> (Running, Self) {
         run.0.process_group(0);

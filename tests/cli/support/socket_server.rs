@@ -35,7 +35,11 @@ impl Server {
     /// Takes a key, or a place in its queue.
     pub(crate) fn acquire(&self, name: &str, id: u128, ttl_ms: u64, record: &str) -> AcquireResult {
         self.open()
-            .ask(&key(name), &AcquireRequest { ttl_ms, record: record.into(), ..kit::ask(id, true) }, ample())
+            .send_acquire(
+                &key(name),
+                &AcquireRequest { ttl_ms, record: record.into(), ..kit::acquire_request(id, true) },
+                ample(),
+            )
             .unwrap()
     }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use kit::{Cmd, Done, Fixture, PATIENCE, Place, until, within};
+use kit::{Cmd, Done, Fixture, PATIENCE, TestStore, until, within};
 
 /// A shell on its own terminal, in which `$R` is rlock on the fixture's store.
 pub(crate) struct Terminal<'a, P> {
@@ -11,7 +11,7 @@ pub(crate) struct Terminal<'a, P> {
     socket: PathBuf,
 }
 
-impl<'a, P: Place> Terminal<'a, P> {
+impl<'a, P: TestStore> Terminal<'a, P> {
     pub(crate) fn open(fixture: &'a Fixture<P>) -> Self {
         Self::running(fixture, "exec bash --norc --noprofile")
     }
@@ -91,7 +91,7 @@ impl<'a, P: Place> Terminal<'a, P> {
 
 /// The raw terminal output of a shell line, which must exit with `code`; `$R` is rlock.
 #[track_caller]
-pub(crate) fn raw<P: Place>(fixture: &Fixture<P>, line: &str, code: i32) -> String {
+pub(crate) fn raw<P: TestStore>(fixture: &Fixture<P>, line: &str, code: i32) -> String {
     let script = fixture.through("script", &["-qec", line, "typescript"]);
     script.env("SHELL", "/bin/sh").env("TERM", "xterm").done().code(code);
     let text = std::fs::read(fixture.path("typescript")).unwrap();

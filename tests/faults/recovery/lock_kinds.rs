@@ -72,7 +72,7 @@ fn is_put_back_by_a_waiter(fault: fn(&mut Fixture), take: &[&str], end: &[&str])
     until("the waiter has asked again", || {
         is_queued(fixture.server(), &Key::parse("job").unwrap()) || waiter.is_over()
     });
-    assert_eq!(fixture.look("job").holders, [held]);
+    assert_eq!(fixture.inspect("job").holders, [held]);
     fixture.run("job", &["-n", "--", "touch", "ran"]).with_default_grace().done().code(75);
     assert!(!fixture.path("ran").exists());
     fixture.rlock(end.iter().copied().chain(claim.lines())).with_default_grace().done().code(0);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{env, fs, thread};
 
-use kit::{Cmd, Fixture, Place, Running, Server, Starter, until};
+use kit::{Cmd, Fixture, Running, Server, Starter, TestStore, until};
 use rlock::key::Key;
 use rlock::store::redis::script::side_key;
 
@@ -36,7 +36,7 @@ pub(super) struct Round {
 }
 
 impl Round {
-    pub(super) fn new<P: Place>(fixture: &Fixture<P>) -> Self {
+    pub(super) fn new<P: TestStore>(fixture: &Fixture<P>) -> Self {
         Self { starter: fixture.starter(), dir: fixture.path(""), holders: Vec::new(), rivals: Vec::new() }
     }
 

@@ -83,7 +83,7 @@ impl World {
 
     /// Acts on the claimant's events, and begins what is due.
     fn proceed(&mut self, client: usize) {
-        for event in self.clients[client].claimant.as_mut().map(Claimant::news).unwrap_or_default() {
+        for event in self.clients[client].claimant.as_mut().map(Claimant::take_events).unwrap_or_default() {
             self.handle_event(client, &event);
         }
         let connection = self.connection(client);
@@ -161,7 +161,7 @@ impl World {
         let one = &mut self.clients[client];
         if let Some(claimant) = &mut one.claimant {
             claimant.recovering(recovery);
-            claimant.heard((boot(one.sent), boot(self.now)), &connection, timing::rest_in_crowd, reply);
+            claimant.on_response((boot(one.sent), boot(self.now)), &connection, timing::rest_in_crowd, reply);
         }
         self.proceed(client);
     }
@@ -172,7 +172,7 @@ impl World {
         outcome: Outcome,
         now_ms: u64,
     ) -> (Option<Recovery>, StoreResult<claimant::Response>) {
-        let Outcome { said: result, mut envelope, .. } = outcome;
+        let Outcome { result, mut envelope, .. } = outcome;
         if envelope.put_off_ms > 0 {
             return (Some(Recovery::Grace), Err(StoreError::Unavailable("put off".into())));
         }
@@ -181,7 +181,7 @@ impl World {
         }
         let one = &mut self.clients[client];
         let op = one.op.as_ref().expect("an operation");
-        let reported = one.witnesses.heard(op, boot(one.sent), now_ms, &envelope, result.clone());
+        let reported = one.witnesses.on_reply(op, boot(one.sent), now_ms, &envelope, result.clone());
         self.laws.on_result(server::claim(op.id()), &result, &reported);
         let recovery = (envelope.reclaim == Reclaim::Unproven).then_some(Recovery::UnprovenReclaim);
         (recovery, Ok(claimant::Response::Said(reported)))

@@ -179,7 +179,7 @@ impl Laws {
 
     pub(super) fn on_outcome(&mut self, keys: &Keys, message: &Message, op: &Op, outcome: &Outcome) {
         let by = server::claim(op.id());
-        let Outcome { said: result, envelope, events } = outcome;
+        let Outcome { result, envelope, events } = outcome;
         for event in
             events.iter().filter(|it| matches!(it.what, EventKind::Acquired | EventKind::Served | EventKind::Restored))
         {

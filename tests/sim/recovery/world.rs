@@ -235,7 +235,7 @@ impl World {
         self.laws.on_request(&self.keys, message, op);
         let outcome = self.keys.obey(conditions, op, message.witness.as_ref());
         if self.is_traced {
-            println!("    {:?} {:?}\n    {:?}", outcome.said, outcome.envelope, self.keys);
+            println!("    {:?} {:?}\n    {:?}", outcome.result, outcome.envelope, self.keys);
         }
         self.laws.on_outcome(&self.keys, message, op, &outcome);
         for event in outcome.events.iter().filter(|event| event.what == EventKind::Served) {

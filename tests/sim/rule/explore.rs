@@ -202,7 +202,7 @@ impl World {
     /// The request arrives; its reply reaches the client only if `is_received`.
     fn deliver(mut self, request: &Request, is_received: bool) -> Result<Self, String> {
         let before = self.store.clone();
-        let result = self.store.at(self.now_ms * 1000).obey(&request.op);
+        let result = self.store.at(self.now_ms * 1000).apply(&request.op);
         if let Some(law) = laws::broken(&before, &self.store, &request.op, self.now_ms) {
             return Err(format!("{law}: {request:?} at {} turned {before:#?} into {:#?}", self.now_ms, self.store));
         }

@@ -37,7 +37,7 @@ impl Store {
         let limit = self.limit;
         let ttl_ms = self.ttl_ms;
         let record = String::new();
-        self.state.at(self.now_ms * 1000).ask(&AcquireRequest { id, limit, ttl_ms, process: true, wait, record })
+        self.state.at(self.now_ms * 1000).acquire(&AcquireRequest { id, limit, ttl_ms, process: true, wait, record })
     }
 
     fn granted(&mut self, id: ClaimId) -> u64 {
@@ -61,7 +61,7 @@ impl Store {
     }
 
     fn releases(&mut self, id: ClaimId) -> ReleaseResult {
-        self.state.at(self.now_ms * 1000).drop_claim(id, self.ttl_ms)
+        self.state.at(self.now_ms * 1000).release(id, self.ttl_ms)
     }
 
     fn finishes(&mut self, id: ClaimId, left_ms: u64) -> RenewResult {
@@ -69,7 +69,7 @@ impl Store {
     }
 
     fn revoked(&mut self, id: ClaimId) -> RevokeResult {
-        self.state.at(self.now_ms * 1000).condemn(id, self.ttl_ms)
+        self.state.at(self.now_ms * 1000).revoke(id, self.ttl_ms)
     }
 
     fn holders(&mut self) -> Vec<ClaimId> {
@@ -362,7 +362,7 @@ fn a_waiter_that_left_a_quiet_key_is_remembered_for_its_ttl_and_a_minute() {
     let mut store = Store::exclusive();
     store.granted(A);
     store.waits(B, 1);
-    store.state.at(store.now_ms * 1000).drop_claim(B, 0);
+    store.state.at(store.now_ms * 1000).release(B, 0);
     store.pass(TTL + 59_000);
     assert_eq!(store.acquires(B, true), AcquireResult::Gone);
 }

@@ -110,7 +110,7 @@ let mut granted = [0; 6];
             now_ms += pause_ms;
             let op = complete(op, &limits, &granted);
 let before = state.clone();
-            let result = state.at(now_ms * 1000).obey(&op);
+            let result = state.at(now_ms * 1000).apply(&op);
             if let OpResult::Ask(AcquireResult::Granted { number: token, .. }) = result {
                 granted[claim(op.id())] = token;
             }
@@ -128,9 +128,9 @@ let mut now_ms = START_MS;
         for (pause_ms, op) in &moves {
             now_ms += pause_ms;
             let op = complete(op, &[0, 1, 2, 0, 1, 2], &[0; 6]);
-            state.at(now_ms * 1000).obey(&op);
+            state.at(now_ms * 1000).apply(&op);
             let once = state.clone();
-            state.at(now_ms * 1000).obey(&op);
+            state.at(now_ms * 1000).apply(&op);
             prop_assert_eq!((&once.holders, &once.queue, once.number), (&state.holders, &state.queue, state.number));
             let tombstones = |state: &State| state.traces.iter().map(|t| (t.id, t.condemned)).collect::<Vec<_>>();
             prop_assert_eq!(tombstones(&once), tombstones(&state));

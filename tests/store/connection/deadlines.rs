@@ -4,7 +4,9 @@ use std::net::TcpListener;
 use std::thread;
 use std::time::Duration;
 
-use kit::{Calls as _, Proxy, Server, TTL, Way, after, ample, ask, id, key, open, promptly, renew, until};
+use kit::{
+    Calls as _, Proxy, Server, TTL, Way, acquire_request, after, ample, id, key, open, promptly, renew_request, until,
+};
 use rlock::claim::AcquireResult;
 use rlock::clock::BootInstant;
 use rlock::store::{Store, StoreError};
@@ -29,7 +31,9 @@ fn a_peer_that_drips_a_byte_at_a_time() {
     let proxy = Proxy::before(server.port());
     proxy.set(Way::Open, Way::Drip(Duration::from_millis(30)));
     let (mut store, _) = open(&proxy.url());
-    let error = ends_in_time(&mut *store, |store, deadline| store.ask(&key("k"), &ask(1, false), deadline));
+    let error = ends_in_time(&mut *store, |store, deadline| {
+        store.send_acquire(&key("k"), &acquire_request(1, false), deadline)
+    });
     expect!(&error, StoreError::Indeterminate(text) if text.contains("did not answer in time"));
     assert!(!store.is_up());
     expect!(ends_in_time(&mut *store, |store, deadline| store.look(&key("k"), deadline)), StoreError::Indeterminate(_));
@@ -40,7 +44,7 @@ fn a_peer_that_accepts_and_says_nothing() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     for login in ["", ":pw@"] {
         let (mut store, _) = open(&format!("redis://{login}{}", listener.local_addr().unwrap()));
-        ends_in_time(&mut *store, |store, deadline| store.renew(&key("k"), &renew(1), deadline));
+        ends_in_time(&mut *store, |store, deadline| store.send_renew(&key("k"), &renew_request(1), deadline));
         ends_in_time(&mut *store, |store, deadline| store.list(None, deadline.left(), &mut |_| true));
     }
 }
@@ -53,9 +57,9 @@ fn a_server_that_freezes_during_a_request_and_resumes() {
         let (mut store, _) = open(&url);
         store.acquire("k", 1);
         server.freeze();
-        ends_in_time(&mut *store, |store, deadline| store.renew(&key("k"), &renew(1), deadline));
+        ends_in_time(&mut *store, |store, deadline| store.send_renew(&key("k"), &renew_request(1), deadline));
         assert!(!store.is_up());
-        ends_in_time(&mut *store, |store, deadline| store.renew(&key("k"), &renew(1), deadline));
+        ends_in_time(&mut *store, |store, deadline| store.send_renew(&key("k"), &renew_request(1), deadline));
         server.thaw();
         store.try_renew("k", 1).unwrap();
         assert!(store.is_up());
@@ -73,7 +77,7 @@ fn an_unreachable_server() {
     for url in [url, socket, no_host] {
         let (mut store, _) = open(&url);
         let deadline = after(3000);
-        let error = store.ask(&key("k"), &ask(1, false), deadline).unwrap_err();
+        let error = store.send_acquire(&key("k"), &acquire_request(1, false), deadline).unwrap_err();
         expect!(&error, StoreError::Indeterminate(text) if text.contains("cannot be reached"));
         assert!(BootInstant::now() < deadline + tolerance());
     }
@@ -84,7 +88,7 @@ fn a_cancel_ends_a_request_and_a_wait_at_once() {
     let server = Server::start();
     let (mut store, cancel) = open(&server.url());
     store.try_acquire("k", 1).unwrap();
-    let waits = |store: &mut dyn Store| store.hears(&key("k"), id(1), ample()).map(drop);
+    let waits = |store: &mut dyn Store| store.wait_for(&key("k"), id(1), ample()).map(drop);
     let acquires = |store: &mut dyn Store| store.try_acquire("k", 1).map(drop);
     for frozen in [false, true] {
         if frozen {
@@ -118,7 +122,7 @@ fn a_wait_times_out_and_keeps_the_connection() {
         until(&format!("a wait of {ms} ms keeps the connection"), || {
             store.try_renew("k", 1).unwrap();
             let deadline = after(ms);
-            let woken = store.hears(&key("k"), id(1), deadline);
+            let woken = store.wait_for(&key("k"), id(1), deadline);
             assert_ne!(woken, Ok(true));
             assert!(woken.is_err() || deadline.left().is_zero());
             assert!(BootInstant::now().since(deadline) < tolerance());
@@ -129,7 +133,7 @@ fn a_wait_times_out_and_keeps_the_connection() {
     // If the server is gone, the wait fails at once.
     drop(server);
     let deadline = ample();
-    expect!(store.hears(&key("k"), id(1), deadline), Err(StoreError::Indeterminate(_)));
+    expect!(store.wait_for(&key("k"), id(1), deadline), Err(StoreError::Indeterminate(_)));
     assert!(!deadline.left().is_zero());
 }
 
@@ -139,14 +143,17 @@ fn a_release_wakes_a_waiter_that_is_already_blocked() {
     let (mut holder, _) = open(&server.url());
     let (mut waiter, _) = open(&server.unix_url());
     holder.try_acquire("k", 1).unwrap();
-    expect!(waiter.ask(&key("k"), &ask(2, true), ample()), Ok(AcquireResult::Waiting { position: 1, .. }));
+    expect!(
+        waiter.send_acquire(&key("k"), &acquire_request(2, true), ample()),
+        Ok(AcquireResult::Waiting { position: 1, .. })
+    );
     thread::scope(|scope| {
         scope.spawn(|| waiter.is_woken("k", 2));
         let clients = || redis::cmd("INFO").arg("clients").query::<String>(&mut server.connect()).unwrap();
         promptly("the waiter blocks", || clients().contains("\nblocked_clients:1\r"));
         holder.release("k", 1);
     });
-    expect!(waiter.ask(&key("k"), &ask(2, true), ample()), Ok(AcquireResult::Granted { .. }));
+    expect!(waiter.send_acquire(&key("k"), &acquire_request(2, true), ample()), Ok(AcquireResult::Granted { .. }));
 }
 
 #[test]
@@ -159,7 +166,7 @@ fn a_release_does_not_queue_behind_a_wait() {
             until("it listens", || server.listeners() == 1);
             cancel.fire();
         });
-        assert_eq!(store.hears(&key("k"), id(1), after(60_000)), Err(StoreError::Cancelled));
+        assert_eq!(store.wait_for(&key("k"), id(1), after(60_000)), Err(StoreError::Cancelled));
     });
     cancel.clear();
     store.release("k", 1);
@@ -177,11 +184,13 @@ fn an_acquire_that_a_frozen_server_carries_out_later_leaves_no_ghost() {
         other.try_renew("x", 9).unwrap();
         server.freeze();
         let bits = 1 + u128::from(closed);
-        ends_in_time(&mut *store, |store, deadline| store.ask(&key("k"), &ask(bits, true), deadline));
+        ends_in_time(&mut *store, |store, deadline| {
+            store.send_acquire(&key("k"), &acquire_request(bits, true), deadline)
+        });
         if closed {
             proxy.close();
         }
-        expect!(store.drop_claim(&key("k"), id(bits), TTL, after(1000)), Err(StoreError::Indeterminate(_)));
+        expect!(store.send_release(&key("k"), id(bits), TTL, after(1000)), Err(StoreError::Indeterminate(_)));
         drop(store);
         server.thaw();
         let mut redis = server.connect();
@@ -192,7 +201,7 @@ fn an_acquire_that_a_frozen_server_carries_out_later_leaves_no_ghost() {
         });
         assert!(other.inspect("k").is_free());
         other.acquire("k", 7 + bits);
-        other.drop_claim(&key("k"), id(7 + bits), TTL, ample()).unwrap();
+        other.send_release(&key("k"), id(7 + bits), TTL, ample()).unwrap();
     }
 }
 
@@ -207,12 +216,15 @@ fn each_of_two_unanswered_acquires_is_followed_by_its_own_release() {
     server.freeze();
     let claims = [("a", 1), ("b", 2)];
     for (name, claim) in claims {
-        expect!(store.ask(&key(name), &ask(claim, true), after(1000)), Err(StoreError::Indeterminate(_)));
+        expect!(
+            store.send_acquire(&key(name), &acquire_request(claim, true), after(1000)),
+            Err(StoreError::Indeterminate(_))
+        );
     }
     promptly("each request has a connection", || proxy.made() == 2);
     proxy.close();
     for (name, claim) in claims {
-        expect!(store.drop_claim(&key(name), id(claim), TTL, after(1000)), Err(StoreError::Indeterminate(_)));
+        expect!(store.send_release(&key(name), id(claim), TTL, after(1000)), Err(StoreError::Indeterminate(_)));
     }
     server.thaw();
     for (name, _) in claims {

@@ -1,6 +1,6 @@
 //! Inspecting keys and finding them.
 
-use kit::{Calls as _, Server, TTL, ample, ask, id, key, open};
+use kit::{Calls as _, Server, TTL, acquire_request, ample, id, key, open};
 use rlock::claim::{Entry, Limit, Op};
 use rlock::clock::BootInstant;
 use rlock::store::redis::script::{Call, entry_text};
@@ -12,8 +12,8 @@ fn a_marker_whose_holders_were_evicted_is_foreign_and_cannot_be_removed() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());
     for bits in [5, 6] {
-        let shared = rlock::claim::AcquireRequest { limit: Limit::SHARED, ..ask(bits, false) };
-        store.ask(&key("s"), &shared, ample()).unwrap();
+        let shared = rlock::claim::AcquireRequest { limit: Limit::SHARED, ..acquire_request(bits, false) };
+        store.send_acquire(&key("s"), &shared, ample()).unwrap();
     }
     redis::cmd("DEL").arg("s:rlock1:holders:{s}").exec(&mut server.connect()).unwrap();
     let lost = store.inspect("s").foreign.unwrap();
@@ -60,7 +60,7 @@ fn ten_thousand_waiters_are_seen() {
     let record = format!(r#""label":"{}""#, "x".repeat(1000));
     let mut fill = redis::pipe();
     for bits in 2..10_002 {
-        let waiter = rlock::claim::AcquireRequest { record: record.clone(), ..ask(bits, true) };
+        let waiter = rlock::claim::AcquireRequest { record: record.clone(), ..acquire_request(bits, true) };
         fill.add_command(Call::of(&key("k"), &Op::Ask(waiter)).by_name()).ignore();
         if fill.len() == 500 {
             std::mem::take(&mut fill).exec(&mut server.connect()).unwrap();
@@ -82,12 +82,12 @@ fn three_locks_among_a_hundred_thousand_foreign_keys() {
     fill.exec(&mut server.connect()).unwrap();
     let (mut store, _) = open(&server.url());
     for text in ["job:a", "job:b", "other"] {
-        let request = rlock::claim::AcquireRequest { ttl_ms: 3_600_000, ..ask(1, false) };
-        store.ask(&key(text), &request, ample()).unwrap();
+        let request = rlock::claim::AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, false) };
+        store.send_acquire(&key(text), &request, ample()).unwrap();
     }
     // Neither a released key nor a lookalike is listed.
     store.try_acquire("job:free", 1).unwrap();
-    store.drop_claim(&key("job:free"), id(1), TTL, ample()).unwrap();
+    store.send_release(&key("job:free"), id(1), TTL, ample()).unwrap();
     redis::cmd("SET").arg("x:rlock1:token").arg(1).exec(&mut server.connect()).unwrap();
     assert_eq!(store.names(None), ["job:a", "job:b", "other"]);
     assert_eq!(store.names(Some("job:?")), ["job:a", "job:b"]);
@@ -101,7 +101,7 @@ fn three_locks_among_a_hundred_thousand_foreign_keys() {
     store.list(None, ample().left(), &mut stop).unwrap();
     assert_eq!(count, 1);
     // A foreign value is listed if rlock has used the key before.
-    store.drop_claim(&key("other"), id(1), TTL, ample()).unwrap();
+    store.send_release(&key("other"), id(1), TTL, ample()).unwrap();
     redis::cmd("SET").arg("other").arg("x").exec(&mut server.connect()).unwrap();
     assert_eq!(store.names(Some("o*")), ["other"]);
 }

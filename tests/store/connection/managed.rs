@@ -112,8 +112,11 @@ fn a_policy_is_found_exactly_if_it_evicts_a_held_lock() {
         assert_eq!(store.inspect(policy).is_free(), is_lost, "{policy}");
         run(&server, &["CONFIG", "SET", "maxmemory", "100mb"]);
         // Unless another has taken the key meanwhile, the next renewal repairs the damage.
-        let renewal =
-            store.renew(&key(policy), &rlock::claim::RenewRequest { number: Some(token), ..kit::renew(1) }, ample());
+        let renewal = store.send_renew(
+            &key(policy),
+            &rlock::claim::RenewRequest { number: Some(token), ..kit::renew_request(1) },
+            ample(),
+        );
         assert_eq!(expect!(renewal, Ok(RenewResult::Renewed { restored, .. }) => restored), is_lost, "{policy}");
         store.release(policy, 1);
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use kit::{Calls as _, Server, TTL, after, ample, ask, cut, id, key, open, promptly, renew};
+use kit::{Calls as _, Server, TTL, acquire_request, after, ample, cut, id, key, open, promptly, renew_request};
 use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult};
 use rlock::net::cancel::Cancel;
 use rlock::registry::Url;
@@ -154,22 +154,25 @@ fn rule(text: &str) -> &str {
 /// Runs every operation, and passes its error, if any, to `check`.
 fn every_operation(store: &mut dyn Store, name: &str, check: &mut dyn FnMut(&str, Option<StoreError>)) {
     let key = key(name);
-    check("ask", store.ask(&key, &ask(1, false), ample()).err());
-    check("queue", store.ask(&key, &ask(2, true), ample()).err());
-    check("busy", store.ask(&key, &ask(3, false), ample()).err());
-    check("renew", store.renew(&key, &renew(1), ample()).err());
+    check("ask", store.send_acquire(&key, &acquire_request(1, false), ample()).err());
+    check("queue", store.send_acquire(&key, &acquire_request(2, true), ample()).err());
+    check("busy", store.send_acquire(&key, &acquire_request(3, false), ample()).err());
+    check("renew", store.send_renew(&key, &renew_request(1), ample()).err());
     // On a busy machine the reply to so short a wait may come late.
-    let waited = promptly("the wait is answered", || match store.hears(&key, id(1), after(300)) {
+    let waited = promptly("the wait is answered", || match store.wait_for(&key, id(1), after(300)) {
         Err(StoreError::Indeterminate(_)) => None,
         result => Some(result),
     });
     check("wait", waited.err());
     check("look", store.look(&key, ample()).err());
-    check("condemn", store.condemn(&key, id(1), TTL, ample()).err());
-    check("drop", store.drop_claim(&key, id(1), TTL, ample()).err());
-    check("finish", store.finish(&key, id(2), Duration::ZERO, TTL, ample()).err());
-    check("share", store.ask(&key, &AcquireRequest { limit: Limit::SHARED, ..ask(4, false) }, ample()).err());
-    check("drop a share", store.drop_claim(&key, id(4), TTL, ample()).err());
+    check("condemn", store.send_revoke(&key, id(1), TTL, ample()).err());
+    check("drop", store.send_release(&key, id(1), TTL, ample()).err());
+    check("finish", store.send_finish(&key, id(2), Duration::ZERO, TTL, ample()).err());
+    check(
+        "share",
+        store.send_acquire(&key, &AcquireRequest { limit: Limit::SHARED, ..acquire_request(4, false) }, ample()).err(),
+    );
+    check("drop a share", store.send_release(&key, id(4), TTL, ample()).err());
 }
 
 #[test]
@@ -187,7 +190,7 @@ fn the_suggested_acl_covers_exactly_the_key() {
         // Another key is not covered.
         let text = refused(app.try_acquire("other", 1));
         assert!(text.contains("'~other' '~other:rlock1:*'"), "{text}");
-        let text = refused(app.hears(&key("other"), id(1), ample()));
+        let text = refused(app.wait_for(&key("other"), id(1), ample()));
         assert!(text.contains("~other:rlock1:*"), "{text}");
         refused(app.look(&key("other"), ample()));
         let text = refused(app.list(None, TTL, &mut |_| true));
@@ -248,10 +251,10 @@ fn a_replica_and_a_demoted_master() {
         assert!(!store.is_up());
     }
     unavailable(store.try_acquire("k", 1));
-    unavailable(store.drop_claim(&key("k"), id(1), TTL, ample()));
-    unavailable(store.condemn(&key("k"), id(1), TTL, ample()));
-    unavailable(store.finish(&key("k"), id(1), TTL, TTL, ample()));
-    assert!(unavailable(store.hears(&key("k"), id(1), ample())).contains("READONLY"));
+    unavailable(store.send_release(&key("k"), id(1), TTL, ample()));
+    unavailable(store.send_revoke(&key("k"), id(1), TTL, ample()));
+    unavailable(store.send_finish(&key("k"), id(1), TTL, TTL, ample()));
+    assert!(unavailable(store.wait_for(&key("k"), id(1), ample())).contains("READONLY"));
     run(&master, "SET k x");
     promptly("the key is replicated", || store.inspect("k").foreign.is_some());
     let shown = store.inspect("k").foreign.unwrap();

@@ -1,6 +1,6 @@
 //! Round trips, as the server sees them.
 
-use kit::{Calls as _, Fate, Proxy, Server, Tls, after, ask, key, open, promptly};
+use kit::{Calls as _, Fate, Proxy, Server, Tls, acquire_request, after, key, open, promptly};
 use rlock::store::StoreError;
 
 use crate::support::StoreExt as _;
@@ -49,10 +49,15 @@ fn a_refused_login_leaves_no_claim() {
     for (claim, login, database) in [(2, "app:wrong", 0), (3, ":wrong", 0), (4, "app:secret", 99)] {
         let mut store = open(&format!("redis://{login}@127.0.0.1:{}/{database}", server.port())).0;
         for name in ["free", "held"] {
-            assert!(!store.ask(&key(name), &ask(claim, true), kit::ample()).unwrap_err().is_transient());
+            assert!(
+                !store
+                    .send_acquire(&key(name), &acquire_request(claim, true), kit::ample())
+                    .unwrap_err()
+                    .is_transient()
+            );
         }
         // Only an acquire request can be undone, so nothing else may go out with the login.
-        store.drop_claim(&key("held"), kit::id(1), kit::TTL, kit::ample()).unwrap_err();
+        store.send_release(&key("held"), kit::id(1), kit::TTL, kit::ample()).unwrap_err();
         let held = own.inspect("held");
         assert!(own.inspect("free").is_unknown() && held.queue.is_empty() && !held.is_free(), "{login}");
     }
@@ -65,7 +70,7 @@ fn a_connection_whose_login_is_refused_late_is_never_used() {
         Proxy::on_requests(server.port(), |connection, _| if connection == 1 { Fate::Pass } else { Fate::Close });
     let mut store = open(&proxy.url().replace("://", "://app:wrong@")).0;
     server.freeze();
-    store.ask(&key("k"), &ask(1, false), after(1000)).unwrap_err();
+    store.send_acquire(&key("k"), &acquire_request(1, false), after(1000)).unwrap_err();
     server.thaw();
     promptly("the login is refused", || server.calls("auth") == 1);
     expect!(store.try_acquire("k", 1), Err(StoreError::Indeterminate(_)));

@@ -1,6 +1,6 @@
 //! Each operation takes one round trip, on every kind of connection.
 
-use kit::{Calls as _, Server, ample, ask, cut, id, key, open};
+use kit::{Calls as _, Server, acquire_request, ample, cut, id, key, open};
 use rlock::claim::{AcquireResult, RenewResult};
 
 use crate::support::{StoreExt as _, is_misconfigured};
@@ -62,6 +62,9 @@ fn a_record_that_is_not_utf8_keeps_the_key_busy() {
     assert!(status.foreign.is_none() && status.holders[0].id == id(1), "{status:?}");
     let result = store.try_acquire("k", 2);
     expect!(&result, Ok(AcquireResult::Busy { holders, .. }) if *holders == status.holders);
-    expect!(store.ask(&key("k"), &ask(2, true), ample()), Ok(AcquireResult::Waiting { position: 1, .. }));
+    expect!(
+        store.send_acquire(&key("k"), &acquire_request(2, true), ample()),
+        Ok(AcquireResult::Waiting { position: 1, .. })
+    );
     store.release("k", 1);
 }

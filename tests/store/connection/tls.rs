@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use kit::{Calls as _, Place as _, Proxy, TTL, Tls, Way, after, ample, ask, cut, id, key, open, promptly};
+use kit::{
+    Calls as _, Proxy, TTL, TestStore as _, Tls, Way, acquire_request, after, ample, cut, id, key, open, promptly,
+};
 use rlock::store::StoreError;
 
 use super::deadlines::ends_in_time;
@@ -47,8 +49,8 @@ fn a_frozen_server_gets_the_release_behind_the_acquire() {
     let mut store = open(&tls.url()).0;
     store.acquire("warm", 1);
     server.freeze();
-    store.ask(&key("k"), &ask(2, true), after(1000)).unwrap_err();
-    store.drop_claim(&key("k"), id(2), TTL, after(1000)).unwrap_err();
+    store.send_acquire(&key("k"), &acquire_request(2, true), after(1000)).unwrap_err();
+    store.send_release(&key("k"), id(2), TTL, after(1000)).unwrap_err();
     server.thaw();
     promptly("the key is granted and released", || Some(store.inspect("k")).filter(|k| k.number > 0 && k.is_unknown()));
 }
@@ -72,10 +74,10 @@ fn session_tickets_do_not_cost_a_connection() {
     });
     let mut store = open(&tls.url_at(proxy.port())).0;
     run(server, &["CLIENT", "PAUSE", "60000", "WRITE"]);
-    store.ask(&key("k"), &ask(2, true), after(1000)).unwrap_err();
+    store.send_acquire(&key("k"), &acquire_request(2, true), after(1000)).unwrap_err();
     drop(release);
     // Another timeout makes the store sort out its unanswered connections.
-    store.ask(&key("other"), &ask(3, true), after(1000)).unwrap_err();
+    store.send_acquire(&key("other"), &acquire_request(3, true), after(1000)).unwrap_err();
     let clients = || redis::cmd("CLIENT").arg("LIST").query::<String>(&mut server.connect()).unwrap();
     store.look(&key("k"), ample()).unwrap();
     promptly("both requests are blocked", || clients().matches(" flags=b ").count() >= 2);
@@ -100,12 +102,12 @@ fn a_late_reply_to_a_waiters_blpop_costs_no_handshake() {
     let proxy = Proxy::before(tls.port());
     let (mut store, _) = open(&tls.url_at(proxy.port()));
     open(&tls.url()).0.acquire("k", 1);
-    store.ask(&key("k"), &ask(2, true), ample()).unwrap();
+    store.send_acquire(&key("k"), &acquire_request(2, true), ample()).unwrap();
     let made = proxy.made();
     proxy.set(Way::Open, Way::Held);
-    store.hears(&key("k"), id(2), rlock::clock::BootInstant::now() + Duration::from_secs(2)).unwrap_err();
+    store.wait_for(&key("k"), id(2), rlock::clock::BootInstant::now() + Duration::from_secs(2)).unwrap_err();
     proxy.set(Way::Open, Way::Open);
-    store.ask(&key("k"), &ask(2, true), ample()).unwrap();
+    store.send_acquire(&key("k"), &acquire_request(2, true), ample()).unwrap();
     assert_eq!(proxy.made(), made);
 }
 

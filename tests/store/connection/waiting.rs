@@ -21,7 +21,7 @@ fn a_late_reply_to_a_blpop_costs_no_connection() {
     let mut store = open(&proxy.url()).0;
     store.enqueue("k", 2);
     proxy.set(Way::Open, Way::Held);
-    store.hears(&key("k"), id(2), after(2000)).unwrap_err();
+    store.wait_for(&key("k"), id(2), after(2000)).unwrap_err();
     proxy.set(Way::Open, Way::Open);
     store.enqueue("k", 2);
     assert_eq!(proxy.made(), 1);
@@ -36,6 +36,6 @@ fn a_waiter_far_back_blocks_once_and_then_asks_without_a_gap() {
     }
     assert_eq!(store.rest(1000, None), timing::CROWD_REFRESH);
     // Under load the reply may be late, which also leads straight to an acquire request.
-    assert_ne!(store.hears(&key("k"), id(last), after(2500)), Ok(false));
+    assert_ne!(store.wait_for(&key("k"), id(last), after(2500)), Ok(false));
     assert_eq!(server.calls("blpop"), 1);
 }

@@ -8,8 +8,8 @@ use super::Fixture;
 
 fn consul_lock(fixture: &Fixture, permits: usize, options: &[&str], line: &str) -> Cmd {
     let count = format!("-n={permits}");
-    let path = format!("{}/job", fixture.place.prefix);
-    let mut command = fixture.place.agent.client(&[&["lock", &count], options, &[&path, line]].concat());
+    let path = format!("{}/job", fixture.store.prefix);
+    let mut command = fixture.store.agent.client(&[&["lock", &count], options, &[&path, line]].concat());
     command.0.current_dir(fixture.dir.path());
     command
 }
@@ -44,7 +44,7 @@ fn each_keeps_the_other_out_and_rlock_says_who_holds() {
 #[ignore = "needs consul"]
 fn other_data_at_the_lock_is_left_alone_until_it_is_removed_by_force() {
     let fixture = Fixture::new();
-    fixture.place.agent.call("PUT", &format!("kv/{}/job/.lock", fixture.place.prefix), "precious");
+    fixture.store.agent.call("PUT", &format!("kv/{}/job/.lock", fixture.store.prefix), "precious");
     fixture.run("job", &["-n", "true"]).done().says(75, &["another program's value", "without end"]);
     fixture.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
     fixture.run("job", &["-n", "true"]).done().is(0, "");

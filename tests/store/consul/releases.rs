@@ -44,14 +44,14 @@ fn a_late_release_is_79_if_any_program_has_had_the_key() {
     {
         let fixture = Fixture::new();
         let claim = acquire(&fixture, kind);
-        destroy(&fixture.place, &fixture.place.sessions("job")[0].0);
+        destroy(&fixture.store, &fixture.store.sessions("job")[0].0);
         match rival {
             "rlock" => fixture.run("job", &["true"]).done().is(0, ""),
             "consul" => {
                 fixture
-                    .place
+                    .store
                     .agent
-                    .client(&["lock", &format!("{}/job", fixture.place.prefix), "true"])
+                    .client(&["lock", &format!("{}/job", fixture.store.prefix), "true"])
                     .done()
                     .is(0, "");
             }
@@ -66,9 +66,9 @@ fn a_late_release_is_79_if_any_program_has_had_the_key() {
 fn a_late_release_of_a_permit_that_another_has_had_is_79_while_a_peer_holds() {
     let fixture = Fixture::new();
     let claim = acquire(&fixture, "--permits=2");
-    let session = fixture.place.sessions("job").remove(0).0;
+    let session = fixture.store.sessions("job").remove(0).0;
     let _peer = fixture.holder_until_go(&["--permits=2"]);
-    destroy(&fixture.place, &session);
+    destroy(&fixture.store, &session);
     fixture.run("job", &["--permits=2", "true"]).done().is(0, "");
     release(&fixture, &claim, false).says(79, &["may have overlapped"]);
     release(&fixture, &claim, true).code(79);

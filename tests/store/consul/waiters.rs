@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use kit::{ConsulPrefix, Fate, Place as _, Proxy, Running, consul_url, open, send, until};
+use kit::{ConsulPrefix, Fate, Proxy, Running, TestStore as _, consul_url, open, send, until};
 use nix::sys::signal::Signal;
 
 use super::{Fixture, assert_nothing_is_left, destroy};
@@ -17,7 +17,7 @@ fn tickets(place: &ConsulPrefix) -> usize {
 fn enqueue_waiters(fixture: &Fixture, url: &str, count: usize) -> Vec<Running> {
     let start = |place| {
         let waiter = fixture.run("job", &["-q", "--url", url, "true"]).start();
-        until("it has a ticket", || tickets(&fixture.place) == place);
+        until("it has a ticket", || tickets(&fixture.store) == place);
         waiter
     };
     (1..=count).map(start).collect()
@@ -29,17 +29,17 @@ fn transactions_per_hand_over(count: usize) -> usize {
     let fixture = Fixture::new();
     let sent = Arc::new([0; 2].map(AtomicUsize::new));
     let counts = Arc::clone(&sent);
-    let proxy = Proxy::on_requests(fixture.place.agent.port, move |_, chunk| {
+    let proxy = Proxy::on_requests(fixture.store.agent.port, move |_, chunk| {
         counts[usize::from(chunk.starts_with(b"PUT /v1/txn"))].fetch_add(1, Ordering::Relaxed);
         Fate::Pass
     });
     let holder = fixture.holder_until_go(&[]);
-    let waiters = enqueue_waiters(&fixture, &consul_url(&[proxy.port()], &fixture.place.prefix), count);
+    let waiters = enqueue_waiters(&fixture, &consul_url(&[proxy.port()], &fixture.store.prefix), count);
     let take = || sent.each_ref().map(|count| count.swap(0, Ordering::Relaxed));
     take();
     fixture.go();
     waiters.into_iter().chain([holder]).for_each(|run| run.done().is(0, ""));
-    assert_eq!(fixture.place.stored(), serde_json::Value::Null);
+    assert_eq!(fixture.store.stored(), serde_json::Value::Null);
     let [others, transactions] = take();
     println!("{count} waiters: {transactions} transactions, {others} other requests");
     transactions / count
@@ -86,16 +86,16 @@ fn waiters_that_are_frozen_dead_or_gone_hold_up_nobody_and_leave_nothing() {
     for (run, signal) in [(&frozen, Signal::SIGSTOP), (&dead, Signal::SIGKILL), (&leaving, Signal::SIGTERM)] {
         send(&run.pid().to_string(), signal);
     }
-    for (session, _) in fixture.place.sessions("job").iter().filter(|(_, pid)| *pid == dead.pid().to_string()) {
-        destroy(&fixture.place, session);
+    for (session, _) in fixture.store.sessions("job").iter().filter(|(_, pid)| *pid == dead.pid().to_string()) {
+        destroy(&fixture.store, session);
     }
-    until("two tickets are removed", || tickets(&fixture.place) == 2);
+    until("two tickets are removed", || tickets(&fixture.store) == 2);
     holder.release("job", 1);
     last.done().is(0, "");
-    assert_eq!(fixture.place.sessions("job").len(), 1, "the frozen waiter's session has not ended yet");
+    assert_eq!(fixture.store.sessions("job").len(), 1, "the frozen waiter's session has not ended yet");
     send(&frozen.pid().to_string(), Signal::SIGCONT);
     frozen.done().is(0, "");
-    assert_nothing_is_left(&fixture.place);
+    assert_nothing_is_left(&fixture.store);
 }
 
 #[test]
@@ -109,9 +109,9 @@ fn a_short_wait_behind_a_dead_waiter_gets_the_free_key_and_removes_that_ticket()
         let dead = enqueue_waiters(&fixture, &fixture.url(), 1);
         send(&dead[0].pid().to_string(), Signal::SIGKILL);
         let mut waiter = fixture.run("job", &["-q", "--wait=2s", "true"]).start();
-        until("it has a ticket", || tickets(&fixture.place) == 2 || waiter.is_over());
+        until("it has a ticket", || tickets(&fixture.store) == 2 || waiter.is_over());
         holder.release("job", 1);
         waiter.done().status.success().then_some(fixture)
     });
-    assert_eq!(tickets(&fixture.place), 0);
+    assert_eq!(tickets(&fixture.store), 0);
 }

@@ -1,6 +1,6 @@
 //! Logins, TLS, and servers that cannot serve.
 
-use kit::{Certificates, Etcd, Place as _, etcd_url, free_port, open, until};
+use kit::{Certificates, Etcd, TestStore as _, etcd_url, free_port, open, until};
 use rlock::claim::RenewResult;
 
 use super::Fixture;
@@ -11,7 +11,7 @@ fn enable_logins(etcd: &Etcd) {
     let root = ["user add root:root", "role add root", "user grant-role root root"];
     let app = ["user add app:hunter2", "role add app", "role grant-permission app --prefix readwrite job"];
     for line in root.into_iter().chain(app).chain(["user grant-role app app", "auth enable"]) {
-        etcd.tell(line);
+        etcd.etcdctl(line);
     }
 }
 
@@ -23,11 +23,11 @@ fn a_login_is_renewed_and_each_refusal_explained() {
     let rlock = |login, line: &str| fixture.rlock(line.split(' ')).env("RLOCK_URL", url(login)).done();
     let mut store = open(&url("app:hunter2")).0;
     store.acquire("job:held", 1);
-    enable_logins(&fixture.place);
+    enable_logins(&fixture.store);
     expect!(store.try_renew("job:held", 1), Ok(RenewResult::Renewed { .. }));
     // This invalidates all tokens.
-    fixture.place.tell("--user root:root auth disable");
-    fixture.place.tell("auth enable");
+    fixture.store.etcdctl("--user root:root auth disable");
+    fixture.store.etcdctl("auth enable");
     store.release("job:held", 1);
     fixture.secret("password", "hunter2\n");
     rlock("app", "--password-file password run -k job true").is(0, "");
@@ -55,13 +55,13 @@ fn tls_works_but_a_common_name_does_not_go_with_logins() {
     let run = |url: &str| fixture.run("job", &["-q", "true"]).env("RLOCK_URL", url);
     let holder = fixture.holder_until_go(&[]);
     let waiter = run(&url(port)).start();
-    until("both watch", || fixture.place.metric("etcd_debugging_mvcc_watcher_total") == Some(2));
+    until("both watch", || fixture.store.metric("etcd_debugging_mvcc_watcher_total") == Some(2));
     fixture.go();
     holder.done().code(0);
     waiter.done().is(0, "");
     run(&format!("etcds://127.0.0.1:{port}")).done().says(78, &["--tls-ca"]);
     run(url(port).split('&').next().unwrap()).done().says(77, &["--tls-cert"]);
-    enable_logins(&fixture.place);
+    enable_logins(&fixture.store);
     run(&url(port)).done().says(77, &["common name (CN)"]);
     certificates.openssl(
         "req -x509 -key client.key -out client.pem -subj /O=jobs -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE",
@@ -85,7 +85,7 @@ fn a_full_database_grants_nothing_but_renews_and_releases() {
     let fixture = Fixture::at(Etcd::with(|_| vec!["--quota-backend-bytes=300000".into()]));
     let mut store = open(&fixture.url()).0;
     store.acquire("job", 1);
-    until("it is full", || !fixture.place.client(&["put", "data", &"x".repeat(100_000)]).done().status.success());
+    until("it is full", || !fixture.store.client(&["put", "data", &"x".repeat(100_000)]).done().status.success());
     expect!(store.try_acquire("other", 2), Err(error) if error.to_string().contains("alarm disarm"));
     assert!(fixture.rlock(["doctor"]).done().code(1).stdout.contains("NOSPACE"));
     expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));
@@ -97,7 +97,7 @@ fn a_full_database_grants_nothing_but_renews_and_releases() {
 fn doctor_finds_a_dead_host_and_a_second_cluster_in_the_url() {
     let fixture = Fixture::new();
     let other = Etcd::start();
-    let url = etcd_url(&[free_port(), fixture.place.port, other.port]);
+    let url = etcd_url(&[free_port(), fixture.store.port, other.port]);
     let output = fixture.rlock(["doctor", "--url", &url]).done().code(1).stdout;
     assert!(["cannot be reached", "different clusters", "leader"].iter().all(|part| output.contains(part)), "{output}");
 }

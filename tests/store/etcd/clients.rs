@@ -28,7 +28,7 @@ fn contend(fixture: &Fixture, other: impl Fn() -> Cmd) {
 #[ignore = "needs etcd"]
 fn rlock_and_etcdctl_exclude_each_other_and_share_their_tokens() {
     let fixture = Fixture::new();
-    contend(&fixture, || fixture.place.client(&["lock", "job", "--"]));
+    contend(&fixture, || fixture.store.client(&["lock", "job", "--"]));
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn long_rlock_and_the_mutex_of_go_exclude_each_other() {
     let fixture = Fixture::new();
     contend(&fixture, || {
         let mut command = Command::new("etcd-mutex");
-        command.args([&format!("127.0.0.1:{}", fixture.place.port), "job"]);
+        command.args([&format!("127.0.0.1:{}", fixture.store.port), "job"]);
         Cmd(command)
     });
 }
@@ -46,11 +46,11 @@ fn long_rlock_and_the_mutex_of_go_exclude_each_other() {
 #[ignore = "needs etcd"]
 fn the_entries_of_etcdctl_are_shown_and_removed_only_with_now() {
     let fixture = Fixture::new();
-    let _holder = fixture.place.client(&["lock", "job"]).start();
+    let _holder = fixture.store.client(&["lock", "job"]).start();
     until("etcdctl holds", || fixture.is_held("job"));
     let waiter = fixture.waiter("job", 1, &["-q", "-s", "echo", "ran"]);
-    let _last = fixture.place.client(&["lock", "job"]).start();
-    until("etcdctl waits", || fixture.look("job").foreign_queue.len() == 1);
+    let _last = fixture.store.client(&["lock", "job"]).start();
+    until("etcdctl waits", || fixture.inspect("job").foreign_queue.len() == 1);
     let shown = fixture.rlock(["inspect", "-v", "job"]).done().code(0).stdout;
     for part in ["held by etcdctl lock", "queue   1. ", "2. etcdctl lock", "entry   job/", "created at revision 4"] {
         assert!(shown.contains(part), "{shown}");

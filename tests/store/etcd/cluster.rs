@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use kit::{Ensemble as _, EtcdCluster, Fixture, Place as _, Running, after, etcd_url, key, open, send, until, within};
+use kit::{
+    Ensemble as _, EtcdCluster, Fixture, Running, TestStore as _, after, etcd_url, key, open, send, until, within,
+};
 use nix::sys::signal::Signal;
 
 use crate::support::StoreExt as _;
@@ -23,8 +25,8 @@ impl Crowd {
     /// A waiter's command fails if the holder's is alive, or if another waiter's runs.
     fn new() -> Self {
         let fixture = Fixture::<EtcdCluster>::new();
-        let leader = until("one leads", || fixture.place.leader());
-        let mut ports = fixture.place.ports();
+        let leader = until("one leads", || fixture.store.leader());
+        let mut ports = fixture.store.ports();
         ports.rotate_left(leader);
         let url = etcd_url(&ports);
         let ttl = TTL.as_secs().to_string();
@@ -45,7 +47,7 @@ impl Crowd {
     }
 
     fn ends(mut self, code: i32) {
-        self.fixture.place.await_health();
+        self.fixture.store.await_health();
         if code == 0 {
             // A deposed leader looks for expired leases twice a second.
             self.holds_for(Duration::from_secs(1));
@@ -65,9 +67,9 @@ impl Crowd {
 #[ignore = "needs etcd"]
 fn a_frozen_leader_disturbs_nobody() {
     let mut crowd = Crowd::new();
-    let pid = crowd.fixture.place.pid(crowd.leader).to_string();
-    let mut ports = crowd.fixture.place.ports();
-    let entry = crowd.fixture.look("job").facts.remove(1);
+    let pid = crowd.fixture.store.pid(crowd.leader).to_string();
+    let mut ports = crowd.fixture.store.ports();
+    let entry = crowd.fixture.inspect("job").facts.remove(1);
     send(&pid, Signal::SIGSTOP);
     crowd.holds_for(TTL);
     ports.rotate_left(crowd.leader);
@@ -82,12 +84,12 @@ fn a_frozen_leader_disturbs_nobody() {
 #[ignore = "long: three etcd servers, and a fault that outlasts a lease"]
 fn long_a_killed_leader_disturbs_nobody() {
     let mut crowd = Crowd::new();
-    crowd.fixture.place.kill(crowd.leader);
+    crowd.fixture.store.kill(crowd.leader);
     crowd.holds_for(TTL);
-    let url = crowd.fixture.place.members[(crowd.leader + 1) % 3].url();
+    let url = crowd.fixture.store.members[(crowd.leader + 1) % 3].url();
     let output = crowd.fixture.rlock(["doctor", "--url", &url]).done().code(1).stdout;
     assert!(output.contains("2 of 3 answer") && output.contains("not in the URL"), "{output}");
-    crowd.fixture.place.restart(crowd.leader);
+    crowd.fixture.store.restart(crowd.leader);
     crowd.ends(0);
 }
 
@@ -95,10 +97,10 @@ fn long_a_killed_leader_disturbs_nobody() {
 #[ignore = "long: three etcd servers, and a fault that outlasts a lease"]
 fn long_a_leader_that_is_cut_off_disturbs_nobody() {
     let mut crowd = Crowd::new();
-    crowd.fixture.place.isolate(crowd.leader, true);
+    crowd.fixture.store.isolate(crowd.leader, true);
     crowd.holds_for(TTL);
-    assert_eq!(crowd.fixture.place.members[crowd.leader].metric("etcd_server_has_leader"), Some(0));
-    crowd.fixture.place.isolate(crowd.leader, false);
+    assert_eq!(crowd.fixture.store.members[crowd.leader].metric("etcd_server_has_leader"), Some(0));
+    crowd.fixture.store.isolate(crowd.leader, false);
     crowd.ends(0);
 }
 
@@ -106,8 +108,8 @@ fn long_a_leader_that_is_cut_off_disturbs_nobody() {
 #[ignore = "long: three etcd servers, and a fault that outlasts a lease"]
 fn long_a_restart_of_all_disturbs_nobody() {
     let mut crowd = Crowd::new();
-    (0..3).for_each(|member| crowd.fixture.place.kill(member));
-    (0..3).for_each(|member| crowd.fixture.place.restart(member));
+    (0..3).for_each(|member| crowd.fixture.store.kill(member));
+    (0..3).for_each(|member| crowd.fixture.store.restart(member));
     crowd.holds_for(TTL);
     crowd.ends(0);
 }
@@ -119,11 +121,11 @@ fn long_without_a_majority_the_command_dies_within_its_lease() {
     let followers = [1, 2].map(|after| (crowd.leader + after) % 3);
     let pid = crowd.fixture.written("pid");
     for member in followers {
-        crowd.fixture.place.kill(member);
+        crowd.fixture.store.kill(member);
     }
     within(TTL, || !kit::is_alive(&pid)).unwrap();
     for member in followers {
-        crowd.fixture.place.restart(member);
+        crowd.fixture.store.restart(member);
     }
     crowd.ends(79);
 }
@@ -136,5 +138,5 @@ fn a_leader_that_is_cut_off_renews_nothing() {
     let mut store = open(&cluster.members[leader].url()).0;
     store.acquire("job", 1);
     cluster.isolate(leader, true);
-    store.obey(&key("job"), &rlock::claim::Op::Renew(kit::renew(1)), after(500)).unwrap_err();
+    store.obey(&key("job"), &rlock::claim::Op::Renew(kit::renew_request(1)), after(500)).unwrap_err();
 }

@@ -3,7 +3,9 @@
 use std::thread;
 use std::time::Duration;
 
-use kit::{Calls as _, Etcd, Fate, Place as _, Proxy, TTL, after, ample, ask, etcd_url, id, key, open, until};
+use kit::{
+    Calls as _, Etcd, Fate, Proxy, TTL, TestStore as _, acquire_request, after, ample, etcd_url, id, key, open, until,
+};
 use nix::sys::signal::Signal;
 use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult, RevokeResult};
 use rlock::store::Store;
@@ -20,8 +22,8 @@ fn queue(etcd: &Etcd, url: &str, claims: &[AcquireRequest]) -> Vec<Box<dyn Store
     let mut all: Vec<_> = claims.iter().map(|_| open(url).0).collect();
     let mut ask_all = || {
         for (request, store) in claims.iter().zip(&mut all) {
-            store.ask(&key("job"), request, ample()).unwrap();
-            assert_eq!(store.hears(&key("job"), request.id, after(20)), Ok(false));
+            store.send_acquire(&key("job"), request, ample()).unwrap();
+            assert_eq!(store.wait_for(&key("job"), request.id, after(20)), Ok(false));
         }
     };
     ask_all();
@@ -35,7 +37,8 @@ fn queue(etcd: &Etcd, url: &str, claims: &[AcquireRequest]) -> Vec<Box<dyn Store
 /// The requests of five releases, and those of the five grants.
 fn requests_for_hand_overs(waiters: u128) -> (u64, u64) {
     let etcd = Etcd::start();
-    let claims: Vec<_> = (0..=waiters).map(|claim| AcquireRequest { ttl_ms: 60_000, ..ask(claim, true) }).collect();
+    let claims: Vec<_> =
+        (0..=waiters).map(|claim| AcquireRequest { ttl_ms: 60_000, ..acquire_request(claim, true) }).collect();
     let mut all = queue(&etcd, &etcd.url(), &claims);
     let requests = || metric(&etcd, "grpc_server_started_total");
     let mut sums = (0, 0);
@@ -44,13 +47,12 @@ fn requests_for_hand_overs(waiters: u128) -> (u64, u64) {
         all.remove(0).release("job", claim);
         let between = requests();
         all[0].wakes("job", claim + 1);
-        let token =
-            expect!(all[0].ask(&key("job"), next, ample()), Ok(AcquireResult::Granted { number: token, .. }) => token);
-        assert!(
-            (claim + 2..)
-                .zip(&mut all[1..])
-                .all(|(claim, store)| store.hears(&key("job"), id(claim), after(2)) == Ok(false))
-        );
+        let token = expect!(all[0].send_acquire(&key("job"), next, ample()), Ok(AcquireResult::Granted { number: token, .. }) => token);
+        assert!((claim + 2..).zip(&mut all[1..]).all(|(claim, store)| store.wait_for(
+            &key("job"),
+            id(claim),
+            after(2)
+        ) == Ok(false)));
         sums = (sums.0 + between - before, sums.1 + requests() - between);
         assert_eq!(all[0].inspect("job").number, token);
     }
@@ -75,16 +77,16 @@ fn long_a_hand_over_among_200_takes_no_more() {
 fn a_successor_that_was_removed_is_granted_nothing() {
     for is_revoked in [false, true] {
         let etcd = Etcd::start();
-        let mut all = queue(&etcd, &etcd.url(), &[0, 1, 2].map(|claim| ask(claim, true)));
+        let mut all = queue(&etcd, &etcd.url(), &[0, 1, 2].map(|claim| acquire_request(claim, true)));
         if is_revoked {
-            assert_eq!(all[2].condemn(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Dropped));
+            assert_eq!(all[2].send_revoke(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Dropped));
         } else {
-            etcd.tell(&format!("del {}", ticket("job", 1)));
+            etcd.etcdctl(&format!("del {}", ticket("job", 1)));
         }
         all[0].release("job", 0);
         all[1].wakes("job", 1);
         expect!(
-            all[1].ask(&key("job"), &ask(1, true), ample()),
+            all[1].send_acquire(&key("job"), &acquire_request(1, true), ample()),
             Ok(AcquireResult::Gone | AcquireResult::Waiting { .. })
         );
         all[2].acquire("job", 2);
@@ -95,7 +97,12 @@ fn a_successor_that_was_removed_is_granted_nothing() {
 #[ignore = "needs etcd"]
 fn a_receipt_lengthens_no_lease_and_outlasts_none() {
     let etcd = Etcd::start();
-    let claims = [ask(0, true), ask(1, true), AcquireRequest { ttl_ms: 5000, ..ask(2, true) }, ask(3, true)];
+    let claims = [
+        acquire_request(0, true),
+        acquire_request(1, true),
+        AcquireRequest { ttl_ms: 5000, ..acquire_request(2, true) },
+        acquire_request(3, true),
+    ];
     let mut all = queue(&etcd, &etcd.url(), &claims);
     thread::sleep(Duration::from_millis(100));
     all[0].release("job", 0);
@@ -104,30 +111,30 @@ fn a_receipt_lengthens_no_lease_and_outlasts_none() {
     all[1].release("job", 1);
     all[3].wakes("job", 3);
     all[2].wakes("job", 2);
-    expect!(all[2].ask(&key("job"), &claims[2], ample()), Ok(AcquireResult::Waiting { .. }));
+    expect!(all[2].send_acquire(&key("job"), &claims[2], ample()), Ok(AcquireResult::Waiting { .. }));
 }
 
 #[test]
 #[ignore = "needs etcd"]
 fn a_waiter_that_was_stopped_does_not_trust_its_receipt() {
     let fixture = Fixture::new();
-    let mut store = open(&fixture.place.url()).0;
+    let mut store = open(&fixture.store.url()).0;
     // This far back it asks only every 4 s.
     for claim in 0..60 {
-        store.ask(&key("job"), &ask(claim, true), ample()).unwrap();
+        store.send_acquire(&key("job"), &acquire_request(claim, true), ample()).unwrap();
     }
     let waiter = fixture.waiter("job", 60, &["-q", "touch", "ran"]);
-    until("it watches", || metric(&fixture.place, "etcd_debugging_mvcc_watcher_total") == 1);
-    fixture.place.tell(&format!("del job/0 {}", ticket("job", 59)));
+    until("it watches", || metric(&fixture.store, "etcd_debugging_mvcc_watcher_total") == 1);
+    fixture.store.etcdctl(&format!("del job/0 {}", ticket("job", 59)));
     store.acquire("job", 59);
     waiter.signal(Signal::SIGSTOP);
     thread::sleep(Duration::from_millis(600));
     store.release("job", 59);
     assert_ne!(fixture.held("job").number, 0);
-    fixture.place.tell("del --prefix job/");
+    fixture.store.etcdctl("del --prefix job/");
     store.acquire("job", 99);
     waiter.signal(Signal::SIGCONT);
-    until("it queues again", || fixture.path("ran").exists() || fixture.look("job").queue.len() == 1);
+    until("it queues again", || fixture.path("ran").exists() || fixture.inspect("job").queue.len() == 1);
     assert!(!fixture.path("ran").exists());
 }
 
@@ -135,13 +142,13 @@ fn a_waiter_that_was_stopped_does_not_trust_its_receipt() {
 #[ignore = "needs etcd"]
 fn a_successor_on_a_short_lease_gets_its_full_ttl() {
     let etcd = Etcd::start();
-    let claims = [ask(0, true), AcquireRequest { ttl_ms: 3_600_000, ..ask(1, true) }];
+    let claims = [acquire_request(0, true), AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, true) }];
     let mut all = queue(&etcd, &etcd.url(), &claims);
     all[0].release("job", 0);
     let token = all[0].inspect("job").number;
     all[1].wakes("job", 1);
     assert_eq!(
-        all[1].ask(&key("job"), &claims[1], ample()),
+        all[1].send_acquire(&key("job"), &claims[1], ample()),
         Ok(AcquireResult::Granted { number: token, left_ms: 3_600_000 })
     );
 }
@@ -153,17 +160,17 @@ fn a_receipt_that_stays_holds_nothing_and_serves_one_claim() {
     let proxy = Proxy::on_requests(etcd.port, |_, request| {
         if request.starts_with(b"POST /v3/kv/lease/revoke") { Fate::Close } else { Fate::Pass }
     });
-    let reader = |claim| AcquireRequest { limit: Limit::SHARED, ..ask(claim, true) };
-    let mut all = queue(&etcd, &etcd_url(&[proxy.port()]), &[ask(0, true), reader(1), reader(2)]);
-    all[0].drop_claim(&key("job"), id(0), TTL, ample()).unwrap_err();
+    let reader = |claim| AcquireRequest { limit: Limit::SHARED, ..acquire_request(claim, true) };
+    let mut all = queue(&etcd, &etcd_url(&[proxy.port()]), &[acquire_request(0, true), reader(1), reader(2)]);
+    all[0].send_release(&key("job"), id(0), TTL, ample()).unwrap_err();
     assert_eq!(all[0].try_renew("job", 0), Ok(RenewResult::Gone));
     for (claim, store) in (1..).zip(&mut all[1..]) {
         store.wakes("job", claim);
-        expect!(store.ask(&key("job"), &reader(claim), ample()), Ok(AcquireResult::Granted { .. }));
+        expect!(store.send_acquire(&key("job"), &reader(claim), ample()), Ok(AcquireResult::Granted { .. }));
         expect!(store.try_renew("job", claim), Ok(RenewResult::Renewed { .. }));
     }
-    all[0].drop_claim(&key("job"), id(0), TTL, ample()).unwrap();
-    assert_eq!(etcd.tell(&format!("get {}", ticket("job", 0))), "");
+    all[0].send_release(&key("job"), id(0), TTL, ample()).unwrap();
+    assert_eq!(etcd.etcdctl(&format!("get {}", ticket("job", 0))), "");
 }
 
 #[test]
@@ -179,7 +186,7 @@ fn a_waiter_knows_its_position_without_reading_the_whole_queue() {
         sent() - before
     });
     assert!(bytes[2] < bytes[1] * 11 / 10, "{bytes:?}");
-    store.drop_claim(&key("job"), id(20), TTL, ample()).unwrap();
+    store.send_release(&key("job"), id(20), TTL, ample()).unwrap();
     assert_eq!(store.enqueue("job", 60), 59);
     store.release("job", 0);
     assert_eq!([61, 60, 30].map(|claim| store.enqueue("job", claim)), [59, 58, 28]);

@@ -1,6 +1,6 @@
 //! Passing time, reboots, and a wall clock that is set.
 
-use kit::{Calls as _, ample, ask, id, key, record};
+use kit::{Calls as _, acquire_request, ample, id, key, record};
 use rlock::claim::{AcquireRequest, AcquireResult};
 use rlock::clock::wall_ms;
 
@@ -16,8 +16,8 @@ fn of_another_boot(local: &LocalDir) {
 fn a_claim_without_a_process_ends_with_its_lease_or_a_reboot() {
     for end in [|local: &LocalDir| local.advance("job", HOUR_MS), of_another_boot] {
         let local = LocalDir::new();
-        let acquire = AcquireRequest { process: false, ..ask(1, false) };
-        expect!(local.open().ask(&key("job"), &acquire, ample()), Ok(AcquireResult::Granted { .. }));
+        let acquire = AcquireRequest { process: false, ..acquire_request(1, false) };
+        expect!(local.open().send_acquire(&key("job"), &acquire, ample()), Ok(AcquireResult::Granted { .. }));
         let mut other = local.open();
         expect!(other.try_acquire("job", 2), Ok(AcquireResult::Busy { .. }));
         end(&local);
@@ -116,7 +116,7 @@ fn the_token_outlasts_the_pause_of_an_overtaken_claim() {
     let local = LocalDir::new();
     let mut store = local.open();
     let record = format!("\"{}\":86400000", rlock::store::PAUSE_MEMBER);
-    let op = rlock::claim::Op::Ask(rlock::claim::AcquireRequest { record, ..kit::ask(1, false) });
+    let op = rlock::claim::Op::Ask(rlock::claim::AcquireRequest { record, ..kit::acquire_request(1, false) });
     store.obey(&kit::key("job"), &op, kit::ample()).unwrap();
     local.advance("job", HOUR_MS);
     store.acquire("job", 2);

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use kit::{Calls as _, ample, ask, id, key, open, promptly, record, renew};
+use kit::{Calls as _, acquire_request, ample, id, key, open, promptly, record, renew_request};
 use nix::fcntl::{Flock, FlockArg};
 use rlock::claim::{AcquireResult, RenewRequest, RenewResult};
 use rlock::clock::BootInstant;
@@ -32,7 +32,7 @@ fn the_wait_for_a_locked_directory_times_out() {
     let lock = |kind| Flock::lock(File::open(local.folder("job")).expect("the directory"), kind).expect("a lock");
     let guard = lock(FlockArg::LockExclusive);
     let began = BootInstant::now();
-    let late = store.renew(&key("job"), &renew(1), began + Duration::from_millis(200));
+    let late = store.send_renew(&key("job"), &renew_request(1), began + Duration::from_millis(200));
     expect!(&late, Err(StoreError::Unavailable(text)) if text.contains("stopped"));
     assert!(BootInstant::now().since(began) < tolerance());
     cancel.fire();
@@ -56,7 +56,7 @@ fn a_process_stopped_in_the_middle_of_an_operation_is_resumed() {
         stopped.args([kind, "-F"]).arg(local.folder("job")).args(["sh", "-c", "kill -STOP $$; exit 7"]);
         let mut stopped = stopped.spawn().expect("flock");
         promptly("flock has stopped", || kit::state(&stopped.id().to_string()) == Some('T'));
-        let renewed = store.renew(&key("job"), &renew(1), BootInstant::now() + tolerance());
+        let renewed = store.send_renew(&key("job"), &renew_request(1), BootInstant::now() + tolerance());
         assert!(matches!(renewed, Ok(RenewResult::Renewed { .. })), "{kind}: {renewed:?}");
         assert_eq!(stopped.wait().expect("its end").code(), Some(7), "flock was resumed");
     }
@@ -153,10 +153,10 @@ fn after_the_directory_is_deleted_the_holder_gets_its_key_back_first() {
     let token = holder.acquire("job", 1);
     assert_eq!(waiter.enqueue("job", 2), 1);
     fs::remove_dir_all(local.root()).expect("rm -rf");
-    let spared = waiter.ask(&key("job"), &ask(2, true), ample());
+    let spared = waiter.send_acquire(&key("job"), &acquire_request(2, true), ample());
     expect!(&spared, Err(StoreError::Unavailable(text)) if text.contains("was removed"));
     assert!(holder.wakes("job", 1) < Duration::from_secs(1) + tolerance());
-    let again = holder.renew(&key("job"), &RenewRequest { number: Some(token), ..renew(1) }, ample());
+    let again = holder.send_renew(&key("job"), &RenewRequest { number: Some(token), ..renew_request(1) }, ample());
     expect!(again, Ok(RenewResult::Renewed { restored: true, .. }));
     assert_eq!(waiter.enqueue("job", 2), 1);
     // The holder's FIFO is gone, so it polls once a second.
@@ -173,11 +173,14 @@ fn a_waiter_gets_a_deleted_key_if_the_holder_does_not_come_back() {
     holder.acquire("job", 1);
     assert_eq!(waiter.enqueue("job", 2), 1);
     fs::remove_dir_all(local.folder("job")).expect("rm -rf");
-    promptly("the key is granted", || match waiter.ask(&key("job"), &ask(2, true), ample()) {
+    promptly("the key is granted", || match waiter.send_acquire(&key("job"), &acquire_request(2, true), ample()) {
         Err(StoreError::Unavailable(_)) => false,
         result => expect!(result, Ok(AcquireResult::Granted { .. }) => true),
     });
-    expect!(holder.renew(&key("job"), &RenewRequest { number: Some(1), ..renew(1) }, ample()), Ok(RenewResult::Gone));
+    expect!(
+        holder.send_renew(&key("job"), &RenewRequest { number: Some(1), ..renew_request(1) }, ample()),
+        Ok(RenewResult::Gone)
+    );
 }
 
 /// A holder that is not woken does not restore its claim, and a waiter takes the key two seconds later.

@@ -71,7 +71,7 @@ fn a_busy_or_finished_claim_leaves_no_fifo() {
     holder.acquire("job", 1);
     expect!(other.try_acquire("job", 2), Ok(AcquireResult::Busy { .. }));
     assert_eq!(fifos().collect::<Vec<_>>(), [local.fifo(id(1))]);
-    expect!(holder.finish(&key("job"), id(1), TTL, TTL, ample()), Ok(RenewResult::Renewed { .. }));
+    expect!(holder.send_finish(&key("job"), id(1), TTL, TTL, ample()), Ok(RenewResult::Renewed { .. }));
     assert_eq!(fifos().count(), 0);
 }
 

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Command, Stdio};
 
-use kit::{Random, ample, ask, id, key, promptly, record, renew};
+use kit::{Random, acquire_request, ample, id, key, promptly, record, renew_request};
 use rlock::claim::{
     AcquireRequest, AcquireResult, ClaimId, Entry, Limit, Op, OpResult, ReleaseResult, RenewRequest, State,
 };
@@ -22,7 +22,7 @@ const LIMITS: [&[u32]; 5] = [&[1], &[1, 0], &[1, 2, 3, 0], &[2, 3], &[0]];
 
 /// Applies `op` to the model. `own` is the asking store's claim, for which that store leaves no tombstone.
 fn on_model(op: &Op, model: &mut State, now_us: u64, own: Option<ClaimId>) -> OpResult {
-    let result = model.at(now_us).obey(op);
+    let result = model.at(now_us).apply(op);
     let is_over = matches!(
         (op, &result),
         (_, OpResult::Ask(AcquireResult::Busy { .. } | AcquireResult::Gone)) | (Op::Drop { .. } | Op::Finish { .. }, _)
@@ -169,8 +169,10 @@ fn the_store_and_the_locking_rule_agree_on_large_queues() {
             let op = match if step < 60 { 0 } else { rng.below(10) } {
                 0..3 => {
                     claims += 1;
-                    let new =
-                        AcquireRequest { limit: Limit::of(rng.pick(limits)), ..ask((2 * claims - 1).into(), true) };
+                    let new = AcquireRequest {
+                        limit: Limit::of(rng.pick(limits)),
+                        ..acquire_request((2 * claims - 1).into(), true)
+                    };
                     assert!(owner.enrol(new.id).is_some());
                     Op::Ask(new)
                 }
@@ -244,8 +246,8 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
                 continue;
             }
             let op = match rng.below(10) {
-                0..6 => Op::Ask(AcquireRequest { id: claim, ttl_ms: 60_000, ..ask(0, true) }),
-                6..8 => Op::Renew(RenewRequest { id: claim, ttl_ms: 60_000, ..renew(0) }),
+                0..6 => Op::Ask(AcquireRequest { id: claim, ttl_ms: 60_000, ..acquire_request(0, true) }),
+                6..8 => Op::Renew(RenewRequest { id: claim, ttl_ms: 60_000, ..renew_request(0) }),
                 _ => Op::Drop { id: claim, ttl_ms: 0 },
             };
             // The clock stands still between operations, or a grant could expire between the store's step and the
@@ -256,7 +258,7 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
             let result = local.open().obey(&key("job"), &op, ample()).unwrap();
             let left = record::state(&local.folder("job"));
             let now_us = left.number.max(now_us(local.origin_us("job").unwrap()));
-            let right = model.at(now_us).obey(&op);
+            let right = model.at(now_us).apply(&op);
             assert_eq!(sketch(&result), sketch(&right), "{op:?}");
             let shape = |state: &State| {
                 let ids = |entries: &[Entry]| entries.iter().map(|entry| entry.id).collect::<Vec<_>>();

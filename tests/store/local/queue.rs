@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::ops::RangeInclusive;
 use std::os::unix::fs::FileExt as _;
 
-use kit::{Calls as _, TTL, ample, ask, id, key, record};
+use kit::{Calls as _, TTL, acquire_request, ample, id, key, record};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rlock::claim::{AcquireRequest, Limit, ReleaseResult};
 use rlock::store::Store;
@@ -85,7 +85,9 @@ fn ten_waiters_and_a_thousand_cost_the_same() {
             ("join", cost(|| join(store, new..=new))),
             (
                 "leave",
-                cost(|| expect!(store.drop_claim(&key("job"), id(middle), TTL, ample()), Ok(ReleaseResult::Waited(_)))),
+                cost(|| {
+                    expect!(store.send_release(&key("job"), id(middle), TTL, ample()), Ok(ReleaseResult::Waited(_)));
+                }),
             ),
             ("busy", cost(|| (store.enrol(id(9999)).is_some(), store.try_acquire("job", 9999).unwrap()))),
         ]
@@ -209,7 +211,13 @@ fn a_release_that_grants_the_whole_queue_needs_no_disk_space() {
     let local = LocalDir::new();
     let mut store = crowd(&local, 1);
     for claim in 2..=101 {
-        store.ask(&key("job"), &AcquireRequest { limit: Limit::SHARED, ..ask(claim, true) }, ample()).unwrap();
+        store
+            .send_acquire(
+                &key("job"),
+                &AcquireRequest { limit: Limit::SHARED, ..acquire_request(claim, true) },
+                ample(),
+            )
+            .unwrap();
     }
     let sizes = || ["a", "b"].map(|name| fs::metadata(local.folder("job").join(name)).unwrap().len());
     let before = sizes();

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use kit::{Calls as _, TTL, ample, ask, id, key, record};
+use kit::{Calls as _, TTL, acquire_request, ample, id, key, record};
 use rlock::claim::{AcquireResult, RenewResult};
 
 use super::queue::{crowd, hand_over};
@@ -51,7 +51,7 @@ fn the_bytes_of_layout_1_stay_readable() {
 fn unknown_members_survive_in_every_object() {
     let local = LocalDir::new();
     let mut store = crowd(&local, 7);
-    store.condemn(&key("job"), id(1), TTL, ample()).unwrap();
+    store.send_revoke(&key("job"), id(1), TTL, ample()).unwrap();
     // Every object gets its own number, beside values that would not survive being parsed and written again.
     let odd = r#""o\"dd":[18446744073709551617,1.50,"\u00fc"]"#;
     let mut count = 0;
@@ -84,7 +84,7 @@ fn a_later_layout_holds_until_its_envelope_expires_and_tokens_still_grow() {
             record::change(&local.folder("job"), |record| record["boot"] = boot.into());
         }
         record::write_later(&local.folder("job"), Some(HOUR_MS));
-        let result = store.ask(&key("job"), &ask(2, true), ample());
+        let result = store.send_acquire(&key("job"), &acquire_request(2, true), ample());
         expect!(result, Ok(AcquireResult::Waiting { lapse_ms: Some(ms), count: 0, .. }) if ms.abs_diff(HOUR_MS) < 60_000);
         assert_eq!(store.try_renew("job", 1), Ok(RenewResult::Gone));
         store.acquire("swept", 0x100);

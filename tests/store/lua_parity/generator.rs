@@ -139,7 +139,7 @@ impl KeyModel {
             _ => Op::Condemn { id, ttl_ms: reach_ms },
         };
         let mut step = self.state.at(now_us);
-        let result = step.obey(&op);
+        let result = step.apply(&op);
         let events = step.events;
         if let OpResult::Ask(AcquireResult::Granted { number: token, .. }) = result {
             self.clients[at].token = Some(token);

@@ -146,7 +146,7 @@ impl<'a> Round<'a> {
         let limit = Limit::of(self.random.pick(self.limits));
         let ttl_ms = self.random.pick(&[2000, 5000, 30_000]);
         let process = self.random.percent(85);
-        let request = kit::ask(self.random.bits().into(), self.random.percent(85));
+        let request = kit::acquire_request(self.random.bits().into(), self.random.percent(85));
         Client { request: AcquireRequest { limit, ttl_ms, process, record: String::new(), ..request }, token: None }
     }
 
@@ -249,7 +249,7 @@ impl<'a> Round<'a> {
 
     fn apply_outcome(&mut self, op: &Op, outcome: &Outcome) {
         let now_ms = self.conditions.now_us / 1000;
-        let result = self.witnesses.heard(op, self.boot(), now_ms, &outcome.envelope, outcome.said.clone());
+        let result = self.witnesses.on_reply(op, self.boot(), now_ms, &outcome.envelope, outcome.result.clone());
         let at = self.clients.iter().position(|client| client.request.id == op.id()).unwrap();
         if let OpResult::Ask(AcquireResult::Granted { number: token, .. }) = result {
             self.clients[at].token = Some(token);
@@ -289,7 +289,7 @@ impl Turn {
     fn compare(&self, replies: &[Value]) -> Result<(), String> {
         let (envelope, inner) = Envelope::open(&replies[0]);
         let result = script::read(&self.op, inner)?.said;
-        if result != self.outcome.said || envelope != self.outcome.envelope {
+        if result != self.outcome.result || envelope != self.outcome.envelope {
             return Err(format!("the model answers  {:?}\nthe script answers {result:?} {envelope:?}", self.outcome));
         }
         if replies[3] == Value::Int(-1) || !matches!(replies[5], Value::Int(-2 | -1)) {

@@ -1,6 +1,6 @@
 use std::thread;
 
-use kit::{Calls as _, Certificates, Cluster, Place as _, ample, ask, hosts, id, key, open, until};
+use kit::{Calls as _, Certificates, Cluster, TestStore as _, acquire_request, ample, hosts, id, key, open, until};
 use rlock::claim::{AcquireRequest, AcquireResult, Limit};
 use rlock::clock::BootInstant;
 use rlock::store::StoreError;
@@ -89,12 +89,12 @@ fn a_lock_works_on_the_importing_master_before_the_migration_ends() {
     let [mut holder, mut waiter] = runs(&place.url());
     let migration = place.migrate("job", 0, 2);
     holder.acquire("job", 1);
-    let shared = AcquireRequest { limit: Limit::SHARED, ..ask(2, true) };
-    expect!(waiter.ask(&key("job"), &shared, ample()), Ok(AcquireResult::Waiting { position: 1, .. }));
+    let shared = AcquireRequest { limit: Limit::SHARED, ..acquire_request(2, true) };
+    expect!(waiter.send_acquire(&key("job"), &shared, ample()), Ok(AcquireResult::Waiting { position: 1, .. }));
     assert_eq!((waiter.inspect("job").holders[0].id, waiter.names(None)), (id(1), vec!["job".to_owned()]));
     holder.release("job", 1);
     waiter.is_woken("job", 2);
-    expect!(waiter.ask(&key("job"), &shared, ample()), Ok(AcquireResult::Granted { .. }));
+    expect!(waiter.send_acquire(&key("job"), &shared, ample()), Ok(AcquireResult::Granted { .. }));
     waiter.release("job", 2);
     assert!(holder.inspect("job").is_free() && migration.remaining().is_empty());
     assert!(!holder.history(&[key("a"), key("job")], 9, ample()).unwrap()[1].entries.is_empty());

@@ -1,4 +1,6 @@
-use kit::{Calls as _, Certificates, Place as _, SERVICE, Sentinel, Server, after, hosts, key, open, renew, until};
+use kit::{
+    Calls as _, Certificates, SERVICE, Sentinel, Server, TestStore as _, after, hosts, key, open, renew_request, until,
+};
 use rlock::claim::RenewResult;
 use rlock::store::StoreError;
 
@@ -46,7 +48,7 @@ fn a_frozen_master_costs_the_time_limit() {
     store.acquire("job", 1);
     place.servers()[0].freeze();
     for _ in 0..2 {
-        expect!(store.renew(&key("job"), &renew(1), after(200)), Err(StoreError::Indeterminate(_)));
+        expect!(store.send_renew(&key("job"), &renew_request(1), after(200)), Err(StoreError::Indeterminate(_)));
     }
     place.servers()[0].thaw();
     still_holds(&mut *store, "job", 1);

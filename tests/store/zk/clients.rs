@@ -23,14 +23,14 @@ struct OtherClient {
 impl OtherClient {
     fn start(command: &mut Command) -> Self {
         let fixture = Fixture::new();
-        command.arg(format!("127.0.0.1:{}", fixture.place.port)).current_dir(SOURCES);
+        command.arg(format!("127.0.0.1:{}", fixture.store.port)).current_dir(SOURCES);
         let mut process = Killed(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
         Self { fixture, output: BufReader::new(process.0.stdout.take().unwrap()), process }
     }
 
     /// Asks for the lock of this kind, on the key of the same name.
     fn request(&self, kind: &str) {
-        writeln!(self.process.0.stdin.as_ref().unwrap(), "{kind} {}/{kind}", self.fixture.place.chroot).unwrap();
+        writeln!(self.process.0.stdin.as_ref().unwrap(), "{kind} {}/{kind}", self.fixture.store.chroot).unwrap();
     }
 
     fn holds(&mut self) {
@@ -108,7 +108,7 @@ fn kazoo_and_rlock_exclude_each_other() {
     kazoo.release();
     let _holder = fixture.holder("mutex", &["--url", &format!("{}?layout=kazoo", fixture.url()), "--", "sleep", "60"]);
     kazoo.request("mutex");
-    assert_eq!(until("kazoo waits", || fixture.look("mutex").foreign_queue.pop()), (1, "a kazoo lock".into()));
+    assert_eq!(until("kazoo waits", || fixture.inspect("mutex").foreign_queue.pop()), (1, "a kazoo lock".into()));
 }
 
 #[test]

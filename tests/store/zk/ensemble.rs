@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use kit::{Calls as _, Ensemble as _, Fixture, Place, ZkEnsemble, ZkServer, after, ample, ask, id, key, open, until};
+use kit::{
+    Calls as _, Ensemble as _, Fixture, TestStore, ZkEnsemble, ZkServer, acquire_request, after, ample, id, key, open,
+    until,
+};
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
 use rlock::claim::{AcquireRequest, AcquireResult, RenewResult};
 use rlock::clock::BootInstant;
@@ -14,7 +17,7 @@ struct Three {
     _dir: tempfile::TempDir,
 }
 
-impl Place for Three {
+impl TestStore for Three {
     const DETECTS_DEATH: bool = false;
 
     fn start() -> Self {
@@ -53,27 +56,27 @@ fn a_lease_holds_if_the_follower_is_cut_off_around_a_renewal_or_a_grant() {
     next.acquire("other", 3);
     successor.enqueue("other", 4);
     removed.enqueue("other", 5);
-    next.drop_claim(&key("other"), id(5), kit::TTL, ample()).unwrap();
+    next.send_release(&key("other"), id(5), kit::TTL, ample()).unwrap();
     removed.wakes("other", 5);
     // A waiter proves its lease on each new connection.
     proxy.cut();
-    successor.hears(&key("other"), id(4), ample()).unwrap_err();
+    successor.wait_for(&key("other"), id(4), ample()).unwrap_err();
     successor.enqueue("other", 4);
     let proven = BootInstant::now();
     next.release("other", 3);
     successor.wakes("other", 4);
-    holder.ask(&key("job"), &AcquireRequest { ttl_ms: 4000, ..ask(1, false) }, ample()).unwrap();
+    holder.send_acquire(&key("job"), &AcquireRequest { ttl_ms: 4000, ..acquire_request(1, false) }, ample()).unwrap();
     next.enqueue("job", 2);
-    holder.hears(&key("job"), id(1), after(1300)).unwrap();
+    holder.wait_for(&key("job"), id(1), after(1300)).unwrap();
     let sent = BootInstant::now();
     let left_ms = expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { left_ms, .. }) => left_ms);
     three.ensemble.isolate(follower, true);
     // The follower still answers reads. They are enough for a grant, but extend nothing and prove no removal.
     let asked = BootInstant::now();
-    let grant = successor.ask(&key("other"), &ask(4, true), ample());
+    let grant = successor.send_acquire(&key("other"), &acquire_request(4, true), ample());
     let left = expect!(grant, Ok(AcquireResult::Granted { left_ms, .. }) => Duration::from_millis(left_ms));
     assert!(asked + left <= proven + kit::TTL, "{left:?}");
-    removed.ask(&key("other"), &ask(5, true), after(200)).unwrap_err();
+    removed.send_acquire(&key("other"), &acquire_request(5, true), after(200)).unwrap_err();
     next.wakes("job", 2);
     assert_eq!((sent + Duration::from_millis(left_ms)).left(), Duration::ZERO, "the key passed this much too early");
     let report = kit::rlock(["doctor", "--url", &three.url()]).done().code(1).stdout;
@@ -85,14 +88,14 @@ fn a_lease_holds_if_the_follower_is_cut_off_around_a_renewal_or_a_grant() {
 fn long_a_holder_and_20_waiters_are_undisturbed_while_a_majority_lives() {
     let mut fixture = Fixture::<Three>::new();
     for fault in ["follower killed", "leader killed", "leader frozen", "leader cut off", "all restarted"] {
-        let victim = (fixture.place.settled() + usize::from(fault == "follower killed")) % 3;
+        let victim = (fixture.store.settled() + usize::from(fault == "follower killed")) % 3;
         let ttl = if fault == "all restarted" { 40 } else { 15 };
-        let options = [format!("--url={}", fixture.place.url_from(victim, 3)), format!("--ttl={ttl}")];
+        let options = [format!("--url={}", fixture.store.url_from(victim, 3)), format!("--ttl={ttl}")];
         let section =
             |seconds| format!("mkdir inside && echo $RLOCK_TOKEN >> tokens && sleep {seconds} && rmdir inside");
         let mut runs = vec![fixture.holder("job", &[&options[0], &options[1], "-c", &section(ttl + 3)])];
         runs.extend((1..=20).map(|place| fixture.waiter("job", place, &[&options[0], &options[1], "-c", &section(0)])));
-        let ensemble = &mut fixture.place.ensemble;
+        let ensemble = &mut fixture.store.ensemble;
         match fault {
             "leader frozen" => kit::send(&ensemble.pid(victim).to_string(), SIGSTOP),
             "leader cut off" => ensemble.isolate(victim, true),
@@ -116,22 +119,22 @@ fn long_a_holder_and_20_waiters_are_undisturbed_while_a_majority_lives() {
 #[ignore = "needs ZooKeeper"]
 fn without_a_majority_the_command_ends_in_time_or_pauses_until_it_is_back() {
     let mut fixture = Fixture::<Three>::new();
-    let leader = fixture.place.settled();
-    let [alone, others] = [(leader, 1), (leader + 1, 2)].map(|(first, count)| fixture.place.url_from(first, count));
+    let leader = fixture.store.settled();
+    let [alone, others] = [(leader, 1), (leader + 1, 2)].map(|(first, count)| fixture.store.url_from(first, count));
     let holder = fixture.holder("job", &["--url", &alone, "--ttl=9", "-c", kit::OBEYS]);
     // The keeper leaves a zombie until after the release, so `kill -0` would not do.
     let is_dead = format!("! test -e /proc/{}/cwd", fixture.written("pid"));
     let next = fixture.waiter("job", 1, &["--url", &others, "-c", &is_dead]);
-    fixture.place.ensemble.isolate(leader, true);
+    fixture.store.ensemble.isolate(leader, true);
     holder.done().code(79);
     next.done().code(0);
     fixture.fifo("go");
     let mut pausing = fixture.holder("job", &["--ttl=12", "--on-lost=pause", "-c", "echo $$ > paused; read x < go"]);
     let pid = fixture.written("paused");
-    fixture.place.ensemble.isolate((leader + 1) % 3, true);
+    fixture.store.ensemble.isolate((leader + 1) % 3, true);
     until("the command is paused", || matches!(kit::state(&pid), Some('T' | 't')) || pausing.is_over());
     assert!(!pausing.is_over(), "{:?}", pausing.done());
-    (0..3).for_each(|member| fixture.place.ensemble.isolate(member, false));
+    (0..3).for_each(|member| fixture.store.ensemble.isolate(member, false));
     until("the command runs again", || kit::state(&pid) == Some('S'));
     fixture.go();
     pausing.done().code(0);
@@ -152,7 +155,9 @@ fn a_deposed_leader_that_thaws_ends_no_claim() {
         waiter.acquire(&format!("early{round}"), 9);
         kit::send(&pid, SIGSTOP);
         for (store, claim) in [(&mut holder, 1), (&mut waiter, 2)] {
-            until("a new leader answers", || store.ask(&key(job), &ask(claim, true), after(1000)).is_ok());
+            until("a new leader answers", || {
+                store.send_acquire(&key(job), &acquire_request(claim, true), after(1000)).is_ok()
+            });
         }
         proxy.set(kit::Way::Held, kit::Way::Open);
         // Only one fails over to the old leader, which answers no read while the other's write is pending.
@@ -160,7 +165,9 @@ fn a_deposed_leader_that_thaws_ends_no_claim() {
         proxy.set(kit::Way::Open, kit::Way::Open);
         std::thread::scope(|scope| {
             let renewal = scope.spawn(|| until("an answer", || holder.try_renew(job, 1).ok()));
-            let result = scope.spawn(|| until("an answer", || waiter.ask(&key(job), &ask(2, true), ample()).ok()));
+            let result = scope.spawn(|| {
+                until("an answer", || waiter.send_acquire(&key(job), &acquire_request(2, true), ample()).ok())
+            });
             kit::send(&pid, SIGCONT);
             let both = (renewal.join().unwrap(), result.join().unwrap());
             expect!(both, (RenewResult::Renewed { .. }, AcquireResult::Waiting { position: 1, .. }));

@@ -4,7 +4,7 @@ use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use kit::{Directory, Fixture, Place as _};
+use kit::{Directory, Fixture, TestStore as _};
 use nix::fcntl::{Flock, FlockArg};
 use rlock::clock::{BootInstant, us, wall_ms};
 
@@ -137,11 +137,11 @@ fn claim_file(claim: &str) -> String {
 fn the_claim_file_of_the_second_release_admits_a_step() {
     let snapshot = Snapshot::parse(SECOND);
     let fixture = Fixture::<Directory>::new();
-    fixture.place.load(&snapshot);
+    fixture.store.load(&snapshot);
     // The name of a claim file is the same for the whole host, so it needs a claim that no other test has.
     let section = snapshot.get(&["gate"]);
     let claim = format!("{:032x}", u128::from(wall_ms()) << 32 | u128::from(std::process::id()));
-    kit::record::rewrite(&fixture.place.path().join("keys/step"), |json| json.replace(&section.words[1], &claim));
+    kit::record::rewrite(&fixture.store.path().join("keys/step"), |json| json.replace(&section.words[1], &claim));
     fixture.secret("gate", &section.text.replace(STORE, &fixture.url()));
     fs::copy(fixture.path("gate"), claim_file(&claim)).unwrap();
     let claim = format!("{claim}@step");

@@ -1,6 +1,6 @@
 //! Redis: `redis SERVER COMMAND…` is a command that writes a key again. Its last argument is the section's text.
 
-use kit::{Place, Server};
+use kit::{Server, TestStore};
 use rlock::clock::wall_ms;
 
 use super::{EARLIER_MS, Stored, Tokens};
@@ -20,7 +20,7 @@ impl<const N: usize> Servers<N> {
     }
 }
 
-impl<const N: usize> Place for Servers<N> {
+impl<const N: usize> TestStore for Servers<N> {
     const DETECTS_DEATH: bool = false;
 
     fn start() -> Self {
