@@ -18,38 +18,38 @@ fn section<'a>(help: &'a str, heading: &str) -> impl Iterator<Item = &'a str> {
 
 /// `--wait=` takes a value and `--json` does not, `--wait/-w` is another way to give it, `--format=sh` a possible value.
 fn options(help: &str) -> Vec<String> {
-    let mut args = Vec::new();
+    let mut words = Vec::new();
     let mut name = "";
     for line in section(help, "Options:").chain(section(help, "Global options:")) {
         let text = line.trim_start();
         if let Some(list) = ["[alias: ", "[aliases: ", "[env: "].iter().find_map(|start| text.strip_prefix(start)) {
-            args.extend(list.trim_end_matches(']').split(", ").map(|other| format!("{name}/{other}")));
+            words.extend(list.trim_end_matches(']').split(", ").map(|other| format!("{name}/{other}")));
         } else if let Some(value) = possible_value(line) {
-            args.push(format!("{name}={value}"));
+            words.push(format!("{name}={value}"));
         } else if line.starts_with("  -") || line.starts_with("      --") {
             let names = text.split(" <").next().unwrap().trim_end_matches('.');
             name = names.rsplit(", ").next().unwrap();
-            args.push(format!("{name}{}", if text.contains(" <") { "=" } else { "" }));
-            args.extend(names.split_once(", ").map(|(short, _)| format!("{name}/{short}")));
+            words.push(format!("{name}{}", if text.contains(" <") { "=" } else { "" }));
+            words.extend(names.split_once(", ").map(|(short, _)| format!("{name}/{short}")));
         }
     }
-    args
+    words
 }
 
 /// `operand1` and so on; `operand1...` can be repeated, and `operand1=zsh` is a possible value.
 fn operands(help: &str) -> Vec<String> {
-    let mut args = Vec::new();
+    let mut words = Vec::new();
     let mut at = 0;
     for line in section(help, "Arguments:") {
         if let Some(value) = possible_value(line) {
-            args.push(format!("operand{at}={value}"));
+            words.push(format!("operand{at}={value}"));
         } else if line.starts_with("  <") || line.starts_with("  [") {
             at += 1;
-            args.push(format!("operand{at}"));
-            args.extend(line.ends_with("...").then(|| format!("operand{at}...")));
+            words.push(format!("operand{at}"));
+            words.extend(line.ends_with("...").then(|| format!("operand{at}...")));
         }
     }
-    args
+    words
 }
 
 fn possible_value(line: &str) -> Option<&str> {
