@@ -2,7 +2,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use kit::{Cluster, Fixture, OBEYS, Running, SERVICE, Sentinel, Server, TestStore, is_alive, until};
+use kit::{Cluster, EXITS_ON_TERM, Fixture, Running, SERVICE, Sentinel, Server, TestStore, is_alive, until};
 use nix::sys::signal::Signal;
 
 /// What happens to the master of `job`.
@@ -181,7 +181,8 @@ fn an_unreplicated_lock_is_granted_twice<P: Replicated>() {
     let mut fixture = P::fixture();
     fixture.store.nodes()[0].cut_replicas();
     fixture.run("job", &["-q", "--wait-replicas", "1", "--", "touch", "ran"]).done().says(69, &["0 of the 1 replicas"]);
-    let first = fixture.holder("job", &["--ttl", "10m", "--", "sh", "-c", DETECTS_OVERLAP, "sh", "first", OBEYS]);
+    let first =
+        fixture.holder("job", &["--ttl", "10m", "--", "sh", "-c", DETECTS_OVERLAP, "sh", "first", EXITS_ON_TERM]);
     let pid = fixture.written("pid");
     let token = fixture.held("job").number;
     // Or it might reach the new master first, and restore its claim.
@@ -318,7 +319,7 @@ fn resharding_keeps_the_holder_and_the_queue() {
 fn keys_on_three_masters_are_taken_in_order_and_any_can_be_force_released() {
     let fixture = Fixture::<Cluster>::new();
     let blocker = fixture.holder("b", &["--", "sleep", "60"]);
-    let run = fixture.waiter("b", 1, &["-k", "c", "-k", "a", "-q", "--ttl", "10m", "--", "sh", "-c", OBEYS]);
+    let run = fixture.waiter("b", 1, &["-k", "c", "-k", "a", "-q", "--ttl", "10m", "--", "sh", "-c", EXITS_ON_TERM]);
     assert!(fixture.is_held("a") && fixture.inspect("c").is_unknown());
     blocker.signal(Signal::SIGTERM);
     fixture.written("pid");

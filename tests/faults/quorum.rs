@@ -1,8 +1,8 @@
 use std::time::Duration;
 
 use kit::{
-    Done, Fixture, OBEYS, Proxy, Quorum, Running, Server, Way, ample, is_alive, key, open, promptly, stubborn_tree,
-    until,
+    Done, EXITS_ON_TERM, Fixture, Proxy, Quorum, Running, Server, Way, ample, is_alive, key, open, promptly,
+    stubborn_tree, until,
 };
 use rlock::store::KeyStatus;
 
@@ -110,7 +110,7 @@ fn losing_two_of_five_disturbs_nothing() {
 /// The command obeys TERM, which comes 2 s before the end.
 #[test]
 fn losing_three_of_five_ends_the_command_before_its_lease() {
-    let args = ["--ttl", "9s", "--kill-after", "2s", "-c", OBEYS];
+    let args = ["--ttl", "9s", "--kill-after", "2s", "-c", EXITS_ON_TERM];
     in_parallel(FAULTS, |fault| Outage::begin(3, fault, &args, "pid").ends_the_command(&["pid"]));
 }
 
@@ -375,7 +375,7 @@ fn the_commands_that_inspect_show_every_server() {
     fixture.store.servers_mut()[0].stop();
     let servers = fixture.store.servers();
     redis(&servers[1], &["SET", "job", "other"]);
-    let holder = fixture.holder("job", &["-c", OBEYS]);
+    let holder = fixture.holder("job", &["-c", EXITS_ON_TERM]);
     fixture.written("pid");
     assert!(fixture.rlock(["list"]).done().stdout.ends_with("unknown,foreign,held,held,held\n"));
     for command in ["inspect", "ttl"] {

@@ -1,7 +1,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{OBEYS, Server, until, within};
+use kit::{EXITS_ON_TERM, Server, until, within};
 use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 use serde_json::Value;
@@ -116,7 +116,7 @@ fn a_new_password_is_read_from_the_file_while_the_lock_is_held() {
 /// The run must end within `slack` of its lease.
 fn a_demoted_server_ends_the_run(slack: Duration) {
     let fixture = Fixture::new();
-    let holder = fixture.run("job", &["--ttl", "9s", "--", "sh", "-c", OBEYS]).start();
+    let holder = fixture.run("job", &["--ttl", "9s", "--", "sh", "-c", EXITS_ON_TERM]).start();
     fixture.written("pid");
     let lease = Duration::from_millis(fixture.redis(&["PTTL", "job"]));
     let demoted = BootInstant::now();
@@ -142,7 +142,7 @@ fn long_a_demoted_server_ends_the_run_within_a_second_of_its_lease() {
 #[test]
 fn a_holder_restores_its_claim_at_once_after_an_empty_restart() {
     let mut fixture = Fixture::new();
-    let holder = fixture.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
+    let holder = fixture.run("job", &["--ttl", "10m", "--", "sh", "-c", EXITS_ON_TERM]).start();
     fixture.written("pid");
     let token_before = token(&fixture.value("job"));
     fixture.restart();
@@ -156,7 +156,7 @@ fn a_holder_restores_its_claim_at_once_after_an_empty_restart() {
 #[test]
 fn a_server_that_came_back_with_another_holder_stops_the_command_at_once() {
     let mut fixture = Fixture::new();
-    let holder = fixture.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
+    let holder = fixture.run("job", &["--ttl", "10m", "--", "sh", "-c", EXITS_ON_TERM]).start();
     fixture.written("pid");
     fixture.server_mut().stop();
     fixture.restart();
@@ -175,7 +175,7 @@ fn a_server_that_came_back_with_another_holder_stops_the_command_at_once() {
 #[test]
 fn force_release_now_is_noticed_at_once() {
     let fixture = Fixture::new();
-    let holder = fixture.run("job", &["--ttl", "10m", "--", "sh", "-c", OBEYS]).start();
+    let holder = fixture.run("job", &["--ttl", "10m", "--", "sh", "-c", EXITS_ON_TERM]).start();
     fixture.written("pid");
     let asked = BootInstant::now();
     fixture.rlock(["force-release", "job", "--yes", "--now"]).done().says(0, &["was held by", "two may run"]);

@@ -16,14 +16,14 @@ use crate::{Cluster, Fixture, PATIENCE, Quorum, Sentinel, Server, TestStore, Tls
 const LONGEST_PAUSE: Duration = Duration::from_millis(1500);
 
 /// A [`TestStore`] of any type.
-trait AnyPlace {
+trait AnyStore {
     fn any_url(&self) -> String;
     fn signal_any(&self, signal: Signal);
     fn await_any(&self, key: &str, count: usize);
     fn hold_any(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>>;
 }
 
-impl<P: TestStore> AnyPlace for P {
+impl<P: TestStore> AnyStore for P {
     fn signal_any(&self, signal: Signal) {
         crate::send(&self.own_server().expect("Fixture::alone").to_string(), signal);
     }
@@ -49,7 +49,7 @@ enum Deployment {
     Cluster(Cluster),
     Three(Box<Quorum<3>>),
     Five(Box<Quorum<5>>),
-    Other(Box<dyn AnyPlace + Send>),
+    Other(Box<dyn AnyStore + Send>),
 }
 
 impl Deployment {

@@ -17,7 +17,7 @@ use serde_json::Value;
 use crate::{PATIENCE, until, within};
 
 /// A command that logs TERM in `got` and exits.
-pub const OBEYS: &str = "trap 'echo TERM > got; exit 0' TERM; echo $$ > pid; while :; do sleep 0.05; done";
+pub const EXITS_ON_TERM: &str = "trap 'echo TERM > got; exit 0' TERM; echo $$ > pid; while :; do sleep 0.05; done";
 
 /// A command with a background child and a child in its own session. Each writes its pid and loops forever.
 pub const TREE: &str = "echo $$ > first; \

@@ -8,7 +8,7 @@ use rlock::claim::{Entry, State};
 use serde_json::{Value, json};
 
 /// The last token in a record of [`write_later`], far ahead of the clock.
-pub const LATER_NUMBER: u64 = 9_000_000_000_000_000;
+pub const LATER_TOKEN: u64 = 9_000_000_000_000_000;
 /// The size of a slot in the queue file.
 const SLOT: usize = 4096;
 
@@ -99,7 +99,7 @@ pub fn write_later(folder: &Path, left_ms: Option<u64>) {
     let until_ms = left_ms.map(|ms| rlock::clock::wall_ms() + ms);
     let [key, boot, origin_us] = ["key", "boot", "origin_us"].map(|name| &old[name]);
     let envelope =
-        json!({"key": key, "boot": boot, "origin_us": origin_us, "number": LATER_NUMBER, "until_ms": until_ms});
+        json!({"key": key, "boot": boot, "origin_us": origin_us, "number": LATER_TOKEN, "until_ms": until_ms});
     let turn = newest(folder).unwrap().turn + 1;
     Frame { layout: "rlock3".into(), turn, text: format!("{envelope}\nanything") }.write_copies(folder);
 }

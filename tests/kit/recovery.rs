@@ -142,7 +142,7 @@ impl Keys {
     pub fn obey(&mut self, conditions: Conditions, op: &Op, witness: Option<&Witness>) -> Outcome {
         let now = conditions.now_us / 1000;
         self.expire(now);
-        self.state.traces.retain(|trace| trace.until_ms > now);
+        self.state.traces.retain(|mark| mark.until_ms > now);
         let mut script = Script { keys: self, conditions, now, op, id: op.id(), reclaim: Reclaim::None };
         script.restore(witness);
         script.operate()
@@ -173,12 +173,12 @@ impl Script<'_> {
         self.keys.state.queue.iter().find(|waiter| waiter.id == id)
     }
 
-    fn has_trace(&self) -> bool {
-        self.keys.state.traces.iter().any(|trace| trace.id == self.id)
+    fn is_marked(&self) -> bool {
+        self.keys.state.traces.iter().any(|mark| mark.id == self.id)
     }
 
-    fn is_buried(&self, id: ClaimId) -> bool {
-        self.keys.state.traces.iter().any(|trace| trace.id == id && !trace.condemned)
+    fn has_tombstone(&self, id: ClaimId) -> bool {
+        self.keys.state.traces.iter().any(|mark| mark.id == id && !mark.condemned)
     }
 
     fn fits(&self, limit: Limit) -> bool {
@@ -240,7 +240,7 @@ impl Script<'_> {
         let mut awaited = std::mem::take(&mut self.keys.awaited);
         awaited.retain(|who, ends| match who {
             _ if *ends <= self.now => false,
-            Awaited::Claim(id) => !self.is_buried(*id) || self.has(Flaw::TombstonesIgnored),
+            Awaited::Claim(id) => !self.has_tombstone(*id) || self.has(Flaw::TombstonesIgnored),
             Awaited::Count(total) => self.keys.state.holders.len() < *total,
             Awaited::Hash => true,
         });
@@ -263,7 +263,7 @@ impl Script<'_> {
         let is_own = witness.is_some_and(|witness| witness.kind == WitnessKind::Own);
         match witness.filter(|witness| !witness.holders.is_empty()) {
             Some(witness) if !is_own => self.hear_waiter(witness),
-            Some(witness) if !self.is_buried(self.id) => self.restore_own(&witness.holders[0]),
+            Some(witness) if !self.has_tombstone(self.id) => self.restore_own(&witness.holders[0]),
             _ => {}
         }
         self.awaited_left();
@@ -331,7 +331,7 @@ impl Script<'_> {
         let mut holders: Vec<_> = claims.filter(|(role, _)| *role != Role::Waits).cloned().collect();
         holders.sort_by_key(|(_, entry)| (entry.since_ms, entry.id));
         for (role, entry) in holders.into_iter().rev() {
-            if self.is_overtaken(&entry) || self.is_buried(entry.id) && role != Role::Kept {
+            if self.is_overtaken(&entry) || self.has_tombstone(entry.id) && role != Role::Kept {
                 self.unpin(entry.id);
                 continue;
             }
@@ -392,8 +392,8 @@ impl Script<'_> {
     fn restore_seen(&mut self, seen: &Entry, witness: &Witness, has_forgotten: bool) -> bool {
         let is_running = seen.until_ms > self.now && self.now < witness.seen_ms + ms(timing::TOMBSTONE);
         let may_hold = is_running || has_forgotten || self.has(Flaw::ExpiryIsLoss);
-        let is_buried = self.is_buried(seen.id) && !self.has(Flaw::TombstonesIgnored);
-        if !may_hold || self.is_accounted_for(seen, witness) || is_buried {
+        let has_tombstone = self.has_tombstone(seen.id) && !self.has(Flaw::TombstonesIgnored);
+        if !may_hold || self.is_accounted_for(seen, witness) || has_tombstone {
             return false;
         }
         let is_first = witness.kind != WitnessKind::Recovering || self.has(Flaw::AlwaysExtended);
@@ -436,7 +436,7 @@ impl Script<'_> {
             Op::Renew(renew) => renew.ttl_ms,
             Op::Drop { ttl_ms, .. } | Op::Finish { ttl_ms, .. } | Op::Condemn { ttl_ms, .. } => *ttl_ms,
         };
-        let is_known = self.has_trace() || self.find(self.id).is_some() || self.waiter(self.id).is_some();
+        let is_known = self.is_marked() || self.find(self.id).is_some() || self.waiter(self.id).is_some();
         let mut is_loss = self.now < witness.seen_ms + ttl_ms.min(ms(timing::WINDOW)) && !is_known;
         for seen in &witness.holders {
             is_loss |= self.restore_seen(seen, witness, has_forgotten);
@@ -451,7 +451,7 @@ impl Script<'_> {
 /// The operation, and what follows it.
 impl Script<'_> {
     fn operate(mut self) -> Outcome {
-        let had_trace = self.has_trace();
+        let was_marked = self.is_marked();
         let before = self.keys.state.clone();
         let (result, events) = self.apply();
         self.keys.has_token |= events.iter().any(|event| event.what == EventKind::Served);
@@ -477,7 +477,9 @@ impl Script<'_> {
         let is_refused = is_waiting || matches!(result, OpResult::Ask(AcquireResult::Busy { .. }));
         let put_off_ms = match self.op {
             Op::Ask(ask) if is_refused && self.fits(ask.limit) => self.grace_left(),
-            Op::Renew(renew) if !is_renewed && !had_trace && self.find(self.id).is_none() && self.fits(renew.limit) => {
+            Op::Renew(renew)
+                if !is_renewed && !was_marked && self.find(self.id).is_none() && self.fits(renew.limit) =>
+            {
                 let is_latest = renew.number.is_none_or(|number| number >= self.keys.state.number);
                 if is_latest { self.grace_left().max(left) } else { 0 }
             }
@@ -547,7 +549,7 @@ impl Script<'_> {
             }
         }
         if matches!(self.op, Op::Ask(_))
-            && !self.has_trace()
+            && !self.is_marked()
             && let Some(waiter) = self.waiter(self.id).cloned()
         {
             self.pin(Role::Waits, &waiter);

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kit::{
-    Calls as _, ConsulPrefix, Fate, OBEYS, Proxy, TTL, TestStore as _, acquire_request, ample, consul_url, id, key,
-    open, until,
+    Calls as _, ConsulPrefix, EXITS_ON_TERM, Fate, Proxy, TTL, TestStore as _, acquire_request, ample, consul_url, id,
+    key, open, until,
 };
 use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewRequest, RenewResult};
 use rlock::clock::BootInstant;
@@ -168,7 +168,7 @@ fn the_lock_delay_keeps_the_place_of_a_holder_whose_session_ends_early() {
     let case = |kind| {
         let fixture = Fixture::new();
         let url = fixture.url().replace("delay=0s", "delay=8s");
-        let holder = fixture.run("job", &[kind, "--ttl=1h", "--url", &url, "-c", OBEYS]).start();
+        let holder = fixture.run("job", &[kind, "--ttl=1h", "--url", &url, "-c", EXITS_ON_TERM]).start();
         fixture.written("pid");
         let ended = BootInstant::now();
         destroy(&fixture.store, &fixture.store.sessions("job")[0].0);

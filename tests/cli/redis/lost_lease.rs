@@ -4,7 +4,7 @@ use std::fs::{self};
 use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{OBEYS, dies, full_pipe, is_alive, until, within};
+use kit::{EXITS_ON_TERM, dies, full_pipe, is_alive, until, within};
 use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 use serde_json::Value;
@@ -27,7 +27,7 @@ fn take_away(fixture: &Fixture) {
 
 #[test]
 fn a_key_that_another_took_stops_the_tree_and_is_left_alone() {
-    for (line, args) in [(OBEYS, &[][..]), (IGNORES, &["--kill-after", "300ms"])] {
+    for (line, args) in [(EXITS_ON_TERM, &[][..]), (IGNORES, &["--kill-after", "300ms"])] {
         let fixture = Fixture::alone();
         let args = [&["--ttl", "2s", "--report", "report"], args, &["--", "sh", "-c", line]].concat();
         let run = fixture.run("job", &args).start();
@@ -98,7 +98,7 @@ fn frozen(args: &[&str], line: &str) -> Fixture {
 
 #[test]
 fn a_frozen_server_ends_the_command_before_the_lease_could_pass() {
-    let fixture = frozen(&[], OBEYS);
+    let fixture = frozen(&[], EXITS_ON_TERM);
     assert_eq!(fixture.written("got"), "TERM");
 }
 
@@ -184,7 +184,7 @@ fn a_frozen_acquire_leaves_no_ghost() {
 #[test]
 fn force_release_now_passes_the_key_at_once_and_removes_foreign_ones() {
     let fixture = Fixture::alone();
-    let holder = fixture.run("job", &["--ttl", "3s", "--", "sh", "-c", OBEYS]).start();
+    let holder = fixture.run("job", &["--ttl", "3s", "--", "sh", "-c", EXITS_ON_TERM]).start();
     fixture.written("pid");
     let done = fixture.rlock(["force-release", "job", "--yes", "--now"]).done().code(0);
     assert!(done.stderr.contains("two"), "it says that two may run: {done:?}");

@@ -1,6 +1,6 @@
 //! `--hold-tree` and `--die-with-parent`.
 
-use kit::{OBEYS, Running, children, dies, is_alive, send, state, until};
+use kit::{EXITS_ON_TERM, Running, children, dies, is_alive, send, state, until};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
@@ -88,7 +88,7 @@ fn parent(fixture: &Fixture, before: &str, options: &str, command: &str) -> Runn
 
 fn stops_with_its_parent(before: &str, options: &str, code: i32, signal: &str) {
     let fixture = Fixture::new();
-    let shell = parent(&fixture, before, &format!("--die-with-parent {options}"), OBEYS);
+    let shell = parent(&fixture, before, &format!("--die-with-parent {options}"), EXITS_ON_TERM);
     fixture.written("pid");
     drop(shell);
     fixture.written("report");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kit::OBEYS;
+use kit::EXITS_ON_TERM;
 use rlock::clock::BootInstant;
 
 use super::Fixture;
@@ -10,7 +10,7 @@ use super::Fixture;
 #[test]
 fn force_release_stops_the_holder_and_then_the_key_passes() {
     let fixture = Fixture::new();
-    let holder = fixture.run("job", &["--ttl", "20s", "--", "sh", "-c", OBEYS]).start();
+    let holder = fixture.run("job", &["--ttl", "20s", "--", "sh", "-c", EXITS_ON_TERM]).start();
     let pid = fixture.written("pid");
     let line = format!("grep -qs '^State:.[^ZX]' /proc/{pid}/status && echo overlap; echo next > next");
     let next = fixture.waiter("job", 1, &["-q", "--", "sh", "-c", &line]);

@@ -92,7 +92,7 @@ fn a_later_layout_holds_until_its_envelope_expires_and_tokens_still_grow() {
         assert_eq!(store.names(None), ["job"]);
         record::write_later(&local.folder("job"), Some(0));
         kit::promptly("the key is free", || store.inspect("job").is_free());
-        assert_eq!(store.acquire("job", 2), record::LATER_NUMBER + 1);
+        assert_eq!(store.acquire("job", 2), record::LATER_TOKEN + 1);
     }
 }
 

@@ -121,7 +121,7 @@ fn without_a_majority_the_command_ends_in_time_or_pauses_until_it_is_back() {
     let mut fixture = Fixture::<Three>::new();
     let leader = fixture.store.settled();
     let [alone, others] = [(leader, 1), (leader + 1, 2)].map(|(first, count)| fixture.store.url_from(first, count));
-    let holder = fixture.holder("job", &["--url", &alone, "--ttl=9", "-c", kit::OBEYS]);
+    let holder = fixture.holder("job", &["--url", &alone, "--ttl=9", "-c", kit::EXITS_ON_TERM]);
     // The keeper leaves a zombie until after the release, so `kill -0` would not do.
     let is_dead = format!("! test -e /proc/{}/cwd", fixture.written("pid"));
     let next = fixture.waiter("job", 1, &["--url", &others, "-c", &is_dead]);
