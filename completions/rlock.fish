@@ -240,8 +240,8 @@ complete -c rlock -n "__fish_rlock_using_subcommand check" -l password-file -d '
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand check" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand check" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l log-entries -d 'The number of log entries that runs keep [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l log-max-age -d 'The time for which runs keep log entries [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l json -d 'Print one JSON object per key'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s q -l quiet -d 'Print only the keys that are not in order'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s h -l help -d 'Print help'

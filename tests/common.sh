@@ -47,6 +47,13 @@ result_in() {
     sed -En 's/^test result: (.* ignored).* finished in (.*)/\1; \2/p' "$1" | grep . || echo "FAILED without a result"
 }
 
+# How many of the tests that passed did not apply to their store, as the end of a line of figures.
+not_applying_in() {
+    local count
+    count=$(grep -c '^does not apply' "$1") || return 0
+    echo "; $count of the passed do not apply to their store"
+}
+
 # The Debian packages that the `need` calls have found missing.
 missing=()
 

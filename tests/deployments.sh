@@ -19,7 +19,7 @@ CROWD=::two_hundred_contenders
 
 # run TARGET WANTED [UNWANTED]: on the present deployment.
 run() {
-    RLOCK_DEPLOYMENT=${name#local} run_matching "$1" "$2" "$LONG${3:+|$3}" --include-ignored --show-output >>"$log" 2>&1 ||
+    RLOCK_DEPLOYMENT=${name#local} run_matching "$1" "$2" "$LONG${3:+|$3}" --include-ignored >>"$log" 2>&1 ||
         has_failed=yes
 }
 
@@ -83,6 +83,6 @@ for name; do
         failed+=("$name")
         sed -En '/^(failures:|error)/,$p' "$log"
     fi
-    result_in "$log" | sed "s/^/$name: /; \$s/\$/; $(grep -c '^does not apply' "$log") do not apply/"
+    result_in "$log" | sed "s/^/$name: /; \$s/\$/$(not_applying_in "$log")/"
 done
 ((${#failed[@]} == 0)) || die "failed on ${failed[*]}; the logs are in $logs"

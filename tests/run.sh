@@ -9,8 +9,8 @@ usage() {
     cat <<END
 usage: tests/run.sh [--all | --ignored | --long | --install] [TARGET...]
 
-Without an option it runs the tests that need only Rust, its C compiler and Redis, in about five minutes after the build.
-Any user can run them. For root on Debian it installs Redis. Every other test is shown as ignored, with the reason.
+Without an option it runs the tests that need only Rust, its C compiler, Perl and Redis, in about five minutes after the
+build. Any user can run them. For root on Debian it installs Redis. The others are shown as ignored, with the reason.
 
   --all       also run the tests that are slow, or need root or another program
   --ignored   run only those
@@ -30,6 +30,7 @@ END
 
 need_basics() {
     need cc gcc
+    need perl perl-base
     need redis-server redis-server
     need redis-cli redis-tools
 }
@@ -79,7 +80,7 @@ step() {
     wait $! || result=FAILED
     [[ $result == ok ]] || status=1
     if [[ $1 != tests/* ]]; then
-        result=$(result_in "$log" | tail -n 1 | sed -E "s/^(ok|FAILED)/$result/")
+        result=$(result_in "$log" | tail -n 1 | sed -E "s/^(ok|FAILED)/$result/")$(not_applying_in "$log")
     fi
     summary+=("$(printf '%-12s %s' "$name" "$result")")
     mapfile -t -O ${#summary[@]} summary < <(sed -En 's/^test (.*[^ ]) +\.\.\. FAILED$/    failed: \1/p' "$log")

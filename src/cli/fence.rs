@@ -58,4 +58,4 @@ Exit codes:
 
 Examples:
   rlock fence --state /var/lib/app.fence --token \"$RLOCK_TOKEN\" -- ./install.sh
-  rlock run -k job:deploy -c 'ssh web1 rlock fence --state app.fence --token $RLOCK_TOKEN -- ./install.sh'";
+  rlock run -k job:deploy -c 'ssh web1 rlock fence --state f --token $RLOCK_TOKEN -- ./up.sh'";

@@ -43,7 +43,7 @@ Exit codes:
   71   the operating system refused something that rlock needs
   75   the holder was told to stop, but still had the key when the wait ended
   77   refused by the store: login or permission
-  78   bad configuration, or a store that cannot tell a holder to stop: use --now
+  78   bad configuration
 
 Examples:
   rlock force-release job:backup

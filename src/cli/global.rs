@@ -19,12 +19,12 @@ use clap::{ArgAction, Args, ValueHint};
 pub struct Global {
     /// The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]
     ///
-    /// Redis and Valkey are redis[s]://[USER@]HOST[:PORT][/DB] or unix:///PATH[?db=N]. Redis Sentinel is
+    /// Redis and Valkey are redis[s]://[USER@]HOST[:PORT][/DB] or unix:///PATH[?db=N&user=USER]. Redis Sentinel is
     /// redis[s]+sentinel://[USER@]HOST,HOST,HOST/SERVICE[/DB], and Redis Cluster is
-    /// redis[s]+cluster://[USER@]HOST,HOST; see rlock-redis-failover(7) and rlock-redis-failover(7).
+    /// redis[s]+cluster://[USER@]HOST,HOST; see rlock-redis(7) and rlock-redis-failover(7).
     ///
     /// etcd is etcd[s]://HOST,HOST,HOST, ZooKeeper is zk[s]://HOST,HOST,HOST[/CHROOT], and Consul is consul[s]://HOST;
-    /// see rlock-stores(7). In every scheme, the s means TLS.
+    /// see rlock-etcd(7), rlock-zookeeper(7) and rlock-consul(7). In every scheme, the s means TLS.
     ///
     /// local: is a per-user directory on this host: /run/rlock for root, ~/.local/state/rlock for everyone else. If no
     /// store is configured, rlock uses it and prints a notice; RLOCK_URL=local: silences the notice. A local:/PATH

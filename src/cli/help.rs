@@ -55,6 +55,8 @@ fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
         ("json", "acquire") => "Same as --format json",
         ("json", "inspect" | "ttl" | "check" | "force-release") => "Print one JSON object per key",
         ("json", "doctor") => "Print one JSON object",
+        ("log_entries", "check") => "The number of log entries that runs keep [default: 64]",
+        ("log_max_age", "check") => "The time for which runs keep log entries [default: 7d]",
         ("quiet", "check") => "Print only the keys that are not in order",
         ("quiet", "list" | "stats" | "metrics") => "Do not show the progress of a long search",
         ("quiet", "release" | "force-release") => "Suppress messages about waiting",

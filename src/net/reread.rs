@@ -60,9 +60,8 @@ impl<T: Clone + Send + 'static> Rereader<T> {
         if woken == Woken::Cancelled {
             return Err(Abort::Cancelled.into());
         }
-        if woken == Woken::Ready
-            && let Some(read) = self.pending.take()
-        {
+        let finished = if woken == Woken::Ready { self.pending.take() } else { None };
+        if let Some(read) = finished {
             return self.keep(read.finish());
         }
         self.last_good()

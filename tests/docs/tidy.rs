@@ -53,8 +53,8 @@ fn modules() -> Vec<(String, syn::File)> {
 /// A macro's arguments as an expression, because syn does not look inside macros. Empty if they are not Rust syntax.
 fn arguments(call: &syn::Macro) -> syn::Expr {
     let text = call.tokens.to_string();
-    let commas = text.match_indices(',').filter(|_| call.path.is_ident("matches"));
-    let as_match = commas.map(|(at, _)| format!("match ({}) {{ {} => () }}", &text[..at], &text[at + 1..]));
+    let commas: Vec<_> = if call.path.is_ident("matches") { text.match_indices(',').collect() } else { Vec::new() };
+    let as_match = commas.into_iter().map(|(at, _)| format!("match ({}) {{ {} => () }}", &text[..at], &text[at + 1..]));
     as_match.chain([format!("[{text}]"), "[]".into()]).find_map(|text| syn::parse_str(&text).ok()).unwrap()
 }
 

@@ -180,7 +180,10 @@ fn a_replicated_lock_survives<P: Replicated>(fault: Fault, replicas: &str, most_
 fn an_unreplicated_lock_is_granted_twice<P: Replicated>() {
     let mut fixture = P::fixture();
     fixture.store.nodes()[0].cut_replicas();
-    fixture.run("job", &["-q", "--wait-replicas", "1", "--", "touch", "ran"]).done().says(69, &["0 of the 1 replicas"]);
+    fixture
+        .run("job", &["-q", "--wait-replicas", "1", "--", "touch", "ran"])
+        .done()
+        .assert_message(69, &["0 of the 1 replicas"]);
     let first =
         fixture.holder("job", &["--ttl", "10m", "--", "sh", "-c", DETECTS_OVERLAP, "sh", "first", EXITS_ON_TERM]);
     let pid = fixture.written("pid");
@@ -325,9 +328,9 @@ fn keys_on_three_masters_are_taken_in_order_and_any_can_be_force_released() {
     fixture.written("pid");
     assert_eq!(fixture.rlock(["list", "--json"]).done().json().len(), 3);
     fixture.rlock(["force-release", "b", "--yes", "-w", "10s"]).done().code(0);
-    run.done().tells(79, &["`b`"]);
+    run.done().assert_own_message(79, &["`b`"]);
     assert_eq!(fixture.keys(), [""; 0]);
-    fixture.run("a{}b", &["--", "true"]).done().says(64, &["hash tag", "`{tag}`"]);
+    fixture.run("a{}b", &["--", "true"]).done().assert_message(64, &["hash tag", "`{tag}`"]);
 }
 
 /// With renewals, a wake-up connection, and the connections to the sentinels.

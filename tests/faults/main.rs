@@ -45,5 +45,5 @@ fn assert_gave_up(mut done: kit::Done, parts: &[&str]) {
     {
         done.stderr = format!("{last}\n");
     }
-    done.says(69, parts);
+    done.assert_message(69, parts);
 }

@@ -197,7 +197,7 @@ fn gives_up_on_a_server_that_drips(limit: Duration) {
         for command in ["inspect", "ttl"] {
             let args = [command, "job", "--store-timeout", "1s"];
             let began = BootInstant::now();
-            fixture.rlock(args).env("RLOCK_URL", proxy.url()).done().says(69, &["did not answer in time"]);
+            fixture.rlock(args).env("RLOCK_URL", proxy.url()).done().assert_message(69, &["did not answer in time"]);
             assert!(BootInstant::now().since(began) < limit);
         }
     }

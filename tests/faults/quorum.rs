@@ -97,7 +97,7 @@ fn losing_two_of_five_disturbs_nothing() {
         let args = ["--ttl", "6s", "-c", "echo > began; read x < go"];
         let Outage { fixture, proxies, holder, end_ms } = Outage::begin(2, fault, &args, "began");
         until("that lease is over", || lease(&fixture.store.servers()[4]) > Some(end_ms + 6000));
-        shortages(fixture.run("job", &["-n", "true"]).done()).1.says(75, &["is held by"]);
+        shortages(fixture.run("job", &["-n", "true"]).done()).1.assert_message(75, &["is held by"]);
         fixture.go();
         let (warnings, rest) = shortages(holder.done());
         rest.is(0, "");
@@ -263,10 +263,10 @@ fn new_servers_sit_out_and_say_so() {
     let fixture = Fixture::<Quorum<3>>::new();
     let url = fixture.store.bare_url();
     let run = |wait| fixture.run("job", &["-q", wait, "--store-timeout", "2s", "true"]).env("RLOCK_URL", &url).done();
-    run("-n").says(69, &["has just started", "add ?quorum-max-ttl=0"]);
-    run("-w3").says(69, &["has just started", "add ?quorum-max-ttl=0"]);
+    run("-n").assert_message(69, &["has just started", "add ?quorum-max-ttl=0"]);
+    run("-w3").assert_message(69, &["has just started", "add ?quorum-max-ttl=0"]);
     fixture.store.servers().iter().for_each(|server| redis(server, &["ACL", "SETUSER", "default", "-info"]));
-    run("-w60").says(77, &["ACL SETUSER default +info"]);
+    run("-w60").assert_message(77, &["ACL SETUSER default +info"]);
     fixture.run("job", &["true"]).done().is(0, "");
 }
 
@@ -285,7 +285,7 @@ fn a_sit_out_counts_against_the_wait_but_a_dead_majority_does_not() {
     shortages(run()).1.is(0, "");
     fixture.store.servers_mut()[1].restart();
     fixture.store.servers_mut()[0].stop();
-    run().says(69, &["no majority", "cannot be reached"]);
+    run().assert_message(69, &["no majority", "cannot be reached"]);
 }
 
 #[test]
@@ -331,7 +331,7 @@ fn restarted_servers_take_the_holder_back_and_elect_no_rival() {
     let holder = run(&["-c", "echo > began; read x < go"]).start();
     fixture.written("began");
     fixture.store.servers_mut()[..2].iter_mut().for_each(Server::restart);
-    run(&["-n", "true"]).done().says(75, &["is held by"]);
+    run(&["-n", "true"]).done().assert_message(75, &["is held by"]);
     everywhere(fixture.store.servers());
     fixture.go();
     // It may have caught a server while that was down.
@@ -357,7 +357,7 @@ fn every_kind_of_run_works_without_one_server() {
     fixture.store.servers()[1].freeze();
     let reader = fixture.holder_until_go(&["-s"]);
     fixture.run("job", &["-ns", "true"]).done().is(0, "");
-    fixture.run("job", &["-qw", "0.3", "-k", "a", "true"]).done().says(75, &["`job`", "gave up"]);
+    fixture.run("job", &["-qw", "0.3", "-k", "a", "true"]).done().assert_message(75, &["`job`", "gave up"]);
     let rlock = kit::binary().display().to_string();
     let set = fixture.run("job", &["-q", "-k", "a", "--", &rlock, "run", "-nk", "a", "true"]).start();
     fixture.held("a");
@@ -394,7 +394,7 @@ fn the_commands_that_inspect_show_every_server() {
 fn a_foreign_lock_on_a_majority_is_respected_and_can_be_removed() {
     let fixture = Fixture::<Quorum<3>>::new();
     fixture.store.servers()[1..].iter().for_each(|server| redis(server, &["SET", "job", "other"]));
-    fixture.run("job", &["-n", "true"]).done().says(75, &["another program"]);
+    fixture.run("job", &["-n", "true"]).done().assert_message(75, &["another program"]);
     let waiter = fixture.run("job", &["-q", "true"]).start();
     fixture.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
     waiter.done().is(0, "");
@@ -409,7 +409,7 @@ fn a_minority_that_refuses_the_login_is_warned_of() {
     holder.done().is(0, "");
     assert!(matches!(&fixture.lines("err")[..], [line] if line.contains("wants a login")));
     redis(&fixture.store.servers()[1], &["CONFIG", "SET", "requirepass", "x"]);
-    fixture.run("job", &["true"]).done().says(77, &["wants a login"]);
+    fixture.run("job", &["true"]).done().assert_message(77, &["wants a login"]);
 }
 
 #[test]
@@ -427,6 +427,6 @@ fn what_a_quorum_cannot_be_or_do_is_refused_with_the_reason() {
         (" redis://c", "--wait-replicas=1", "omit --wait-replicas"),
     ] {
         let url = format!("redis://a redis://b{rest}");
-        kit::rlock(["run", "-k", "job", option, "true"]).env("RLOCK_URL", url).done().says(78, &[why]);
+        kit::rlock(["run", "-k", "job", option, "true"]).env("RLOCK_URL", url).done().assert_message(78, &[why]);
     }
 }

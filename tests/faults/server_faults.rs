@@ -84,7 +84,7 @@ fn a_briefly_revoked_permission_goes_unnoticed() {
     fixture
         .rlock(login.iter().chain(&["run", "-k", "job", "-n", "--", "true"]))
         .done()
-        .says(77, &["app", "ACL SETUSER"]);
+        .assert_message(77, &["app", "ACL SETUSER"]);
     await_refusal(&fixture, "evalsha");
     fixture.redis::<()>(&["ACL", "SETUSER", "app", "+@all"]);
     await_renewal(&fixture);
@@ -104,7 +104,7 @@ fn a_new_password_is_read_from_the_file_while_the_lock_is_held() {
     fixture.written("in");
     fixture.redis::<()>(&["CONFIG", "SET", "requirepass", "new"]);
     fixture.redis::<()>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
-    fixture.rlock(args.iter().chain(&["true"])).done().says(77, &["refuses the login", "password file"]);
+    fixture.rlock(args.iter().chain(&["true"])).done().assert_message(77, &["refuses the login", "password file"]);
     await_refusal(&fixture, "auth");
     fixture.secret("pw", "new\n");
     await_renewal(&fixture);
@@ -121,7 +121,7 @@ fn a_demoted_server_ends_the_run(slack: Duration) {
     let lease = Duration::from_millis(fixture.redis(&["PTTL", "job"]));
     let demoted = BootInstant::now();
     fixture.redis::<()>(&["REPLICAOF", "127.0.0.1", &kit::free_port().to_string()]);
-    holder.done().after_a_warning().tells(79, &["`job`", "READONLY"]);
+    holder.done().after_a_warning().assert_own_message(79, &["`job`", "READONLY"]);
     assert!(BootInstant::now().since(demoted) < lease + slack);
     let refused = fixture.run("job", &["-n", "--store-timeout", "1s", "--", "true"]).done();
     assert_gave_up(refused, &["READONLY", "server"]);
@@ -150,7 +150,7 @@ fn a_holder_restores_its_claim_at_once_after_an_empty_restart() {
     assert_eq!(value.map(|value| token(&value)), Some(token_before), "the next renewal is due after 200 s");
     holder.signal(Signal::SIGTERM);
     // Without a grace nothing proves that the key stayed free.
-    holder.done().notes(0, "another run may have held it meanwhile");
+    holder.done().assert_only_message(0, "another run may have held it meanwhile");
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn a_server_that_came_back_with_another_holder_stops_the_command_at_once() {
         fixture.redis::<()>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
     }
     let lost = BootInstant::now();
-    holder.done().tells(79, &["`job`", "the key is now"]);
+    holder.done().assert_own_message(79, &["`job`", "the key is now"]);
     assert!(BootInstant::now().since(lost) < Duration::from_secs(15), "the next renewal is due after 200 s");
     assert_eq!(fixture.redis::<String>(&["GET", "job"]), "theirs");
 }
@@ -178,8 +178,8 @@ fn force_release_now_is_noticed_at_once() {
     let holder = fixture.run("job", &["--ttl", "10m", "--", "sh", "-c", EXITS_ON_TERM]).start();
     fixture.written("pid");
     let asked = BootInstant::now();
-    fixture.rlock(["force-release", "job", "--yes", "--now"]).done().says(0, &["was held by", "two may run"]);
-    holder.done().tells(79, &["`job`"]);
+    fixture.rlock(["force-release", "job", "--yes", "--now"]).done().assert_message(0, &["was held by", "two may run"]);
+    holder.done().assert_own_message(79, &["`job`"]);
     assert!(BootInstant::now().since(asked) < Duration::from_secs(15), "the next renewal is due after 200 s");
     assert!(!fixture.redis::<bool>(&["EXISTS", "job"]));
 }
@@ -189,7 +189,7 @@ fn a_side_key_of_the_wrong_type_is_named() {
     for side in ["queue", "gone", "token"] {
         let fixture = Fixture::new();
         fixture.redis::<()>(&["RPUSH", &format!("job:rlock1:{side}:{{job}}"), "x"]);
-        fixture.run("job", &["--", "touch", "ran"]).done().says(78, &["job:rlock1:", "WRONGTYPE", "remove"]);
+        fixture.run("job", &["--", "touch", "ran"]).done().assert_message(78, &["job:rlock1:", "WRONGTYPE", "remove"]);
         assert!(!fixture.redis::<bool>(&["EXISTS", "job"]) && !fixture.path("ran").exists());
     }
 }

@@ -85,12 +85,12 @@ let limit = Limit::of(limit);
     #[test]
     fn enclosing_claims_are_passed_on(text in "([0-9a-f]{31,33}@[^,]{0,9},?|.{0,9},?){0,6}", bits: u128) {
         let id = ClaimId::from_bits(bits);
-let key = Key::parse("a b,c").unwrap();
-        let outer = text.split(',').filter_map(ClaimList::parse).flat_map(|nest| nest.0);
+        let key = Key::parse("a b,c").unwrap();
+        let outer = text.split(',').filter_map(ClaimList::parse).flat_map(|claims| claims.0);
         let value = ClaimList::default().with(outer).with([(id, key.clone())]).to_string();
-        let nest = ClaimList::parse(&value).unwrap();
-        prop_assert_eq!(nest.on(&key).next(), Some(id));
+        let claims = ClaimList::parse(&value).unwrap();
+        prop_assert_eq!(claims.on(&key).next(), Some(id));
         // Nesting again neither loses nor duplicates a claim.
-        prop_assert_eq!(nest.with([(id, key)]).to_string(), value);
+        prop_assert_eq!(claims.with([(id, key)]).to_string(), value);
     }
 }

@@ -246,7 +246,7 @@ impl Done {
 
     /// Asserts the exit code, and that stderr is a single `rlock: ` line that contains all of `words`.
     #[track_caller]
-    pub fn says(&self, code: i32, words: &[&str]) {
+    pub fn assert_message(&self, code: i32, words: &[&str]) {
         assert_eq!(self.status.code(), Some(code), "{self:?}");
         let line = self.stderr.strip_suffix('\n').unwrap_or("");
         assert!(line.starts_with("rlock: ") && !line.contains('\n'), "not one line: {self:?}");
@@ -255,22 +255,22 @@ impl Done {
         }
     }
 
-    /// Like [`Done::says`], and stdout must be empty.
+    /// Like [`Done::assert_message`], and stdout must be empty.
     #[track_caller]
-    pub fn notes(&self, code: i32, part: &str) {
-        self.says(code, &[part]);
+    pub fn assert_only_message(&self, code: i32, part: &str) {
+        self.assert_message(code, &[part]);
         assert_eq!(self.stdout, "", "{self:?}");
     }
 
-    /// Like [`Done::says`], but ignores lines that the command printed.
+    /// Like [`Done::assert_message`], but ignores lines that the command printed.
     #[track_caller]
-    pub fn tells(mut self, code: i32, words: &[&str]) {
+    pub fn assert_own_message(mut self, code: i32, words: &[&str]) {
         self.stderr = self
             .stderr
             .lines()
             .filter(|line| line.starts_with("rlock: "))
             .fold(String::new(), |all, line| all + line + "\n");
-        self.says(code, words);
+        self.assert_message(code, words);
     }
 
     /// Asserts that stderr starts with the warning about failing renewals, and strips that line.

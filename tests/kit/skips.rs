@@ -1,5 +1,7 @@
 //! Tests that do not apply to a store. A store's own word is not enough: one that loses a capability must fail.
 
+use std::io::{self, Write as _};
+
 /// For each store, the only conditions of [`needs!`](crate::needs) that may be false, each by a part of its text. Redis
 /// and the local store must meet all.
 const MAY_LACK: &[(&str, &[&str])] = &[
@@ -21,7 +23,6 @@ macro_rules! needs {
 
 /// The store is the one that `RLOCK_DEPLOYMENT` or a module of the running test names.
 #[track_caller]
-#[allow(clippy::print_stdout, reason = "tests/deployments.sh counts these lines")]
 pub fn skip(condition: &str) {
     let thread = std::thread::current();
     let test = thread.name().unwrap_or_default();
@@ -29,5 +30,6 @@ pub fn skip(condition: &str) {
     let is_under_test = |store: &str| test.split("::").chain([&*deployment]).any(|name| name.starts_with(store));
     let mut lacking = MAY_LACK.iter().filter(|(store, _)| is_under_test(store)).flat_map(|(_, parts)| *parts);
     assert!(lacking.any(|part| condition.contains(part)), "the store has lost a capability: {condition}");
-    println!("does not apply: {test} needs {condition}");
+    // The harness would hide what `println!` prints. The scripts count these lines.
+    io::stdout().write_all(format!("\ndoes not apply: {test} needs {condition}\n").as_bytes()).unwrap();
 }

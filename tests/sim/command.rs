@@ -33,7 +33,7 @@ pub(crate) struct Keeper {
     pub(crate) has_killed: bool,
     pub(crate) rule: Option<PauseRule>,
     /// When the SIGSTOP that was sent takes effect.
-    pub(crate) halts_at: Option<Time>,
+    pub(crate) freezes_at: Option<Time>,
     pub(crate) is_paused: bool,
     /// The instant that the timer is set to during a pause.
     pub(crate) armed: Option<BootInstant>,

@@ -95,11 +95,11 @@ impl Owner {
                     Response::Op(OpResult::Ask(AcquireResult::Waiting { position, .. })) => Some((position, now)),
                     _ => None,
                 };
-                let heard = match response {
+                let received = match response {
                     Response::Op(result) => claimant::Response::Said(result),
                     _ => claimant::Response::Look(KeyStatus::default()),
                 };
-                claimant.on_response((sent, now), &self.connection.shown(), rest, Ok(heard));
+                claimant.on_response((sent, now), &self.connection.shown(), rest, Ok(received));
             }
             (Waits::Reply { sent }, Woken::Failed(error)) => {
                 claimant.on_response((sent, now), &self.connection.shown(), rest, Err(error));

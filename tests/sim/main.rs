@@ -39,43 +39,7 @@
 //!
 //! A claim is exempt while the server has lost it, and after `force-release --now`; there are no other exemptions.
 //!
-//! # Findings
-//!
-//! One real bug, in 50 of the first 4,000 seeds: a waiter doubled its timeout at every refused connection, so rlock
-//! panicked after about 40 s of refusals.
-//!
-//! The following were planted by hand, one at a time, and broke a law in this many of the first 4,000 seeds. The
-//! figures date from when the claimant was `wait.rs`, `hold.rs` and `worker.rs`.
-//!
-//! | bug | where | seeds | law |
-//! |---|---|---|---|
-//! | deadline from the reply: grant | `wait.rs` | 947 | deadline |
-//! | deadline from the reply: renewal | `hold.rs` | 629 | deadline |
-//! | deadline from the last unanswered acquire request | `hold.rs` | 630 | deadline |
-//! | no release at the end of a wait | `wait.rs` | 854 | no grant after a run ends |
-//! | interrupted acquire request is forgotten | `wait.rs` | 12 | the same |
-//! | unanswered acquire request is forgotten | `wait.rs` | 35 | the same |
-//! | release without owner check | `claim.rs` | 2,938 | no removal by others |
-//! | heartbeat ignored | `claim.rs` | 200 | everything expires; 14 s |
-//! | renew after release | `hold.rs` | 3,994 | no id after its release |
-//! | id used again after its release | `worker.rs` | 1,548 | no id after its release |
-//! | wake-up lost: refresh of a minute | `wait.rs` | 24 | no overtaking; 14 s |
-//! | wake-up lost: none sent, refresh of a minute | `claim.rs`, `wait.rs` | 87 | 14 s; no overtaking |
-//! | no tombstone | `claim.rs` | 244 | no grant after a run ends |
-//! | no margin | `lease.rs` | 3,052 | deadline |
-//! | no slack | `lease.rs` | 56 | dead when its lease ends |
-//! | holders' limits ignored | `claim.rs` | 1,362 | limits |
-//! | loss undone after the signal | `lease.rs` | 10 | dead within the grace |
-//! | restored over a later token | `claim.rs` | 43 | restored |
-//! | token without the clock floor | `claim.rs` | 172 | tokens grow |
-//! | a reply of "gone" is ignored | `hold.rs` | 163 | dead within the grace |
-//! | restored passes waiters | `claim.rs` | 7 | restored |
-//! | a release frees before the tree is dead | `supervisor.rs` | 420 | runs, so holds |
-//! | released on the first signal | `supervisor.rs` | 835 | runs, so holds |
-//! | the head of the queue is skipped | `claim.rs` | 121 | no overtaking |
-//!
-//! Two were masked: starting the command on a late grant (the keeper refuses), and `left` for `min(left, ttl)` (the
-//! server's clock would have to go back). `bug.rs` has the bugs that every test run plants in the modelled parts.
+//! `bug.rs` has the bugs that every test run plants in the modelled parts, to show that the laws catch them.
 
 #![allow(clippy::print_stdout, reason = "a replayed seed prints its trace")]
 

@@ -31,7 +31,7 @@
 //!
 //! A hundred waiters share one key, and one in twenty dies (round trip 0.4 ms). The columns: mean hand-over time; the
 //! longest time the key was free, including dead waiters' windows; requests per command, including the whole queue's
-//! asks and waits; and how many of 2,300 live waiters lost their place. In the last column every other waiter is paused
+//! acquire requests and waits; and how many of 2,300 live waiters lost their place. In the last column every other waiter is paused
 //! once, for a median of one second.
 //!
 //! | | hand-over, 1 % lost | 5 % | longest idle | requests per command | places lost | the same with pauses |

@@ -24,12 +24,12 @@ impl World {
         let mut step = rule.next(deadlines, now);
         if let PauseStep::Stop(_) = step {
             let takes = if self.random.one_in(10) { Time::MAX / 2 } else { self.plan.owners[owner].dies_in };
-            let has_halted = self.now >= *one.keeper.halts_at.get_or_insert(self.now + takes);
-            if has_halted && !one.keeper.is_paused {
+            let is_frozen = self.now >= *one.keeper.freezes_at.get_or_insert(self.now + takes);
+            if is_frozen && !one.keeper.is_paused {
                 one.keeper.is_paused = true;
                 self.checker.on_pause(owner, &self.server);
             }
-            rule.saw(if has_halted { &FreezeStatus::Halted } else { &FreezeStatus::Moving(None) }, now, now);
+            rule.saw(if is_frozen { &FreezeStatus::Halted } else { &FreezeStatus::Moving(None) }, now, now);
             if self.bug == Some(Bug::ResumeUnrenewed) && now > deadlines.kill_at + self.plan.owners[owner].lease.ttl {
                 step = PauseStep::Run;
             }
@@ -52,7 +52,7 @@ impl World {
 
     fn resume_command(&mut self, owner: usize) {
         let one = &mut self.owners[owner];
-        one.keeper.halts_at = None;
+        one.keeper.freezes_at = None;
         if one.keeper.is_paused {
             one.keeper.is_paused = false;
             self.checker.on_resume(owner, one.token, &self.server);

@@ -32,7 +32,7 @@ fn assert_nothing_is_left(place: &ConsulPrefix) {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn the_token_is_the_index_of_the_lock_and_only_the_ttl_ends_the_session() {
     let place = ConsulPrefix::start();
     let mut store = open(place.url().split('?').next().unwrap()).0;
@@ -50,7 +50,7 @@ fn the_token_is_the_index_of_the_lock_and_only_the_ttl_ends_the_session() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn a_waiter_does_not_get_the_room_that_it_saw_once_another_has_taken_it() {
     for limit in [1, 2] {
         let place = ConsulPrefix::start();
@@ -71,7 +71,7 @@ fn a_waiter_does_not_get_the_room_that_it_saw_once_another_has_taken_it() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
     for kind in ["-x", "--permits=2"] {
         let fixture = Fixture::new();
@@ -104,7 +104,7 @@ fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn a_run_survives_the_loss_of_any_reply_and_any_transient_error() {
     let fixture = Fixture::new();
     let errors = [
@@ -129,7 +129,7 @@ fn a_run_survives_the_loss_of_any_reply_and_any_transient_error() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn a_run_that_gives_up_after_an_unanswered_grant_leaves_no_ghost() {
     let fixture = Fixture::new();
     let replies = AtomicUsize::new(0);
@@ -143,7 +143,7 @@ fn a_run_that_gives_up_after_an_unanswered_grant_leaves_no_ghost() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn a_waiter_whose_session_ends_starts_over() {
     let fixture = Fixture::new();
     let mut holder = open(&fixture.url()).0;
@@ -163,7 +163,7 @@ fn a_waiter_whose_session_ends_starts_over() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn the_lock_delay_keeps_the_place_of_a_holder_whose_session_ends_early() {
     let case = |kind| {
         let fixture = Fixture::new();
@@ -172,8 +172,8 @@ fn the_lock_delay_keeps_the_place_of_a_holder_whose_session_ends_early() {
         fixture.written("pid");
         let ended = BootInstant::now();
         destroy(&fixture.store, &fixture.store.sessions("job")[0].0);
-        holder.done().tells(79, &["`job`"]);
-        fixture.run("job", &["-n", "true"]).done().says(75, &["lock delay", "at most"]);
+        holder.done().assert_own_message(79, &["`job`"]);
+        fixture.run("job", &["-n", "true"]).done().assert_message(75, &["lock delay", "at most"]);
         let _other_permit = (kind != "-x").then(|| fixture.holder_until_go(&["-n", kind]));
         fixture.run("job", &["-q", kind, "true"]).done().is(0, "");
         assert!(BootInstant::now().since(ended) >= Duration::from_secs(8), "{kind}");
@@ -187,7 +187,7 @@ fn the_lock_delay_keeps_the_place_of_a_holder_whose_session_ends_early() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn the_lock_delay_keeps_more_permits_than_one_transaction_can_test() {
     for (delay, expected) in [("delay=60s", 0), ("delay=0s", 18)] {
         let place = ConsulPrefix::start();
@@ -205,7 +205,7 @@ fn the_lock_delay_keeps_more_permits_than_one_transaction_can_test() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn one_lock_delay_among_many_dead_holders_keeps_out_every_other_limit() {
     for has_delay in [true, false] {
         let place = ConsulPrefix::start();
@@ -236,7 +236,7 @@ fn one_lock_delay_among_many_dead_holders_keeps_out_every_other_limit() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn confirming_an_unanswered_grant_takes_one_request_and_a_renewal_two() {
     let place = ConsulPrefix::start();
     let sent = Arc::new(AtomicUsize::new(0));
@@ -262,7 +262,7 @@ fn confirming_an_unanswered_grant_takes_one_request_and_a_renewal_two() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
     for limit in [Limit::EXCLUSIVE, Limit::of(2)] {
         let place = ConsulPrefix::start();
@@ -281,14 +281,14 @@ fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn two_spellings_of_a_path_are_one_key() {
     let line = "$R run -n -k a//b printenv RLOCK_KEY";
     Fixture::new().run("/a/b/", &["-n", "-k", "a/./b", "-c", line]).env("R", kit::binary()).done().is(0, "a/b\n");
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn what_consul_cannot_do_is_refused_with_the_way_out() {
     let fixture = Fixture::new();
     let _holder = fixture.holder_until_go(&["--permits=3"]);
@@ -304,7 +304,7 @@ fn what_consul_cannot_do_is_refused_with_the_way_out() {
         ("list --url consul://secret@h", 64, "--password-file"),
         (&format!("run -k a --url {}&node=none true", fixture.url()), 78, "register"),
     ] {
-        fixture.rlock(line.split(' ')).done().says(code, &[part]);
+        fixture.rlock(line.split(' ')).done().assert_message(code, &[part]);
     }
     let shown = fixture.rlock(["inspect", "-v", "job"]).done().code(0).stdout;
     assert!(
@@ -314,11 +314,14 @@ fn what_consul_cannot_do_is_refused_with_the_way_out() {
     // The first words of Consul 1.21.5 for a name with a colon.
     let refusal = "HTTP/1.1 500 \r\nContent-Length: 16\r\n\r\ninvalid key name";
     let proxy = Proxy::on_requests(fixture.store.agent.port, move |_, _| Fate::Reply(refusal));
-    fixture.run("job:backup", &["--url", &consul_url(&[proxy.port()], ""), "true"]).done().says(78, &["job/backup"]);
+    fixture
+        .run("job:backup", &["--url", &consul_url(&[proxy.port()], ""), "true"])
+        .done()
+        .assert_message(78, &["job/backup"]);
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn the_last_permit_removes_the_semaphore_unless_a_lock_delay_runs() {
     for (first, last, dies) in [(1, 2, false), (2, 1, false), (1, 2, true)] {
         let place = ConsulPrefix::start();

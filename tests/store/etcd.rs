@@ -35,7 +35,7 @@ fn a_refused_try_writes_no_key_and_a_run_leaves_nothing() {
     let before = revision(&fixture.store);
     assert_eq!(fixture.held("job").number, before);
     for kind in ["-x", "-s", "--permits=2"] {
-        fixture.run("job", &["-n", kind, "true"]).done().says(75, &["held by"]);
+        fixture.run("job", &["-n", kind, "true"]).done().assert_message(75, &["held by"]);
     }
     assert_eq!(revision(&fixture.store), before);
     fixture.go();
@@ -72,7 +72,7 @@ fn the_lease_in_force_is_told_and_can_grow() {
     assert!(fixture.left("job").as_secs() > 3500 && fixture.held("job").number == token);
     fixture.rlock(["release", done.stdout.trim()]).done().is(0, "");
     assert!(!fixture.is_held("job"));
-    fixture.rlock(["history", "job"]).done().says(78, &["keeps no log"]);
+    fixture.rlock(["history", "job"]).done().assert_message(78, &["keeps no log"]);
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn a_late_release_finds_its_rivals_in_the_revisions() {
             fixture.store.etcdctl(&format!("compact {}", revision(&fixture.store)));
         }
         fixture.run(name, &[other, "true"]).done().is(0, "");
-        fixture.rlock(["release", claim.trim()]).done().says(code, &["longer --ttl"]);
+        fixture.rlock(["release", claim.trim()]).done().assert_message(code, &["longer --ttl"]);
         fixture.rlock(["release", claim.trim()]).done().is(0, "");
     }
 }
@@ -272,7 +272,7 @@ fn another_host_tells_a_release_from_any_other_end() {
     let [overtaken, alone] = [true, false].map(|was_overtaken| ClaimOutcome::Expired { was_overtaken });
     assert_eq!(verdicts, [ClaimOutcome::Released, overtaken, alone]);
     fixture.store.etcdctl(&format!("compact {}", revision(&fixture.store)));
-    fixture.rlock(["release", expired.trim()]).done().says(79, &["no longer shows how"]);
+    fixture.rlock(["release", expired.trim()]).done().assert_message(79, &["no longer shows how"]);
 }
 
 #[test]

@@ -39,7 +39,7 @@ macro_rules! suite {
     };
 }
 
-suite!(consul, kit::ConsulPrefix, ignore = "needs consul");
+suite!(consul, kit::ConsulPrefix, ignore = "needs Consul");
 suite!(local, kit::Directory);
 suite!(zk, kit::ZooKeeper, ignore = "needs ZooKeeper");
 suite!(redis, kit::Redis);
@@ -129,9 +129,6 @@ fn wake_ups_come_sooner_than_a_refresh(url: &str) {
         let polls = !waiter.can().ordered && waiter.rest(0, None) < WAKE_UP;
         let is_prompt = polls || waiter.wakes(name, second) < WAKE_UP;
         waiter.acquire(name, second);
-        if !holder.can().condemn {
-            return is_prompt;
-        }
         holder.send_revoke(&key(name), id(second), TTL, ample()).unwrap();
         is_prompt && waiter.wakes(name, second) < WAKE_UP
     });
@@ -163,10 +160,8 @@ fn one_store_waits_for_several_claims_on_several_keys(url: &str) {
     ours.acquire("c", 3);
     // Of two pending wake-ups, neither is lost.
     other.release("b", 12);
-    if other.can().condemn {
-        other.send_revoke(&key("a"), id(1), TTL, ample()).unwrap();
-        assert_eq!(ours.wait(&all, ample()), Ok(Some(id(1))));
-    }
+    other.send_revoke(&key("a"), id(1), TTL, ample()).unwrap();
+    assert_eq!(ours.wait(&all, ample()), Ok(Some(id(1))));
     assert_eq!(ours.wait(&all, ample()), Ok(Some(id(2))));
     ours.acquire("b", 2);
     // Releasing one claim leaves the others alone.

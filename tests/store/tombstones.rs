@@ -14,10 +14,10 @@ const DAY_MS: u64 = 86_400_000;
 /// time. Claim 0 is forced out when the key has many tombstones already.
 fn churn(store: &mut dyn Store, jobs: usize, minutes: usize, mut skip: impl FnMut()) {
     let job = key("job");
-    let ask = |claim| AcquireRequest { ttl_ms: DAY_MS, ..kit::acquire_request(claim, false) };
+    let request = |claim| AcquireRequest { ttl_ms: DAY_MS, ..kit::acquire_request(claim, false) };
     for nth in 1..=jobs {
         let claim = if nth == MANY_TRACES + 2 { 0 } else { nth as u128 };
-        expect!(store.send_acquire(&job, &ask(claim), ample()), Ok(AcquireResult::Granted { .. }));
+        expect!(store.send_acquire(&job, &request(claim), ample()), Ok(AcquireResult::Granted { .. }));
         if claim == 0 {
             store.send_release(&job, id(0), Duration::from_millis(DAY_MS), ample()).unwrap();
         }
@@ -31,7 +31,7 @@ fn churn(store: &mut dyn Store, jobs: usize, minutes: usize, mut skip: impl FnMu
     }
     let token = Some(store.inspect("job").number);
     for claim in [0, jobs as u128] {
-        assert_eq!(store.send_acquire(&job, &ask(claim), ample()), Ok(AcquireResult::Gone));
+        assert_eq!(store.send_acquire(&job, &request(claim), ample()), Ok(AcquireResult::Gone));
         assert_eq!(
             store.send_renew(&job, &RenewRequest { number: token, ..kit::renew_request(claim) }, ample()),
             Ok(RenewResult::Gone)

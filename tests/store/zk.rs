@@ -142,9 +142,9 @@ fn a_key_is_the_same_with_and_without_its_first_slash() {
 fn what_zookeeper_lacks_is_refused_before_it_is_asked() {
     let claim = format!("{}@job", id(1));
     for args in [&["acquire", "-k", "job"][..], &["renew", &claim], &["release", &claim]] {
-        kit::rlock(args).env("RLOCK_URL", "zk://127.0.0.1:1").done().says(78, &["session", "use `run`"]);
+        kit::rlock(args).env("RLOCK_URL", "zk://127.0.0.1:1").done().assert_message(78, &["session", "use `run`"]);
     }
-    kit::rlock(["history", "job", "--url", "zk://127.0.0.1:1"]).done().says(78, &["keeps no log"]);
+    kit::rlock(["history", "job", "--url", "zk://127.0.0.1:1"]).done().assert_message(78, &["keeps no log"]);
 }
 
 #[test]
@@ -155,9 +155,9 @@ fn the_nodes_of_a_user_can_be_read_by_all_and_changed_by_that_user() {
     open(&url("ann:right")).0.acquire("job", 1);
     assert_eq!(fixture.keys(), ["job"]);
     let force = |login| fixture.rlock(["force-release", "job", "--now", "--yes"]).env("RLOCK_URL", url(login)).done();
-    force("ann:wrong").says(77, &["denies access"]);
-    force("ann").says(78, &["--password-file"]);
-    fixture.run("other/job", &["--", "true"]).done().says(77, &["denies access"]);
+    force("ann:wrong").assert_message(77, &["denies access"]);
+    force("ann").assert_message(78, &["--password-file"]);
+    fixture.run("other/job", &["--", "true"]).done().assert_message(77, &["denies access"]);
     force("ann:right").code(0);
 }
 
@@ -185,7 +185,7 @@ fn a_server_with_tls_and_short_sessions() {
     assert_eq!(done.stderr.matches("a lease of 6s, not 30s").count(), 1, "{done:?}");
     let adopter = format!("'{}' run -k job sleep 7", env!("CARGO_BIN_EXE_rlock"));
     rlock(&["run", "-k", "job", "-c", &adopter]).code(0);
-    rlock(&["ttl", "job", "--url", &format!("zks://127.0.0.1:{port}")]).says(78, &["--tls-ca"]);
+    rlock(&["ttl", "job", "--url", &format!("zks://127.0.0.1:{port}")]).assert_message(78, &["--tls-ca"]);
 }
 
 #[test]

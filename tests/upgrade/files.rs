@@ -17,7 +17,7 @@ fn the_fence_state_of_the_second_release_keeps_its_token() {
     let fixture = Fixture::<Directory>::new();
     fixture.secret("state", &section.text);
     let fence = |token: u64| Present.on(&fixture, &format!("fence --state state --token {token} true")).done();
-    fence(section.number(1) - 1).says(76, &[&section.words[1]]);
+    fence(section.number(1) - 1).assert_message(76, &[&section.words[1]]);
     fence(section.number(1)).is(0, "");
     // The release must still be able to read it.
     assert_eq!(fs::read_to_string(fixture.path("state")).unwrap(), section.text);

@@ -62,7 +62,7 @@ fn contend<P: TestStore>(fixture: &Fixture<P>, release: Build, store: &str) {
         for (build, thread) in threads {
             for done in thread.join().unwrap().into_iter().filter(|done| !done.status.success()) {
                 assert!(refuses::<P>(build), "{build:?}: {done:?}");
-                done.says(78, &[REFUSAL]);
+                done.assert_message(78, &[REFUSAL]);
                 refused += 1;
             }
         }
@@ -91,7 +91,7 @@ fn hand_over<P: TestStore>(fixture: &Fixture<P>, one: Build, other: Build) {
     let busy = other.on(fixture, &format!("run -n -k {key} touch ran")).done();
     let mut waiter = None;
     if refuses::<P>(other) {
-        busy.says(78, &[REFUSAL]);
+        busy.assert_message(78, &[REFUSAL]);
     } else {
         busy.code(75);
         assert_eq!(other.on(fixture, &format!("inspect --json {key}")).done().code(0).json()[0]["token"], token);
@@ -201,7 +201,7 @@ fn all_three_builds_take_turns_in_one_directory() {
     holder.done().is(0, "");
     tokens.extend(waiters.into_iter().map(|waiter| waiter.done().code(0).stdout.trim().parse::<u64>().unwrap()));
     tokens.extend([Second, Present].map(|build| build.token(&fixture, "job")));
-    First.on(&fixture, "run -k job true").done().says(78, &[REFUSAL]);
+    First.on(&fixture, "run -k job true").done().assert_message(78, &[REFUSAL]);
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
 
@@ -216,5 +216,5 @@ fn a_holder_that_the_first_release_has_overtaken_says_so() {
     fixture.written("in");
     assert_eq!(fixture.inspect("job").holders.len(), 2);
     fixture.go();
-    holder.done().says(0, &["another may have run"]);
+    holder.done().assert_message(0, &["another may have run"]);
 }

@@ -143,3 +143,15 @@ fn the_help_names_every_store() {
     let about = Cli::command().get_long_about().unwrap().to_string();
     assert!(["Redis", "etcd", "ZooKeeper", "Consul"].iter().all(|store| about.contains(store)));
 }
+
+/// A wrapped example would be two commands when it is pasted.
+#[test]
+fn no_example_is_wrapped() {
+    for name in Cli::command().get_subcommands().map(Command::get_name) {
+        let help = help(name, "--help");
+        let examples = subcommand(name).get_after_long_help().map(ToString::to_string).unwrap_or_default();
+        for example in examples.lines().skip_while(|line| *line != "Examples:") {
+            assert!(help.lines().any(|line| line == example), "{name}: {example}");
+        }
+    }
+}

@@ -158,7 +158,7 @@ impl Client {
                 config("give a longer --ttl, and that minimum as ?session-ttl-min= in the URL")
             }
             _ if text.contains("Missing node registration") && name.node.is_some() => {
-                config("register the URL's node in the catalog (see: man rlock-stores)")
+                config("register the URL's node in the catalog (see: man rlock-consul)")
             }
             400 if text.contains("HTTPS") => config("write consuls:// for TLS"),
             _ if self.has_answered || matches!(status, 408 | 429 | 500..) || status == 200 && text.is_empty() => {

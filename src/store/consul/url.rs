@@ -62,7 +62,7 @@ impl ConsulUrl {
     /// Why a lease of `ttl` would be unsafe, unless the URL has chosen a lock delay and with it that risk.
     pub(super) fn ttl_refusal(&self, ttl: Duration) -> Option<String> {
         let why = "leases over 1m are not supported, since the key passes 1m after the holder's agent leaves; give a \
-                   shorter --ttl, or ?node= (see: man rlock-stores)";
+                   shorter --ttl, or ?node= (see: man rlock-consul)";
         (ttl > LONGEST_DELAY && self.node.is_none() && self.lock_delay.is_none()).then(|| why.into())
     }
 

@@ -75,7 +75,8 @@ impl Snapshot {
         let Some(id) = entry.id else { return };
         let is_grant = matches!(entry.event, LogEvent::Acquired | LogEvent::Restored);
         let is_end = entry.result.is_some() || matches!(entry.event, LogEvent::Released | LogEvent::Lost);
-        let is_open = (is_grant || is_end) && self.open.remove(&id).is_some();
+        let opened = if is_grant || is_end { self.open.remove(&id) } else { None };
+        let is_open = opened.is_some();
         if is_grant {
             // A holder that excludes this one has vanished without an event, as in a reboot.
             let is_alone = |entry: &LogEntry| entry.limit == Some(Limit::EXCLUSIVE);

@@ -99,7 +99,8 @@ impl Local {
         if !saved.is_valid() {
             return Err(url.config(unreadable("has numbers that are out of range")));
         }
-        saved.backlog = (!record.frame.has_first_checksum).then(|| saved.backlog.take().unwrap_or_default());
+        let backlog = saved.backlog.take().unwrap_or_default();
+        saved.backlog = if record.frame.has_first_checksum { None } else { Some(backlog) };
         let ignored = record.ignored.as_ref().and_then(|frame| Saved::parse(&frame.text).ok());
         if let Some(ignored) = ignored.filter(Saved::is_valid) {
             // A claim of ours has been overtaken, and must find that out.

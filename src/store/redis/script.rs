@@ -30,7 +30,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "61a3c6d72e474e9767e0024f0a3063145334a3d6";
+pub const SHA1: &str = "5f243c4241545d86c66b56ef15ca82d261b0be66";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

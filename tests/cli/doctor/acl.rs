@@ -36,7 +36,7 @@ pub(super) fn each_rule_suffices(url: &str, servers: &[Server]) {
     for line in ["history --json job:a", "stats", "check job:a --max-age 1h", "metrics"] {
         assert!(works(line).contains("job:a"), "{line}");
     }
-    limited("run -k other true").done().says(77, &["ACL SETUSER app '~other' "]);
+    limited("run -k other true").done().assert_message(77, &["ACL SETUSER app '~other' "]);
     let holder = at(url, "run -k job:a sleep 60").start();
     until("the key is held", || at(url, "ttl job:a").done().status.success());
     works("force-release --yes job:a");
@@ -75,10 +75,10 @@ fn the_rule_needs_no_server_and_shows_no_password() {
     doctor("redis://hunter2@db1.invalid", "--acl job:* --for doctor").is(0, line);
     let json = doctor("redis://db1.invalid", "--acl job:* --wait-replicas 1 --json").json();
     assert!(json[0]["acl"].as_str().unwrap().contains(" +wait "));
-    doctor("local:/x", "--acl job:*").notes(78, "has no ACL");
-    doctor("redis://db1", "--acl job:* --for run,fly").notes(64, "`fly` is not a subcommand");
+    doctor("local:/x", "--acl job:*").assert_only_message(78, "has no ACL");
+    doctor("redis://db1", "--acl job:* --for run,fly").assert_only_message(64, "`fly` is not a subcommand");
     for glob in ["", "a b", "it's", "a\n", "~job:*"] {
-        rlock(["doctor", "--acl", glob]).done().notes(64, "--acl");
+        rlock(["doctor", "--acl", glob]).done().assert_only_message(64, "--acl");
     }
 }
 

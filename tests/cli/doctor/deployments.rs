@@ -29,7 +29,7 @@ pub(super) fn linked(replica: &Server) {
 fn over_tls() {
     let place = Tls::with(&[DURABLE[0]]);
     assert_eq!(finds(&place.url(), "", 1, "fsync")["nodes"][0]["facts"]["tls"], true);
-    doctor(&format!("redis://127.0.0.1:{}", place.port()), "").notes(78, "TLS");
+    doctor(&format!("redis://127.0.0.1:{}", place.port()), "").assert_only_message(78, "TLS");
     each_rule_suffices(&place.url(), place.servers());
 }
 
@@ -46,7 +46,7 @@ fn under_sentinel() {
         1,
         "sentinels (replication) (redundancy)",
     );
-    doctor(&place.sentinels()[0].url(), "").notes(78, "write redis+sentinel://");
+    doctor(&place.sentinels()[0].url(), "").assert_only_message(78, "write redis+sentinel://");
     each_rule_suffices(&url, place.servers());
 
     place.servers().iter().for_each(|server| paste(server, "ACL SETUSER app +wait"));
@@ -65,7 +65,7 @@ fn under_sentinel() {
         (&json!([place.servers()[2].url()]), "mrrs-s".into())
     );
     place.servers_mut()[0].stop();
-    doctor(&url, "--store-timeout 0.5").notes(69, "");
+    doctor(&url, "--store-timeout 0.5").assert_only_message(69, "");
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn on_a_quorum() {
     place.servers()[2].freeze();
     assert_eq!(roles(&finds(&place.url(), "", 1, "persistence fsync reachability independence")), "mm-");
     place.servers_mut()[1].stop();
-    doctor(&url, "--store-timeout 0.3").notes(69, "no majority");
+    doctor(&url, "--store-timeout 0.3").assert_only_message(69, "no majority");
 }
 
 #[test]

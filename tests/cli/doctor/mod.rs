@@ -83,7 +83,8 @@ fn the_named_key_is_left_as_it_is() {
 fn missing_permissions_are_found_with_rules_that_fix_them() {
     let server = durable(&["user app on >pw"]);
     let url = as_app(&server.url());
-    doctor(&url, "").says(77, &["cannot check the role, persistence, eviction policy", "ACL SETUSER app +info"]);
+    doctor(&url, "")
+        .assert_message(77, &["cannot check the role, persistence, eviction policy", "ACL SETUSER app +info"]);
     paste(&server, "ACL SETUSER app +info");
     apply_fixes(&server, &finds(&url, "", 1, "permissions (fsync) (tracking)"));
     finds(&url, "", 0, "(keys) (fsync)");
@@ -134,16 +135,17 @@ fn a_wrong_clock_and_a_slow_link_are_measured() {
 
 #[test]
 fn a_store_that_cannot_be_judged_has_its_own_exit_code() {
-    doctor(&format!("redis://127.0.0.1:{}", free_port()), "--store-timeout 0.2").notes(69, "cannot be reached");
+    doctor(&format!("redis://127.0.0.1:{}", free_port()), "--store-timeout 0.2")
+        .assert_only_message(69, "cannot be reached");
     let server = durable(&["rename-command INFO ''"]);
     let done = doctor(&server.url(), "");
-    done.says(78, &["INFO is missing"]);
+    done.assert_message(78, &["INFO is missing"]);
     assert!(done.stdout.ends_with("but the check is incomplete.\n"), "{done:?}");
     paste(&server, "CONFIG SET requirepass secret");
-    doctor(&server.url(), "").notes(77, "wants a login");
-    doctor(&as_app(&server.url()), "").notes(77, "refuses the login");
+    doctor(&server.url(), "").assert_only_message(77, "wants a login");
+    doctor(&as_app(&server.url()), "").assert_only_message(77, "refuses the login");
     server.freeze();
-    doctor(&server.url(), "--store-timeout 0.2").notes(69, "did not answer");
+    doctor(&server.url(), "--store-timeout 0.2").assert_only_message(69, "did not answer");
 }
 
 #[test]
@@ -157,7 +159,7 @@ fn the_timeline_shows_when_a_command_is_stopped() {
     }
     let timeline = &doctor(&directory.url(), "--json --kill-after 1s").json()[0]["timeline"];
     assert_eq!([&timeline["signal_ms"], &timeline["outage_ms"]], [28_398, 16_398]);
-    doctor(&directory.url(), "--ttl 1s").notes(64, "--ttl");
+    doctor(&directory.url(), "--ttl 1s").assert_only_message(64, "--ttl");
 }
 
 #[test]
@@ -167,5 +169,5 @@ fn a_directory_is_tried_out() {
     assert!(finds(&url, "", 0, "(directory)")["nodes"][0]["facts"]["reach"].is_string());
     at(&url, "list").done().is(0, "");
     finds(&url, "--wait-replicas 1", 1, "settings (directory)");
-    doctor("local:/tmp", "").notes(78, "use a dedicated directory");
+    doctor("local:/tmp", "").assert_only_message(78, "use a dedicated directory");
 }

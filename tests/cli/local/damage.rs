@@ -68,7 +68,7 @@ fn a_full_disk_stops_no_running_command_and_wedges_no_key() {
         run("job", &["--ttl", "2s", "--report", "report", "--", "sh", "-c", "echo in > in; read x < go"]).start();
     fixture.written("in");
     disk.fill();
-    let full = |command: Cmd| command.done().says(69, &["the disk is full", &url]);
+    let full = |command: Cmd| command.done().assert_message(69, &["the disk is full", &url]);
     full(run("other", &["--store-timeout", "300ms", "-n", "--", "touch", "ran"]));
     sleep(Duration::from_secs(5)); // More than two leases.
     run("job", &["-n", "--", "touch", "ran"]).done().code(75);
@@ -139,11 +139,11 @@ fn a_corrupt_record_is_not_a_free_key() {
         let folder = fixture.store.path().join("keys/job");
         corrupt(&folder, how);
         let words = [&folder.display().to_string(), "is gone or broken", "fuser -v"];
-        waiter.done().says(78, &words);
+        waiter.done().assert_message(78, &words);
         for args in [&["run", "-k", "job", "-n", "--", "touch", "ran"][..], &["inspect", "job"], &["list"]] {
-            fixture.rlock(args).done().says(78, &words);
+            fixture.rlock(args).done().assert_message(78, &words);
         }
-        fixture.rlock(["force-release", "job", "--now", "--yes"]).done().says(78, &words);
+        fixture.rlock(["force-release", "job", "--now", "--yes"]).done().assert_message(78, &words);
         // The holder knows that it is the only one, so it can still release.
         fixture.go();
         holder.done().is(0, "");
@@ -175,7 +175,7 @@ fn a_corrupt_record_is_78_however_short_the_timeouts() {
             &format!("release {claim} --store-timeout 900ms"),
         ];
         for line in lines {
-            fixture.rlock(line.split(' ')).done().says(78, &["is gone or broken"]);
+            fixture.rlock(line.split(' ')).done().assert_message(78, &["is gone or broken"]);
         }
         assert!(!fixture.path("ran").exists(), "{how}");
     }
@@ -199,7 +199,7 @@ fn a_record_that_is_found_corrupt_as_the_wait_ends_is_78() {
         sleep(Duration::from_secs(seconds));
         drop(between_operations);
         waiter.signal(Signal::SIGCONT);
-        return waiter.done().says(78, &["is gone or broken"]);
+        return waiter.done().assert_message(78, &["is gone or broken"]);
     }
     panic!("every wait ended too soon");
 }
@@ -247,7 +247,7 @@ fn the_advice_for_a_corrupt_record_works() {
         let folder = fixture.store.path().join("keys/job");
         corrupt(&folder, how);
         let words = [&format!("in {}", folder.display()), "remove that directory when nobody holds it"];
-        fixture.run("job", &["--", "touch", "ran"]).done().says(78, &words.map(|word| word as &str));
+        fixture.run("job", &["--", "touch", "ran"]).done().assert_message(78, &words.map(|word| word as &str));
         fixture.run("other", &["-n", "--", "true"]).done().is(0, "");
         assert!(!fixture.path("ran").exists());
         fs::remove_dir_all(&folder).unwrap();
@@ -279,11 +279,11 @@ fn a_directory_that_rlock_may_not_use_is_78_and_one_line() {
     fs::create_dir_all(&root).unwrap();
     fs::set_permissions(&root, fs::Permissions::from_mode(0o755)).unwrap();
     let name = fixture.url();
-    fixture.run("job", &["--", "touch", "ran"]).done().says(78, &[&name, "directory in it, as in local:"]);
-    fixture.rlock(["list"]).done().says(78, &[&name, "directory in it, as in local:"]);
+    fixture.run("job", &["--", "touch", "ran"]).done().assert_message(78, &[&name, "directory in it, as in local:"]);
+    fixture.rlock(["list"]).done().assert_message(78, &[&name, "directory in it, as in local:"]);
     fs::remove_dir(&root).unwrap();
     std::os::unix::fs::symlink(fixture.dir.path(), &root).unwrap();
-    fixture.run("job", &["--", "touch", "ran"]).done().says(78, &[&name, "symbolic link"]);
+    fixture.run("job", &["--", "touch", "ran"]).done().assert_message(78, &[&name, "symbolic link"]);
     assert!(!fixture.path("ran").exists());
 }
 
@@ -294,20 +294,20 @@ fn a_file_size_limit_is_one_line_and_corrupts_no_record() {
         let run = [&["--fsize=512", program(), "run", "-k", "job"], wait, &["--", "touch", "ran"]].concat();
         fixture.through("prlimit", &run).done()
     };
-    limited(&["-n"]).says(71, &[&fixture.url(), "File too large", "ulimit -f"]);
+    limited(&["-n"]).assert_message(71, &[&fixture.url(), "File too large", "ulimit -f"]);
     let holder = fixture.holder_until_go(&[]);
     let held = fixture.held("job");
     // With a waiter the record exceeds the limit, so the write is truncated.
     for _ in 0..3 {
-        limited(&["-w", "20s"]).says(71, &["ulimit -f"]);
+        limited(&["-w", "20s"]).assert_message(71, &["ulimit -f"]);
         assert_eq!(fixture.held("job").id, held.id);
     }
-    limited(&["-n"]).says(75, &["`job`"]);
+    limited(&["-n"]).assert_message(75, &["`job`"]);
     // Adding a mark to the holder's long record exceeds the limit too.
     fixture
         .through("prlimit", &["--fsize=512", program(), "force-release", "job", "--yes"])
         .done()
-        .says(71, &["ulimit -f"]);
+        .assert_message(71, &["ulimit -f"]);
     fixture.go();
     holder.done().is(0, "");
     fixture.run("job", &["-n", "--", "true"]).done().is(0, "");
@@ -329,7 +329,7 @@ fn too_few_descriptors_are_one_line_and_sixteen_are_enough() {
         if code == 0 {
             done.is(0, "in\n");
         } else {
-            done.says(code, &["(os error 24)", "ulimit"]);
+            done.assert_message(code, &["(os error 24)", "ulimit"]);
         }
         assert!(!fixture.is_held("job"));
     }
@@ -346,10 +346,12 @@ fn after_a_read_only_remount_inspect_works_and_the_command_ends_with_its_lease()
     let holder = rlock(&["run", "-k", "job", "--ttl", "2s", "--", "sh", "-c", "echo in > in; exec sleep 100"]).start();
     fixture.written("in");
     disk.remount("ro");
-    rlock(&["run", "-k", "job", "-n", "--", "touch", "ran"]).done().says(78, &[&url, "Read-only", "its mount"]);
+    rlock(&["run", "-k", "job", "-n", "--", "touch", "ran"])
+        .done()
+        .assert_message(78, &[&url, "Read-only", "its mount"]);
     let done = rlock(&["inspect", "job"]).done().code(0);
     assert!(done.stdout.contains("held by"), "{done:?}");
-    holder.done().after_a_warning().says(79, &["`job`", "lease", "Read-only"]);
+    holder.done().after_a_warning().assert_message(79, &["`job`", "lease", "Read-only"]);
     disk.remount("rw");
     rlock(&["run", "-k", "job", "-n", "--", "true"]).done().is(0, "");
     assert!(!fixture.path("ran").exists());
@@ -424,7 +426,11 @@ fn a_network_file_system_is_refused() {
     let fixture = Fixture::new();
     let url = format!("local:{}", fuse.dir.path().display());
     for args in [&["run", "-k", "job", "--", "touch", "ran"][..], &["list"], &["inspect", "job"]] {
-        fixture.rlock(args).env("RLOCK_URL", &url).done().says(78, &[&url, "fuse.sshfs", "local disk, or a server"]);
+        fixture
+            .rlock(args)
+            .env("RLOCK_URL", &url)
+            .done()
+            .assert_message(78, &[&url, "fuse.sshfs", "local disk, or a server"]);
     }
     assert!(!fixture.path("ran").exists());
 }
@@ -439,7 +445,7 @@ fn an_unusable_path_fails_at_once_with_one_line() {
         ("/proc/1/root/tmp/locks", "`root` is a symbolic link"),
     ] {
         let url = format!("local:{path}");
-        fixture.run("job", &["--", "touch", "ran"]).env("RLOCK_URL", &url).done().says(78, &[words]);
+        fixture.run("job", &["--", "touch", "ran"]).env("RLOCK_URL", &url).done().assert_message(78, &[words]);
     }
     fixture.run("job", &["--", "true"]).done().is(0, "");
     let folder = fixture.store.path().join("keys/job");
@@ -453,7 +459,7 @@ fn an_unusable_path_fails_at_once_with_one_line() {
         fixture
             .run("job", &["--", "touch", "ran"])
             .done()
-            .says(78, &["cannot open a key's directory", "is not rlock's"]);
+            .assert_message(78, &["cannot open a key's directory", "is not rlock's"]);
         fs::remove_file(&folder).unwrap();
     }
     fixture.run("job", &["--", "true"]).done().is(0, "");

@@ -73,7 +73,7 @@ fn a_revoked_holder_notices_within_a_second() {
     let took = BootInstant::now().since(told);
     assert!(took < kit::allowed(Duration::from_secs(1)), "{took:?}");
     release.done().code(0);
-    holder.done().tells(79, &["force-release"]);
+    holder.done().assert_own_message(79, &["force-release"]);
 }
 
 /// A run that stops when it has locked the directory for the `at`-th time.
@@ -122,7 +122,7 @@ fn a_holder_that_is_stopped_in_the_middle_of_a_renewal_keeps_the_key_no_longer_t
     fixture.run("job", &["-q", "-w", "5s", "--", "true"]).done().is(0, "");
     let took = BootInstant::now().since(asked);
     assert!(took < Duration::from_secs(4), "{took:?}");
-    holder.done().tells(79, &["`job`", "lease"]);
+    holder.done().assert_own_message(79, &["`job`", "lease"]);
     assert!(!fixture.is_held("job"));
 }
 
@@ -251,7 +251,10 @@ fn the_command_does_not_inherit_the_claims_descriptor() {
 #[test]
 fn wait_replicas_is_refused() {
     let fixture = Fixture::new();
-    fixture.run("job", &["--wait-replicas", "1", "--", "true"]).done().says(78, &["local:", "--wait-replicas"]);
+    fixture
+        .run("job", &["--wait-replicas", "1", "--", "true"])
+        .done()
+        .assert_message(78, &["local:", "--wait-replicas"]);
     fixture.run("job", &["--wait-replicas", "0", "--", "true"]).done().is(0, "");
 }
 

@@ -37,7 +37,7 @@ fn only_a_lower_token_is_refused() {
     for token in [0, 9, 10, 10] {
         fence(&fixture, token, "echo ran; exit 3").done().is(3, "ran\n");
     }
-    fence(&fixture, 9, "echo ran").done().notes(76, "token 9 is too old: state has seen 10");
+    fence(&fixture, 9, "echo ran").done().assert_only_message(76, "token 9 is too old: state has seen 10");
     assert_eq!(fixture.written("state"), "rlock-fence 1 00000000000000000010 00000000000000000010");
     fence(&fixture, u64::MAX, "true").done().is(0, "");
     fence(&fixture, u64::MAX - 1, "true").done().code(76);
@@ -68,7 +68,7 @@ fn mistakes_are_explained_and_record_nothing() {
         ("/dev/null", "1", "echo", 71, "not a regular file"),
         (".", "1", "echo", 71, "a directory"),
     ] {
-        fixture.rlock(["fence", "--state", file, "--token", token, command]).done().notes(code, part);
+        fixture.rlock(["fence", "--state", file, "--token", token, command]).done().assert_only_message(code, part);
     }
     assert_eq!(fs::read_dir(fixture.path("")).unwrap().count(), 2);
 }
@@ -80,7 +80,7 @@ fn a_damaged_file_is_refused_and_left_alone() {
     let good = fixture.written("state") + "\n";
     for bad in ["", "0\n", &good[..40], &"\0".repeat(good.len()), &good.replacen('7', "3", 1), &good.repeat(2)] {
         fixture.write("state", bad);
-        fence(&fixture, 8, "echo ran").done().notes(78, "state is damaged");
+        fence(&fixture, 8, "echo ran").done().assert_only_message(78, "state is damaged");
         assert_eq!(fs::read_to_string(fixture.path("state")).unwrap(), bad);
     }
 }
@@ -122,7 +122,7 @@ fn a_waiter_does_not_trust_a_file_that_was_replaced() {
     fs::remove_file(fixture.path("state")).unwrap();
     fence(&fixture, 7, "true").done().code(0);
     fixture.go();
-    waiter.done().notes(78, "was replaced");
+    waiter.done().assert_only_message(78, "was replaced");
 }
 
 #[test]
@@ -210,12 +210,12 @@ fn a_wait_can_be_limited_and_names_what_an_earlier_command_left_behind() {
     let next =
         |options: &[&str]| fixture.rlock([&["fence", "--state=state"], options, &["echo", "ran"]].concat()).done();
     for option in ["-n", "-w0", "-qw0.1"] {
-        next(&["--token=7", option]).notes(75, &format!("state is {daemon}; not run"));
+        next(&["--token=7", option]).assert_only_message(75, &format!("state is {daemon}; not run"));
     }
     next(&["--token=7", "-nqq"]).is(75, "");
     next(&["--token=4", "-n"]).code(76);
-    next(&["--token=7", "-w", "soon"]).notes(64, "--wait");
-    next(&["--token=7", "-n", "-w1"]).notes(64, "--wait");
+    next(&["--token=7", "-w", "soon"]).assert_only_message(64, "--wait");
+    next(&["--token=7", "-n", "-w1"]).assert_only_message(64, "--wait");
     let waiting = ["", "-w1h"].map(|option| {
         let run =
             fixture.through("sh", &["-c", "exec $R fence --state state --token 6 $0 true 2> stderr$0", option]).start();

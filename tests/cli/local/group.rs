@@ -50,12 +50,12 @@ fn members_and_root_exclude_see_stop_and_outlive_each_other() {
         let fixture = shared();
         let run = holder(&fixture, first);
         let who = format!("{first}@");
-        rlock(&fixture, second, "run -k job -n true").done().says(75, &[&who]);
+        rlock(&fixture, second, "run -k job -n true").done().assert_message(75, &[&who]);
         for args in ["inspect job", "list"] {
             assert!(rlock(&fixture, second, args).done().code(0).stdout.contains(&who));
         }
         rlock(&fixture, second, "force-release --yes job").done().code(0);
-        run.done().tells(79, &["force-release"]);
+        run.done().assert_own_message(79, &["force-release"]);
 
         let run = holder(&fixture, first);
         let waiter = rlock(&fixture, second, "run -q -k job whoami").start();
@@ -115,17 +115,17 @@ fn a_directory_that_is_not_quite_a_groups_is_refused_with_the_way_out() {
         rlock(&fixture, user, "run -k job true").done()
     };
     for (mode, user) in [(0o770, "root"), (0o770, "bin"), (0o2777, "root"), (0o2777, "bin")] {
-        run(0, mode, user).says(78, &["one for a group needs mode 2770"]);
+        run(0, mode, user).assert_message(78, &["one for a group needs mode 2770"]);
     }
-    run(0, 0o2775, "nobody").says(78, &["for the group users", "add nobody to it"]);
-    run(1, 0o2770, "root").says(78, &["belongs to daemon", "use one that belongs to root"]);
+    run(0, 0o2775, "nobody").assert_message(78, &["for the group users", "add nobody to it"]);
+    run(1, 0o2770, "root").assert_message(78, &["belongs to daemon", "use one that belongs to root"]);
     run(1, 0o2770, "daemon").is(0, "");
     run(0, 0o3775, "bin").is(0, "");
     // What is left of a private store is not opened up.
     shell(&fixture, "root", "rm -r $S/*").done().is(0, "");
     run(0, 0o700, "root").is(0, "");
     for user in USERS {
-        run(0, 0o2770, user).says(78, &["not the group's", "remove it when nobody holds a lock", "ls -lR"]);
+        run(0, 0o2770, user).assert_message(78, &["not the group's", "remove it when nobody holds a lock", "ls -lR"]);
     }
 }
 
@@ -163,7 +163,7 @@ fn nothing_that_a_member_plants_makes_root_touch_another_store() {
                 .unwrap();
         }
         line(user, &format!("cd $S; {plant}")).is(0, "");
-        rlock(&fixture, "root", "run -qk job -w 0.05 true").done().says(code, &[]);
+        rlock(&fixture, "root", "run -qk job -w 0.05 true").done().assert_message(code, &[]);
         rlock(&fixture, "root", "force-release --now --yes job").done();
         assert_eq!(snapshot(), before, "{plant}");
         line("root", "rm -r $S/*").is(0, "");

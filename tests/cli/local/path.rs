@@ -141,7 +141,7 @@ fn an_impossible_parent_is_reported_at_once() {
     ] {
         let url = format!("local:{path}");
         let run = fixture.run("job", &["--store-timeout", "1h", "--", "touch", "ran"]);
-        run.env("RLOCK_URL", &url).done().says(78, &[&url, words]);
+        run.env("RLOCK_URL", &url).done().assert_message(78, &[&url, words]);
         assert!(!fixture.path("ran").exists());
     }
 }
@@ -179,7 +179,7 @@ fn refuses_as_a_record(kinds: &[&str]) {
             }
             for args in [&["run", "-k", "job", "--store-timeout", "1h", "--", "touch", "ran"][..], &["inspect", "job"]]
             {
-                fixture.rlock(args).done().says(78, &["a record", "it is not rlock's"]);
+                fixture.rlock(args).done().assert_message(78, &["a record", "it is not rlock's"]);
             }
             if kind == "directory" { fs::remove_dir(&path) } else { fs::remove_file(&path) }.unwrap();
             fs::write(&path, &whole).unwrap();

@@ -110,13 +110,20 @@ fn a_path_may_contain_anything_but_must_be_absolute() {
         assert!(fixture.path(made).join("keys/job").is_dir(), "{written}");
     }
     for wrong in ["local:locks", "local:./locks", "local:/", "local:/x/../y", "local:/%zz", "local://x/y", "local"] {
-        fixture.rlock(["run", "--url", wrong, "-k", "job", "--", "touch", "ran"]).done().says(64, &["--url: the URL"]);
-        fixture.run("job", &["--", "touch", "ran"]).env("RLOCK_URL", wrong).done().says(78, &["RLOCK_URL: the URL"]);
+        fixture
+            .rlock(["run", "--url", wrong, "-k", "job", "--", "touch", "ran"])
+            .done()
+            .assert_message(64, &["--url: the URL"]);
+        fixture
+            .run("job", &["--", "touch", "ran"])
+            .env("RLOCK_URL", wrong)
+            .done()
+            .assert_message(78, &["RLOCK_URL: the URL"]);
     }
     fixture
         .rlock(["run", "--url", "local:locks", "-k", "job", "--", "true"])
         .done()
-        .says(64, &["the whole path, as in"]);
+        .assert_message(64, &["the whole path, as in"]);
     assert!(!fixture.path("ran").exists());
 }
 

@@ -92,7 +92,7 @@ fn the_largest_set_of_the_longest_keys_is_held_and_shown() {
         assert!(holder["set_size"] == 64 && holder["cmd"] == "sh", "{holder}");
     }
     assert!(fixture.keys().is_empty());
-    run(65, "true").says(64, &["64"]);
+    run(65, "true").assert_message(64, &["64"]);
 }
 
 /// A release grants the key to its waiter in the same step, and the token is the store's clock at that moment.
@@ -129,7 +129,7 @@ fn one_busy_key_is_named_and_undoes_the_set() {
     let blocker = fixture.holder("b", &STAYS);
     for wait in ["-n", "-w0.5"] {
         let done = fixture.run("c", &["-q", "-kb", "-ka", wait, "-E9", "--report=report", "touch", "ran"]).done();
-        done.says(9, &["`b` is held by", &format!("pid {}", blocker.pid()), "rlock inspect b"]);
+        done.assert_message(9, &["`b` is held by", &format!("pid {}", blocker.pid()), "rlock inspect b"]);
         assert_eq!(fixture.reports("report").pop().unwrap()["outcome"], "busy");
         assert_undone(&fixture);
     }
@@ -143,7 +143,7 @@ fn one_wait_covers_the_whole_set() {
     let set = fixture.waiter("a", 1, &["-q", "-kb", "-w2.5", "--report=report", "touch", "ran"]);
     thread::sleep(Duration::from_millis(1200)); // Uses up part of the wait.
     stop(first);
-    set.done().says(75, &["`b` is held by"]);
+    set.done().assert_message(75, &["`b` is held by"]);
     let waited = fixture.report()["waited_ms"].as_u64().unwrap();
     assert!((2500..2500 + 1200).contains(&waited), "{waited} ms");
     assert_undone(&fixture);
@@ -187,7 +187,7 @@ fn a_run_frozen_halfway_does_not_start_on_its_expired_key() {
     // The grant of `b` is the first event that the run gets when it resumes.
     stop(blocker);
     set.signal(Signal::SIGCONT);
-    set.done().says(79, &["`a`", "not run"]);
+    set.done().assert_message(79, &["`a`", "not run"]);
     assert_eq!((fixture.keys(), fixture.path("ran").exists()), (vec!["a".into()], false));
 }
 
@@ -195,7 +195,7 @@ fn a_run_frozen_halfway_does_not_start_on_its_expired_key() {
 fn a_revocation_halfway_is_noticed_before_the_next_renewal() {
     let (fixture, _blocker, set) = halfway(&["--ttl=1h"]);
     fixture.rlock(["force-release", "--yes", "-w10", "a"]).done().code(0);
-    set.done().says(79, &["`a`", "force-release", "not run"]);
+    set.done().assert_message(79, &["`a`", "force-release", "not run"]);
     assert_eq!(fixture.report()["outcome"], "lost");
     assert_undone(&fixture);
 }
@@ -206,7 +206,7 @@ fn removal_from_the_queue_halfway_leaves_nothing() {
     kit::needs!(fixture.capabilities().ordered);
     let claim = fixture.inspect("b").queue[0].id.to_string();
     fixture.rlock(["force-release", "--yes", "--claim", &claim, "b"]).done().code(0);
-    set.done().says(75, &["`b`"]);
+    set.done().assert_message(75, &["`b`"]);
     assert_undone(&fixture);
 }
 
@@ -220,7 +220,7 @@ fn losing_one_key_stops_the_command_before_any_key_passes() {
         let is_dead = format!("[ ! -e /proc/{}/exe ]", fixture.written("pid"));
         let next = ["a", "b", "c"].map(|key| fixture.waiter(key, 1, &["-q", "-c", &is_dead]));
         fixture.rlock(["force-release", "--yes", "-w10", lost]).done().code(0);
-        set.done().says(79, &[&format!("`{lost}`"), "force-release"]);
+        set.done().assert_message(79, &[&format!("`{lost}`"), "force-release"]);
         for run in next {
             run.done().is(0, "");
         }

@@ -29,7 +29,7 @@ fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
         assert!(matches!(later.send_acquire(&key("job"), &claim, ample()), Ok(AcquireResult::Granted { .. })));
 
         assert_shown();
-        fixture.run("job", &["-q", "-w0.2", "true"]).done().says(75, &["eve@db9 pid 77 (next)"]);
+        fixture.run("job", &["-q", "-w0.2", "true"]).done().assert_message(75, &["eve@db9 pid 77 (next)"]);
         fixture.run("job", &["-n", "-s", "true"]).done().code(if limit.is_exclusive() { 75 } else { 0 });
         fixture
             .rlock(["renew", &format!("{}@job", id(1)), "--ttl=1h"])
@@ -54,17 +54,17 @@ fn a_higher_layout_keeps_every_kind_out_until_it_is_removed_by_force() {
         let stored = hold_in_a_higher_layout(&fixture, ms);
         let before = stored();
         for option in ["-nx", "-nka", "-qw0.1"].into_iter().chain(fixture.grants(Limit::SHARED).then_some("-ns")) {
-            fixture.run("job", &[option, "touch", "ran"]).done().says(75, &["newer rlock", end]);
+            fixture.run("job", &[option, "touch", "ran"]).done().assert_message(75, &["newer rlock", end]);
         }
         if fixture.has_permits() {
-            fixture.run("job", &["-n", "--permits=9", "touch", "ran"]).done().says(75, &["newer rlock"]);
+            fixture.run("job", &["-n", "--permits=9", "touch", "ran"]).done().assert_message(75, &["newer rlock"]);
         }
         for args in [&["inspect", "job"][..], &["list"]] {
             assert!(fixture.rlock(args).done().code(0).stdout.contains("newer rlock"), "{args:?}");
         }
-        fixture.rlock(["force-release", "--yes", "job"]).done().says(1, &["newer rlock", "--now"]);
+        fixture.rlock(["force-release", "--yes", "job"]).done().assert_message(1, &["newer rlock", "--now"]);
         assert!(stored() == before && !fixture.is_held("a") && !fixture.path("ran").exists());
-        fixture.rlock(["force-release", "--yes", "--now", "job"]).done().says(0, &["newer rlock", "removed"]);
+        fixture.rlock(["force-release", "--yes", "--now", "job"]).done().assert_message(0, &["newer rlock", "removed"]);
         fixture.run("job", &["-n", "true"]).done().is(0, "");
     }
 }

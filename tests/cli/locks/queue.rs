@@ -40,8 +40,11 @@ fn a_wait_says_who_is_in_the_way() {
     let pid = holder.pid().to_string();
     fixture.run("job", &["-w", "1500ms", "-qq", "--", "true"]).done().is(75, "");
     // A single -q leaves only the final line.
-    fixture.run("job", &["-w", "1500ms", "-q", "--", "true"]).done().says(75, &["`job` is held by", "not run"]);
-    fixture.run("job", &["-n", "-q", "--", "true"]).done().says(75, &["`job` is held by", "not run"]);
+    fixture
+        .run("job", &["-w", "1500ms", "-q", "--", "true"])
+        .done()
+        .assert_message(75, &["`job` is held by", "not run"]);
+    fixture.run("job", &["-n", "-q", "--", "true"]).done().assert_message(75, &["`job` is held by", "not run"]);
     fixture.run("job", &["--skip", "--", "true"]).done().is(0, "");
     let done = fixture.run("job", &["-w", "1500ms", "--", "true"]).done().code(75);
     let lines: Vec<_> = done.stderr.lines().collect();
@@ -125,5 +128,5 @@ fn wait_log_sets_the_interval_between_lines() {
         let done = waiter.done().code(75);
         assert_eq!(done.stderr.lines().filter(|line| !line.contains("not run")).count(), lines, "{done:?}");
     }
-    fixture.run("job", &["--wait-log=0", "true"]).done().says(64, &["--wait-log", "1s"]);
+    fixture.run("job", &["--wait-log=0", "true"]).done().assert_message(64, &["--wait-log", "1s"]);
 }

@@ -83,7 +83,7 @@ fn a_stream_of_readers_does_not_starve_a_writer() {
     fixture.waiting("job", 3);
     until("the earlier readers have left", || fixture.inspect("job").holders.len() == 1);
     let before = fixture.lines("log").len();
-    fixture.run("job", &["-s", "-n", "--", "true"]).done().says(75, &["`job`", "not run"]);
+    fixture.run("job", &["-s", "-n", "--", "true"]).done().assert_message(75, &["`job`", "not run"]);
     stop(first);
     for run in streams.into_iter().chain([writer]) {
         run.done().is(0, "");
@@ -138,7 +138,7 @@ fn the_smallest_limit_governs_while_its_claim_holds() {
     let codes =
         || [0, 1, 2, 3, 9].map(|n| fixture.run("job", &["-n", &option(n), "true"]).done().status.code().unwrap());
     assert_eq!(codes(), [75; 5]);
-    fixture.run("job", &["-n", "-s", "true"]).done().says(75, &["(2 permits)"]);
+    fixture.run("job", &["-n", "-s", "true"]).done().assert_message(75, &["(2 permits)"]);
     stop(two);
     let _reader = enter(&fixture, "reader", &["-s"]);
     assert_eq!(codes(), [0, 75, 75, 0, 0]);
@@ -208,7 +208,7 @@ fn only_an_exclusive_run_gets_a_token() {
     let fixture = Fixture::new();
     for (option, limit) in [("-x", 1), ("--permits=1", 1), ("-s", 0), ("--permits=3", 3)] {
         if !fixture.takes(option) {
-            fixture.run("job", &[option, "true"]).done().says(78, &["not supported"]);
+            fixture.run("job", &[option, "true"]).done().assert_message(78, &["not supported"]);
             continue;
         }
         let run = fixture.run("job", &[option, "--report", "report", "-c", "echo $RLOCK_KEY ${RLOCK_TOKEN-null}"]);
@@ -242,7 +242,7 @@ fn inspect_and_list_show_every_claim_and_the_limit_in_force() {
     assert!(runs.iter().all(|run| text.contains(&format!("pid {} ", run.pid()))), "{text}");
     assert!(text.contains("12 permits") && !text.contains("token"), "{text}");
     assert!(table.contains("KIND") && table.contains("12 permits") && table.contains("11 more"), "{table}");
-    fixture.run("job", &["-n", "true"]).done().says(75, &["reader0", "11 more"]);
+    fixture.run("job", &["-n", "true"]).done().assert_message(75, &["reader0", "11 more"]);
 }
 
 #[test]
@@ -254,13 +254,13 @@ fn force_release_stops_one_named_holder_or_all_before_the_next_starts() {
     let writer = fixture.waiter("job", 1, &["-q", "-c", alive]);
     let claim = fixture.inspect("job").holders[20].id.to_string();
     let named = fixture.rlock(["force-release", "--yes", "job", "--claim", &claim]).done();
-    named.says(0, &["(sh, reader20) for ", "s; it is still held by ", "(sh, reader0) and 38 more"]);
-    readers.remove(20).done().says(79, &["force-release"]);
+    named.assert_message(0, &["(sh, reader20) for ", "s; it is still held by ", "(sh, reader0) and 38 more"]);
+    readers.remove(20).done().assert_message(79, &["force-release"]);
     assert!(fixture.inspect("job").condemned.is_empty() && !readers.iter_mut().any(Running::is_over));
-    fixture.rlock(["force-release", "-q", "--yes", "job"]).done().says(0, &["reader0", "38 more"]);
+    fixture.rlock(["force-release", "-q", "--yes", "job"]).done().assert_message(0, &["reader0", "38 more"]);
     writer.done().is(0, "");
     for reader in readers {
-        reader.done().says(79, &["force-release"]);
+        reader.done().assert_message(79, &["force-release"]);
     }
 }
 
@@ -271,7 +271,7 @@ fn force_release_now_spares_the_waiters_that_take_the_freed_permits() {
     let old = ["a", "b", "c"].map(|name| enter(&fixture, name, &["--permits=3"]));
     let new = ["d", "e", "f"].map(|name| (name, start(&fixture, name, &["--permits=3"])));
     fixture.waiting("job", 3);
-    fixture.rlock(["force-release", "--yes", "--now", "job"]).done().says(0, &["2 more"]);
+    fixture.rlock(["force-release", "--yes", "--now", "job"]).done().assert_message(0, &["2 more"]);
     for run in old {
         run.done().code(79);
     }

@@ -62,9 +62,9 @@ fn an_adopter_neither_releases_the_claim_nor_changes_its_ttl_or_owner() {
         let done = around(&fixture, &options, "exit 3").env("RLOCK_CLAIM", &claim).done();
         if options.concat().contains("--hold-at-least") {
             if fixture.capabilities().detached {
-                done.says(3, &["not kept"]);
+                done.assert_message(3, &["not kept"]);
             } else {
-                done.says(78, &["--hold-at-least"]);
+                done.assert_message(78, &["--hold-at-least"]);
             }
         } else {
             done.is(3, "");
@@ -87,7 +87,7 @@ fn the_same_or_less_is_adopted_and_an_upgrade_is_refused() {
             let line = format!("$R run -k job {inner} -c \"test $RLOCK_CLAIM = \\$RLOCK_CLAIM\"");
             let done = around(&fixture, &[outer], &line).done();
             if wanted < held {
-                done.says(64, &["`job`", "not run"]);
+                done.assert_message(64, &["`job`", "not run"]);
             } else {
                 done.is(0, "");
             }
@@ -295,7 +295,10 @@ fn a_stale_or_made_up_claim_gains_nothing() {
     let _holder = holder.run("job", &[]).start();
     holder.inside();
     for reference in &references {
-        around(&fixture, &["-n"], "echo wrong").env("RLOCK_CLAIM", reference).done().notes(75, "is held by");
+        around(&fixture, &["-n"], "echo wrong")
+            .env("RLOCK_CLAIM", reference)
+            .done()
+            .assert_only_message(75, "is held by");
     }
 }
 
@@ -306,7 +309,7 @@ fn a_waiting_or_finished_claim_is_not_adopted() {
     let finished = around(&fixture, &["--hold-at-least", "1h"], "printf $RLOCK_CLAIM").done().code(0).stdout;
     let _waiter = fixture.waiter("job", 1, &["true"]);
     for reference in fixture.inspect("job").queue.iter().map(|waiter| format!("{}@job", waiter.id)).chain([finished]) {
-        around(&fixture, &["-n"], "echo wrong").env("RLOCK_CLAIM", reference).done().notes(75, "`job`");
+        around(&fixture, &["-n"], "echo wrong").env("RLOCK_CLAIM", reference).done().assert_only_message(75, "`job`");
     }
     fixture.waiting("job", 1);
 }
@@ -318,7 +321,7 @@ fn a_claim_in_another_store_is_not_adopted_and_not_forgotten() {
     let line = format!("$R --url '{}' run -n -k job -- $R run -n -k job -- echo ran", other.url());
     around(&fixture, &[], &line).done().is(0, "ran\n");
     let _holder = other.holder("job", &["sleep", "100"]);
-    around(&fixture, &[], &line).done().notes(75, "is held by");
+    around(&fixture, &[], &line).done().assert_only_message(75, "is held by");
 }
 
 #[test]
@@ -340,7 +343,7 @@ fn waiting_for_an_ancestor_is_refused_at_once() {
             continue;
         }
         let began = BootInstant::now();
-        around(&fixture, &[outer], &format!("{bare} {inner}")).done().notes(64, "RLOCK_CLAIM");
+        around(&fixture, &[outer], &format!("{bare} {inner}")).done().assert_only_message(64, "RLOCK_CLAIM");
         assert!(BootInstant::now().since(began) < Duration::from_secs(5) && fixture.keys().is_empty(), "{inner}");
     }
     kit::needs!(fixture.takes("-s"));
@@ -356,7 +359,7 @@ fn waiting_for_an_ancestor_that_is_an_adopter_is_refused_too() {
     adopter
         .env("RLOCK_CLAIM", super::super::subcommands::acquire_release::acquire(&fixture, &[]))
         .done()
-        .notes(64, "RLOCK_CLAIM");
+        .assert_only_message(64, "RLOCK_CLAIM");
 }
 
 #[test]
@@ -366,15 +369,17 @@ fn a_claim_carried_to_another_host_is_refused() {
     let outer = Job::new(&fixture, "outer");
     let _owner = outer.run("job", &[]).start();
     let carried = around(&fixture, &[], "echo wrong").env("RLOCK_CLAIM", outer.inside().claim);
-    carried.under(&ELSEWHERE).done().notes(64, "`job`");
+    carried.under(&ELSEWHERE).done().assert_only_message(64, "`job`");
     assert!(outer.is_running() && fixture.inspect("job").queue.is_empty());
 }
 
 #[test]
 fn with_no_reenter_the_ancestor_is_a_holder_like_any_other() {
     let fixture = Fixture::new();
-    around(&fixture, &[], "$R run --no-reenter -n -k job echo").done().notes(75, "is held by");
-    around(&fixture, &[], "env -u RLOCK_CLAIM $R run --no-reenter -qw 0.1 -k job echo").done().notes(75, "is held by");
+    around(&fixture, &[], "$R run --no-reenter -n -k job echo").done().assert_only_message(75, "is held by");
+    around(&fixture, &[], "env -u RLOCK_CLAIM $R run --no-reenter -qw 0.1 -k job echo")
+        .done()
+        .assert_only_message(75, "is held by");
     let [outer, stranger] = ["outer", "stranger"].map(|name| Job::new(&fixture, name));
     let owner = around(&fixture, &[], "$R run -q --no-reenter -k job sh stranger & exec sh outer").start();
     fixture.waiting("job", 1);
@@ -413,7 +418,7 @@ fn a_frozen_adopter_holds_its_owner_back_only_until_its_command_is_dead() {
 fn nothing_inside_a_run_can_prolong_its_lease() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
-    around(&fixture, &[], "$R renew --ttl 24h $RLOCK_CLAIM").done().says(64, &["belongs to an `rlock run`"]);
-    around(&fixture, &[], "$R run -k job --hold-at-least 1h true").done().says(0, &["not kept", "outer run"]);
+    around(&fixture, &[], "$R renew --ttl 24h $RLOCK_CLAIM").done().assert_message(64, &["belongs to an `rlock run`"]);
+    around(&fixture, &[], "$R run -k job --hold-at-least 1h true").done().assert_message(0, &["not kept", "outer run"]);
     assert!(!fixture.is_held("job"));
 }

@@ -11,16 +11,19 @@ use crate::program;
 fn times_out_of_range_are_refused_with_the_range() {
     let fixture = Fixture::new();
     for ttl in ["0", "500us", "1M", "99999999999999999999s", "1s", "25h", "-1", "soon", ""] {
-        fixture.run("job", &["--ttl", ttl, "--", "touch", "ran"]).done().says(64, &["ttl", "2s", "24h"]);
+        fixture.run("job", &["--ttl", ttl, "--", "touch", "ran"]).done().assert_message(64, &["ttl", "2s", "24h"]);
     }
-    fixture.run("job", &["--ttl", "30s", "--kill-after", "11s", "--", "touch", "ran"]).done().says(64, &["10s"]);
-    fixture.run("job", &["-n", "-w", "1s", "--", "touch", "ran"]).done().says(64, &["-w"]);
+    fixture
+        .run("job", &["--ttl", "30s", "--kill-after", "11s", "--", "touch", "ran"])
+        .done()
+        .assert_message(64, &["10s"]);
+    fixture.run("job", &["-n", "-w", "1s", "--", "touch", "ran"]).done().assert_message(64, &["-w"]);
     for option in ["--wait", "--ttl", "--kill-after", "--max-runtime", "--store-timeout"] {
         let what = format!("{option} `5s ` ends in a blank");
-        fixture.run("job", &[option, "5s ", "--", "touch", "ran"]).done().says(64, &[&what]);
+        fixture.run("job", &[option, "5s ", "--", "touch", "ran"]).done().assert_message(64, &[&what]);
     }
-    fixture.run("job", &["--signal", "NOPE", "--", "touch", "ran"]).done().says(64, &["NOPE"]);
-    fixture.run("job", &["-E", "256", "--", "touch", "ran"]).done().says(64, &["255"]);
+    fixture.run("job", &["--signal", "NOPE", "--", "touch", "ran"]).done().assert_message(64, &["NOPE"]);
+    fixture.run("job", &["-E", "256", "--", "touch", "ran"]).done().assert_message(64, &["255"]);
     assert!(!fixture.path("ran").exists());
 }
 
@@ -28,7 +31,7 @@ fn times_out_of_range_are_refused_with_the_range() {
 fn invalid_keys_are_refused() {
     let fixture = Fixture::new();
     for key in ["", "a\nb", "a}b", "{}a", "x:rlock1:y", &"x".repeat(513)] {
-        fixture.run(key, &["--", "touch", "ran"]).done().says(64, &["key"]);
+        fixture.run(key, &["--", "touch", "ran"]).done().assert_message(64, &["key"]);
     }
     for key in ["with space", "it's", "\"q\"", "schlüssel:日本", "{tag}:a", &"x".repeat(512)] {
         fixture.run(key, &["--", "true"]).done().is(0, "");
@@ -50,7 +53,7 @@ fn usage_errors_are_one_line_that_ends_in_what_to_try() {
         &["ttl"],
         &["force-release"],
     ] {
-        fixture.rlock(args).done().says(64, &[]);
+        fixture.rlock(args).done().assert_message(64, &[]);
     }
 }
 
@@ -78,22 +81,25 @@ fn invisible_characters_in_a_url_or_path_are_named() {
         let run = ["run", "-k", "k", "--", "touch", "ran"];
         for (option, value) in [("--url", &url), ("--config", &path), ("--password-file", &path), ("--report", &here)] {
             let args = ["run", option, value, "-k", "k", "--", "touch", "ran"];
-            fixture.rlock(args).done().says(64, &[&format!("rlock: {option} {what}")]);
+            fixture.rlock(args).done().assert_message(64, &[&format!("rlock: {option} {what}")]);
         }
         for (name, value) in [("RLOCK_URL", &url), ("RLOCK_CONFIG", &path)] {
-            fixture.rlock(run).env(name, value).done().says(78, &[&format!("rlock: {name} {what}")]);
+            fixture.rlock(run).env(name, value).done().assert_message(78, &[&format!("rlock: {name} {what}")]);
         }
         let told = |name: &str| format!("{}:1: `{name}` {what}", file.display());
-        in_file(&format!("report = {}", toml(&path))).done().says(78, &[&told("report")]);
+        in_file(&format!("report = {}", toml(&path))).done().assert_message(78, &[&told("report")]);
         let mut own = in_file(&format!("url = {}", toml(&url)));
         own.0.env_remove("RLOCK_URL");
-        own.done().says(78, &[&told("url")]);
+        own.done().assert_message(78, &[&told("url")]);
         let mut own = in_file(&format!("password-file = {}\nurl = 'redis://h'", toml(&path)));
         own.0.env_remove("RLOCK_URL");
-        own.done().says(78, &[&told("password-file")]);
+        own.done().assert_message(78, &[&told("password-file")]);
     }
     for url in ["local:/d%0A", "unix:///s%1b"] {
-        fixture.rlock(["--url", url, "list"]).done().says(64, &["--url: the URL has a path with a control character"]);
+        fixture
+            .rlock(["--url", url, "list"])
+            .done()
+            .assert_message(64, &["--url: the URL has a path with a control character"]);
     }
     assert!(!fixture.path("ran").exists());
 }
@@ -110,7 +116,7 @@ fn the_last_of_a_repeated_option_wins() {
     let inspect = format!("{} inspect other", program());
     let seen = fixture.run("other", &[&last[..], &[&inspect]].concat()).done().code(0).stdout;
     assert!(seen.contains("last") && !seen.contains("first"), "{seen}");
-    fixture.rlock(["--url", "local:/a", "--url", "local:/b", "list"]).done().says(64, &["quorum"]);
+    fixture.rlock(["--url", "local:/a", "--url", "local:/b", "list"]).done().assert_message(64, &["quorum"]);
     drop(holder);
     assert!(!fixture.path("ran").exists());
 }
@@ -123,7 +129,7 @@ fn several_urls_are_refused_on_both_sides_of_the_subcommand() {
     for sub in [&["run", "-k", "job"][..], &["list"], &["inspect", "job"]] {
         let args = [&["--url", &url], sub, &["--url", &other], &["touch", "ran"][..2 * usize::from(sub.len() == 3)]];
         let what = format!("--url is given before `{}` and after it", sub[0]);
-        fixture.rlock(args.concat()).done().says(64, &[&what, "a quorum on the same side"]);
+        fixture.rlock(args.concat()).done().assert_message(64, &[&what, "a quorum on the same side"]);
     }
     // For other options the last one wins, on either side of the subcommand.
     let last = ["--store-timeout", "nonsense", "run", "-k", "job", "--store-timeout", "9s", "--", "true"];
@@ -139,7 +145,7 @@ fn a_value_with_a_leading_dash_gets_a_hint() {
             let what = format!("{best} has no value, because {word} begins");
             let way = format!("write {best}={word}; try:");
             let args = ["run", option, word, "--", "touch", "ran"];
-            fixture.rlock(args).done().says(64, &[&what, &way]);
+            fixture.rlock(args).done().assert_message(64, &[&what, &way]);
         }
     }
     fixture.rlock(["run", "--key=-x", "--label=-n", "--", "touch", "ran"]).done().is(0, "");
@@ -151,19 +157,24 @@ fn an_overlong_socket_path_is_refused_before_connecting() {
     let most = format!("unix:///proc/{}", "x".repeat(101));
     let more = format!("{most}x");
     let run = ["run", "-k", "job", "--store-timeout", "100ms", "--", "true"];
-    rlock(["--url", &more].iter().chain(&run)).done().says(64, &["--url: the URL has a path of 108 bytes", "107"]);
-    rlock(run).env("RLOCK_URL", &more).done().says(78, &["RLOCK_URL: the URL has a path of 108 bytes"]);
-    rlock(run).env("RLOCK_URL", &most).done().says(69, &["cannot be reached"]);
+    rlock(["--url", &more].iter().chain(&run))
+        .done()
+        .assert_message(64, &["--url: the URL has a path of 108 bytes", "107"]);
+    rlock(run).env("RLOCK_URL", &more).done().assert_message(78, &["RLOCK_URL: the URL has a path of 108 bytes"]);
+    rlock(run).env("RLOCK_URL", &most).done().assert_message(69, &["cannot be reached"]);
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("config.toml");
     fs::write(&file, format!("url = '{more}'\n")).unwrap();
-    rlock(run).env("RLOCK_CONFIG", &file).done().says(78, &["config.toml:1: `url`: the URL has a path of 108 bytes"]);
+    rlock(run)
+        .env("RLOCK_CONFIG", &file)
+        .done()
+        .assert_message(78, &["config.toml:1: `url`: the URL has a path of 108 bytes"]);
 }
 
 #[test]
 fn the_error_for_a_bad_url_names_its_source() {
-    rlock(["run", "--url", "http://x", "-k", "job", "--", "true"]).done().says(64, &["--url"]);
-    rlock(["run", "-k", "job", "--", "true"]).env("RLOCK_URL", "http://x").done().says(78, &["RLOCK_URL"]);
+    rlock(["run", "--url", "http://x", "-k", "job", "--", "true"]).done().assert_message(64, &["--url"]);
+    rlock(["run", "-k", "job", "--", "true"]).env("RLOCK_URL", "http://x").done().assert_message(78, &["RLOCK_URL"]);
     let secret = rlock(["run", "--url", "redis://:geheim@127.0.0.1:1", "-k", "job", "--", "true"]).done().code(64);
     assert!(!secret.stderr.contains("geheim"), "{}", secret.stderr);
 }

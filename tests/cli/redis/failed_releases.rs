@@ -60,7 +60,7 @@ fn after_a_refused_release_the_claim_is_adopted_and_its_loss_is_reported() {
     refuse_release(&fixture, &claim);
     adopt(&fixture, &claim).is(0, &format!("{claim}\n"));
     overtake(&fixture);
-    fixture.rlock(["release", &claim]).done().notes(79, "may have overlapped");
+    fixture.rlock(["release", &claim]).done().assert_only_message(79, "may have overlapped");
     fixture.rlock(["release", &claim]).done().is(0, "");
 }
 
@@ -83,15 +83,15 @@ fn after_an_unanswered_release_the_claim_is_not_adopted_and_its_loss_is_reported
         let fixture = Fixture::single();
         let claim = acquire(&fixture, &[&["--ttl=1h"], options].concat());
         kill_release(&fixture, &claim, options, false);
-        adopt(&fixture, &claim).notes(75, "`job`");
+        adopt(&fixture, &claim).assert_only_message(75, "`job`");
         // The first request could still arrive, whatever became of the second.
         refuse_release(&fixture, &claim);
-        adopt(&fixture, &claim).notes(75, "`job`");
+        adopt(&fixture, &claim).assert_only_message(75, "`job`");
         // The server forgets the claim without a tombstone.
         fixture.redis::<()>(&["DEL", "job"]);
         fixture.run("job", &[options, &["true"]].concat()).done().is(0, "");
         let release = || fixture.rlock([&["release", &claim], options].concat()).done();
-        release().notes(79, "may have overlapped");
+        release().assert_only_message(79, "may have overlapped");
         release().is(0, "");
     }
 }
@@ -105,7 +105,7 @@ fn a_release_that_timed_out_keeps_adopters_out_and_can_be_repeated() {
         fixture.rlock(["release", &claim, "--url", &proxy.url(), "--store-timeout=0.5"]).done().code(69);
         is_sent.load(Ordering::SeqCst)
     });
-    adopt(&fixture, &claim).notes(75, "`job`");
+    adopt(&fixture, &claim).assert_only_message(75, "`job`");
     fixture.rlock(["release", &claim]).done().is(0, "");
     assert!(!fixture.is_held("job"));
 }
@@ -133,9 +133,9 @@ fn a_key_that_is_refused_is_named_and_the_others_are_served() {
         let url = fixture.server().url().replace("//", "//app@");
         let as_app = |args: &[&str]| fixture.rlock(args).env("RLOCK_URL", &url).done();
         let claims = take();
-        as_app(&["renew", &claims, "--ttl=2h"]).notes(77, "`job`: renew failed: ");
+        as_app(&["renew", &claims, "--ttl=2h"]).assert_only_message(77, "`job`: renew failed: ");
         assert!(["a", "z"].iter().all(|key| fixture.left(key).as_secs() > 3_600));
-        as_app(&["release", &claims]).notes(77, "`job`: release failed: ");
+        as_app(&["release", &claims]).assert_only_message(77, "`job`: release failed: ");
         assert_eq!(fixture.keys(), ["job"]);
         fixture.rlock(["release", &claims]).done().is(0, "");
         take();
@@ -165,7 +165,7 @@ fn a_release_in_the_wrong_database_says_that_it_found_nothing() {
     let claim = acquire(&fixture, &["--ttl=1h"]);
     let wrong = format!("{}/3", fixture.server().url());
     let done = fixture.rlock(["release", &claim, "--url", &wrong]).under(&ELSEWHERE).done();
-    done.says(0, &["`job`: nothing to release: ", "/3 has no record of the claim", "--url"]);
+    done.assert_message(0, &["`job`: nothing to release: ", "/3 has no record of the claim", "--url"]);
     assert!(fixture.is_held("job"));
 }
 

@@ -35,7 +35,7 @@ fn a_file_that_hangs_at_startup_is_78() {
     let runs = cases
         .map(|(option, _)| hung(&fixture, &format!("run -kjob --store-timeout=1 {option} hung/file echo")).start());
     for (run, (_, what)) in runs.into_iter().zip(cases) {
-        run.done().notes(78, &format!("{what} within 2s; check whether its file system hangs"));
+        run.done().assert_only_message(78, &format!("{what} within 2s; check whether its file system hangs"));
     }
 }
 
@@ -49,8 +49,13 @@ fn a_tls_file_that_hangs_is_69_on_every_store() {
             let url = format!("{scheme}://127.0.0.1:{}", fixture.store.port());
             hung(&fixture, &format!("run -qkjob --store-timeout=0.5 --url={url} {options}echo"))
         };
-        run("--tls-ca=hung/ca ").done().tells(69, &["cannot read tls-ca hung/ca in time", "file system hangs"]);
-        run("").env("SSL_CERT_FILE", "roots").done().tells(69, &["cannot read this host's root certificates in time"]);
+        run("--tls-ca=hung/ca ")
+            .done()
+            .assert_own_message(69, &["cannot read tls-ca hung/ca in time", "file system hangs"]);
+        run("")
+            .env("SSL_CERT_FILE", "roots")
+            .done()
+            .assert_own_message(69, &["cannot read this host's root certificates in time"]);
     }
 }
 
@@ -115,7 +120,7 @@ fn a_pipe_is_refused_at_once() {
     fixture.fifo("fifo");
     for args in ["--config fifo", "--password-file fifo", "--config <(echo)", "--password-file <(echo secret)"] {
         let line = format!("exec $R {args} run -kjob echo");
-        fixture.through("bash", &["-c", &line]).done().notes(78, "it is not a regular file");
+        fixture.through("bash", &["-c", &line]).done().assert_only_message(78, "it is not a regular file");
     }
 }
 

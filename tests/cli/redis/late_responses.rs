@@ -76,7 +76,7 @@ fn an_adopter_reclaims_an_acquired_claim_that_the_server_lost() {
     }
     assert_eq!(fixture.held("job").number.to_string(), token);
     inner.exit(5);
-    adopter.done().says(5, &["had lost the lock"]);
+    adopter.done().assert_message(5, &["had lost the lock"]);
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn a_run_that_is_denied_its_thread_takes_no_lock_and_starts_nothing() {
         let done = fixture.run("job", &["--ttl", "2s", "-c", "echo ran"]).under(&strace).done();
         (!done.stderr.contains("guards the command")).then_some(done)
     });
-    ran.unwrap().notes(71, "cannot start a thread");
+    ran.unwrap().assert_only_message(71, "cannot start a thread");
     assert!(fixture.lines("trace").iter().any(|line| line.contains("INJECTED")) && !fixture.is_held("job"));
 }
 

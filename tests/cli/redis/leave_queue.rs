@@ -147,7 +147,7 @@ fn a_wait_behind_a_silent_proxy_times_out_on_time() {
         let began = BootInstant::now();
         let done =
             fixture.run("job", &["-q", "-w", "500ms", "--", "touch", "ran"]).env("RLOCK_URL", proxy.url()).done();
-        done.says(69, &["not run"]);
+        done.assert_message(69, &["not run"]);
         BootInstant::now().since(began)
     });
     assert!(!fixture.path("ran").exists());

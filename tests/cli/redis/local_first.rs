@@ -90,7 +90,9 @@ fn busy_at_either_level_leaves_nothing_at_the_other() {
     let holder = host.holder_until_go(&[]);
     for wait in ["-n", "-w0.3"] {
         // The advice must lead to the store that is busy.
-        start(&fixture, &host, &[wait, "true"]).done().says(75, &[&format!("pid {}", holder.pid()), "--url local:"]);
+        start(&fixture, &host, &[wait, "true"])
+            .done()
+            .assert_message(75, &[&format!("pid {}", holder.pid()), "--url local:"]);
     }
     if fixture.speaks_redis() {
         assert_eq!(fixture.server().calls("evalsha"), 0);
@@ -99,7 +101,7 @@ fn busy_at_either_level_leaves_nothing_at_the_other() {
     holder.done().code(0);
     let holder = fixture.holder_until_go(&[]);
     for wait in ["-n", "-w0.3"] {
-        start(&fixture, &host, &[wait, "true"]).done().says(75, &[&format!("pid {}", holder.pid())]);
+        start(&fixture, &host, &[wait, "true"]).done().assert_message(75, &[&format!("pid {}", holder.pid())]);
         assert!(host.keys().is_empty() && fixture.inspect("job").queue.is_empty());
     }
 }
@@ -115,7 +117,7 @@ fn an_unreachable_server_frees_the_local_key_and_runs_nothing() {
     let silent =
         if fixture.name().contains([' ', ',']) { format!(":{}", fixture.server().port()) } else { fixture.name() };
     // A chroot or a key prefix is not part of a server's name.
-    done.says(69, &[if fixture.speaks_redis() { &silent } else { silent.split('/').nth(2).unwrap() }]);
+    done.assert_message(69, &[if fixture.speaks_redis() { &silent } else { silent.split('/').nth(2).unwrap() }]);
     assert!(host.keys().is_empty() && !fixture.path("ran").exists());
 }
 
@@ -143,7 +145,7 @@ fn losing_either_level_stops_the_command_and_frees_both() {
         let run = start(&fixture, &host, &["--ttl=1h", "-c", &format!("echo > {name}; exec sleep 600")]);
         fixture.written(name);
         fixture.rlock(["force-release", "--yes", "-w10", "--url", &url, "job"]).done().code(0);
-        run.done().says(79, &["force-release"]);
+        run.done().assert_message(79, &["force-release"]);
         assert!(fixture.keys().is_empty() && host.keys().is_empty(), "{name}");
     }
 }

@@ -39,6 +39,6 @@ fn a_release_that_does_not_compare_takes_the_key_from_its_next_holder() {
     let run = fixture.run("job", &["-q", "--", "sh", "-c", "echo x > began; exec sleep 100"]).start();
     fixture.written("began");
     assert_eq!(fixture.redis::<String>(&["EVAL", DELETE_AND_TAKE, "1", "job", "another"]), "OK");
-    run.done().says(79, &["`job`", "the key is now held by"]);
+    run.done().assert_message(79, &["`job`", "the key is now held by"]);
     assert_eq!(fixture.redis::<String>(&["GET", "job"]), "another");
 }

@@ -34,7 +34,7 @@ fn a_key_that_another_took_stops_the_tree_and_is_left_alone() {
         let pid = fixture.written("pid");
         take_away(&fixture);
         assert_eq!(fixture.written("got"), "TERM");
-        run.done().tells(79, &["`job`", "lease"]);
+        run.done().assert_own_message(79, &["`job`", "lease"]);
         assert!(!is_alive(&pid));
         if fixture.speaks_redis() {
             assert_eq!(fixture.redis::<String>(&["GET", "job"]), "theirs");
@@ -62,7 +62,7 @@ fn on_lost_kill_skips_the_signal_and_warn_lets_it_run() {
     take_away(&fixture);
     sleep(Duration::from_secs(3)); // More than a ttl.
     fixture.write("stop", "");
-    run.done().says(7, &["`job`", "lease"]);
+    run.done().assert_message(7, &["`job`", "lease"]);
     let report = fixture.report();
     assert_eq!(report["outcome"], "lost", "{report}");
 }
@@ -146,7 +146,7 @@ fn a_server_that_died_ends_the_command_in_time() {
     let stopped = BootInstant::now();
     dies(&pid);
     assert!(BootInstant::now().since(stopped) < Duration::from_secs(2), "the lease was over");
-    run.done().after_a_warning().says(79, &["`job`", "lease"]);
+    run.done().after_a_warning().assert_message(79, &["`job`", "lease"]);
 }
 
 #[test]

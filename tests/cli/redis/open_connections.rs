@@ -186,7 +186,7 @@ fn a_revoked_grant_whose_reply_was_lost_is_released() {
     let force = fixture.rlock(["force-release", "-q", "--yes", "job"]).start();
     until("it is revoked", || !fixture.inspect("job").condemned.is_empty());
     swallows.store(false, Ordering::SeqCst);
-    waiter.done().says(75, &["force-release"]);
-    force.done().says(0, &["was held by", "it is free"]);
+    waiter.done().assert_message(75, &["force-release"]);
+    force.done().assert_message(0, &["was held by", "it is free"]);
     assert!(!fixture.is_held("job") && !fixture.path("ran").exists());
 }

@@ -199,7 +199,7 @@ fn mark_outlasts_a_pause(fixture: &Fixture) {
 fn force_release_reaches_a_paused_run_on_another_host() {
     let force = |fixture: &Fixture, _: &Running, proxy: &Proxy| {
         assert!(fixture.rlock(["inspect", "job"]).done().stdout.contains("(perl), or dead"));
-        fixture.rlock(["force-release", "--yes", "job"]).done().says(0, &["was held by"]);
+        fixture.rlock(["force-release", "--yes", "job"]).done().assert_message(0, &["was held by"]);
         mark_outlasts_a_pause(fixture);
         proxy.set(Way::Open, Way::Open);
     };

@@ -71,17 +71,17 @@ fn all_but_list_works(fixture: &Fixture, url: &str) {
     until("it waits", || inspect("job")["queue"][0]["pid"] == waiter.pid().as_raw());
     let ms = rlock(&["ttl", "--ms", "job"]).done().code(0).stdout;
     assert!((1..=30_000).contains(&ms.trim().parse::<u32>().unwrap()), "{ms}");
-    rlock(&["list"]).done().says(78, &["SCAN, which list needs", "name the server behind it with --url"]);
+    rlock(&["list"]).done().assert_message(78, &["SCAN, which list needs", "name the server behind it with --url"]);
     assert!(rlock(&["inspect", "other", "job"]).done().code(1).stdout.contains("other\n"));
 
-    rlock(&["force-release", "--yes", "job"]).done().says(0, &["was held by"]);
-    holder.done().tells(79, &["force-release"]);
+    rlock(&["force-release", "--yes", "job"]).done().assert_message(0, &["was held by"]);
+    holder.done().assert_own_message(79, &["force-release"]);
     waiter.done().is(0, "");
 
     let holder = run("job", &["--", "sleep", "100"]).start();
     held("job");
-    rlock(&["force-release", "--yes", "--now", "job"]).done().says(0, &["passed on at once"]);
-    holder.done().tells(79, &["the lease is lost"]);
+    rlock(&["force-release", "--yes", "--now", "job"]).done().assert_message(0, &["passed on at once"]);
+    holder.done().assert_own_message(79, &["the lease is lost"]);
 }
 
 #[test]
@@ -95,12 +95,16 @@ fn all_but_list_works_through_a_twemproxy() {
     for words in [&["HSET", "hash", "a", "b"][..], &["RPUSH", "list", "a"], &["SET", "string", "a"]] {
         proxy.cli(words);
     }
-    rlock(&["run", "-n", "-k", "hash", "--", "true"]).done().says(75, &["another program's hash with 1 field"]);
+    rlock(&["run", "-n", "-k", "hash", "--", "true"])
+        .done()
+        .assert_message(75, &["another program's hash with 1 field"]);
     let shown = rlock(&["inspect", "hash", "list", "string"]).done().code(0).stdout;
     for words in ["a=b", "another program's list with 1 element", "value   a\n"] {
         assert!(shown.contains(words), "{words}: {shown}");
     }
-    rlock(&["force-release", "--yes", "--now", "hash"]).done().says(0, &["another program's hash", "removed"]);
+    rlock(&["force-release", "--yes", "--now", "hash"])
+        .done()
+        .assert_message(0, &["another program's hash", "removed"]);
 }
 
 /// twemproxy routes a direct request for a side key by that key's own name.
@@ -163,7 +167,7 @@ fn doctor_says_what_twemproxy_lacks_and_hides() {
     let fixture = Fixture::new();
     let proxy = Twemproxy::before(&fixture);
     let done = fixture.rlock(["doctor", "--url", &proxy.url]).done();
-    done.says(78, &["INFO is missing", "name the server behind it"]);
+    done.assert_message(78, &["INFO is missing", "name the server behind it"]);
     assert!(done.stdout.contains("note: the server lacks BLPOP, EXEC, MULTI"), "{done:?}");
 }
 
@@ -203,8 +207,8 @@ fn a_server_older_than_redis_6_works_with_one_warning() {
         }
         fixture.go();
         let way_out = "use Redis 6.0 or Valkey 7.2, or newer";
-        holder.done().says(0, &[name, "a key passes up to 1s late", way_out]);
-        waiter.done().says(0, &[name, way_out]);
+        holder.done().assert_message(0, &[name, "a key passes up to 1s late", way_out]);
+        waiter.done().assert_message(0, &[name, way_out]);
     }
 }
 
@@ -219,6 +223,6 @@ fn a_set_that_cannot_be_renewed_in_time_is_given_up() {
     let mut run =
         fixture.rlock(["run", "-q", "--url", &proxy.url(), "--ttl=2s", "--store-timeout=2s", "-c", "touch ran"]);
     run.0.args((0..20).map(|key| format!("-k{key}")));
-    run.done().says(69, &["too slow", "not run", "--ttl"]);
+    run.done().assert_message(69, &["too slow", "not run", "--ttl"]);
     assert!(fixture.keys().is_empty() && !fixture.path("ran").exists());
 }

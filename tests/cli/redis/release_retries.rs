@@ -39,7 +39,7 @@ fn the_release_outlasts_an_outage_within_the_lease() {
 fn store_timeout_ends_the_retries_and_the_message_covers_the_lease() {
     let (mut fixture, run) = ended_in_an_outage(&["--ttl=10m", "--store-timeout=1s"]);
     let done = run.done();
-    done.says(3, &["not released", "the lease expires within "]);
+    done.assert_message(3, &["not released", "the lease expires within "]);
     let bound = humantime::parse_duration(done.stderr.trim_end().rsplit("within ").next().unwrap()).unwrap();
     fixture.restart();
     assert!(fixture.left("job") <= bound, "{done:?}");
@@ -51,7 +51,7 @@ fn a_stop_signal_cuts_the_retries_short() {
     until("the keeper is dismissed", || !kit::is_alive(&run.keeper()));
     run.signal(Signal::SIGTERM);
     promptly("it ends", || run.is_over());
-    run.done().says(3, &["not released"]);
+    run.done().assert_message(3, &["not released"]);
 }
 
 #[test]
@@ -66,5 +66,5 @@ fn where_an_outage_restarts_the_lease_the_message_says_so() {
     fixture.go();
     let done = run.done();
     kit::send(&server, Signal::SIGCONT);
-    done.says(0, &["not released", "blocked for up to 1m after the store recovers"]);
+    done.assert_message(0, &["not released", "blocked for up to 1m after the store recovers"]);
 }

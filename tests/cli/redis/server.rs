@@ -18,13 +18,16 @@ fn a_dead_store_is_69_within_the_store_timeout_and_never_75() {
     let dead = |args: &[&str]| rlock(["run", "-k", "job", "--store-timeout", "500ms"].iter().chain(args));
     for wait in [&["-n"][..], &["-w", "200ms"], &[]] {
         let args = [wait, &["--", "true"]].concat();
-        dead(&args).env("RLOCK_URL", "redis://127.0.0.1:1").done().says(69, &["redis://127.0.0.1:1", "refused"]);
+        dead(&args)
+            .env("RLOCK_URL", "redis://127.0.0.1:1")
+            .done()
+            .assert_message(69, &["redis://127.0.0.1:1", "refused"]);
     }
     fixture.freeze();
     let args = ["run", "-k", "job", "--store-timeout", "1s"];
     for wait in [&["-n"][..], &["-w", "300ms"], &[]] {
         let done = fixture.rlock(args.iter().chain(wait).chain(&["--", "touch", "ran"])).done();
-        done.says(69, &["did not answer in time"]);
+        done.assert_message(69, &["did not answer in time"]);
     }
     fixture.thaw();
     assert!(!fixture.path("ran").exists());
@@ -39,7 +42,7 @@ fn a_wait_that_expires_without_any_reply_is_69_and_on_time() {
     // rlock has stopped trying and awaits the response to its release; it never held the key.
     until("the wait has run out", || BootInstant::now().since(began) > Duration::from_millis(1_400));
     fixture.thaw();
-    run.done().says(69, &["did not answer in time"]);
+    run.done().assert_message(69, &["did not answer in time"]);
     assert!(!fixture.path("ran").exists());
     fixture.freeze();
     let began = BootInstant::now();
@@ -74,7 +77,7 @@ fn plain_set_excludes_rlock_and_is_excluded_by_it() {
     drop(run);
     fixture.redis::<()>(&["DEL", "job"]);
     fixture.redis::<()>(&["SET", "job", "theirs", "NX", "PX", "60000"]);
-    fixture.run("job", &["-n", "--", "true"]).done().says(75, &["`job` is held by"]);
+    fixture.run("job", &["-n", "--", "true"]).done().assert_message(75, &["`job` is held by"]);
     for (args, kind) in [
         (&["HSET", "job", "8743c9c0-0795-4907-87fd-6c719a6b4586:1", "1"][..], "Redisson"),
         (&["RPUSH", "job", "x"], "list"),
@@ -141,7 +144,7 @@ fn inspecting_renewing_and_granting_work_on_a_server_out_of_memory() {
     until("it is renewed", || until_ms() > seen + 3_000);
     assert!(is_alive(&pid));
     fixture.rlock(["force-release", "--yes", "job:a"]).done().code(0);
-    holder.done().tells(79, &["force-release"]);
+    holder.done().assert_own_message(79, &["force-release"]);
     waiter.done().is(0, "");
     fixture.run("job:b", &["-n", "--", "true"]).done().is(0, "");
 }
@@ -157,7 +160,7 @@ fn inspecting_needs_no_write_permission() {
         fixture.rlock([&["--url", &url, "--password-file", "pw"], args].concat()).done().code(0);
     }
     let args = ["--url", &url, "--password-file", "pw", "run", "-k", "job:b", "--", "touch", "ran"];
-    fixture.rlock(args).done().says(77, &["looker", "~job:b"]);
+    fixture.rlock(args).done().assert_message(77, &["looker", "~job:b"]);
     assert!(!fixture.path("ran").exists());
 }
 
@@ -193,8 +196,8 @@ fn the_password_leaks_into_no_environment_command_line_or_output() {
     let report = fixture.lines("report").concat();
     assert!(!format!("{}{}{report}", run.stdout, run.stderr).contains("geheim"), "{run:?} {report}");
     fixture.secret("password", "falsch\n");
-    fixture.run("job", &["--password-file", "password", "--", "true"]).done().says(77, &["WRONGPASS"]);
-    fixture.run("job", &["--", "true"]).done().says(77, &["wants a login", "--password-file"]);
+    fixture.run("job", &["--password-file", "password", "--", "true"]).done().assert_message(77, &["WRONGPASS"]);
+    fixture.run("job", &["--", "true"]).done().assert_message(77, &["wants a login", "--password-file"]);
 }
 
 #[test]
@@ -287,7 +290,7 @@ fn wait_is_sent_only_on_the_connection_that_got_the_grant() {
     let filter = move |reply: &[u8]| if is_grant(reply) { Fate::PassAndClose } else { Fate::Pass };
     let proxy = Proxy::on_replies(fixture.server().port(), filter);
     let args = ["-q", "--wait-replicas", "1", "--store-timeout", "2s", "--", "touch", "ran"];
-    fixture.run("job", &args).env("RLOCK_URL", proxy.url()).done().says(69, &["closed", "not run"]);
+    fixture.run("job", &args).env("RLOCK_URL", proxy.url()).done().assert_message(69, &["closed", "not run"]);
     assert!(!fixture.path("ran").exists());
     replica.thaw();
 }
@@ -296,10 +299,13 @@ fn wait_is_sent_only_on_the_connection_that_got_the_grant() {
 fn a_grant_that_too_few_replicas_have_is_released_and_nothing_runs() {
     let fixture = Fixture::single();
     let args = ["--wait-replicas", "1", "--report", "report", "--", "touch", "ran"];
-    fixture.run("job", &args).done().says(69, &["0 of the 1 replicas", "--wait-replicas", "not run"]);
+    fixture.run("job", &args).done().assert_message(69, &["0 of the 1 replicas", "--wait-replicas", "not run"]);
     assert!(!fixture.is_held("job") && !fixture.path("ran").exists());
     let _replica = replica(&fixture);
-    fixture.run("job", &["--wait-replicas", "2", "--", "touch", "ran"]).done().says(69, &["1 of the 2 replicas"]);
+    fixture
+        .run("job", &["--wait-replicas", "2", "--", "touch", "ran"])
+        .done()
+        .assert_message(69, &["1 of the 2 replicas"]);
     assert!(!fixture.is_held("job") && !fixture.path("ran").exists());
     fixture.run("job", &args).done().is(0, "");
     assert!(fixture.path("ran").exists() && !fixture.is_held("job"));
@@ -317,7 +323,7 @@ fn a_renewal_that_too_few_replicas_have_does_not_count() {
     sleep(Duration::from_secs(3));
     assert!(is_alive(&pid));
     replica.freeze();
-    run.done().after_a_warning().tells(79, &["not renewed in time", "--wait-replicas"]);
+    run.done().after_a_warning().assert_own_message(79, &["not renewed in time", "--wait-replicas"]);
     assert!(!is_alive(&pid));
     replica.thaw();
 }
@@ -337,7 +343,7 @@ fn a_step_of_the_servers_clock_causes_a_warning() {
         let second = renewed(&fixture);
         until("it is renewed under the new clock", || renewed(&fixture) != second);
         fixture.write("stop", "");
-        run.done().says(0, &["`job`: the clock of ", words, "time service"]);
+        run.done().assert_message(0, &["`job`: the clock of ", words, "time service"]);
     }
 }
 
@@ -395,7 +401,7 @@ fn run_and_inspect_describe_a_foreign_key_alike() {
         let busy = fixture.run(key, &["-n", "--", "touch", "ran"]).done();
         let inspect = fixture.rlock(["inspect", key]).done().code(0).stdout;
         assert!(inspect.contains(&format!("  held by {what}")), "{inspect}");
-        busy.says(75, &[&format!("is held by {what}"), &ends, "; not run (see: rlock inspect "]);
+        busy.assert_message(75, &[&format!("is held by {what}"), &ends, "; not run (see: rlock inspect "]);
         let waited = fixture.run(key, &["-w", "1500ms", "--", "touch", "ran"]).done().code(75).stderr;
         let [waiting, busy] = waited.lines().collect::<Vec<_>>()[..] else { panic!("{waited}") };
         assert!(waiting.starts_with(&format!("rlock: `{key}` is held by {what}")), "{waited}");
@@ -468,7 +474,7 @@ fn a_wait_that_never_ends_by_itself_says_so_at_once() {
     let early = fixture.run("job", &["-w", "500ms", "--", "true"]).done().code(75).stderr;
     let [waiting, _] = early.lines().collect::<Vec<_>>()[..] else { panic!("{early}") };
     assert!(waiting.ends_with(&format!("; waiting{}", position(&fixture))) && waiting.contains(words), "{early}");
-    fixture.run("job", &["-q", "-w", "500ms", "--", "true"]).done().says(75, &["is held by"]);
+    fixture.run("job", &["-q", "-w", "500ms", "--", "true"]).done().assert_message(75, &["is held by"]);
     // On a terminal the warning stays above the status line.
     let terminal = Terminal::open(&fixture);
     terminal.line("$R run -k job -- echo it runs; echo rc=$?");

@@ -35,7 +35,7 @@ fn an_http_server_is_78_at_once() {
     BufReader::new(http.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
     let port = line.split_whitespace().find_map(|word| word.parse().ok()).unwrap();
     for database in ["", "/3"] {
-        run(port, database).says(78, &["does not speak the Redis protocol"]);
+        run(port, database).assert_message(78, &["does not speak the Redis protocol"]);
     }
 }
 
@@ -61,7 +61,7 @@ fn a_tls_server_is_78_at_once() {
     let _redis = Killed(redis.unwrap());
     until("it listens", || TcpStream::connect(("127.0.0.1", port.parse().unwrap())).ok());
     for database in ["", "/3"] {
-        run(port.parse().unwrap(), database).says(78, &["wants TLS", "write rediss://"]);
+        run(port.parse().unwrap(), database).assert_message(78, &["wants TLS", "write rediss://"]);
     }
 }
 
@@ -85,7 +85,7 @@ fn garbage_is_78_at_once_before_or_after_the_request() {
                 // Keep the connection open, like a server that expects more.
                 spawn(move || while client.read(&mut [0; 4096]).is_ok_and(|count| count > 0) {});
             });
-            run(port, "").says(78, &[]);
+            run(port, "").assert_message(78, &[]);
         }
     }
 }
@@ -102,9 +102,9 @@ fn silence_and_closing_are_69() {
     let close_after_the_request = |mut client: TcpStream| {
         let _ = client.read(&mut [0; 4096]);
     };
-    run(server(stay_silent)).says(69, &["did not answer in time"]);
-    run(server(drop)).says(69, &["broke the connection"]);
-    run(server(close_after_the_request)).says(69, &["broke the connection"]);
+    run(server(stay_silent)).assert_message(69, &["did not answer in time"]);
+    run(server(drop)).assert_message(69, &["broke the connection"]);
+    run(server(close_after_the_request)).assert_message(69, &["broke the connection"]);
 }
 
 /// A server without a password denies all clients outside the loopback network.
@@ -117,6 +117,6 @@ fn a_server_in_protected_mode_is_77() {
                   until redis-cli ping >pong 2>&1; do sleep 0.02; done; \
                   \"$R\" run --store-timeout 24h -k job -- touch ran; code=$?; kill $!; wait; exit $code";
     let done = fixture.through("unshare", &["--net", "sh", "-c", script]).env("RLOCK_URL", "redis://192.0.2.77").done();
-    done.says(77, &["refuses connections", "protected mode"]);
+    done.assert_message(77, &["refuses connections", "protected mode"]);
     assert!(!fixture.path("ran").exists());
 }

@@ -36,11 +36,14 @@ fn the_output_is_the_commands_alone() {
 #[test]
 fn a_command_that_cannot_run_is_126_or_127_and_the_store_is_not_asked() {
     let fixture = Fixture::new();
-    fixture.run("job", &["--", "no-such-command-anywhere"]).done().says(127, &["no-such-command-anywhere", "PATH"]);
-    fixture.run("job", &["--", "./missing"]).done().says(127, &["./missing"]);
+    fixture
+        .run("job", &["--", "no-such-command-anywhere"])
+        .done()
+        .assert_message(127, &["no-such-command-anywhere", "PATH"]);
+    fixture.run("job", &["--", "./missing"]).done().assert_message(127, &["./missing"]);
     fixture.write("plain", "text");
-    fixture.run("job", &["--", "./plain"]).done().says(126, &["./plain"]);
-    fixture.run("job", &["--", "/tmp"]).done().says(126, &["/tmp"]);
+    fixture.run("job", &["--", "./plain"]).done().assert_message(126, &["./plain"]);
+    fixture.run("job", &["--", "/tmp"]).done().assert_message(126, &["/tmp"]);
     assert_eq!(fixture.keys(), Vec::<String>::new());
 }
 
@@ -52,9 +55,12 @@ fn busy_is_75_with_the_holder_named() {
     let done = fixture.run("job:backup", &["-n", "--", "touch", "ran"]).done();
     let who = format!("pid {pid}");
     let parts = ["`job:backup` is held by ", &who, "(sleep, nightly)", "lease ", "not run", "rlock inspect job:backup"];
-    done.says(75, &parts);
-    fixture.run("job:backup", &["-w", "300ms", "--", "touch", "ran"]).done().says(75, &["`job:backup`", &pid, "300ms"]);
-    fixture.run("job:backup", &["-n", "-E", "0", "--", "touch", "ran"]).done().says(0, &["is held by"]);
+    done.assert_message(75, &parts);
+    fixture
+        .run("job:backup", &["-w", "300ms", "--", "touch", "ran"])
+        .done()
+        .assert_message(75, &["`job:backup`", &pid, "300ms"]);
+    fixture.run("job:backup", &["-n", "-E", "0", "--", "touch", "ran"]).done().assert_message(0, &["is held by"]);
     fixture.run("job:backup", &["-n", "-E", "9", "-qq", "--", "touch", "ran"]).done().is(9, "");
     fixture.run("job:backup", &["--skip", "--", "touch", "ran"]).done().is(0, "");
     assert!(!fixture.path("ran").exists());
@@ -119,8 +125,8 @@ fn the_report_tells_rlocks_own_70_and_64_from_the_commands() {
 #[test]
 fn a_report_that_cannot_be_opened_is_73() {
     let fixture = Fixture::new();
-    fixture.run("job", &["--report", "no/such/dir", "--", "touch", "ran"]).done().says(73, &["no/such/dir"]);
-    fixture.run("job", &["--report", "fd:77", "--", "touch", "ran"]).done().says(73, &["77"]);
+    fixture.run("job", &["--report", "no/such/dir", "--", "touch", "ran"]).done().assert_message(73, &["no/such/dir"]);
+    fixture.run("job", &["--report", "fd:77", "--", "touch", "ran"]).done().assert_message(73, &["77"]);
     assert!(!fixture.path("ran").exists());
 }
 

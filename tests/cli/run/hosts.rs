@@ -31,13 +31,16 @@ fn a_system_that_refuses_processes_and_threads_is_71() {
     for most in 1..=4 {
         let line = format!("ulimit -u {most}; exec ./rlock run -k job -- true");
         let args = ["--reuid=64321", "--regid=64321", "--clear-groups", "bash", "-c", &line];
-        fixture.through("setpriv", &args).done().says(71, &["cannot start"]);
+        fixture.through("setpriv", &args).done().assert_message(71, &["cannot start"]);
         assert!(!fixture.is_held("job"));
     }
     // Without a timer nothing would wake a keeper that is stopped.
     let args = ["--reuid=64321", "--regid=64321", "--clear-groups", "bash", "-c"];
     let line = "ulimit -i 0; exec ./rlock run -k job -- touch wrong";
-    fixture.through("setpriv", &[&args[..], &[line]].concat()).done().says(71, &["guards the command", "ulimit"]);
+    fixture
+        .through("setpriv", &[&args[..], &[line]].concat())
+        .done()
+        .assert_message(71, &["guards the command", "ulimit"]);
 }
 
 #[test]
@@ -93,7 +96,7 @@ fn an_environment_that_is_too_long_for_the_command_is_126() {
         let mut claim = (0..256).map(|id| format!("{id:032x}@{}", filling.repeat(478))).collect::<Vec<_>>().join(",");
         claim.truncate(claim.len() - 20);
         let run = fixture.run("job", &["--", "true"]).env("RLOCK_CLAIM", claim);
-        run.done().says(126, &["`/", "true` cannot be run"]);
+        run.done().assert_message(126, &["`/", "true` cannot be run"]);
         assert!(!fixture.is_held("job"));
     }
 }
@@ -107,7 +110,7 @@ fn a_command_that_is_gone_when_its_turn_comes_frees_the_key_for_the_next() {
     let next = fixture.waiter("job", 2, &["--", "true"]);
     fs::remove_file(fixture.path("command")).unwrap();
     fixture.go();
-    waiter.done().tells(127, &["`./command` cannot be run"]);
+    waiter.done().assert_own_message(127, &["`./command` cannot be run"]);
     next.done().code(0);
     holder.done().code(0);
 }
@@ -119,7 +122,7 @@ fn a_command_that_kills_its_parents_dies_with_them() {
                 while ! [ -s child ]; do sleep 0.01; done;";
     // The keeper is its parent, rlock the keeper's.
     let keeper = fixture.run("job", &["--", "sh", "-c", &format!("{line} kill -KILL $PPID; sleep 100")]).done();
-    keeper.says(70, &["keeper"]);
+    keeper.assert_message(70, &["keeper"]);
     assert!(!is_alive(&fixture.written("child")) && !fixture.is_held("job"));
     fs::remove_file(fixture.path("child")).unwrap();
     let grandparent = "read -r _ _ _ up _ < /proc/$PPID/stat; kill -KILL $up; sleep 100";

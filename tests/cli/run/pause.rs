@@ -50,7 +50,7 @@ fn force_release_keeps_a_paused_command_from_resuming() {
     let fixture = Fixture::new();
     let (run, tree) = stopped(&fixture, &[]);
     let beats = tree.outlives_lease();
-    fixture.rlock(["force-release", "--yes", "job"]).done().says(0, &["was held by"]);
+    fixture.rlock(["force-release", "--yes", "job"]).done().assert_message(0, &["was held by"]);
     run.signal(SIGCONT);
     tree.dies_after(beats);
     ends(run, 79, if fixture.capabilities().remembers { "force-release revoked it" } else { "the lease is lost" });
@@ -182,6 +182,6 @@ fn threads_and_a_parent_in_vfork_are_paused_resumed_and_killed() {
 #[test]
 fn a_limit_needs_a_pause_and_a_sane_length() {
     let fixture = Fixture::new();
-    fixture.run("job", &["--pause-at-most=1m", "true"]).done().says(64, &["add --on-lost pause"]);
-    pausing(&fixture, &["--pause-at-most=25h"]).done().says(64, &["--pause-at-most"]);
+    fixture.run("job", &["--pause-at-most=1m", "true"]).done().assert_message(64, &["add --on-lost pause"]);
+    pausing(&fixture, &["--pause-at-most=25h"]).done().assert_message(64, &["--pause-at-most"]);
 }

@@ -45,7 +45,7 @@ fn works_or_says(fixture: &Fixture, done: Done, limit: u64) -> bool {
     if worked {
         done.is(0, "");
     } else if is_ours {
-        done.says(71, &["(os error "]);
+        done.assert_message(71, &["(os error "]);
     }
     worked
 }

@@ -23,7 +23,7 @@ fn a_command_that_runs_too_long_is_stopped_with_its_tree_and_then_the_key_passes
     let alive = format!("grep -qs '^State:.[^ZX]' /proc/{pid}/status /proc/{child}/status && echo overlap; true");
     let next = fixture.waiter("job", 1, &["-q", "--", "sh", "-c", &alive]);
     assert_eq!(fixture.written("got"), "TERM");
-    run.done().tells(124, &["`job`", "--max-runtime", "SIGTERM"]);
+    run.done().assert_own_message(124, &["`job`", "--max-runtime", "SIGTERM"]);
     assert!(!is_alive(&pid) && !is_alive(&child));
     next.done().is(0, "");
     let report = fixture.report();
@@ -35,10 +35,13 @@ fn a_command_that_runs_too_long_is_stopped_with_its_tree_and_then_the_key_passes
 fn an_overrun_is_124_even_after_a_clean_exit_and_a_timely_command_keeps_its_code() {
     let fixture = Fixture::new();
     let line = "trap 'exit 0' TERM; while :; do sleep 0.1; done";
-    fixture.run("job", &["--max-runtime", "500ms", "--", "sh", "-c", line]).done().tells(124, &["--max-runtime"]);
+    fixture
+        .run("job", &["--max-runtime", "500ms", "--", "sh", "-c", line])
+        .done()
+        .assert_own_message(124, &["--max-runtime"]);
     let line = "trap 'exit 0' INT; while :; do sleep 0.1; done";
     let args = ["--max-runtime", "500ms", "--signal", "INT", "--", "sh", "-c", line];
-    fixture.run("job", &args).done().tells(124, &["SIGINT"]);
+    fixture.run("job", &args).done().assert_own_message(124, &["SIGINT"]);
     fixture.run("job", &["--max-runtime", "100s", "--", "sh", "-c", "exit 9"]).done().is(9, "");
     fixture.run("job", &["--max-runtime", "0", "--", "sleep", "0.2"]).done().is(0, "");
     assert!(!fixture.is_held("job"));
@@ -54,7 +57,7 @@ fn a_kept_lock_outlives_its_run_says_so_and_ends_by_itself() {
     assert!(BootInstant::now().since(began) < Duration::from_secs(3), "rlock stayed for the lock's sake");
     assert!(!fixture.held("job").process);
     let busy = fixture.run("job", &["-n", "--", "true"]).done();
-    busy.says(75, &["`job` is kept until ", " after a run of ", " that ended"]);
+    busy.assert_message(75, &["`job` is kept until ", " after a run of ", " that ended"]);
     let inspect = fixture.rlock(["inspect", "job"]).done().code(0);
     assert!(inspect.stdout.contains("a run that ended"), "{}", inspect.stdout);
     // A waiter gets the key as soon as the time is up, and not before.
@@ -166,7 +169,7 @@ fn bounds_that_make_no_sense_are_refused() {
     for (option, value) in
         [("--max-runtime", "x"), ("--hold-at-least", "25h"), ("--jitter", "-1"), ("--wait-replicas", "-1")]
     {
-        fixture.run("job", &[option, value, "--", "true"]).done().says(64, &[option]);
+        fixture.run("job", &[option, value, "--", "true"]).done().assert_message(64, &[option]);
     }
 }
 
@@ -177,7 +180,7 @@ fn under_an_adopted_claim_a_chosen_grace_stays_and_the_message_has_the_one_in_fo
         let command = "trap \"\" TERM; sleep 5; touch late";
         let line = format!("exec \"$R\" run -k job {inner} --max-runtime 0.3s -c '{command}'");
         let run = fixture.run("job", &["--ttl", outer, "-c", &line]).env("R", kit::binary());
-        run.done().says(124, &[&format!("KILL after {in_force}")]);
+        run.done().assert_message(124, &[&format!("KILL after {in_force}")]);
         assert!(!fixture.path("late").exists());
     }
 }

@@ -83,7 +83,7 @@ fn when_the_keeper_is_killed_the_tree_is_dead_within_100_ms_and_rlock_ends_with_
     let tree = Tree::start(&fixture, &[], &stubborn_tree());
     send(&tree.keeper(), Signal::SIGKILL);
     tree.is_dead_within(Duration::from_millis(100));
-    tree.run.done().says(70, &["keeper"]);
+    tree.run.done().assert_message(70, &["keeper"]);
     assert!(!fixture.is_held("job"));
 }
 
@@ -94,7 +94,7 @@ fn a_stopped_rlock_whose_keeper_is_killed_resumes_and_ends_the_tree() {
     tree.run.signal(Signal::SIGSTOP);
     send(&tree.keeper(), Signal::SIGKILL);
     until("the tree is dead", || tree.is_dead());
-    tree.run.done().says(70, &["keeper"]);
+    tree.run.done().assert_message(70, &["keeper"]);
     assert!(!fixture.is_held("job"));
 }
 
@@ -124,7 +124,7 @@ fn a_stopped_rlock_loses_its_tree_before_its_lease() {
         dies_before_the_key_passes(&fixture, &tree, id);
         fixture.freed("job");
         tree.run.signal(Signal::SIGCONT);
-        tree.run.done().says(79, &["`job`", "lease"]);
+        tree.run.done().assert_message(79, &["`job`", "lease"]);
         // The store's thread resumed too, and may have renewed the expired claim.
         assert!(!fixture.is_held("job"));
     }
@@ -138,7 +138,7 @@ fn with_on_lost_kill_a_stopped_rlock_ends_with_79_and_not_with_the_keepers_kill(
     tree.run.signal(Signal::SIGSTOP);
     dies_before_the_key_passes(&fixture, &tree, id);
     tree.run.signal(Signal::SIGCONT);
-    tree.run.done().says(79, &["`job`", "lease"]);
+    tree.run.done().assert_message(79, &["`job`", "lease"]);
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn after_a_suspend_beyond_the_lease_the_tree_ends_at_once() {
         assert!(tree.pids.iter().all(|pid| is_alive(pid)), "they were not suspended");
         drop(suspended);
         tree.is_dead_within(Duration::from_millis(500));
-        tree.run.done().says(79, &["`job`", "lease"]);
+        tree.run.done().assert_message(79, &["`job`", "lease"]);
         assert!(!fixture.is_held("job") && !is_alive(&keeper));
     }
 }

@@ -24,16 +24,16 @@ fn rlock(args: &[&str], environment: &[(&str, &str)]) -> Done {
 
 #[test]
 fn a_wrong_command_line_is_64_and_one_line() {
-    rlock(&["run", "-k", "a", "-F", "x"], &[]).notes(64, "-F is a flock option: omit it");
-    rlock(&["inspect"], &[]).notes(64, "try: rlock inspect --help");
+    rlock(&["run", "-k", "a", "-F", "x"], &[]).assert_only_message(64, "-F is a flock option: omit it");
+    rlock(&["inspect"], &[]).assert_only_message(64, "try: rlock inspect --help");
     rlock(&["run", "-k", "a", "--tll", "3s", "x"], &[])
-        .notes(64, "a similar argument exists: '--ttl'; try: rlock run --help");
-    rlock(&["run", "-k", "a", "--ttl", "0", "x"], &[]).notes(64, "give a duration from 2s to 24h");
-    rlock(&["run", "-k", "a", "--permits=0", "x"], &[]).notes(64, "not a number of holders");
-    rlock(&["run", "-k", "a", "-n", "-w", "3", "x"], &[]).notes(64, "cannot be used with");
-    rlock(&["inspect", "a}b"], &[]).notes(64, "the key `a}b` has a brace");
-    rlock(&["--url", "redis://u:hunter2@h", "list"], &[]).notes(64, "--password-file");
-    rlock(&["--url", "gopher://h", "list"], &[]).notes(64, "--url: the URL ");
+        .assert_only_message(64, "a similar argument exists: '--ttl'; try: rlock run --help");
+    rlock(&["run", "-k", "a", "--ttl", "0", "x"], &[]).assert_only_message(64, "give a duration from 2s to 24h");
+    rlock(&["run", "-k", "a", "--permits=0", "x"], &[]).assert_only_message(64, "not a number of holders");
+    rlock(&["run", "-k", "a", "-n", "-w", "3", "x"], &[]).assert_only_message(64, "cannot be used with");
+    rlock(&["inspect", "a}b"], &[]).assert_only_message(64, "the key `a}b` has a brace");
+    rlock(&["--url", "redis://u:hunter2@h", "list"], &[]).assert_only_message(64, "--password-file");
+    rlock(&["--url", "gopher://h", "list"], &[]).assert_only_message(64, "--url: the URL ");
 }
 
 #[test]
@@ -50,11 +50,11 @@ fn an_empty_variable_is_78_whichever_it_is() {
     {
         for args in [&["list"][..], &["run", "-k", "k", "--", "true"]] {
             let ended = rlock(args, &[(name, "")]);
-            ended.notes(78, &format!("{name} is empty; {way_out}"));
+            ended.assert_only_message(78, &format!("{name} is empty; {way_out}"));
         }
     }
-    rlock(&["list", "--url", ""], &[]).notes(64, "--url");
-    rlock(&["list", "--config", ""], &[]).notes(64, "--config");
+    rlock(&["list", "--url", ""], &[]).assert_only_message(64, "--url");
+    rlock(&["list", "--config", ""], &[]).assert_only_message(64, "--config");
 }
 
 #[test]
@@ -72,22 +72,22 @@ fn a_wrong_configuration_is_78() {
     let file = dir.path().join("config.toml");
     let file = file.to_str().unwrap();
     std::fs::write(file, "url = 'redis://h'\n\nttl = 'soon'\ntll = 3\n").unwrap();
-    rlock(&["list"], &[("RLOCK_URL", "gopher://u:hunter2@h")]).notes(78, "RLOCK_URL: the URL ");
-    rlock(&["list"], &[("RLOCK_CONFIG", file)]).notes(78, &format!("{file}:4: unknown key `tll`"));
-    rlock(&["list", "--config", file], &[]).notes(78, &format!("{file}:4: unknown key `tll`"));
-    rlock(&["--config", "/proc/nonexistent/x", "list"], &[]).notes(78, "cannot read /proc/nonexistent/x");
+    rlock(&["list"], &[("RLOCK_URL", "gopher://u:hunter2@h")]).assert_only_message(78, "RLOCK_URL: the URL ");
+    rlock(&["list"], &[("RLOCK_CONFIG", file)]).assert_only_message(78, &format!("{file}:4: unknown key `tll`"));
+    rlock(&["list", "--config", file], &[]).assert_only_message(78, &format!("{file}:4: unknown key `tll`"));
+    rlock(&["--config", "/proc/nonexistent/x", "list"], &[]).assert_only_message(78, "cannot read /proc/nonexistent/x");
     // A pipe would wait for a writer.
     let pipe = dir.path().join("pipe");
     nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
     let pipe = pipe.to_str().unwrap();
     rlock(&["--config", pipe, "list"], &[])
-        .notes(78, &format!("cannot read {pipe}: it is not a regular file; correct"));
-    rlock(&["--config", "/", "list"], &[]).notes(78, "cannot read /: it is a directory; correct");
+        .assert_only_message(78, &format!("cannot read {pipe}: it is not a regular file; correct"));
+    rlock(&["--config", "/", "list"], &[]).assert_only_message(78, "cannot read /: it is a directory; correct");
     rlock(&["--password-file", "/proc/nonexistent/x", "list"], &[("RLOCK_URL", "redis://h")])
-        .notes(78, "/proc/nonexistent/x");
+        .assert_only_message(78, "/proc/nonexistent/x");
     std::fs::write(file, "url = 'redis://h'\n\nttl = 'soon'\n").unwrap();
     rlock(&["--config", file, "run", "-k", "k", "x"], &[])
-        .notes(78, &format!("{file}:3: `ttl` `soon` is not a duration"));
+        .assert_only_message(78, &format!("{file}:3: `ttl` `soon` is not a duration"));
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn a_dead_or_silent_store_is_69_in_time() {
         for args in [&["inspect", "k"][..], &["list"], &["ttl", "k"], &["force-release", "-y", "k"]] {
             let start = BootInstant::now();
             let args = [&["--url", url, "--store-timeout", "0.5"], args].concat();
-            rlock(&args, &[]).notes(69, "no answer within 500ms");
+            rlock(&args, &[]).assert_only_message(69, "no answer within 500ms");
             let took = BootInstant::now().since(start);
             assert!((Duration::from_millis(500)..Duration::from_secs(3)).contains(&took), "{took:?}: {args:?}");
         }
@@ -119,7 +119,8 @@ fn a_store_that_refuses_at_once_is_retried_with_backoff() {
     });
     for _ in 0..8 {
         let before = asked.load(Relaxed);
-        rlock(&["--url", &url, "--store-timeout", "0.31", "ttl", "k"], &[]).notes(69, "no answer within 310ms");
+        rlock(&["--url", &url, "--store-timeout", "0.31", "ttl", "k"], &[])
+            .assert_only_message(69, "no answer within 310ms");
         // At 0, 50 and 150 ms, plus one TLS probe; the next retry would be past the timeout.
         assert!((1..=4).contains(&(asked.load(Relaxed) - before)), "{asked:?}");
     }
@@ -128,13 +129,13 @@ fn a_store_that_refuses_at_once_is_retried_with_backoff() {
 #[test]
 fn a_refused_login_is_77() {
     let server = Server(kit::Server::with(&["requirepass hunter2"]));
-    server.rlock(&["inspect", "k"]).notes(77, "--password-file");
+    server.rlock(&["inspect", "k"]).assert_only_message(77, "--password-file");
     let file = server.0.socket().with_file_name("password");
     std::fs::write(&file, "wrong-one\n").unwrap();
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
     let args = ["--password-file", file.to_str().unwrap(), "inspect", "k"];
     let refused = server.rlock(&args);
-    refused.notes(77, "");
+    refused.assert_only_message(77, "");
     assert!(!refused.stderr.contains("wrong-one"), "{refused:?}");
     std::fs::write(&file, "hunter2\n").unwrap();
     server.rlock(&args).is(1, &format!("k\n  store   {}\n  free\n", server.url()));

@@ -30,8 +30,8 @@ fn hold_until_revoked(server: &Server, dying: Duration) {
 #[test]
 fn a_free_key_was_not_held() {
     let server = Server::start();
-    server.rlock(&["force-release", "k"]).notes(0, "`k` was not held");
-    server.rlock(&["force-release", "k", "--claim", &ID.to_string()]).notes(0, "`k` was not held");
+    server.rlock(&["force-release", "k"]).assert_only_message(0, "`k` was not held");
+    server.rlock(&["force-release", "k", "--claim", &ID.to_string()]).assert_only_message(0, "`k` was not held");
     let json = server.rlock(&["force-release", "k", "--json"]).json();
     assert_eq!((&json[0]["outcome"], &json[0]["code"]), (&"not_held".into(), &0.into()));
 }
@@ -41,8 +41,8 @@ fn confirmation_without_a_terminal_is_64() {
     let server = Server::start();
     server.acquire("k", 1, 60_000, DB1);
     let ended = server.rlock(&["force-release", "k"]);
-    ended.notes(64, "`k` is held by backup@db1 pid 4121 (pg_dump) for");
-    ended.notes(64, "give --yes");
+    ended.assert_only_message(64, "`k` is held by backup@db1 pid 4121 (pg_dump) for");
+    ended.assert_only_message(64, "give --yes");
     assert_eq!(server.status("k").condemned, []);
 }
 
@@ -58,8 +58,8 @@ fn the_holder_is_told_to_stop_and_then_the_key_passes() {
         assert!(BootInstant::now().since(start) >= dying, "it did not wait");
         ended
     });
-    ended.notes(0, "`k` was held by backup@db1 pid 4121 (pg_dump) for");
-    ended.notes(0, "s; it is free");
+    ended.assert_only_message(0, "`k` was held by backup@db1 pid 4121 (pg_dump) for");
+    ended.assert_only_message(0, "s; it is free");
     assert!(!ended.stderr.contains("lease"), "{ended:?}");
     assert!(server.status("k").is_free());
 }
@@ -68,8 +68,8 @@ fn the_holder_is_told_to_stop_and_then_the_key_passes() {
 fn a_dead_holder_expires_with_its_lease() {
     let server = Server::start();
     server.acquire("k", 1, 2_000, DB1);
-    server.rlock(&["force-release", "k", "-y", "-w", "0.3"]).notes(75, "`k` is still held by backup@db1");
-    server.rlock(&["force-release", "k", "-y", "-q"]).notes(0, "; it is free");
+    server.rlock(&["force-release", "k", "-y", "-w", "0.3"]).assert_only_message(75, "`k` is still held by backup@db1");
+    server.rlock(&["force-release", "k", "-y", "-q"]).assert_only_message(0, "; it is free");
     assert!(server.status("k").is_free());
 }
 
@@ -104,7 +104,7 @@ fn several_keys_are_released_in_turn() {
     server.acquire("c", 3, 2_000, DB1);
     server.cli(&["SET", "s", "x"]);
     // If one key cannot be confirmed, none is released.
-    server.rlock(&["force-release", "free", "a", "b"]).notes(64, "`a` is held by");
+    server.rlock(&["force-release", "free", "a", "b"]).assert_only_message(64, "`a` is held by");
     assert_eq!(server.status("a").condemned, []);
     let ended = server.rlock(&["force-release", "-yq", "-w", "9", "free", "a", "s", "c"]);
     let lines: Vec<_> = ended.stderr.lines().collect();
@@ -145,7 +145,7 @@ fn a_mark_that_the_store_lost_is_set_again() {
         });
         server.rlock(&["force-release", "k", "-y"])
     });
-    ended.notes(0, "; it is free");
+    ended.assert_only_message(0, "; it is free");
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn it_says_to_whom_the_key_has_passed() {
         });
         server.rlock(&["force-release", "k", "-y"])
     });
-    ended.notes(0, "; it has passed to deploy@db2 pid 7 (make)");
+    ended.assert_only_message(0, "; it has passed to deploy@db2 pid 7 (make)");
 }
 
 #[test]
@@ -198,8 +198,10 @@ fn only_the_named_claim_is_removed() {
     server.acquire("k", 1, 60_000, DB1);
     server.acquire("k", 2, 60_000, "");
     let name = |id| ClaimId::from_bits(id).to_string();
-    server.rlock(&["force-release", "k", "-y", "--claim", &name(3)]).notes(1, "not by that claim; left alone");
-    server.rlock(&["force-release", "k", "-y", "--claim", &name(2)]).notes(0, "waited for `k`; removed");
+    server
+        .rlock(&["force-release", "k", "-y", "--claim", &name(3)])
+        .assert_only_message(1, "not by that claim; left alone");
+    server.rlock(&["force-release", "k", "-y", "--claim", &name(2)]).assert_only_message(0, "waited for `k`; removed");
     assert_eq!(server.acquire("k", 2, 60_000, ""), AcquireResult::Gone);
     let status = server.status("k");
     assert!(status.queue.is_empty() && status.condemned.is_empty() && status.holders[0].id == ID);
@@ -218,7 +220,7 @@ fn now_passes_the_key_in_the_same_step() {
     );
     assert_eq!(server.status("k").holders[0].id, ClaimId::from_bits(2));
     server.acquire("other", 3, 60_000, DB1);
-    server.rlock(&["force-release", "other", "-y", "--now"]).notes(0, "two may run side by side");
+    server.rlock(&["force-release", "other", "-y", "--now"]).assert_only_message(0, "two may run side by side");
 }
 
 #[test]
@@ -240,11 +242,13 @@ fn a_foreign_key_is_removed_only_with_now() {
     let server = Server::start();
     server.cli(&["SET", "s", "x"]);
     server.cli(&["RPUSH", "l", "x"]);
-    server.rlock(&["force-release", "s", "-y"]).notes(1, "left alone; --now removes it");
-    server.rlock(&["force-release", "l", "-y", "--now"]).notes(1, "redis-cli ");
+    server.rlock(&["force-release", "s", "-y"]).assert_only_message(1, "left alone; --now removes it");
+    server.rlock(&["force-release", "l", "-y", "--now"]).assert_only_message(1, "redis-cli ");
     assert_eq!(server.cli(&["EXISTS", "s", "l"]), "2");
-    server.rlock(&["force-release", "s", "--now"]).notes(64, "give --yes");
-    server.rlock(&["force-release", "s", "-y", "--now"]).notes(0, "`s` was held by another program's string");
+    server.rlock(&["force-release", "s", "--now"]).assert_only_message(64, "give --yes");
+    server
+        .rlock(&["force-release", "s", "-y", "--now"])
+        .assert_only_message(0, "`s` was held by another program's string");
     assert_eq!(server.cli(&["EXISTS", "s", "l"]), "1");
 }
 

@@ -50,9 +50,9 @@ fn a_quorum_counts_each_run_once_and_has_no_queue_to_bound() {
     let holder = fixture.holder("job", &["-c", "echo > up; exec sleep 600"]);
     fixture.written("up");
     fixture.run("job", &["--skip", "true"]).done().is(0, "");
-    fixture.run("job", &["--max-queue=1", "true"]).done().notes(78, "omit --max-queue");
+    fixture.run("job", &["--max-queue=1", "true"]).done().assert_only_message(78, "omit --max-queue");
     fixture.rlock(["force-release", "-y", "--reason=stuck", "job"]).done().code(0);
-    holder.done().says(79, &["stuck"]);
+    holder.done().assert_message(79, &["stuck"]);
     let stats = fixture.rlock(["stats", "--json"]).done().json().remove(0);
     assert_eq!(["runs", "succeeded", "busy", "force_released"].map(|name| &stats[name]), [3, 1, 1, 1]);
 }
@@ -86,7 +86,7 @@ fn a_log_that_cannot_be_written_does_not_affect_the_lock() {
         fixture.redis::<()>(&["RPUSH", &name, "x"]);
         fixture.run("job", &["-n", "true"]).done().is(0, "");
     }
-    fixture.rlock(["history", "job"]).done().notes(78, "WRONGTYPE");
+    fixture.rlock(["history", "job"]).done().assert_only_message(78, "WRONGTYPE");
     let fixture = Fixture::<Directory>::new();
     for damage in ["true", "echo junk > job", "rm job; mkfifo job", "rm job; ln -s ../../target job", "true"] {
         fixture
@@ -143,10 +143,13 @@ fn dead_waiters_behind_a_live_one_do_not_count_for_max_queue() {
     let _live = fixture.waiter("job", 1, &["true"]);
     // A place without a heartbeat.
     fixture.redis::<()>(&["ZADD", "job:rlock1:queue:{job}", "2", &id(1).to_string()]);
-    fixture.run("job", &["--max-queue=0", "true"]).done().notes(75, "; 1 waiting is more");
-    fixture.run("job", &["-q", "--max-queue=1", "-w1", "true"]).done().notes(75, "gave up");
+    fixture.run("job", &["--max-queue=0", "true"]).done().assert_only_message(75, "; 1 waiting is more");
+    fixture.run("job", &["-q", "--max-queue=1", "-w1", "true"]).done().assert_only_message(75, "gave up");
     fixture.redis::<()>(&["ACL", "SETUSER", "default", "-getrange"]);
-    fixture.run("job", &["--max-queue=0", "true"]).done().says(75, &["--max-queue", &holder.pid().to_string()]);
+    fixture
+        .run("job", &["--max-queue=0", "true"])
+        .done()
+        .assert_message(75, &["--max-queue", &holder.pid().to_string()]);
 }
 
 #[test]
@@ -168,7 +171,7 @@ fn stats_skips_the_logs_that_its_user_may_not_read() {
     fixture.redis::<()>(&["ACL", "SETUSER", "default", "resetkeys", "~job*"]);
     assert_eq!(fixture.rlock(["stats", "--json"]).done().code(0).json().len(), 1);
     fixture.redis::<()>(&["ACL", "SETUSER", "default", "-xrevrange"]);
-    fixture.rlock(["stats"]).done().notes(77, "+xrevrange");
+    fixture.rlock(["stats"]).done().assert_only_message(77, "+xrevrange");
 }
 
 #[test]

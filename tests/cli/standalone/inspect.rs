@@ -69,7 +69,9 @@ fn inspect_shows_missed_renewals() {
     let lease = shown.lines().find(|line| line.starts_with("  lease ")).unwrap_or_else(|| panic!("{shown}"));
     assert!(lease.contains(" left of 6s; not renewed for ") && lease.ends_with("s, it renews every 2s"), "{lease}");
     assert!(!server.rlock(&["inspect", "alive"]).stdout.contains("not renewed"));
-    server.rlock(&["force-release", "dead"]).notes(64, "s, it renews every 2s; no terminal to confirm on");
+    server
+        .rlock(&["force-release", "dead"])
+        .assert_only_message(64, "s, it renews every 2s; no terminal to confirm on");
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn the_key_passes(fixture: &Fixture, url: &str, meanwhile: impl Fn()) {
     let waiters = [1, 2].map(|at| fixture.waiter("job", at, &["--url", url, "-q", "-c", &format!("echo {at} >> ran")]));
     meanwhile();
     fixture.rlock(["force-release", "-q", "--yes", "-w", "10s", "job"]).done().code(0);
-    holder.done().tells(79, &["force-release"]);
+    holder.done().assert_own_message(79, &["force-release"]);
     for waiter in waiters {
         waiter.done().is(0, "");
     }

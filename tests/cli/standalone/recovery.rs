@@ -279,7 +279,7 @@ fn of_two_holders_that_meet_the_earlier_is_stopped() {
     let fixture = Fixture::on(Server::with(&["maxmemory-policy allkeys-lru"]));
     let [(first, _), (second, _)] = two_holders(&fixture);
     first.signal(Signal::SIGCONT);
-    first.done().tells(79, &["`job`", "the lease is lost"]);
+    first.done().assert_own_message(79, &["`job`", "the lease is lost"]);
     fixture.go();
     second.done().code(7);
 }
@@ -323,8 +323,8 @@ fn an_evicted_holder_is_still_shown_excludes_others_and_can_be_force_released() 
         let force = fixture.rlock(["force-release", "--yes", "job"]).start();
         until("it is revoked", || !fixture.inspect("job").condemned.is_empty());
         run.signal(Signal::SIGCONT);
-        run.done().tells(79, &["force-release"]);
-        force.done().says(0, &["was held by"]);
+        run.done().assert_own_message(79, &["force-release"]);
+        force.done().assert_message(0, &["was held by"]);
         fixture.run("job", &["-n", "true"]).done().is(0, "");
     }
 }
@@ -425,6 +425,6 @@ fn a_holder_learns_at_once_that_a_waiter_has_put_its_claim_back() {
     run.signal(Signal::SIGCONT);
     until("it has reclaimed", || !fixture.redis::<bool>(&["EXISTS", "job:rlock1:awaited:{job}"]));
     fixture.go();
-    run.done().says(7, &[UNPROVEN]);
+    run.done().assert_message(7, &[UNPROVEN]);
     waiter.done().code(0);
 }

@@ -50,7 +50,7 @@ fn the_files_come_from_options_the_url_or_the_config_file() {
     run(&tls, &format!("--config bad {FILES}")).done().is(0, "ran\n");
     for url in [tls.url_at(tls.port()), tls.servers()[0].url()] {
         run_at(&tls, &url, "--config bad").done().is(0, "ran\n");
-        run_at(&tls, &url, "--tls-ca ca.pem").done().says(64, &["--tls-ca would not be used"]);
+        run_at(&tls, &url, "--tls-ca ca.pem").done().assert_message(64, &["--tls-ca would not be used"]);
     }
     // The usual recipe gives RSA and, before OpenSSL 3.2, a certificate of version 1. Here both are in one file.
     tls.certificates.openssl("req -new -newkey rsa:2048 -nodes -keyout rsa.key -subj /CN=rsa -out csr");
@@ -73,7 +73,7 @@ fn an_unusable_file_is_78() {
         ("--tls-cert client.pem --tls-key locked.key", "without a passphrase"),
         ("--tls-cert client.pem --tls-key server.key", "server.key does not belong to tls-cert client.pem"),
     ] {
-        run(&tls, &format!("--tls-ca ca.pem {options}")).done().says(78, &[why]);
+        run(&tls, &format!("--tls-ca ca.pem {options}")).done().assert_message(78, &[why]);
     }
 }
 
@@ -83,9 +83,9 @@ fn the_systems_roots_are_read_only_without_a_ca() {
     let tls = Tls::with(&["tls-auth-clients no"]);
     let with_roots = |roots: &str, options| run(&tls, options).env("SSL_CERT_FILE", roots).env("SSL_CERT_DIR", "");
     with_roots("ca.pem", "").done().is(0, "ran\n");
-    with_roots("client.pem", "").done().says(78, &["unknown issuer, not in this host's root", "--tls-ca"]);
-    with_roots("none", "").done().says(78, &["no root certificates", "--tls-ca"]);
-    with_roots("ca.pem", "--tls-ca client.pem").done().says(78, &["unknown issuer, not in client.pem"]);
+    with_roots("client.pem", "").done().assert_message(78, &["unknown issuer, not in this host's root", "--tls-ca"]);
+    with_roots("none", "").done().assert_message(78, &["no root certificates", "--tls-ca"]);
+    with_roots("ca.pem", "--tls-ca client.pem").done().assert_message(78, &["unknown issuer, not in client.pem"]);
     let traced = with_roots("/system-roots", "--tls-ca ca.pem").under(&["strace", "-f", "-e", "trace=%file"]);
     let opened = traced.done().code(0).stderr;
     assert!(opened.contains("\"ca.pem\", O_RDONLY") && !opened.contains("/system-roots"), "{opened}");
@@ -123,7 +123,7 @@ fn a_flawed_server_certificate_is_78_and_nothing_is_sent() {
         ("server-2200.pem", "not valid before 2200-01-01T00:00:00Z; check this host's clock"),
     ] {
         present(&tls, file);
-        run(&tls, FILES).done().says(78, &["rediss://localhost:", why]);
+        run(&tls, FILES).done().assert_message(78, &["rediss://localhost:", why]);
     }
     assert_eq!(tls.servers()[0].calls("evalsha"), 0);
 }
@@ -141,9 +141,10 @@ fn a_missing_or_refused_client_certificate_is_77() {
             let url = format!("rediss://{user}localhost:{}{database}", tls.port());
             let run = |options: &str| run_at(&tls, &url, &format!("--tls-ca ca.pem {options}")).done();
             run(FILES).is(0, "ran\n");
-            run("").says(77, &["wants a client certificate; give --tls-cert and --tls-key"]);
-            run(&stranger).says(77, &["refuses the client certificate", "unknown issuer"]);
-            run("--tls-cert client-2020.pem --tls-key client.key").says(77, &["client-2020.pem: it has expired"]);
+            run("").assert_message(77, &["wants a client certificate; give --tls-cert and --tls-key"]);
+            run(&stranger).assert_message(77, &["refuses the client certificate", "unknown issuer"]);
+            run("--tls-cert client-2020.pem --tls-key client.key")
+                .assert_message(77, &["client-2020.pem: it has expired"]);
         }
     }
 }
@@ -152,13 +153,13 @@ fn a_missing_or_refused_client_certificate_is_77() {
 #[ignore = "needs openssl"]
 fn a_port_without_usable_tls_is_78() {
     let tls = Tls::with(&["tls-protocols TLSv1.2", "tls-ciphers ECDHE-ECDSA-AES128-SHA"]);
-    run(&tls, FILES).done().says(78, &["shares no TLS version or cipher"]);
+    run(&tls, FILES).done().assert_message(78, &["shares no TLS version or cipher"]);
     let plain = tls.servers()[0].port();
     let web = Proxy::on_requests(plain, |_, _| Fate::Reply("HTTP/1.1 400 Bad Request\r\n\r\n"));
     for port in [plain, web.port()] {
         let url = tls.url_at(port);
-        run_at(&tls, &url, "-q").done().says(78, &["does not speak TLS", "redis://"]);
-        kit::rlock(["inspect", "-q", "job", "--url", &url]).done().says(78, &["does not speak TLS"]);
+        run_at(&tls, &url, "-q").done().assert_message(78, &["does not speak TLS", "redis://"]);
+        kit::rlock(["inspect", "-q", "job", "--url", &url]).done().assert_message(78, &["does not speak TLS"]);
     }
 }
 
@@ -172,7 +173,7 @@ fn the_hosts_name_is_sent_in_the_hello() {
         if is_nameless { Fate::Reply("\x15\x03\x03\x00\x02\x02\x70") } else { Fate::Pass }
     });
     run_at(&tls, &format!("rediss://localhost:{}", proxy.port()), FILES).done().is(0, "ran\n");
-    run_at(&tls, &tls.url_at(proxy.port()), "").done().says(78, &["SNI"]);
+    run_at(&tls, &tls.url_at(proxy.port()), "").done().assert_message(78, &["SNI"]);
 }
 
 #[test]
@@ -183,7 +184,9 @@ fn the_config_files_password_for_tls_is_never_sent_in_plain_text() {
     let config = format!("url = 'rediss://127.0.0.1:{}'\npassword-file = 'password'", server.port());
     fs::write(tls.certificates.path("config"), config).unwrap();
     fs::write(tls.certificates.path("password"), "secret").unwrap();
-    run_at(&tls, &server.url(), "--config config").done().says(77, &["applies only to the `url` in that file"]);
+    run_at(&tls, &server.url(), "--config config")
+        .done()
+        .assert_message(77, &["applies only to the `url` in that file"]);
 }
 
 #[test]

@@ -29,10 +29,10 @@ fn a_key_is_held_from_acquire_to_release() {
     kit::needs!(fixture.capabilities().detached);
     let claim = acquire(&fixture, &[]);
     assert_eq!(claim, format!("{}@job", fixture.held("job").id));
-    fixture.run("job", &["-n", "echo"]).done().notes(75, "`job`");
-    fixture.rlock(["acquire", "-k", "job", "-n"]).done().notes(75, "`job`");
-    fixture.rlock(["acquire", "-k", "a", "-k", "job", "-qw0.1", "-E9"]).done().notes(9, "`job`");
-    fixture.rlock(["acquire", "-k", "job"]).env("RLOCK_CLAIM", &claim).done().notes(64, "`job`");
+    fixture.run("job", &["-n", "echo"]).done().assert_only_message(75, "`job`");
+    fixture.rlock(["acquire", "-k", "job", "-n"]).done().assert_only_message(75, "`job`");
+    fixture.rlock(["acquire", "-k", "a", "-k", "job", "-qw0.1", "-E9"]).done().assert_only_message(9, "`job`");
+    fixture.rlock(["acquire", "-k", "job"]).env("RLOCK_CLAIM", &claim).done().assert_only_message(64, "`job`");
     assert_eq!(fixture.keys(), ["job"]);
     let next = fixture.rlock(["acquire", "-k", "job", "--ttl=1h"]).start();
     fixture.waiting("job", 1);
@@ -40,7 +40,7 @@ fn a_key_is_held_from_acquire_to_release() {
     let next = next.done().code(0).stdout;
     // A second release is no error and leaves the new holder alone.
     release(&fixture, &claim).is(0, "");
-    fixture.rlock(["renew", &claim]).done().notes(79, "`job`");
+    fixture.rlock(["renew", &claim]).done().assert_only_message(79, "`job`");
     assert_eq!(next, format!("{}@job\n", fixture.held("job").id));
     assert!(fixture.left("job") > Duration::from_secs(3_000));
     release(&fixture, next.trim_end()).is(0, "");
@@ -70,17 +70,17 @@ fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key()
     let claims = fixtures.each_ref().map(|fixture| acquire(fixture, &["--ttl=2s"]));
     for (fixture, claim) in fixtures.iter().zip(&claims) {
         fixture.freed("job");
-        fixture.rlock(["renew", claim]).done().notes(79, "`job`");
+        fixture.rlock(["renew", claim]).done().assert_only_message(79, "`job`");
         assert!(!fixture.is_held("job"));
     }
     let [untouched, taken, taken_and_freed] = &fixtures;
     release(untouched, &claims[0]).code(0);
     let next = acquire(taken, &[]);
-    release(taken, &claims[1]).notes(79, "`job`");
+    release(taken, &claims[1]).assert_only_message(79, "`job`");
     taken.rlock(["renew", &next]).done().is(0, "");
     kit::needs!(taken_and_freed.capabilities().remembers);
     taken_and_freed.run("job", &["true"]).done().is(0, "");
-    release(taken_and_freed, &claims[2]).notes(79, "`job`");
+    release(taken_and_freed, &claims[2]).assert_only_message(79, "`job`");
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn losing_one_key_of_a_set_fails_renew_but_release_frees_the_others() {
     kit::needs!(fixture.capabilities().detached);
     let claims = acquire(&fixture, &["-k", "a", "-k", "z"]);
     fixture.rlock(["force-release", "--yes", "-w", "5s", "job"]).done().code(0);
-    fixture.rlock(["renew", &claims, "--ttl=1h"]).done().notes(79, "`job`");
+    fixture.rlock(["renew", &claims, "--ttl=1h"]).done().assert_only_message(79, "`job`");
     assert!(fixture.left("z") > Duration::from_secs(3_000));
     release(&fixture, &claims);
     assert_eq!(fixture.keys(), [""; 0]);
@@ -144,23 +144,23 @@ fn malformed_claim_references_are_refused_and_touch_nothing() {
     let claim = acquire(&fixture, &[]);
     let id = fixture.held("job").id.to_string();
     release(&fixture, "").is(0, "");
-    fixture.rlock(["renew", ""]).done().says(64, &[]);
+    fixture.rlock(["renew", ""]).done().assert_message(64, &[]);
     let long = "k".repeat(513);
     let bad_keys = ["", "%00", "%FF", "%1B[2J", "a:rlock1:b", &long].map(|key| format!("{id}@{key}"));
     let partly = format!("{claim},job");
     for verb in ["renew", "release"] {
-        fixture.rlock([verb]).env("RLOCK_CLAIM", &claim).done().says(64, &[]);
+        fixture.rlock([verb]).env("RLOCK_CLAIM", &claim).done().assert_message(64, &[]);
         let malformed = ["job", "@job", "../../x@job", "\u{1b}[2J\n", &id, &claim[1..], &partly];
         for reference in malformed.into_iter().chain(bad_keys.iter().map(String::as_str)) {
             let done = fixture.rlock([verb, reference]).done();
-            done.says(64, &[]);
+            done.assert_message(64, &[]);
             assert!(!done.stderr.contains('\u{1b}'), "{done:?}");
         }
     }
     // Well-formed, but not this claim: neither it nor its claim file may suffer.
-    release(&fixture, &format!("{:032}@job", 7)).notes(79, "`job`");
-    release(&fixture, &format!("{id}@jo")).notes(64, "another key");
-    release(&Fixture::new(), &claim).notes(78, "--url");
+    release(&fixture, &format!("{:032}@job", 7)).assert_only_message(79, "`job`");
+    release(&fixture, &format!("{id}@jo")).assert_only_message(64, "another key");
+    release(&Fixture::new(), &claim).assert_only_message(78, "--url");
     fixture.run("job", &["-n", "true"]).env("RLOCK_CLAIM", &claim).done().is(0, "");
     release(&fixture, &format!("{claim},{claim}")).is(0, "");
     assert_eq!(fixture.keys(), [""; 0]);
@@ -220,7 +220,7 @@ fn the_claim_outlives_a_step_that_adopted_it_however_that_ends() {
         let done =
             fixture.run("job", &["-nc", &format!("echo $RLOCK_CLAIM; {line}")]).env("RLOCK_CLAIM", &claim).done();
         assert_eq!(done.stdout.trim_end(), claim);
-        fixture.run("job", &["-n", "echo"]).done().notes(75, "`job`");
+        fixture.run("job", &["-n", "echo"]).done().assert_only_message(75, "`job`");
     }
     release(&fixture, &claim).is(0, "");
     assert!(!fixture.is_held("job"));
@@ -261,8 +261,8 @@ fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact()
         assert!(a.contains("`a`: not released"), "{a}");
     }
     fixture.run("a", &["-n", "-kjob", "true"]).env("RLOCK_CLAIM", &claims).done().is(0, "");
-    fixture.rlock(["release", "-w", "soon", &claims]).done().notes(64, "--wait");
-    fixture.rlock(["release", "-n", "-w1", &claims]).done().notes(64, "--wait");
+    fixture.rlock(["release", "-w", "soon", &claims]).done().assert_only_message(64, "--wait");
+    fixture.rlock(["release", "-n", "-w1", &claims]).done().assert_only_message(64, "--wait");
     // The config file's `nonblock` is about taking keys.
     fixture.write("config", "nonblock = true");
     let waiting = ["--config=config", "-w1h"].map(|option| {
@@ -283,7 +283,7 @@ fn a_claim_of_another_store_does_not_keep_the_others_held() {
     let [fixture, other] = [(); 2].map(|()| Fixture::new());
     kit::needs!(fixture.capabilities().detached);
     let claims = format!("{},{}", acquire(&other, &[]), acquire(&fixture, &[]));
-    release(&fixture, &claims).notes(78, "--url");
+    release(&fixture, &claims).assert_only_message(78, "--url");
     assert!(!fixture.is_held("job") && other.is_held("job"));
 }
 
@@ -302,9 +302,9 @@ fn a_release_under_a_running_command_is_refused() {
     kit::needs!(fixture.capabilities().detached);
     let line = "$R release $RLOCK_CLAIM; code=$?; $R ttl job > /dev/null && exit $code";
     let run = || fixture.run("job", &["-c", line]).env("R", program());
-    run().done().notes(64, "`job`");
+    run().done().assert_only_message(64, "`job`");
     let claim = acquire(&fixture, &[]);
-    run().env("RLOCK_CLAIM", &claim).done().notes(64, "`job`");
+    run().env("RLOCK_CLAIM", &claim).done().assert_only_message(64, "`job`");
     // A run of another key is no adopter.
     fixture.run("other", &[program(), "release", &claim]).env("RLOCK_CLAIM", &claim).done().is(0, "");
 }
@@ -322,7 +322,7 @@ fn another_host_can_renew_and_release_but_not_under_an_adopter() {
     let inner = Job::new(&fixture, "inner");
     let _adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claim).start();
     inner.inside();
-    fixture.rlock(["release", &claim]).under(&ELSEWHERE).done().notes(75, "`job`");
+    fixture.rlock(["release", &claim]).under(&ELSEWHERE).done().assert_only_message(75, "`job`");
     assert!(fixture.is_held("job"));
 }
 
@@ -336,8 +336,8 @@ fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
     assert_eq!(inner.inside().claim, claim);
     let _next = fixture.waiter("job", 1, &["sh", "stranger"]);
     let force = fixture.rlock(["force-release", "--yes", "job"]).start();
-    adopter.done().says(79, &["force-release"]);
-    fixture.rlock(["renew", &claim]).done().notes(79, "`job`");
+    adopter.done().assert_message(79, &["force-release"]);
+    fixture.rlock(["renew", &claim]).done().assert_only_message(79, "`job`");
     // Without a queue, the next run could rightly win the free key with a claim of its own.
     if !fixture.capabilities().ordered {
         stranger.inside();
@@ -390,6 +390,6 @@ fn an_expired_permit_was_overtaken_only_if_no_permit_is_left() {
     let with_room = if fixture.url().starts_with("consul:") { 79 } else { 0 };
     for (claim, code) in [(one, with_room), (two, 79)] {
         acquire(&fixture, &["--permits=2"]);
-        release(&fixture, &claim).notes(code, "`job`");
+        release(&fixture, &claim).assert_only_message(code, "`job`");
     }
 }

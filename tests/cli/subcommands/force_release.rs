@@ -20,7 +20,7 @@ fn force_release_stops_the_holder_and_then_the_key_passes() {
     fixture.written("next");
     assert!(BootInstant::now().since(asked) < Duration::from_secs(5), "the holder noticed only at a renewal");
     assert_eq!(fixture.written("got"), "TERM");
-    holder.done().tells(79, &["`job`", "force-release"]);
+    holder.done().assert_own_message(79, &["`job`", "force-release"]);
     next.done().is(0, "");
     fixture.rlock(["force-release", "free", "--yes"]).done().code(0);
 }

@@ -118,7 +118,7 @@ fn stats_history_metrics_and_reports_agree_with_what_was_done() {
 fn history_selects_entries_and_shows_local_times() {
     let fixture = Fixture::new();
     kit::needs!(fixture.keeps_log());
-    rlock(&fixture, "history job").notes(0, "`job` has no log entries");
+    rlock(&fixture, "history job").assert_only_message(0, "`job` has no log entries");
     fixture.run("job", &["-c", "exit 3"]).done().is(3, "");
     fixture.run("job", &["-k", "other", "true"]).done().is(0, "");
     let holder = fixture.holder_until_go(&[]);
@@ -175,11 +175,11 @@ fn a_long_queue_and_an_old_holder_are_reported() {
     let _holder = fixture.holder_until_go(&[]);
     let _first = fixture.waiter("job", 1, &["--max-queue=0", "true"]);
     let _second = fixture.waiter("job", 2, &["--max-queue=1", "true"]);
-    rlock(&fixture, "run -k job --max-queue=1 echo").notes(75, "2 waiting is more than --max-queue");
+    rlock(&fixture, "run -k job --max-queue=1 echo").assert_only_message(75, "2 waiting is more than --max-queue");
     rlock(&fixture, "check job --max-queue=2").code(0);
     assert!(rlock(&fixture, "check job --max-queue=1").code(1).stdout.contains("2 waiting, more than 1"));
     rlock(&fixture, "run -k job --skip --warn-held=1h echo").is(0, "");
-    rlock(&fixture, "run -k job --skip --warn-held=1ms echo").notes(0, "longer than --warn-held 1ms");
+    rlock(&fixture, "run -k job --skip --warn-held=1ms echo").assert_only_message(0, "longer than --warn-held 1ms");
     kit::needs!(fixture.keeps_log());
     assert_eq!(rlock(&fixture, "stats --json").json()[0]["busy"], 3);
 }
@@ -195,7 +195,7 @@ fn the_holder_and_the_log_learn_who_forced_the_release() {
             fixture.rlock(["force-release", "-y", option, "--label=on call", "--reason=disk\x1b full", "job"]).start();
         let told = format!(r" pid {} (on call): disk\x1b full", force.pid());
         force.done().code(0);
-        holder.done().says(79, &["force-release", &told]);
+        holder.done().assert_message(79, &["force-release", &told]);
         let failed = rlock(&fixture, "history --failed job").stdout;
         assert!(failed.contains(&told) && failed.lines().count() == 2, "{failed}");
         assert!(fixture.written("run.prom").contains(r#"rlock_run_result{key="job",result="force_released"} 1"#));
@@ -209,11 +209,11 @@ fn renew_and_release_say_who_forced_the_release() {
     for code in [0, 79] {
         let claim = acquire(&fixture, &[]);
         rlock(&fixture, "force-release -y --label=ann --reason=stuck job").code(0);
-        fixture.rlock(["renew", &claim]).done().notes(79, "(ann): stuck");
+        fixture.rlock(["renew", &claim]).done().assert_only_message(79, "(ann): stuck");
         if code == 79 {
             fixture.run("job", &["true"]).done().is(0, "");
         }
-        fixture.rlock(["release", &claim]).done().notes(code, "(ann): stuck");
+        fixture.rlock(["release", &claim]).done().assert_only_message(code, "(ann): stuck");
     }
 }
 
@@ -233,8 +233,9 @@ fn metrics_files_are_valid_and_replaced_in_one_step() {
     assert!(fixture.written("m.prom").contains(r#"rlock_holders{key="a\"\\ü"} 1"#));
     passes_promtool(&fixture, "m.prom");
     fixture.fifo("fifo");
-    rlock(&fixture, "metrics --output=fifo").notes(73, "fifo: it is not a regular file");
-    rlock(&fixture, "run -k job --metrics=no/m.prom false").notes(1, "cannot write the metrics to no/m.prom");
+    rlock(&fixture, "metrics --output=fifo").assert_only_message(73, "fifo: it is not a regular file");
+    rlock(&fixture, "run -k job --metrics=no/m.prom false")
+        .assert_only_message(1, "cannot write the metrics to no/m.prom");
     assert_eq!(fs::read_dir(fixture.path("")).unwrap().count(), 2);
 }
 
@@ -249,7 +250,7 @@ fn bad_options_are_named() {
         ("stats --log-entries=10001", "0 to 10000"),
         ("run -k job --metrics= true", "--metrics is empty"),
     ] {
-        rlock(&fixture, line).notes(64, part);
+        rlock(&fixture, line).assert_only_message(64, part);
     }
     rlock(&fixture, "run -k job --log-entries=0 true").is(0, "");
     kit::needs!(fixture.keeps_log());
@@ -280,7 +281,7 @@ fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
             fixture.run(&key, &[other, "true"]).done().is(0, "");
         }
         let release = || fixture.rlock(["release", claim.trim_end()]).under(host).done();
-        release().notes(code, &key);
+        release().assert_only_message(code, &key);
         take(at, "-x");
         release().is(0, "");
     }

@@ -70,8 +70,10 @@ impl Visit<'_> for Items {
             Item::Struct(item) => {
                 self.declare(&item.vis, item.ident.to_string());
                 // Derived code reads the fields.
-                for field in item.fields.iter().filter(|_| !has(&item.attrs, "derive", &["Serialize"])) {
-                    field.ident.iter().for_each(|name| self.declare(&field.vis, format!(".{name}")));
+                if !has(&item.attrs, "derive", &["Serialize"]) {
+                    for field in &item.fields {
+                        field.ident.iter().for_each(|name| self.declare(&field.vis, format!(".{name}")));
+                    }
                 }
             }
             Item::Enum(item) => {

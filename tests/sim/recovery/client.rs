@@ -1,4 +1,4 @@
-//! One rlock: the real claimant and witnesses, joined as in `store/redis/call.rs` and `store/redis/holders.rs`. Its
+//! One rlock: the real claimant and witnesses, joined as in `store/redis/ops.rs` and `store/redis/wait/holders.rs`. Its
 //! command acts until the deadline, and dies the moment it is told to.
 
 use std::time::Duration;

@@ -7,7 +7,7 @@ use serde_json::json;
 const RULES: &str = r#"key_prefix "jobs/" { policy = "write" } session_prefix "" { policy = "write" }"#;
 
 #[test]
-#[ignore = "needs consul and openssl"]
+#[ignore = "needs Consul and openssl"]
 fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
     let fixture = Fixture::<Directory>::new();
     let files = Certificates::new();
@@ -32,12 +32,12 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
     for refused in
         [anonymous("run -k jobs/a true"), rlock("run -k other true"), rlock("inspect other"), rlock("doctor")]
     {
-        refused.done().says(77, &["ACL token"]);
+        refused.done().assert_message(77, &["ACL token"]);
     }
     assert_eq!(agent.call("GET", "session/list", ""), json!([]));
-    rlock("run -k jobs/a\u{a0}b true").done().says(78, &["use only letters"]);
-    rlock("run -k jobs/a --ttl=2s true").done().says(78, &["longer --ttl"]);
-    anonymous(&format!("list --url consul://127.0.0.1:{port}")).done().says(78, &["consuls://"]);
+    rlock("run -k jobs/a\u{a0}b true").done().assert_message(78, &["use only letters"]);
+    rlock("run -k jobs/a --ttl=2s true").done().assert_message(78, &["longer --ttl"]);
+    anonymous(&format!("list --url consul://127.0.0.1:{port}")).done().assert_message(78, &["consuls://"]);
 
     fixture.fifo("go");
     fixture.write("stay", "echo > up; read x < go");

@@ -15,7 +15,7 @@ fn consul_lock(fixture: &Fixture, permits: usize, options: &[&str], line: &str) 
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn each_keeps_the_other_out_and_rlock_says_who_holds() {
     for permits in [1, 2] {
         let fixture = Fixture::new();
@@ -30,8 +30,11 @@ fn each_keeps_the_other_out_and_rlock_says_who_holds() {
         let shown = fixture.rlock(["inspect", "-v", "job"]).done().code(0).stdout;
         assert!(shown.contains("`consul lock` on node node") && !shown.contains("SECRET"), "{shown}");
         assert_eq!(fixture.keys(), ["job"]);
-        fixture.rlock(["force-release", "--yes", "job"]).done().says(1, &["--now"]);
-        fixture.rlock(["force-release", "--yes", "--now", "job"]).done().says(0, &["`consul lock`", "removed"]);
+        fixture.rlock(["force-release", "--yes", "job"]).done().assert_message(1, &["--now"]);
+        fixture
+            .rlock(["force-release", "--yes", "--now", "job"])
+            .done()
+            .assert_message(0, &["`consul lock`", "removed"]);
         kit::dies(&pid);
         theirs.ended();
         until("rlock has all permits", || fixture.lines("ours").len() == permits);
@@ -41,11 +44,11 @@ fn each_keeps_the_other_out_and_rlock_says_who_holds() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn other_data_at_the_lock_is_left_alone_until_it_is_removed_by_force() {
     let fixture = Fixture::new();
     fixture.store.agent.call("PUT", &format!("kv/{}/job/.lock", fixture.store.prefix), "precious");
-    fixture.run("job", &["-n", "true"]).done().says(75, &["another program's value", "without end"]);
+    fixture.run("job", &["-n", "true"]).done().assert_message(75, &["another program's value", "without end"]);
     fixture.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
     fixture.run("job", &["-n", "true"]).done().is(0, "");
 }
@@ -78,7 +81,7 @@ fn race(permits: usize, rounds: usize) {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn racing_sections_never_exceed_the_limit() {
     race(1, 2);
     race(3, 4);

@@ -16,15 +16,15 @@ fn release(fixture: &Fixture, claim: &str, is_elsewhere: bool) -> Done {
         return fixture.rlock(["release", claim]).done();
     }
     let mut files = fs::read_dir("/dev/shm").unwrap().flatten().map(|file| file.path());
-    let gate = files.find(|path| path.to_string_lossy().contains(&claim[..32])).unwrap();
-    fs::rename(&gate, gate.with_extension("hidden")).unwrap();
+    let claim_file = files.find(|path| path.to_string_lossy().contains(&claim[..32])).unwrap();
+    fs::rename(&claim_file, claim_file.with_extension("hidden")).unwrap();
     let done = release(fixture, claim, false);
-    fs::rename(gate.with_extension("hidden"), gate).unwrap();
+    fs::rename(claim_file.with_extension("hidden"), claim_file).unwrap();
     done
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn a_release_may_be_repeated_on_any_host_while_another_holds() {
     for hosts in [[true, true, false], [false, true, false]] {
         let fixture = Fixture::new();
@@ -37,7 +37,7 @@ fn a_release_may_be_repeated_on_any_host_while_another_holds() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn a_late_release_is_79_if_any_program_has_had_the_key() {
     for (kind, rival, code) in
         [("-x", "", 0), ("-x", "rlock", 79), ("-x", "consul", 79), ("--permits=2", "", 0), ("--permits=2", "rlock", 79)]
@@ -57,12 +57,13 @@ fn a_late_release_is_79_if_any_program_has_had_the_key() {
             }
             _ => {}
         }
-        release(&fixture, &claim, false).says(code, &[if code == 0 { "expired" } else { "may have overlapped" }]);
+        release(&fixture, &claim, false)
+            .assert_message(code, &[if code == 0 { "expired" } else { "may have overlapped" }]);
     }
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn a_late_release_of_a_permit_that_another_has_had_is_79_while_a_peer_holds() {
     let fixture = Fixture::new();
     let claim = acquire(&fixture, "--permits=2");
@@ -70,7 +71,7 @@ fn a_late_release_of_a_permit_that_another_has_had_is_79_while_a_peer_holds() {
     let _peer = fixture.holder_until_go(&["--permits=2"]);
     destroy(&fixture.store, &session);
     fixture.run("job", &["--permits=2", "true"]).done().is(0, "");
-    release(&fixture, &claim, false).says(79, &["may have overlapped"]);
+    release(&fixture, &claim, false).assert_message(79, &["may have overlapped"]);
     release(&fixture, &claim, true).code(79);
     release(&fixture, &claim, false).is(0, "");
 }

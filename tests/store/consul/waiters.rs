@@ -46,7 +46,7 @@ fn transactions_per_hand_over(count: usize) -> usize {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn a_release_does_not_make_every_waiter_race() {
     // Waiters that a stall delays stop waiting for their turn, so one quick queue is enough.
     until("a queue drains on few transactions", || transactions_per_hand_over(20) <= 3);
@@ -59,7 +59,7 @@ fn long_a_release_does_not_make_two_hundred_waiters_race() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn a_waiter_that_loses_every_race_waits_instead_of_timing_out() {
     let place = ConsulPrefix::start();
     let agent = Arc::clone(&place.agent);
@@ -77,7 +77,7 @@ fn a_waiter_that_loses_every_race_waits_instead_of_timing_out() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn waiters_that_are_frozen_dead_or_gone_hold_up_nobody_and_leave_nothing() {
     let fixture = Fixture::new();
     let mut holder = open(&fixture.url()).0;
@@ -99,7 +99,7 @@ fn waiters_that_are_frozen_dead_or_gone_hold_up_nobody_and_leave_nothing() {
 }
 
 #[test]
-#[ignore = "needs consul"]
+#[ignore = "needs Consul"]
 fn a_short_wait_behind_a_dead_waiter_gets_the_free_key_and_removes_that_ticket() {
     // A stall can use up so short a wait, so one quick try is enough.
     let fixture = until("a short wait gets the key", || {

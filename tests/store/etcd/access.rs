@@ -31,9 +31,9 @@ fn a_login_is_renewed_and_each_refusal_explained() {
     store.release("job:held", 1);
     fixture.secret("password", "hunter2\n");
     rlock("app", "--password-file password run -k job true").is(0, "");
-    rlock("", "run -k job true").says(77, &["wants a login"]);
-    rlock("app:wrong", "run -k job true").says(77, &["refuses the login of user app"]);
-    rlock("app:hunter2", "run -k other true").says(77, &["grant-permission"]);
+    rlock("", "run -k job true").assert_message(77, &["wants a login"]);
+    rlock("app:wrong", "run -k job true").assert_message(77, &["refuses the login of user app"]);
+    rlock("app:hunter2", "run -k other true").assert_message(77, &["grant-permission"]);
     rlock("app:hunter2", "list job*").code(0);
     rlock("app:hunter2", "doctor --key job").code(0);
     assert!(rlock("app:hunter2", "doctor").code(1).stdout.contains("grant-permission"));
@@ -59,10 +59,10 @@ fn tls_works_but_a_common_name_does_not_go_with_logins() {
     fixture.go();
     holder.done().code(0);
     waiter.done().is(0, "");
-    run(&format!("etcds://127.0.0.1:{port}")).done().says(78, &["--tls-ca"]);
-    run(url(port).split('&').next().unwrap()).done().says(77, &["--tls-cert"]);
+    run(&format!("etcds://127.0.0.1:{port}")).done().assert_message(78, &["--tls-ca"]);
+    run(url(port).split('&').next().unwrap()).done().assert_message(77, &["--tls-cert"]);
     enable_logins(&fixture.store);
-    run(&url(port)).done().says(77, &["common name (CN)"]);
+    run(&url(port)).done().assert_message(77, &["common name (CN)"]);
     certificates.openssl(
         "req -x509 -key client.key -out client.pem -subj /O=jobs -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE",
     );
@@ -73,9 +73,9 @@ fn tls_works_but_a_common_name_does_not_go_with_logins() {
 #[ignore = "needs etcd"]
 fn a_server_without_the_gateway_and_bad_urls_are_explained() {
     let fixture = Fixture::at(Etcd::with(|_| vec!["--enable-grpc-gateway=false".into()]));
-    fixture.run("job", &["true"]).done().says(78, &["enable-grpc-gateway"]);
+    fixture.run("job", &["true"]).done().assert_message(78, &["enable-grpc-gateway"]);
     for (url, part) in [("etcd://a,", "etcd://host:2379"), ("etcd://a/x", "path"), ("etcd://a?tls-ca=/c", "etcds://")] {
-        fixture.run("job", &["--url", url, "true"]).done().says(64, &[part]);
+        fixture.run("job", &["--url", url, "true"]).done().assert_message(64, &[part]);
     }
 }
 

@@ -20,15 +20,15 @@ fn metric(etcd: &Etcd, name: &str) -> u64 {
 /// One store for each of these claims, which are numbered from 0. Each has asked twice, and watches.
 fn queue(etcd: &Etcd, url: &str, claims: &[AcquireRequest]) -> Vec<Box<dyn Store>> {
     let mut all: Vec<_> = claims.iter().map(|_| open(url).0).collect();
-    let mut ask_all = || {
+    let mut acquire_all = || {
         for (request, store) in claims.iter().zip(&mut all) {
             store.send_acquire(&key("job"), request, ample()).unwrap();
             assert_eq!(store.wait_for(&key("job"), request.id, after(20)), Ok(false));
         }
     };
-    ask_all();
+    acquire_all();
     until("all watch", || {
-        ask_all();
+        acquire_all();
         metric(etcd, "etcd_debugging_mvcc_watcher_total") >= claims.len() as u64
     });
     all

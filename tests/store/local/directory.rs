@@ -69,14 +69,14 @@ fn a_directory_deleted_during_the_wait_for_its_lock_is_opened_again() {
     let guard = Flock::lock(File::open(local.folder("job")).expect("the directory"), FlockArg::LockExclusive);
     let guard = guard.expect("a lock");
     let mut store = local.open();
-    let asking = std::thread::spawn(move || store.acquire("job", 2));
+    let acquiring = std::thread::spawn(move || store.acquire("job", 2));
     // The store waits for the lock as soon as it has opened the directory.
     let inode = guard.metadata().unwrap().ino();
     let is_it = |fd: &fs::DirEntry| fs::metadata(fd.path()).is_ok_and(|meta| meta.ino() == inode);
     promptly("the store waits", || fs::read_dir("/proc/self/fd").unwrap().flatten().filter(is_it).count() > 1);
     fs::remove_dir_all(local.folder("job")).expect("rm -rf");
     drop(guard);
-    asking.join().expect("a grant");
+    acquiring.join().expect("a grant");
     assert_eq!(record::state(&local.folder("job")).holders[0].id, id(2), "the grant went to the deleted directory");
 }
 

@@ -45,7 +45,7 @@ impl OtherClient {
         let url = format!("--url={}?layout={layout}", self.fixture.url());
         self.request(kind);
         self.holds();
-        self.fixture.run(kind, &[&url, "-n", "--", "true"]).done().says(75, &[called]);
+        self.fixture.run(kind, &[&url, "-n", "--", "true"]).done().assert_message(75, &[called]);
         self.fixture.run(kind, &[&url, "-ns", "--", "true"]).done().code(if kind == "read" { 0 } else { 75 });
         for args in [["inspect", kind, &url], ["list", kind, &url]] {
             let shown = self.fixture.rlock(args).done().code(0).stdout;
@@ -102,7 +102,7 @@ fn kazoo_and_rlock_exclude_each_other() {
     let fixture = &kazoo.fixture;
     assert!(fixture.run("mutex", &["-w", "2", "--", "true"]).done().code(75).stderr.contains("add ?layout=kazoo"));
     assert!(fixture.rlock(["doctor", "-k", "mutex"]).done().code(1).stdout.contains("?layout=kazoo"));
-    fixture.rlock(["force-release", "mutex", "--yes"]).done().says(1, &["--now"]);
+    fixture.rlock(["force-release", "mutex", "--yes"]).done().assert_message(1, &["--now"]);
     fixture.rlock(["force-release", "mutex", "--yes", "--now"]).done().code(0);
     assert!(!fixture.is_held("mutex"));
     kazoo.release();

@@ -24,7 +24,8 @@ impl Etcd {
         if !is_owner {
             self.write_tombstone(key, id, b"dropped", ttl_ms, deadline)?;
         }
-        if !has_unanswered_request && let Some(ticket) = self.hand_over(key, id, deadline)? {
+        let handed_over = if has_unanswered_request { None } else { self.hand_over(key, id, deadline)? };
+        if let Some(ticket) = handed_over {
             self.claims.remove(&name);
             return Ok(ReleaseResult::Held(Box::new(ticket.entry(wall_ms()))));
         }

@@ -63,8 +63,11 @@ impl Connection {
     /// Sends `undo` if the server has run the command behind a refused login. Best effort: the refusal is what matters.
     pub(in crate::store::redis) fn undo(&mut self, undo: &Cmd) {
         let has_run = self.read_replies(1).is_ok_and(|replies| !matches!(replies[..], [Value::ServerError(_)]));
-        if (has_run || self.aborted().is_some()) && self.stream.write_all(&undo.get_packed_command()).is_ok() {
-            let _ = self.read_replies(1);
+        if has_run || self.aborted().is_some() {
+            let written = self.stream.write_all(&undo.get_packed_command());
+            if written.is_ok() {
+                let _ = self.read_replies(1);
+            }
         }
         self.owed = None;
     }

@@ -7,7 +7,8 @@ use crate::key::Key;
 
 /// Runs a list of reads. KEYS: the key. ARGV: for each read, its argument count and then its arguments.
 const READ: &str = "
-local answers, at = {}, 1
+local answers = {}
+local at = 1
 while ARGV[at] do
   local last = at + tonumber(ARGV[at])
   answers[#answers + 1] = redis.pcall(unpack(ARGV, at + 1, last))

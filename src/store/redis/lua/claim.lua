@@ -18,7 +18,8 @@ local function grant(e, lease)
   keep_token(e.limit == 1 and math.max(last_token + 1, now_us) or nil)
   e.token = last_token
   log.event(now, 'acquired', e, 'waited_ms', now - e.since)
-  e.since, e.ends = now, now + lease
+  e.since = now
+  e.ends = now + lease
   put_holder(e)
 end
 
@@ -72,7 +73,8 @@ local function serve()
 end
 
 local function remove()
-  local ends, reply = now + ttl, { 'unknown', now }
+  local ends = now + ttl
+  local reply = { 'unknown', now }
   local held = find(id)
   if held then
     remove_holder(held)
@@ -112,12 +114,14 @@ function operations.ask()
   end
   local held = find(id)
   if held then
-    held.ends, held.ttl = math.max(held.ends, now + ttl), math.max(held.ttl, ttl)
+    held.ends = math.max(held.ends, now + ttl)
+    held.ttl = math.max(held.ttl, ttl)
     put_holder(held)
     keep_token()
     return { 'granted', now, int(held.token), held.ends - now }
   end
-  local position, entry = has_queue and redis.call('ZRANK', QUEUE, id), new_entry()
+  local position = has_queue and redis.call('ZRANK', QUEUE, id)
+  local entry = new_entry()
   if not has_queue and may_hold(entry.limit) then
     grant(entry, ttl)
     return { 'granted', now, int(entry.token), ttl }
@@ -147,12 +151,14 @@ function operations.renew()
   if own_mark then
     return { own_mark == 'condemned' and 'condemned' or 'gone', now }
   end
-  local held, given = find(id), tonumber(ARGV[7])
+  local held = find(id)
+  local given = tonumber(ARGV[7])
   if held and given and given < held.token then
     -- The lease lapsed, and a delayed acquire request got a new one.
     return { 'gone', now }
   elseif held then
-    held.ends, held.ttl = math.max(held.ends, now + ttl), math.max(held.ttl, ttl)
+    held.ends = math.max(held.ends, now + ttl)
+    held.ttl = math.max(held.ttl, ttl)
     held.process = held.process or ARGV[5] == '1'
     held.token = math.max(held.token, given or 0)
     put_holder(held)
@@ -165,7 +171,8 @@ function operations.renew()
   end
   local is_proven = recovery.shows_no_grant_after(given, entry.limit)
   keep_token(given)
-  entry.token, entry.ends = given, now + ttl
+  entry.token = given
+  entry.ends = now + ttl
   put_holder(entry)
   if is_proven then
     log.event(now, 'restored', entry, 'held_ms', 0)
@@ -200,14 +207,17 @@ function operations.finish()
     log.event(now, 'released', held, 'held_ms', ends - held.since)
   end
   add_tombstone(ends, held.ends)
-  held.ends, held.process, held.is_kept = ends, false, true
+  held.ends = ends
+  held.process = false
+  held.is_kept = true
   put_holder(held)
   serve()
   return { 'renewed', now, ends - now, 0 }
 end
 
 function operations.condemn()
-  local held, reply = find(id), nil
+  local held = find(id)
+  local reply = nil
   if held and held.process then
     reply = { 'marked', now, held.ends - now }
     mark(held.ends + math.max(ttl - held.ttl, 0) + TOMBSTONE, true)

@@ -3,12 +3,18 @@
 
 -- `count`: how many hold; all but a `sole` holder are in the side hash.
 -- `foreign`: the key holds another program's value or an unreadable one, and is never modified.
-local count, foreign, changed = 0, false, false
+local count = 0
+local foreign = false
+local changed = false
 local last_token = stored_token()
 
 -- The index lists the side hash in four orders, one after the other, so that no operation reads every holder. All
 -- scores are 0, which sorts the members as text: one digit for the order, 16 for the value, then the claim.
-local BY_END, BY_LIMIT, BY_AGE, BY_RENEWAL, ORDERS = 1, 2, 3, 4, 4
+local BY_END = 1
+local BY_LIMIT = 2
+local BY_AGE = 3
+local BY_RENEWAL = 4
+local ORDERS = 4
 
 local function index_members(e)
   local all = { e.ends, e.limit == 0 and GREATEST or e.limit, e.since, e.process and math.max(e.ends - e.ttl, 0) or 0 }
@@ -36,7 +42,8 @@ local function reindex()
   changed = true
   if redis.call('ZCARD', INDEX) ~= ORDERS * count then
     redis.call('DEL', INDEX)
-    count, foreign = 0, true
+    count = 0
+    foreign = true
   end
 end
 
@@ -72,7 +79,8 @@ local function put_holder(e)
   encode(e)
   pins.add(e.is_kept and pins.KEPT or pins.HOLDS, e)
   if sole or (count == 0 and e.limit == 1) then
-    sole, count = e, 1
+    sole = e
+    count = 1
     return
   elseif count == 0 then
     -- Side keys that outlived their marker are stale.
@@ -90,7 +98,9 @@ local function remove_holder(e)
     redis.call('ZREM', INDEX, unpack(e.indexed))
     redis.call('HDEL', HOLDERS, e.id)
   end
-  sole, count, changed = nil, count - 1, true
+  sole = nil
+  count = count - 1
+  changed = true
 end
 
 local function load()

@@ -3,7 +3,8 @@
 --
 -- ARGV: the number of the script's KEYS, those KEYS, then its ARGV.
 
-local KEYS, ARGV = { unpack(ARGV, 2, ARGV[1] + 1) }, { unpack(ARGV, ARGV[1] + 2) }
+local KEYS = { unpack(ARGV, 2, ARGV[1] + 1) }
+local ARGV = { unpack(ARGV, ARGV[1] + 2) }
 local redis = {
   pcall = redis.pcall,
   call = function(name, ...)

@@ -16,15 +16,22 @@
 
 local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, _, INDEX, WAKE = unpack(KEYS)
 local AWAITED, PINS, PROMOTED
-local GRACE, LEAST_GRACE_LEFT = 0, 0
+local GRACE = 0
+local LEAST_GRACE_LEFT = 0
 if #KEYS == 14 then
   AWAITED, PINS, PROMOTED = unpack(KEYS, 12)
-  GRACE, LEAST_GRACE_LEFT = tonumber(ARGV[8]), tonumber(ARGV[9])
+  GRACE = tonumber(ARGV[8])
+  LEAST_GRACE_LEFT = tonumber(ARGV[9])
 end
-local HEARTBEAT, WINDOW, TOMBSTONE, WEEK = 10000, 3000, 60000, 604800000
-local SECOND, MANY_TOMBSTONES = 1000, 64
+local HEARTBEAT = 10000
+local WINDOW = 3000
+local TOMBSTONE = 60000
+local WEEK = 604800000
+local SECOND = 1000
+local MANY_TOMBSTONES = 64
 local MARKER = '{"rlock":1,"holders":"aside"}'
-local LONGEST_VALUE, MOST_SHOWN = 4096, 8
+local LONGEST_VALUE = 4096
+local MOST_SHOWN = 8
 local GREATEST = 9007199254740991
 local ENTRY = '^{"rlock":1,"id":"(%x+)","limit":(%d+),"process":([01]),"token":(%d+),'
   .. '"since_ms":(%d+),"until_ms":(%d+),"ttl_ms":(%d+)(.*)}$'
@@ -35,7 +42,8 @@ local clock = redis.call('TIME')
 local now_us = tonumber(clock[1]) * 1000000 + tonumber(clock[2])
 local now = math.floor(now_us / 1000)
 
-local id, ttl = ARGV[2], tonumber(ARGV[3])
+local id = ARGV[2]
+local ttl = tonumber(ARGV[3])
 
 local function int(n)
   return string.format('%.0f', n)
@@ -110,7 +118,8 @@ end
 
 redis.call('ZREMRANGEBYSCORE', GONE, '-inf', int(now))
 -- When the claim's tombstone and its revocation mark expire, as they were before this operation.
-local released_until, revoked_until = redis.call('ZSCORE', GONE, id), redis.call('ZSCORE', GONE, 'c:' .. id)
+local released_until = redis.call('ZSCORE', GONE, id)
+local revoked_until = redis.call('ZSCORE', GONE, 'c:' .. id)
 local own_mark = released_until and 'dropped' or revoked_until and 'condemned'
 
 -- A tombstone replaces a revocation mark, never the reverse; neither is ever shortened.

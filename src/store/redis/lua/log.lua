@@ -8,7 +8,9 @@
 
 local log = {}
 do
-  local LOG, OPEN, TOTALS = KEYS[7], KEYS[10], KEYS[11]
+  local LOG = KEYS[7]
+  local OPEN = KEYS[10]
+  local TOTALS = KEYS[11]
   local MOST, AGE, TOTALS_AGE, NOTE, OPERATION, CLAIM = unpack(ARGV, 1, 6)
   -- A renewal may restore its expired claim, so that run is not over yet.
   local RENEWING = OPERATION == 'renew' and CLAIM
@@ -27,7 +29,8 @@ do
       for at, bound in ipairs(BUCKETS) do
         histogram.buckets[at] = (histogram.buckets[at] or 0) + (ms <= bound and 1 or 0)
       end
-      histogram.count, histogram.sum_ms = histogram.count + 1, histogram.sum_ms + ms
+      histogram.count = histogram.count + 1
+      histogram.sum_ms = histogram.sum_ms + ms
     end
     return histogram
   end
@@ -39,9 +42,11 @@ do
 
   -- Totals::add in history.rs. The entry is logged as the text that it came as: cjson would round its token.
   local function count_run(json, now)
-    local entry, totals = cjson.decode(json), read_totals()
+    local entry = cjson.decode(json)
+    local totals = read_totals()
     local is_open = redis.call('HDEL', OPEN, entry.id) == 1
-    local tag, is_finished = string.sub(entry.id, -12) .. ' ', entry.event == 'finished'
+    local tag = string.sub(entry.id, -12) .. ' '
+    local is_finished = entry.event == 'finished'
     is_open = is_open and not string.find(totals.lost, tag, 1, true)
     if is_finished and string.find(totals.finished, tag, 1, true) then
       return
@@ -56,7 +61,8 @@ do
     end
     if is_open or (is_finished and not entry.held_ms) then
       totals.runs[entry.result] = (totals.runs[entry.result] or 0) + 1
-      totals.held, totals.waited = observe(totals.held, entry.held_ms), observe(totals.waited, entry.waited_ms)
+      totals.held = observe(totals.held, entry.held_ms)
+      totals.waited = observe(totals.waited, entry.waited_ms)
     else
       json = string.gsub(json, '^{"result":"[%a_]+",', '{')
     end

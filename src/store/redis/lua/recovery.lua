@@ -8,11 +8,16 @@
 
 local recovery = {}
 do
-  local NONE, PROVEN, UNPROVEN = 0, 1, 2
+  local NONE = 0
+  local PROVEN = 1
+  local UNPROVEN = 2
   -- The witness.
-  local KIND, SEEN = ARGV[10], tonumber(ARGV[11] or 0)
-  local TOTAL, SHOWN = tonumber(ARGV[12] or 0), tonumber(ARGV[13] or 0)
-  local reclaim, may_await = NONE, AWAITED
+  local KIND = ARGV[10]
+  local SEEN = tonumber(ARGV[11] or 0)
+  local TOTAL = tonumber(ARGV[12] or 0)
+  local SHOWN = tonumber(ARGV[13] or 0)
+  local reclaim = NONE
+  local may_await = AWAITED
 
   local function has_tombstone(claim_id)
     return redis.call('ZSCORE', GONE, claim_id)
@@ -36,9 +41,11 @@ do
 
   -- Removes those that are no longer awaited. Returns how much longer the others are, at most.
   local function awaited_left()
-    local all, left = may_await and redis.call('ZRANGE', AWAITED, '0', '-1', 'WITHSCORES') or {}, 0
+    local all = may_await and redis.call('ZRANGE', AWAITED, '0', '-1', 'WITHSCORES') or {}
+    local left = 0
     for at = 1, #all, 2 do
-      local claim_id, ends = all[at], tonumber(all[at + 1])
+      local claim_id = all[at]
+      local ends = tonumber(all[at + 1])
       local total = tonumber(string.match(claim_id, '^count:(%d+)$') or '')
       if ends <= now or has_tombstone(claim_id) or total and count >= total then
         redis.call('ZREM', AWAITED, claim_id)
@@ -199,9 +206,12 @@ do
       return true
     end
     -- A lease that may have run out is not put back: its holder may be paused, and must not resume beside a later one.
-    local held, ends = find(e.id), e.ends
+    local held = find(e.id)
+    local ends = e.ends
     if is_running and held then
-      held.ends, held.ttl, held.process = e.ends, e.ttl, e.process
+      held.ends = e.ends
+      held.ttl = e.ttl
+      held.process = e.process
       put_holder(held)
     elseif is_running and make_room(e, false) then
       put_back(e)

@@ -4,8 +4,10 @@
 local server = {}
 do
   -- The least rate of writes that is assumed, in bytes a second, and by how much the real one may have fallen since.
-  local LEAST_RATE, RATE_MARGIN = 100000, 4
-  local sections, began = {}, nil
+  local LEAST_RATE = 100000
+  local RATE_MARGIN = 4
+  local sections = {}
+  local began = nil
 
   local function info(section, name)
     sections[section] = sections[section] or redis.pcall('INFO', section)

@@ -5,7 +5,8 @@
 -- `step`: 2n after the write-back of try n, 2n + 1 after its undo. It tells a late request from a current one.
 
 local name, try, sit_out, waited = string.match(ARGV[1], '^(%a+) (%d+) (%d+) (%d+)$')
-try, sit_out = tonumber(try), tonumber(sit_out)
+try = tonumber(try)
+sit_out = tonumber(sit_out)
 local STEP = KEYS[#KEYS]
 local step = tonumber(redis.call('GET', STEP) or 0) or 0
 
@@ -61,14 +62,17 @@ function of_try.ask(held)
   elseif not has_room(e.limit) then
     return with_holders({ 'busy', now })
   end
-  e.process, e.ttl, e.ends = false, 0, now + ttl
+  e.process = false
+  e.ttl = 0
+  e.ends = now + ttl
   put_holder(e)
   return { 'granted', now, int(e.limit == 1 and math.max(last_token + 1, now_us) or last_token), ttl }
 end
 
 -- The write-back. Exclusion and the order of tokens rest on this alone, whatever has become of the vote.
 function of_try.renew(held)
-  local e, given = held or new_entry(), tonumber(ARGV[7])
+  local e = held or new_entry()
+  local given = tonumber(ARGV[7])
   local is_overtaken = e.limit == 1 and given < (held and last_token or last_token + 1)
   if own_mark or step > 2 * try or is_overtaken then
     return { 'gone', now }
@@ -77,7 +81,9 @@ function of_try.renew(held)
   if not held and not has_room(e.limit) then
     return { 'gone', now }
   end
-  e.token, e.ends, e.ttl = math.max(e.token, given), math.max(e.ends, now + ttl), math.max(e.ttl, ttl)
+  e.token = math.max(e.token, given)
+  e.ends = math.max(e.ends, now + ttl)
+  e.ttl = math.max(e.ttl, ttl)
   keep_token(math.max(last_token, given))
   put_holder(e)
   if not held then

@@ -21,9 +21,8 @@ impl Zk {
         let began = BootInstant::now();
         // Renewals within a quarter of their interval, such as those of several keys, share one extension.
         let extended = self.session.extend(timing::renew_every(self.session.timeout()) / 4, deadline)?;
-        if state.path.is_none()
-            && let Some(refusal) = self.adopt(key, request.id, state, deadline)?
-        {
+        let refusal = if state.path.is_none() { self.adopt(key, request.id, state, deadline)? } else { None };
+        if let Some(refusal) = refusal {
             return Ok(refusal);
         }
         // A waiter has no token.
