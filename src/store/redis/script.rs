@@ -251,14 +251,19 @@ mod tests {
 
     #[test]
     fn the_script_has_the_constants_of_the_locking_rule() {
-        let [heartbeat, window, tombstone] =
-            [timing::HEARTBEAT, timing::WINDOW, timing::TOMBSTONE].map(crate::clock::ms);
-        let constants =
-            format!("HEARTBEAT, WINDOW, TOMBSTONE, WEEK = {heartbeat}, {window}, {tombstone}, {}", 7 * 86_400_000);
-        assert!(SOURCE.contains(&constants));
-        assert!(SOURCE.contains(&format!("MANY_TOMBSTONES = 1000, {}", crate::claim::MANY_TRACES)));
+        for (name, value) in [
+            ("HEARTBEAT", crate::clock::ms(timing::HEARTBEAT)),
+            ("WINDOW", crate::clock::ms(timing::WINDOW)),
+            ("TOMBSTONE", crate::clock::ms(timing::TOMBSTONE)),
+            ("WEEK", 7 * 86_400_000),
+            ("SECOND", 1000),
+            ("MANY_TOMBSTONES", crate::claim::MANY_TRACES as u64),
+            ("LONGEST_VALUE", LONGEST_VALUE as u64),
+            ("MOST_SHOWN", 8),
+        ] {
+            assert!(SOURCE.contains(&format!("local {name} = {value}\n")), "{name}");
+        }
         assert!(SOURCE.contains(&crate::history::BUCKETS_MS.map(|bound| bound.to_string()).join(", ")));
         assert!(SOURCE.contains(&format!("MARKER = '{MARKER}'")));
-        assert!(SOURCE.contains(&format!("LONGEST_VALUE, MOST_SHOWN = {LONGEST_VALUE}, 8")));
     }
 }
