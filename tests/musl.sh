@@ -43,7 +43,8 @@ END
     printf '#!/bin/sh\nexec "%s" --sysroot "%s" "$@"\n' "$rustc" "$root" >rustc
     chmod +x rustc
     ln -sfn "$("$rustc" --print sysroot)/lib/rustlib/$host" "$root/lib/rustlib/$host"
-    RUSTC=$PWD/rustc RUSTC_BOOTSTRAP=1 CARGO_PROFILE_RELEASE_OPT_LEVEL=1 \
+    # The release profile's link-time optimisation needs the bitcode.
+    RUSTC=$PWD/rustc RUSTC_BOOTSTRAP=1 RUSTFLAGS=-Cembed-bitcode=yes CARGO_PROFILE_RELEASE_OPT_LEVEL=1 \
         cargo build -q --release -Z build-std=std,panic_abort,panic_unwind --target "$triple" --target-dir build
     cp "build/$triple/release/deps"/*.{rlib,rmeta} "$lib"
 
