@@ -60,6 +60,9 @@ complete -c rlock -n "__rlock_in_options run" -l ttl -d 'How long the lease last
 complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
 complete -c rlock -n "__rlock_in_options run" -l label -d 'A note shown next to the holder' -r -f
+complete -c rlock -n "__rlock_in_options run" -l once-per -d 'Like --once, with the current hour, day, week, month or DUR as the ID' -r -f
+complete -c rlock -n "__rlock_in_options run" -l once -d 'Run only if the key has no success under this ID, such as a commit; otherwise exit 0 silently' -r -f
+complete -c rlock -n "__rlock_in_options run" -l attempts -d 'Start the command at most N times for one ID, then end as if the lock were busy [default: no limit]' -r -f
 complete -c rlock -n "__rlock_in_options run" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l warn-held -d 'If the lock is busy and has been held for longer than this, say so even with --skip or -qq' -r -f
 complete -c rlock -n "__rlock_in_options run" -l max-queue -d 'Exit 75 at once if more than N are already waiting' -r -f
@@ -75,7 +78,7 @@ complete -c rlock -n "__rlock_in_options run" -l signal -d 'The signal that --on
 complete -c rlock -n "__rlock_in_options run" -l kill-after -d 'The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l pause-at-most -d 'Kill a command that has been paused for this long, 1s to 24h [default: 1h]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l report -d 'Append the outcome as one line of JSON to a file, or write it to an open descriptor' -r -F
-complete -c rlock -n "__rlock_in_options run" -l metrics -d 'Replace this file with the run\'s Prometheus metrics at the end, whatever the outcome' -r -F
+complete -c rlock -n "__rlock_in_options run" -l metrics -d 'Replace this file with the run\'s Prometheus metrics at the end, unless rlock is killed' -r -F
 complete -c rlock -n "__rlock_in_options run" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__rlock_in_options run" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -92,6 +95,7 @@ complete -c rlock -n "__rlock_in_options run" -l skip -d 'Exit 0 silently if the
 complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
 complete -c rlock -n "__rlock_in_options run" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__rlock_in_options run" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
+complete -c rlock -n "__rlock_in_options run" -l again -d 'Forget the success and the attempts of this ID, and run it'
 complete -c rlock -n "__rlock_in_options run" -l local-first -d 'Queue on this host first, so that only one of its waiters queues in the store'
 complete -c rlock -n "__rlock_in_options run" -l hold-tree -d 'Hold the lock until every process that the command started has ended'
 complete -c rlock -n "__rlock_in_options run" -l die-with-parent -d 'Act as on TERM when the process that started rlock dies'
@@ -216,7 +220,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand history" -l password-file -d
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand history" -l failed -d 'Show only runs that failed, were lost or were force-released'
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l failed -d 'Show only runs that failed, timed out waiting, were lost or were force-released'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l since -d 'Count only runs that ended within this time' -r -f
@@ -242,6 +246,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-cert -d 'For T
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l log-entries -d 'The number of log entries that runs keep [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l log-max-age -d 'The time for which runs keep log entries [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l shared -d 'Apply --max-age to the shared runs, which otherwise count only on a key without other runs'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l json -d 'Print one JSON object per key'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s q -l quiet -d 'Print only the keys that are not in order'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s h -l help -d 'Print help'
@@ -299,7 +304,7 @@ function __rlock_command
                 contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --acl --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --output --password-file --pause-at-most --permits --reason --recovery-grace --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
+            case --acl --attempts --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --once --once-per --output --password-file --pause-at-most --permits --reason --recovery-grace --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]

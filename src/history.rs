@@ -2,23 +2,38 @@
 //!
 //! A store writes an entry for each event of the locking rule. A client adds *notes*, `finished` and `condemned`, which
 //! travel with one of its operations. Several entries may tell of the end of one run, such as `lost` by the next holder
-//! and `finished` by the loser. Only the first keeps its `result`, so counting results counts each run once.
+//! and `finished` by the loser. Only the first keeps its `result`, unless a later one says that the command ended by
+//! itself.
+//!
+//! A *skip* is a run that neither started its command nor waited in vain. A frequent schedule makes far more skips than
+//! other runs, so their entries are [minor](LogEntry::is_minor), and have a bound of their own.
+
+mod span;
+mod totals;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
+pub(crate) use self::span::Span;
+pub use self::totals::{BUCKETS_MS, Histogram, Totals};
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::exit::ExitKind;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// The upper bounds of a [`Histogram`]'s buckets: 0.1 s, 1 s, 10 s, 1, 5 and 15 minutes, 1, 4 and 24 hours.
-pub const BUCKETS_MS: [u64; 9] = [100, 1000, 10_000, 60_000, 300_000, 900_000, 3_600_000, 14_400_000, 86_400_000];
 /// The most entries that a log can be set to keep. At 1.5 KiB each, they fit in one reply of 16 MiB.
 pub const MOST_ENTRIES: usize = 10_000;
-/// The length of a list of claims in [`Totals`]: the last 32, each as 12 digits and a blank.
-const REMEMBERED: usize = 32 * 13;
+/// The most minor entries that a log keeps.
+pub(crate) const MOST_MINOR_ENTRIES: usize = 500;
+/// How long the totals outlive the last run, at least, if a failure is among them that no success has followed.
+pub(crate) const FAILURE_KEPT_FOR: Duration = DAY.saturating_mul(400);
+/// The outcome of a run that found its ID done.
+pub(crate) const ALREADY_DONE: &str = "already_done";
+/// The names of two fields in [`LogEntry::unknown`].
+const CAUSE: &str = "cause";
+const EARLIER: &str = "earlier";
 
 /// How much of a log is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +98,67 @@ pub enum RunResult {
     Released,
 }
 
+/// What users are shown as the result of a run. The log stores a run that was already done as busy, with an outcome of
+/// its own, since earlier releases would misread a new result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RunVerdict {
+    /// `--once` found its ID done.
+    AlreadyDone,
+    /// Any other run.
+    #[serde(untagged)]
+    Result(RunResult),
+}
+
+impl RunVerdict {
+    /// In the order in which the metrics list them.
+    pub(crate) const ALL: [Self; 7] = [
+        Self::Result(RunResult::Succeeded),
+        Self::Result(RunResult::Failed),
+        Self::Result(RunResult::Busy),
+        Self::Result(RunResult::Lost),
+        Self::Result(RunResult::ForceReleased),
+        Self::Result(RunResult::Released),
+        Self::AlreadyDone,
+    ];
+}
+
+/// What the outcome and the exit code of a run leave unsaid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// The run was busy because `--wait` ran out.
+    TimedOut,
+    /// The run was busy because `--attempts` were used up.
+    NoAttemptsLeft,
+    /// A stop signal reached the running command, so it failed whatever its exit code.
+    Stopped,
+    /// A cause of a newer rlock.
+    #[serde(other)]
+    Other,
+}
+
+/// A number of skips.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Skips {
+    /// Those that ended as busy.
+    pub(crate) busy: u64,
+    /// Those that found their ID done.
+    pub(crate) already_done: u64,
+}
+
+/// What came before a run. It tells a reader what has been cut off, and how many skips have followed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Earlier {
+    /// All skips until then.
+    #[serde(flatten)]
+    skips: Skips,
+    /// When the previous run other than a skip ended; 0 if none is known.
+    run_ms: u64,
+}
+
 /// One entry, in its stored form. Durations and times are milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -127,7 +203,7 @@ pub struct LogEntry {
     /// The reason that they gave.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The fields of a newer rlock.
+    /// The fields that were added after this type was released, and those of a newer rlock.
     #[serde(flatten)]
     pub unknown: BTreeMap<String, serde_json::Value>,
 }
@@ -152,6 +228,59 @@ impl LogEntry {
         Self { result: Some(result), outcome: Some(word(outcome)), code: Some(code), ..Self::default() }
     }
 
+    /// What the outcome and the code leave unsaid.
+    pub(crate) fn cause(&self) -> Option<Cause> {
+        Cause::deserialize(self.unknown.get(CAUSE)?).ok()
+    }
+
+    pub(crate) fn with_cause(mut self, cause: Option<Cause>) -> Self {
+        self.unknown.extend(cause.map(|cause| (CAUSE.into(), json!(cause))));
+        self
+    }
+
+    /// What came before. The store sets it when it counts a run that was no skip.
+    fn earlier(&self) -> Option<Earlier> {
+        Earlier::deserialize(self.unknown.get(EARLIER)?).ok()
+    }
+
+    fn set_earlier(&mut self, earlier: Earlier) {
+        self.unknown.insert(EARLIER.into(), json!(earlier));
+    }
+
+    /// The fields that only a newer rlock knows.
+    pub(crate) fn newer_fields(&self) -> BTreeMap<&str, &serde_json::Value> {
+        let fields = self.unknown.iter().map(|(name, value)| (name.as_str(), value));
+        fields.filter(|(name, _)| ![CAUSE, EARLIER].contains(name)).collect()
+    }
+
+    /// What the run counts as, if this entry counts it.
+    pub(crate) fn verdict(&self) -> Option<RunVerdict> {
+        let result = self.result?;
+        Some(if self.outcome.as_deref() == Some(ALREADY_DONE) {
+            RunVerdict::AlreadyDone
+        } else {
+            RunVerdict::Result(result)
+        })
+    }
+
+    /// Whether it counts a skip.
+    pub(crate) fn is_skip(&self) -> bool {
+        self.result == Some(RunResult::Busy) && self.cause() != Some(Cause::TimedOut)
+    }
+
+    /// Whether it counts a run that should have done its work, and has not.
+    pub(crate) fn is_failure(&self) -> bool {
+        !self.is_skip() && !matches!(self.result, None | Some(RunResult::Succeeded | RunResult::Released))
+    }
+
+    /// Whether it is a skip, or may belong to one: a run with `--once` or several keys can be skipped after a grant.
+    pub(crate) fn is_minor(&self) -> bool {
+        let has = |member: &str| self.record.contains(&format!(r#","{member}":"#));
+        let is_grant_or_release =
+            matches!(self.event, LogEvent::Acquired | LogEvent::Released) && self.result.is_none();
+        self.is_skip() || is_grant_or_release && (has("once") || has("set_size") && !has("acquired"))
+    }
+
     /// Whether a claim was restored although somebody else may have held the key meanwhile.
     pub(crate) fn is_unproven(&self) -> bool {
         self.event == LogEvent::Restored && self.outcome.as_deref() == Some("unproven")
@@ -170,107 +299,20 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 /// The stored name of an event, a result or an outcome.
 pub fn word(value: impl Serialize) -> String {
-    serde_json::json!(value).as_str().unwrap_or_default().to_owned()
+    json!(value).as_str().unwrap_or_default().to_owned()
 }
 
-/// A distribution of durations.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Histogram {
-    /// For each of [`BUCKETS_MS`], how many were no longer than that.
-    pub buckets: [u64; BUCKETS_MS.len()],
-    /// How many there were.
-    pub count: u64,
-    /// Their sum.
-    pub sum_ms: u64,
-}
-
-impl Histogram {
-    fn add(&mut self, ms: Option<u64>) {
-        let Some(ms) = ms else { return };
-        for (count, bound) in self.buckets.iter_mut().zip(BUCKETS_MS) {
-            *count = count.saturating_add((ms <= bound).into());
+/// Keeps the newest entries: so many of those that are [minor](LogEntry::is_minor), and so many of the others.
+pub(crate) fn keep_newest(entries: &mut Vec<LogEntry>, mut most_major: usize, mut most_minor: usize) {
+    let mut kept = Vec::new();
+    for entry in entries.drain(..).rev() {
+        let room = if entry.is_minor() { &mut most_minor } else { &mut most_major };
+        if *room > 0 {
+            *room -= 1;
+            kept.push(entry);
         }
-        self.count = self.count.saturating_add(1);
-        self.sum_ms = self.sum_ms.saturating_add(ms);
     }
-}
-
-/// What is known of all runs of a key, including those whose entries were cut off.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Totals {
-    /// When the last successful run ended, in milliseconds since 1970.
-    pub last_success_ms: Option<u64>,
-    /// For how many milliseconds after the last run the totals are kept.
-    pub kept_ms: Option<u64>,
-    /// The number of runs by result.
-    pub runs: BTreeMap<RunResult, u64>,
-    /// How long they held the key.
-    pub held: Histogram,
-    /// How long they waited.
-    pub waited: Histogram,
-    /// How often a claim was restored although somebody else may have held the key meanwhile.
-    #[serde(skip_serializing_if = "is_default")]
-    pub unproven_reclaims: u64,
-    /// The latest claims that finished, to recognise a repeated note.
-    finished: String,
-    /// The latest claims that expired or were revoked, and have not finished since.
-    lost: String,
-}
-
-impl Totals {
-    /// Takes an entry that has a result, as `store/redis/lua/log.lua` does. `is_open`: the claim was granted, and this
-    /// is the first report of its end. Returns the entry as it is to be logged, or `None` for a repeated note.
-    pub fn add(&mut self, mut entry: LogEntry, is_open: bool) -> Option<LogEntry> {
-        let id = entry.id?;
-        let result = entry.result?;
-        let tag = tag(id);
-        let is_finished = entry.event == LogEvent::Finished;
-        // A claim that was counted as lost is open again once it is restored.
-        let is_open = is_open && !self.lost.contains(&tag);
-        let remember = |list: &mut String| *list = tag.chars().chain(list.chars()).take(REMEMBERED).collect();
-        if is_finished && self.finished.contains(&tag) {
-            return None;
-        } else if is_finished {
-            remember(&mut self.finished);
-            self.lost = self.lost.replace(&tag, "");
-        } else if is_open {
-            remember(&mut self.lost);
-        }
-        if result == RunResult::Succeeded {
-            self.last_success_ms = Some(entry.at_ms);
-        }
-        if is_open || is_finished && entry.held_ms.is_none() {
-            let runs = self.runs.entry(result).or_default();
-            *runs = runs.saturating_add(1);
-            self.held.add(entry.held_ms);
-            self.waited.add(entry.waited_ms);
-        } else {
-            entry.result = None;
-        }
-        Some(entry)
-    }
-
-    /// The number of runs.
-    pub fn count(&self) -> u64 {
-        self.runs.values().copied().fold(0, u64::saturating_add)
-    }
-
-    /// Whether the claim is one of the last 32 that finished.
-    pub fn has_finished(&self, id: ClaimId) -> bool {
-        self.finished.contains(&tag(id))
-    }
-
-    /// Whether the claim is one of the last 32 that expired or were revoked, and has not finished since.
-    pub fn has_lost(&self, id: ClaimId) -> bool {
-        self.lost.contains(&tag(id))
-    }
-}
-
-/// The last 48 bits of an id, which tell it from 32 others.
-fn tag(id: ClaimId) -> String {
-    format!("{:012x} ", id.bits() & 0xffff_ffff_ffff)
+    entries.extend(kept.into_iter().rev());
 }
 
 /// A key's log as it was read.
@@ -289,6 +331,17 @@ impl History {
     pub fn cut_off(&self) -> u64 {
         let kept = self.entries.iter().filter(|entry| entry.result.is_some()).count();
         self.totals.count().saturating_sub(kept as u64)
+    }
+
+    /// Adds the `losses` that no operation has logged yet, as the next one will.
+    pub(crate) fn add_losses(&mut self, mut losses: Vec<LogEntry>) {
+        losses.sort_by_key(|loss| loss.at_ms);
+        for loss in losses {
+            let is_logged = loss.id.is_some_and(|id| self.totals.has_finished(id) || self.totals.has_lost(id));
+            if !is_logged {
+                self.entries.extend(self.totals.add(loss, true));
+            }
+        }
     }
 
     /// The entry that says who force-released the claim.

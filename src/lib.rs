@@ -36,6 +36,8 @@ pub mod lock;
 #[doc(hidden)]
 pub mod net;
 #[doc(hidden)]
+pub mod once;
+#[doc(hidden)]
 pub mod registry;
 #[doc(hidden)]
 pub mod report;

@@ -124,6 +124,12 @@ pub fn check_detached(store: &dyn Store) -> Result<(), Error> {
     if capabilities.detached { Ok(()) } else { check(store, claim) }
 }
 
+/// Refuses `--once` on a store that could not remember a success.
+pub(crate) fn check_once(store: &dyn Store) -> Result<(), Error> {
+    let why = "--once and --once-per are not supported; use Redis or a local store";
+    if store.keeps_records() { Ok(()) } else { Err(ExitKind::Config.error(format!("{}: {why}", store.name()))) }
+}
+
 /// Why the store would refuse an exclusive run with this lease and `--wait-replicas`, and what to do instead.
 pub fn refusal_of_run(store: &dyn Store, ttl: Duration, replicas: u32) -> Option<String> {
     store.refusal(Requirement::Claim { limit: Limit::EXCLUSIVE, ttl, detached: false, replicas })

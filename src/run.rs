@@ -2,7 +2,7 @@
 //!
 //! `supervisor` decides what happens next, without I/O. `event_loop` carries that out on the main thread, which owns
 //! the deadline. It leaves the store, name look-ups and pipes that could be full to other threads. `context` is the
-//! state of the run, and `reporter` prints and records it.
+//! state of the run, and `reporter` prints and records it. `once` adds the steps of `--once`.
 
 mod acquire;
 mod claim_events;
@@ -10,7 +10,9 @@ mod context;
 mod enclosing;
 mod event_loop;
 pub(crate) mod job;
+mod late_log;
 mod members;
+mod once;
 mod parent;
 mod reporter;
 mod setup;
@@ -44,12 +46,18 @@ pub fn run_on(
     open: impl FnOnce(&Cancel) -> Box<dyn Store>,
 ) -> anyhow::Result<Exit> {
     // Take over `--report fd:N` before rlock opens a descriptor that could get that number.
-    let file = run.report.as_ref().map(ReportFile::open).transpose()?;
+    let file = run.report.as_ref().map(ReportFile::open).transpose();
     let mut context = RunContext::new(settings, run);
     let mut reporter = Reporter::new(&context);
-    let resources = setup::start(&mut context, &mut reporter, open);
+    let resources = match &file {
+        Ok(_) => setup::start(&mut context, &mut reporter, open),
+        Err(error) => Err(error.clone().into()),
+    };
     let result = resources.and_then(|resources| EventLoop::new(&mut context, &mut reporter, resources).run());
     context.clean_up();
-    reporter.finish(&context, &result, file);
+    context.on_end(&result);
+    let summary = reporter.conclude(&context, &result);
+    late_log::write(&context, &summary);
+    reporter.finish(&context, &summary, file.unwrap_or_default());
     result
 }

@@ -5,6 +5,7 @@
 mod duration;
 mod file;
 mod monitoring;
+mod once;
 mod password;
 mod resolve;
 mod sources;
@@ -16,11 +17,13 @@ use std::time::Duration;
 
 use crate::claim::{ClaimId, Limit};
 use crate::cli::{Cli, Format};
+use crate::clock;
 use crate::exit::Error;
 use crate::key::Key;
 use crate::lock::inherited::ClaimList;
 use crate::lock::lease::OnLost;
 use crate::net::cancel::Cancel;
+use crate::once::Once;
 use crate::registry::Url;
 use crate::store::{Options, Store};
 use file::File;
@@ -172,6 +175,8 @@ pub struct RunSettings {
     pub warn_held: Option<Duration>,
     /// The most waiters to queue behind.
     pub max_queue: Option<usize>,
+    /// What the command is to do only once.
+    pub once: Option<Once>,
     /// Whether signals are forwarded to the command.
     pub forward: bool,
     /// The command; `None` for `acquire`.
@@ -231,12 +236,14 @@ pub struct ForceReleaseSettings {
 impl Settings {
     /// Reads the config file and resolves every setting. Errors are 64 if the command line is at fault, otherwise 78.
     pub fn read(cli: &Cli) -> Result<(Self, Task), Error> {
+        // Reading a file may take long, and must not move the run into another period.
+        let started = clock::wall();
         if let Some(path) = &cli.global.config {
             Setting::global("config", path, cli.global.config_from_environment).checked()?;
         }
         let limit = resolve::store_timeout(&cli.global, &File::default())?;
         let file = File::load(cli.global.config.as_deref(), limit.max(LEAST_FILE_TIMEOUT))?;
-        let (mut settings, task) = resolve(cli, &file)?;
+        let (mut settings, task) = resolve(cli, &file, started)?;
         if let Some(path) = &settings.store.options.password_file {
             settings.warning = password::check(path, settings.store.timeout.max(LEAST_FILE_TIMEOUT))?;
         }

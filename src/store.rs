@@ -5,7 +5,7 @@
 //!
 //! Each store has a folder, with the same file for the same role: `url` parses its URL, `client` talks to the server,
 //! `layout` says what is stored, `ops` acquires, renews and releases, `wait` wakes waiters, `inspect` reads the status
-//! of keys, `history` reads their past, and `doctor` checks the deployment.
+//! of keys, `history` reads their past, `once` keeps the records of `--once`, and `doctor` checks the deployment.
 
 pub mod consul;
 pub mod doctor;
@@ -36,6 +36,7 @@ use crate::history::{History, LogEntry, Retention};
 pub use crate::key::Key;
 pub use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
+use crate::once::OnceRecord;
 use crate::text::short;
 use crate::timing;
 
@@ -403,7 +404,24 @@ pub trait Store: Send {
         self.obey(key, op, deadline)
     }
 
-    /// For each of at most 16 keys, the totals and the `newest` entries of its log. Needs no write permission.
+    /// Whether the store keeps logs, and the records of `--once`.
+    fn keeps_records(&self) -> bool {
+        false
+    }
+
+    /// Stores `offer` unless the key has a higher record for its ID, and returns the one that it has now. Unlike the
+    /// log, this is never best effort.
+    fn offer_once(&mut self, _key: &Key, _offer: &OnceRecord, _deadline: BootInstant) -> StoreResult<OnceRecord> {
+        Err(StoreError::Config(format!("{} keeps no records of --once; use Redis or a local store", self.name())))
+    }
+
+    /// The key's records of `--once`, in any order. Needs no write permission.
+    fn once_records(&mut self, _key: &Key, _deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+        Ok(Vec::new())
+    }
+
+    /// For each of at most 16 keys, the totals and the `newest` entries of its log, and as many minor ones. A run whose
+    /// lease has expired counts as lost, even if no operation has noticed that yet. Needs no write permission.
     fn history(&mut self, _keys: &[Key], _newest: usize, _deadline: BootInstant) -> StoreResult<Vec<History>> {
         Err(StoreError::Config(format!("{} keeps no log; give your runs --report or --metrics", self.name())))
     }

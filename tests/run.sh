@@ -37,6 +37,7 @@ need_basics() {
 
 need_everything() {
     ((EUID == 0)) || die "$mode needs root, since it creates namespaces and acts as other users"
+    need crontab cron
     need dash dash
     need etcd etcd-server
     need etcdctl etcd-client

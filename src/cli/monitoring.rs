@@ -12,7 +12,7 @@ pub enum MonitorArgs {
     /// Show what happened to a key.
     ///
     /// Prints the key's log, oldest first and in local time: grants, how each run ended, losses, and who force-released
-    /// whom. The logs of several keys are merged.
+    /// whom. The logs of several keys are merged. The last failure stays until a success has followed.
     #[command(after_long_help = AFTER_HISTORY)]
     History {
         /// The keys
@@ -24,7 +24,7 @@ pub enum MonitorArgs {
         /// Show only the last N entries
         #[arg(short = 'n', long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
         lines: Option<String>,
-        /// Show only runs that failed, were lost or were force-released
+        /// Show only runs that failed, timed out waiting, were lost or were force-released
         #[arg(long)]
         failed: bool,
     },
@@ -32,7 +32,8 @@ pub enum MonitorArgs {
     ///
     /// Counts the runs in each key's log by result, and shows how long they held and waited. OVER is how far back the
     /// data goes, and SHARE the part of that time for which these runs held the key. CUT is the number of earlier runs
-    /// that --log-entries or --log-max-age has removed. A run counts once it has ended; rlock list shows the others.
+    /// that --log-entries or --log-max-age has removed. DONE counts the runs that --once found done, and TIMEOUTS those
+    /// of BUSY that waited in vain. A run counts once it has ended; rlock list shows the others.
     #[command(after_long_help = AFTER_STATS)]
     Stats {
         /// Include only keys that match this glob: * ? [a-z]
@@ -71,6 +72,9 @@ pub struct CheckArgs {
     /// Fail unless a run has succeeded within this time
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub max_age: Option<String>,
+    /// Apply --max-age to the shared runs, which otherwise count only on a key without other runs
+    #[arg(long)]
+    pub shared: bool,
     /// Fail if a holder has had the key for longer than this
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub max_held: Option<String>,

@@ -27,6 +27,24 @@ pub struct RunArgs {
     /// Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0
     #[arg(long, conflicts_with_all = ["wait", "conflict_exit_code"])]
     pub skip: bool,
+    /// Run only if the key has no success under this ID, such as a commit; otherwise exit 0 silently
+    ///
+    /// This is decided under the lock, which must be exclusive. Only a command that exits with 0, without having been
+    /// told to stop, is recorded as done. It gets the ID in RLOCK_ONCE. An ID has 1 to 256 bytes. See rlock-once(7).
+    #[arg(long, value_name = "ID", conflicts_with = "once_per", value_hint = ValueHint::Other)]
+    pub once: Option<OsString>,
+    /// Like --once, with the current hour, day, week, month or DUR as the ID
+    ///
+    /// The ID comes from this host's clock when rlock starts. Day, ISO week and month are those of the local calendar.
+    /// Hours and durations (1s to 200d) count from the epoch.
+    #[arg(long, value_name = "PERIOD", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub once_per: Option<String>,
+    /// Start the command at most N times for one ID, then end as if the lock were busy [default: no limit]
+    #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub attempts: Option<String>,
+    /// Forget the success and the attempts of this ID, and run it
+    #[arg(long)]
+    pub again: bool,
     /// What to do when the lease is about to be lost [default: terminate]
     #[arg(long, value_name = "WHAT")]
     pub on_lost: Option<OnLostArg>,
@@ -50,8 +68,8 @@ pub struct RunArgs {
     pub max_runtime: Option<String>,
     /// Keep the lock this long after the command starts, even if it exits sooner [default: 0]
     ///
-    /// rlock exits with the command and leaves the lease to expire. Use this for a job that several hosts start at about
-    /// the same time but that should run only once.
+    /// rlock exits with the command and leaves the lease to expire, whatever the command's exit code. Use this to space
+    /// runs out. For one success in each period, use --once-per.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub hold_at_least: Option<String>,
     /// Hold the lock until every process that the command started has ended
@@ -86,7 +104,7 @@ pub struct RunArgs {
     /// Append the outcome as one line of JSON to a file, or write it to an open descriptor
     #[arg(long, value_name = "FILE|fd:N", value_hint = ValueHint::FilePath)]
     pub report: Option<OsString>,
-    /// Replace this file with the run's Prometheus metrics at the end, whatever the outcome
+    /// Replace this file with the run's Prometheus metrics at the end, unless rlock is killed
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub metrics: Option<OsString>,
     /// If the lock is busy and has been held for longer than this, say so even with --skip or -qq
@@ -126,13 +144,13 @@ pub enum OnLostArg {
 const AFTER_RUN: &str = "\
 Exit codes:
   the command's own; if a signal killed the command or ended the wait, rlock dies of that signal
-  0    with --skip, also if the lock is busy
+  0    also if the ID of --once is already done, and with --skip if the lock is busy
   64   a usage error, or a wait that could never end
   69   the store is unreachable or failing
   70   an internal error in rlock, or its keeper process was killed
   71   the operating system refused something that rlock needs
   73   the report cannot be opened
-  75   busy (-n, -w, --max-queue), or removed from the queue (-E changes the code)
+  75   busy (-n, -w, --max-queue, --attempts), or removed from the queue (-E changes the code)
   77   refused by the store: login or permission
   78   bad configuration, or a store that cannot do what was asked
   79   the lease was lost; the command was stopped or not run (with --on-lost warn it runs on)
@@ -144,4 +162,5 @@ Examples:
   rlock run -k job:backup -- pg_dump -Fc app -f app.dump
   rlock run -k job:deploy -w 10m -- ./deploy.sh
   rlock run -k job:report --skip -c 'make report > report.txt'
+  rlock run -k job:backup --skip --once-per day -- backup
   rlock run -k job:build --permits 4 --max-runtime 1h -- make";

@@ -10,11 +10,12 @@ use std::{io, thread};
 use super::lock_set::{LockSet, LockSetAction};
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
-use super::worker::{Outbox, StoreWorker, WorkerClaim};
+use super::worker::{Outbox, StoreWorker, WorkerClaim, WorkerCommand};
 use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::net::cancel::Cancel;
-use crate::store::Store;
+use crate::once::OnceRecord;
+use crate::store::{Store, StoreResult};
 
 /// What one worker is started with.
 pub(crate) struct WorkerSpec {
@@ -30,6 +31,7 @@ pub(crate) struct LockHandle {
     lock_set: LockSet,
     workers: Vec<WorkerHandle>,
     inbox: Receiver<Option<(MemberId, ClaimEvent)>>,
+    once_responses: Receiver<StoreResult<OnceRecord>>,
     notifier: Cancel,
     log_entry: Arc<OnceLock<LogEntry>>,
     unproven_reclaims: Arc<AtomicU64>,
@@ -41,7 +43,7 @@ pub(crate) struct LockHandle {
 /// The link to one worker's thread.
 struct WorkerHandle {
     members: Vec<MemberId>,
-    commands: Sender<(MemberId, ClaimCommand)>,
+    commands: Sender<(MemberId, WorkerCommand)>,
     /// Makes the worker read its commands.
     cancel: Cancel,
 }
@@ -54,6 +56,7 @@ impl LockHandle {
     /// Starts one worker for each spec; their claims are the members of `lock_set`. `notifier` fires on an event.
     pub(crate) fn start(lock_set: LockSet, specs: Vec<WorkerSpec>, notifier: Cancel) -> io::Result<Self> {
         let (events, inbox) = channel();
+        let (once_sender, once_responses) = channel();
         let log_entry = Arc::default();
         let unproven_reclaims = Arc::default();
         let mut workers = Vec::new();
@@ -62,6 +65,7 @@ impl LockHandle {
             let members = claims.iter().map(|claim| claim.member).collect();
             let outbox = Outbox {
                 events: events.clone(),
+                once_responses: once_sender.clone(),
                 notifier: notifier.clone(),
                 log_entry: Arc::clone(&log_entry),
                 unproven_reclaims: Arc::clone(&unproven_reclaims),
@@ -74,6 +78,7 @@ impl LockHandle {
             lock_set,
             workers,
             inbox,
+            once_responses,
             notifier,
             log_entry,
             unproven_reclaims,
@@ -111,6 +116,20 @@ impl LockHandle {
     /// Sends a command to some members.
     pub(crate) fn send_to(&mut self, members: impl IntoIterator<Item = MemberId>, command: ClaimCommand) {
         self.perform(members.into_iter().map(|member| LockSetAction::Order(member.index(), command)).collect());
+    }
+
+    /// Has a record of `--once` offered for the key of `member`, which holds.
+    pub(crate) fn offer_once(&self, member: MemberId, record: OnceRecord) {
+        if let Some(worker) = self.workers.iter().find(|worker| worker.members.contains(&member)) {
+            // A worker that is gone has reported its panic.
+            let _ = worker.commands.send((member, WorkerCommand::Offer(record)));
+            worker.cancel.fire();
+        }
+    }
+
+    /// The response to the offer, if it has arrived.
+    pub(crate) fn take_once_response(&self) -> Option<StoreResult<OnceRecord>> {
+        self.once_responses.try_recv().ok()
     }
 
     /// Tells every member to leave the queue or release, and waits for that until `deadline`.
@@ -157,7 +176,7 @@ impl LockHandle {
                     };
                     let worker = &self.workers[at];
                     // A worker that is gone has finished, or has reported its panic.
-                    let _ = worker.commands.send((member, command));
+                    let _ = worker.commands.send((member, WorkerCommand::Claim(command)));
                     to_wake.push(at);
                 }
             }

@@ -15,7 +15,8 @@ use crate::history::LogEntry;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::store::{KeyStatus, Recovery, Store, StoreError};
+use crate::once::OnceRecord;
+use crate::store::{KeyStatus, Recovery, Store, StoreError, StoreResult};
 
 /// How many of the latest log entries are searched for who revoked a claim.
 const RECENT_ENTRIES: usize = 64;
@@ -27,8 +28,17 @@ pub(crate) struct WorkerClaim {
     pub(crate) claimant: Claimant,
 }
 
+/// What the main thread wants of a member.
+pub(super) enum WorkerCommand {
+    Claim(ClaimCommand),
+    /// Offer this record of `--once` for its key, in one try.
+    Offer(OnceRecord),
+}
+
 /// What a worker has to do next.
 enum WorkerAction {
+    /// Offer this record for the key of the claim at this index.
+    Offer(usize, OnceRecord),
     /// Send the request of the claim at this index, and time out then.
     Send(usize, Request, BootInstant),
     /// Listen for the claims at these indices until then.
@@ -44,13 +54,16 @@ pub(super) struct StoreWorker {
     /// The index of the claim that sent last.
     last: usize,
     cancel: Cancel,
-    commands: Receiver<(MemberId, ClaimCommand)>,
+    commands: Receiver<(MemberId, WorkerCommand)>,
+    /// The offer to make next, and the index of its claim.
+    offer: Option<(usize, OnceRecord)>,
     outbox: Outbox,
 }
 
 /// The channel to the main thread. `None` reports a panic.
 pub(super) struct Outbox {
     pub(super) events: Sender<Option<(MemberId, ClaimEvent)>>,
+    pub(super) once_responses: Sender<StoreResult<OnceRecord>>,
     pub(super) notifier: Cancel,
     /// How the run ended. The main thread sets it before its final command.
     pub(super) log_entry: Arc<OnceLock<LogEntry>>,
@@ -85,9 +98,9 @@ impl StoreWorker {
         claims: Vec<WorkerClaim>,
         cancel: Cancel,
         outbox: Outbox,
-    ) -> (Self, Sender<(MemberId, ClaimCommand)>) {
+    ) -> (Self, Sender<(MemberId, WorkerCommand)>) {
         let (sender, commands) = channel();
-        (Self { store, claims, last: 0, cancel, commands, outbox }, sender)
+        (Self { store, claims, last: 0, cancel, commands, offer: None, outbox }, sender)
     }
 
     /// Serves the claims until all are finished.
@@ -99,6 +112,9 @@ impl StoreWorker {
 
     /// The next request or wait, serving the claims round-robin from the last. `None` when all are finished.
     fn next_action(&mut self) -> Option<WorkerAction> {
+        if let Some((at, record)) = self.offer.take() {
+            return Some(WorkerAction::Offer(at, record));
+        }
         let now = BootInstant::now();
         let connection = self.store.line();
         let mut send = None;
@@ -136,6 +152,7 @@ impl StoreWorker {
     /// Carries out `action` and posts the events.
     fn perform(&mut self, action: WorkerAction) {
         match action {
+            WorkerAction::Offer(at, record) => self.offer_once(at, &record),
             WorkerAction::Send(at, request, deadline) => self.send(at, &request, deadline),
             WorkerAction::Listen(listeners, until) => self.listen(&listeners, until),
             WorkerAction::Rest(until) => {
@@ -195,6 +212,22 @@ impl StoreWorker {
         }
     }
 
+    /// A try takes no longer than one to renew, which it may delay.
+    fn offer_once(&mut self, at: usize, record: &OnceRecord) {
+        let WorkerClaim { member, key, claimant } = &self.claims[at];
+        let deadline = BootInstant::now() + claimant.try_limit(&self.store.line());
+        let response = self.store.offer_once(key, record, deadline);
+        let is_interrupted = response == Err(StoreError::Cancelled);
+        if let Some(warning) = self.store.warning() {
+            self.outbox.post(*member, ClaimEvent::Warning(warning));
+        }
+        let _ = self.outbox.once_responses.send(response);
+        self.outbox.notifier.fire();
+        if is_interrupted {
+            self.interrupted();
+        }
+    }
+
     fn report_unproven(&self, at: usize) {
         self.outbox.unproven_reclaims.fetch_add(1, Ordering::SeqCst);
         let what =
@@ -234,14 +267,27 @@ impl StoreWorker {
             }
         }
         while let Ok((member, command)) = received {
-            if let Some(claim) = self.claims.iter_mut().find(|claim| claim.member == member) {
-                claim.claimant.interrupted(Some(command), now);
+            if let Some(at) = self.claims.iter().position(|claim| claim.member == member) {
+                self.deliver(at, command, now);
             }
             // Restart the round, so that claims are released in reverse.
             self.last = 0;
             received = self.commands.try_recv();
         }
         self.post_events();
+    }
+
+    fn deliver(&mut self, at: usize, command: WorkerCommand, now: BootInstant) {
+        match command {
+            WorkerCommand::Offer(record) => self.offer = Some((at, record)),
+            WorkerCommand::Claim(command) => {
+                // A run that is ending must not use up an attempt.
+                if matches!(command, ClaimCommand::Release { .. } | ClaimCommand::Leave) {
+                    self.offer = None;
+                }
+                self.claims[at].claimant.interrupted(Some(command), now);
+            }
+        }
     }
 
     fn post_events(&mut self) {
@@ -266,7 +312,7 @@ mod tests {
     use super::*;
     use crate::claim::{AcquireRequest, Limit, OpResult};
     use crate::lock::claimant::ClaimConfig;
-    use crate::store::{Capabilities, ConnectionState, Foreign, SearchEvent, StoreResult};
+    use crate::store::{Capabilities, ConnectionState, Foreign, SearchEvent};
 
     /// A store that fails every request with one error, and records which claims sent one.
     struct FailingStore(StoreError, Arc<Mutex<Vec<ClaimId>>>);
@@ -327,13 +373,15 @@ mod tests {
         let (events, inbox) = channel();
         let outbox = Outbox {
             events,
+            once_responses: channel().0,
             notifier: Cancel::new().unwrap(),
             log_entry: Arc::default(),
             unproven_reclaims: Arc::default(),
         };
         let store = Box::new(FailingStore(error, Arc::clone(&sent)));
         let claims = (0..3).map(claim).collect();
-        let mut worker = StoreWorker { store, claims, last: 1, cancel: Cancel::new().unwrap(), commands, outbox };
+        let mut worker =
+            StoreWorker { store, claims, last: 1, cancel: Cancel::new().unwrap(), commands, offer: None, outbox };
         for _ in 0..turns {
             let action = worker.next_action().unwrap();
             worker.perform(action);

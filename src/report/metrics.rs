@@ -1,5 +1,7 @@
 //! The Prometheus text format, and the file that a textfile collector reads.
 
+pub(crate) mod run_file;
+
 use std::fmt::{Display, Write as _};
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
@@ -8,7 +10,7 @@ use std::path::Path;
 
 use super::{KeyView, Report};
 use crate::clock::{self, wall_ms};
-use crate::history::{BUCKETS_MS, Histogram, RunResult, Totals, word};
+use crate::history::{BUCKETS_MS, Cause, Histogram, RunResult, RunVerdict, Totals, word};
 use crate::key::Key;
 
 const UNPROVEN_HELP: &str = "How often a lost lock was taken again although another run may have held it meanwhile.";
@@ -40,9 +42,8 @@ impl Exposition {
     }
 
     /// Writes zeros too: a series that starts at 1 shows no increase.
-    fn by_result(&mut self, key: &str, count: impl Fn(RunResult) -> u64) {
-        use RunResult::{Busy, Failed, ForceReleased, Lost, Released, Succeeded};
-        for result in [Succeeded, Failed, Busy, Lost, ForceReleased, Released] {
+    fn by_result(&mut self, key: &str, count: impl Fn(RunVerdict) -> u64) {
+        for result in RunVerdict::ALL {
             self.sample("", key, &format!(",result=\"{}\"", word(result)), count(result));
         }
     }
@@ -74,8 +75,8 @@ pub fn of_keys(keys: &[(KeyView, Totals)], has_log: bool) -> String {
     gauge("holders", "Number of holders.", |view| Some(view.holders.len().max((!view.free).into()).to_string()));
     gauge("waiters", "Number of waiters.", |view| Some(view.waiting().to_string()));
     gauge("lease_left_seconds", "Time until the last lease expires.", |view| view.left_ms.map(seconds));
-    gauge("holder_age_seconds", "Time since the grant of the oldest holder.", |view| {
-        view.holders.iter().map(|holder| holder.held_ms).max().map(seconds)
+    gauge("holder_age_seconds", "Time since the grant of the oldest holder whose run has not ended.", |view| {
+        view.oldest_running().map(|holder| seconds(holder.held_ms))
     });
     // Zeros would say that no run has ever succeeded.
     if !has_log {
@@ -83,9 +84,15 @@ pub fn of_keys(keys: &[(KeyView, Totals)], has_log: bool) -> String {
     }
     let successes = totals().map(|(key, totals)| (key, Some(seconds(totals.last_success_ms.unwrap_or(0)))));
     out.gauge("last_success_timestamp_seconds", "When a run last succeeded; 0 if none is known.", successes);
+    let failures = totals().map(|(key, totals)| (key, Some(seconds(totals.last_failure_ms().unwrap_or(0)))));
+    out.gauge("last_failure_timestamp_seconds", "When a run last failed; 0 if a success has followed.", failures);
     out.begin("runs_total", "counter", "Number of runs that have ended.");
     for (key, totals) in totals() {
-        out.by_result(key, |result| totals.runs.get(&result).copied().unwrap_or(0));
+        out.by_result(key, |result| totals.count_of(result));
+    }
+    out.begin("wait_timeouts_total", "counter", "Number of busy runs that had waited in vain.");
+    for (key, totals) in totals() {
+        out.sample("", key, "", totals.timeouts);
     }
     out.histogram("held_seconds", "How long runs held the key.", totals().map(|(key, all)| (key, &all.held)));
     out.histogram("waited_seconds", "How long runs waited for the key.", totals().map(|(key, all)| (key, &all.waited)));
@@ -96,14 +103,18 @@ pub fn of_keys(keys: &[(KeyView, Totals)], has_log: bool) -> String {
     out.text
 }
 
-/// The metrics of a run that has just ended. No name is also in [`of_keys`]: a collector rejects duplicates.
+/// The metrics of a run that has just ended with `result`, unless its report has one. No name is also in
+/// [`of_keys`]: a collector rejects duplicates.
 pub fn of_run(keys: &[Key], report: &Report, result: Option<RunResult>) -> String {
     let mut out = Exposition::default();
+    let is_timeout = report.cause == Some(Cause::TimedOut);
+    let result = report.result.or(result.map(RunVerdict::Result));
     for (name, help, value) in [
         ("run_end_timestamp_seconds", "When the run ended.", seconds(wall_ms())),
         ("run_exit_code", "The exit code of the run.", report.code.to_string()),
         ("run_held_seconds", "How long the run held the key.", seconds(report.held_ms.unwrap_or(0))),
         ("run_waited_seconds", "How long the run waited for the key.", seconds(report.waited_ms)),
+        ("run_wait_timed_out", "1 if the run waited in vain.", u8::from(is_timeout).to_string()),
         ("run_renewals", "How often the run renewed its lease.", report.renewals.to_string()),
         ("run_unproven_reclaims", UNPROVEN_HELP, report.unproven_reclaims.to_string()),
     ] {

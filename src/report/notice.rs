@@ -5,6 +5,7 @@
 mod busy;
 pub(super) mod claim;
 pub(super) mod force_release;
+pub(super) mod once;
 pub(super) mod pause;
 pub(super) mod run;
 mod survivors;
@@ -15,6 +16,7 @@ use std::{fmt, io};
 
 use self::claim::{ClaimNotice, Deadlock};
 use self::force_release::ForceReleaseNotice;
+use self::once::OnceNotice;
 use self::run::RunNotice;
 use super::phrases::{inspect_hint, operand, ticked};
 use crate::child::Survivor;
@@ -50,6 +52,7 @@ pub enum Notice<'a> {
     /// A key, and its state on one server of a quorum.
     OnServer(&'a str, &'a str),
     Run(&'a str, RunNotice<'a>),
+    Once(&'a str, &'a OnceNotice<'a>),
     ForceRelease(&'a str, ForceReleaseNotice<'a>),
     Searching {
         searched: u64,
@@ -108,6 +111,8 @@ pub enum Notice<'a> {
         most: Duration,
     },
     EmptyLog(&'a str, Option<u64>),
+    /// A key, and how many of its runs and skips are no longer listed.
+    LogCut(&'a str, u64, u64),
     ReadingLogs {
         read: usize,
         all: usize,
@@ -131,6 +136,7 @@ impl Notice<'_> {
             | Self::Claim(_, ClaimNotice::Waiting)
             | Self::ForceRelease(_, ForceReleaseNotice::Waiting { .. }) => Level::Waiting,
             Self::Busy { .. } | Self::QueueFull { .. } => Level::Busy,
+            Self::Once(_, notice) => notice.level(),
             _ => Level::Always,
         }
     }
@@ -152,6 +158,7 @@ impl fmt::Display for Notice<'_> {
                 format!("{} is a key here, not a pattern (see: rlock list {})", ticked(key), operand(key))
             }
             Self::Run(key, notice) => format!("{}: {}", ticked(key), notice.text(&inspect_hint(key))),
+            Self::Once(key, notice) => format!("{}: {}", ticked(key), notice.text()),
             Self::ForceRelease(key, ref notice) => notice.text(key),
             Self::Searching { searched, all: None, found } => format!("searched {searched} keys, found {found}"),
             Self::Searching { searched, all: Some(all), found } => {
@@ -198,12 +205,23 @@ impl fmt::Display for Notice<'_> {
             Self::EmptyLog(key, Some(success_ms)) => {
                 format!("{} has no entries within log-max-age; last success {}", ticked(key), local_time(success_ms))
             }
+            Self::LogCut(key, runs, skips) => log_cut(key, runs, skips),
             Self::ReadingLogs { read, all } => format!("read {read} of {all} logs"),
             Self::WatchStale(error) => format!("out of date, retrying: {error}"),
             Self::WatchResumed => "the store answers again".into(),
             Self::ReportNotWritten(error) => format!("the report was not written: {error}"),
         })
     }
+}
+
+fn log_cut(key: &str, runs: u64, skips: u64) -> String {
+    let counted = |(count, what): (u64, &str)| match count {
+        0 => None,
+        1 => Some(format!("1 earlier {what}")),
+        _ => Some(format!("{count} earlier {what}s")),
+    };
+    let missing: Vec<_> = [(runs, "run"), (skips, "skip")].into_iter().filter_map(counted).collect();
+    format!("the log of {} is cut: it lacks {} (see log-entries and log-max-age)", ticked(key), missing.join(" and "))
 }
 
 fn advised(advice: Option<&str>) -> String {

@@ -14,6 +14,7 @@ use super::{HolderView, Owner, within};
 use crate::claim::ClaimId;
 use crate::clock::wall_ms;
 use crate::exit::{Error, ExitKind};
+use crate::history::{ALREADY_DONE, Cause, RunVerdict};
 use crate::key::Key;
 use crate::settings::ReportTarget;
 use crate::sys;
@@ -31,6 +32,14 @@ pub struct Report {
     pub outcome: ExitKind,
     /// The exit code, as a shell shows it.
     pub code: u8,
+    /// What the run counts as, as in `rlock history --json`.
+    pub result: Option<RunVerdict>,
+    /// What the outcome and the code leave unsaid: `timed_out`, `no_attempts_left` or `stopped`.
+    pub cause: Option<Cause>,
+    /// With --once, which start of the ID this was, from 1.
+    pub attempt: Option<u32>,
+    /// With --once, if the command exited with 0: whether the store has confirmed that the ID is done.
+    pub recorded: Option<bool>,
     /// The signal that ended the command or the wait.
     pub signal: Option<i32>,
     /// The key; the first in sorted order if there are several.
@@ -96,6 +105,10 @@ impl Report {
             v: 1,
             outcome: ExitKind::Software,
             code: ExitKind::Software.number(),
+            result: None,
+            cause: None,
+            attempt: None,
+            recorded: None,
             signal: None,
             key: key.to_string(),
             claim: None,
@@ -143,7 +156,11 @@ impl ReportFile {
     /// Appends the report in one write, giving up after 2 s.
     pub fn write(mut self, report: &Report) -> io::Result<()> {
         let report = Report { ended_at: Some(instant(wall_ms())), ..report.clone() };
-        let line = safe_json(&serde_json::to_string(&report)?) + "\n";
+        let mut line = safe_json(&serde_json::to_string(&report)?) + "\n";
+        // `ExitKind` is released, and cannot gain a variant for an outcome that has no exit code of its own.
+        if report.result == Some(RunVerdict::AlreadyDone) {
+            line = line.replacen(r#""outcome":"ran""#, &format!(r#""outcome":"{ALREADY_DONE}""#), 1);
+        }
         within(LIMIT, move || self.0.write_all(line.as_bytes()))
     }
 }

@@ -44,6 +44,8 @@ pub struct Owner {
     pub set_size: usize,
     /// The longest pause with --on-lost pause; otherwise null.
     pub pause_at_most_ms: Option<u64>,
+    /// The ID of --once or --once-per.
+    pub once: Option<String>,
 }
 
 impl Owner {
@@ -55,6 +57,7 @@ impl Owner {
             cmd: Some(run.command.as_ref().map_or("rlock acquire".into(), program)),
             acquired: run.command.is_none(),
             pause_at_most_ms: run.on_lost.pause_at_most().map(crate::clock::ms),
+            once: run.once.as_ref().map(|once| once.id.clone()),
             set_size: set.len(),
             set,
             ..Self::this_process(run.label.clone())
@@ -94,6 +97,7 @@ impl Owner {
             label: text("label"),
             acquired: members.get("acquired") == Some(&Value::Bool(true)),
             pause_at_most_ms: members.get(PAUSE_MEMBER).and_then(Value::as_u64),
+            once: text("once"),
             set: members.get("set").and_then(|set| Vec::deserialize(set).ok()).unwrap_or_default(),
             set_size: members.get("set_size").and_then(|size| usize::deserialize(size).ok()).unwrap_or_default(),
         }
@@ -129,6 +133,7 @@ impl Owner {
             ("label", text(&self.label).map(Value::from)),
             ("acquired", self.acquired.then_some(Value::Bool(true))),
             (PAUSE_MEMBER, self.pause_at_most_ms.map(Value::from)),
+            ("once", text(&self.once).map(Value::from)),
             ("set", is_set.then(|| self.set.iter().scan(most, fits).collect())),
             ("set_size", is_set.then(|| self.set_size.into())),
         ];
@@ -234,7 +239,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_record_fits_and_is_json_whatever_it_holds(host: String, user: String, cmd: String, label in "\\PC{0,2000}", control in "[\\x00-\\x1f\"]{0,1500}") {
-            let owner = Owner { pause_at_most_ms: Some(86_400_000), acquired: true, set: vec![host.clone(); 64], set_size: 64, host: Some(host), pid: Some(1), user: Some(user), cmd: Some(cmd), label: Some(label + &control) };
+            let owner = Owner { once: Some(cmd.clone()), pause_at_most_ms: Some(86_400_000), acquired: true, set: vec![host.clone(); 64], set_size: 64, host: Some(host), pid: Some(1), user: Some(user), cmd: Some(cmd), label: Some(label + &control) };
             let members = owner.to_members();
             prop_assert!(members.len() <= LONGEST_RECORD);
             let back = Owner::from_members(&members);

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::phrases::{self, MOST_SHOWN, and_more, kind, kind_name};
 use super::servers::ServerView;
-use super::{Owner, PausedView};
+use super::{OnceView, Owner, PausedView};
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
 use crate::store::{Foreign, KeyStatus};
@@ -40,6 +40,10 @@ pub struct KeyView {
     pub queue: Vec<WaiterView>,
     /// From `inspect`: the paused runs, each with its claim, its owner and `paused_ms` (null if it may be dead instead).
     pub paused: Vec<PausedView>,
+    /// From `inspect`: the last ID that --once has done, with its `id`, `attempts`, `host` and `recorded_at`.
+    pub done: Option<OnceView>,
+    /// From `inspect`: likewise a later ID that was started and has no success.
+    pub started: Option<OnceView>,
     /// Another program's lock on the key.
     pub foreign: Option<ForeignView>,
     /// Other programs' waiters, each with its `position` and `what` it is.
@@ -82,6 +86,8 @@ pub struct HolderView {
     pub condemned: bool,
     /// Whether a running process owns the claim.
     pub process: bool,
+    /// Whether the run has ended, and only --hold-at-least keeps the key.
+    pub ended: bool,
     /// The owner.
     #[serde(flatten)]
     pub who: Owner,
@@ -156,6 +162,7 @@ impl HolderView {
             not_renewed_ms: every.filter(is_late).map(|_| ms(since)),
             condemned: is_revoked,
             process: entry.process,
+            ended: !entry.process && !owner.acquired,
             who: owner,
         }
     }
@@ -168,7 +175,12 @@ impl HolderView {
     /// `backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left`.
     pub fn line(&self) -> String {
         let told = if self.condemned { ", told to stop" } else { "" };
-        format!("{}, lease {} left{told}{}", self.past(), short_ms(self.left_ms), self.late(", "))
+        format!("{}{}, lease {} left{told}{}", self.past(), self.end(), short_ms(self.left_ms), self.late(", "))
+    }
+
+    /// A note that the run has ended; empty if it has not.
+    fn end(&self) -> &'static str {
+        if self.ended { ", a run that ended" } else { "" }
     }
 
     /// A note on missed renewals, after `mark`; empty if none was missed.
@@ -229,6 +241,8 @@ impl KeyView {
             holders: holders.collect(),
             queue: queue.collect(),
             paused: Vec::new(),
+            done: None,
+            started: None,
             foreign: status.foreign.as_ref().map(ForeignView::new),
             foreign_queue: foreign_queue.collect(),
             facts: Vec::new(),
@@ -254,8 +268,10 @@ impl KeyView {
             line("kind", &(kind(limit) + &count));
         }
         for holder in &self.holders {
-            let ended = if holder.process || holder.who.acquired { "" } else { ", a run that ended" };
-            line("held by", &(holder.who.shown() + &self.other_kind(holder.limit) + ended));
+            line("held by", &(holder.who.shown() + &self.other_kind(holder.limit) + holder.end()));
+            if let Some(id) = &holder.who.once {
+                line("once", &escape(id));
+            }
             if let Some(set) = set(&holder.who) {
                 line("set", &set);
             }
@@ -286,9 +302,16 @@ impl KeyView {
         for (position, text) in self.waiters() {
             line(if position == 1 { "queue" } else { "" }, &format!("{position}. {text}"));
         }
+        self.done.iter().for_each(|once| line("done", &once.line()));
+        self.started.iter().for_each(|once| line("started", &once.line()));
         self.facts.iter().for_each(|(name, text)| line(name, &escape(text)));
         self.servers.iter().for_each(|server| line("server", &server.line));
         out.lines().map(|line| line.trim_end().to_owned() + "\n").collect()
+    }
+
+    /// The oldest holder whose run has not ended.
+    pub(crate) fn oldest_running(&self) -> Option<&HolderView> {
+        self.holders.iter().filter(|holder| !holder.ended).max_by_key(|holder| holder.held_ms)
     }
 
     /// The number of waiters of all programs.
@@ -315,7 +338,9 @@ impl KeyView {
     /// A row of `list`: key, kind, holder, held, left; then the waiters or, on a quorum, each server's state.
     pub fn row(&self) -> Vec<String> {
         let (holder, since) = match (&self.holders[..], &self.foreign) {
-            ([first, more @ ..], _) => (first.who.shown() + &and_more(more.len()), short_ms(first.held_ms)),
+            ([first, more @ ..], _) => {
+                (first.who.shown() + first.end() + &and_more(more.len()), short_ms(first.held_ms))
+            }
             ([], Some(foreign)) => (foreign.what.clone(), "-".into()),
             ([], None) => ("-".into(), "-".into()),
         };

@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::enclosing::Enclosing;
 use super::members::Members;
 use crate::clock::{BootInstant, ms};
-use crate::exit::{Exit, ExitKind};
+use crate::exit::{Error, Exit, ExitKind};
+use crate::history::Cause;
 use crate::keeper::Environment;
 use crate::lock::claim_file::ClaimInfo;
 use crate::lock::inherited;
@@ -17,6 +18,7 @@ use crate::store::KeyStatus;
 use crate::timing;
 
 /// The state of one run.
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct RunContext<'a> {
     pub(super) settings: &'a Settings,
     pub(super) run: &'a RunSettings,
@@ -30,6 +32,8 @@ pub(super) struct RunContext<'a> {
     pub(super) began: BootInstant,
     /// The last member whose holders were too many for the result of an acquire request.
     pub(super) last_crowded: Option<MemberId>,
+    /// The workers were started, so the store may have heard of the run.
+    pub(super) has_workers: bool,
     pub(super) granted: Option<BootInstant>,
     /// The keeper was told to start the command, which may run from then on.
     pub(super) is_spawned: bool,
@@ -41,6 +45,9 @@ pub(super) struct RunContext<'a> {
     pub(super) may_still_hold: bool,
     /// How the run ends, as far as is known.
     pub(super) outcome: ExitKind,
+    pub(super) cause: Option<Cause>,
+    /// If `--once` has found its ID done: when that was, by the store's clock.
+    pub(super) done_at_ms: Option<u64>,
 }
 
 impl<'a> RunContext<'a> {
@@ -54,12 +61,15 @@ impl<'a> RunContext<'a> {
             ttl: run.ttl,
             began: BootInstant::now(),
             last_crowded: None,
+            has_workers: false,
             granted: None,
             is_spawned: false,
             is_started: false,
             ended: None,
             may_still_hold: false,
             outcome: ExitKind::Software,
+            cause: None,
+            done_at_ms: None,
         }
     }
 
@@ -107,6 +117,9 @@ impl<'a> RunContext<'a> {
             AcquireFailure::Silent { .. } => ExitKind::Unavailable,
             AcquireFailure::Failed(error) => error.code(),
         };
+        if matches!(failure, AcquireFailure::Busy { waited: Some(_), .. }) {
+            self.cause = Some(Cause::TimedOut);
+        }
         if self.outcome == ExitKind::Busy { Exit::Code(self.run.busy_code) } else { self.outcome.exit() }
     }
 
@@ -114,6 +127,19 @@ impl<'a> RunContext<'a> {
     pub(super) fn on_command_ended(&mut self) {
         if self.outcome == ExitKind::Software {
             self.outcome = ExitKind::Ok;
+        }
+    }
+
+    /// Whether the command has run to its end, and exited with 0 under its lock.
+    pub(super) fn has_succeeded(&self, exit: Exit) -> bool {
+        self.is_started && self.outcome == ExitKind::Ok && exit == Exit::Code(0) && self.cause.is_none()
+    }
+
+    /// An error of rlock's own is the outcome, and may have come before the owner was described.
+    pub(super) fn on_end(&mut self, result: &anyhow::Result<Exit>) {
+        if let Some(error) = result.as_ref().err().and_then(anyhow::Error::downcast_ref::<Error>) {
+            self.outcome = error.code;
+            self.owner = Owner::here(self.run);
         }
     }
 
@@ -145,6 +171,7 @@ impl<'a> RunContext<'a> {
             Some(tokens) => environment.set.push(("RLOCK_TOKEN".into(), tokens.join("\n"))),
             None => environment.unset.push("RLOCK_TOKEN".into()),
         }
+        environment.set.extend(self.run.once.iter().map(|once| ("RLOCK_ONCE".into(), once.id.clone())));
         environment
     }
 

@@ -60,6 +60,11 @@ impl Enclosing {
         ClaimList(self.inherited.0.iter().filter(|(id, _)| self.in_reach.get(id) != Some(&false)).cloned().collect())
     }
 
+    /// Whether an inherited claim on `key` was open to adopters at the start.
+    pub(super) fn holds(&self, key: &Key) -> bool {
+        self.inherited.on(key).any(|id| self.in_reach.get(&id) == Some(&true))
+    }
+
     /// Whether any holder could be a claim around this run.
     pub(super) fn is_nested(&self) -> bool {
         !self.inherited.0.is_empty() || !self.runs().is_empty()

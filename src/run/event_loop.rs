@@ -1,5 +1,7 @@
 //! The event loop: gathers what happened, asks the [`Supervisor`], and performs its actions.
 
+mod once;
+
 use std::collections::VecDeque;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -14,12 +16,14 @@ use super::claim_events;
 use super::context::RunContext;
 use super::events::{Action, Input, Policy};
 use super::job::Job;
+use super::once::OnceDriver;
 use super::parent::Parent;
 use super::reporter::Reporter;
 use super::supervisor::Supervisor;
 use crate::child::{Program, SurvivalReason, Survivor};
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
+use crate::history::Cause;
 use crate::keeper::{Keeper, KeeperEvent};
 use crate::lock::handle::LockHandle;
 use crate::lock::lease::{Lease, LeaseConfig, Loss};
@@ -47,6 +51,13 @@ pub(super) struct Resources {
     pub(super) parent: Option<Parent>,
 }
 
+/// A release that is decided on, but not sent yet.
+#[derive(Clone, Copy)]
+struct PlannedRelease {
+    retry_until: BootInstant,
+    keep_until: Option<BootInstant>,
+}
+
 /// The loop's state.
 pub(super) struct EventLoop<'a, 'b> {
     context: &'a mut RunContext<'b>,
@@ -54,8 +65,11 @@ pub(super) struct EventLoop<'a, 'b> {
     resources: Resources,
     supervisor: Supervisor,
     exit: Option<Exit>,
-    /// A stop signal has arrived, so its sender is waiting for rlock to end.
-    has_stop_signal: bool,
+    /// With `--once`, from the grant on.
+    once: Option<OnceDriver>,
+    /// rlock should end soon: the sender of a stop signal is waiting, or the store has used up its time.
+    is_hurried: bool,
+    planned_release: Option<PlannedRelease>,
     is_releasing: bool,
     /// When the running command's tree is counted next.
     count_at: Option<BootInstant>,
@@ -73,7 +87,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             resources,
             supervisor: Supervisor::new(policy),
             exit: None,
-            has_stop_signal: false,
+            once: None,
+            is_hurried: false,
+            planned_release: None,
             is_releasing: false,
             count_at: None,
         }
@@ -100,6 +116,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 self.feed(Input::ParentDied(Parent::death_signal()));
             }
             self.read_claim_events();
+            self.drive_once();
             if let Some(exit) = self.exit {
                 self.reap_keeper();
                 return Ok(exit);
@@ -116,7 +133,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn await_events(&self) -> anyhow::Result<()> {
-        let due = [self.supervisor.wake_at(), self.count_at, self.reporter.next_progress_at()];
+        let once_at = self.once.as_ref().and_then(OnceDriver::wake_at);
+        let due = [self.supervisor.wake_at(), once_at, self.count_at, self.reporter.next_progress_at()];
         let keeper = self.keeper().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
         let fds = [Some(self.resources.signals.as_fd()), self.resources.lock.fd(), keeper];
         sleep(&self.resources.timer, due.into_iter().flatten().min(), &fds)
@@ -206,6 +224,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             if matches!(input, Input::Granted { .. }) {
                 self.feed(Input::Ttl(self.context.ttl));
                 self.supervisor.set_grace(self.context.grace());
+                self.begin_check();
             }
             self.feed(input);
             if matches!(input, Input::Renewed { .. }) && self.count_at.is_none() {
@@ -236,6 +255,13 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             for action in self.supervisor.next(input, BootInstant::now()) {
                 inputs.extend(self.perform(action));
             }
+        }
+    }
+
+    fn perform_all(&mut self, actions: Vec<Action>) {
+        let inputs: Vec<_> = actions.into_iter().filter_map(|action| self.perform(action)).collect();
+        for input in inputs {
+            self.feed(input);
         }
     }
 
@@ -283,11 +309,11 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::SayOutlived => self.reporter.outlived(self.context),
             Action::StopSelf(number) => return self.suspend(number),
             Action::Release { keep_until } => return self.release(keep_until),
-            Action::Abandon => self.dismiss(ClaimCommand::Leave),
+            Action::Abandon => self.abandon(),
             Action::LeaveToKeeper => {
                 // Closing the socket tells the keeper that it is on its own.
                 self.resources.job.keeper = None;
-                self.dismiss(ClaimCommand::Leave);
+                self.abandon();
             }
             Action::Finish(exit) => self.exit = Some(exit),
         }
@@ -333,6 +359,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn lost(&mut self, loss: Loss) {
+        // While a success is being recorded, the command is over.
+        if self.planned_release.is_some() {
+            return;
+        }
         self.context.outcome = ExitKind::Lost;
         self.reporter.lost(self.context, loss);
     }
@@ -364,42 +394,74 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         Input::Killed { all: survivors.is_empty() }
     }
 
-    /// Closes the claim files and releases, unless an adopter runs. Retries for as long as the lease lasts, within
-    /// `--store-timeout`: until then a failure blocks the key.
+    /// Closes the claim files and releases, unless an adopter runs.
     fn release(&mut self, keep_until: Option<BootInstant>) -> Option<Input> {
-        let now = BootInstant::now();
         let is_closed = self.context.members.close_files();
         if !is_closed {
             return Some(Input::Adopted);
         }
         let timeout = self.context.settings.store.timeout;
-        let mut retry_until = now + if self.has_stop_signal { timeout.min(timing::BRIEF_RELEASE) } else { timeout };
+        let retry_until =
+            BootInstant::now() + if self.is_hurried { timeout.min(timing::BRIEF_RELEASE) } else { timeout };
+        self.planned_release = Some(PlannedRelease { retry_until, keep_until });
+        self.note_stop();
+        let is_recording = self.begin_recording(retry_until);
+        // Before the keeper is dismissed, because others wait for the key.
+        if !is_recording {
+            self.send_release();
+        }
+        self.resources.job.dismiss_keeper();
+        self.command_over();
+        self.drive_once();
+        None
+    }
+
+    /// Retries for as long as the lease lasts, within `--store-timeout`: until then a failure blocks the key.
+    fn send_release(&mut self) {
+        let Some(PlannedRelease { mut retry_until, keep_until }) = self.planned_release.take() else { return };
+        let now = BootInstant::now();
         if self.context.blocks_after_outage().is_none() || self.context.outcome == ExitKind::Lost {
             retry_until = retry_until.min(self.deadline().unwrap_or(now));
         }
         self.is_releasing = true;
-        self.dismiss(ClaimCommand::release(retry_until, now, keep_until));
-        None
+        self.end_claims(ClaimCommand::release(retry_until, now, keep_until));
     }
 
     /// Notes that rlock should end soon, and leaves a release that is under way only one more try.
     fn hurry(&mut self) {
-        self.has_stop_signal = true;
+        self.is_hurried = true;
+        let now = BootInstant::now();
+        if let Some(planned) = &mut self.planned_release
+            && let Some(once) = &mut self.once
+        {
+            planned.retry_until = planned.retry_until.min(now + timing::BRIEF_RELEASE);
+            once.hurry(planned.retry_until);
+        }
         if self.is_releasing {
-            let now = BootInstant::now();
             self.resources.lock.send_to_all(ClaimCommand::release(now, now, None));
         }
     }
 
-    /// Sends the workers their final command before it dismisses the keeper, because others wait for the key.
-    fn dismiss(&mut self, command: ClaimCommand) {
-        self.end_claims(command);
+    /// Leaves the key as it is.
+    fn abandon(&mut self) {
+        self.note_stop();
+        self.end_claims(ClaimCommand::Leave);
         self.resources.job.dismiss_keeper();
         self.command_over();
     }
 
+    /// Call it once the command and its tree are over.
+    fn note_stop(&mut self) {
+        if self.supervisor.was_told_to_stop() && self.context.outcome == ExitKind::Ok {
+            self.context.cause = Some(Cause::Stopped);
+        }
+    }
+
     /// The log entry goes first, so that it can travel with the final request.
     fn end_claims(&mut self, command: ClaimCommand) {
+        if let Some(once) = &mut self.once {
+            once.abandon();
+        }
         let entry = self.reporter.log_entry(self.context, self.context.outcome, self.supervisor.exit());
         self.resources.lock.set_log_entry(entry);
         self.resources.lock.send_to_all(command);

@@ -2,6 +2,9 @@
 //!
 //! The reporter only reads the [`RunContext`]: it decides nothing about the lock, the command or the exit code.
 
+mod once;
+mod summary;
+
 use std::collections::BTreeMap;
 use std::slice;
 use std::time::Duration;
@@ -10,15 +13,13 @@ use super::context::RunContext;
 use super::members::Level;
 use crate::child::Survivor;
 use crate::clock::{BootInstant, ms};
-use crate::exit::{Error, Exit, ExitKind};
-use crate::history::{LogEntry, RunResult};
+use crate::exit::{Error, ExitKind};
 use crate::keeper::PauseEvent;
 use crate::lock::lease::{Loss, OnLost};
 use crate::lock::member::MemberId;
 use crate::lock::message::{AcquireFailure, Release};
 use crate::report::{
-    ClaimNotice, Deadlock, HolderView, Logger, Notice, Owner, PauseNotice, Report, ReportFile, RunNotice, Terminal,
-    WaitProgress, metrics, within,
+    ClaimNotice, Deadlock, HolderView, Logger, Notice, PauseNotice, Report, RunNotice, Terminal, WaitProgress,
 };
 use crate::settings::RunSettings;
 use crate::store::KeyStatus;
@@ -28,8 +29,6 @@ use crate::text::instant;
 const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long it may delay the command's start, or a stop by job control.
 const BRIEF_FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
-/// How long a hung file system may delay the exit.
-const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The output of one run.
 pub(super) struct Reporter {
@@ -442,9 +441,10 @@ impl Reporter {
         self.end_hold(context);
     }
 
-    /// The first call fixes the time for which the lock was held.
+    /// The first call fixes the time for which the lock was held. A run that `--once` declines does not count as a hold.
     fn end_hold(&mut self, context: &RunContext<'_>) {
-        if self.report.held_ms.is_none() {
+        let is_declined = context.done_at_ms.is_some() || context.outcome == ExitKind::Busy;
+        if self.report.held_ms.is_none() && !is_declined {
             self.report.held_ms = context.granted.map(|granted| ms(BootInstant::now().since(granted)));
         }
     }
@@ -497,79 +497,6 @@ impl Reporter {
             Loss::Late if BootInstant::now() >= since + at_most => Some(PauseNotice::Expired { at_most, error }),
             Loss::Gone if last_token > context.members[self.subject].token => Some(PauseNotice::Overtaken),
             _ => None,
-        }
-    }
-}
-
-/// The log entry, the report and the metrics.
-impl Reporter {
-    /// Ends the wait or the hold, and returns the log entry of a run that ends in `outcome` and `exit`.
-    pub(super) fn log_entry(&mut self, context: &RunContext<'_>, outcome: ExitKind, exit: Exit) -> LogEntry {
-        self.progress.end();
-        self.end_hold(context);
-        let Report { held_ms, waited_ms, renewals, .. } = self.report;
-        let is_interrupted = matches!(exit, Exit::Signal(_)) && !context.is_spawned;
-        let outcome = if is_interrupted { ExitKind::Interrupted } else { outcome };
-        let waited_ms = Some(if held_ms.is_some() { waited_ms } else { ms(BootInstant::now().since(context.began)) });
-        let mut entry =
-            LogEntry { held_ms, waited_ms, renewals: Some(renewals), ..LogEntry::finished(outcome, exit.shown()) };
-        let is_revoked = self.status_at_loss.as_ref().is_some_and(|status| status.revocation.is_some());
-        if outcome == ExitKind::Lost && is_revoked {
-            entry.result = Some(RunResult::ForceReleased);
-        }
-        entry
-    }
-
-    /// Completes the report with the `result` of the run, and writes it to `file` and as metrics.
-    pub(super) fn finish(mut self, context: &RunContext<'_>, result: &anyhow::Result<Exit>, file: Option<ReportFile>) {
-        self.report.outcome = context.outcome;
-        match result {
-            Ok(exit) => self.record_exit(context, *exit),
-            Err(error) => self.record_error(context, error),
-        }
-        if let Some(file) = file {
-            let written = file.write(&self.report);
-            if let Err(error) = written {
-                self.logger.log(&Notice::ReportNotWritten(&error));
-            }
-        }
-        self.write_metrics(context);
-        self.flush();
-    }
-
-    /// A signal before the command's start is the outcome, even if the grant arrived after it.
-    fn record_exit(&mut self, context: &RunContext<'_>, exit: Exit) {
-        let report = &mut self.report;
-        report.code = exit.shown();
-        let Exit::Signal(number) = exit else { return };
-        report.signal = Some(number);
-        if report.outcome != ExitKind::Software || report.why.is_some() || context.is_started {
-            return;
-        }
-        if context.is_spawned {
-            report.why = Some("a signal came before the keeper confirmed the start; the command may have run".into());
-        } else {
-            report.outcome = ExitKind::Interrupted;
-            report.why = Some("a signal ended the wait".into());
-        }
-    }
-
-    fn record_error(&mut self, context: &RunContext<'_>, error: &anyhow::Error) {
-        let Some(error) = error.downcast_ref::<Error>() else { return };
-        self.report.outcome = error.code;
-        self.report.code = error.code.number();
-        self.report.why = Some(error.to_string());
-        self.report.who = Owner::here(context.run);
-    }
-
-    fn write_metrics(&mut self, context: &RunContext<'_>) {
-        let Some(path) = &context.run.metrics else { return };
-        let result = self.log_entry(context, self.report.outcome, Exit::Code(self.report.code)).result;
-        let text = metrics::of_run(&context.run.keys, &self.report, result);
-        let target = path.clone();
-        let written = within(METRICS_TIMEOUT, move || metrics::replace(&target, &text));
-        if let Err(error) = written {
-            self.logger.log(&Notice::MetricsNotWritten(path, &error));
         }
     }
 }

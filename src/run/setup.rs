@@ -49,7 +49,7 @@ impl OpenStore {
 
     /// A new claim on `key`. Adds the descriptor that shows the store that its process lives, if any, to `keep`.
     fn new_member(&mut self, key: &Key, keep: &mut Vec<RawFd>) -> Result<Member, Error> {
-        let claim = ClaimId::from_bits(u128::from_ne_bytes(random()?));
+        let claim = new_claim_id()?;
         keep.extend(self.store.enrol(claim).map(|fd| fd.as_raw_fd()));
         Ok(Member { key: key.clone(), level: self.level, claim, claim_file: None, outer: None, token: None })
     }
@@ -102,6 +102,9 @@ pub(super) fn create_members(
     registry::check(configured.store.as_ref(), requirement)?;
     if run.max_queue.is_some() {
         registry::check(configured.store.as_ref(), Requirement::Queue)?;
+    }
+    if run.once.is_some() {
+        registry::check_once(configured.store.as_ref())?;
     }
     let mut keep = Vec::new();
     let mut local_keys = Vec::new();
@@ -158,8 +161,10 @@ pub(super) fn start_workers(
             context.members.ids_at(level).map(|id| worker_claim(context, id, id == first, store.name())).collect();
         specs.push(WorkerSpec { store, cancel, claims });
     }
-    LockHandle::start(lock_set, specs, new_cancel()?)
-        .context(ExitKind::Os.error("cannot start a thread (see ulimit -u and -v)"))
+    let lock = LockHandle::start(lock_set, specs, new_cancel()?)
+        .context(ExitKind::Os.error("cannot start a thread (see ulimit -u and -v)"))?;
+    context.has_workers = true;
+    Ok(lock)
 }
 
 fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: String) -> WorkerClaim {
@@ -185,6 +190,10 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
     let claimant = if is_first { Claimant::new(config, context.began) } else { Claimant::ahead(config, context.began) };
     let claimant = claimant.adopting(adoption).when_busy(run.max_queue, run.busy_code);
     WorkerClaim { member: id, key: member.key.clone(), claimant }
+}
+
+pub(super) fn new_claim_id() -> Result<ClaimId, Error> {
+    Ok(ClaimId::from_bits(u128::from_ne_bytes(random()?)))
 }
 
 fn random<const N: usize>() -> Result<[u8; N], Error> {

@@ -2,6 +2,7 @@
 //!
 //! An [`Input`] and the current instant go in, [`Action`]s come out. Nothing here reads a clock, a socket or a process.
 
+mod deferred_start;
 mod hold_tree;
 mod no_lease;
 mod pause;
@@ -24,6 +25,7 @@ const COUNT_EVERY: Duration = Duration::from_millis(10);
 const KILL_EVERY: Duration = Duration::from_millis(100);
 
 /// The state of a run.
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Supervisor {
     policy: Policy,
     stage: Stage,
@@ -38,6 +40,8 @@ pub struct Supervisor {
     skip_release: bool,
     /// Some process survived KILL, and rlock logged it.
     has_outlived: bool,
+    /// Somebody other than the command has asked it to stop, so exit code 0 does not mean that its work is done.
+    was_told_to_stop: bool,
     exit: Exit,
     /// The actions for the current input.
     actions: Vec<Action>,
@@ -56,6 +60,7 @@ impl Supervisor {
             early_signals: Vec::new(),
             skip_release: false,
             has_outlived: false,
+            was_told_to_stop: false,
             exit: ExitKind::Software.exit(),
             actions: Vec::new(),
         }
@@ -74,6 +79,11 @@ impl Supervisor {
     /// The exit that the run is heading for.
     pub fn exit(&self) -> Exit {
         self.exit
+    }
+
+    /// Whether a stop signal, or the death of rlock's parent, came while the command or its tree was running.
+    pub(super) fn was_told_to_stop(&self) -> bool {
+        self.was_told_to_stop
     }
 
     /// When the next [`Input::Tick`] is due.
@@ -215,13 +225,20 @@ impl Supervisor {
         }
     }
 
-    /// Starts the command only if the lease is still good: this process may have been stopped since the reply.
     fn granted(&mut self, sent: BootInstant, left: Duration, now: BootInstant) {
-        let lease = self.lease.insert(Lease::granted(self.policy.plan, sent, left));
-        if self.stage == Stage::Acquiring && lease.is_held(now) {
+        self.lease = Some(Lease::granted(self.policy.plan, sent, left));
+        if self.stage == Stage::Acquiring {
+            self.start_if_held(now);
+        }
+    }
+
+    /// Starts the command only if the lease is still good: this process may have been stopped since the reply.
+    fn start_if_held(&mut self, now: BootInstant) {
+        let Some(lease) = &self.lease else { return };
+        if lease.is_held(now) {
             self.actions.push(Action::ArmKeeper(lease.deadlines()));
             self.spawn(now);
-        } else if self.stage == Stage::Acquiring {
+        } else {
             self.stage = Stage::Late { until: (now + timing::LONGEST_TRY).max(lease.deadline()) };
         }
     }
@@ -229,6 +246,9 @@ impl Supervisor {
     fn renewed(&mut self, sent: BootInstant, left: Duration, now: BootInstant) {
         let Some(lease) = &mut self.lease else { return };
         lease.renewed(sent, left);
+        if self.stage == Stage::Deferred {
+            return;
+        }
         self.actions.push(Action::ArmKeeper(lease.deadlines()));
         let has_resumed = lease.resume(now);
         if has_resumed && self.stage == Stage::Running {
@@ -266,7 +286,7 @@ impl Supervisor {
     }
 
     fn lost(&mut self, loss: Loss, now: BootInstant) {
-        if matches!(self.stage, Stage::Late { .. }) {
+        if matches!(self.stage, Stage::Deferred | Stage::Late { .. }) {
             self.mark_lost(loss);
             self.release();
         }
@@ -342,16 +362,18 @@ impl Supervisor {
     }
 
     fn signalled(&mut self, number: i32, from_terminal: bool, from_command: bool, now: BootInstant) {
+        // A script may signal its own group as it exits, to end its helpers.
+        self.was_told_to_stop |= signal::is_stop(number) && !from_command && self.stage.has_command();
         if self.is_paused(now) && pause::intercepts(number) {
             self.signalled_in_pause(number, now);
             return;
         }
         match self.stage {
-            Stage::Acquiring | Stage::Lingering { .. } if number == libc::SIGTSTP => {
+            Stage::Acquiring | Stage::Deferred | Stage::Lingering { .. } if number == libc::SIGTSTP => {
                 self.actions.push(Action::StopSelf(number));
             }
             Stage::Acquiring if signal::is_deadly(number) => self.give_up(Exit::Signal(number)),
-            Stage::Late { .. } if signal::is_deadly(number) => {
+            Stage::Deferred | Stage::Late { .. } if signal::is_deadly(number) => {
                 self.exit = Exit::Signal(number);
                 self.release();
             }
@@ -450,7 +472,7 @@ impl Supervisor {
                 }
                 self.kill(now);
             }
-            Stage::Acquiring | Stage::Late { .. } => self.give_up(ExitKind::Software.exit()),
+            Stage::Acquiring | Stage::Deferred | Stage::Late { .. } => self.give_up(ExitKind::Software.exit()),
             Stage::Killing | Stage::Outlived { .. } | Stage::Releasing | Stage::Over => {}
         }
     }
@@ -458,7 +480,7 @@ impl Supervisor {
     /// Nothing renews without the thread: the deadline ends the command, and the lease expires.
     fn thread_gone(&mut self) {
         self.skip_release = true;
-        if matches!(self.stage, Stage::Acquiring | Stage::Late { .. } | Stage::Releasing) {
+        if matches!(self.stage, Stage::Acquiring | Stage::Deferred | Stage::Late { .. } | Stage::Releasing) {
             self.finish(self.spawned_at.is_none().then_some(Action::Abandon));
         }
     }

@@ -35,11 +35,11 @@ fn read(text: &str) -> Result<Duration, DurationError> {
     Ok(Duration::new(format!("0{whole}").parse().map_err(|_| NumberOverflow)?, nanos))
 }
 
-/// Formats a bound as a user would type it: `24h`, not `1day`.
+/// Formats a bound as a user would type it: `24h`, not `1day`, and `365d`.
 fn exact(duration: Duration) -> String {
     let hours = duration.as_secs() / 3600;
     if hours > 0 && duration == Duration::from_secs(hours * 3600) {
-        return format!("{hours}h");
+        return if hours > 24 && hours.is_multiple_of(24) { format!("{}d", hours / 24) } else { format!("{hours}h") };
     }
     humantime::format_duration(duration).to_string()
 }

@@ -28,7 +28,8 @@ enum Kind {
 }
 
 /// Every long option that can have a default, with an example value. That excludes `--key` (required), `--config`
-/// (names this file), the kind of lock (each job must state it) and `--skip` (shorthand for three others).
+/// (names this file), the kind of lock and the options of `--once` (each job must state them) and
+/// `--skip` (shorthand for three others).
 const KEYS: &[(&str, Kind, &str)] = &[
     ("conflict-exit-code", Kind::Number, "75"),
     ("die-with-parent", Kind::Switch, "true"),
@@ -308,7 +309,8 @@ mod tests {
         let command = crate::cli::Cli::command();
         let run = command.find_subcommand("run").unwrap();
         let options = command.get_arguments().chain(run.get_arguments()).filter_map(clap::Arg::get_long);
-        let has_none = ["config", "exclusive", "key", "permits", "shared", "skip"];
+        let has_none =
+            ["again", "attempts", "config", "exclusive", "key", "once", "once-per", "permits", "shared", "skip"];
         let mut wanted: Vec<_> = options.filter(|name| !has_none.contains(name)).collect();
         wanted.sort_unstable();
         assert_eq!(KEYS.iter().map(|(name, ..)| *name).collect::<Vec<_>>(), wanted);

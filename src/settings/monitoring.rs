@@ -44,6 +44,8 @@ pub struct Selection {
 pub struct Thresholds {
     /// The age of the last success.
     pub age: Option<Duration>,
+    /// Whether that is the last success of a shared run.
+    pub is_shared: bool,
     /// The time since a holder's grant.
     pub held: Option<Duration>,
     /// The number of waiters.
@@ -66,9 +68,13 @@ pub(super) fn task(
         MonitorArgs::Check(args) => {
             let most = Thresholds {
                 age: age("--max-age", &args.max_age)?,
+                is_shared: args.shared,
                 held: age("--max-held", &args.max_held)?,
                 queue: number("--max-queue", &args.max_queue)?,
             };
+            if most.is_shared && most.age.is_none() {
+                return Err(ExitKind::Usage.error("--shared would have no effect; add --max-age"));
+            }
             if most == Thresholds::default() {
                 return Err(ExitKind::Usage.error("nothing to check; give --max-age, --max-held or --max-queue"));
             }

@@ -12,7 +12,7 @@ use super::file::File;
 use super::sources::{Setting, Sources};
 use super::{
     Command, DoctorSettings, ForceReleaseSettings, Output, ReportTarget, RunSettings, Settings, StoreSettings, Task,
-    Watched, monitoring,
+    Watched, monitoring, once,
 };
 use crate::claim::{ClaimId, Limit};
 use crate::cli::{AcquireArgs, Cli, DoctorArgs, ForceRelease, Format, Global, LockArgs, OnLostArg, RunArgs, TaskArgs};
@@ -37,8 +37,8 @@ const DEFAULT_STORE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Keeps `RLOCK_CLAIM` within the kernel's 128 KiB for one variable: 64 × (34 + 3 × 512) bytes are 98 KiB.
 const MOST_KEYS: usize = 64;
 
-/// Resolves every setting from the parsed command line and config file.
-pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error> {
+/// Resolves every setting from the parsed command line and config file. `started` is the wall clock at rlock's start.
+pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Settings, Task), Error> {
     let skip = matches!(&cli.task, TaskArgs::Run(run) if run.skip);
     let output = Output {
         json: cli.global.json || file.is_on("json"),
@@ -46,7 +46,7 @@ pub(super) fn resolve(cli: &Cli, file: &File) -> Result<(Settings, Task), Error>
         verbose: cli.global.verbose || file.is_on("verbose"),
     };
     let mut task = match &cli.task {
-        TaskArgs::Run(args) => Task::Run(Box::new(run(args, Sources { file })?)),
+        TaskArgs::Run(args) => Task::Run(Box::new(run(args, Sources { file }, started)?)),
         TaskArgs::Acquire(args) => acquire(args, cli.global.json, Sources { file })?,
         TaskArgs::Doctor(args) => doctor(args, Sources { file })?,
         TaskArgs::Renew(args) => {
@@ -186,6 +186,7 @@ fn lock(args: &LockArgs, ttl: Option<&String>, skip: bool, sources: Sources<'_>)
         metrics: None,
         warn_held: None,
         max_queue: None,
+        once: None,
         forward: false,
         command: None,
     })
@@ -216,7 +217,7 @@ fn claims(references: &OsString, may_be_empty: bool) -> Result<ClaimList, Error>
     Setting::from_cli("the word", references).parse(parse, "is not a claim; give ID@KEY, as `rlock acquire` printed it")
 }
 
-fn run(args: &RunArgs, sources: Sources<'_>) -> Result<RunSettings, Error> {
+fn run(args: &RunArgs, sources: Sources<'_>, started: Duration) -> Result<RunSettings, Error> {
     let lock = lock(&args.lock, args.ttl.as_ref(), args.skip, sources)?;
     // Zero disables a bound, as in timeout(1).
     let is_set = |bound: &Duration| !bound.is_zero();
@@ -238,6 +239,7 @@ fn run(args: &RunArgs, sources: Sources<'_>) -> Result<RunSettings, Error> {
         metrics: monitoring::path(sources.get("metrics", args.metrics.as_ref()))?,
         warn_held: sources.duration("warn-held", args.warn_held.as_ref(), &WAIT)?.filter(is_set),
         max_queue: monitoring::count(sources.get("max-queue", args.max_queue.as_ref()))?,
+        once: once::once(args, started)?,
         forward: !(args.no_forward || sources.file.is_on("no-forward")),
         command: Some(args.shell.clone().map_or_else(|| Command::Argv(args.command.clone()), Command::Shell)),
         ..lock

@@ -19,7 +19,7 @@ fn parsed(line: &str) -> Cli {
 }
 
 fn resolved(line: &str, file: &str) -> Result<(Settings, Task), Error> {
-    resolve(&parsed(line), &File::parse(Path::new("/f.toml"), file).expect(file))
+    resolve(&parsed(line), &File::parse(Path::new("/f.toml"), file).expect(file), Duration::ZERO)
 }
 
 fn store(options: &str, file: &str) -> StoreSettings {

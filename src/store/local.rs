@@ -19,6 +19,7 @@ mod doctor;
 mod history;
 mod inspect;
 mod layout;
+mod once;
 mod ops;
 mod url;
 mod wait;
@@ -39,6 +40,7 @@ use crate::clock::{self, BootInstant};
 use crate::history::{History, LogEntry, Retention};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::once::OnceRecord;
 use crate::timing;
 
 /// How soon a claim notices that its directory was deleted, or a revocation that its FIFO could not report.
@@ -60,6 +62,8 @@ pub(crate) struct Local {
     pending: VecDeque<ClaimId>,
     /// The last operation failed because its key's directory had no record at all.
     found_empty: bool,
+    /// A warning not yet passed on to the user.
+    warning: Option<String>,
 }
 
 impl Local {
@@ -73,6 +77,7 @@ impl Local {
             claims: Vec::new(),
             pending: VecDeque::new(),
             found_empty: false,
+            warning: None,
         }
     }
 }
@@ -136,8 +141,8 @@ impl Store for Local {
         self.search_keys(pattern, step, each)
     }
 
-    fn history(&mut self, keys: &[Key], newest: usize, _: BootInstant) -> StoreResult<Vec<History>> {
-        keys.iter().map(|key| history::history(&self.url, key, newest)).collect()
+    fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
+        keys.iter().map(|key| self.read_log(key, newest, deadline)).collect()
     }
 
     fn search_logs(
@@ -147,6 +152,18 @@ impl Store for Local {
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
         history::search(&self.url, pattern, each)
+    }
+
+    fn keeps_records(&self) -> bool {
+        true
+    }
+
+    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
+        self.offer(key, offer, deadline)
+    }
+
+    fn once_records(&mut self, key: &Key, _: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+        self.read_once_records(key)
     }
 
     fn examine(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
@@ -163,5 +180,9 @@ impl Store for Local {
 
     fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
         wait::refresh_interval(position, lapse)
+    }
+
+    fn warning(&mut self) -> Option<String> {
+        self.warning.take()
     }
 }

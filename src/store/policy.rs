@@ -7,7 +7,9 @@ use serde_json::{Map, Value};
 
 use super::StoreError::{self, Cancelled, Config, Refused, Unavailable};
 use super::{Options, PAUSE_MEMBER, StoreResult};
+use crate::claim::Entry;
 use crate::clock::BootInstant;
+use crate::history::{LogEntry, LogEvent, RunResult};
 use crate::net::reread::Rereader;
 use crate::net::stream::Abort;
 use crate::net::tls::TlsFailure;
@@ -63,8 +65,28 @@ pub(super) fn password(
 
 /// Whether the owner of the claim with this record may pause, and so may come back after its lease has expired.
 pub(super) fn may_pause(record: &str) -> bool {
-    let members = serde_json::from_str::<Map<String, Value>>(&format!("{{{record}}}"));
-    members.is_ok_and(|members| members.contains_key(PAUSE_MEMBER))
+    member(record, PAUSE_MEMBER).is_some()
+}
+
+/// Whether the holder's lease has expired by `now_ms`, and its owner cannot be paused any more.
+pub(super) fn is_lost(held: &Entry, now_ms: u64) -> bool {
+    let pause_ms = member(&held.record, PAUSE_MEMBER).and_then(|ms| ms.as_u64()).unwrap_or(0);
+    held.until_ms.saturating_add(pause_ms) <= now_ms
+}
+
+/// The log entry for the expiry of a holder's lease.
+pub(super) fn loss(held: &Entry) -> LogEntry {
+    let held_ms = Some(held.until_ms.saturating_sub(held.since_ms));
+    LogEntry { at_ms: held.until_ms, held_ms, result: Some(RunResult::Lost), ..LogEntry::about(LogEvent::Lost, held) }
+}
+
+/// Whether the holder's command is over, and only `--hold-at-least` keeps the key.
+pub(super) fn has_ended(held: &Entry) -> bool {
+    !held.process && member(&held.record, "acquired").is_none()
+}
+
+fn member(record: &str, name: &str) -> Option<Value> {
+    serde_json::from_str::<Map<String, Value>>(&format!("{{{record}}}")).ok()?.remove(name)
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ mod doctor;
 mod health;
 mod history;
 mod inspect;
+mod once;
 mod ops;
 mod pool;
 pub mod tally;
@@ -43,6 +44,7 @@ use crate::clock::{self, BootInstant};
 use crate::history::{History, LogEntry};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::once::OnceRecord;
 use crate::timing;
 
 /// A store on several servers.
@@ -159,6 +161,18 @@ impl Store for Quorum {
 
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         self.read_logs(keys, newest, deadline)
+    }
+
+    fn keeps_records(&self) -> bool {
+        true
+    }
+
+    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
+        self.offer(key, offer, deadline)
+    }
+
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+        self.read_once_records(key, deadline)
     }
 
     fn examine(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {

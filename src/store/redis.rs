@@ -10,6 +10,7 @@ mod doctor;
 mod history;
 mod inspect;
 mod layout;
+mod once;
 mod ops;
 // Public for the simulator.
 #[doc(hidden)]
@@ -44,6 +45,7 @@ use crate::clock::{self, BootInstant, ms};
 use crate::history::{History, LogEntry, Retention};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::once::OnceRecord;
 use crate::timing;
 
 /// A store on one server.
@@ -208,6 +210,18 @@ impl Store for Redis {
         each: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
         history::search(self, pattern, step, each)
+    }
+
+    fn keeps_records(&self) -> bool {
+        true
+    }
+
+    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
+        self.offer(key, offer, deadline)
+    }
+
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+        self.read_once_records(key, deadline)
     }
 
     fn examine(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::StoreResult;
+use super::{StoreResult, policy};
 use crate::claim::{ClaimId, Entry};
 use crate::history::LogEntry;
 
@@ -60,10 +60,11 @@ impl KeyStatus {
         self.holders.is_empty() && self.foreign.is_none()
     }
 
-    /// Whether a holder is older than `most`. Another program's lock has no known age, so it counts only if it never
-    /// expires.
+    /// Whether a holder whose run has not ended is older than `most`. Another program's lock has no known age, so it
+    /// counts only if it never expires.
     pub fn is_held_longer_than(&self, most: Duration) -> bool {
-        self.holders.iter().any(|held| Duration::from_millis(self.now_ms.saturating_sub(held.since_ms)) > most)
+        let age = |held: &Entry| Duration::from_millis(self.now_ms.saturating_sub(held.since_ms));
+        self.holders.iter().any(|held| age(held) > most && !policy::has_ended(held))
             || self.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none())
     }
 

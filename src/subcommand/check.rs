@@ -43,7 +43,9 @@ struct CheckView<'a> {
     why: String,
     /// With --max-age, the time since the last success.
     last_success_age_ms: Option<u64>,
-    /// The time since the oldest holder's grant.
+    /// With --max-age, the time since the last failure, unless a success has followed.
+    last_failure_age_ms: Option<u64>,
+    /// The time since the grant of the oldest holder whose run has not ended.
     held_ms: Option<u64>,
     /// The number of waiters.
     waiters: Option<usize>,
@@ -77,7 +79,13 @@ impl CheckView<'_> {
             registry::check(client.store.as_ref(), Requirement::Queue)?;
         }
         if let Some(age) = most.age {
-            self.judge_age(&client.history(key, 0)?, age, client.settings.options.log);
+            let mut log = client.history(key, 0)?;
+            let failure_ms = log.totals.last_failure_ms();
+            if most.is_shared {
+                log.totals.last_success_ms = log.totals.reader_success_ms;
+            }
+            self.judge_age(&log, age, client.settings.options.log);
+            self.add_context(&log, failure_ms);
         }
         let state = client.inspect(key)?;
         // A glob would be free, and so in order, for ever.
@@ -135,15 +143,30 @@ impl CheckView<'_> {
         }
     }
 
+    /// A failure is no alarm while a success is recent enough, but it is not left out.
+    fn add_context(&mut self, log: &History, failure_ms: Option<u64>) {
+        self.last_failure_age_ms = failure_ms.map(|at_ms| log.now_ms.saturating_sub(at_ms));
+        if let Some(age) = self.last_failure_age_ms {
+            self.add(ExitKind::Ok, &format!("last failure {} ago", short_ms(age)));
+        }
+        if self.status == Health::Warning && log.totals.reader_success_ms > log.totals.last_success_ms {
+            self.add(ExitKind::Ok, "shared runs have succeeded since, but count only with --shared");
+        }
+    }
+
     fn judge_state(&mut self, state: &KeyStatus, key: &KeyView, most: Thresholds) {
-        let oldest = key.holders.iter().max_by_key(|holder| holder.held_ms);
+        let oldest = key.oldest_running();
         let waiters = key.waiting();
         self.held_ms = oldest.map(|holder| holder.held_ms);
         self.waiters = Some(waiters);
         let holder = oldest.map(HolderView::past).or_else(|| Some(key.foreign.as_ref()?.line.clone()));
         // A monitoring agent runs as its own user, whose `local:` is not the job's.
         let free = state.whose.as_ref().map_or("free".into(), |whose| format!("free in {whose}"));
-        let finding = holder.map_or(free, |holder| format!("held by {holder}"));
+        let kept = key
+            .holders
+            .first()
+            .map(|holder| format!("kept for {} more after a run that ended", short_ms(holder.left_ms)));
+        let finding = holder.map(|holder| format!("held by {holder}")).or(kept).unwrap_or(free);
         self.compare(&finding, most.held.filter(|most| state.is_held_longer_than(*most)).map(short));
         if waiters > 0 {
             self.compare(

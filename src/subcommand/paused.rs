@@ -8,7 +8,7 @@ use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::{BootInstant, ms};
 use crate::history::Retention;
 use crate::key::Key;
-use crate::report::{KeyView, Notice, Owner, PauseNotice, PausedView, RunNotice};
+use crate::report::{KeyView, Notice, OnceView, Owner, PauseNotice, PausedView, RunNotice};
 use crate::store::{KeyStatus, Store};
 use crate::timing;
 
@@ -48,8 +48,8 @@ pub(super) fn add_paused(status: &mut KeyStatus, paused: &[PausedView]) {
 }
 
 impl Client<'_> {
-    /// The state of `key` with its paused runs. Those of this host are named even if the store does not answer, since
-    /// that is why they are paused.
+    /// The state of `key` with its records of `--once` and its paused runs. Those of this host are named even if the
+    /// store does not answer, since that is why they are paused.
     pub(super) fn view_with_paused(&mut self, key: &Key) -> anyhow::Result<KeyView> {
         let status = self.inspect(key).inspect_err(|_| {
             for run in &PausedView::here(key.as_str(), &self.store.name()) {
@@ -59,6 +59,10 @@ impl Client<'_> {
         })?;
         let mut view = self.view(key, &status);
         view.paused = paused(self.store.as_mut(), key, &status);
+        match self.store.once_records(key, BootInstant::now() + timing::LONGEST_TRY) {
+            Ok(records) => (view.done, view.started) = OnceView::latest(&records),
+            Err(error) => self.logger.log(&Notice::StoreFailed(&error)),
+        }
         if self.logger.output().verbose {
             view.facts = status.facts;
         }

@@ -9,13 +9,20 @@ use super::client::Client;
 use super::search::search;
 use crate::clock::ms;
 use crate::exit::{Exit, ExitKind};
-use crate::history::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
+use crate::history::{Cause, History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
 use crate::report::{Screen, aligned};
 use crate::settings::Settings;
 use crate::text::{columns, instant, short_ms, shown};
 
 /// The width of the bar, in columns.
 const BAR: u64 = 10;
+/// The key's column, and the three groups of the others.
+const COLUMNS: [&[&str]; 4] = [
+    &["KEY"],
+    &["RUNS", "OK", "FAILED", "BUSY", "LOST", "FORCED", "RELEASED", "CUT", "LAST OK"],
+    &["HELD p50/p90/max", "WAITED p50/p90/max", "OVER", "SHARE"],
+    &["DONE", "TIMEOUTS", "LAST FAILURE"],
+];
 
 #[derive(Serialize)]
 struct StatsView {
@@ -29,24 +36,32 @@ struct StatsView {
     span_ms: u64,
     /// How many earlier runs the bounds of the log have removed; 0 if the log reaches back beyond --since.
     cut_off: u64,
-    /// The number of runs, which is the sum of the next six.
-    runs: usize,
-    /// Those whose command exited with 0.
-    succeeded: usize,
+    /// The number of runs, which is the sum of the next seven.
+    runs: u64,
+    /// Those whose command ran to its end and exited with 0.
+    succeeded: u64,
     /// Those whose command failed, or that ended in an error or a signal.
-    failed: usize,
+    failed: u64,
     /// Those that did not obtain the lock.
-    busy: usize,
+    busy: u64,
     /// Those that lost their lease or were killed.
-    lost: usize,
+    lost: u64,
     /// Those that force-release stopped.
-    force_released: usize,
+    force_released: u64,
     /// Those that were released without an exit code, as after acquire.
-    released: usize,
+    released: u64,
+    /// Those that --once found done.
+    already_done: u64,
+    /// Those of `busy` that had waited in vain.
+    timeouts: u64,
     /// When a run last succeeded, even if that was before the data begins.
     last_success_at: Option<String>,
     /// The time since then.
     last_success_age_ms: Option<u64>,
+    /// When a run last failed, unless a success has followed.
+    last_failure_at: Option<String>,
+    /// The time since then.
+    last_failure_age_ms: Option<u64>,
     /// How long the runs held the key: `p50_ms`, `p90_ms` and `max_ms`.
     held: Option<SpreadView>,
     /// How long they waited, likewise.
@@ -80,43 +95,51 @@ pub fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>
     Ok(ExitKind::Ok.exit())
 }
 
-/// On a terminal of `width` columns there is a bar, and a table that would wrap is split into counts and times.
+/// On a terminal of `width` columns there is a bar, and a table that would wrap is split into three.
 fn table(views: &[StatsView], width: Option<usize>) -> String {
-    let counts = ["KEY", "RUNS", "OK", "FAILED", "BUSY", "LOST", "FORCED", "RELEASED", "CUT", "LAST OK"];
-    let times = ["HELD p50/p90/max", "WAITED p50/p90/max", "OVER", "SHARE"];
-    let mut rows = vec![counts.into_iter().chain(times).map(Into::into).collect()];
+    let mut rows = vec![COLUMNS.concat().into_iter().map(Into::into).collect()];
     rows.extend(views.iter().map(|view| view.row(width.is_some())));
     let whole = aligned(&rows);
     if width.is_none_or(|width| whole.lines().all(|line| columns(line) <= width)) {
         return whole;
     }
-    let second: Vec<_> = rows.iter_mut().map(|row| [row[..1].to_vec(), row.split_off(counts.len())].concat()).collect();
-    aligned(&rows) + "\n" + &aligned(&second)
+    let part = |names: &&[&str]| {
+        let cells = |row: &mut Vec<String>| [row[0].clone()].into_iter().chain(row.drain(1..=names.len())).collect();
+        aligned(&rows.iter_mut().map(cells).collect::<Vec<_>>())
+    };
+    COLUMNS[1..].iter().map(part).collect::<Vec<_>>().join("\n")
 }
 
 impl StatsView {
     fn new(key: &str, log: &History, since: Option<Duration>) -> Self {
         let since_ms = since.map_or(0, |since| log.now_ms.saturating_sub(ms(since)));
-        let oldest_ms = log.entries.first().map_or(log.now_ms, |entry| entry.at_ms);
-        let from_ms = oldest_ms.max(since_ms);
-        let runs: Vec<_> =
-            log.entries.iter().filter(|entry| entry.result.is_some() && entry.at_ms >= since_ms).collect();
-        let count = |result| runs.iter().filter(|run| run.result == Some(result)).count();
+        let span = log.span(since_ms);
+        let is_covered = log.entries.iter().any(|entry| entry.at_ms < since_ms) && span.cut_runs == 0;
+        let from_ms = if is_covered { since_ms } else { span.entries.first().map_or(log.now_ms, |entry| entry.at_ms) };
+        let runs: Vec<_> = span.entries.iter().filter(|entry| entry.result.is_some()).collect();
+        let count = |is_wanted: &dyn Fn(&LogEntry) -> bool| runs.iter().filter(|run| is_wanted(run)).count() as u64;
+        let count_of = |result| count(&|run| run.result == Some(result));
+        let timeouts = count(&|run| run.cause() == Some(Cause::TimedOut));
         let span_ms = log.now_ms.saturating_sub(from_ms);
         let held_total_ms = held_ms(&log.entries, from_ms, log.now_ms);
+        let last_failure_ms = log.totals.last_failure_ms();
         Self {
             v: 1,
             key: key.into(),
             from_at: instant(from_ms),
             span_ms,
-            cut_off: if oldest_ms < since_ms { 0 } else { log.cut_off() },
-            runs: runs.len(),
-            succeeded: count(RunResult::Succeeded),
-            failed: count(RunResult::Failed),
-            busy: count(RunResult::Busy),
-            lost: count(RunResult::Lost),
-            force_released: count(RunResult::ForceReleased),
-            released: count(RunResult::Released),
+            cut_off: span.cut_runs.saturating_add(span.cut_skips),
+            runs: count(&|run| !run.is_skip()).saturating_add(span.skips.total()),
+            succeeded: count_of(RunResult::Succeeded),
+            failed: count_of(RunResult::Failed),
+            busy: span.skips.busy.saturating_add(timeouts),
+            lost: count_of(RunResult::Lost),
+            force_released: count_of(RunResult::ForceReleased),
+            released: count_of(RunResult::Released),
+            already_done: span.skips.already_done,
+            timeouts,
+            last_failure_at: last_failure_ms.map(instant),
+            last_failure_age_ms: last_failure_ms.map(|at_ms| log.now_ms.saturating_sub(at_ms)),
             last_success_at: log.totals.last_success_ms.map(instant),
             last_success_age_ms: log.last_success_age_ms(),
             held: spread(runs.iter().filter_map(|run| run.held_ms).collect()),
@@ -131,14 +154,20 @@ impl StatsView {
         let counts = [self.runs, self.succeeded, self.failed, self.busy, self.lost, self.force_released, self.released];
         row.extend(counts.map(|count| count.to_string()));
         row.push(self.cut_off.to_string());
-        row.push(self.last_success_age_ms.map_or("-".into(), |age| short_ms(age) + " ago"));
+        let ago = |age_ms: Option<u64>| age_ms.map_or("-".into(), |age| short_ms(age) + " ago");
+        row.push(ago(self.last_success_age_ms));
         let three = |it: SpreadView| [it.p50_ms, it.p90_ms, it.max_ms].map(short_ms).join("/");
         row.extend([self.held, self.waited].map(|spread| spread.map_or("-".into(), three)));
-        row.extend([short_ms(self.span_ms), format!("{:.0}%", self.held_share * 100.0)]);
-        // A cell is filled if its middle is.
-        let halves = self.held_total_ms.saturating_mul(2 * BAR) / self.span_ms.max(1);
-        row.extend(has_bar.then(|| (0..BAR).map(|cell| if 2 * cell < halves { '█' } else { '·' }).collect()));
+        let share = format!("{:.0}%", self.held_share * 100.0);
+        row.extend([short_ms(self.span_ms), if has_bar { format!("{share:<4} {}", self.bar()) } else { share }]);
+        row.extend([self.already_done.to_string(), self.timeouts.to_string(), ago(self.last_failure_age_ms)]);
         row
+    }
+
+    /// A cell is filled if its middle is.
+    fn bar(&self) -> String {
+        let halves = self.held_total_ms.saturating_mul(2 * BAR) / self.span_ms.max(1);
+        (0..BAR).map(|cell| if 2 * cell < halves { '█' } else { '·' }).collect()
     }
 }
 
@@ -199,6 +228,6 @@ mod tests {
             Some(Duration::from_millis(100)),
         );
         assert_eq!((view.runs, view.span_ms, view.held_total_ms), (4, 100, 30 + 20));
-        assert_eq!(view.row(true)[13..], ["50%", "█████·····"]);
+        assert_eq!(view.row(true)[13], "50%  █████·····");
     }
 }

@@ -19,7 +19,7 @@ use crate::exit::{Error, Exit, ExitKind};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::report::{KeyView, Notice, Screen, and_more};
+use crate::report::{KeyView, Notice, OnceView, Screen, and_more};
 use crate::settings::{Settings, Watched};
 use crate::signal::{self, Signals};
 use crate::store::{KeyStatus, SearchEvent, Store, StoreResult};
@@ -101,6 +101,8 @@ fn read(store: &mut dyn Store, watched: &Watched, step: Duration) -> StoreResult
                 let status = store.look(key, BootInstant::now() + step)?;
                 let mut view = KeyView::new(key.as_str(), &name, &status);
                 view.paused = paused(store, key, &status);
+                let records = store.once_records(key, BootInstant::now() + step).unwrap_or_default();
+                (view.done, view.started) = OnceView::latest(&records);
                 views.insert(key.clone(), view);
             }
         }
@@ -176,7 +178,7 @@ fn print_changes(client: &Client<'_>, feed: &Feed) -> anyhow::Result<Exit> {
 
 /// What counts as a change: not the passing of time, and not a renewal.
 fn change_signature(view: &KeyView) -> impl PartialEq {
-    let holders: Vec<_> = view.holders.iter().map(|holder| (holder.claim, holder.condemned)).collect();
+    let holders: Vec<_> = view.holders.iter().map(|holder| (holder.claim, holder.condemned, holder.ended)).collect();
     let waiters: Vec<_> = view.queue.iter().map(|waiter| waiter.claim).collect();
     let paused: Vec<_> = view.paused.iter().map(|run| run.claim).collect();
     (holders, waiters, paused, view.waiting(), view.foreign.as_ref().map(|foreign| &foreign.value))

@@ -1,7 +1,7 @@
 //! Runs every command in the README and in docs/, and checks the result. Each section runs verbatim, top to bottom, on
 //! a fresh host. A block that is neither run nor listed here is an error.
 
-mod host;
+pub(crate) mod host;
 mod steps;
 
 use std::thread;
@@ -25,6 +25,8 @@ const GIT_INSTALL: &str = "cargo install --locked --git URL rlock";
 const NOT_RUN: &[(&str, &[&str])] = &[
     // Run by tests/docs/fencing.rs.
     ("docs/fencing.md", &["A host", "SQLite", "PostgreSQL", "etcd"]),
+    // Run by tests/docs/fleet.rs.
+    ("docs/once.md", &["A fleet"]),
     // Run or compared with the program by tests/cli.
     ("docs/ci.md", &["GitHub Actions", "GitLab CI", "Jenkins"]),
     ("docs/monitoring.md", &["cron", "Prometheus", "How much is kept"]),

@@ -8,6 +8,7 @@ mod commands;
 mod completions;
 mod fencing;
 mod fields;
+mod fleet;
 mod help;
 mod install;
 mod links;

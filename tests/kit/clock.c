@@ -1,4 +1,4 @@
-/* Preloaded into a server, shifts its wall clock by the 64-bit count of nanoseconds in the file RLOCK_TEST_CLOCK.
+/* Preloaded into a process, shifts its wall clock by the 64-bit count of nanoseconds in the file RLOCK_TEST_CLOCK.
    (libfaketime does not start under jemalloc, which reads the clock before initialisation is complete.) */
 
 #define _GNU_SOURCE

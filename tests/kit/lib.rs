@@ -4,6 +4,7 @@
 #![allow(missing_docs, clippy::new_without_default, clippy::return_self_not_must_use, reason = "not a public API")]
 
 mod calls;
+mod clock;
 mod cluster;
 mod consul;
 mod consul_cluster;
@@ -29,6 +30,7 @@ mod wait;
 mod zookeeper;
 
 pub use calls::*;
+pub use clock::*;
 pub use cluster::*;
 pub use consul::*;
 pub use consul_cluster::*;

@@ -193,7 +193,7 @@ impl Server {
         let log = File::options().create(true).append(true).open(path.join("log")).expect("the log");
         let mut command = Command::new("redis-server");
         if self.has_own_clock {
-            command.env("LD_PRELOAD", self.clock_library()).env("RLOCK_TEST_CLOCK", path.join("clock"));
+            command.env("LD_PRELOAD", crate::clock_library(path)).env("RLOCK_TEST_CLOCK", path.join("clock"));
         }
         let child = command
             .arg(path.join("redis.conf"))
@@ -205,16 +205,6 @@ impl Server {
             .expect("redis-server is installed");
         self.child = Some(child);
         self.answers()
-    }
-
-    /// Builds the library that shifts the clock. A C compiler is always present: rustc links with it.
-    fn clock_library(&self) -> PathBuf {
-        let library = self.dir.path().join("clock.so");
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/clock.c");
-        let built =
-            Command::new("cc").args(["-shared", "-fPIC", "-O1", "-Wall", "-o"]).arg(&library).arg(source).status();
-        assert!(built.expect("cc is installed").success(), "{source} does not compile");
-        library
     }
 
     /// Waits for PONG, or for the process to exit.

@@ -62,7 +62,8 @@ pub(crate) fn the_log_counts_each_run_once(url: &str) {
     let [acquired, finished, released] = &entries[entries.len() - 3..] else { unreachable!() };
     assert_eq!([&acquired.event, &released.event], [&LogEvent::Acquired, &LogEvent::Released]);
     assert_eq!(acquired.record, acquire_request(5, false).record);
-    assert_eq!(*finished, LogEntry { at_ms: finished.at_ms, ..note(5, Failed) });
+    assert_eq!(*finished, LogEntry { at_ms: finished.at_ms, unknown: finished.unknown.clone(), ..note(5, Failed) });
+    assert_eq!(finished.unknown["earlier"]["busy"], 1);
     assert!(now_ms.abs_diff(finished.at_ms) < 60_000);
 }
 
@@ -82,7 +83,7 @@ fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
 }
 
 #[test]
-fn a_run_that_was_counted_as_lost_is_not_counted_again_after_it_resumes() {
+fn a_run_that_was_counted_as_lost_also_counts_as_a_success_if_it_resumes_and_succeeds() {
     let directory = Directory::start();
     let server = kit::Server::start();
     for url in [directory.url(), server.url()] {
@@ -95,7 +96,7 @@ fn a_run_that_was_counted_as_lost_is_not_counted_again_after_it_resumes() {
         store.obey(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew_request(1) }), ample()).unwrap();
         finish(store, 1, Succeeded);
         let totals = history(store).totals;
-        assert_eq!(totals.runs, [(Busy, 1), (Lost, 1)].into(), "{url}");
+        assert_eq!(totals.runs, [(Succeeded, 1), (Busy, 1), (Lost, 1)].into(), "{url}");
         assert!(totals.last_success_ms.is_some());
     }
 }
@@ -107,20 +108,29 @@ fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
     let log = |name| place.path().join("logs").join(name);
     let options = Options { log: Retention { age: days(100), ..Retention::default() }, ..Options::default() };
     let (mut store, cancel) = open(&place.url());
-    Url::parse(&place.url()).unwrap().open(&options, &cancel).acquire("quarterly", 1);
+    let mut quarterly = Url::parse(&place.url()).unwrap().open(&options, &cancel);
+    quarterly.acquire("quarterly", 1);
+    quarterly.release("quarterly", 1);
+    for name in ["failed", "failed long ago"] {
+        store.obey_noted(&key(name), &Op::Drop { id: id(1), ttl_ms: 0 }, Some(&note(1, Failed)), ample()).unwrap();
+    }
+    store.acquire("unfinished", 1001);
     store
         .obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, false) }), ample())
         .unwrap();
     (2..1000).for_each(|claim| send(&mut *store, &Op::Ask(acquire_request(claim, false)), Busy));
     assert!(log("job").metadata().unwrap().len() < 100_000);
     assert_eq!(history(&mut *store).totals.count(), 998);
-    for name in ["job", "quarterly"] {
-        File::open(log(name)).unwrap().set_modified(SystemTime::now() - days(50)).unwrap();
+    finish(&mut *store, 1, Succeeded);
+    let ages = [("job", 50), ("quarterly", 50), ("failed", 399), ("failed%20long%20ago", 401), ("unfinished", 50)];
+    for (name, age) in ages {
+        File::open(log(name)).unwrap().set_modified(SystemTime::now() - days(age)).unwrap();
     }
     // The release of this id sweeps.
     store.acquire("other", 256);
     store.release("other", 256);
-    assert_eq!(["job", "quarterly", "other"].map(|name| log(name).exists()), [false, true, true]);
+    assert_eq!(ages.map(|(name, _)| log(name).exists()), [false, true, true, false, true]);
+    assert!(log("other").exists());
 }
 
 #[test]
@@ -167,7 +177,8 @@ pub(crate) fn the_totals_outlast_a_flood_of_entries(url: &str) {
     (3..203).for_each(|claim| send(store, &Op::Ask(acquire_request(claim, false)), Busy));
     finish(store, 2, Failed);
     let History { entries, totals, .. } = history(store);
-    assert_eq!((entries.len(), totals.runs), (64, [(Succeeded, 1), (Failed, 1), (Busy, 200)].into()));
+    // Three entries for each of the two runs, and the latest skips.
+    assert_eq!((entries.len(), totals.runs), (6 + 64, [(Succeeded, 1), (Failed, 1), (Busy, 200)].into()));
     assert!(totals.last_success_ms.is_some());
     for (pattern, wanted) in [("j*", &[key("job")][..]), ("k*", &[])] {
         let mut found = Vec::new();

@@ -12,6 +12,7 @@ mod etcd;
 mod history;
 mod local;
 mod lua_parity;
+mod once;
 mod quorum;
 mod recovery;
 mod routing;

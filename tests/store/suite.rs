@@ -8,6 +8,7 @@ use rlock::claim::{AcquireRequest, AcquireResult, Entry, Limit, RenewResult, Rev
 use rlock::store::{Requirement, Store, StoreError};
 
 use crate::history::{the_log_counts_each_run_once, the_totals_outlast_a_flood_of_entries};
+use crate::once::the_highest_record_stays_whatever_the_order_of_the_offers;
 use crate::support::{StoreExt as _, WAKE_UP, runs};
 
 /// Runs each test on a fresh [`kit::TestStore`] of this type. A test that is missing from the list is reported as dead
@@ -24,6 +25,7 @@ macro_rules! suite {
             a_limit_admits_that_many_holders
             the_log_counts_each_run_once
             the_totals_outlast_a_flood_of_entries
+            the_highest_record_stays_whatever_the_order_of_the_offers
             a_detached_claim_outlives_its_store
             a_cancel_ends_a_wait_and_every_request_until_cleared
         );

@@ -146,10 +146,17 @@ fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     other.on(fixture, &format!("force-release --yes --now {key}")).done().code(0);
     one.with(fixture, &["renew", &claim]).done().code(79);
     if fixture.keeps_log() {
-        let [own, others] = [one, other].map(|build| {
+        let [own, mut others] = [one, other].map(|build| {
             let entries = build.on(fixture, &format!("history --json {key}")).done().code(0).json();
             entries.iter().map(|entry| format!("{} {}", entry["event"], entry["token"])).collect::<Vec<_>>()
         });
+        let skip = "\"finished\" null".to_owned();
+        let present = if one == Present { &own } else { &others };
+        assert!(present.contains(&skip), "no skip in {present:?}");
+        // On Redis the present build keeps its skips in a stream of their own, which a release does not read.
+        if other == Present && !own.contains(&skip) {
+            others.retain(|entry| *entry != skip);
+        }
         assert_eq!(own, others);
         for (event, token) in [("acquired", first), ("finished", first), ("acquired", second), ("condemned", second)] {
             assert!(others.contains(&format!("\"{event}\" {token}")), "no {event} {token} in {others:?}");

@@ -50,9 +50,9 @@ fn the_table_has_every_subcommand() {
 
 #[test]
 fn the_options_of_run_and_acquire_are_grouped() {
-    let options = "Options, Lock options, Waiting options";
-    let run = format!("Arguments, {options}, Command options, Lost lease options, Output options, Store options");
-    let acquire = format!("{options}, Output options, Store options");
+    let run = "Arguments, Options, Lock options, Once options, Waiting options, Command options, Lost lease options, \
+               Output options, Store options";
+    let acquire = "Options, Lock options, Waiting options, Output options, Store options";
     for (name, expected) in [("run", run), ("acquire", acquire)] {
         assert_eq!(headings(&help(name, "-h")).join(", "), format!("{expected}, Examples"));
         assert_eq!(headings(&help(name, "--help")).join(", "), format!("{expected}, Exit codes, Examples"));

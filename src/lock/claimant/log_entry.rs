@@ -3,7 +3,7 @@
 use super::{Claimant, Phase};
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
-use crate::history::LogEntry;
+use crate::history::{Cause, LogEntry};
 use crate::lock::message::AcquireFailure;
 
 impl Claimant {
@@ -14,7 +14,7 @@ impl Claimant {
     }
 
     /// The log entry for the operation that is due. `summary` is the run's own, once the main thread has ended it.
-    /// Without one, a key that is released because another of its set is busy gets no entry.
+    /// Without one, a key that is released because another of its set is busy gets no entry here.
     pub fn note(&self, summary: Option<&LogEntry>, now: BootInstant) -> Option<LogEntry> {
         let not_obtained = |outcome: ExitKind| {
             let code = if outcome == ExitKind::Busy { self.busy_code } else { outcome.number() };
@@ -24,6 +24,9 @@ impl Claimant {
         let entry = match &self.phase {
             Phase::Acquiring if !request.wait && self.adoption.is_none() => not_obtained(ExitKind::Busy),
             Phase::Leaving { failure, .. } => match failure {
+                AcquireFailure::Busy { waited: Some(_), .. } => {
+                    not_obtained(ExitKind::Busy).with_cause(Some(Cause::TimedOut))
+                }
                 AcquireFailure::Busy { .. } | AcquireFailure::QueueFull { .. } | AcquireFailure::Removed => {
                     not_obtained(ExitKind::Busy)
                 }

@@ -32,7 +32,7 @@ impl Claimant {
     }
 
     /// The timeout of one try to renew or release.
-    pub(super) fn try_limit(&self, connection: &ConnectionState) -> Duration {
+    pub(in crate::lock) fn try_limit(&self, connection: &ConnectionState) -> Duration {
         timing::try_limit(self.ttl(), connection.round_trip, connection.is_up)
     }
 

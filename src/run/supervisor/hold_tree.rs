@@ -45,6 +45,7 @@ impl Supervisor {
 
     /// Like TERM, except that `--no-forward` does not apply: there is no sender that could have signalled the command.
     pub(super) fn parent_died(&mut self, number: i32, now: BootInstant) {
+        self.was_told_to_stop |= self.stage.has_command();
         // The TERM that killed the parent may have reached rlock too, and a second one would cut a clean-up short.
         if self.is_cut_short() || self.cause() == Some(StopCause::Signal(libc::SIGTERM)) {
             return;
@@ -54,7 +55,7 @@ impl Supervisor {
                 self.actions.push(Action::SayParentDied(Some(libc::SIGKILL)));
                 return self.lost(Loss::Late, now);
             }
-            Stage::Acquiring | Stage::Late { .. } => self.signalled(libc::SIGTERM, false, false, now),
+            Stage::Acquiring | Stage::Deferred | Stage::Late { .. } => self.signalled(libc::SIGTERM, false, false, now),
             Stage::Starting => {
                 self.stop_later(number, Some(now + self.policy.plan.grace));
                 self.early_signals.push(number);

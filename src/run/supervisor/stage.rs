@@ -6,6 +6,8 @@ use crate::clock::BootInstant;
 pub(super) enum Stage {
     /// Waiting for the key.
     Acquiring,
+    /// The key is ours, and it is being decided whether the command is to run.
+    Deferred,
     /// The key is ours, but too little of the lease remains: a renewal must arrive by `until`.
     Late { until: BootInstant },
     /// The keeper was told to start the command.
@@ -31,7 +33,10 @@ pub(super) enum Stage {
 impl Stage {
     /// Whether there may be a command that a lost lease must end.
     pub(super) fn has_command(self) -> bool {
-        !matches!(self, Self::Acquiring | Self::Late { .. } | Self::Killing | Self::Releasing | Self::Over)
+        !matches!(
+            self,
+            Self::Acquiring | Self::Deferred | Self::Late { .. } | Self::Killing | Self::Releasing | Self::Over
+        )
     }
 }
 

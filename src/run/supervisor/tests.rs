@@ -12,7 +12,7 @@ pub(super) fn at(ms: u64) -> BootInstant {
     BootInstant::at(Duration::from_millis(1_000_000 + ms))
 }
 
-fn run(on_lost: OnLost) -> Supervisor {
+pub(super) fn run(on_lost: OnLost) -> Supervisor {
     let plan = LeaseConfig { ttl: TTL, grace: Duration::from_secs(5), on_lost };
     Supervisor::new(Policy {
         plan,

@@ -2,12 +2,12 @@
 //!
 //! The first line has the size at which the file is next compacted, and the bounds of its last writer. The second is a
 //! [`Snapshot`], and each further line an entry. A writer, which has the key's directory locked, only appends; readers
-//! do the counting, and take no lock.
+//! do the counting, and take the lock only to see whether an open run still holds.
 //!
 //! Counting depends on the order of the entries, so they are appended before the next holder is woken. Compaction takes
 //! far longer than any operation, so it comes afterwards, and needs the lock only to replace the file.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::fd::OwnedFd;
@@ -19,15 +19,18 @@ use nix::fcntl::{OFlag, renameat};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use serde::{Deserialize, Serialize};
 
+use super::Local;
 use super::client::key_dir::{KeyDir, key_in, name_of};
 use super::client::path::{file_id, lstat, names_in};
 use super::client::root::Root;
 use super::url::LocalUrl;
-use crate::claim::{AcquireResult, ClaimId, Event, EventKind, Limit, Op, OpResult};
-use crate::clock::{self, ms, wall_ms};
-use crate::history::{History, LogEntry, LogEvent, Retention, RunResult, Totals};
+use crate::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Limit, Op, OpResult};
+use crate::clock::{self, BootInstant, ms, wall_ms};
+use crate::history::{
+    FAILURE_KEPT_FOR, History, LogEntry, LogEvent, MOST_MINOR_ENTRIES, Retention, RunResult, Totals, keep_newest,
+};
 use crate::key::Key;
-use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob};
+use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob, policy};
 use crate::{sys, timing};
 
 /// The subdirectory with one log per key.
@@ -49,7 +52,7 @@ struct Snapshot {
     totals: Totals,
     /// The grant of each holder whose run is not counted yet.
     open: BTreeMap<ClaimId, LogEntry>,
-    entries: VecDeque<LogEntry>,
+    entries: Vec<LogEntry>,
 }
 
 impl Snapshot {
@@ -66,7 +69,7 @@ impl Snapshot {
         lines.filter_map(|line| serde_json::from_slice(line).ok()).for_each(|entry| log.add(entry));
         let oldest_ms = wall_ms().saturating_sub(ms(retention.age));
         log.entries.retain(|entry| entry.at_ms >= oldest_ms);
-        log.entries.drain(..log.entries.len().saturating_sub(retention.entries));
+        keep_newest(&mut log.entries, retention.entries, retention.entries.min(MOST_MINOR_ENTRIES));
         log.totals.kept_ms = Some(ms(retention.of_totals()));
         Ok(log)
     }
@@ -78,12 +81,11 @@ impl Snapshot {
         let opened = if is_grant || is_end { self.open.remove(&id) } else { None };
         let is_open = opened.is_some();
         if is_grant {
-            // A holder that excludes this one has vanished without an event, as in a reboot.
+            // A holder that excludes this one has vanished.
             let is_alone = |entry: &LogEntry| entry.limit == Some(Limit::EXCLUSIVE);
             while let Some(old) = self.open.values().next().filter(|old| is_alone(old) || is_alone(&entry)).cloned() {
                 self.open.pop_first();
-                let lost = LogEntry { event: LogEvent::Lost, result: Some(RunResult::Lost), waited_ms: None, ..old };
-                self.entries.extend(self.totals.add(LogEntry { at_ms: entry.at_ms, ..lost }, true));
+                self.entries.extend(self.totals.add(vanished(old, entry.at_ms), true));
             }
             self.open.insert(id, entry.clone());
         }
@@ -251,10 +253,45 @@ fn read(url: &LocalUrl, name: &str) -> StoreResult<Snapshot> {
     }
 }
 
-pub(super) fn history(url: &LocalUrl, key: &Key, newest: usize) -> StoreResult<History> {
-    let Snapshot { mut entries, totals, .. } = read(url, &name_of(key))?;
-    entries.drain(..entries.len().saturating_sub(newest));
-    Ok(History { entries: entries.into(), totals, now_ms: wall_ms() })
+impl Local {
+    pub(super) fn read_log(&mut self, key: &Key, newest: usize, deadline: BootInstant) -> StoreResult<History> {
+        let name = name_of(key);
+        let mut log = read(&self.url, &name)?;
+        let mut losses = self.losses(key, &log, deadline);
+        if !losses.is_empty() {
+            // A run may have ended between the two reads.
+            log = read(&self.url, &name)?;
+            losses.retain(|loss| loss.id.is_some_and(|id| log.open.contains_key(&id)));
+        }
+        keep_newest(&mut log.entries, newest, newest);
+        let mut history = History { entries: log.entries, totals: log.totals, now_ms: wall_ms() };
+        history.add_losses(losses);
+        Ok(history)
+    }
+
+    /// An entry for each open run that has died or whose lease has expired. None, if the key's record cannot be read.
+    fn losses(&mut self, key: &Key, log: &Snapshot, deadline: BootInstant) -> Vec<LogEntry> {
+        if log.open.is_empty() {
+            return Vec::new();
+        }
+        let Ok(holders) = self.stored_holders(key, deadline) else { return Vec::new() };
+        let now_ms = wall_ms();
+        let loss = |grant: &LogEntry| match holders.iter().find(|(held, _)| Some(held.id) == grant.id) {
+            // The last renewal is the last sign of life.
+            Some((held, true)) => {
+                let until_ms = held.until_ms.saturating_sub(held.ttl_ms).max(grant.at_ms);
+                Some(policy::loss(&Entry { until_ms, ..held.clone() }))
+            }
+            Some((held, false)) => policy::is_lost(held, now_ms).then(|| policy::loss(held)),
+            None => Some(vanished(grant.clone(), grant.at_ms)),
+        };
+        log.open.values().filter_map(loss).collect()
+    }
+}
+
+/// The entry for a holder that has left no trace but its `grant`, as after a reboot.
+fn vanished(grant: LogEntry, at_ms: u64) -> LogEntry {
+    LogEntry { at_ms, event: LogEvent::Lost, result: Some(RunResult::Lost), waited_ms: None, ..grant }
 }
 
 pub(super) fn search(
@@ -286,13 +323,21 @@ pub(super) fn search(
 /// Removes the logs whose totals have expired. Best effort: a later sweep gets the rest.
 pub(super) fn sweep(root: &Root) {
     let Ok(logs) = root.dir(LOGS) else { return };
-    let oldest = |retention: Retention| clock::wall().saturating_sub(retention.of_totals()).as_secs().cast_signed();
     for name in names_in(&logs, ".").unwrap_or_default() {
-        let is_beyond = |retention| lstat(&logs, &name).is_some_and(|stat| stat.st_mtime < oldest(retention));
-        let own = || open(root, &logs, &name, OFlag::O_RDONLY).map(|(file, _)| head(&file).unwrap_or_default().1);
+        let Some(stat) = lstat(&logs, &name) else { continue };
+        let age = clock::wall().saturating_sub(Duration::from_secs(stat.st_mtime.try_into().unwrap_or_default()));
         // No totals expire sooner than the default, so most files need not be opened.
-        if is_beyond(Retention::default()) && own().is_ok_and(is_beyond) {
+        if age > Retention::default().of_totals() && kept_for(root, &logs, &name).is_ok_and(|kept| age > kept) {
             let _ = unlinkat(&logs, name.as_str(), UnlinkatFlags::NoRemoveDir);
         }
     }
+}
+
+/// How long a log outlives its last entry.
+fn kept_for(root: &Root, logs: &OwnedFd, name: &str) -> io::Result<Duration> {
+    let (file, size) = open(root, logs, name, OFlag::O_RDONLY)?;
+    let usual = head(&file).unwrap_or_default().1.of_totals();
+    let log = Snapshot::read(&file, size)?;
+    let has_failure = !log.open.is_empty() || log.totals.last_failure_ms().is_some();
+    Ok(if has_failure { usual.max(FAILURE_KEPT_FOR) } else { usual })
 }

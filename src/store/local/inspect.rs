@@ -50,6 +50,20 @@ impl Local {
         Ok(())
     }
 
+    /// The holders in the record of `key`, even if their leases have expired, and whether each is known to be dead.
+    pub(super) fn stored_holders(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<(Entry, bool)>> {
+        let host = self.host()?;
+        let Some(key_dir) = self.lock(&name_of(key), Access::Read, deadline)? else { return Ok(Vec::new()) };
+        let (record, fifos) = self.read(&key_dir, Access::Read)?;
+        let Decoded::Known(saved) = self.decode(&key_dir, &record, Some(key), &fifos)? else {
+            return Err(self.url.config(format!("a newer rlock has `{key}`")));
+        };
+        let store_ms = saved.now_us(&host) / 1000;
+        let mut holders = saved.state.holders;
+        to_wall_clock(&mut holders, store_ms, clock::wall_ms());
+        Ok(holders.iter().map(|held| (held.clone(), held.process && fifos.is_dead(held.id))).collect())
+    }
+
     /// The key stored in directory `name` and its state; `None` if there is no such directory.
     fn inspect_dir(
         &mut self,

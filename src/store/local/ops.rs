@@ -10,6 +10,7 @@ use super::inspect::to_wall_clock;
 use super::layout::newer::NewerRecord;
 use super::layout::saved::Saved;
 use super::layout::{Decoded, queue};
+use super::once;
 use super::wait::fifo::Fifos;
 use crate::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Op, OpResult, ReleaseResult, RenewResult, State};
 use crate::clock::{self, BootInstant};
@@ -178,6 +179,7 @@ impl Local {
         Fifos::new(&root).sweep();
         KeyDir::sweep(&root);
         history::sweep(&root);
+        once::sweep(&root);
     }
 }
 

@@ -72,6 +72,13 @@ impl LocalUrl {
         Ok(Self { path, ..Self::default() })
     }
 
+    /// The warning that a record of `--once` will not last, unless the user has chosen the directory.
+    pub(super) fn forgets_at_reboot(&self) -> Option<String> {
+        (self.is_default && self.path == Path::new(FOR_ROOT)).then(|| {
+            format!("the success is recorded in {FOR_ROOT}, which a reboot empties; use RLOCK_URL=local:/var/lib/rlock")
+        })
+    }
+
     /// The full path of an entry in the store, quoted for a shell.
     pub(super) fn quoted(&self, entry: &str) -> String {
         quoted(&self.path.join(entry).to_string_lossy())

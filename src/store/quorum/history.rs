@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Quorum;
 use crate::clock::BootInstant;
-use crate::history::{History, LogEntry, LogEvent, RunResult, Totals};
+use crate::history::{History, LogEntry, LogEvent, RunResult, Totals, keep_newest};
 use crate::key::Key;
 use crate::store::StoreResult;
 
@@ -42,7 +42,11 @@ fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
     }
     let entries = events.iter().enumerate().filter_map(|(at, copies)| {
         let (.., best_at) = best_ends[&copies[0].id];
-        let result = if best_at == at { copies.iter().find_map(|copy| copy.result) } else { None };
+        let results: Vec<_> = copies.iter().filter_map(|copy| copy.result).collect();
+        // As on one server, the end of a command counts even after a loss of its lease.
+        let has_ended_itself = matches!(results.first(), Some(RunResult::Succeeded | RunResult::Failed));
+        let counts = best_at == at || has_ended_itself || results.len() >= majority;
+        let result = if counts { results.first().copied() } else { None };
         // On a minority these tell of an undone try, a missed release or a restart, but not of the lock.
         let least = match copies[0].event {
             LogEvent::Lost if result.is_some() => needed,
@@ -54,15 +58,15 @@ fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
     });
     let mut entries: Vec<_> = entries.collect();
     // Logs that were cut off have been cut at different places.
-    let is_cut =
-        |log: &&History| log.totals.count() > log.entries.iter().filter_map(|entry| entry.result).count() as u64;
-    let longest = logs.iter().map(|log| log.entries.len()).max();
-    let kept = match longest {
-        Some(longest) if logs.iter().all(is_cut) => longest.min(newest),
-        _ => newest,
+    let are_cut = logs.iter().all(|log| log.cut_off() > 0);
+    let kept = |is_minor| {
+        let length = |log: &&History| log.entries.iter().filter(|entry| entry.is_minor() == is_minor).count();
+        if are_cut { logs.iter().map(length).max().unwrap_or(0).min(newest) } else { newest }
     };
-    entries.drain(..entries.len().saturating_sub(kept));
-    History { entries, totals: totals(logs, majority, now_ms), now_ms }
+    keep_newest(&mut entries, kept(false), kept(true));
+    let mut totals = totals(logs, majority, now_ms);
+    totals.set_failures(&failures(logs, needed, now_ms));
+    History { entries, totals, now_ms }
 }
 
 fn shift(then_ms: u64, log: &History, now_ms: u64) -> u64 {
@@ -102,8 +106,37 @@ fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
         totals.runs.insert(*result, counts[counts.len().saturating_sub(rank)]);
     }
     totals.runs.retain(|_, count| *count > 0);
-    totals.last_success_ms = logs.iter().filter_map(|log| Some(shift(log.totals.last_success_ms?, log, now_ms))).max();
+    totals.already_done = logs.iter().map(|log| log.totals.already_done).max().unwrap_or(0);
+    totals.timeouts = logs.iter().map(|log| log.totals.timeouts).max().unwrap_or(0);
+    totals.has_writer = logs.iter().any(|log| log.totals.has_writer);
+    let latest = |time_of: &dyn Fn(&Totals) -> Option<u64>| {
+        logs.iter().filter_map(|log| Some(shift(time_of(&log.totals)?, log, now_ms))).max()
+    };
+    // A server that has forgotten the writers counts the readers' successes.
+    let has_writer = totals.has_writer;
+    totals.last_success_ms = latest(&|own| if own.has_writer == has_writer { own.last_success_ms } else { None });
+    totals.reader_success_ms = latest(&|own| own.reader_success_ms);
+    totals.last_run_ms = latest(&|own| own.last_run_ms);
     totals
+}
+
+/// The failures that enough servers know of, oldest first. One that missed a release takes the run for lost.
+fn failures(logs: &[&History], needed: usize, now_ms: u64) -> Vec<LogEntry> {
+    let has = |log: &History, id| log.totals.failures().iter().any(|failure| failure.id == Some(id));
+    let is_confirmed = |failure: &LogEntry| {
+        let Some(id) = failure.id else { return false };
+        let is_refuted =
+            failure.event == LogEvent::Lost && logs.iter().any(|log| log.totals.has_finished(id) && !has(log, id));
+        !is_refuted && logs.iter().filter(|log| has(log, id)).count() >= needed
+    };
+    let mut failures = Vec::new();
+    for log in logs {
+        for failure in log.totals.failures().into_iter().filter(is_confirmed) {
+            failures.push(LogEntry { at_ms: shift(failure.at_ms, log, now_ms), ..failure });
+        }
+    }
+    failures.sort_by_key(|failure| failure.at_ms);
+    failures
 }
 
 #[cfg(test)]
@@ -133,6 +166,7 @@ mod tests {
             let merged = merge(logs, 3, 9);
             assert_eq!((&merged.entries, &merged.totals.runs), (&whole.entries, &whole.totals.runs));
         }
-        assert_eq!(merge(&[&missed, &whole, &missed], 3, 9).entries.iter().filter_map(|one| one.result).count(), 1);
+        let late = merge(&[&missed, &whole, &missed], 3, 9);
+        assert_eq!((late.totals.count(), late.cut_off()), (2, 0), "a loss on a majority, and the command's end");
     }
 }

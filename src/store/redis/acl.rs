@@ -21,6 +21,9 @@ pub(super) const TRACKING: &str = "hello client|tracking";
 /// Finds abandoned pins.
 pub(super) const SWEEP: &str = "scan";
 
+/// Finds the runs whose leases have expired since the last operation.
+const LOSSES: &str = "hvals";
+
 /// Subcommands, each with lists of commands. A test compares the manual with them.
 type Rights = [(&'static str, &'static [&'static str])];
 
@@ -42,13 +45,16 @@ const NEEDS: &Rights = &[
     ("doctor", &[INFO]),
 ];
 
-/// The commands that protect locks against a loss of data. Each subcommand works without them.
+/// The commands that protect locks against a loss of data, or that make the log more recent. Each subcommand works
+/// without them.
 const PROTECTIONS: &Rights = &[
     ("run", &[INFO, TRACKING, SWEEP]),
     ("acquire", &[INFO, TRACKING, SWEEP]),
     ("renew", &[INFO]),
     ("release", &[INFO, SWEEP]),
     ("force-release", &[INFO, SWEEP]),
+    ("history", &[LOSSES]),
+    ("stats", &[LOSSES]),
 ];
 
 fn needed_by(is_wanted: impl Fn(&str) -> bool) -> BTreeSet<&'static str> {

@@ -13,13 +13,19 @@ use super::client::reads::{ReadMode, malformed, read};
 use super::client::reply::{items, text};
 use super::inspect::{self, search};
 use super::layout::{key_of, side_key};
+use super::script;
 use crate::clock::BootInstant;
-use crate::history::{History, LogEntry, LogEvent, RunResult};
+use crate::history::{History, LogEntry, LogEvent, RunResult, keep_newest};
 use crate::key::Key;
-use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob};
+use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob, policy};
 
-/// The most entries per key in a shared exchange: 16 keys × 512 × 1.5 KiB are 12 MiB. A longer log is read alone.
-const TOGETHER: usize = 512;
+/// The most entries per stream in a shared exchange: 32 streams × 256 × 1.5 KiB are 12 MiB. A longer log is read
+/// alone.
+const TOGETHER: usize = 256;
+/// How many entries are read at least, to find a failure that version 0.1 has logged.
+const LEAST: usize = 8;
+/// The side keys of a log. Each may outlive the others.
+const SIDE_KEYS: [&str; 4] = ["log-open", "log-totals", "log", "log-minor"];
 
 pub(super) fn history(
     store: &mut Redis,
@@ -35,7 +41,7 @@ pub(super) fn history(
         }
         first
     })?;
-    for (key, one) in keys.iter().zip(&mut all).filter(|(_, one)| most < newest && one.entries.len() == most) {
+    for (key, one) in keys.iter().zip(&mut all).filter(|(_, one)| most < newest && one.entries.len() >= most) {
         *one = history(store, slice::from_ref(key), newest, deadline)?.remove(0);
     }
     Ok(all)
@@ -43,29 +49,46 @@ pub(super) fn history(
 
 fn exchange(connection: &mut Connection, mode: ReadMode, keys: &[Key], most: usize) -> RedisResult<Vec<History>> {
     let reads = |key| {
-        let totals = cmd("GET").arg(side_key(key, "log-totals")).clone();
-        let entries = cmd("XREVRANGE").arg(side_key(key, "log")).arg(&["+", "-", "COUNT"]).arg(most).clone();
-        (key, vec![cmd("TIME"), totals, entries])
+        let [open, totals, log, minor] = SIDE_KEYS.map(|name| side_key(key, name));
+        let newest = |stream| cmd("XREVRANGE").arg(stream).arg(&["+", "-", "COUNT"]).arg(most.max(LEAST)).clone();
+        // In this order, a run that ends meanwhile is not taken for lost.
+        let open = cmd("HVALS").arg(open).clone();
+        (key, vec![cmd("TIME"), open, cmd("GET").arg(totals).clone(), newest(log), newest(minor)])
     };
-    read(connection, mode, &keys.iter().map(reads).collect::<Vec<_>>())?.chunks(3).map(decode).collect()
+    read(connection, mode, &keys.iter().map(reads).collect::<Vec<_>>())?
+        .chunks(5)
+        .map(|replies| decode(replies, most))
+        .collect()
 }
 
-fn decode(replies: &[Value]) -> RedisResult<History> {
-    if let Some(Value::ServerError(err)) = replies.iter().find(|reply| matches!(reply, Value::ServerError(_))) {
-        return Err(err.clone().into());
+fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
+    let [time, open, totals, log, minor] = replies else { return Err(malformed()) };
+    // The ACL that version 0.1 advised lacks HVALS. Without it, a loss shows after the next operation.
+    for reply in [time, totals, log, minor] {
+        if let Value::ServerError(err) = reply {
+            return Err(err.clone().into());
+        }
     }
-    let [time, totals, entries] = replies else { return Err(malformed()) };
-    Ok(History {
-        now_ms: inspect::now(time).ok_or_else(malformed)?,
+    let now_ms = inspect::now(time).ok_or_else(malformed)?;
+    let mut entries: Vec<_> = items(log).iter().chain(items(minor)).filter_map(entry).collect();
+    entries.sort_by_key(|(sequence, entry)| (entry.at_ms, *sequence));
+    let mut history = History {
+        now_ms,
         totals: text(totals).and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default(),
-        entries: items(entries).iter().rev().filter_map(entry).collect(),
-    })
+        entries: entries.into_iter().map(|(_, entry)| entry).collect(),
+    };
+    history.totals.adopt_failures(&history.entries);
+    keep_newest(&mut history.entries, most, most);
+    let holders = items(open).iter().filter_map(script::entry);
+    history.add_losses(holders.filter(|held| policy::is_lost(held, now_ms)).map(|held| policy::loss(&held)).collect());
+    Ok(history)
 }
 
-/// An element of the stream, whose id starts with its time; `None` if it is not rlock's.
-fn entry(element: &Value) -> Option<LogEntry> {
+/// An element of a stream, whose id is its time and a sequence number; `None` if it is not rlock's.
+fn entry(element: &Value) -> Option<(u64, LogEntry)> {
     let [id, fields] = items(element) else { return None };
-    let at_ms = text(id)?.split('-').next()?.parse().ok()?;
+    let id = text(id)?;
+    let (at_ms, sequence) = id.split_once('-')?;
     let entry = match items(fields) {
         [name, json, more @ ..] if text(name)? == "entry" => {
             let mut entry: LogEntry = serde_json::from_str(&text(json)?).ok()?;
@@ -74,7 +97,7 @@ fn entry(element: &Value) -> Option<LogEntry> {
         }
         fields => first_layout(fields)?,
     };
-    Some(LogEntry { at_ms, ..entry })
+    Some((sequence.parse().ok()?, LogEntry { at_ms: at_ms.parse().ok()?, ..entry }))
 }
 
 /// The first layout had a field for each member, and no results.
@@ -109,7 +132,7 @@ pub(super) fn search(
     for searched in (0..).step_by(search::STEP) {
         let (next, names) = search::scan(store, &cursor, "*:rlock1:log*", step)?;
         let names = names.iter().filter_map(|name| str::from_utf8(name).ok());
-        let keys = names.filter_map(|name| key_of(name, "log").or_else(|| key_of(name, "log-totals")));
+        let keys = names.filter_map(|name| SIDE_KEYS.iter().find_map(|side| key_of(name, side)));
         for key in keys.filter(|key| glob::selects(pattern, key.as_str())) {
             let is_new = seen.insert(key.clone());
             if is_new && !each(SearchEvent::Key(Box::new(Listed { key, look: KeyStatus::default() }))) {

@@ -5,7 +5,7 @@
 //! ids and the hash `waiters` their entries. The sorted set `gone` has marks scored by expiry: a plain id is a
 //! tombstone, and one prefixed with `c:` is a revocation mark. The sorted set `index` orders the entries of `holders`;
 //! only the script reads it, and rebuilds it if it is lost. `recovery.lua`, `pins.lua` and `server.lua` describe
-//! the side keys `awaited`, `pins` and `promoted`, which version 0.1 ignores.
+//! the side keys `awaited`, `pins` and `promoted`, `log.lua` those of the log, and `once.lua` the side key `once`.
 
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::key::Key;
@@ -18,6 +18,9 @@ pub const LONGEST_VALUE: usize = 4096;
 const GREATEST: u64 = (1 << 53) - 1;
 /// The side keys that only a call which takes part in recovery names.
 pub(super) const RECOVERY_KEYS: [&str; 3] = ["awaited", "pins", "promoted"];
+
+/// The side key with the records of `--once`.
+pub(super) const ONCE_KEY: &str = "once";
 
 /// The side key `name` of `key`, in the same cluster slot.
 pub fn side_key(key: &Key, name: &str) -> String {

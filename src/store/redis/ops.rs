@@ -172,7 +172,7 @@ impl Redis {
     }
 
     /// Waits until enough replicas have acknowledged this connection's writes.
-    fn replicate(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
+    pub(super) fn replicate(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
         if self.replicas == 0 {
             return Ok(());
         }

@@ -25,6 +25,7 @@ use crate::history::{History, LogEntry};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
+use crate::once::OnceRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::{
     Capabilities, ConnectionState, Foreign, KeyStatus, Listed, Options, Recovery, SearchEvent, Store, StoreError,
@@ -250,6 +251,15 @@ impl Router {
         Err(StoreError::Unavailable(format!("{} is temporarily unavailable: {what}", self.deployment)))
     }
 
+    /// A new master's lack of replicas is worth a retry, or every failover would turn waiters away.
+    fn transient_after_failover(&self, error: StoreError) -> StoreError {
+        let is_settling = self.switched.is_some_and(|at| BootInstant::now() < at + SETTLING);
+        match error {
+            StoreError::NotReplicated(text) if is_settling => StoreError::Indeterminate(text),
+            error => error,
+        }
+    }
+
     /// Closes a connection to a sentinel, which matters less than one to the master. Returns false if there is none.
     fn free_descriptor(&mut self) -> bool {
         self.discovery.as_mut().is_some_and(Discovery::close_one)
@@ -299,17 +309,9 @@ impl Store for Router {
         deadline: BootInstant,
     ) -> StoreResult<OpResult> {
         self.queries_all |= matches!(op, Op::Ask(request) if !request.process);
-        match self
-            .route_request(key, matches!(op, Op::Ask(_)), deadline, |node| node.obey_noted(key, op, note, deadline))
-        {
-            // Worth a retry, or every failover would turn waiters away.
-            Err(StoreError::NotReplicated(text))
-                if self.switched.is_some_and(|at| BootInstant::now() < at + SETTLING) =>
-            {
-                Err(StoreError::Indeterminate(text))
-            }
-            result => result,
-        }
+        let is_acquire = matches!(op, Op::Ask(_));
+        let result = self.route_request(key, is_acquire, deadline, |node| node.obey_noted(key, op, note, deadline));
+        result.map_err(|error| self.transient_after_failover(error))
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
@@ -376,6 +378,19 @@ impl Store for Router {
             Ok(goes_on)
         };
         self.on_all_masters(step, search).map(drop)
+    }
+
+    fn keeps_records(&self) -> bool {
+        true
+    }
+
+    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
+        let stored = self.route(key, deadline, |node| node.offer(key, offer, deadline));
+        stored.map_err(|error| self.transient_after_failover(error))
+    }
+
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+        self.route(key, deadline, |node| node.read_once_records(key, deadline))
     }
 
     fn examine(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {

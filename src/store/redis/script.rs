@@ -5,7 +5,7 @@ use std::fmt;
 use redis::{Arg, Cmd, Value};
 
 use super::client::reply::{items, text};
-use super::layout::{RECOVERY_KEYS, digits};
+use super::layout::{ONCE_KEY, RECOVERY_KEYS, digits};
 use crate::claim::{
     AcquireRequest, AcquireResult, ClaimId, Entry, Limit, Op, OpResult, ReleaseResult, RenewRequest, RenewResult,
     RevokeResult,
@@ -30,7 +30,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "5f243c4241545d86c66b56ef15ca82d261b0be66";
+pub const SHA1: &str = "e5369f67ba73792672da699689bb378eb68a3ca6";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
@@ -38,7 +38,22 @@ const MOST_SHOWN: usize = 200;
 pub(super) fn lock_keys(key: &Key) -> impl Iterator<Item = String> {
     let id = ClaimId::from_bits(0);
     let keys = Call::of(key, &Op::Drop { id, ttl_ms: 0 }).keys;
-    keys.into_iter().filter(move |name| *name != wake_key(key, id)).chain(RECOVERY_KEYS.map(|name| side_key(key, name)))
+    let others = RECOVERY_KEYS.into_iter().chain([ONCE_KEY]).map(|name| side_key(key, name));
+    keys.into_iter().filter(move |name| *name != wake_key(key, id)).chain(others)
+}
+
+/// The `EVAL` command that makes `call`, of a script with this `source`, on a cluster node that is importing the slot of
+/// `key`.
+pub(super) fn for_importing(source: &str, key: &str, call: &Cmd) -> Cmd {
+    let mut command = redis::cmd("EVAL");
+    command.arg([include_str!("lua/importing.lua"), source].concat()).arg(1).arg(key);
+    // What follows the verb and the script.
+    for arg in call.args_iter().skip(2) {
+        if let Arg::Simple(arg) = arg {
+            command.arg(arg);
+        }
+    }
+    command
 }
 
 /// One operation, ready to be sent.
@@ -54,8 +69,8 @@ impl Call {
     /// The call for `op` on `key`. A record is a list of JSON members, as in [`entry_text`].
     pub fn of(key: &Key, op: &Op) -> Self {
         let sides = ["queue", "waiters", "holders", "token", "gone", "log", "index"].map(|name| side_key(key, name));
-        let last = [wake_key(key, op.id()), side_key(key, "log-open"), side_key(key, "log-totals")];
-        let keys = [key.to_string()].into_iter().chain(sides).chain(last).collect();
+        let logs = ["log-open", "log-totals", "log-minor"].map(|name| side_key(key, name));
+        let keys = [key.to_string()].into_iter().chain(sides).chain([wake_key(key, op.id())]).chain(logs).collect();
         let empty = Self { keys, retention: Retention::default(), note: String::new(), args: Vec::new() };
         let call = |name: &str, ttl_ms: &u64| empty.with(&name).with(&op.id()).with(ttl_ms);
         match op {
@@ -101,15 +116,7 @@ impl Call {
 
     /// The `EVAL` command for a cluster node that is importing the key's slot.
     pub(super) fn for_importing(&self) -> Cmd {
-        let mut command = redis::cmd("EVAL");
-        command.arg([include_str!("lua/importing.lua"), SOURCE].concat()).arg(1).arg(&self.keys[0]);
-        // What follows the verb and the script.
-        for arg in self.by_name().args_iter().skip(2) {
-            if let Arg::Simple(arg) = arg {
-                command.arg(arg);
-            }
-        }
-        command
+        for_importing(SOURCE, &self.keys[0], &self.by_name())
     }
 
     /// The command that runs another `script` with these keys and arguments.
@@ -260,6 +267,8 @@ mod tests {
             ("MANY_TOMBSTONES", crate::claim::MANY_TRACES as u64),
             ("LONGEST_VALUE", LONGEST_VALUE as u64),
             ("MOST_SHOWN", 8),
+            ("MOST_MINOR", crate::history::MOST_MINOR_ENTRIES as u64),
+            ("FAILURE_AGE", ms(crate::history::FAILURE_KEPT_FOR)),
         ] {
             assert!(SOURCE.contains(&format!("local {name} = {value}\n")), "{name}");
         }

@@ -5,6 +5,7 @@ mod hold_tree;
 mod hosts;
 mod inheritance;
 mod lease;
+mod once;
 mod pause;
 mod resource_limits;
 mod startup;

@@ -78,9 +78,19 @@ fn older_and_newer_entries_are_shown() {
 }
 
 #[test]
+fn a_failure_that_an_earlier_release_has_logged_is_the_last_failure() {
+    let fixture = on_a_server();
+    fixture.run("job", &["true"]).done().is(0, "");
+    let entry = json!({"result": "failed", "event": "finished", "id": id(1), "limit": 1, "outcome": "ran", "code": 1});
+    let later = format!("{}-0", rlock::clock::wall_ms() + 5);
+    fixture.redis::<()>(&["XADD", "job:rlock1:log:{job}", &later, "entry", &entry.to_string()]);
+    assert!(fixture.rlock(["check", "job", "--max-age=1h"]).done().code(0).stdout.contains("last failure"));
+}
+
+#[test]
 fn a_log_that_cannot_be_written_does_not_affect_the_lock() {
     let fixture = on_a_server();
-    for side in ["log", "log-open", "log-totals"] {
+    for side in ["log", "log-open", "log-totals", "log-minor"] {
         let name = format!("job:rlock1:{side}:{{job}}");
         fixture.redis::<()>(&["DEL", &name]);
         fixture.redis::<()>(&["RPUSH", &name, "x"]);
@@ -131,9 +141,12 @@ fn a_damaged_key_does_not_stop_the_metrics_of_others() {
 #[test]
 fn a_success_from_before_the_clock_was_set_back_does_not_satisfy_check() {
     let fixture = on_a_server();
-    let totals = json!({"last_success_ms": rlock::clock::wall_ms() + 3_600_000});
+    let ahead_ms = rlock::clock::wall_ms() + 3_600_000;
+    let totals = json!({"runs": {}, "finished": "", "lost": "", "last_success_ms": ahead_ms, "last_run_ms": ahead_ms});
     fixture.redis::<()>(&["SET", "job:rlock1:log-totals:{job}", &totals.to_string()]);
     assert!(fixture.rlock(["check", "job", "--max-age=1m"]).done().code(1).stdout.contains("the store's clock"));
+    fixture.run("job", &["false"]).done().is(1, "");
+    assert!(fixture.rlock(["check", "job", "--max-age=1m"]).done().code(1).stdout.contains("last failure"));
 }
 
 #[test]
@@ -189,7 +202,7 @@ fn stats_over_a_thousand_full_logs_takes_few_round_trips_and_can_be_interrupted(
     let took = BootInstant::now().since(began);
     let reads: u64 = fixture.redis::<redis::InfoDict>(&["INFO", "stats"]).get("total_reads_processed").unwrap();
     println!("{took:?}, {reads} requests; {}", done.stderr);
-    assert_eq!((fixture.lines("table").len(), fixture.server().calls("xrevrange")), (1001, 1000));
+    assert_eq!((fixture.lines("table").len(), fixture.server().calls("xrevrange")), (1001, 2000));
     // 3,000 keys / 250 per SCAN + 1,000 logs / 16 per request are 75.
     assert!(reads < 100, "{reads}");
 

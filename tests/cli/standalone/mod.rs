@@ -5,5 +5,7 @@ mod force_release;
 pub(crate) mod history;
 mod inspect;
 mod network;
+mod once_faults;
+mod once_periods;
 mod recovery;
 mod tls;

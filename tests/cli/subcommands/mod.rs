@@ -1,6 +1,7 @@
 //! The subcommands beside `run` that use a store.
 
 pub(crate) mod acquire_release;
+mod agreement;
 mod ci_pipelines;
 mod force_release;
 mod inspect;

@@ -244,6 +244,7 @@ fn bad_options_are_named() {
     let fixture = Fixture::new();
     for (line, part) in [
         ("check job", "give --max-age"),
+        ("check job --shared --max-held=1h", "add --max-age"),
         ("check job --max-queue -1", "--max-queue `-1`"),
         ("history job -n x", "-n `x`"),
         ("stats --since yesterday", "--since `yesterday`"),

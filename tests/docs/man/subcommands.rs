@@ -12,7 +12,7 @@ use super::{see_also, topics};
 use crate::fields;
 use crate::help::exit_codes;
 
-const ENVIRONMENT: [(&str, &str); 10] = [
+const ENVIRONMENT: [(&str, &str); 11] = [
     ("RLOCK_URL", "The store, unless --url is given. May contain a password."),
     ("RLOCK_CONFIG", "The config file, unless --config is given."),
     ("RLOCK_RECOVERY_GRACE", "The grace after a restart or failover of Redis, unless --recovery-grace is given."),
@@ -23,6 +23,7 @@ const ENVIRONMENT: [(&str, &str); 10] = [
          tokens lower than one it has seen is safe from stale holders.",
     ),
     ("RLOCK_CLAIM", "Set for the command: the held claims, outermost first, each as id@key."),
+    ("RLOCK_ONCE", "Set for the command: the ID of --once or --once-per."),
     ("TERM", "If dumb or unset, progress is printed as plain lines, without colour."),
     ("NO_COLOR", "If set and not empty, disables colour."),
     ("COLUMNS", "The width of the help if the output is not a terminal."),
@@ -97,7 +98,7 @@ fn related(command: &clap::Command) -> Vec<(String, u8)> {
         return subcommands.chain(topics).chain([("flock".to_owned(), 1)]).collect();
     }
     let topics: &[&str] = match command.get_name() {
-        "run" => &["locks", "hosts", "pausing", "guarantees", "fencing", "cron", "ci"],
+        "run" => &["locks", "hosts", "pausing", "guarantees", "fencing", "cron", "once", "ci"],
         "acquire" | "renew" | "release" => &["steps", "ci"],
         "inspect" | "list" | "ttl" | "force-release" => &["troubleshooting"],
         "history" | "stats" | "check" | "metrics" => &["monitoring"],
@@ -199,6 +200,7 @@ fn json(page: &mut String, name: &str) {
 fn outcomes(page: &mut String) {
     let mut meanings = std::collections::BTreeMap::<_, Vec<_>>::new();
     meanings.insert("ran", vec!["the command ran under the lock and ended by itself; code and signal are its own"]);
+    meanings.insert("already_done", vec!["--once found its ID done, so the command was not run"]);
     for (_, outcome, text) in exit::TABLE.iter().filter(|(_, outcome, _)| !matches!(*outcome, "ran" | "stale")) {
         meanings.entry(outcome).or_default().extend(text.split(';').next());
     }

@@ -3,9 +3,11 @@ use std::thread;
 use kit::{Calls as _, Certificates, Cluster, TestStore as _, acquire_request, ample, hosts, id, key, open, until};
 use rlock::claim::{AcquireRequest, AcquireResult, Limit};
 use rlock::clock::BootInstant;
+use rlock::once::OnceRecord;
 use rlock::store::StoreError;
 
 use super::{APP, only_tls, still_holds};
+use crate::once::{offer, record};
 use crate::support::{StoreExt as _, WAKE_UP, runs};
 
 #[test]
@@ -66,6 +68,9 @@ fn a_lock_that_is_split_between_two_masters_is_neither_free_nor_lost() {
     let place = Cluster::start();
     let [mut holder, mut other] = runs(&place.url());
     holder.acquire("job", 1);
+    let done = record("v1");
+    let started = OnceRecord { done: false, ..done.clone() };
+    offer(&mut *holder, &done);
     // The key itself moves first on the way there, and last on the way back.
     for (from, to) in [(0, 1), (1, 0)] {
         let migration = place.migrate("job", from, to);
@@ -75,8 +80,10 @@ fn a_lock_that_is_split_between_two_masters_is_neither_free_nor_lost() {
             expect!(holder.try_renew("job", 1), Err(StoreError::Unavailable(text)) if text.contains("slot 2906"));
             expect!(other.try_acquire("job", 2), Err(StoreError::Unavailable(_)));
             expect!(other.look(&key("job"), ample()), Err(StoreError::Unavailable(_)));
+            expect!(holder.offer_once(&key("job"), &started, ample()), Ok(OnceRecord { done: true, .. }) | Err(_));
             migration.carry(&name);
         }
+        assert_eq!(offer(&mut *holder, &started), done);
         still_holds(&mut *holder, "job", 1);
         migration.finish();
         expect!(other.try_acquire("job", 2), Ok(AcquireResult::Busy { .. }));

@@ -26,7 +26,7 @@ pub(in crate::store::local) const KEYS: &str = "keys";
 /// The subdirectory with one FIFO per claim.
 pub(in crate::store::local) const CLAIMS: &str = "claims";
 /// Opens a directory to list or lock it.
-pub(super) const READ_DIR: OFlag = OFlag::O_DIRECTORY.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
+pub(in crate::store::local) const READ_DIR: OFlag = OFlag::O_DIRECTORY.union(OFlag::O_NOFOLLOW).union(OFlag::O_CLOEXEC);
 /// Opens a directory only to reach its entries.
 pub(super) const TRAVERSE: OFlag = READ_DIR.union(sys::fs::PATH_ONLY);
 /// The mode of a private directory, whatever the umask.

@@ -36,7 +36,12 @@ pub(in crate::store::local) enum Sharing {
 }
 
 impl Sharing {
-    pub(super) fn open_dir(self, parent: &OwnedFd, name: &str, flags: OFlag) -> nix::Result<(OwnedFd, FileStat)> {
+    pub(in crate::store::local) fn open_dir(
+        self,
+        parent: &OwnedFd,
+        name: &str,
+        flags: OFlag,
+    ) -> nix::Result<(OwnedFd, FileStat)> {
         if let Self::Group(group) = self {
             return open_shared(group, parent, name, SFlag::S_IFDIR, flags);
         }

@@ -97,7 +97,7 @@ mod tests {
 
     use super::*;
     use crate::store::redis::inspect::foreign;
-    use crate::store::redis::script;
+    use crate::store::redis::{once, script};
 
     #[test]
     fn a_pattern_matches_its_key() {
@@ -112,6 +112,10 @@ mod tests {
             let called: BTreeSet<_> = calls.filter(|name| *name != "INFO").map(str::to_ascii_lowercase).collect();
             let named: BTreeSet<_> = names.split_whitespace().filter(|name| *name != beside).map(Into::into).collect();
             assert_eq!(called, named);
+        }
+        let calls = once::SOURCE.split("redis.call('").skip(1).filter_map(|rest| rest.split('\'').next());
+        for name in calls.map(str::to_ascii_lowercase) {
+            assert!(SCRIPT.split_whitespace().any(|allowed| allowed == name), "{name}");
         }
     }
 }

@@ -1,7 +1,7 @@
 -- What every operation reads first, and access to the keys of one lock. script.rs describes the keys and their formats.
 --
 -- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, the wake list of the claim in ARGV[2], and
--- two more for log.lua. A call that takes part in recovery adds awaited, pins and promoted.
+-- three more for log.lua. A call that takes part in recovery adds awaited, pins and promoted.
 -- ARGV: the operation, the claim, its ttl_ms; then
 --   ask (acquire): limit, process (0 or 1), record, wait (0 or 1)
 --   renew: limit, process, record, token (empty: none)
@@ -18,8 +18,8 @@ local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, _, INDEX, WAKE = unpack(KEYS)
 local AWAITED, PINS, PROMOTED
 local GRACE = 0
 local LEAST_GRACE_LEFT = 0
-if #KEYS == 14 then
-  AWAITED, PINS, PROMOTED = unpack(KEYS, 12)
+if #KEYS == 15 then
+  AWAITED, PINS, PROMOTED = unpack(KEYS, 13)
   GRACE = tonumber(ARGV[8])
   LEAST_GRACE_LEFT = tonumber(ARGV[9])
 end
@@ -41,6 +41,7 @@ local has_queue = redis.call('PEXPIRE', QUEUE, HEARTBEAT) == 1
 local clock = redis.call('TIME')
 local now_us = tonumber(clock[1]) * 1000000 + tonumber(clock[2])
 local now = math.floor(now_us / 1000)
+log.set_clock(now_us)
 
 local id = ARGV[2]
 local ttl = tonumber(ARGV[3])

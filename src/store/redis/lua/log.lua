@@ -3,24 +3,42 @@
 -- It takes the first four arguments and leaves the others to keys.lua: the most entries, their greatest age in
 -- milliseconds, that of the totals, and the note (JSON that starts with its result), which may be empty.
 --
--- LOG is a stream whose entries have one field of JSON. TOTALS is JSON. OPEN has a copy of each holder whose run is not
--- counted yet: the key itself expires with its last lease, and would take the record of that loss with it.
+-- LOG is a stream whose entries have one field of JSON, and MINOR the same for minor entries. TOTALS is JSON. OPEN has a
+-- copy of each holder whose run is not counted yet: the key itself expires with its last lease, and would take the
+-- record of that loss with it.
 
 local log = {}
 do
   local LOG = KEYS[7]
   local OPEN = KEYS[10]
   local TOTALS = KEYS[11]
+  local MINOR = KEYS[12]
   local MOST, AGE, TOTALS_AGE, NOTE, OPERATION, CLAIM = unpack(ARGV, 1, 6)
   -- A renewal may restore its expired claim, so that run is not over yet.
   local RENEWING = OPERATION == 'renew' and CLAIM
   local BUCKETS = { 100, 1000, 10000, 60000, 300000, 900000, 3600000, 14400000, 86400000 }
   local REMEMBERED = 32 * 13
-  local has_expiry = false
+  local MOST_MINOR = 500
+  local FAILURE_AGE = 34560000000
+  local LONGEST_AGE = string.format('%.0f', math.max(tonumber(TOTALS_AGE), FAILURE_AGE))
+  local has_expiry = {}
+  local id_ms, sequence
 
-  local function append(json)
-    redis.call('XADD', LOG, 'MAXLEN', MOST, '*', 'entry', json)
-    has_expiry = has_expiry or redis.call('PEXPIRE', LOG, AGE)
+  -- An entry's id is the time to the microsecond, and then a count, so that a reader can merge the two streams.
+  function log.set_clock(now_us)
+    id_ms = math.floor(now_us / 1000)
+    sequence = now_us % 1000 * 1000
+  end
+
+  local function append(stream, json)
+    local most = stream == MINOR and math.min(tonumber(MOST), MOST_MINOR) or MOST
+    sequence = sequence + 1
+    local added = redis.pcall('XADD', stream, 'MAXLEN', most, string.format('%.0f-%.0f', id_ms, sequence), 'entry', json)
+    -- The clock was set back.
+    if type(added) ~= 'string' then
+      redis.call('XADD', stream, 'MAXLEN', most, '*', 'entry', json)
+    end
+    has_expiry[stream] = has_expiry[stream] or redis.call('PEXPIRE', stream, AGE)
   end
 
   local function observe(histogram, ms)
@@ -40,14 +58,84 @@ do
     return is_json and type(totals) == 'table' and totals.runs and totals or { runs = {}, finished = '', lost = '' }
   end
 
-  -- Totals::add in history.rs. The entry is logged as the text that it came as: cjson would round its token.
+  local function write_totals(totals)
+    local has_failure = totals.reader_failure or totals.writer_failure
+    redis.call('SET', TOTALS, cjson.encode(totals), 'PX', has_failure and LONGEST_AGE or TOTALS_AGE)
+  end
+
+  local function with_members(json, ...)
+    return string.sub(json, 1, -2) .. ',' .. string.format(...) .. '}'
+  end
+
+  local function is_skip(entry)
+    return entry.result == 'busy' and entry.cause ~= 'timed_out'
+  end
+
+  -- Totals::count_run. Returns the entry as it is to be logged.
+  local function add_to_counts(totals, entry, json, now)
+    if not is_skip(entry) then
+      local busy = (totals.runs.busy or 0) - (totals.timeouts or 0)
+      json = with_members(json, '"earlier":{"busy":%.0f,"already_done":%.0f,"run_ms":%.0f}',
+        busy, totals.already_done or 0, totals.last_run_ms or 0)
+      totals.last_run_ms = now
+    end
+    if entry.outcome == 'already_done' then
+      totals.already_done = (totals.already_done or 0) + 1
+    else
+      totals.runs[entry.result] = (totals.runs[entry.result] or 0) + 1
+    end
+    if entry.cause == 'timed_out' then
+      totals.timeouts = (totals.timeouts or 0) + 1
+    end
+    totals.held = observe(totals.held, entry.held_ms)
+    totals.waited = observe(totals.waited, entry.waited_ms)
+    return json
+  end
+
+  -- Totals::track_health.
+  local function track_health(totals, entry, json, now)
+    local is_reader = entry.limit == 0
+    if entry.result == 'released' then
+      return
+    elseif not is_reader and not totals.has_writer then
+      totals.has_writer = true
+      if totals.last_success_ms == totals.reader_success_ms then
+        totals.last_success_ms = nil
+      end
+    end
+    if entry.result == 'succeeded' then
+      totals.reader_failure = nil
+      if is_reader then
+        totals.reader_success_ms = now
+      else
+        totals.writer_failure = nil
+      end
+      if not is_reader or not totals.has_writer then
+        totals.last_success_ms = now
+      end
+    elseif not is_skip(entry) then
+      totals[is_reader and 'reader_failure' or 'writer_failure'] = with_members(json, '"at_ms":%.0f', now)
+    end
+  end
+
+  local function has_failure_besides(totals, claim_id)
+    for _, text in pairs({ reader = totals.reader_failure, writer = totals.writer_failure }) do
+      local failure = cjson.decode(text)
+      if failure.id ~= claim_id and failure.at_ms >= (totals.last_success_ms or 0) then
+        return true
+      end
+    end
+    return false
+  end
+
+  -- Totals::add. The entry is logged as the text that it came as: cjson would round its token.
   local function count_run(json, now)
     local entry = cjson.decode(json)
     local totals = read_totals()
-    local is_open = redis.call('HDEL', OPEN, entry.id) == 1
     local tag = string.sub(entry.id, -12) .. ' '
     local is_finished = entry.event == 'finished'
-    is_open = is_open and not string.find(totals.lost, tag, 1, true)
+    local was_lost = string.find(totals.lost, tag, 1, true)
+    local is_open = redis.call('HDEL', OPEN, entry.id) == 1 and not was_lost
     if is_finished and string.find(totals.finished, tag, 1, true) then
       return
     elseif is_finished then
@@ -56,21 +144,32 @@ do
     elseif is_open then
       totals.lost = string.sub(tag .. totals.lost, 1, REMEMBERED)
     end
-    if entry.result == 'succeeded' then
-      totals.last_success_ms = now
-    end
-    if is_open or (is_finished and not entry.held_ms) then
-      totals.runs[entry.result] = (totals.runs[entry.result] or 0) + 1
-      totals.held = observe(totals.held, entry.held_ms)
-      totals.waited = observe(totals.waited, entry.waited_ms)
+    local has_ended_itself = entry.result == 'succeeded' or entry.result == 'failed'
+    local is_news = not entry.held_ms or has_ended_itself or entry.renewals and not was_lost
+    if is_open or is_finished and is_news then
+      json = add_to_counts(totals, entry, json, now)
+      if not (was_lost and entry.result == 'succeeded' and has_failure_besides(totals, entry.id)) then
+        track_health(totals, entry, json, now)
+      end
     else
       json = string.gsub(json, '^{"result":"[%a_]+",', '{')
     end
     totals.kept_ms = tonumber(TOTALS_AGE)
-    redis.call('SET', TOTALS, cjson.encode(totals), 'PX', TOTALS_AGE)
-    append(json)
+    write_totals(totals)
+    append(is_skip(entry) and MINOR or LOG, json)
     -- Redis 6.0 has no MINID; there, old entries stay until the stream is full or expires.
-    redis.pcall('XTRIM', LOG, 'MINID', string.format('%.0f', math.max(now - AGE, 0)))
+    for _, stream in ipairs({ LOG, MINOR }) do
+      redis.pcall('XTRIM', stream, 'MINID', string.format('%.0f', math.max(now - AGE, 0)))
+    end
+  end
+
+  -- LogEntry::is_minor, for an event of the holder `e`.
+  local function stream_of(event, e)
+    local function has(member)
+      return string.find(e.tail, ',"' .. member .. '":', 1, true)
+    end
+    local is_grant_or_release = event == 'acquired' or event == 'released'
+    return is_grant_or_release and (has('once') or has('set_size') and not has('acquired')) and MINOR or LOG
   end
 
   local function members_of(event, e, field, ms)
@@ -88,7 +187,7 @@ do
     end
     -- The note of a revocation says the same, and by whom.
     if event ~= 'condemned' or NOTE == '' then
-      append('{' .. members)
+      append(stream_of(event, e), '{' .. members)
     end
   end
 
@@ -96,8 +195,8 @@ do
   function log.unproven(e)
     local totals = read_totals()
     totals.unproven_reclaims = (totals.unproven_reclaims or 0) + 1
-    redis.call('SET', TOTALS, cjson.encode(totals), 'PX', TOTALS_AGE)
-    append('{"outcome":"unproven",' .. members_of('restored', e, 'held_ms', 0))
+    write_totals(totals)
+    append(LOG, '{"outcome":"unproven",' .. members_of('restored', e, 'held_ms', 0))
   end
 
   function log.note(now)
@@ -108,7 +207,7 @@ do
 
   function log.holder(id, text)
     redis.call('HSET', OPEN, id, text)
-    redis.call('PEXPIRE', OPEN, TOTALS_AGE)
+    redis.call('PEXPIRE', OPEN, LONGEST_AGE)
   end
 
   -- For a holder that turns out never to have been granted.

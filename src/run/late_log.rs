@@ -1,0 +1,59 @@
+//! Logs a run on the keys whose logs its own requests have not told of its end.
+//!
+//! A run normally logs its end with its last request. It sends none if its command is not found or a signal ends its
+//! `--jitter`, and none for its other keys if one key, or the host's queue of `--local-first`, keeps it out.
+
+use std::time::Duration;
+
+use super::context::RunContext;
+use super::members::Level;
+use super::setup;
+use crate::claim::{ClaimId, Op};
+use crate::clock::BootInstant;
+use crate::exit::ExitKind;
+use crate::history::LogEntry;
+use crate::key::Key;
+use crate::net::cancel::Cancel;
+
+/// How long this may delay the exit.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Best effort. A log that has the run already ignores the repeated `summary`.
+pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
+    let claims = unlogged(context, summary);
+    if claims.is_empty() {
+        return;
+    }
+    let Ok(cancel) = Cancel::new() else { return };
+    let mut store = context.settings.store.open(&cancel);
+    if !store.keeps_records() {
+        return;
+    }
+    let deadline = BootInstant::now() + TIMEOUT;
+    let record = context.owner.to_members();
+    for (key, id) in claims {
+        let note = LogEntry { id: Some(id), limit: Some(context.run.limit), record: record.clone(), ..summary.clone() };
+        let Ok(_) = store.obey_noted(key, &Op::Drop { id, ttl_ms: 0 }, Some(&note), deadline) else { return };
+    }
+}
+
+fn unlogged<'a>(context: &'a RunContext<'_>, summary: &LogEntry) -> Vec<(&'a Key, ClaimId)> {
+    // These are the store's own failures, or mistakes in what was asked of it.
+    let is_store_unfit = matches!(context.outcome, ExitKind::Unavailable | ExitKind::Refused | ExitKind::Config);
+    if context.granted.is_some() || is_store_unfit || context.settings.store.options.log.entries == 0 {
+        return Vec::new();
+    }
+    if !context.has_workers {
+        // A nested run is part of the run whose claim it would have adopted.
+        let keys = context.run.keys.iter().filter(|key| !context.enclosing.holds(key));
+        return keys.filter_map(|key| Some((key, setup::new_claim_id().ok()?))).collect();
+    }
+    // `--local-first` is there to keep a host's skips away from the server.
+    let has_first_level = context.members.ids_at(Level::LocalFirst).next().is_some();
+    let may_be_unlogged = context.members.len() > 1 || summary.is_failure() && !context.run.jitter.is_zero();
+    if !may_be_unlogged || has_first_level && summary.is_skip() {
+        return Vec::new();
+    }
+    let members = context.members.ids_at(Level::Configured).map(|id| &context.members[id]);
+    members.filter(|member| member.outer.is_none()).map(|member| (&member.key, member.claim)).collect()
+}

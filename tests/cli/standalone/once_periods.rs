@@ -1,0 +1,163 @@
+//! `--once-per` on hosts whose clocks and zones differ.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+use std::time::{Duration, UNIX_EPOCH};
+
+use kit::{Clocks, Cluster, Directory, Fixture, Quorum, Random, Redis, Sentinel, Server, Starter, TestStore};
+use nix::sys::signal::Signal;
+use rlock::clock::ms;
+
+const BERLIN: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
+
+/// Hosts that share a Redis server.
+struct Fleet {
+    fixture: Fixture<Redis>,
+    clocks: Clocks,
+}
+
+fn epoch_ms(utc: &str) -> u64 {
+    ms(humantime::parse_rfc3339(&format!("{utc}:00Z")).unwrap().duration_since(UNIX_EPOCH).unwrap())
+}
+
+impl Fleet {
+    fn new() -> Self {
+        Self { fixture: Fixture::on(Server::start()), clocks: Clocks::new() }
+    }
+
+    /// The IDs that ran, when a host in `zone` starts the job at each of these times.
+    fn ran(&self, period: &str, zone: &str, times: &[&str]) -> Vec<String> {
+        let run = |utc: &&str| {
+            let command = self.fixture.run("job", &["--once-per", period, "printenv", "RLOCK_ONCE"]).env("TZ", zone);
+            self.clocks.at(epoch_ms(utc), command).done().code(0).stdout.trim_end().to_owned()
+        };
+        times.iter().map(run).collect()
+    }
+}
+
+#[test]
+fn a_day_of_23_or_25_hours_has_one_run_and_every_hour_has_its_own() {
+    let fleet = Fleet::new();
+    let spring = ["2027-03-27T22:59", "2027-03-27T23:00", "2027-03-28T01:30", "2027-03-28T21:59", "2027-03-28T22:00"];
+    assert_eq!(fleet.ran("day", BERLIN, &spring), ["2027-03-27", "2027-03-28", "", "", "2027-03-29"]);
+    // It is 02:30 at both 00:30 and 01:30 UTC.
+    let autumn = ["2027-10-30T22:00", "2027-10-31T00:30", "2027-10-31T01:30", "2027-10-31T22:59", "2027-10-31T23:00"];
+    assert_eq!(fleet.ran("day", BERLIN, &autumn), ["2027-10-31", "", "", "", "2027-11-01"]);
+    assert_eq!(fleet.ran("hour", BERLIN, &autumn[1..3]), ["2027-10-31T00:00:00Z/1h", "2027-10-31T01:00:00Z/1h"]);
+    assert_eq!(fleet.ran("week", BERLIN, &autumn[2..]), ["2027-W43", "", "2027-W44"]);
+    assert_eq!(fleet.ran("month", BERLIN, &autumn[2..]), ["2027-10", "", "2027-11"]);
+}
+
+#[test]
+fn hosts_in_two_zones_share_the_names_of_days() {
+    let fleet = Fleet::new();
+    // 02:30 in Tokyo, and 02:30 in New York.
+    assert_eq!(fleet.ran("day", "JST-9", &["2027-01-04T17:30"]), ["2027-01-05"]);
+    assert_eq!(fleet.ran("day", "EST5", &["2027-01-05T07:30"]), [""]);
+    assert_eq!(fleet.ran("day", "JST-9", &["2027-01-05T17:30"]), ["2027-01-06"]);
+    assert_eq!(fleet.ran("day", "EST5", &["2027-01-05T17:30"]), [""]);
+}
+
+#[test]
+fn a_host_that_is_years_ahead_neither_blocks_nor_expires_other_days() {
+    let times = ["2027-01-04T12:00", "2028-01-05T12:00", "2031-01-05T12:00", "2027-01-05T12:00", "2027-01-04T12:00"];
+    assert_eq!(Fleet::new().ran("day", "UTC0", &times), ["2027-01-04", "2028-01-05", "2031-01-05", "2027-01-05", ""]);
+}
+
+#[test]
+fn a_wait_does_not_move_a_run_into_the_next_period() {
+    let fixture = Fixture::<Directory>::new();
+    let holder = fixture.holder_until_go(&[]);
+    let waiter = fixture.waiter("job", 1, &["-q", "--once-per=1s", "printenv", "RLOCK_ONCE"]);
+    let queued_ms = rlock::clock::wall_ms();
+    kit::until("the next period has begun", || rlock::clock::wall_ms() > queued_ms + 1000);
+    fixture.go();
+    holder.done().code(0);
+    let id = waiter.done().code(0).stdout;
+    assert!(
+        humantime::parse_rfc3339(id.trim_end_matches("/1s\n")).unwrap()
+            <= UNIX_EPOCH + Duration::from_millis(queued_ms)
+    );
+}
+
+const CONTENDERS: u64 = 20;
+/// The fleet's time advances by this much with each run that gets the lock, so a period of a minute has twelve.
+const STEP_MS: u64 = 5000;
+/// A contender's clock is off by up to this much.
+const MOST_SKEW_MS: u64 = 90_000;
+
+/// Runs the job until the fleet's time, which `steps` counts, has passed through `periods`.
+fn contend(starter: &Starter, clocks: &Clocks, steps: &AtomicU64, periods: u64, mut random: Random) {
+    let zero_ms = epoch_ms("2027-01-01T00:00") + random.below(2 * MOST_SKEW_MS) - MOST_SKEW_MS;
+    loop {
+        let elapsed_ms = steps.load(Ordering::SeqCst) * STEP_MS;
+        if elapsed_ms >= periods * 60_000 {
+            return;
+        }
+        let plan = random.pick(&["true", "false", "false"]);
+        let script = format!("echo $RLOCK_ONCE $RLOCK_CLAIM >> starts; {plan}");
+        let wait = random.pick(&["--skip", "-qq"]);
+        let args = [wait, "--once-per=1m", "--ttl=3s", "--report=reports", "--label", plan, "-c", &script];
+        let run = clocks.at(zero_ms + elapsed_ms, starter.run("job", &args)).start();
+        if random.percent(4) {
+            thread::sleep(random.ms(0, 40));
+            run.signal(Signal::SIGKILL);
+        }
+        run.done();
+        steps.fetch_add((wait != "--skip").into(), Ordering::SeqCst);
+    }
+}
+
+fn each_period_has_one_success<P: TestStore>(periods: u64) {
+    let fixture = Fixture::<P>::new();
+    let clocks = Clocks::new();
+    let steps = AtomicU64::new(0);
+    let seed = kit::seed();
+    fixture.write("starts", "");
+    fixture.write("reports", "");
+    thread::scope(|scope| {
+        for contender in 0..CONTENDERS {
+            let (starter, clocks, steps) = (fixture.starter(), &clocks, &steps);
+            scope.spawn(move || contend(&starter, clocks, steps, periods, Random::of(&[seed, contender])));
+        }
+    });
+    let records = kit::open(&fixture.url()).0.once_records(&kit::key("job"), kit::ample()).unwrap();
+    let done: BTreeMap<_, _> = records.iter().filter(|it| it.done).map(|it| (&*it.id, it.claim.to_string())).collect();
+    let starts = fixture.lines("starts");
+    for (id, claim) in &done {
+        let last = starts.iter().rfind(|line| line.starts_with(id));
+        assert_eq!(last, Some(&format!("{id} {claim}@job")), "the success is the last start; seed {seed}");
+    }
+    let reports = fixture.reports("reports");
+    for report in &reports {
+        let success = done.get(report["once"].as_str().unwrap());
+        let is_right = match report["result"].as_str().unwrap() {
+            "succeeded" => report["recorded"] == true && success.is_some_and(|claim| report["claim"] == **claim),
+            "already_done" => success.is_some(),
+            "failed" => report["label"] == "false" && success.is_none_or(|claim| report["claim"] != **claim),
+            result => result == "busy" || result == "lost",
+        };
+        assert!(is_right, "{report}; seed {seed}");
+    }
+    let count = |result: &str| reports.iter().filter(|report| report["result"] == result).count();
+    let counts = ["succeeded", "failed", "already_done", "busy", "lost"].map(|result| (result, count(result)));
+    println!("{} of {} periods done, {} starts, {counts:?}", done.len(), records.len(), starts.len());
+    assert!(done.len() as u64 > periods / 2 && count("failed") > 0 && count("already_done") > 0, "seed {seed}");
+}
+
+#[test]
+fn twenty_contenders_with_skewed_clocks_succeed_once_in_each_period() {
+    each_period_has_one_success::<Directory>(10);
+    each_period_has_one_success::<Redis>(10);
+}
+
+#[test]
+#[ignore = "long: takes 10 minutes"]
+fn long_twenty_contenders_over_200_periods() {
+    each_period_has_one_success::<Directory>(200);
+    each_period_has_one_success::<Redis>(200);
+    each_period_has_one_success::<Sentinel>(200);
+    each_period_has_one_success::<Cluster>(200);
+    each_period_has_one_success::<Quorum<3>>(200);
+}
