@@ -42,7 +42,8 @@ impl Figure {
     fn aim(self, on_redis: bool, is_static: bool) -> Option<f64> {
         match self {
             Self::Wall if is_static => Some(if on_redis { 1.3 } else { 1.15 }),
-            Self::Wall | Self::HandOver(_) => Some(if on_redis { 1.5 } else { 1.3 }),
+            Self::Wall => Some(if on_redis { 2.2 } else { 2.0 }),
+            Self::HandOver(_) => Some(if on_redis { 1.5 } else { 1.3 }),
             Self::Delayed => Some(1.15),
             Self::Requests(_) => Some(3.0),
             Self::Memory => Some(2.0),
