@@ -6,7 +6,7 @@
 //! itself.
 //!
 //! A *skip* is a run that neither started its command nor waited in vain. A frequent schedule makes far more skips than
-//! other runs, so their entries are [minor](LogEntry::is_minor), and have a bound of their own.
+//! other runs, so their entries are *minor*, and have a bound of their own.
 
 mod span;
 mod totals;
@@ -302,7 +302,7 @@ pub fn word(value: impl Serialize) -> String {
     json!(value).as_str().unwrap_or_default().to_owned()
 }
 
-/// Keeps the newest entries: so many of those that are [minor](LogEntry::is_minor), and so many of the others.
+/// Keeps the newest entries: so many of those that are *minor*, and so many of the others.
 pub(crate) fn keep_newest(entries: &mut Vec<LogEntry>, mut most_major: usize, mut most_minor: usize) {
     let mut kept = Vec::new();
     for entry in entries.drain(..).rev() {

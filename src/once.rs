@@ -1,6 +1,6 @@
 //! What a store remembers for `--once`: a record for each key and ID. No clock, no I/O.
 //!
-//! A store has one operation on a record. It is *offered* a new one, keeps whichever [ranks](OnceRecord::rank) higher,
+//! A store has one operation on a record. It is *offered* a new one, keeps whichever ranks higher,
 //! and returns that. A repeated or delayed offer therefore undoes nothing, and the servers of a quorum converge.
 //! `once/attempt.rs` decides what to offer, and `store/redis/lua/once.lua` does on Redis what this file does locally.
 
