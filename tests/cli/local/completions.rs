@@ -92,7 +92,7 @@ fn bash_completes_options_held_keys_and_the_command() {
         &terminal,
         &[
             ("rlock l", "> rlock list"),
-            ("rlock run --o", "> rlock run --on-lost"),
+            ("rlock run --on-", "> rlock run --on-lost"),
             ("rlock run --on-lost=k", "> rlock run --on-lost=kill"),
             ("rlock inspect job:", r"backup   my\ key"),
             ("rlock inspect \"q", r#"> rlock inspect "q\"uo\\te""#),
@@ -122,7 +122,7 @@ fn zsh_completes_options_held_keys_and_the_command() {
         &terminal,
         &[
             ("rlock ", "force-release  -- Take keys away from their holders"),
-            ("rlock run --o", "> rlock run --on-lost="),
+            ("rlock run --on-", "> rlock run --on-lost="),
             ("rlock inspect job:", r"job:backup   job:my\ key"),
             ("rlock force-release -y i", r"> rlock force-release -y it\'s"),
             ("rlock run --config some", r"> rlock run --config some\ file"),
@@ -152,7 +152,7 @@ fn fish_completes_options_held_keys_and_the_command() {
         "acquire check completions doctor fence force-release history inspect list metrics release renew run stats ttl";
     for (typed, wanted) in [
         ("rlock ", &all.split(' ').collect::<Vec<_>>()[..]),
-        ("rlock run --o", &["--on-lost"]),
+        ("rlock run --on-", &["--on-lost"]),
         ("rlock run --on-lost ", &["kill", "pause", "terminate", "warn"]),
         ("rlock run --signal WIN", &["WINCH"]),
         ("rlock completions ", &["bash", "fish", "zsh"]),

@@ -1,6 +1,6 @@
 //! `--local-first`.
 
-use kit::{Directory, Machine, Running, promptly};
+use kit::{Directory, Machine, Running, promptly, until};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
@@ -88,14 +88,19 @@ fn busy_at_either_level_leaves_nothing_at_the_other() {
     let fixture = Fixture::new();
     let host = boot();
     let holder = host.holder_until_go(&[]);
-    for wait in ["-n", "-w0.3"] {
+    // Only a timeout, which is a failure of the job, takes a request to the server: the one that logs it.
+    for (wait, requests) in [("-n", 0), ("-w0.3", 1)] {
         // The advice must lead to the store that is busy.
         start(&fixture, &host, &[wait, "true"])
             .done()
             .assert_message(75, &[&format!("pid {}", holder.pid()), "--url local:"]);
+        if fixture.speaks_redis() {
+            until("the server has counted them", || fixture.server().calls("evalsha") == requests);
+        }
     }
-    if fixture.speaks_redis() {
-        assert_eq!(fixture.server().calls("evalsha"), 0);
+    assert!(fixture.inspect("job").is_unknown());
+    if fixture.keeps_log() {
+        assert_eq!(fixture.rlock(["history", "--failed", "--json", "job"]).done().json()[0]["cause"], "timed_out");
     }
     host.go();
     holder.done().code(0);
