@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::{io, thread};
@@ -35,6 +35,7 @@ pub(crate) struct LockHandle {
     notifier: Cancel,
     log_entry: Arc<OnceLock<LogEntry>>,
     unproven_reclaims: Arc<AtomicU64>,
+    is_in_use: Arc<AtomicBool>,
     /// The lock set's unread events.
     unread: VecDeque<(MemberId, ClaimEvent)>,
     is_over: bool,
@@ -59,6 +60,7 @@ impl LockHandle {
         let (once_sender, once_responses) = channel();
         let log_entry = Arc::default();
         let unproven_reclaims = Arc::default();
+        let is_in_use = Arc::default();
         let mut workers = Vec::new();
         // The first level starts last, so that a thread that fails does so before its first request.
         for WorkerSpec { store, cancel, claims } in specs.into_iter().rev() {
@@ -69,6 +71,7 @@ impl LockHandle {
                 notifier: notifier.clone(),
                 log_entry: Arc::clone(&log_entry),
                 unproven_reclaims: Arc::clone(&unproven_reclaims),
+                is_in_use: Arc::clone(&is_in_use),
             };
             let (worker, commands) = StoreWorker::new(store, claims, cancel.clone(), outbox);
             thread::Builder::new().name("renewal".into()).spawn(move || worker.run())?;
@@ -82,6 +85,7 @@ impl LockHandle {
             notifier,
             log_entry,
             unproven_reclaims,
+            is_in_use,
             unread: VecDeque::new(),
             is_over: false,
         })
@@ -95,6 +99,11 @@ impl LockHandle {
     /// How often a claim was reclaimed although somebody else may have held its key meanwhile.
     pub(crate) fn unproven_reclaims(&self) -> u64 {
         self.unproven_reclaims.load(Ordering::SeqCst)
+    }
+
+    /// Notes that the command starts. From then on, an expired lease is worth reclaiming even without proof.
+    pub(crate) fn mark_in_use(&self) {
+        self.is_in_use.store(true, Ordering::SeqCst);
     }
 
     /// At the grant, each member's fencing token, in the order of their ids.

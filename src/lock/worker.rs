@@ -1,6 +1,6 @@
 //! Sends, listens and sleeps for the claimants of one store, on a thread of its own.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, OnceLock};
 use std::thread;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::claimant::{ClaimAction, Claimant, Request, Response};
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
-use crate::claim::{ClaimId, Op};
+use crate::claim::{ClaimId, Op, OpResult, RenewResult};
 use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::key::Key;
@@ -69,6 +69,8 @@ pub(super) struct Outbox {
     pub(super) log_entry: Arc<OnceLock<LogEntry>>,
     /// How often a claim was reclaimed although somebody else may have held its key meanwhile.
     pub(super) unproven_reclaims: Arc<AtomicU64>,
+    /// The main thread has started the command.
+    pub(super) is_in_use: Arc<AtomicBool>,
 }
 
 impl Outbox {
@@ -170,7 +172,7 @@ impl StoreWorker {
         self.last = at;
         let WorkerClaim { key, claimant, .. } = &self.claims[at];
         let sent = BootInstant::now();
-        let response = match request {
+        let mut response = match request {
             Request::Op(op) => {
                 let entry = claimant.note(self.outbox.log_entry.get(), sent);
                 self.store.obey_noted(key, op, entry.as_ref(), deadline).map(Response::Said)
@@ -192,7 +194,12 @@ impl StoreWorker {
         }
         let recovery = self.store.recovery();
         if recovery == Some(Recovery::UnprovenReclaim) {
-            self.report_unproven(at);
+            // A later grant may have been forgotten. No command must start with a token that could be the older one.
+            if self.claims[at].claimant.has_expired(sent) && !self.outbox.is_in_use.load(Ordering::SeqCst) {
+                response = Ok(Response::Said(OpResult::Renew(RenewResult::Gone)));
+            } else {
+                self.report_unproven(at);
+            }
         }
         self.claims[at].claimant.recovering(recovery);
         let store = &self.store;
@@ -377,6 +384,7 @@ mod tests {
             notifier: Cancel::new().unwrap(),
             log_entry: Arc::default(),
             unproven_reclaims: Arc::default(),
+            is_in_use: Arc::default(),
         };
         let store = Box::new(FailingStore(error, Arc::clone(&sent)));
         let claims = (0..3).map(claim).collect();

@@ -331,6 +331,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn spawn(&mut self) -> Option<Input> {
         self.reporter.before_spawn();
         self.context.is_spawned = true;
+        self.resources.lock.mark_in_use();
         let keeper = self.resources.job.keeper.as_mut()?;
         let sent = keeper.spawn(self.context.environment());
         keeper.resume();

@@ -292,9 +292,11 @@ impl Reporter {
             self.before_kill();
         }
         let error = if loss == Loss::Late { self.select_failed_renewal() } else { None };
-        let status = self.status_at_loss.clone().unwrap_or_default();
+        let mut status = self.status_at_loss.clone().unwrap_or_default();
         let own = context.members[self.subject].claim_in_force();
         let is_given_up = self.report.unproven_reclaims > 0 && status.holders.iter().any(|holder| holder.id == own);
+        // A claim that the worker has declined to take back is still listed.
+        status.holders.retain(|holder| holder.id != own);
         let notice = if let Some(notice) = self.lost_in_pause(context, loss, error.as_deref()) {
             RunNotice::Pause(notice)
         } else if loss == Loss::Gone && is_given_up {
@@ -303,8 +305,7 @@ impl Reporter {
             RunNotice::Lost { loss, error: error.as_deref(), look: &status, on_lost }
         };
         self.explain(context, notice);
-        let other = status.holders.iter().find(|holder| holder.id != own);
-        self.report.holder = other.map(|other| HolderView::new(other, false, status.now_ms));
+        self.report.holder = status.holders.first().map(|other| HolderView::new(other, false, status.now_ms));
     }
 
     /// Once the command is over, the worker is expected to end.

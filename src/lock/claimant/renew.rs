@@ -31,6 +31,11 @@ impl Claimant {
         ClaimAction::Listen(self.schedule.due().min(now + timing::LONGEST_LISTEN))
     }
 
+    /// Whether the claim holds, but has not been renewed for a whole ttl by `now`.
+    pub(in crate::lock) fn has_expired(&self, now: BootInstant) -> bool {
+        matches!(self.phase, Phase::Holding { .. }) && now.since(self.schedule.sent()) >= self.ttl()
+    }
+
     /// The timeout of one try to renew or release.
     pub(in crate::lock) fn try_limit(&self, connection: &ConnectionState) -> Duration {
         timing::try_limit(self.ttl(), connection.round_trip, connection.is_up)

@@ -428,3 +428,22 @@ fn a_holder_learns_at_once_that_a_waiter_has_put_its_claim_back() {
     run.done().assert_message(7, &[UNPROVEN]);
     waiter.done().code(0);
 }
+
+#[test]
+fn a_command_does_not_start_on_an_expired_lease_that_is_reclaimed_without_proof() {
+    for on_lost in ["terminate", "pause"] {
+        let fixture = Fixture::single();
+        let claim = fixture.rlock(["acquire", "-k", "z"]).done().code(0).stdout;
+        let set = fixture.run("job", &["-q", "-k", "z", "--ttl=2s", "--on-lost", on_lost, "echo", "ran"]).start();
+        fixture.waiting("z", 1);
+        set.signal(Signal::SIGSTOP);
+        fixture.freed("job");
+        fixture.run("job", &["true"]).done().is(0, "");
+        // As eviction does. The set's token for `job` is now lower than one that a command has used.
+        fixture.redis::<()>(&["DEL", "job:rlock1:token:{job}"]);
+        fixture.rlock(["release", claim.trim_end()]).done().code(0);
+        set.signal(Signal::SIGCONT);
+        set.done().assert_only_message(79, "`job`: the lease is lost: the store no longer knows this claim; not run");
+        assert_eq!(fixture.keys(), [""; 0]);
+    }
+}
