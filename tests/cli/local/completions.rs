@@ -122,7 +122,7 @@ fn zsh_completes_options_held_keys_and_the_command() {
         &terminal,
         &[
             ("rlock ", "force-release  -- Take keys away from their holders"),
-            ("rlock run --on-", "> rlock run --on-lost="),
+            ("rlock run --on-l", "> rlock run --on-lost="),
             ("rlock inspect job:", r"job:backup   job:my\ key"),
             ("rlock force-release -y i", r"> rlock force-release -y it\'s"),
             ("rlock run --config some", r"> rlock run --config some\ file"),
