@@ -12,6 +12,7 @@ use std::sync::mpsc;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use rlock::clock::BootInstant;
 use serde_json::Value;
 
 use crate::{PATIENCE, until, within};
@@ -313,6 +314,19 @@ pub fn is_alive(pid: &str) -> bool {
 #[track_caller]
 pub fn dies(pid: &str) {
     until(&format!("{pid} is dead"), || !is_alive(pid));
+}
+
+/// Waits until a process is dead, and returns when it was last seen alive. A delay of the test cannot make that later.
+#[track_caller]
+pub fn last_seen_alive(pid: &str) -> Option<BootInstant> {
+    let mut seen = None;
+    until(&format!("{pid} is dead"), || {
+        let now = BootInstant::now();
+        let is_alive = is_alive(pid);
+        seen = if is_alive { Some(now) } else { seen };
+        !is_alive
+    });
+    seen
 }
 
 /// The state letter of a process.

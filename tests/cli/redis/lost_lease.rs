@@ -4,7 +4,7 @@ use std::fs::{self};
 use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{EXITS_ON_TERM, dies, full_pipe, is_alive, until, within};
+use kit::{EXITS_ON_TERM, dies, full_pipe, is_alive, last_seen_alive, until, within};
 use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 use serde_json::Value;
@@ -67,26 +67,30 @@ fn on_lost_kill_skips_the_signal_and_warn_lets_it_run() {
     assert_eq!(report["outcome"], "lost", "{report}");
 }
 
+/// Waits for the death of the command, and checks that it was not seen alive more than `limit` from now.
+#[track_caller]
+fn dies_within(pid: &str, limit: Duration) {
+    let began = BootInstant::now();
+    let lived = last_seen_alive(pid).map(|seen| seen.since(began));
+    assert!(lived < Some(limit), "the lease was over: the command was alive after {lived:?}");
+}
+
 /// Freezes the server, and checks that the tree dies before the lease expires on the server's clock.
 fn frozen(args: &[&str], line: &str) -> Fixture {
     let fixture = Fixture::alone();
     let args = [&["--ttl", "3s"], args, &["--", "sh", "-c", line]].concat();
     let run = fixture.run("job", &args).start();
     let pid = fixture.written("pid");
+    // The time counts from the freeze: an expiry that is read before it may be out of date, or a minority's.
+    fixture.freeze();
     if !fixture.speaks_redis() {
-        fixture.freeze();
-        assert!(within(Duration::from_secs(3), || !is_alive(&pid)).is_some(), "the lease was over");
+        dies_within(&pid, Duration::from_secs(3));
         run.done().code(79);
         return fixture;
     }
-    // Holds the latest expiry on the server's clock, in milliseconds since 1970.
-    let value = fixture.value("job");
-    fixture.freeze();
-    let until_ms = serde_json::from_str::<Value>(&value).unwrap()["until_ms"].as_u64().unwrap();
-    dies(&pid);
+    // The exact check follows, but needs the key to be still there.
+    dies_within(&pid, Duration::from_secs(4));
     let now = rlock::clock::wall_ms();
-    // A renewal between the read and the freeze would move the expiry later, which only makes this check stricter.
-    assert!(now < until_ms + 1_000, "dead {} ms after the lease's end", now.saturating_sub(until_ms));
     run.done().code(79);
     fixture.thaw();
     let after: u64 = fixture
@@ -143,9 +147,7 @@ fn a_server_that_died_ends_the_command_in_time() {
     let run = fixture.run("job", &["--ttl", "2s", "--", "sh", "-c", BEATS]).start();
     let pid = fixture.written("pid");
     fixture.stop();
-    let stopped = BootInstant::now();
-    dies(&pid);
-    assert!(BootInstant::now().since(stopped) < Duration::from_secs(2), "the lease was over");
+    dies_within(&pid, Duration::from_secs(2));
     run.done().after_a_warning().assert_message(79, &["`job`", "lease"]);
 }
 
@@ -157,9 +159,7 @@ fn a_blocked_stderr_does_not_delay_the_stop() {
     let mut child = command.0.stdout(std::process::Stdio::null()).stderr(writer).spawn().unwrap();
     let pid = fixture.written("pid");
     fixture.freeze();
-    let frozen = BootInstant::now();
-    dies(&pid);
-    assert!(BootInstant::now().since(frozen) < Duration::from_secs(2), "the lease was over");
+    dies_within(&pid, Duration::from_secs(2));
     let status = within(Duration::from_secs(10), || child.try_wait().unwrap());
     assert_eq!(status.and_then(|status| status.code()), Some(79));
     fixture.thaw();
