@@ -21,6 +21,7 @@ mod inspect;
 mod layout;
 mod once;
 mod ops;
+mod sweep;
 mod url;
 mod wait;
 
@@ -159,7 +160,7 @@ impl Store for Local {
     }
 
     fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
-        self.offer(key, offer, deadline)
+        self.retry_if_full(key, deadline, |store| store.offer(key, offer, deadline))
     }
 
     fn once_records(&mut self, key: &Key, _: BootInstant) -> StoreResult<Vec<OnceRecord>> {

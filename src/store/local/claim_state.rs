@@ -34,6 +34,8 @@ pub(super) struct ClaimState {
     pub(super) replaced_at: Option<BootInstant>,
     /// While the claim holds exclusively: enough to rebuild a broken record.
     pub(super) backup: Option<Saved>,
+    /// The record's [`Saved::keep_until_us`] after the last operation, if no other claim had set it.
+    own_keep_until_us: Option<u64>,
 }
 
 impl ClaimState {
@@ -41,6 +43,19 @@ impl ClaimState {
     /// deleted, and the holder needs up to [`RECHECK`] to notice and restore its own claim.
     pub(super) fn yields_to_holder(&mut self) -> bool {
         self.is_waiting && BootInstant::now() < *self.replaced_at.get_or_insert_with(BootInstant::now) + HEAD_START
+    }
+
+    /// Whether no other claim that may pause needs the record. Call it before the operation is applied.
+    pub(super) fn is_only_pauser(&self, saved: &Saved, now_us: u64) -> bool {
+        saved.keep_until_us < Some(now_us) || saved.keep_until_us == self.own_keep_until_us
+    }
+
+    /// After an operation. A record is not kept for two days for the sake of a claim that `has_ended`.
+    pub(super) fn track_pause(&mut self, saved: &mut Saved, is_only_pauser: bool, has_ended: bool) {
+        if is_only_pauser && has_ended {
+            saved.keep_until_us = None;
+        }
+        self.own_keep_until_us = if is_only_pauser { saved.keep_until_us } else { None };
     }
 
     /// For a claim that a record of a later layout has displaced.

@@ -66,6 +66,7 @@ impl Local {
                 return Ok(key_dir);
             }
             if let Some(root) = self.root(true)? {
+                self.make_room(&root, key, deadline);
                 KeyDir::create(&self.url, &root, &name, &Saved::new(host, key.as_str(), 0).encode())?;
             }
             if deadline.left().is_zero() {

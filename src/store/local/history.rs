@@ -7,6 +7,8 @@
 //! Counting depends on the order of the entries, so they are appended before the next holder is woken. Compaction takes
 //! far longer than any operation, so it comes afterwards, and needs the lock only to replace the file.
 
+mod retention;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
@@ -19,16 +21,15 @@ use nix::fcntl::{OFlag, renameat};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::retention::sweep;
 use super::Local;
 use super::client::key_dir::{KeyDir, key_in, name_of};
-use super::client::path::{file_id, lstat, names_in};
+use super::client::path::{file_id, names_in};
 use super::client::root::Root;
 use super::url::LocalUrl;
 use crate::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Limit, Op, OpResult};
-use crate::clock::{self, BootInstant, ms, wall_ms};
-use crate::history::{
-    FAILURE_KEPT_FOR, History, LogEntry, LogEvent, MOST_MINOR_ENTRIES, Retention, RunResult, Totals, keep_newest,
-};
+use crate::clock::{BootInstant, ms, wall_ms};
+use crate::history::{History, LogEntry, LogEvent, MOST_MINOR_ENTRIES, Retention, RunResult, Totals, keep_newest};
 use crate::key::Key;
 use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob, policy};
 use crate::{sys, timing};
@@ -42,8 +43,6 @@ const HEAD: usize = 64;
 const GROWTH: usize = 32 << 10;
 /// How many bytes of a file are read: more than three times the largest snapshot.
 const LONGEST: u64 = 64 << 20;
-/// A tenth of the disk's blocks and inodes is left to the locks, but at most this many: 64 MiB in blocks of 4 KiB.
-const RESERVE: u128 = 16_384;
 
 /// A log with its runs counted.
 #[derive(Default, Serialize, Deserialize)]
@@ -192,7 +191,7 @@ pub(super) fn append(
     let KeyDir { root, name, .. } = key_dir;
     let logs = root.create_dir(LOGS)?;
     let (mut file, size) = match open(root, &logs, name, APPEND) {
-        Err(_) if has_room(root) => open(root, &logs, name, APPEND | OFlag::O_CREAT)?,
+        Err(_) if root.has_room() => open(root, &logs, name, APPEND | OFlag::O_CREAT)?,
         opened => opened?,
     };
     // At one and a half times the limit, the writer that filled the log has evidently been killed or stopped.
@@ -221,13 +220,6 @@ fn replace(key_dir: &KeyDir, logs: &OwnedFd, text: &[u8]) -> io::Result<File> {
     file.write_all(text).inspect_err(|_| remove_draft())?;
     renameat(logs, draft.as_str(), logs, key_dir.name.as_str())?;
     Ok(file)
-}
-
-/// Whether another log may be created. Keys that are used once would otherwise fill a small disk such as /run for
-/// weeks.
-fn has_room(root: &Root) -> bool {
-    let has_reserve = |usage: &sys::fs::Usage| usage.free >= RESERVE.min(usage.total / 10);
-    sys::fs::disk_usage(&root.fd).is_ok_and(|usages| usages.iter().all(has_reserve))
 }
 
 /// The first line.
@@ -318,26 +310,4 @@ pub(super) fn search(
         }
     }
     Ok(())
-}
-
-/// Removes the logs whose totals have expired. Best effort: a later sweep gets the rest.
-pub(super) fn sweep(root: &Root) {
-    let Ok(logs) = root.dir(LOGS) else { return };
-    for name in names_in(&logs, ".").unwrap_or_default() {
-        let Some(stat) = lstat(&logs, &name) else { continue };
-        let age = clock::wall().saturating_sub(Duration::from_secs(stat.st_mtime.try_into().unwrap_or_default()));
-        // No totals expire sooner than the default, so most files need not be opened.
-        if age > Retention::default().of_totals() && kept_for(root, &logs, &name).is_ok_and(|kept| age > kept) {
-            let _ = unlinkat(&logs, name.as_str(), UnlinkatFlags::NoRemoveDir);
-        }
-    }
-}
-
-/// How long a log outlives its last entry.
-fn kept_for(root: &Root, logs: &OwnedFd, name: &str) -> io::Result<Duration> {
-    let (file, size) = open(root, logs, name, OFlag::O_RDONLY)?;
-    let usual = head(&file).unwrap_or_default().1.of_totals();
-    let log = Snapshot::read(&file, size)?;
-    let has_failure = !log.open.is_empty() || log.totals.last_failure_ms().is_some();
-    Ok(if has_failure { usual.max(FAILURE_KEPT_FOR) } else { usual })
 }

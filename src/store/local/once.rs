@@ -35,6 +35,10 @@ impl Local {
         if let Some(stored) = stored.filter(|stored| !offer.replaces(stored)) {
             return Ok(stored);
         }
+        // These records must be kept, so the only way to leave some of the disk to the locks is to refuse a new key.
+        if text.is_empty() && !key_dir.root.has_room() {
+            return Err(self.url.failed("keep the records of --once for another key", Errno::ENOSPC));
+        }
         let now_ms = clock::wall_ms();
         let record = OnceRecord { at_ms: now_ms, ..offer.clone() };
         let mut records = self.parse_once_file(key, &text)?;

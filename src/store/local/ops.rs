@@ -8,9 +8,10 @@ use super::client::key_dir::{Access, KeyDir, name_of};
 use super::history::{self, FullLog};
 use super::inspect::to_wall_clock;
 use super::layout::newer::NewerRecord;
+use super::layout::queue::QueuePosition;
 use super::layout::saved::Saved;
 use super::layout::{Decoded, queue};
-use super::once;
+use super::sweep::Sweep;
 use super::wait::fifo::Fifos;
 use crate::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Op, OpResult, ReleaseResult, RenewResult, State};
 use crate::clock::{self, BootInstant};
@@ -36,10 +37,12 @@ impl Local {
             self.root = None;
         }
         let mut claim = std::mem::take(self.claim_state_mut(op.id()));
-        let result = self.retry_if_empty(deadline, |store| store.try_operation(key, deadline, op, note, &mut claim));
+        let result = self.retry_if_full(key, deadline, |store| {
+            store.retry_if_empty(deadline, |store| store.try_operation(key, deadline, op, note, &mut claim))
+        });
         *self.claim_state_mut(op.id()) = claim;
-        if result.is_ok() && matches!(op, Op::Drop { id, .. } if id.bits() % SWEEP_EVERY == 0) {
-            self.sweep(&name_of(key));
+        if result.is_ok() && matches!(op, Op::Drop { id, .. } | Op::Finish { id, .. } if id.bits() % SWEEP_EVERY == 0) {
+            self.sweep(key, Sweep::Routine);
         }
         result
     }
@@ -87,12 +90,15 @@ impl Local {
         }
 
         let now_us = saved.now_us(&host);
+        let is_only_pauser = claim.is_only_pauser(&saved, now_us);
         let applied = queue::apply(&key_dir, &mut saved, op, &mut claim.hint, |saved| saved.apply(op, &fifos, now_us));
         let ((mut result, events, mut ended), position) = applied.map_err(self.url.cannot("update the queue"))?;
         // The owner's operations are sequential, so none can arrive after this one.
-        if is_enrolled && ends_claim(op, &result) {
+        let has_ended = is_enrolled && ends_claim(op, &result);
+        if has_ended {
             saved.remove_tombstone(id);
         }
+        claim.track_pause(&mut saved, is_only_pauser, has_ended);
         if is_done_with_fifo(op, &result) {
             ended.push(id);
         }
@@ -109,11 +115,7 @@ impl Local {
         fifos.remove(ended);
         drop(fifos);
         self.compact(key, full, deadline);
-        match &mut result {
-            OpResult::Ask(result) => claim.note_result(result, position, &saved.state.holders),
-            OpResult::Renew(RenewResult::Renewed { restored, .. }) => *restored |= is_rebuilt,
-            _ => {}
-        }
+        complete(&mut result, claim, position, &saved, is_rebuilt);
         to_wall_clock(entries_of(&mut result), saved.now_us(&host) / 1000, clock::wall_ms());
         claim.backup = if is_enrolled { saved.into_backup(id) } else { None };
         Ok(result)
@@ -145,41 +147,20 @@ impl Local {
             _ => Ok(false),
         }
     }
+}
 
-    /// Removes the directories of idle keys and the FIFOs of dead claims. Best effort: a later sweep gets the rest.
-    ///
-    /// Leaves out the key that was just `released`: its next holder needs the directory now.
-    fn sweep(&mut self, released: &str) {
-        let Ok(host) = self.host() else { return };
-        let Ok(Some(root)) = self.root(false) else { return };
-        let names = KeyDir::names(Some(&root), &self.url).unwrap_or_default();
-        for name in names.into_iter().filter(|name| name != released) {
-            // The deadline is now, which skips directories that are in use.
-            let locked = self.lock(&name, Access::Write, BootInstant::now());
-            let Ok(Some(key_dir)) = locked else { continue };
-            let Ok((record, fifos)) = self.read(&key_dir, Access::Read) else { continue };
-            let Ok(Decoded::Known(mut saved)) = self.decode(&key_dir, &record, None, &fifos) else { continue };
-            let now_us = saved.now_us(&host);
-            let expire_and_check = |saved: &mut Saved| {
-                saved.expire_dead(&fifos, None, now_us);
-                saved.state.at(now_us).serve();
-                saved.is_idle(now_us)
-            };
-            // The queue file of a busy key is not worth reading.
-            if !expire_and_check(&mut saved) {
-                continue;
-            }
-            let Ok(()) = queue::load_all(&key_dir, &mut saved) else { continue };
-            if expire_and_check(&mut saved) {
-                // Frees the descriptors that the removal needs.
-                drop(record);
-                key_dir.remove();
-            }
-        }
-        Fifos::new(&root).sweep();
-        KeyDir::sweep(&root);
-        history::sweep(&root);
-        once::sweep(&root);
+/// Adds to the locking rule's result what only the store knows.
+fn complete(
+    result: &mut OpResult,
+    claim: &mut ClaimState,
+    position: Option<QueuePosition>,
+    saved: &Saved,
+    is_rebuilt: bool,
+) {
+    match result {
+        OpResult::Ask(result) => claim.note_result(result, position, &saved.state.holders),
+        OpResult::Renew(RenewResult::Renewed { restored, .. }) => *restored |= is_rebuilt,
+        _ => {}
     }
 }
 

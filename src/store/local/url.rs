@@ -22,6 +22,9 @@ const FOR_USER: &str = ".local/state/rlock";
 /// The advice for an unusable directory.
 pub(super) const USE_DEDICATED: &str = "use a dedicated directory";
 
+/// What an error says if space would cure it.
+const DISK_FULL: &str = "the disk is full";
+
 // The store's own errors, as numbers that none of its system calls returns.
 /// An entry has the wrong file type.
 pub(super) const NOT_A_FILE: Errno = Errno::ENOTBLK;
@@ -112,7 +115,7 @@ impl LocalUrl {
                 self.quoted("")
             )),
             QUEUE_FULL => self.unavailable(format!("{what}: it has no room for this claim; start fewer waiters")),
-            Errno::ENOSPC | Errno::EDQUOT => self.unavailable(format!("{what}: the disk is full ({desc}); free space")),
+            Errno::ENOSPC | Errno::EDQUOT => self.unavailable(format!("{what}: {DISK_FULL} ({desc}); free space")),
             Errno::EROFS => config("use a directory on a writable disk, or check why its mount is read-only"),
             Errno::EACCES | Errno::EPERM if self.is_default => config(&advice_for(geteuid())),
             Errno::EACCES | Errno::EPERM => config(&format!("{USE_DEDICATED} that this user can write to")),
@@ -131,6 +134,11 @@ impl Display for LocalUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "local:{}", self.path.display())
     }
+}
+
+/// Whether [`LocalUrl::failed`] made `error` for a lack of space.
+pub(super) fn is_disk_full(error: &StoreError) -> bool {
+    matches!(error, StoreError::Unavailable(text) if text.contains(DISK_FULL))
 }
 
 /// The advice for a user whose default directory is unusable. /var/tmp is safe because it is sticky.

@@ -68,6 +68,13 @@ pub(crate) fn disk_usage(directory: &OwnedFd) -> nix::Result<[Usage; 2]> {
     Ok([blocks, inodes])
 }
 
+/// The bytes and the inodes of the file system that contains `directory`.
+pub(crate) fn disk_size(directory: &OwnedFd) -> nix::Result<[u128; 2]> {
+    let disk = fstatfs(directory)?;
+    let block_size = u128::try_from(i128::from(disk.block_size())).unwrap_or_default();
+    Ok([u128::from(disk.blocks()) * block_size, disk.files().into()])
+}
+
 /// The name of the file system that contains `directory`, if other hosts may share it.
 pub(crate) fn shared_file_system(directory: &OwnedFd) -> nix::Result<Option<String>> {
     let magic = fstatfs(directory)?.filesystem_type().0;

@@ -7,6 +7,7 @@ mod fence;
 mod group;
 mod namespaces;
 mod path;
+mod small_disk;
 mod users;
 
 // The tests that every store must pass.

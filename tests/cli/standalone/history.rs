@@ -107,27 +107,6 @@ fn a_log_that_cannot_be_written_does_not_affect_the_lock() {
     assert!(!fixture.store.path().join("../target").exists());
 }
 
-/// Runs a script with the local store on a disk of its own.
-fn on_a_small_disk(limit: &str, script: &str) -> kit::Done {
-    let line = format!("mkdir d; mount -t tmpfs -o {limit},mode=700 none d; export RLOCK_URL=local:$PWD/d; {script}");
-    Fixture::<Directory>::new().through("unshare", &["--mount", "sh", "-ec", &line]).done()
-}
-
-#[test]
-#[ignore = "needs root"]
-fn logs_leave_the_last_of_the_disk_to_the_locks() {
-    for limit in ["size=128k", "nr_inodes=40"] {
-        // The removal stands in for the sweep of idle keys.
-        let runs = "for n in $(seq 42); do $R run -k k$n --store-timeout=5 true; rm -r d/keys/k$n; done";
-        on_a_small_disk(limit, &format!("{runs}; $R check -q k1 --max-age=1h")).is(0, "");
-    }
-    // Other bounds call for a compaction, whose draft does not fit.
-    let runs = "for n in $(seq 20); do $R run -k job true; done; head -c 8k /dev/zero > d/spare";
-    let fill = "cat /dev/zero > d/fill 2>&- || rm d/spare";
-    let after = "$R run -k job --log-entries=99 true; $R run -k new --store-timeout=5 true";
-    on_a_small_disk("size=128k", &format!("{runs}; {fill}; {after}")).is(0, "");
-}
-
 #[test]
 fn a_damaged_key_does_not_stop_the_metrics_of_others() {
     let fixture = Fixture::<Directory>::new();

@@ -12,6 +12,9 @@ use crate::store::{StoreError, StoreResult};
 use crate::sys;
 use crate::text::quoted;
 
+/// A tenth of the disk's blocks and inodes is left to the locks, but at most this many: 64 MiB in blocks of 4 KiB.
+const RESERVE: u128 = 16_384;
+
 /// The open directory of a store.
 pub(in crate::store::local) struct Root {
     pub(in crate::store::local) fd: OwnedFd,
@@ -26,6 +29,12 @@ impl Root {
     pub(in crate::store::local) fn is_at(&self, url: &LocalUrl) -> bool {
         let checked = |stat: &FileStat| (stat.st_dev, stat.st_ino, stat.st_mode, stat.st_uid, stat.st_gid);
         lstat(&url.path).is_ok_and(|now| checked(&now) == checked(&self.stat))
+    }
+
+    /// Whether the disk has more free blocks and inodes than those left to the locks and to other programs.
+    pub(in crate::store::local) fn has_room(&self) -> bool {
+        let has_reserve = |usage: &sys::fs::Usage| usage.free >= RESERVE.min(usage.total / 10);
+        sys::fs::disk_usage(&self.fd).is_ok_and(|usages| usages.iter().all(has_reserve))
     }
 
     /// Opens a subdirectory to reach its entries.

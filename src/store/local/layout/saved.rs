@@ -31,7 +31,7 @@ pub(in crate::store::local) struct Saved {
     pub(super) extras: Extras,
     /// Until then a paused claim may come back, and only the last token tells it whether it was overtaken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    keep_until_us: Option<u64>,
+    pub(in crate::store::local) keep_until_us: Option<u64>,
 }
 
 impl Saved {
@@ -186,12 +186,10 @@ impl Saved {
         self.state.traces.retain(|mark| mark.id != id || holds);
     }
 
-    /// Whether the record can be deleted: it contains only the last token, and the clock will yield a greater one. A
-    /// recent token is kept, because the wall clock may have been set back a little since the record was created.
-    pub(in crate::store::local) fn is_idle(&self, now_us: u64) -> bool {
-        let State { number: token, holders, queue, traces: tombstones } = &self.state;
-        let is_old = token.saturating_add(us(timing::TOMBSTONE)) < now_us;
-        holders.is_empty() && queue.is_empty() && tombstones.is_empty() && is_old && self.keep_until_us < Some(now_us)
+    /// Whether the record contains only the last token, and no paused claim needs that.
+    pub(in crate::store::local) fn is_unused(&self, now_us: u64) -> bool {
+        let State { holders, queue, traces: tombstones, .. } = &self.state;
+        holders.is_empty() && queue.is_empty() && tombstones.is_empty() && self.keep_until_us < Some(now_us)
     }
 }
 

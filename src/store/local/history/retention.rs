@@ -1,0 +1,87 @@
+//! Which logs are removed: those that have expired, and those beyond the store's share of the disk.
+
+use std::cmp::Reverse;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use nix::fcntl::OFlag;
+use nix::unistd::{UnlinkatFlags, unlinkat};
+
+use super::{LOGS, Snapshot, head, open};
+use crate::history::{FAILURE_KEPT_FOR, Retention};
+use crate::store::local::client::path::{lstat, names_in};
+use crate::store::local::client::root::Root;
+use crate::{clock, sys};
+
+/// The logs may take one part in this many of the disk's bytes and inodes.
+const SHARE: u128 = 4;
+/// The most logs on any disk. A sweep visits each of them.
+const MOST_LOGS: u128 = 50_000;
+/// The log of one run is smaller than this, in bytes, even with the longest key and record.
+const LARGEST_OF_ONE_RUN: u128 = 8 << 10;
+
+struct LogFile {
+    name: String,
+    age: Duration,
+    /// On the disk.
+    bytes: u128,
+}
+
+/// Best effort: a later sweep gets the rest.
+pub(in crate::store::local) fn sweep(root: &Root) {
+    let Ok(logs) = root.dir(LOGS) else { return };
+    let mut files = Vec::new();
+    for name in names_in(&logs, ".").unwrap_or_default() {
+        let Some(stat) = lstat(&logs, &name) else { continue };
+        let age = clock::wall().saturating_sub(Duration::from_secs(stat.st_mtime.try_into().unwrap_or_default()));
+        // No totals expire sooner than the default, so most files need not be opened.
+        if age > Retention::default().of_totals() && kept_for(root, &logs, &name).is_ok_and(|kept| age > kept) {
+            remove(&logs, &name);
+        } else {
+            files.push(LogFile { name, age, bytes: u128::try_from(stat.st_blocks).unwrap_or_default() * 512 });
+        }
+    }
+    keep_within_share(root, &logs, files);
+}
+
+/// Removes the oldest logs of keys that were used once, and only then others. Such keys would otherwise fill a small
+/// disk such as /run for weeks, and leave no room for the log of a job that is monitored.
+fn keep_within_share(root: &Root, logs: &OwnedFd, mut files: Vec<LogFile>) {
+    let Ok([bytes, inodes]) = sys::fs::disk_size(&root.fd) else { return };
+    // A file system without a limit reports 0.
+    let share = |total: u128| if total == 0 { u128::MAX } else { total / SHARE };
+    let mut excess_bytes = files.iter().map(|file| file.bytes).sum::<u128>().saturating_sub(share(bytes));
+    let mut excess_files = (files.len() as u128).saturating_sub(share(inodes).min(MOST_LOGS));
+    files.sort_by_key(|file| Reverse(file.age));
+    for only_of_one_run in [true, false] {
+        files.retain(|file| {
+            let is_kept = excess_bytes == 0 && excess_files == 0 || only_of_one_run && !is_of_one_run(root, logs, file);
+            if !is_kept {
+                remove(logs, &file.name);
+                excess_bytes = excess_bytes.saturating_sub(file.bytes);
+                excess_files = excess_files.saturating_sub(1);
+            }
+            is_kept
+        });
+    }
+}
+
+/// Whether the log has counted a single run, and none is under way.
+fn is_of_one_run(root: &Root, logs: &OwnedFd, log: &LogFile) -> bool {
+    let read = || open(root, logs, &log.name, OFlag::O_RDONLY).and_then(|(file, size)| Snapshot::read(&file, size));
+    log.bytes <= LARGEST_OF_ONE_RUN && read().is_ok_and(|log| log.open.is_empty() && log.totals.count() <= 1)
+}
+
+fn remove(logs: &OwnedFd, name: &str) {
+    let _ = unlinkat(logs, name, UnlinkatFlags::NoRemoveDir);
+}
+
+/// How long a log outlives its last entry.
+fn kept_for(root: &Root, logs: &OwnedFd, name: &str) -> io::Result<Duration> {
+    let (file, size) = open(root, logs, name, OFlag::O_RDONLY)?;
+    let usual = head(&file).unwrap_or_default().1.of_totals();
+    let log = Snapshot::read(&file, size)?;
+    let has_failure = !log.open.is_empty() || log.totals.last_failure_ms().is_some();
+    Ok(if has_failure { usual.max(FAILURE_KEPT_FOR) } else { usual })
+}

@@ -1,0 +1,108 @@
+//! Frees the disk space that keys, claims and logs no longer need: now and then, and whenever the disk is nearly full.
+//!
+//! All of it is best effort, since a later sweep gets the rest.
+
+use super::client::host::Host;
+use super::client::key_dir::{Access, KeyDir, name_of};
+use super::client::root::Root;
+use super::layout::saved::Saved;
+use super::layout::{Decoded, queue};
+use super::url::is_disk_full;
+use super::wait::fifo::Fifos;
+use super::{Local, history, once};
+use crate::clock::{BootInstant, us, wall};
+use crate::key::Key;
+use crate::store::StoreResult;
+use crate::timing;
+
+/// Why the store is swept.
+#[derive(Clone, Copy)]
+pub(super) enum Sweep {
+    Routine,
+    /// An operation needs space, and waits for the sweep until then.
+    ForSpace(BootInstant),
+}
+
+impl Sweep {
+    /// For an operation with this deadline, which keeps half of its time.
+    fn before(deadline: BootInstant) -> Self {
+        Self::ForSpace(BootInstant::now() + deadline.left() / 2)
+    }
+
+    fn is_over(self) -> bool {
+        matches!(self, Self::ForSpace(end) if end.left().is_zero())
+    }
+
+    /// Whether a new record would yield a greater token than this one, going by the wall clock. Unless space is short, a
+    /// recent token is kept, because that clock may yet be set back a little.
+    fn can_forget(self, token: u64, now_us: u64) -> bool {
+        let is_old = token.saturating_add(us(timing::TOMBSTONE)) < now_us;
+        is_old || matches!(self, Self::ForSpace(_)) && token < us(wall())
+    }
+}
+
+impl Local {
+    /// Sweeps if the disk is nearly full, before `key` gets a directory. Other programs then never find it full.
+    pub(super) fn make_room(&mut self, root: &Root, key: &Key, deadline: BootInstant) {
+        if !root.has_room() {
+            self.sweep(key, Sweep::before(deadline));
+        }
+    }
+
+    /// Repeats `operation` on `key` once after a sweep, if it finds the disk full.
+    pub(super) fn retry_if_full<T>(
+        &mut self,
+        key: &Key,
+        deadline: BootInstant,
+        mut operation: impl FnMut(&mut Self) -> StoreResult<T>,
+    ) -> StoreResult<T> {
+        let result = operation(self);
+        if !result.as_ref().is_err_and(is_disk_full) {
+            return result;
+        }
+        self.sweep(key, Sweep::before(deadline));
+        operation(self)
+    }
+
+    /// Removes the directories of idle keys, the FIFOs of dead claims, and the logs and records that are not kept.
+    ///
+    /// Leaves the directory of `in_use`, which this claim or the next needs now.
+    pub(super) fn sweep(&mut self, in_use: &Key, sweep: Sweep) {
+        let Ok(host) = self.host() else { return };
+        let Ok(Some(root)) = self.root(false) else { return };
+        let in_use = name_of(in_use);
+        let names = KeyDir::names(Some(&root), &self.url).unwrap_or_default();
+        for name in names.iter().filter(|name| **name != in_use).take_while(|_| !sweep.is_over()) {
+            self.remove_if_idle(name, &host, sweep);
+        }
+        if !sweep.is_over() {
+            Fifos::new(&root).sweep();
+            KeyDir::sweep(&root);
+            history::sweep(&root);
+            once::sweep(&root);
+        }
+    }
+
+    fn remove_if_idle(&mut self, name: &str, host: &Host, sweep: Sweep) {
+        // The deadline is now, which skips directories that are in use.
+        let Ok(Some(key_dir)) = self.lock(name, Access::Write, BootInstant::now()) else { return };
+        let Ok((record, fifos)) = self.read(&key_dir, Access::Read) else { return };
+        let Ok(Decoded::Known(mut saved)) = self.decode(&key_dir, &record, None, &fifos) else { return };
+        let now_us = saved.now_us(host);
+        let expire_and_check = |saved: &mut Saved| {
+            saved.expire_dead(&fifos, None, now_us);
+            saved.state.at(now_us).serve();
+            saved.is_unused(now_us) && sweep.can_forget(saved.state.number, now_us)
+        };
+        // The queue file of a busy key is not worth reading.
+        if !expire_and_check(&mut saved) {
+            return;
+        }
+        let Ok(()) = queue::load_all(&key_dir, &mut saved) else { return };
+        if expire_and_check(&mut saved) {
+            // Frees the descriptors that the removal needs.
+            drop(record);
+            key_dir.remove();
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The store on a disk as small as /run can be.
+
+use super::Fixture;
+
+/// Runs a script with the local store on a disk of its own.
+fn on_a_small_disk(limit: &str, script: &str) -> kit::Done {
+    let line = format!("mkdir d; mount -t tmpfs -o {limit},mode=700 none d; export RLOCK_URL=local:$PWD/d; {script}");
+    Fixture::new().through("unshare", &["--mount", "sh", "-ec", &line]).done()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn logs_leave_the_last_of_the_disk_to_the_locks() {
+    for limit in ["size=128k", "nr_inodes=40"] {
+        let runs = "$R run -k k1 true; for n in $(seq 42); do $R run -k k$n --store-timeout=5 true; done";
+        on_a_small_disk(limit, &format!("{runs}; $R check -q k1 --max-age=1h")).is(0, "");
+    }
+    // Other bounds call for a compaction, whose draft does not fit.
+    let runs = "for n in $(seq 20); do $R run -k job true; done; head -c 8k /dev/zero > d/spare";
+    let fill = "cat /dev/zero > d/fill 2>&- || rm d/spare";
+    let after = "$R run -k job --log-entries=99 true; $R run -k new --store-timeout=5 true";
+    on_a_small_disk("size=128k", &format!("{runs}; {fill}; {after}")).is(0, "");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn keys_that_are_used_once_never_fill_the_disk() {
+    let token = "$R run -k monthly -c 'echo $RLOCK_TOKEN'";
+    for options in ["", "--on-lost pause"] {
+        let script = format!(
+            "$R acquire -k held --ttl 1h > /dev/null; $R run -k monthly true; before=$({token})
+             for n in $(seq 300); do
+                 $R run -k k$n --store-timeout=5 {options} true
+                 head -c 16k /dev/zero > d/another-program
+             done
+             $R ttl held > /dev/null; $R check -q monthly k300 --max-age=1h; [ $({token}) -gt $before ]"
+        );
+        on_a_small_disk("size=1m", &script).is(0, "");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_disk_that_another_program_has_filled_is_swept() {
+    let fill = "cat /dev/zero >> d/fill 2>&- || true";
+    let runs = "$R run -k job --once 1 true; for n in $(seq 9); do $R run -k k$n true; done";
+    for last in ["-k new", "-k job --once 2"] {
+        on_a_small_disk("size=1m", &format!("{runs}; {fill}; $R run {last} --store-timeout=5 true")).is(0, "");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_records_of_once_leave_room_for_locks() {
+    let script = "n=0; while $R run -k k$n --once 1 --store-timeout=1 true 2> error; do n=$((n + 1)); done
+                  $R run -k k0 --once 1 false; $R run -k other true; head -c 8k /dev/zero > d/another-program; cat error";
+    let done = on_a_small_disk("size=256k", script).code(0);
+    assert!(done.stdout.contains("the records of --once for another key: the disk is full"), "{done:?}");
+}
