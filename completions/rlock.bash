@@ -397,7 +397,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__check)
-            opts="-q -h --max-age --shared --max-held --max-queue --json --quiet --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --help"
+            opts="-k -q -h --max-age --shared --max-held --max-queue --key --json --quiet --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -418,6 +418,20 @@ _rlock() {
                     return 0
                     ;;
                 --max-queue)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --key)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                -k)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -762,7 +776,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__force__subcmd__release)
-            opts="-y -w -q -v -h --claim --reason --label --yes --now --wait --json --quiet --verbose --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --recovery-grace --log-entries --log-max-age --help"
+            opts="-y -w -k -q -v -h --claim --reason --label --yes --now --wait --key --json --quiet --verbose --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -797,6 +811,20 @@ _rlock() {
                     return 0
                     ;;
                 -w)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --key)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                -k)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -921,7 +949,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__history)
-            opts="-n -h --since --lines --failed --json --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --help"
+            opts="-n -k -h --since --lines --failed --key --json --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -942,6 +970,20 @@ _rlock() {
                     return 0
                     ;;
                 -n)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --key)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                -k)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -1045,12 +1087,26 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__inspect)
-            opts="-v -h --watch --json --verbose --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --help"
+            opts="-k -v -h --watch --key --json --verbose --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --key)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                -k)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
                 --url)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
@@ -1369,7 +1425,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__release)
-            opts="-n -w -q -h --nonblock --wait --quiet --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --recovery-grace --log-entries --log-max-age --help"
+            opts="-n -w -q -h --nonblock --wait --json --quiet --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1507,7 +1563,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__renew)
-            opts="-h --ttl --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --recovery-grace --log-entries --log-max-age --help"
+            opts="-h --ttl --json --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2068,12 +2124,26 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__ttl)
-            opts="-v -h --ms --json --verbose --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --help"
+            opts="-k -v -h --ms --key --json --verbose --url --config --store-timeout --password-file --tls-ca --tls-cert --tls-key --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
             fi
             case "${prev}" in
+                --key)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                -k)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
                 --url)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
@@ -2283,7 +2353,7 @@ _rlock_words() {
         _rlock_offer_command "${starts[at]}" "$cur"
     elif [[ $takes == -k || $takes == --key ]]; then
         _rlock_offer_keys "$cur" "${store[@]}"
-    elif [[ $sub =~ ^(run|acquire)$ && $cur == --key=* ]]; then
+    elif [[ $cur == --key=* ]]; then
         _rlock_offer_keys "${cur#*=}" "${store[@]}"
     elif [[ $takes == --signal ]]; then
         mapfile -t COMPREPLY < <(compgen -W "$(compgen -A signal SIG | sed p\;s/SIG//)" -- "$cur")

@@ -77,8 +77,8 @@ warn\t'Print a warning and let the command continue without the lock'"
 complete -c rlock -n "__rlock_in_options run" -l signal -d 'The signal that --on-lost terminate sends first [default: TERM]' -r -f -a "(string split ' ' (kill -l))"
 complete -c rlock -n "__rlock_in_options run" -l kill-after -d 'The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l pause-at-most -d 'Kill a command that has been paused for this long, 1s to 24h [default: 1h]' -r -f
-complete -c rlock -n "__rlock_in_options run" -l report -d 'Append the outcome as one line of JSON to a file, or write it to an open descriptor' -r -F
-complete -c rlock -n "__rlock_in_options run" -l metrics -d 'Replace this file with the run\'s Prometheus metrics at the end, unless rlock is killed' -r -F
+complete -c rlock -n "__rlock_in_options run" -l report -d 'Append the outcome as one line of JSON to a file, an open descriptor, or stdout (-)' -r -F
+complete -c rlock -n "__rlock_in_options run" -l metrics -d 'Replace this file with the run\'s Prometheus metrics at the end, unless rlock is killed; - is stdout' -r -F
 complete -c rlock -n "__rlock_in_options run" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__rlock_in_options run" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -143,6 +143,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-key -d 'The cl
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l json -d 'Print one JSON object per claim'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s w -l wait -d 'Wait at most this long for such runs to end, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
@@ -156,8 +157,10 @@ complete -c rlock -n "__fish_rlock_using_subcommand release" -l recovery-grace -
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s n -l nonblock -d 'Exit 75 at once if a run has adopted the claim, and leave it held'
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l json -d 'Print one JSON object per claim'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s q -l quiet -d 'Suppress messages about waiting'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -165,7 +168,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l password-file -d
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l watch -d 'Redraw every second; if not on a terminal or with --json, print a line per change'
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l watch -d 'Redraw every second until q; if not on a terminal or with --json, print a line per change'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l json -d 'Print one JSON object per key'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s v -l verbose -d 'Also show what only this kind of store has'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s h -l help -d 'Print help'
@@ -176,10 +179,11 @@ complete -c rlock -n "__fish_rlock_using_subcommand list" -l password-file -d 'R
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-ca -d 'For TLS, trust the CAs in this PEM file instead of the system\'s' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-key -d 'The client certificate\'s private key [default: in the file of --tls-cert]' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand list" -l watch -d 'Redraw every second; if not on a terminal or with --json, print a line per change'
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l watch -d 'Redraw every second until q; if not on a terminal or with --json, print a line per change'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -s q -l quiet -d 'Do not show the progress of a long search'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -191,10 +195,11 @@ complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l ms -d 'Print millise
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l json -d 'Print one JSON object per key'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s v -l verbose -d 'Show what each server of a quorum has, even if they agree'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l claim -d 'Act only on this holding or waiting claim, as shown by `inspect`' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l reason -d 'Why; shown to the holder and kept in the log' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l claim -d 'Act only on this holding or waiting claim, as shown by `inspect`; with ID@KEY, KEY may be left out' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l reason -d 'Why; shown to the holder or the waiter, and kept in the log, up to 256 bytes' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l label -d 'A note shown next to your user and host' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s w -l wait -d 'How long to wait for the release [default: until 2s after the lease expires]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s w -l wait -d 'How long to wait for the release, or forever [default: until 2s after the lease expires]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -213,6 +218,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s v -l verbo
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l lines -d 'Show only the last N entries' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -237,6 +243,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand stats" -s h -l help -d 'Prin
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-age -d 'Fail unless a run has succeeded within this time' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-held -d 'Fail if a holder has had the key for longer than this' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-queue -d 'Fail if more than N are waiting' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -250,7 +257,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand check" -l shared -d 'Apply -
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l json -d 'Print one JSON object per key'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s q -l quiet -d 'Print only the keys that are not in order'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l output -d 'Replace this file atomically instead, for node_exporter\'s textfile collector' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l output -d 'Replace this file atomically instead, for node_exporter\'s textfile collector; - is stdout' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f

@@ -3,6 +3,7 @@
 mod tree;
 
 use std::ffi::{OsStr, OsString};
+use std::io::Read as _;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
@@ -12,6 +13,8 @@ use nix::unistd::{AccessFlags, faccessat};
 use serde::{Deserialize, Serialize};
 
 use crate::exit::{Error, ExitKind};
+use crate::file::open_regular;
+use crate::text::{abridged, lookalike};
 
 pub use tree::freeze::{BlockReason, FreezeStatus, Freezer, PauseBlocker};
 pub(crate) use tree::signal;
@@ -23,8 +26,11 @@ pub use crate::compat::in_child::*;
 /// The C library's search path if PATH is unset.
 const DEFAULT_PATH: &str = "/bin:/usr/bin";
 
-/// How many characters of PATH an error shows.
+/// How many characters of PATH or of a command that was not found an error shows.
 const MAX_PATH_SHOWN: usize = 120;
+
+/// How many bytes of a script the kernel reads to find its interpreter.
+const LONGEST_FIRST_LINE: u64 = 256;
 
 /// How a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +81,10 @@ impl Program {
         let path = self.path.display();
         let reason = io::Error::from_raw_os_error(errno);
         match errno {
+            libc::ENOENT if has_windows_line_ends(&self.path) => ExitKind::NotFound.error(format!(
+                "`{path}` cannot be run: its first line ends in a carriage return (\\r), as on Windows; save it with LF \
+                 line ends, or convert it with dos2unix"
+            )),
             libc::ENOENT => ExitKind::NotFound.error(format!(
                 "`{path}` cannot be run: it is gone, or the interpreter that its first line names does not exist"
             )),
@@ -86,10 +96,21 @@ impl Program {
     }
 }
 
+/// Whether the file is a script whose interpreter the kernel looks for with a carriage return in its name.
+fn has_windows_line_ends(script: &Path) -> bool {
+    let mut head = Vec::new();
+    let is_read = open_regular(script).and_then(|file| file.take(LONGEST_FIRST_LINE).read_to_end(&mut head)).is_ok();
+    is_read && matches!(head.split(|byte| *byte == b'\n').next(), Some([b'#', b'!', .., b'\r']))
+}
+
 fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
-    let shown = name.display();
-    // The user may have quoted a whole command line as one argument.
-    let hint = if name.as_bytes().contains(&b' ') { "; to run a shell command, put -c before it" } else { "" };
+    let shown = shortened(name);
+    let hint = match lookalike(&name.to_string_lossy()) {
+        Some(what) => format!("; the name {what}"),
+        // The user may have quoted a whole command line as one argument.
+        None if name.as_bytes().contains(&b' ') => "; to run a shell command, put -c before it".into(),
+        None => String::new(),
+    };
     if name.as_bytes().contains(&b'/') {
         let file = PathBuf::from(name);
         return match check_candidate(&file) {
@@ -127,11 +148,7 @@ fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
 
 /// `path` for display, without its middle if it is long.
 fn shortened(path: &OsStr) -> String {
-    let mut chars: Vec<char> = path.to_string_lossy().chars().collect();
-    if chars.len() > MAX_PATH_SHOWN {
-        chars.splice(MAX_PATH_SHOWN / 2..chars.len() - MAX_PATH_SHOWN / 2, ['…']);
-    }
-    String::from_iter(chars)
+    abridged(&path.to_string_lossy(), MAX_PATH_SHOWN)
 }
 
 enum Candidate {

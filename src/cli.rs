@@ -1,11 +1,13 @@
 //! Parses the command line, or explains in one line what is wrong with it. Values stay text; `settings` interprets them.
 
 mod acquire_release;
+mod dashes;
 mod doctor;
 mod fence;
 mod force_release;
 mod global;
 mod help;
+mod key_option;
 mod lock;
 mod monitoring;
 mod run;
@@ -28,9 +30,13 @@ pub use self::run::{OnLostArg, RunArgs};
 pub use self::subcommands::{Cli, Shell, TaskArgs};
 use self::usage_error::{explain, explain_dashed_value, similar_subcommand, wants_value};
 use crate::registry;
+use crate::text::abridged;
 
 #[doc(hidden)]
 pub use crate::compat::in_cli::*;
+
+/// How many characters a usage error has at most, however long the word that it repeats.
+const LONGEST_ERROR: usize = 400;
 
 /// `run` without the other subcommands. Nearly every invocation is a `run`, and building the full parser takes longer
 /// than acquiring the lock.
@@ -104,6 +110,9 @@ pub enum ParseExit {
 /// Parses a command line. Options that have an environment variable fall back to it.
 pub fn parse(args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli, ParseExit> {
     let mut args: Vec<OsString> = args.into_iter().map(Into::into).collect();
+    if let Some(line) = dashes::mistake(&args) {
+        return Err(ParseExit::Usage(abridged(&line, LONGEST_ERROR)));
+    }
     if let Some(cli) = parse_run(&args) {
         return Ok(cli);
     }
@@ -124,10 +133,16 @@ pub fn parse(args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli,
     let help = near.map_or(help, |name| format!("rlock {name} (a similar subcommand), or rlock --help"));
     let matches = command.try_get_matches_from_mut(&args).map_err(|error| {
         let sub = args.iter().skip(1).find_map(|word| command.find_subcommand(word));
-        explain_dashed_value(sub.unwrap_or(&command), &args, &error, &help).unwrap_or_else(|| explain(&error, &help))
+        let explained = explain_dashed_value(sub.unwrap_or(&command), &args, &error, &help);
+        match explained.unwrap_or_else(|| explain(&error, &help)) {
+            ParseExit::Usage(line) => ParseExit::Usage(abridged(&line, LONGEST_ERROR)),
+            other => other,
+        }
     })?;
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| explain(&error, &help))?;
-    cli.global.note_source(matches.subcommand().map_or(&matches, |(_, sub)| sub))?;
+    let own = matches.subcommand().map_or(&matches, |(_, sub)| sub);
+    key_option::merge(&mut cli.task, own);
+    cli.global.note_source(own)?;
     cli.global.add_before(&args)?;
     Ok(cli)
 }
@@ -201,7 +216,7 @@ mod tests {
                 let id = arg.get_id().as_str();
                 let option = spelling(arg);
                 let rest = match (name, id) {
-                    (_, "help" | "version" | "keys" | "url" | "quiet") => continue,
+                    (_, "help" | "version" | "keys" | "key_option" | "url" | "quiet") => continue,
                     ("run", "shell") | ("acquire", _) => "-k k",
                     ("run", _) => "-k k -- cmd",
                     ("completions", _) => "bash",

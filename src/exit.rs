@@ -31,7 +31,7 @@ pub enum ExitKind {
 
 /// Every code in order, with its `outcome` in a report and its meaning. The documentation is made from it.
 pub const TABLE: &[(ExitKind, &str, &str)] = &[
-    (ExitKind::Ok, "ran", "done; for `run`, the command ended with 0"),
+    (ExitKind::Ok, "ran", "done; for `run`, the command ended with 0, or was not due (--once, --skip)"),
     (
         ExitKind::No,
         "ran",

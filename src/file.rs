@@ -1,4 +1,5 @@
-//! Reads the files that users name, without blocking on a FIFO, a device or a hung file system.
+//! Reads the files that users name, however an editor has saved them, and without blocking on a FIFO, a device or a
+//! hung file system.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _};
@@ -17,6 +18,8 @@ const LONGEST_PASSWORD: u64 = 4096;
 /// A time limit is counted in these steps, so that a stop of the whole process uses up only one.
 const STEP: Duration = Duration::from_millis(100);
 
+/// In place of a file to write, this name means stdout.
+pub(crate) const STDOUT: &str = "-";
 /// The advice for a file that was not read in time.
 pub(crate) const HUNG: &str = "check whether its file system hangs";
 
@@ -59,20 +62,89 @@ pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Returns the contents of a password file without the trailing newline, or a message that says what to fix.
+/// Reads a text file of at most `most` bytes. The result is what the file would have if it were saved as UTF-8 without
+/// a byte order mark, but is not checked to be UTF-8.
+pub(crate) fn read_text(path: &Path, most: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    open_regular(path)?.take(most + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > most {
+        return Err(io::Error::other(format!("it has more than {most} bytes")));
+    }
+    to_utf8(bytes).ok_or_else(|| io::Error::other("it begins as UTF-16, but is not"))
+}
+
+/// Notepad may write a byte order mark, and PowerShell's `>` writes UTF-16.
+fn to_utf8(bytes: Vec<u8>) -> Option<Vec<u8>> {
+    let from_utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, []) = bytes.as_chunks() else { return None };
+        let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
+        text.ok().map(String::into_bytes)
+    };
+    match &bytes[..] {
+        [0xef, 0xbb, 0xbf, text @ ..] => Some(text.to_vec()),
+        [0xff, 0xfe, text @ ..] => from_utf16(text, u16::from_le_bytes),
+        [0xfe, 0xff, text @ ..] => from_utf16(text, u16::from_be_bytes),
+        _ => Some(bytes),
+    }
+}
+
+/// Returns the password in a file, or a message that says what to fix.
 pub(crate) fn read_password(path: &Path) -> Result<String, String> {
-    let text = open_regular(path).and_then(|file| io::read_to_string(file.take(LONGEST_PASSWORD + 1)));
-    let text = text.map_err(|error| unreadable_password(path, &error))?;
-    let problem = match text.strip_suffix("\r\n").or(text.strip_suffix('\n')).unwrap_or(&text) {
-        _ if text.len() as u64 > LONGEST_PASSWORD => &format!("has more than {LONGEST_PASSWORD} bytes"),
-        "" if text.is_empty() => "is empty; write the password into it",
-        "" => "has an empty line and no password; write the password into it",
-        password => return Ok(password.to_owned()),
+    let bytes = read_text(path, LONGEST_PASSWORD).map_err(|error| unreadable_password(path, &error))?;
+    let problem = match str::from_utf8(&bytes).map(without_blank_lines) {
+        Err(_) => "is not in UTF-8; save it as that",
+        Ok("") if bytes.is_empty() => "is empty; write the password into it",
+        Ok("") => "has an empty line and no password; write the password into it",
+        Ok(password) => return Ok(password.to_owned()),
     };
     Err(format!("the password file {} {problem}", path.display()))
+}
+
+/// Removes the line end, and the blank lines before and after. Blanks on the password's own line may belong to it.
+fn without_blank_lines(text: &str) -> &str {
+    const LINE_ENDS: [char; 2] = ['\r', '\n'];
+    let first = text.len() - text.trim_start().len();
+    let start = text[..first].rfind(LINE_ENDS).map_or(0, |at| at + 1);
+    let last = text.trim_end().len().max(start);
+    let end = text[last..].find(LINE_ENDS).map_or(text.len(), |at| last + at);
+    &text[start..end]
 }
 
 /// The message for a password file that cannot be opened or read.
 pub(crate) fn unreadable_password(path: &Path, error: &io::Error) -> String {
     format!("cannot read the password file {}: {error}", path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn every_encoding_reads_the_same(text: String) {
+            let marked = format!("\u{feff}{text}");
+            let little = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for saved in [little, big, marked.into_bytes()] {
+                prop_assert_eq!(to_utf8(saved), Some(text.clone().into_bytes()));
+            }
+        }
+
+        #[test]
+        fn a_password_keeps_its_blanks_and_loses_the_lines_around_it(
+            before in "([ \t]{0,2}(\r\n|\n|\r)){0,2}",
+            password in " ?[!-~ü]([ -~\n]{0,6}[!-~])? ?",
+            after in "((\r\n|\n|\r)[ \t]{0,2}){0,3}",
+        ) {
+            let text = format!("{before}{password}{after}");
+            prop_assert_eq!(without_blank_lines(&text), password);
+        }
+
+        #[test]
+        fn any_text_has_a_password_or_none(text in "[ \r\n\u{a0}a]{0,6}") {
+            prop_assert_eq!(without_blank_lines(&text).trim(), text.trim());
+        }
+    }
 }

@@ -51,6 +51,7 @@ pub mod signal;
 pub mod store;
 #[doc(hidden)]
 pub mod subcommand;
+mod suggestion;
 #[doc(hidden)]
 pub mod sys;
 #[doc(hidden)]

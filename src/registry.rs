@@ -13,8 +13,9 @@ use crate::store::{Requirement, Store, StoreUrl, consul, local, quorum, redis, z
 /// Parses the rest of a URL after its prefix.
 type Parse = fn(&str) -> Result<Url, String>;
 
-/// One line for each form of URL; the first prefix that matches wins.
+/// One line for each form of URL; the first prefix that matches, in either case, wins.
 const STORES: &[(&[&str], Parse)] = &[
+    (&["local:///"], |rest| local::LocalUrl::parse(&format!("/{rest}")).map(Url::new)),
     (&["local://"], |_| Err("names a host, but the local store has none; write local: or local:/path".into())),
     (&["local:"], |rest| local::LocalUrl::parse(rest).map(Url::new)),
     (&["zk://"], |rest| zk::ZkUrl::parse(rest, false).map(Url::new)),
@@ -62,7 +63,7 @@ impl Url {
     /// repeats nothing that could be a password.
     pub fn parse(text: &str) -> Result<Self, String> {
         // Otherwise the second URL, with its password, could pass for the end of a path.
-        let is_scheme = |name: &str| name.trim_start().chars().all(|c| c.is_ascii_lowercase() || c == '+');
+        let is_scheme = |name: &str| name.trim_start().chars().all(|c| c.is_ascii_alphabetic() || c == '+');
         if text.split([',', ';']).skip(1).filter_map(|part| part.split_once("://")).any(|(name, _)| is_scheme(name)) {
             return Err(
                 "has a scheme after a `,` or `;`; put blanks between the URLs of a quorum, and write the hosts \
@@ -76,7 +77,7 @@ impl Url {
             return quorum::QuorumUrl::parse(&urls, |one| Self::parse(one).map(|url| url.0)).map(Self::new);
         }
         for (prefixes, parse) in STORES {
-            if let Some(rest) = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)) {
+            if let Some(rest) = prefixes.iter().find_map(|prefix| after_scheme(text, prefix)) {
                 return parse(rest);
             }
         }
@@ -98,7 +99,12 @@ impl Deref for Url {
 }
 
 fn has_scheme(text: &str) -> bool {
-    text.contains("://") || text.starts_with("local:")
+    text.contains("://") || after_scheme(text, "local:").is_some()
+}
+
+fn after_scheme<'a>(text: &'a str, scheme: &str) -> Option<&'a str> {
+    let (start, rest) = text.split_at_checked(scheme.len())?;
+    start.eq_ignore_ascii_case(scheme).then_some(rest)
 }
 
 /// The one text for a list of URLs; `None` if it is empty, or one of several is no URL.
@@ -149,7 +155,10 @@ mod tests {
         let url = Url::parse("local:/x").expect("a URL");
         assert_eq!((url.name().as_str(), url.has_password()), ("local:/x", false));
         assert_eq!(Url::parse("local:").expect("a URL").name(), Url::local().0.name());
-        for bad in ["local://host/x", "local:///x", "local:x", "local:/x?db=1"] {
+        for same in ["local:///x", "LOCAL:/x"] {
+            assert_eq!(Url::parse(same).expect(same).name(), "local:/x");
+        }
+        for bad in ["local://host/x", "local:///", "local:x", "local:/x?db=1"] {
             assert!(Url::parse(bad).unwrap_err().contains("local:/"), "{bad}");
         }
     }
@@ -157,8 +166,10 @@ mod tests {
     #[test]
     fn urls_joined_by_commas_are_explained_without_their_passwords() {
         for first in ["redis://a,", "redis://a, ", "unix:///a,", "local:/a;"] {
-            let message = Url::parse(&format!("{first}redis://:hunter2@b")).unwrap_err();
-            assert!(message.contains("put blanks") && !message.contains("hunter2"), "{message}");
+            for scheme in ["redis", "REDIS"] {
+                let message = Url::parse(&format!("{first}{scheme}://:hunter2@b")).unwrap_err();
+                assert!(message.contains("put blanks") && !message.contains("hunter2"), "{message}");
+            }
         }
         assert!(Url::parse("redis://:a,b@a unix:///b,c redis://c").is_ok());
     }
@@ -167,6 +178,7 @@ mod tests {
     fn urls_are_told_apart() {
         for (good, name) in [
             ("redis://db1", "redis://db1:6379"),
+            ("REDIS://db1", "redis://db1:6379"),
             ("valkey://bob:hunter2@db1:7/2", "redis://db1:7/2"),
             ("unix:///run/r.sock?db=3", "unix:///run/r.sock?db=3"),
             ("rediss://db1/2?tls-ca=/ca.pem", "rediss://db1:6379/2"),

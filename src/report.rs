@@ -3,6 +3,7 @@
 //! Text that did not originate in rlock is escaped and cut, and each line is escaped again as a whole when written.
 
 mod doctor;
+mod keyboard;
 pub mod metrics;
 mod notice;
 mod once;
@@ -14,6 +15,7 @@ mod progress;
 mod screen;
 mod servers;
 mod stderr;
+pub(crate) mod table;
 mod terminal;
 mod view;
 
@@ -25,6 +27,7 @@ use std::time::Duration;
 use crate::exit::{Error, ExitKind};
 
 pub use doctor::{DoctorView, TimelineView};
+pub(crate) use keyboard::Keyboard;
 pub use notice::claim::{ClaimNotice, Deadlock};
 pub use notice::force_release::ForceReleaseNotice;
 pub use notice::once::{NotRecorded, OnceNotice};
@@ -40,8 +43,9 @@ pub use progress::WaitProgress;
 pub use screen::Screen;
 pub use servers::ServerView;
 pub use stderr::Logger;
+pub use table::aligned;
 pub use terminal::Terminal;
-pub use view::{ForeignView, HolderView, KeyView, WaiterView, aligned};
+pub use view::{ForeignView, HolderView, KeyView, WaiterView};
 
 #[doc(hidden)]
 pub use crate::compat::in_report::*;

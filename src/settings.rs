@@ -2,6 +2,7 @@
 //!
 //! [`Settings::read`] does the I/O and `resolve` makes the decisions. [`file_keys`] lists the options the file accepts.
 
+mod claims;
 mod duration;
 mod file;
 mod monitoring;
@@ -9,7 +10,9 @@ mod once;
 mod password;
 mod resolve;
 mod sources;
+mod store;
 mod tls;
+mod warnings;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -29,8 +32,8 @@ use crate::store::{Options, Store};
 use file::File;
 pub use file::{DEFAULT_PATH, file_keys};
 pub use monitoring::{Monitor, Selection, Thresholds};
-pub(crate) use resolve::cli_wait;
 use resolve::resolve;
+pub(crate) use resolve::{check_state_path, cli_wait};
 use sources::Setting;
 
 /// A file gets `--store-timeout` at startup, but at least this long: that may be too short for a busy disk.
@@ -45,6 +48,8 @@ pub struct Settings {
     pub output: Output,
     /// A warning to print before any other output.
     pub warning: Option<String>,
+    /// Likewise, those about input that was probably meant otherwise.
+    pub input_warnings: Vec<String>,
 }
 
 /// Which store to use, and how.
@@ -169,7 +174,7 @@ pub struct RunSettings {
     pub label: Option<String>,
     /// Where the report goes.
     pub report: Option<ReportTarget>,
-    /// Where the run's metrics go.
+    /// Where the run's metrics go; `-` is stdout.
     pub metrics: Option<PathBuf>,
     /// The age of a holder above which a busy lock is always reported.
     pub warn_held: Option<Duration>,
@@ -201,7 +206,7 @@ pub struct DoctorSettings {
 pub enum ReportTarget {
     /// Appended to this file.
     File(PathBuf),
-    /// Written to this open descriptor, 3 or higher.
+    /// Written to this open descriptor: stdout, or 3 and higher.
     Fd(i32),
 }
 
@@ -221,6 +226,8 @@ pub struct ForceReleaseSettings {
     pub keys: Vec<Key>,
     /// Act only on this claim.
     pub claim: Option<ClaimId>,
+    /// Or only on these claims, each on its own key.
+    pub references: ClaimList,
     /// Why, for the holder and the log.
     pub reason: Option<String>,
     /// A note shown next to the user.
@@ -233,21 +240,37 @@ pub struct ForceReleaseSettings {
     pub wait: Option<Duration>,
 }
 
+impl ForceReleaseSettings {
+    /// Each key to release, with the only claim to act on there.
+    pub(crate) fn targets(&self) -> Vec<(&Key, Option<ClaimId>)> {
+        if self.references.0.is_empty() {
+            return self.keys.iter().map(|key| (key, self.claim)).collect();
+        }
+        self.references.0.iter().map(|(id, key)| (key, Some(*id))).collect()
+    }
+}
+
 impl Settings {
     /// Reads the config file and resolves every setting. Errors are 64 if the command line is at fault, otherwise 78.
     pub fn read(cli: &Cli) -> Result<(Self, Task), Error> {
         // Reading a file may take long, and must not move the run into another period.
         let started = clock::wall();
         if let Some(path) = &cli.global.config {
-            Setting::global("config", path, cli.global.config_from_environment).checked()?;
+            Setting::global("config", path, cli.global.config_from_environment).input_path()?;
         }
-        let limit = resolve::store_timeout(&cli.global, &File::default())?;
+        let limit = store::store_timeout(&cli.global, &File::default())?;
         let file = File::load(cli.global.config.as_deref(), limit.max(LEAST_FILE_TIMEOUT))?;
+        store::choice(&cli.global, &file).install();
         let (mut settings, task) = resolve(cli, &file, started)?;
         if let Some(path) = &settings.store.options.password_file {
             settings.warning = password::check(path, settings.store.timeout.max(LEAST_FILE_TIMEOUT))?;
         }
         Ok((settings, task))
+    }
+
+    /// All that is to be printed before any other output.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = &str> {
+        self.warning.iter().chain(&self.input_warnings).map(String::as_str)
     }
 }
 

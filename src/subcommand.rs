@@ -5,6 +5,7 @@
 
 mod acquired;
 pub mod check;
+mod claim_result;
 mod client;
 pub mod completions;
 pub mod doctor;

@@ -1,13 +1,21 @@
 //! Text for people: escaping, truncation, quoting, durations and timestamps.
 
+mod stray;
+
 use std::fmt::Write as _;
 use std::time::{Duration, UNIX_EPOCH};
 
 use percent_encoding::percent_decode_str;
 use unicode_width::UnicodeWidthChar as _;
 
+pub use self::stray::unseen;
+pub(crate) use self::stray::{is_typographic_dash, lookalike, stray, wrapping};
+
 /// The last millisecond that RFC 3339 can represent, in the year 9999.
 const LAST_INSTANT_MS: u64 = 253_402_300_799_999;
+
+/// The kernel's limit for a path, in bytes.
+pub(crate) const LONGEST_PATH: usize = 4095;
 
 /// Escapes every character that could move the cursor, or hide or reorder nearby text. Idempotent.
 pub fn escape(text: &str) -> String {
@@ -70,6 +78,23 @@ pub fn cut(text: &str, most: usize) -> &str {
     &text[..end.unwrap_or_default()]
 }
 
+/// Like [`cut`], but a text that is too long ends in an ellipsis, which counts towards `most`.
+pub(crate) fn cut_marked(text: &str, most: usize) -> String {
+    if text.len() <= most {
+        return text.to_owned();
+    }
+    most.checked_sub('…'.len_utf8()).map_or(String::new(), |room| format!("{}…", cut(text, room)))
+}
+
+/// Replaces the middle of `text` by an ellipsis if it has more than `most` characters.
+pub(crate) fn abridged(text: &str, most: usize) -> String {
+    let mut chars: Vec<char> = text.chars().collect();
+    if chars.len() > most {
+        chars.splice(most / 2..chars.len() - most / 2, ['…']);
+    }
+    String::from_iter(chars)
+}
+
 /// The width of `text` in columns, measured per character as terminals do.
 pub fn columns(text: &str) -> usize {
     text.chars().filter_map(char::width).sum()
@@ -84,17 +109,20 @@ pub fn fitted(text: &str, most: usize) -> String {
     prefixes.take_while(|prefix| columns(prefix) < most).last().map_or(String::new(), |prefix| format!("{prefix}…"))
 }
 
-/// Quotes `text`, which must not end in a newline, as one word for any POSIX shell. Characters that are unsafe on a
-/// terminal go through printf, because not every shell supports `$'…'`.
+/// Quotes `text`, which must not end in a newline, as one word for any POSIX shell and zsh. Characters that are
+/// unsafe on a terminal go through printf, because not every shell supports `$'…'`.
 pub fn quoted(text: &str) -> String {
     if text.chars().any(is_unseen) {
         return printed(text);
     }
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"._:/@%+=,-".contains(&b);
-    if !text.is_empty() && !text.starts_with('-') && text.bytes().all(plain) {
+    // zsh expands `=ls`, and fish `%self`.
+    if !text.is_empty() && !text.starts_with(['-', '=', '%']) && text.bytes().all(plain) {
         return text.to_owned();
     }
-    format!("'{}'", text.replace('\'', r"'\''"))
+    // In fish a backslash escapes even between single quotes.
+    let outside = |c| if matches!(c, '\'' | '\\') { format!(r"'\{c}'") } else { c.to_string() };
+    format!("'{}'", text.chars().map(outside).collect::<String>())
 }
 
 fn printed(text: &str) -> String {
@@ -104,8 +132,8 @@ fn printed(text: &str) -> String {
             '\'' => format.push_str(r"'\''"),
             '\\' => format.push_str(r"\\"),
             '%' => format.push_str("%%"),
-            // printf would take a leading dash for an option.
-            c if is_unseen(c) || c == '-' && at == 0 => {
+            // printf would take a leading dash for an option, and a shell `!` for its history.
+            c if is_unseen(c) || c == '!' || c == '-' && at == 0 => {
                 for byte in c.encode_utf8(&mut [0; 4]).bytes() {
                     let _ = write!(format, "\\{byte:03o}");
                 }
@@ -163,9 +191,31 @@ pub fn local_time(ms: u64) -> String {
     instant(local_ms)[.."2026-03-01T14:05:09".len()].replace('T', " ")
 }
 
+/// Names the zone of [`local_time`] at these instants: `UTC`, `UTC+01:00`, or `UTC+01:00/+02:00` if it changes.
+pub(crate) fn local_zone(instants_ms: impl IntoIterator<Item = u64>) -> String {
+    let mut offsets = Vec::new();
+    for offset in instants_ms.into_iter().map(|ms| crate::sys::utc_offset(ms / 1000)) {
+        if !offsets.contains(&offset) {
+            offsets.push(offset);
+        }
+    }
+    let written = |seconds: &i32| {
+        let minutes = seconds.abs() / 60;
+        format!("{}{:02}:{:02}", if *seconds < 0 { '-' } else { '+' }, minutes / 60, minutes % 60)
+    };
+    if offsets == [0] {
+        "UTC".into()
+    } else {
+        format!("UTC{}", offsets.iter().map(written).collect::<Vec<_>>().join("/"))
+    }
+}
+
 /// Decodes the path of a URL. The error completes the sentence "the URL …".
 pub fn decode_path(text: &str) -> Result<std::path::PathBuf, String> {
     let path = decode(text).ok_or("has a path with a bad percent-encoding")?;
+    if path.len() > LONGEST_PATH {
+        return Err(format!("has a path of {} bytes; a path has at most {LONGEST_PATH}", path.len()));
+    }
     if path.chars().any(char::is_control) {
         return Err("has a path with a control character, such as %0A".into());
     }
@@ -181,27 +231,6 @@ pub fn decode(text: &str) -> Option<String> {
     }
     let decoded = percent_decode_str(text).decode_utf8().ok()?;
     (!decoded.contains('\0')).then(|| decoded.into_owned())
-}
-
-/// Describes leading or trailing whitespace, or any control character, as a phrase such as "ends in a tab".
-pub fn unseen(text: &str) -> Option<String> {
-    let is_blank = |c: &char| c.is_whitespace() || c.is_control();
-    let first = text.chars().next().filter(is_blank);
-    let last = text.chars().next_back().filter(is_blank);
-    let ends = last.map(|c| format!("ends in {}", named(c)));
-    ends.or_else(|| first.map(|c| format!("begins with {}", named(c))))
-        .or_else(|| text.chars().find(|c| c.is_control()).map(|c| format!("has {} in it", named(c))))
-}
-
-fn named(c: char) -> String {
-    match c {
-        ' ' => "a blank".into(),
-        '\n' => "a newline".into(),
-        '\r' => "a carriage return (\\r), as in Windows line endings".into(),
-        '\t' => "a tab".into(),
-        c if c.is_control() => format!("the control character {}", escape(&c.to_string())),
-        c => format!("the blank U+{:04X}", u32::from(c)),
-    }
 }
 
 #[cfg(test)]
@@ -240,6 +269,8 @@ mod tests {
         assert_eq!(shown("\x1b\x1b\x1b", 2), r"\x1b\x1b…");
         assert_eq!(cut("aüb", 2), "a");
         assert_eq!(cut("aüb", 9), "aüb");
+        assert_eq!([6, 5, 4, 2].map(|most| cut_marked("aübcd", most)), ["aübcd", "a…", "a…", ""]);
+        assert_eq!([6, 4].map(|most| abridged("aübcde", most)), ["aübcde", "aü…de"]);
     }
 
     #[test]
@@ -269,6 +300,7 @@ mod tests {
         assert_eq!(quoted("{tag}"), "'{tag}'");
         assert_eq!(quoted("-n"), "'-n'");
         assert_eq!(quoted(""), "''");
+        assert_eq!(["=ls", "%self", "a=b%", r"a\b"].map(quoted), ["'=ls'", "'%self'", "a=b%", r"'a'\\'b'"]);
         assert_eq!(quoted("a\tit's\\é\u{202e}9"), r#""$(printf 'a\011it'\''s\\é\342\200\2569')""#);
         assert_eq!(quoted("-5%\u{200b}"), r#""$(printf '\0555%%\342\200\213')""#);
     }

@@ -22,7 +22,7 @@ pub struct AcquireArgs {
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub ttl: Option<String>,
     /// How to print the claim [default: word]
-    #[arg(long)]
+    #[arg(long, ignore_case = true)]
     pub format: Option<Format>,
 }
 

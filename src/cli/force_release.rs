@@ -11,12 +11,12 @@ use clap::{Args, ValueHint};
 #[command(after_long_help = AFTER_FORCE_RELEASE)]
 pub struct ForceRelease {
     /// The keys
-    #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
+    #[arg(value_name = "KEY", required_unless_present = "claim", value_hint = ValueHint::Other)]
     pub keys: Vec<OsString>,
-    /// Act only on this holding or waiting claim, as shown by `inspect`
+    /// Act only on this holding or waiting claim, as shown by `inspect`; with ID@KEY, KEY may be left out
     #[arg(long, value_name = "CLAIM", value_hint = ValueHint::Other)]
     pub claim: Option<String>,
-    /// Why; shown to the holder and kept in the log
+    /// Why; shown to the holder or the waiter, and kept in the log, up to 256 bytes
     #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
     pub reason: Option<OsString>,
     /// A note shown next to your user and host
@@ -28,7 +28,7 @@ pub struct ForceRelease {
     /// Release the key without waiting for the holder's command to stop: two commands may overlap
     #[arg(long)]
     pub now: bool,
-    /// How long to wait for the release [default: until 2s after the lease expires]
+    /// How long to wait for the release, or forever [default: until 2s after the lease expires]
     #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, conflicts_with = "now")]
     pub wait: Option<String>,
 }
@@ -37,7 +37,7 @@ const AFTER_FORCE_RELEASE: &str = "\
 Exit codes:
   0    the key was released or was not held, or the waiter was removed
   1    left alone: not confirmed, held by another claim, or another program's lock not removed
-  64   a usage error, or no terminal to confirm on: use --yes
+  64   a usage error, a pattern in place of a key, or no terminal to confirm on: use --yes
   69   the store is unreachable or failing
   70   an internal error in rlock
   71   the operating system refused something that rlock needs

@@ -55,6 +55,7 @@ fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
     let help = match (id, subcommand) {
         ("json", "acquire") => "Same as --format json",
         ("json", "inspect" | "ttl" | "check" | "force-release") => "Print one JSON object per key",
+        ("json", "renew" | "release") => "Print one JSON object per claim",
         ("json", "doctor") => "Print one JSON object",
         ("log_entries", "check") => "The number of log entries that runs keep [default: 64]",
         ("log_max_age", "check") => "The time for which runs keep log entries [default: 7d]",
@@ -77,7 +78,7 @@ fn affects(id: &str, subcommand: &str) -> bool {
         "quiet" => !matches!(subcommand, "renew" | "inspect" | "ttl" | "history" | "doctor"),
         _ if subcommand == "fence" => false,
         "verbose" => matches!(subcommand, "run" | "acquire" | "inspect" | "ttl" | "force-release"),
-        "json" => !matches!(subcommand, "run" | "renew" | "release" | "metrics"),
+        "json" => !matches!(subcommand, "run" | "metrics"),
         "recovery_grace" => changes_claims || subcommand == "doctor",
         // `check --max-age` needs to know how long a success is remembered.
         "log_entries" | "log_max_age" => changes_claims || subcommand == "check",

@@ -11,7 +11,7 @@ use clap::{Args, Subcommand, ValueHint};
 pub enum MonitorArgs {
     /// Show what happened to a key.
     ///
-    /// Prints the key's log, oldest first and in local time: grants, how each run ended, losses, and who force-released
+    /// Prints the key's log, oldest first and in the local time zone: grants, how each run ended, losses, and who force-released
     /// whom. The logs of several keys are merged. The last failure stays until a success has followed.
     #[command(after_long_help = AFTER_HISTORY)]
     History {
@@ -56,7 +56,7 @@ pub enum MonitorArgs {
         /// Include only keys that match this glob: * ? [a-z]
         #[arg(value_hint = ValueHint::Other)]
         pattern: Option<OsString>,
-        /// Replace this file atomically instead, for node_exporter's textfile collector
+        /// Replace this file atomically instead, for node_exporter's textfile collector; - is stdout
         #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
         output: Option<OsString>,
     },

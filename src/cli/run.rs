@@ -46,7 +46,7 @@ pub struct RunArgs {
     #[arg(long)]
     pub again: bool,
     /// What to do when the lease is about to be lost [default: terminate]
-    #[arg(long, value_name = "WHAT")]
+    #[arg(long, value_name = "WHAT", ignore_case = true)]
     pub on_lost: Option<OnLostArg>,
     /// Kill a command that has been paused for this long, 1s to 24h [default: 1h]
     ///
@@ -101,10 +101,10 @@ pub struct RunArgs {
     /// Has no effect if the configured store is local.
     #[arg(long)]
     pub local_first: bool,
-    /// Append the outcome as one line of JSON to a file, or write it to an open descriptor
+    /// Append the outcome as one line of JSON to a file, an open descriptor, or stdout (-)
     #[arg(long, value_name = "FILE|fd:N", value_hint = ValueHint::FilePath)]
     pub report: Option<OsString>,
-    /// Replace this file with the run's Prometheus metrics at the end, unless rlock is killed
+    /// Replace this file with the run's Prometheus metrics at the end, unless rlock is killed; - is stdout
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub metrics: Option<OsString>,
     /// If the lock is busy and has been held for longer than this, say so even with --skip or -qq

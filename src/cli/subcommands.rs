@@ -19,6 +19,7 @@ use super::run::RunArgs;
 #[derive(Debug, Parser)]
 #[command(name = "rlock", version, disable_help_subcommand = true, args_override_self = true, next_line_help = false)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{AFTER_HELP}\n\n{EXAMPLES}"))]
+#[command(mut_subcommands = super::key_option::add)]
 #[command(mut_subcommands = super::help::lay_out_when_built)]
 pub struct Cli {
     /// Options accepted before or after the subcommand.
@@ -37,7 +38,7 @@ pub enum TaskArgs {
     /// Waits for the lock unless -n is given, runs the command, and releases the lock. The command keeps its stdin, stdout,
     /// stderr, terminal and exit code. Its environment gains RLOCK_KEY, RLOCK_CLAIM and RLOCK_TOKEN (a fencing token: it
     /// only increases for a key, so a resource can reject an older one). With several keys, RLOCK_KEY and RLOCK_TOKEN
-    /// have one line per key, in sorted order.
+    /// have one line per key, in sorted order. With --once or --once-per, RLOCK_ONCE has the ID.
     ///
     /// A run inside another run's command, on the same key, adopts the outer claim with its ttl and starts at once. The
     /// key stays held until the last adopter has ended. An adopter never releases, so --hold-at-least has no effect on it.
@@ -73,7 +74,7 @@ pub enum TaskArgs {
         /// The keys
         #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
         keys: Vec<OsString>,
-        /// Redraw every second; if not on a terminal or with --json, print a line per change
+        /// Redraw every second until q; if not on a terminal or with --json, print a line per change
         #[arg(long)]
         watch: bool,
     },
@@ -85,7 +86,7 @@ pub enum TaskArgs {
         /// List only keys that match this glob: * ? [a-z]
         #[arg(value_hint = ValueHint::Other)]
         pattern: Option<OsString>,
-        /// Redraw every second; if not on a terminal or with --json, print a line per change
+        /// Redraw every second until q; if not on a terminal or with --json, print a line per change
         #[arg(long)]
         watch: bool,
     },

@@ -79,6 +79,19 @@ pub(super) fn explain(error: &clap::Error, help: &str) -> ParseExit {
             {
                 return ParseExit::Usage(format!("{option} is a flock option: {hint}; try: rlock run --help"));
             }
+            if let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg)
+                && matches!(option.as_str(), "-k" | "--key")
+                && let Some(hint) = help.split(' ').nth(1).and_then(instead_of_a_key)
+            {
+                return ParseExit::Usage(format!("{option} is not taken here: {hint}; try: {help}"));
+            }
+        }
+        ErrorKind::InvalidSubcommand => {
+            if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
+                && let Some(hint) = synonym_hint(word)
+            {
+                return ParseExit::Usage(format!("unrecognized subcommand '{word}'; {hint}; try: rlock --help"));
+            }
         }
         _ => {}
     }
@@ -105,6 +118,35 @@ fn flock_hint(option: &str) -> Option<&'static str> {
         "-u" | "--unlock" => "the lock is released when the command exits, or earlier by rlock force-release KEY",
         "-o" | "--close" => "omit it, the command never inherits the lock",
         "-F" | "--no-fork" => "omit it, rlock must keep running to renew and release the lock",
+        _ => return None,
+    })
+}
+
+/// Advice for `-k` in a subcommand that takes something else.
+fn instead_of_a_key(subcommand: &str) -> Option<&'static str> {
+    Some(match subcommand {
+        "list" | "stats" | "metrics" => "give the key, or a pattern such as 'job:*', without it",
+        "renew" => "give the claim that acquire printed",
+        "release" => "give the claim that acquire printed, or free the key with `rlock force-release KEY`",
+        _ => return None,
+    })
+}
+
+/// Advice for a subcommand that other tools have.
+fn synonym_hint(word: &str) -> Option<&'static str> {
+    Some(match word.to_lowercase().as_str() {
+        "status" | "ls" | "ps" | "locks" | "show" | "info" | "get" | "who" | "describe" => {
+            "`rlock list` shows the keys in use, and `rlock inspect KEY` one of them"
+        }
+        "unlock" | "force-unlock" | "break" | "clear" | "free" | "kill" | "stop" | "rm" | "remove" | "del"
+        | "delete" => "`rlock force-release KEY` frees a key, and `rlock list` shows those in use",
+        "lock" | "exec" => {
+            "`rlock run -k KEY -- COMMAND` locks for one command, and `rlock acquire -k KEY` for several"
+        }
+        "log" | "logs" => "`rlock history KEY` shows the log of a key",
+        "extend" | "refresh" => "`rlock renew CLAIM` extends a lease",
+        "watch" | "top" => "`rlock list --watch` keeps showing the keys in use",
+        "version" => "`rlock --version` prints the version",
         _ => return None,
     })
 }

@@ -35,6 +35,7 @@ pub(crate) struct LockHandle {
     notifier: Cancel,
     log_entry: Arc<OnceLock<LogEntry>>,
     unproven_reclaims: Arc<AtomicU64>,
+    removal: Arc<OnceLock<LogEntry>>,
     is_in_use: Arc<AtomicBool>,
     /// The lock set's unread events.
     unread: VecDeque<(MemberId, ClaimEvent)>,
@@ -60,6 +61,7 @@ impl LockHandle {
         let (once_sender, once_responses) = channel();
         let log_entry = Arc::default();
         let unproven_reclaims = Arc::default();
+        let removal = Arc::default();
         let is_in_use = Arc::default();
         let mut workers = Vec::new();
         // The first level starts last, so that a thread that fails does so before its first request.
@@ -71,6 +73,7 @@ impl LockHandle {
                 notifier: notifier.clone(),
                 log_entry: Arc::clone(&log_entry),
                 unproven_reclaims: Arc::clone(&unproven_reclaims),
+                removal: Arc::clone(&removal),
                 is_in_use: Arc::clone(&is_in_use),
             };
             let (worker, commands) = StoreWorker::new(store, claims, cancel.clone(), outbox);
@@ -85,6 +88,7 @@ impl LockHandle {
             notifier,
             log_entry,
             unproven_reclaims,
+            removal,
             is_in_use,
             unread: VecDeque::new(),
             is_over: false,
@@ -99,6 +103,11 @@ impl LockHandle {
     /// How often a claim was reclaimed although somebody else may have held its key meanwhile.
     pub(crate) fn unproven_reclaims(&self) -> u64 {
         self.unproven_reclaims.load(Ordering::SeqCst)
+    }
+
+    /// The log entry that says who removed a member from its queue, if the store has one.
+    pub(crate) fn removal(&self) -> Option<&LogEntry> {
+        self.removal.get()
     }
 
     /// Notes that the command starts. From then on, an expired lease is worth reclaiming even without proof.

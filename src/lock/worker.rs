@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::claimant::{ClaimAction, Claimant, Request, Response};
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
-use crate::claim::{ClaimId, Op, OpResult, RenewResult};
+use crate::claim::{AcquireResult, ClaimId, Op, OpResult, RenewResult};
 use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::key::Key;
@@ -17,6 +17,7 @@ use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::once::OnceRecord;
 use crate::store::{KeyStatus, Recovery, Store, StoreError, StoreResult};
+use crate::suggestion;
 
 /// How many of the latest log entries are searched for who revoked a claim.
 const RECENT_ENTRIES: usize = 64;
@@ -69,6 +70,8 @@ pub(super) struct Outbox {
     pub(super) log_entry: Arc<OnceLock<LogEntry>>,
     /// How often a claim was reclaimed although somebody else may have held its key meanwhile.
     pub(super) unproven_reclaims: Arc<AtomicU64>,
+    /// The entry that says who removed a claim from its queue. It is set before the event of that removal.
+    pub(super) removal: Arc<OnceLock<LogEntry>>,
     /// The main thread has started the command.
     pub(super) is_in_use: Arc<AtomicBool>,
 }
@@ -193,6 +196,11 @@ impl StoreWorker {
             self.outbox.post(self.claims[at].member, ClaimEvent::Warning(warning));
         }
         let recovery = self.store.recovery();
+        if matches!(response, Ok(Response::Said(OpResult::Ask(AcquireResult::Gone))))
+            && let Some(entry) = revocation(self.store.as_mut(), key, claimant.id(), deadline)
+        {
+            self.outbox.removal.get_or_init(|| *entry);
+        }
         if recovery == Some(Recovery::UnprovenReclaim) {
             // A later grant may have been forgotten. No command must start with a token that could be the older one.
             if self.claims[at].claimant.has_expired(sent) && !self.outbox.is_in_use.load(Ordering::SeqCst) {
@@ -239,7 +247,8 @@ impl StoreWorker {
         self.outbox.unproven_reclaims.fetch_add(1, Ordering::SeqCst);
         let what =
             format!("`{}`: {} had lost the lock, and it was taken again", self.claims[at].key, self.store.name());
-        let warning = format!("{what}; another run may have held it meanwhile (see: rlock doctor)");
+        let doctor = suggestion::command("doctor", &[]);
+        let warning = format!("{what}; another run may have held it meanwhile (see: {doctor})");
         self.outbox.post(self.claims[at].member, ClaimEvent::Warning(warning));
     }
 
@@ -306,7 +315,7 @@ impl StoreWorker {
     }
 }
 
-/// The entry that says who revoked claim `id`, if the log can be read in the time that the inspection has left.
+/// The entry that says who revoked claim `id`, if the log can be read in the time that the last request has left.
 fn revocation(store: &mut dyn Store, key: &Key, id: ClaimId, deadline: BootInstant) -> Option<Box<LogEntry>> {
     let log = store.history(std::slice::from_ref(key), RECENT_ENTRIES, deadline).ok()?.pop()?;
     log.revocation(id).cloned().map(Box::new)
@@ -384,6 +393,7 @@ mod tests {
             notifier: Cancel::new().unwrap(),
             log_entry: Arc::default(),
             unproven_reclaims: Arc::default(),
+            removal: Arc::default(),
             is_in_use: Arc::default(),
         };
         let store = Box::new(FailingStore(error, Arc::clone(&sent)));

@@ -3,7 +3,7 @@
 mod failure;
 mod session;
 
-use std::io::{self, ErrorKind, Read as _};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -19,10 +19,10 @@ pub(crate) use self::session::TlsSession;
 use super::cancel::Cancel;
 use super::reread::Rereader;
 use crate::clock::BootInstant;
-use crate::file::open_regular;
+use crate::file::read_text;
 use crate::text::decode_path;
 
-/// How much of a PEM file is read, in bytes: twenty times a bundle of all public CAs (200 KiB).
+/// The largest PEM file, in bytes: twenty times a bundle of all public CAs (200 KiB).
 const LARGEST_PEM: u64 = 4 << 20;
 
 /// The PEM files of a TLS client.
@@ -172,9 +172,6 @@ fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>
 }
 
 fn read(option: &str, path: &Path) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    match open_regular(path).and_then(|file| file.take(LARGEST_PEM).read_to_end(&mut bytes)) {
-        Ok(_) => Ok(bytes),
-        Err(err) => Err(format!("cannot read {option} {}: {err}; check the path and its permissions", path.display())),
-    }
+    read_text(path, LARGEST_PEM)
+        .map_err(|err| format!("cannot read {option} {}: {err}; check the path and its permissions", path.display()))
 }

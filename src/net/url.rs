@@ -2,6 +2,8 @@
 
 use crate::text::decode;
 
+/// The limit of DNS, in bytes.
+const LONGEST_HOST: usize = 255;
 const ENCODE: &str = "special characters in a user or a password must be percent-encoded, `@` as %40, `/` as %2F";
 
 /// `[user[:password]@]hosts[/path][?query]`, with the login decoded.
@@ -57,6 +59,9 @@ pub(crate) fn parse_host(text: &str, scheme: &str, default_port: u16) -> Result<
     };
     let plain = |c: char| c.is_ascii_alphanumeric() || ".-_:%".contains(c);
     let host = decode(host).filter(|host| host.chars().all(plain)).ok_or("has an invalid host")?;
+    if host.len() > LONGEST_HOST {
+        return Err(format!("has a host of {} bytes; a name has at most {LONGEST_HOST}", host.len()));
+    }
     if host.is_empty() {
         return Err(format!("has no host; write {scheme}://host:{default_port}"));
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
-use super::view::aligned;
+use super::table::aligned;
 use crate::clock::{ms, us};
 use crate::store::doctor::{DoctorReport, Finding, ServerReport};
 use crate::text::{short_ms, shown, size};

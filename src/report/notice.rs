@@ -18,12 +18,12 @@ use self::claim::{ClaimNotice, Deadlock};
 use self::force_release::ForceReleaseNotice;
 use self::once::OnceNotice;
 use self::run::RunNotice;
-use super::phrases::{inspect_hint, operand, ticked};
+use super::phrases::{inspect_hint, ticked};
 use crate::child::Survivor;
 use crate::settings::DEFAULT_PATH;
 use crate::store::{KeyStatus, StoreError};
-use crate::text::{local_time, short};
-use crate::timing;
+use crate::text::{local_time, local_zone, short};
+use crate::{suggestion, timing};
 
 /// When a notice is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,7 +155,7 @@ impl fmt::Display for Notice<'_> {
             ),
             Self::OnServer(key, line) => format!("{} on {line}", ticked(key)),
             Self::NotAPattern(key) => {
-                format!("{} is a key here, not a pattern (see: rlock list {})", ticked(key), operand(key))
+                format!("{} is a key here, not a pattern (see: {})", ticked(key), suggestion::command("list", &[key]))
             }
             Self::Run(key, notice) => format!("{}: {}", ticked(key), notice.text(&inspect_hint(key))),
             Self::Once(key, notice) => format!("{}: {}", ticked(key), notice.text()),
@@ -201,10 +201,7 @@ impl fmt::Display for Notice<'_> {
             }
             Self::QueueFull { key, held, waiting } => busy::queue_full(key, held, waiting),
             Self::HeldTooLong { key, held, most } => busy::held_too_long(key, held, most),
-            Self::EmptyLog(key, None) => format!("{} has no log entries (see: rlock stats)", ticked(key)),
-            Self::EmptyLog(key, Some(success_ms)) => {
-                format!("{} has no entries within log-max-age; last success {}", ticked(key), local_time(success_ms))
-            }
+            Self::EmptyLog(key, success_ms) => empty_log(key, success_ms),
             Self::LogCut(key, runs, skips) => log_cut(key, runs, skips),
             Self::ReadingLogs { read, all } => format!("read {read} of {all} logs"),
             Self::WatchStale(error) => format!("out of date, retrying: {error}"),
@@ -212,6 +209,14 @@ impl fmt::Display for Notice<'_> {
             Self::ReportNotWritten(error) => format!("the report was not written: {error}"),
         })
     }
+}
+
+fn empty_log(key: &str, success_ms: Option<u64>) -> String {
+    let Some(success_ms) = success_ms else {
+        return format!("{} has no log entries (see: {})", ticked(key), suggestion::command("stats", &[]));
+    };
+    let when = format!("{} {}", local_time(success_ms), local_zone([success_ms]));
+    format!("{} has no entries within log-max-age; last success {when}", ticked(key))
 }
 
 fn log_cut(key: &str, runs: u64, skips: u64) -> String {

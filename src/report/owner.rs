@@ -1,7 +1,10 @@
 //! The owner of a claim, as stored in its record and shown to people.
 
-use std::ffi::{OsStr, OsString};
+mod shell_line;
+
+use std::ffi::OsStr;
 use std::fs;
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,7 +15,7 @@ use serde_json::{Map, Value};
 use super::within;
 use crate::settings::{Command, RunSettings};
 use crate::store::{LONGEST_RECORD, PAUSE_MEMBER};
-use crate::text::{cut, shown};
+use crate::text::{cut_marked, shown};
 
 /// The local user list nearly always has the name; only other users cost a thread.
 const PASSWD: &str = "/etc/passwd";
@@ -34,7 +37,7 @@ pub struct Owner {
     pub user: Option<String>,
     /// The program's name, without its directory and never its arguments.
     pub cmd: Option<String>,
-    /// The text of `--label`.
+    /// The text of `--label`; it ends in an ellipsis if it was cut.
     pub label: Option<String>,
     /// Whether `rlock acquire` made the claim.
     pub acquired: bool,
@@ -105,7 +108,23 @@ impl Owner {
 
     /// For people, escaped and cut: `backup@db1 pid 4121 (pg_dump, nightly)`.
     pub fn shown(&self) -> String {
-        let part = |part: &Option<String>| part.as_deref().map(|text| shown(text, MOST_SHOWN));
+        self.shown_up_to(MOST_SHOWN)
+    }
+
+    /// Like [`Self::shown`], with all that is stored.
+    pub(super) fn in_full(&self) -> String {
+        self.shown_up_to(usize::MAX)
+    }
+
+    /// Leaves out the domain of the host, to save columns.
+    pub(crate) fn drop_domain(&mut self) {
+        if let Some(host) = self.host.as_mut().filter(|host| host.parse::<IpAddr>().is_err()) {
+            host.truncate(host.find('.').unwrap_or(host.len()));
+        }
+    }
+
+    fn shown_up_to(&self, most: usize) -> String {
+        let part = |part: &Option<String>| part.as_deref().map(|text| shown(text, most));
         let mut line = part(&self.user).unwrap_or_else(|| "somebody".into());
         if let Some(host) = part(&self.host) {
             line = format!("{line}@{host}");
@@ -118,7 +137,7 @@ impl Owner {
     }
 
     fn members(&self, most: usize) -> String {
-        let text = |text: &Option<String>| text.as_deref().map(|text| cut(text, most).to_owned());
+        let text = |text: &Option<String>| text.as_deref().map(|text| cut_marked(text, most));
         // Keys are listed whole or not at all; each also takes two quotes and a comma.
         let fits = |room: &mut usize, key: &String| {
             *room = room.checked_sub(key.len() + 3)?;
@@ -148,10 +167,10 @@ fn lossy(text: &OsStr) -> String {
 
 fn program(command: &Command) -> String {
     let first = match command {
-        Command::Shell(_) => OsString::from("sh"),
-        Command::Argv(args) => args.first().cloned().unwrap_or_default(),
+        Command::Shell(line) => OsStr::new(line.to_str().and_then(shell_line::program).unwrap_or("sh")),
+        Command::Argv(args) => args.first().map_or(OsStr::new(""), |first| first),
     };
-    lossy(Path::new(&first).file_name().unwrap_or(&first))
+    lossy(Path::new(first).file_name().unwrap_or(first))
 }
 
 fn user() -> String {
@@ -179,6 +198,8 @@ fn looked_up(uid: Uid) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsString;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -223,7 +244,8 @@ mod tests {
         let argv = Command::Argv(["/usr/bin/pg_dump", "--password=hunter2"].map(OsString::from).to_vec());
         assert_eq!(program(&argv), "pg_dump");
         assert!(!user().is_empty());
-        assert_eq!(program(&Command::Shell("secret".into())), "sh");
+        assert_eq!(program(&Command::Shell("$secret".into())), "sh");
+        assert_eq!(program(&Command::Shell("A=secret /bin/make secret".into())), "make");
         assert_eq!(program(&Command::Argv(vec!["/".into()])), "/");
     }
 
@@ -244,7 +266,9 @@ mod tests {
             prop_assert!(members.len() <= LONGEST_RECORD);
             let back = Owner::from_members(&members);
             prop_assert_eq!(back.pid, Some(1));
-            prop_assert!(owner.label.unwrap().starts_with(&back.label.unwrap()));
+            let label = owner.label.unwrap();
+            let kept = back.label.unwrap();
+            prop_assert!(kept == label || kept.strip_suffix('…').is_some_and(|start| label.starts_with(start)));
         }
 
         #[test]

@@ -74,8 +74,8 @@ impl PausedView {
     pub fn line(&self) -> String {
         let at_most = short_ms(self.who.pause_at_most_ms.unwrap_or_default());
         match self.paused_ms {
-            Some(paused_ms) => format!("{} for {} of at most {at_most}", self.who.shown(), short_ms(paused_ms)),
-            None => format!("{}, or dead: its lease expired, and it pauses for at most {at_most}", self.who.shown()),
+            Some(paused_ms) => format!("{} for {} of at most {at_most}", self.who.in_full(), short_ms(paused_ms)),
+            None => format!("{}, or dead: its lease expired, and it pauses for at most {at_most}", self.who.in_full()),
         }
     }
 }

@@ -4,7 +4,8 @@ use super::owner::Owner;
 use crate::claim::Limit;
 use crate::history::LogEntry;
 use crate::store::{Foreign, KeyStatus};
-use crate::text::{instant, quoted, short, short_ms, shown};
+use crate::suggestion;
+use crate::text::{instant, short, short_ms, shown};
 
 /// How much of a key or a foreign value is shown, in columns.
 pub(super) const MOST_SHOWN: usize = 120;
@@ -42,12 +43,7 @@ pub fn and_more(more: usize) -> String {
 
 /// `see: rlock inspect job:backup`, safe to paste.
 pub fn inspect_hint(key: &str) -> String {
-    format!("see: rlock inspect {}", operand(key))
-}
-
-/// `word` quoted for a shell, behind `--` if it looks like an option.
-pub(super) fn operand(word: &str) -> String {
-    format!("{}{}", if word.starts_with('-') { "-- " } else { "" }, quoted(word))
+    format!("see: {}", suggestion::command("inspect", &[key]))
 }
 
 /// `held by backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left`.

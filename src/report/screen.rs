@@ -27,6 +27,11 @@ impl Screen {
             .map_or((80, 24), |(width, height)| (width.0.into(), height.0.into()))
     }
 
+    /// The columns of stdout; `None` unless it is a terminal.
+    pub(crate) fn width() -> Option<usize> {
+        io::stdout().is_terminal().then(|| Self::size().0)
+    }
+
     /// Shows as much of `text` as fits. A background job draws nothing. Fails if the terminal is gone.
     pub fn draw(&mut self, text: &str) -> Result<(), Error> {
         if tcgetpgrp(io::stdout()).is_ok_and(|front| front != getpgrp()) {

@@ -22,11 +22,7 @@ pub struct Terminal {
 impl Terminal {
     /// Takes the snapshot; `None` without a terminal or in the background.
     pub fn now() -> Option<Self> {
-        let flags = (OFlag::O_NOCTTY | OFlag::O_NONBLOCK).bits();
-        let file = OpenOptions::new().read(true).write(true).custom_flags(flags).open("/dev/tty").ok()?;
-        if !is_foreground(&file) {
-            return None;
-        }
+        let file = open_terminal().filter(is_foreground)?;
         let modes = tcgetattr(&file).ok()?;
         Some(Self { file, modes })
     }
@@ -49,7 +45,13 @@ impl Terminal {
     }
 }
 
-fn is_foreground(file: &File) -> bool {
+/// The controlling terminal, on which no call blocks.
+pub(super) fn open_terminal() -> Option<File> {
+    let flags = (OFlag::O_NOCTTY | OFlag::O_NONBLOCK).bits();
+    OpenOptions::new().read(true).write(true).custom_flags(flags).open("/dev/tty").ok()
+}
+
+pub(super) fn is_foreground(file: &File) -> bool {
     tcgetpgrp(file).is_ok_and(|front| front == getpgrp())
 }
 

@@ -12,7 +12,7 @@ use super::{OnceView, Owner, PausedView};
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
 use crate::store::{Foreign, KeyStatus};
-use crate::text::{columns, escape, instant, short_ms, shown, shown_bytes};
+use crate::text::{escape, instant, short_ms, shown, shown_bytes};
 use crate::timing;
 
 /// A key, who holds it and who waits for it. Fields are only ever added.
@@ -84,6 +84,10 @@ pub struct HolderView {
     pub not_renewed_ms: Option<u64>,
     /// Whether `force-release` has revoked the claim, which tells the holder to stop.
     pub condemned: bool,
+    /// From `inspect`: who revoked it, if the log says.
+    pub revoked_by: Option<Owner>,
+    /// From `inspect`: the text of their --reason.
+    pub reason: Option<String>,
     /// Whether a running process owns the claim.
     pub process: bool,
     /// Whether the run has ended, and only --hold-at-least keeps the key.
@@ -161,6 +165,8 @@ impl HolderView {
             renew_every_ms: every.map(ms),
             not_renewed_ms: every.filter(is_late).map(|_| ms(since)),
             condemned: is_revoked,
+            revoked_by: None,
+            reason: None,
             process: entry.process,
             ended: !entry.process && !owner.acquired,
             who: owner,
@@ -254,7 +260,7 @@ impl KeyView {
 
     /// The text that `inspect` prints.
     pub fn block(&self) -> String {
-        let mut out = format!("{}\n", shown(&self.key, MOST_SHOWN));
+        let mut out = format!("{}\n", escape(&self.key));
         let mut line = |name: &str, text: &str| {
             let _ = writeln!(out, "  {name:<8}{text}");
         };
@@ -268,7 +274,7 @@ impl KeyView {
             line("kind", &(kind(limit) + &count));
         }
         for holder in &self.holders {
-            line("held by", &(holder.who.shown() + &self.other_kind(holder.limit) + holder.end()));
+            line("held by", &(holder.who.in_full() + &self.other_kind(holder.limit) + holder.end()));
             if let Some(id) = &holder.who.once {
                 line("once", &escape(id));
             }
@@ -279,6 +285,10 @@ impl KeyView {
             let told = if holder.condemned { "; told to stop" } else { "" };
             let late = holder.late("; ");
             line("lease", &format!("{} left of {}{told}{late}", short_ms(holder.left_ms), short_ms(holder.ttl_ms)));
+            if let Some(by) = &holder.revoked_by {
+                let reason = holder.reason.as_ref().map(|reason| format!(": {}", escape(reason)));
+                line("revoked", &format!("by {}{}", by.in_full(), reason.unwrap_or_default()));
+            }
             if let Some(at_most) = holder.who.pause_at_most_ms {
                 line("on lost", &format!("pause, for at most {}", short_ms(at_most)));
             }
@@ -322,10 +332,11 @@ impl KeyView {
     /// The waiters of all programs, by position.
     fn waiters(&self) -> BTreeMap<usize, String> {
         let own = self.queue.iter().map(|waiter| {
-            let owner = waiter.who.shown();
+            let owner = waiter.who.in_full();
             let kind = self.other_kind(waiter.limit);
             let set = set(&waiter.who).map(|set| format!(", set {set}")).unwrap_or_default();
-            (waiter.position, format!("{owner} waiting {}{kind}{set}", short_ms(waiter.waited_ms)))
+            let waited = short_ms(waiter.waited_ms);
+            (waiter.position, format!("{owner} waiting {waited}{kind}{set}, claim {}", waiter.claim))
         });
         own.chain(self.foreign_queue.iter().map(|waiter| (waiter.position, waiter.what.clone()))).collect()
     }
@@ -358,22 +369,10 @@ impl KeyView {
 
 /// The keys that a claim's owner takes together, if there are several.
 fn set(owner: &Owner) -> Option<String> {
-    let keys: Vec<String> = owner.set.iter().map(|key| shown(key, MOST_SHOWN)).collect();
+    let keys: Vec<String> = owner.set.iter().map(|key| escape(key)).collect();
     match owner.set_size {
         0 => None,
         size if keys.is_empty() => Some(format!("{size} keys")),
         size => Some(keys.join(", ") + &and_more(size.saturating_sub(keys.len()))),
     }
-}
-
-/// Aligns rows in columns two spaces apart.
-pub fn aligned(rows: &[Vec<String>]) -> String {
-    let most = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |at: usize| rows.iter().filter_map(|row| row.get(at)).map(|cell| columns(cell)).max();
-    let widths: Vec<usize> = (0..most).map(|at| width(at).unwrap_or(0)).collect();
-    let line = |row: &Vec<String>| {
-        let padded = |(cell, width): (&String, &usize)| cell.clone() + &" ".repeat(width - columns(cell));
-        row.iter().zip(&widths).map(padded).collect::<Vec<_>>().join("  ").trim_end().to_owned() + "\n"
-    };
-    rows.iter().map(line).collect()
 }

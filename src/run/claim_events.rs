@@ -59,6 +59,7 @@ fn apply(
             return Some(Input::Granted { sent, left });
         }
         ClaimEvent::NotObtained(failure) => {
+            reporter.record_removal(lock.removal());
             return Some(Input::NotObtained(not_obtained(context, reporter, member, failure)));
         }
         ClaimEvent::ShortTtl(round_trip) => reporter.short_ttl(context, round_trip),

@@ -14,6 +14,7 @@ use super::members::Level;
 use crate::child::Survivor;
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
+use crate::history::LogEntry;
 use crate::keeper::PauseEvent;
 use crate::lock::lease::{Loss, OnLost};
 use crate::lock::member::MemberId;
@@ -41,6 +42,8 @@ pub(super) struct Reporter {
     renewal_errors: BTreeMap<MemberId, String>,
     /// The status of the key when the store reported the lease lost.
     status_at_loss: Option<Box<KeyStatus>>,
+    /// The log entry that says who removed this run from a queue.
+    removal: Option<LogEntry>,
     /// When the current pause began.
     paused_since: Option<BootInstant>,
     /// The terminal as it was before the command.
@@ -61,6 +64,7 @@ impl Reporter {
             subject: MemberId::from_index(0),
             renewal_errors: BTreeMap::new(),
             status_at_loss: None,
+            removal: None,
             paused_since: None,
             terminal: None,
             to_restore: None,
@@ -113,7 +117,7 @@ impl Reporter {
 impl Reporter {
     /// The wait begins after `delay`. May start a thread, so call it after the last fork.
     pub(super) fn begin_wait(&mut self, context: &RunContext<'_>, delay: Duration) {
-        if let Some(warning) = &context.settings.warning {
+        for warning in context.settings.warnings() {
             self.warning(warning);
         }
         if context.settings.store.unconfigured {
@@ -186,6 +190,10 @@ impl Reporter {
         self.explain_with(&Notice::SelfDeadlock(self.key(context), deadlock));
     }
 
+    pub(super) fn record_removal(&mut self, entry: Option<&LogEntry>) {
+        self.removal = entry.cloned();
+    }
+
     pub(super) fn not_obtained(&mut self, context: &RunContext<'_>, failure: AcquireFailure) {
         let key = self.key(context);
         let member = &context.members[self.subject];
@@ -212,7 +220,10 @@ impl Reporter {
             AcquireFailure::QueueFull { held, waiting } => {
                 self.busy(context, &held, &Notice::QueueFull { key, held: &held, waiting });
             }
-            AcquireFailure::Removed => self.explain(context, RunNotice::Removed),
+            AcquireFailure::Removed => {
+                let removal = self.removal.take();
+                self.explain(context, removal.as_ref().map_or(RunNotice::Removed, RunNotice::RemovedBy));
+            }
             AcquireFailure::Silent { after, last } => {
                 let advice = if is_first_level { None } else { context.settings.store.url.advice(&last) };
                 self.explain_with(&Notice::StoreTimedOut { last: &last, after, advice });

@@ -5,28 +5,66 @@ use std::time::Duration;
 
 use humantime::DurationError::{self, NumberOverflow};
 
-use crate::text::unseen;
+use crate::text::{abridged, stray};
 
+/// How many characters of a value an error repeats.
+pub(super) const MOST_SHOWN: usize = 60;
 /// A year, the longest wait.
 pub(super) const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Parses a duration within `range`. The error follows the option's name in a message, and states the range.
 pub(super) fn parse(text: &str, range: &RangeInclusive<Duration>) -> Result<Duration, String> {
     let accepted = || format!("from {} to {}", exact(*range.start()), exact(*range.end()));
+    let shown = abridged(text, MOST_SHOWN);
     if !text.trim().is_empty()
-        && let Some(what) = unseen(text)
+        && let Some(what) = stray(text)
     {
-        return Err(format!("`{text}` {what}; remove it, and give a duration {}", accepted()));
+        return Err(format!("`{shown}` {what}; remove it, and give a duration {}", accepted()));
     }
-    match read(text) {
+    match read(&text.to_lowercase()) {
+        Ok(_) if has_capital_m(text) => {
+            let may_be_months = read(&as_months(text)).is_ok_and(|value| range.contains(&value));
+            let or = if may_be_months { format!(", or {} for months", as_months(&shown)) } else { String::new() };
+            Err(format!("`{shown}` could mean minutes or months; write {} for minutes{or}", shown.to_lowercase()))
+        }
         Ok(value) if range.contains(&value) => Ok(value),
-        Ok(_) | Err(NumberOverflow) => Err(format!("`{text}` is out of range; give a duration {}", accepted())),
-        Err(_) => Err(format!("`{text}` is not a duration; give one {}, as in 90, 0.5, 30s or 1m30s", accepted())),
+        Ok(_) | Err(NumberOverflow) => Err(format!("`{shown}` is out of range; give a duration {}", accepted())),
+        Err(_) => Err(format!("`{shown}` is not a duration; give one {}, as in 90, 0.5, 30s or 1m30s", accepted())),
     }
+}
+
+/// Like [`parse`], for the age of log entries. Months are plausible there, so `M` keeps meaning them.
+pub(super) fn parse_age(text: &str, range: &RangeInclusive<Duration>) -> Result<Duration, String> {
+    match read(text) {
+        Ok(value) if range.contains(&value) && stray(text).is_none() => Ok(value),
+        _ => parse(text, range),
+    }
+}
+
+/// The warning about an age that [`parse_age`] has read as months.
+pub(super) fn months_warning(text: &str) -> Option<String> {
+    let shown = abridged(text, MOST_SHOWN);
+    let advice = format!("write {} to silence this, or {} for minutes", as_months(&shown), shown.to_lowercase());
+    has_capital_m(text).then(|| format!("`{shown}` is read as months; {advice}"))
+}
+
+/// humantime and systemd read this unit as months, ISO 8601 and most people as minutes.
+pub(super) fn has_capital_m(text: &str) -> bool {
+    text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M")
+}
+
+fn as_months(text: &str) -> String {
+    text.replace('M', "months").to_lowercase()
 }
 
 /// Reads bare seconds, truncated to nanoseconds, and leaves everything else to humantime.
 fn read(text: &str) -> Result<Duration, DurationError> {
+    // humantime would join the digits of `1 30s`.
+    let is_digit = |c: char| c.is_ascii_digit();
+    let words: Vec<_> = text.split_whitespace().collect();
+    if words.windows(2).any(|pair| pair[0].ends_with(is_digit) && pair[1].starts_with(is_digit)) {
+        return Err(DurationError::InvalidCharacter(0));
+    }
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     if matches!(text, "" | ".") || !whole.bytes().chain(fraction.bytes()).all(|b| b.is_ascii_digit()) {
         return humantime::parse_duration(text);
@@ -61,12 +99,13 @@ mod tests {
         }
 
         #[test]
-        fn any_text_parses_or_is_explained(text in prop_oneof![".{0,20}", "[0-9.]{0,25}", "[0-9]{1,22}[a-zµ]{0,6} ?[0-9]{0,3}[a-z]?"]) {
+        fn any_text_parses_or_is_explained(text in prop_oneof![".{0,20}", "[0-9.]{0,25}", "[0-9]{1,22}[a-zµHMS]{0,6} ?[0-9]{0,3}[a-zM]?"]) {
             match parse(&text, &TTL) {
                 Ok(time) => prop_assert!(TTL.contains(&time)),
                 Err(why) => {
                     let is_named = why.starts_with(&format!("`{text}` "));
-                    prop_assert!(is_named && why.contains("from 2s to 24h"), "{}", why);
+                    let advice = if has_capital_m(&text) && why.contains("months") { "for minutes" } else { "from 2s to 24h" };
+                    prop_assert!(is_named && why.contains(advice), "{}", why);
                 }
             }
         }
@@ -82,6 +121,10 @@ mod tests {
             ("1m30s", 90_000),
             ("1m 30s", 90_000),
             ("2h", 7_200_000),
+            ("2H", 7_200_000),
+            ("30S", 30_000),
+            ("5 MIN", 300_000),
+            ("500MS", 500),
             ("500ms", 500),
             ("30", 30_000),
             ("0.5", 500),
@@ -97,12 +140,28 @@ mod tests {
 
     #[test]
     fn a_ttl_out_of_range_is_refused_with_the_range() {
-        for text in ["0", "500us", "1M", "99999999999999999999s", "99999999999999999999", "1.999", "86401", "25h"] {
+        for text in ["0", "500us", "1month", "99999999999999999999s", "99999999999999999999", "1.999", "86401", "25h"] {
             let why = parse(text, &TTL).unwrap_err();
             assert!(why.contains("out of range; give a duration from 2s to 24h"), "{text}: {why}");
         }
         assert_eq!(parse("2", &TTL), Ok(timing::LEAST_TTL));
         assert_eq!(parse("24h", &TTL), Ok(timing::GREATEST_TTL));
+    }
+
+    #[test]
+    fn a_capital_m_is_refused_with_the_readings_that_are_in_range() {
+        let advice = |text, range| parse(text, range).unwrap_err().split_once("; ").unwrap().1.to_owned();
+        assert_eq!(advice("5M", &ANY), "write 5m for minutes, or 5months for months");
+        assert_eq!(advice("5M", &TTL), "write 5m for minutes");
+        assert_eq!(advice("1H30M", &ANY), "write 1h30m for minutes");
+    }
+
+    #[test]
+    fn an_age_keeps_only_the_months_that_were_accepted_before() {
+        assert_eq!(parse_age("5M", &ANY), parse("5months", &ANY));
+        assert!(months_warning("5M").is_some() && months_warning("5MIN").is_none());
+        assert_eq!(parse_age("1H5M", &ANY), parse("1H5M", &ANY));
+        assert!(parse_age("1H5M", &ANY).is_err());
     }
 
     #[test]
@@ -120,8 +179,23 @@ mod tests {
 
     #[test]
     fn nonsense_is_refused_with_the_range() {
-        for text in ["", " ", "x", "-1", "-1s", "1e3", "1.2.3", ".", "..", "inf", "NaN", "30 seconds ago", "0x10", "+5"]
-        {
+        for text in [
+            "",
+            " ",
+            "x",
+            "-1",
+            "-1s",
+            "1e3",
+            "1.2.3",
+            ".",
+            "..",
+            "inf",
+            "NaN",
+            "30 seconds ago",
+            "0x10",
+            "+5",
+            "1 30s",
+        ] {
             let why = parse(text, &TTL).unwrap_err();
             assert!(why.contains("not a duration") && why.contains("from 2s to 24h"), "{text}: {why}");
         }

@@ -9,12 +9,15 @@ use std::time::Duration;
 use toml::de::{DeTable, DeValue};
 
 use crate::exit::{Error, ExitKind};
-use crate::file::{HUNG, open_regular, read_within};
+use crate::file::{HUNG, read_text, read_within};
 use crate::registry;
-use crate::text::short;
+use crate::text::{abridged, lookalike, short};
 
 /// The default location of the config file.
 pub const DEFAULT_PATH: &str = "/etc/rlock/config.toml";
+
+/// The largest file, in bytes. Parsing takes up to a hundred times as much memory.
+const LARGEST: u64 = 256 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -107,7 +110,7 @@ impl File {
                 return Err(ExitKind::Config
                     .error(format!("{DEFAULT_PATH} is empty, perhaps because the disk was full; {advice}")));
             }
-            Ok(text) => return Self::parse(path, &text),
+            Ok(text) => return Self::parse(path, decode(path, &text)?),
             Err(_) if chosen.is_none() && is_absent(path) => return Ok(Self::default()),
             Err(error) => error,
         };
@@ -126,7 +129,7 @@ impl File {
             let line = error.span().map_or(1, |span| line_of(text, span.start));
             let why = error.message().split_whitespace().collect::<Vec<_>>().join(" ");
             let remedy = remedy(text.lines().nth(line - 1).unwrap_or_default(), &why);
-            at(line, &(why + &remedy))
+            at(line, &(abridged(&why, 200) + &remedy))
         })?;
         let mut values = BTreeMap::new();
         for (name, value) in table.get_ref() {
@@ -153,11 +156,18 @@ impl File {
     }
 }
 
-fn read(path: &Path) -> io::Result<String> {
+fn read(path: &Path) -> io::Result<Vec<u8>> {
     let is_null = path
         .metadata()
         .is_ok_and(|stat| stat.file_type().is_char_device() && stat.rdev() == crate::sys::fs::NULL_DEVICE);
-    if is_null { Ok(String::new()) } else { io::read_to_string(open_regular(path)?) }
+    if is_null { Ok(Vec::new()) } else { read_text(path, LARGEST) }
+}
+
+fn decode<'a>(path: &Path, bytes: &'a [u8]) -> Result<&'a str, Error> {
+    str::from_utf8(bytes).map_err(|error| {
+        let line = line_of(bytes, error.valid_up_to());
+        ExitKind::Config.error(format!("{}:{line}: this line is not in UTF-8; save the file as that", path.display()))
+    })
 }
 
 /// Whether the host is really unconfigured. A dangling link in place of the file or its directory does not count: an
@@ -175,18 +185,25 @@ fn dangling(path: &Path) -> Option<String> {
     Some(format!("{} is a link to {}, which does not exist: mount or create it", link.display(), target.display()))
 }
 
-fn line_of(text: &str, at: usize) -> usize {
-    text.bytes().take(at).filter(|b| *b == b'\n').count() + 1
+fn line_of(text: impl AsRef<[u8]>, at: usize) -> usize {
+    text.as_ref().iter().take(at).filter(|byte| **byte == b'\n').count() + 1
 }
 
 /// Suggests a replacement for a line that is not valid TOML.
 fn remedy(line: &str, why: &str) -> String {
     let name = line.split('=').next().unwrap_or_default().trim();
     let once = if why.contains("duplicate") { " it once" } else { "" };
-    match lookup(name) {
-        Some((_, example)) => format!("; at `{name}`: write{once}, for example: {name} = {example}"),
-        None => "; a line is a key and a value, for example: url = \"redis://db1\"".into(),
-    }
+    let example = match lookup(name) {
+        Some((_, example)) => format!("at `{name}`: write{once}, for example: {name} = {example}"),
+        None => "a line is a key and a value, for example: url = \"redis://db1\"".into(),
+    };
+    // The line itself is not shown, since it may have a password.
+    let hidden = if line.contains(['“', '”', '„', '‘', '’']) {
+        Some("has typographic quotes".into())
+    } else {
+        lookalike(line.replace('\t', " ").trim_matches(' '))
+    };
+    hidden.map_or(format!("; {example}"), |what| format!("; the line {what}; {example}"))
 }
 
 fn unknown(name: &str) -> String {
@@ -197,7 +214,8 @@ fn unknown(name: &str) -> String {
     let known = file_keys().map(|(known, _)| known).collect::<Vec<_>>().join(", ");
     // A URL may contain a password.
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_ ".contains(&byte));
-    let name = if is_plain { &format!(" `{name}`") } else { ", which is not shown since it may be a URL" };
+    let name =
+        if is_plain { &format!(" `{}`", abridged(name, 60)) } else { ", which is not shown since it may be a URL" };
     format!("unknown key{name}; the file takes these long options: {known}")
 }
 

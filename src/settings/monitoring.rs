@@ -9,9 +9,12 @@ use super::duration::YEAR;
 use super::sources::{Setting, Sources};
 use crate::cli::{Global, MonitorArgs};
 use crate::exit::{Error, ExitKind};
+use crate::file::STDOUT;
 use crate::history::{MOST_ENTRIES, Retention};
 use crate::key::Key;
 
+/// In bytes: enough for the longest key with every character escaped, and wildcards.
+pub(super) const LONGEST_PATTERN: usize = 2048;
 /// Long enough to check a yearly job.
 const AGE: RangeInclusive<Duration> = Duration::from_millis(1)..=YEAR.saturating_mul(2);
 
@@ -56,8 +59,7 @@ pub(super) fn task(
     args: &MonitorArgs,
     parse_keys: fn(&[OsString]) -> Result<Vec<Key>, Error>,
 ) -> Result<Monitor, Error> {
-    let age =
-        |name, text: &Option<String>| text.as_ref().map(|it| Setting::from_cli(name, it).duration(&AGE)).transpose();
+    let age = |name, text: &Option<String>| text.as_ref().map(|it| Setting::from_cli(name, it).age(&AGE)).transpose();
     let number = |name, text: &Option<String>| count(text.as_ref().map(|text| Setting::from_cli(name, text)));
     Ok(match args {
         MonitorArgs::History { keys, since, lines, failed } => {
@@ -66,10 +68,11 @@ pub(super) fn task(
         }
         MonitorArgs::Stats { pattern, since } => Monitor::Stats(glob(pattern.as_ref())?, age("--since", since)?),
         MonitorArgs::Check(args) => {
+            let max_held = args.max_held.as_ref().map(|text| Setting::from_cli("--max-held", text).duration(&AGE));
             let most = Thresholds {
                 age: age("--max-age", &args.max_age)?,
                 is_shared: args.shared,
-                held: age("--max-held", &args.max_held)?,
+                held: max_held.transpose()?,
                 queue: number("--max-queue", &args.max_queue)?,
             };
             if most.is_shared && most.age.is_none() {
@@ -80,10 +83,10 @@ pub(super) fn task(
             }
             Monitor::Check(parse_keys(&args.keys)?, most)
         }
-        MonitorArgs::Metrics { pattern, output } => Monitor::Metrics(
-            glob(pattern.as_ref())?,
-            path(output.as_ref().map(|it| Setting::from_cli("--output", it)))?,
-        ),
+        MonitorArgs::Metrics { pattern, output } => {
+            let output = output.as_ref().map(|it| Setting::from_cli("--output", it).output_path()).transpose()?;
+            Monitor::Metrics(glob(pattern.as_ref())?, output.filter(|path| path.as_os_str() != STDOUT))
+        }
     })
 }
 
@@ -91,21 +94,19 @@ pub(super) fn retention(global: &Global, sources: Sources<'_>) -> Result<Retenti
     let parse = |text: &str| text.parse().ok().filter(|entries| *entries <= MOST_ENTRIES);
     let entries = sources.get("log-entries", global.log_entries.as_ref());
     let entries = entries.map(|it| it.parse(parse, &format!("is not a number of entries; give 0 to {MOST_ENTRIES}")));
+    let age = sources.get("log-max-age", global.log_max_age.as_ref()).map(|it| it.age(&AGE));
     Ok(Retention {
         entries: entries.transpose()?.unwrap_or(Retention::default().entries),
-        age: sources.duration("log-max-age", global.log_max_age.as_ref(), &AGE)?.unwrap_or(Retention::default().age),
+        age: age.transpose()?.unwrap_or(Retention::default().age),
     })
 }
 
 pub(super) fn glob(pattern: Option<&OsString>) -> Result<Option<String>, Error> {
-    pattern.map(|text| Setting::from_cli("the pattern", text).utf8().map(Into::into)).transpose()
+    let Some(given) = pattern.map(|text| Setting::from_cli("the pattern", text)) else { return Ok(None) };
+    given.check_length(LONGEST_PATTERN)?;
+    Ok(Some(given.utf8()?.into()))
 }
 
 pub(super) fn count(given: Option<Setting<'_>>) -> Result<Option<usize>, Error> {
     given.map(|given| given.parse(|text| text.parse().ok(), "is not a count; give 0, 1, 2, …")).transpose()
-}
-
-pub(super) fn path(given: Option<Setting<'_>>) -> Result<Option<PathBuf>, Error> {
-    let Some(given) = given else { return Ok(None) };
-    if given.text.is_empty() { Err(given.error("is empty; give a file")) } else { Ok(Some(given.checked()?.into())) }
 }

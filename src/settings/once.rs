@@ -3,13 +3,14 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::duration::has_capital_m;
 use super::sources::Setting;
 use crate::cli::RunArgs;
 use crate::exit::{Error, ExitKind};
 use crate::once::period::Period;
 use crate::once::{KEPT_FOR, LONGEST_ID, Once};
 use crate::sys;
-use crate::text::shown;
+use crate::text::{shown, unseen};
 
 /// A record is kept for two periods.
 const FIXED_PERIOD: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(KEPT_FOR.as_secs() / 2);
@@ -49,7 +50,9 @@ fn id(given: &Setting<'_>) -> Result<String, Error> {
     if text.len() > LONGEST_ID {
         return Err(given.error(&format!("has {} bytes; give at most {LONGEST_ID}, or a hash", text.len())));
     }
-    given.checked()?;
+    if let Some(what) = unseen(text) {
+        return Err(given.error(&format!("{what}; remove it")));
+    }
     // As an ID it would make the job run once and never again.
     if let Some(period) = mistaken_period(text) {
         return Err(given.error(&format!("`{text}` names a period; write --once-per {period}, or give another ID")));
@@ -88,7 +91,7 @@ fn adverb(text: &str) -> Option<&'static str> {
 
 fn period(given: &Setting<'_>) -> Result<Period, Error> {
     let text = given.utf8()?;
-    given.checked()?;
+    given.checked(LONGEST_ID)?;
     if let Some(period) = named_period(adverb(text).unwrap_or(&text.to_lowercase())) {
         return Ok(period);
     }
@@ -97,7 +100,7 @@ fn period(given: &Setting<'_>) -> Result<Period, Error> {
         return refuse("is not a period; give hour, day, week, month, or a duration such as 10m");
     }
     // humantime would take it for 30.44 days.
-    if text.contains('M') || text.contains("month") {
+    if has_capital_m(text) || text.to_lowercase().contains("month") {
         return refuse("counts months, which differ in length; give month, or m for minutes");
     }
     let length = given.duration(&FIXED_PERIOD)?;

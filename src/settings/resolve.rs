@@ -2,38 +2,41 @@
 
 use std::ffi::{OsStr, OsString};
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::Path;
 use std::time::Duration;
 
 use clap::ValueEnum as _;
 
 use super::duration::YEAR;
 use super::file::File;
+use super::monitoring::LONGEST_PATTERN;
 use super::sources::{Setting, Sources};
 use super::{
-    Command, DoctorSettings, ForceReleaseSettings, Output, ReportTarget, RunSettings, Settings, StoreSettings, Task,
-    Watched, monitoring, once,
+    Command, DoctorSettings, Output, ReportTarget, RunSettings, Settings, Task, Watched, claims, monitoring, once,
+    store, warnings,
 };
-use crate::claim::{ClaimId, Limit};
-use crate::cli::{AcquireArgs, Cli, DoctorArgs, ForceRelease, Format, Global, LockArgs, OnLostArg, RunArgs, TaskArgs};
+use crate::claim::Limit;
+use crate::cli::{AcquireArgs, Cli, DoctorArgs, Format, LockArgs, OnLostArg, RunArgs, TaskArgs};
 use crate::exit::{Error, ExitKind};
+use crate::file::STDOUT;
 use crate::key::Key;
-use crate::lock::inherited::ClaimList;
 use crate::lock::lease::OnLost;
-use crate::registry::Url;
-use crate::store::Options;
-use crate::text::{escape, short, shown};
+use crate::text::{LONGEST_PATH, escape, short, shown};
 use crate::{signal, timing};
 
 const TTL: RangeInclusive<Duration> = timing::LEAST_TTL..=timing::GREATEST_TTL;
 const WAIT: RangeInclusive<Duration> = Duration::ZERO..=YEAR;
 const WAIT_LOG: RangeInclusive<Duration> = Duration::from_secs(1)..=YEAR;
 const HOLD: RangeInclusive<Duration> = Duration::ZERO..=timing::GREATEST_TTL;
-const STORE_TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(100)..=timing::GREATEST_TTL;
 const PAUSE: RangeInclusive<Duration> = Duration::from_secs(1)..=timing::LONGEST_PAUSE;
 const DEFAULT_PAUSE: Duration = Duration::from_secs(60 * 60);
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
-const DEFAULT_STORE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The words for a wait without end. `never` could mean no wait at all.
+const ENDLESS_WAIT: &[&str] = &["forever", "infinity", "inf"];
+/// The words for no bound on a run.
+const NO_BOUND: &[&str] = &["never", "forever", "infinity", "inf"];
+/// In bytes: more than all their names.
+const LONGEST_SUBCOMMAND_LIST: usize = 256;
 /// Keeps `RLOCK_CLAIM` within the kernel's 128 KiB for one variable: 64 × (34 + 3 × 512) bytes are 98 KiB.
 const MOST_KEYS: usize = 64;
 
@@ -41,7 +44,8 @@ const MOST_KEYS: usize = 64;
 pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Settings, Task), Error> {
     let skip = matches!(&cli.task, TaskArgs::Run(run) if run.skip);
     let output = Output {
-        json: cli.global.json || file.is_on("json"),
+        // `renew` and `release` are steps of a script, whose own output the file must not change.
+        json: cli.global.json || file.is_on("json") && !matches!(cli.task, TaskArgs::Renew(_) | TaskArgs::Release(_)),
         quiet: if skip { 2 } else { cli.global.quiet.max(file.is_on("quiet").into()) },
         verbose: cli.global.verbose || file.is_on("verbose"),
     };
@@ -51,11 +55,11 @@ pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Sett
         TaskArgs::Doctor(args) => doctor(args, Sources { file })?,
         TaskArgs::Renew(args) => {
             let ttl = args.ttl.as_ref().map(|ttl| Setting::from_cli("--ttl", ttl).duration(&TTL));
-            Task::Renew(claims(&args.claim, false)?, ttl.transpose()?)
+            Task::Renew(claims::to_renew(&args.claim)?, ttl.transpose()?)
         }
         TaskArgs::Release(args) => match cli_wait(args.nonblock, args.wait.as_ref())? {
-            Some(wait) => Task::ReleaseWithin(claims(&args.claim, true)?, wait),
-            None => Task::Release(claims(&args.claim, true)?),
+            Some(wait) => Task::ReleaseWithin(claims::to_release(&args.claim)?, wait),
+            None => Task::Release(claims::to_release(&args.claim)?),
         },
         TaskArgs::Inspect { keys: names, watch: false } => Task::Inspect(keys(names)?),
         TaskArgs::Inspect { keys: names, watch: true } => Task::Watch(Watched::Keys(keys(names)?)),
@@ -63,89 +67,24 @@ pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Sett
         TaskArgs::List { pattern, watch: true } => Task::Watch(Watched::Matching(monitoring::glob(pattern.as_ref())?)),
         TaskArgs::Monitor(args) => Task::Monitor(monitoring::task(args, keys)?),
         TaskArgs::Ttl { keys: names, ms } => Task::Ttl { keys: keys(names)?, ms: *ms },
-        TaskArgs::ForceRelease(args) => Task::ForceRelease(force_release(args)?),
+        TaskArgs::ForceRelease(args) => {
+            // Here the default is not to wait for ever.
+            let wait = args.wait.as_ref().map(|wait| cli_wait(false, Some(wait))).transpose()?;
+            Task::ForceRelease(claims::force_release(args, keys(&args.keys)?, wait.map(|wait| wait.unwrap_or(YEAR)))?)
+        }
         TaskArgs::Completions { .. } | TaskArgs::Fence(_) => {
             return Err(ExitKind::Software.error("this subcommand has no settings"));
         }
     };
-    let store = store(cli, Sources { file })?;
+    let store = store::store(cli, Sources { file })?;
     // Under two spellings of a key a run would wait for itself, or take its keys in another order than others do.
     if let Task::Run(run) | Task::Acquire(run, _) = &mut task {
         run.keys = run.keys.drain(..).map(|key| store.url.canonical(&key).unwrap_or(key)).collect();
         run.keys.sort();
         run.keys.dedup();
     }
-    Ok((Settings { store, output, warning: None }, task))
-}
-
-pub(super) fn store_timeout(global: &Global, file: &File) -> Result<Duration, Error> {
-    let given = Sources { file }.duration("store-timeout", global.store_timeout.as_ref(), &STORE_TIMEOUT)?;
-    Ok(given.unwrap_or(DEFAULT_STORE_TIMEOUT))
-}
-
-fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettings, Error> {
-    let timeout = store_timeout(global, sources.file)?;
-    let given = global.url.as_ref().map(|url| Setting::global("url", url, global.url_from_environment));
-    let given = given.or_else(|| sources.in_file("url"));
-    let url = given.as_ref().map(|given| url(given, global.url_from_environment)).transpose()?;
-    // A user without a lock directory gets an error instead of the notice about locking locally.
-    let (url, unconfigured) = url.map_or_else(Url::local, |url| (url, false));
-    if global.password_file.is_some()
-        && url.has_password()
-        && let Some(Setting { name, .. }) = &given
-    {
-        let advice = "remove it from the URL, or drop --password-file";
-        return Err(
-            ExitKind::Usage.error(format!("--password-file would not be used: {name} has a password; {advice}"))
-        );
-    }
-    // The config file's password is sent only to the server and user in the file's own `url`, wherever `url` came from.
-    let is_own = || {
-        sources.file.get("url").is_some_and(|(own, _)| {
-            Url::parse(own).is_ok_and(|own| own.login().is_some() && own.login() == url.login())
-        })
-    };
-    let mut options = Options { tls: super::tls::files(global, &url, sources)?, ..Options::default() };
-    match sources.get("password-file", global.password_file.as_ref()) {
-        Some(path) if path.is_from_cli() || is_own() => options.password_file = Some(PathBuf::from(path.checked()?)),
-        Some(Setting { name, .. }) if given.is_some() && !url.has_password() => {
-            let advice = "name this server there, or give --password-file";
-            options.login_hint = Some(format!("{name} applies only to the `url` in that file: {advice}"));
-        }
-        _ => {}
-    }
-    options.log = monitoring::retention(global, sources)?;
-    let replicas = match task {
-        TaskArgs::Run(run) => sources.get("wait-replicas", run.wait_replicas.as_ref()),
-        TaskArgs::Doctor(doctor) => sources.get("wait-replicas", doctor.wait_replicas.as_ref()),
-        TaskArgs::Acquire(_) | TaskArgs::Renew(_) => sources.in_file("wait-replicas"),
-        _ => None,
-    };
-    if let Some(replicas) = replicas {
-        options.replicas = replicas.parse(|text| text.parse().ok(), "is not a number of replicas; give 0, 1, 2, …")?;
-    }
-    Ok(StoreSettings { url, unconfigured, options, timeout, recovery_grace: recovery_grace(global, sources)? })
-}
-
-fn recovery_grace(global: &Global, sources: Sources<'_>) -> Result<Duration, Error> {
-    let from_environment = global.recovery_grace_from_environment;
-    let given = global.recovery_grace.as_ref().map(|text| Setting::global("recovery-grace", text, from_environment));
-    let given = given.or_else(|| sources.in_file("recovery-grace"));
-    given.map_or(Ok(timing::RECOVERY_GRACE), |given| given.duration(&HOLD))
-}
-
-fn url(given: &Setting<'_>, from_environment: bool) -> Result<Url, Error> {
-    let text = given.utf8()?;
-    if given.checked()?.is_empty() {
-        let or = if from_environment { ", or unset it to use the file" } else { "" };
-        return Err(given.error(&format!("is empty; give a URL, as in redis://db1{or}")));
-    }
-    let url = Url::parse(text).map_err(|why| given.code.error(format!("{}: the URL {why}", given.name)))?;
-    if url.has_password() && given.is_from_cli() {
-        let advice = "put the URL in RLOCK_URL or the file, or the password in a --password-file";
-        return Err(given.error(&format!("with a password would show it to every user of this host; {advice}")));
-    }
-    Ok(url)
+    let input_warnings = warnings::about(cli, Sources { file }, &task);
+    Ok((Settings { store, output, warning: None, input_warnings }, task))
 }
 
 /// The settings of a lock without a command.
@@ -212,15 +151,11 @@ fn acquire(args: &AcquireArgs, json: bool, sources: Sources<'_>) -> Result<Task,
     Ok(Task::Acquire(Box::new(lock), args.format.unwrap_or(if json { Format::Json } else { Format::Word })))
 }
 
-fn claims(references: &OsString, may_be_empty: bool) -> Result<ClaimList, Error> {
-    let parse = |text: &str| ClaimList::parse(text).filter(|claims| may_be_empty || !claims.0.is_empty());
-    Setting::from_cli("the word", references).parse(parse, "is not a claim; give ID@KEY, as `rlock acquire` printed it")
-}
-
 fn run(args: &RunArgs, sources: Sources<'_>, started: Duration) -> Result<RunSettings, Error> {
     let lock = lock(&args.lock, args.ttl.as_ref(), args.skip, sources)?;
     // Zero disables a bound, as in timeout(1).
     let is_set = |bound: &Duration| !bound.is_zero();
+    let bound = |name, on_cli| sources.get(name, on_cli).map_or(Ok(None), |given| given.limit(NO_BOUND));
     Ok(RunSettings {
         local_first: args.local_first || sources.file.is_on("local-first"),
         on_lost: on_lost(args, sources)?,
@@ -230,14 +165,14 @@ fn run(args: &RunArgs, sources: Sources<'_>, started: Duration) -> Result<RunSet
         },
         grace: grace(args.kill_after.as_ref(), sources, lock.ttl, args.ttl.is_some())?,
         is_grace_chosen: sources.get("kill-after", args.kill_after.as_ref()).is_some(),
-        max_runtime: sources.duration("max-runtime", args.max_runtime.as_ref(), &WAIT)?.filter(is_set),
+        max_runtime: bound("max-runtime", args.max_runtime.as_ref())?.filter(is_set),
         hold_at_least: sources.duration("hold-at-least", args.hold_at_least.as_ref(), &HOLD)?.filter(is_set),
         hold_tree: args.hold_tree || sources.file.is_on("hold-tree"),
         die_with_parent: args.die_with_parent || sources.file.is_on("die-with-parent"),
         jitter: sources.duration("jitter", args.jitter.as_ref(), &HOLD)?.unwrap_or_default(),
         report: sources.get("report", args.report.as_ref()).as_ref().map(report).transpose()?,
-        metrics: monitoring::path(sources.get("metrics", args.metrics.as_ref()))?,
-        warn_held: sources.duration("warn-held", args.warn_held.as_ref(), &WAIT)?.filter(is_set),
+        metrics: sources.get("metrics", args.metrics.as_ref()).as_ref().map(Setting::output_path).transpose()?,
+        warn_held: bound("warn-held", args.warn_held.as_ref())?.filter(is_set),
         max_queue: monitoring::count(sources.get("max-queue", args.max_queue.as_ref()))?,
         once: once::once(args, started)?,
         forward: !(args.no_forward || sources.file.is_on("no-forward")),
@@ -253,19 +188,23 @@ fn wait(args: &LockArgs, sources: Sources<'_>) -> Result<Option<Duration>, Error
         Some(wait) if nonblock && !wait.is_from_cli() => {
             Err(wait.error("and `nonblock` are mutually exclusive; keep one"))
         }
-        Some(wait) => wait.duration(&WAIT).map(Some),
+        Some(wait) => wait.limit(ENDLESS_WAIT),
         None => Ok(nonblock.then_some(Duration::ZERO)),
     }
 }
 
 /// `-n` or `-w` of `release` and `fence`. The config file's `wait` is about taking a key, so it does not apply.
 pub(crate) fn cli_wait(nonblock: bool, wait: Option<&String>) -> Result<Option<Duration>, Error> {
-    let wait = wait.map(|wait| Setting::from_cli("--wait", wait).duration(&WAIT)).transpose()?;
-    Ok(wait.or(nonblock.then_some(Duration::ZERO)))
+    wait.map_or(Ok(nonblock.then_some(Duration::ZERO)), |wait| Setting::from_cli("--wait", wait).limit(ENDLESS_WAIT))
+}
+
+/// Checks `--state` of `fence`.
+pub(crate) fn check_state_path(path: &Path) -> Result<(), Error> {
+    Setting::from_cli("--state", &path).input_path().map(drop)
 }
 
 fn on_lost(args: &RunArgs, sources: Sources<'_>) -> Result<OnLost, Error> {
-    let parse = |text: &str| OnLostArg::from_str(text, false).ok();
+    let parse = |text: &str| OnLostArg::from_str(text, true).ok();
     let in_file =
         sources.in_file("on-lost").map(|name| name.parse(parse, "is unknown; give terminate, pause, kill or warn"));
     let at_most = sources.duration("pause-at-most", args.pause_at_most.as_ref(), &PAUSE)?;
@@ -302,13 +241,18 @@ fn grace(
 }
 
 fn report(given: &Setting<'_>) -> Result<ReportTarget, Error> {
-    let text = given.checked()?;
-    let why = match text.to_str().and_then(|text| text.strip_prefix("fd:")).map(|fd| (fd, fd.parse())) {
-        None if text.is_empty() => "is empty; give a file or fd:N",
-        None => return Ok(ReportTarget::File(text.into())),
-        Some((_, Ok(fd @ 3..))) => return Ok(ReportTarget::Fd(fd)),
-        Some((fd, Ok(0..=2))) => &format!("fd:{fd} belongs to the command; open another, as in: --report fd:3 3>>FILE"),
-        Some((fd, _)) => &format!("fd:{fd} is not a descriptor; give fd:3 or higher"),
+    let why = match given.text.to_str().and_then(|text| text.strip_prefix("fd:")).map(str::parse) {
+        None if given.text.is_empty() => "is empty; give a file or fd:N",
+        None if given.text == STDOUT => return Ok(ReportTarget::Fd(libc::STDOUT_FILENO)),
+        None => return given.output_path().map(ReportTarget::File),
+        Some(Ok(fd @ 3..)) => return Ok(ReportTarget::Fd(fd)),
+        Some(Ok(fd @ 0..=2)) => &format!(
+            "fd:{fd} belongs to the command; write - to share its stdout, or open another: --report fd:3 3>>FILE"
+        ),
+        Some(_) => {
+            given.checked(LONGEST_PATH)?;
+            &format!("{} is not a descriptor; give fd:3 or higher", given.shown())
+        }
     };
     Err(given.error(why))
 }
@@ -319,7 +263,12 @@ fn doctor(args: &DoctorArgs, sources: Sources<'_>) -> Result<Task, Error> {
         let is_plain =
             |glob: &str| !glob.is_empty() && !escape(glob).contains([' ', '\'', '\\']) && !glob.starts_with('~');
         let why = "is not a pattern of keys; give one like 'job:*', with ? in place of a blank, a quote or a backslash";
-        let glob = Setting::from_cli("--acl", glob).parse(|glob| is_plain(glob).then(|| glob.to_owned()), why)?;
+        let given = Setting::from_cli("--acl", glob);
+        given.check_length(LONGEST_PATTERN)?;
+        let glob = given.parse(|glob| is_plain(glob).then(|| glob.to_owned()), why)?;
+        if let Some(list) = &args.subcommands {
+            Setting::from_cli("--for", list).check_length(LONGEST_SUBCOMMAND_LIST)?;
+        }
         return Ok(Task::Acl(glob, args.subcommands.iter().flat_map(|list| list.split(',')).map(Into::into).collect()));
     }
     let ttl = sources.duration("ttl", args.ttl.as_ref(), &TTL)?.unwrap_or(DEFAULT_TTL);
@@ -329,17 +278,6 @@ fn doctor(args: &DoctorArgs, sources: Sources<'_>) -> Result<Task, Error> {
         grace: grace(args.kill_after.as_ref(), sources, ttl, args.ttl.is_some())?,
         shows_timeline: args.ttl.is_some() || args.kill_after.is_some(),
     }))
-}
-
-fn force_release(args: &ForceRelease) -> Result<ForceReleaseSettings, Error> {
-    let keys = keys(&args.keys)?;
-    let why = "is not a claim; give its 32 hexadecimal digits, as `rlock inspect` shows them";
-    let claim =
-        args.claim.as_ref().map(|id| Setting::from_cli("--claim", id).parse(ClaimId::parse, why)).transpose()?;
-    let wait = args.wait.as_ref().map(|wait| Setting::from_cli("--wait", wait).duration(&WAIT)).transpose()?;
-    let reason = args.reason.as_ref().map(|text| text.to_string_lossy().into_owned());
-    let label = args.label.as_ref().map(|text| text.to_string_lossy().into_owned());
-    Ok(ForceReleaseSettings { keys, claim, reason, label, yes: args.yes, now: args.now, wait })
 }
 
 fn keys(names: &[OsString]) -> Result<Vec<Key>, Error> {

@@ -70,7 +70,7 @@ fn options_override_the_file_which_overrides_the_defaults() {
 
 #[test]
 fn durations_must_be_in_range() {
-    for text in ["0", "500us", "1M", "99999999999999999999s"] {
+    for text in ["0", "500us", "1month", "99999999999999999999s"] {
         let why = format!("--ttl `{text}` is out of range; give a duration from 2s to 24h");
         rejected(&format!("--ttl {text}"), "", Usage, &why);
     }

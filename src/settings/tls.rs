@@ -19,7 +19,7 @@ pub(super) fn files(global: &Global, url: &Url, sources: Sources<'_>) -> Result<
         if given.is_from_cli() && in_url.iter_mut().all(|files| files.named(name).is_some_and(|file| file.is_some())) {
             return Err(given.error(&format!("would not be used: the URL has its own `{name}`; remove one of them")));
         }
-        Ok(Some(given.checked()?.into()))
+        given.input_path().map(Some)
     };
     Ok(TlsFiles {
         ca: file("tls-ca", global.tls_ca.as_ref())?,

@@ -13,6 +13,10 @@ use crate::history::{LogEntry, LogEvent, RunResult};
 use crate::net::reread::Rereader;
 use crate::net::stream::Abort;
 use crate::net::tls::TlsFailure;
+use crate::text;
+
+/// How a [`password_hint`] begins.
+pub(super) const PASSWORD_HINT: &str = "; the password ";
 
 /// Turns an error that looks like misconfiguration into a `transient` one if the store `has_answered`: the settings
 /// have worked, so a certificate or a file is probably being replaced, and a holder must keep trying.
@@ -61,6 +65,11 @@ pub(super) fn password(
         (None, Some(path)) => reader.password(path, deadline).map(Some).map_err(|err| file_error(&err, has_answered)),
         _ => Ok(in_url.map(str::to_owned)),
     }
+}
+
+/// For the end of the message about a refused login: what the user may have overlooked in the password.
+pub(super) fn password_hint(password: Option<&str>) -> String {
+    password.and_then(text::stray).map(|what| format!("{PASSWORD_HINT}{what}")).unwrap_or_default()
 }
 
 /// Whether the owner of the claim with this record may pause, and so may come back after its lease has expired.

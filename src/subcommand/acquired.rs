@@ -1,5 +1,6 @@
 //! Which of the given claims `renew` and `release` may touch.
 
+use super::claim_result::ClaimResult;
 use super::client::Client;
 use crate::claim::{ClaimId, Entry};
 use crate::exit::ExitKind;
@@ -42,7 +43,7 @@ impl<'a> Acquired<'a> {
             let status = match client.inspect(key) {
                 Ok(status) => status,
                 Err(error) => {
-                    worst = worst.max(client.failed(subcommand, key, error)?.number());
+                    worst = worst.max(ClaimResult::failed(client, subcommand, key, error)?.finish(client, key, id));
                     continue;
                 }
             };
@@ -50,8 +51,8 @@ impl<'a> Acquired<'a> {
                 (Some(held), _) if !Owner::from_members(&held.record).acquired => {}
                 (None, Some(info)) if info.key != key.as_str() => return refuse(key, ClaimNotice::OtherKey),
                 (None, Some(ClaimInfo { store, .. })) if *store != client.store.name() => {
-                    worst =
-                        worst.max(claim.report(client, ClaimNotice::OtherStore { store }, ExitKind::Config).number());
+                    let result = claim.report(client, ClaimNotice::OtherStore { store }, ExitKind::Config);
+                    worst = worst.max(result.finish(client, key, id));
                 }
                 _ => acquired.push(claim),
             }
@@ -74,9 +75,8 @@ impl<'a> Acquired<'a> {
         status.holders.iter().find(|holder| holder.id == self.id)
     }
 
-    /// Logs `what` about the claim and returns `code`.
-    pub(super) fn report(&self, client: &Client<'_>, what: ClaimNotice<'_>, code: ExitKind) -> ExitKind {
-        client.logger.log(&Notice::Claim(self.key.as_str(), what));
-        code
+    /// Logs `what` about the claim as the reason for `code`.
+    pub(super) fn report(&self, client: &Client<'_>, what: ClaimNotice<'_>, code: ExitKind) -> ClaimResult {
+        ClaimResult::explained(client, self.key, what, code)
     }
 }

@@ -11,7 +11,7 @@ use crate::history::{History, LogEntry};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::report::{self, ClaimNotice, KeyView, Logger, Notice};
+use crate::report::{self, ClaimNotice, KeyView, Logger, Notice, Screen};
 use crate::settings::{Settings, StoreSettings};
 use crate::store::StoreError::Cancelled;
 use crate::store::{KeyStatus, Store, StoreResult};
@@ -31,6 +31,10 @@ pub(super) fn catch_sigint(cancel: &Cancel) -> Result<(), Error> {
         .map_err(|error| ExitKind::Os.error(format!("cannot catch SIGINT: {error}")))
 }
 
+pub(super) fn looks_like_a_glob(key: &str) -> bool {
+    key.contains(['*', '?', '['])
+}
+
 /// A store whose requests are retried until it replies or `--store-timeout` expires.
 pub(super) struct Client<'a> {
     pub(super) store: Box<dyn Store>,
@@ -48,7 +52,7 @@ impl<'a> Client<'a> {
             .map_err(|e| ExitKind::Os.error(format!("cannot ignore SIGXFSZ: {e}")))?;
         let cancel = Cancel::new().map_err(|error| ExitKind::Os.error(format!("cannot create an eventfd: {error}")))?;
         let logger = Logger::new(settings.output);
-        if let Some(warning) = &settings.warning {
+        for warning in settings.warnings() {
             logger.log(&Notice::Warning(warning));
         }
         let store = settings.store.open(&cancel);
@@ -185,9 +189,16 @@ impl<'a> Client<'a> {
         }
     }
 
+    /// Tells a person what an empty table means. A program gets no output at all.
+    pub(super) fn note_nothing_found(&self, what: &str) {
+        if Screen::width().is_some() && !self.logger.output().json {
+            self.logger.log(&Notice::Warning(&format!("{what} in {}", self.store.name())));
+        }
+    }
+
     /// Suggests `rlock list` if a free key looks like a glob.
     pub(super) fn hint_at_list(&self, key: &str) {
-        if key.contains(['*', '?', '[']) {
+        if looks_like_a_glob(key) {
             self.logger.log(&Notice::NotAPattern(key));
         }
     }

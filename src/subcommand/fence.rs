@@ -16,7 +16,7 @@ use crate::cli::FenceArgs;
 use crate::clock::BootInstant;
 use crate::exit::{Error, Exit, ExitKind};
 use crate::report::{Logger, Notice};
-use crate::settings::{Output, cli_wait};
+use crate::settings::{Output, check_state_path, cli_wait};
 use crate::text::shown;
 
 /// A shorter wait for the state file goes unmentioned.
@@ -28,6 +28,7 @@ const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 /// exits 75 if it is still locked after the wait.
 pub fn fence(args: &FenceArgs, quiet: u8) -> anyhow::Result<Exit> {
     let token = parse_token(&args.token)?;
+    check_state_path(&args.state)?;
     let wait = cli_wait(args.nonblock, args.wait.as_ref())?;
     let program = args.shell.clone().map_or_else(|| Program::find(args.command.clone()), Program::shell)?;
     let state = StateFile::open(&args.state)?;

@@ -3,6 +3,7 @@
 //! The user sees and confirms specific claims, by id; any claim that acquires the key later is left alone. The holder
 //! is told to stop its command, and the key is released only once the command is dead or the lease has expired.
 
+mod pattern;
 mod stop;
 
 use std::fs::OpenOptions;
@@ -21,7 +22,7 @@ use crate::registry;
 use crate::report::{ForceReleaseNotice, ForeignView, HolderView, KeyView, Notice, Owner, ServerView, and_more};
 use crate::settings::{ForceReleaseSettings, Settings};
 use crate::store::{Foreign, KeyStatus, Requirement, StoreError};
-use crate::text::{cut, escape, shown};
+use crate::text::{cut_marked, escape, shown};
 
 /// How many bytes of `--reason` are kept.
 const LONGEST_REASON: usize = 256;
@@ -96,8 +97,9 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
     }
     let mut worst = ExitKind::Ok.number();
     let mut removals = Vec::new();
-    for key in &force.keys {
-        match Removal::open(&mut client, force, key) {
+    pattern::refuse_any(&mut client, force)?;
+    for (key, claim) in force.targets() {
+        match Removal::open(&mut client, force, key, claim) {
             Ok(removal) => removals.push(removal),
             Err(error) => worst = worst.max(client.failed("force-release", key, error)?.number()),
         }
@@ -155,14 +157,19 @@ struct Removal<'a> {
 
 impl<'a> Removal<'a> {
     /// Inspects the key and asks for confirmation.
-    fn open(client: &mut Client<'_>, force: &'a ForceReleaseSettings, key: &'a Key) -> anyhow::Result<Self> {
+    fn open(
+        client: &mut Client<'_>,
+        force: &'a ForceReleaseSettings,
+        key: &'a Key,
+        claim: Option<ClaimId>,
+    ) -> anyhow::Result<Self> {
         let mut status = client.inspect(key)?;
         let paused = paused::paused(client.store.as_mut(), key, &status);
         paused::add_paused(&mut status, &paused);
         let view = client.view(key, &status);
         let name = shown(key.as_str(), 120);
         client.note_servers(&view);
-        let named = view.holders.iter().find(|held| Some(held.claim) == force.claim);
+        let named = view.holders.iter().find(|held| Some(held.claim) == claim);
         // Another program's lock is the target even if rlock's holders share the key with it.
         let holders = if view.foreign.is_some() { &[] } else { &view.holders[..] };
         let (is, was) = match (named.map_or(holders, std::slice::from_ref), &view.foreign) {
@@ -176,7 +183,7 @@ impl<'a> Removal<'a> {
         let mut removal = Self {
             key,
             force,
-            target: target(&status, force.claim),
+            target: target(&status, claim),
             view,
             seen: BootInstant::now(),
             name,
@@ -220,7 +227,7 @@ impl<'a> Removal<'a> {
             result: Some(RunResult::ForceReleased),
             held_ms: holder.map(|holder| holder.held_ms + ms(BootInstant::now().since(self.seen))),
             by: Some(Owner::this_process(self.force.label.clone()).to_members()),
-            reason: self.force.reason.as_deref().map(|reason| cut(reason, LONGEST_REASON).into()),
+            reason: self.force.reason.as_deref().map(|reason| cut_marked(reason, LONGEST_REASON)),
             ..LogEntry::about(LogEvent::Condemned, claim)
         }
     }

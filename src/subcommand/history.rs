@@ -1,18 +1,21 @@
 //! `rlock history`: the entries of a key's log.
 
+mod table;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use self::table::{table, token};
 use super::client::Client;
-use crate::claim::{ClaimId, Limit};
+use crate::claim::ClaimId;
 use crate::clock::ms;
 use crate::exit::{Exit, ExitKind};
-use crate::history::{Cause, LogEntry, LogEvent, MOST_ENTRIES, RunVerdict, Span, word};
+use crate::history::{Cause, LogEntry, LogEvent, MOST_ENTRIES, RunVerdict, Span};
 use crate::key::Key;
-use crate::report::{Notice, Owner, aligned, revoked_by};
+use crate::report::{Notice, Owner, Screen};
 use crate::settings::{Selection, Settings};
-use crate::text::{instant, local_time, short_ms, shown};
+use crate::text::instant;
 
 #[derive(Serialize)]
 struct EntryView<'a> {
@@ -60,8 +63,10 @@ struct EntryView<'a> {
 pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let mut all = Vec::new();
+    let mut has_log = false;
     for key in BTreeSet::from_iter(keys) {
         let log = client.history(key, MOST_ENTRIES)?;
+        has_log |= !log.entries.is_empty();
         let span = log.span(selection.since.map_or(0, |since| log.now_ms.saturating_sub(ms(since))));
         let cut_runs = span.cut_runs;
         let cut_skips = if selection.failed { 0 } else { span.unlisted_skips() };
@@ -70,6 +75,7 @@ pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyho
         if log.entries.is_empty() && entries.is_empty() {
             client.logger.log(&Notice::EmptyLog(key.as_str(), log.totals.last_success_ms));
             client.note_default_store();
+            client.hint_at_list(key.as_str());
         } else if (cut_runs > 0 || cut_skips > 0) && !is_enough {
             client.logger.log(&Notice::LogCut(key.as_str(), cut_runs, cut_skips));
         }
@@ -78,9 +84,9 @@ pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyho
     all.sort_by_key(|(_, entry)| entry.at_ms);
     let all = &all[selection.lines.map_or(0, |lines| all.len().saturating_sub(lines))..];
     if !all.is_empty() {
-        let head = ["TIME", "KEY", "EVENT", "WAITED", "HELD", "WHO", "DETAILS"].map(str::to_owned).to_vec();
-        let rows = std::iter::once(head).chain(all.iter().map(|(key, entry)| row(key, entry)));
-        client.print(all.iter().map(|(key, entry)| view(key, entry)), || aligned(&rows.collect::<Vec<_>>()))?;
+        client.print(all.iter().map(|(key, entry)| view(key, entry)), || table(all, Screen::width()))?;
+    } else if has_log {
+        client.note_nothing_found("no entry matches the options");
     }
     Ok(ExitKind::Ok.exit())
 }
@@ -98,10 +104,6 @@ fn select(Span { mut entries, .. }: Span, only_failed: bool) -> Vec<LogEntry> {
     });
     entries.retain(|entry| entry.is_failure() || entry.is_unproven() || !only_failed);
     entries
-}
-
-fn token(entry: &LogEntry) -> Option<u64> {
-    entry.token.filter(|token| *token > 0 && entry.limit == Some(Limit::EXCLUSIVE))
 }
 
 fn view<'a>(key: &'a str, entry: &'a LogEntry) -> EntryView<'a> {
@@ -125,28 +127,4 @@ fn view<'a>(key: &'a str, entry: &'a LogEntry) -> EntryView<'a> {
         unknown: entry.newer_fields(),
         owner: Owner::from_members(&entry.record),
     }
-}
-
-fn row(key: &str, entry: &LogEntry) -> Vec<String> {
-    let outcome = match (entry.outcome.as_deref(), entry.code) {
-        (Some("ran"), Some(0)) if entry.cause().is_none() => Some("succeeded".into()),
-        (Some("ran"), _) => Some("failed".into()),
-        (outcome, _) => outcome.map(Into::into),
-    };
-    let owner = Owner::from_members(&entry.record);
-    let once = owner.once.as_ref().map(|id| format!("once {id}"));
-    let code = entry.code.filter(|code| *code != 0).map(|code| format!("exit {code}"));
-    let token =
-        if entry.event == LogEvent::Acquired { token(entry).map(|token| format!("token {token}")) } else { None };
-    let unknown = entry.newer_fields().into_iter().map(|(name, value)| format!("{name}={value}"));
-    let unproven = entry.is_unproven().then(|| "another run may have held it meanwhile".into());
-    let details: Vec<String> = [outcome, code, entry.cause().map(word), token, once, unproven, revoked_by(entry)]
-        .into_iter()
-        .flatten()
-        .chain(unknown)
-        .collect();
-    let waited = entry.waited_ms.map_or("-".into(), short_ms);
-    let held = entry.held_ms.map_or("-".into(), short_ms);
-    let event = shown(&word(&entry.event), 20);
-    vec![local_time(entry.at_ms), shown(key, 120), event, waited, held, owner.shown(), shown(&details.join(", "), 500)]
 }

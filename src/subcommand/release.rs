@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use self::expiry::{Expiry, expiry_of};
 use super::acquired::Acquired;
+use super::claim_result::ClaimResult;
 use super::client::Client;
 use super::locking_processes::locking_processes;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit, Op, OpResult, RevokeResult};
@@ -15,7 +16,7 @@ use crate::exit::{Exit, ExitKind};
 use crate::history::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
 use crate::lock::claim_file::ClaimFile;
 use crate::lock::inherited::{self, ClaimList};
-use crate::report::{ClaimNotice, Owner};
+use crate::report::{ClaimNotice, Notice, Owner};
 use crate::settings::Settings;
 use crate::store::{ClaimOutcome, KeyStatus, StoreError};
 use crate::timing;
@@ -32,17 +33,18 @@ pub(crate) fn release_within(settings: &Settings, claims: &ClaimList, wait: Opti
     acquired.reverse();
     let runs = inherited::enclosing_runs();
     if let Some(claim) = acquired.iter().find(|claim| runs.iter().any(|run| ClaimFile::is_used_by(claim.id, *run))) {
-        return Ok(claim.report(&client, ClaimNotice::InsideAdopter, ExitKind::Usage).exit());
+        let result = claim.report(&client, ClaimNotice::InsideAdopter, ExitKind::Usage);
+        return Ok(Exit::Code(result.finish(&client, claim.key, claim.id)));
     }
     let is_vacant = wait_for_adopters(&client, &acquired, wait)?;
     for claim in &acquired {
-        let code = if is_vacant {
-            claim.release(&mut client).or_else(|error| client.failed("release", claim.key, error))?
+        let result = if is_vacant {
+            claim.release(&mut client).or_else(|error| ClaimResult::failed(&mut client, "release", claim.key, error))?
         } else {
             let by = claim.file.as_ref().and_then(|file| locking_processes(file.as_raw_fd()));
             claim.report(&client, ClaimNotice::InUse { by: by.as_deref() }, ExitKind::Busy)
         };
-        worst = worst.max(code.number());
+        worst = worst.max(result.finish(&client, claim.key, claim.id));
     }
     Ok(Exit::Code(worst))
 }
@@ -59,7 +61,7 @@ fn wait_for_adopters(client: &Client<'_>, claims: &[Acquired<'_>], wait: Option<
         }
         if notice_at.is_some_and(|at| now >= at) {
             notice_at = None;
-            claims[0].report(client, ClaimNotice::Waiting, ExitKind::Ok);
+            client.logger.log(&Notice::Claim(claims[0].key.as_str(), ClaimNotice::Waiting));
         }
         client.sleep(timing::LINGER)?;
     }
@@ -78,7 +80,7 @@ fn has_room(status: &KeyStatus, limit: Limit) -> bool {
 }
 
 impl Acquired<'_> {
-    fn release(&self, client: &mut Client<'_>) -> anyhow::Result<ExitKind> {
+    fn release(&self, client: &mut Client<'_>) -> anyhow::Result<ClaimResult> {
         let status = client.inspect(self.key)?;
         // Otherwise an earlier release has sent its request, which may have arrived or may yet arrive.
         let was_open = self.file.as_ref().and_then(ClaimFile::info).is_some();
@@ -87,12 +89,12 @@ impl Acquired<'_> {
                 ExitKind::Os.error(format!("cannot close the claim's file in /dev/shm or /tmp: {error}"))
             })?;
         }
-        let code = match self.entry(&status) {
+        let result = match self.entry(&status) {
             Some(held) => self.release_held(client, &status, held, was_open)?,
             None => self.explain_not_held(client, &status, was_open)?,
         };
         self.file.iter().for_each(ClaimFile::finish_closing);
-        Ok(code)
+        Ok(result)
     }
 
     /// Releases the claim. If the store refuses for certain, adopters may enter again.
@@ -102,7 +104,7 @@ impl Acquired<'_> {
         status: &KeyStatus,
         held: &Entry,
         was_open: bool,
-    ) -> anyhow::Result<ExitKind> {
+    ) -> anyhow::Result<ClaimResult> {
         let id = self.id;
         let op = match &self.file {
             Some(_) => Some(Op::Drop { id, ttl_ms: 0 }),
@@ -131,7 +133,7 @@ impl Acquired<'_> {
                 let left_ms = held.until_ms.saturating_sub(status.now_ms);
                 self.report(client, ClaimNotice::AdoptedElsewhere { who, left_ms }, ExitKind::Busy)
             }
-            Some(_) => ExitKind::Ok,
+            Some(_) => ClaimResult::RELEASED,
         })
     }
 
@@ -141,7 +143,7 @@ impl Acquired<'_> {
         client: &mut Client<'_>,
         status: &KeyStatus,
         was_open: bool,
-    ) -> anyhow::Result<ExitKind> {
+    ) -> anyhow::Result<ClaimResult> {
         let info = self.info();
         let log = match client.history(self.key, MOST_ENTRIES) {
             Err(error) if matches!(ExitKind::of(&error), ExitKind::Refused | ExitKind::Config) => History::default(),
@@ -149,7 +151,7 @@ impl Acquired<'_> {
         };
         // An empty file means released, unless the log knows better: version 0.1 emptied it even if its release failed.
         if self.file.is_some() && info.is_none() && !log.totals.has_lost(self.id) {
-            return Ok(ExitKind::Ok);
+            return Ok(ClaimResult::RELEASED_BEFORE);
         }
         let has_newer_token = info.as_ref().is_some_and(|info| status.number > info.number);
         let grant = info.as_ref().map(|info| (info.limit, info.number));
@@ -157,7 +159,7 @@ impl Acquired<'_> {
         // After an unanswered release only the store knows whether it took effect. If it cannot tell, warn.
         let unreleased = if was_open || retraced.is_some() { grant.map(|(limit, _)| limit) } else { None };
         let was_overtaken = match (retraced, expiry_of(&log, self.id, unreleased)) {
-            (Some(ClaimOutcome::Released), _) => return Ok(ExitKind::Ok),
+            (Some(ClaimOutcome::Released), _) => return Ok(ClaimResult::RELEASED_BEFORE),
             (Some(ClaimOutcome::Expired { was_overtaken }), _) => was_overtaken,
             (_, Expiry::Expired { limit, was_overtaken }) => {
                 was_overtaken || has_newer_token || !has_room(status, limit)
@@ -165,14 +167,14 @@ impl Acquired<'_> {
             (Some(ClaimOutcome::Untraced), _) if !status.is_free() => false,
             (_, Expiry::Unknown) if has_newer_token || !status.is_free() => {
                 if self.has_tombstone(client)? {
-                    return Ok(ExitKind::Ok);
+                    return Ok(ClaimResult::RELEASED_BEFORE);
                 }
                 true
             }
             (_, Expiry::Unknown) if self.file.is_none() => {
                 return Ok(self.report(client, ClaimNotice::NoRecord { store: &client.store.name() }, ExitKind::Ok));
             }
-            (_, Expiry::Unknown | Expiry::Released) => return Ok(ExitKind::Ok),
+            (_, Expiry::Unknown | Expiry::Released) => return Ok(ClaimResult::RELEASED_BEFORE),
         };
         let revocation = log.revocation(self.id);
         let (what, code) = if was_overtaken {

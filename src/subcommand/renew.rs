@@ -4,6 +4,7 @@ use std::slice;
 use std::time::Duration;
 
 use super::acquired::Acquired;
+use super::claim_result::ClaimResult;
 use super::client::Client;
 use crate::claim::{Op, OpResult, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, ms};
@@ -21,14 +22,16 @@ pub fn renew(settings: &Settings, claims: &ClaimList, ttl: Option<Duration>) -> 
     let mut client = Client::open(settings)?;
     let (acquired, mut worst) = Acquired::select(claims, "renew", &mut client)?;
     for claim in &acquired {
-        let code = claim.renew(&mut client, ttl).or_else(|error| client.failed("renew", claim.key, error))?;
-        worst = worst.max(code.number());
+        let result = claim
+            .renew(&mut client, ttl)
+            .or_else(|error| ClaimResult::failed(&mut client, "renew", claim.key, error))?;
+        worst = worst.max(result.finish(&client, claim.key, claim.id));
     }
     Ok(Exit::Code(worst))
 }
 
 impl Acquired<'_> {
-    fn renew(&self, client: &mut Client<'_>, ttl: Option<Duration>) -> anyhow::Result<ExitKind> {
+    fn renew(&self, client: &mut Client<'_>, ttl: Option<Duration>) -> anyhow::Result<ClaimResult> {
         let Self { id, key, .. } = *self;
         let status = client.inspect(key)?;
         let renewal = self.entry(&status).map(|held| {
@@ -43,9 +46,9 @@ impl Acquired<'_> {
             })
         });
         let result = renewal.map(|renewal| client.apply(key, &renewal)).transpose()?;
-        if matches!(result, Some(OpResult::Renew(RenewResult::Renewed { .. }))) {
+        if let Some(OpResult::Renew(RenewResult::Renewed { left_ms, .. })) = result {
             self.file.iter().for_each(ClaimFile::touch);
-            return Ok(ExitKind::Ok);
+            return Ok(ClaimResult::renewed(left_ms));
         }
         // Without the log, the line is only less specific.
         let logs = client.store.history(slice::from_ref(key), MOST_ENTRIES, BootInstant::now() + timing::LONGEST_TRY);

@@ -10,9 +10,10 @@ use super::search::search;
 use crate::clock::ms;
 use crate::exit::{Exit, ExitKind};
 use crate::history::{Cause, History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
-use crate::report::{Screen, aligned};
+use crate::report::table::{Shrink, aligned, aligned_within, fits};
+use crate::report::{Screen, ticked};
 use crate::settings::Settings;
-use crate::text::{columns, instant, short_ms, shown};
+use crate::text::{instant, short_ms, shown};
 
 /// The width of the bar, in columns.
 const BAR: u64 = 10;
@@ -89,8 +90,10 @@ pub fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>
     })?;
     if views.is_empty() {
         client.note_default_store();
+        let which = pattern.map(|pattern| format!(" that matches {}", ticked(pattern))).unwrap_or_default();
+        client.note_nothing_found(&format!("no key{which} has a log"));
     } else {
-        client.print(&views, || table(&views, Screen::is_available().then(|| Screen::size().0)))?;
+        client.print(&views, || table(&views, Screen::width()))?;
     }
     Ok(ExitKind::Ok.exit())
 }
@@ -99,13 +102,10 @@ pub fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>
 fn table(views: &[StatsView], width: Option<usize>) -> String {
     let mut rows = vec![COLUMNS.concat().into_iter().map(Into::into).collect()];
     rows.extend(views.iter().map(|view| view.row(width.is_some())));
-    let whole = aligned(&rows);
-    if width.is_none_or(|width| whole.lines().all(|line| columns(line) <= width)) {
-        return whole;
-    }
+    let Some(width) = width.filter(|width| !fits(&rows, *width)) else { return aligned(&rows) };
     let part = |names: &&[&str]| {
         let cells = |row: &mut Vec<String>| [row[0].clone()].into_iter().chain(row.drain(1..=names.len())).collect();
-        aligned(&rows.iter_mut().map(cells).collect::<Vec<_>>())
+        aligned_within(rows.iter_mut().map(cells).collect(), width, &[Shrink::middle(0, 7)])
     };
     COLUMNS[1..].iter().map(part).collect::<Vec<_>>().join("\n")
 }

@@ -5,7 +5,8 @@ use serde::Serialize;
 use super::client::Client;
 use crate::exit::Exit;
 use crate::key::Key;
-use crate::report::{KeyView, ServerView, aligned};
+use crate::report::table::{Shrink, aligned_within};
+use crate::report::{KeyView, Screen, ServerView};
 use crate::settings::Settings;
 use crate::text::{short_ms, shown};
 
@@ -41,11 +42,16 @@ pub fn ttl(settings: &Settings, keys: &[Key], ms: bool) -> anyhow::Result<Exit> 
         left_ms: k.left_ms,
         servers: &k.servers,
     });
-    client.print(json, || match &views[..] {
-        [view] => left(view, ms) + "\n",
-        _ => aligned(&views.iter().map(|view| vec![shown(&view.key, 120), left(view, ms)]).collect::<Vec<_>>()),
-    })?;
+    client.print(json, || text(&views, ms))?;
     Ok(client.explain_free(&views))
+}
+
+fn text(views: &[KeyView], as_ms: bool) -> String {
+    if let [view] = views {
+        return left(view, as_ms) + "\n";
+    }
+    let rows = views.iter().map(|view| vec![shown(&view.key, 120), left(view, as_ms)]).collect();
+    aligned_within(rows, Screen::width().unwrap_or(usize::MAX), &[Shrink::middle(0, 7)])
 }
 
 fn left(view: &KeyView, as_ms: bool) -> String {

@@ -3,6 +3,7 @@
 //! A thread reads the store, so that a resize or a signal never waits for it.
 
 use std::collections::BTreeMap;
+use std::os::fd::AsFd;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 use std::{io, thread};
@@ -12,21 +13,25 @@ use nix::poll::PollFlags;
 use serde::Serialize;
 
 use super::client::Client;
-use super::list::table;
+use super::inspect::add_revocations;
+use super::list::{nothing_in_use, table};
 use super::paused::paused;
 use crate::clock::{BootInstant, wall_ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::report::{KeyView, Notice, OnceView, Screen, and_more};
+use crate::report::table::wrapped;
+use crate::report::{KeyView, Keyboard, Notice, OnceView, Screen, and_more};
 use crate::settings::{Settings, Watched};
 use crate::signal::{self, Signals};
 use crate::store::{KeyStatus, SearchEvent, Store, StoreResult};
-use crate::text::{escape, instant, local_time, shown};
+use crate::text::{escape, instant, local_time, local_zone, shown};
 use crate::timing;
 
 const EVERY: Duration = Duration::from_secs(1);
+/// Puts the rest of a wrapped line of `inspect` below its value.
+const CONTINUATION: &str = "          ";
 
 type KeyViews = BTreeMap<Key, KeyView>;
 
@@ -37,7 +42,7 @@ struct ChangeView<'a> {
     seen_at: String,
 }
 
-/// Runs until a signal, a closed pipe, or an error that no retry can cure.
+/// Runs until `q`, a signal, a closed pipe, or an error that no retry can cure.
 pub fn watch(settings: &Settings, watched: &Watched) -> anyhow::Result<Exit> {
     // Before any thread starts, so that all inherit the mask.
     let signals = (Screen::is_available() && !settings.output.json).then(Signals::block_all).transpose()?;
@@ -101,6 +106,7 @@ fn read(store: &mut dyn Store, watched: &Watched, step: Duration) -> StoreResult
                 let status = store.look(key, BootInstant::now() + step)?;
                 let mut view = KeyView::new(key.as_str(), &name, &status);
                 view.paused = paused(store, key, &status);
+                add_revocations(store, key, &mut view);
                 let records = store.once_records(key, BootInstant::now() + step).unwrap_or_default();
                 (view.done, view.started) = OnceView::latest(&records);
                 views.insert(key.clone(), view);
@@ -118,36 +124,53 @@ fn read(store: &mut dyn Store, watched: &Watched, step: Duration) -> StoreResult
 
 fn redraw(client: &Client<'_>, feed: &Feed, signals: &Signals, watched: &Watched) -> anyhow::Result<Exit> {
     let mut screen = Screen::default();
+    let mut keyboard = Keyboard::default();
     let store = escape(&client.store.name());
     let mut title = format!("reading {store}");
-    let mut trouble = String::new();
-    let mut body = String::new();
+    let mut trouble = None;
+    let mut views = None::<Vec<KeyView>>;
     loop {
-        screen.draw(&format!("{title}\n{trouble}\n{body}"))?;
-        poll::wait(&[(signals, PollFlags::POLLIN)], &feed.notifier, BootInstant::now() + EVERY);
+        let mut inputs: Vec<(&dyn AsFd, _)> = vec![(signals, PollFlags::POLLIN)];
+        inputs.extend(keyboard.listen().map(|terminal| (terminal as &dyn AsFd, PollFlags::POLLIN)));
+        let body = views.as_ref().map(|views| body(views, watched, Screen::size().0)).unwrap_or_default();
+        screen.draw(&format!("{title}\n{}\n{body}", trouble.as_deref().unwrap_or("q quits")))?;
+        poll::wait(&inputs, &feed.notifier, BootInstant::now() + EVERY);
         while let Some(received) = signals.read() {
             if signal::is_job_control(received.signal) {
-                // Dropping the old screen leaves it.
+                // Dropping the old ones restores the terminal.
                 screen = Screen::default();
+                keyboard = Keyboard::default();
                 signal::stop_self(received.signal);
             } else if signal::is_deadly(received.signal) {
                 return Ok(Exit::Signal(received.signal));
             }
         }
+        if keyboard.wants_to_quit() {
+            return Ok(ExitKind::Ok.exit());
+        }
         match feed.take()? {
-            Some(Ok(views)) => {
-                let views: Vec<_> = views.into_values().collect();
-                let held = views.iter().filter(|view| !view.free).count();
-                title = format!("{}  {held} held in {store}", local_time(wall_ms()));
-                trouble = String::new();
-                body = match watched {
-                    Watched::Keys(_) => views.iter().map(KeyView::block).collect::<Vec<_>>().join("\n"),
-                    Watched::Matching(_) => table(&views),
-                };
+            Some(Ok(latest)) => {
+                let held = latest.values().filter(|view| !view.free).count();
+                let now_ms = wall_ms();
+                title = format!("{} {}  {held} held in {store}", local_time(now_ms), local_zone([now_ms]));
+                trouble = None;
+                views = Some(latest.into_values().collect());
             }
-            Some(Err(error)) => trouble = escape(&Notice::WatchStale(&error).to_string()),
+            Some(Err(error)) => trouble = Some(escape(&Notice::WatchStale(&error).to_string())),
             None => {}
         }
+    }
+}
+
+/// The screen below the title, for a terminal of `width` columns.
+fn body(views: &[KeyView], watched: &Watched, width: usize) -> String {
+    match watched {
+        Watched::Keys(_) => {
+            let blocks = views.iter().map(KeyView::block).collect::<Vec<_>>().join("\n");
+            blocks.lines().map(|line| wrapped(line, width, CONTINUATION)).collect()
+        }
+        Watched::Matching(pattern) if views.is_empty() => nothing_in_use(pattern.as_deref()),
+        Watched::Matching(_) => table(views, Some(width)),
     }
 }
 

@@ -8,8 +8,8 @@ use crate::exit;
 const SUBCOMMANDS: &[(&str, &str, &str)] = &[
     ("run -k k true", "quiet verbose WRITING", "0 64 69 70 71 73 75 77 78 79 124 126 127"),
     ("acquire -k k", "quiet verbose json WRITING", "0 64 69 70 71 75 77 78 79"),
-    ("renew c", "WRITING", "0 64 69 70 71 77 78 79"),
-    ("release c", "quiet WRITING", "0 64 69 70 71 75 77 78 79"),
+    ("renew c", "json WRITING", "0 64 69 70 71 77 78 79"),
+    ("release c", "json quiet WRITING", "0 64 69 70 71 75 77 78 79"),
     ("inspect k", "json verbose", "0 1 64 69 70 71 77 78"),
     ("list", "json quiet", "0 64 69 70 71 77 78"),
     ("ttl k", "json verbose", "0 1 64 69 70 71 77 78"),

@@ -1,7 +1,7 @@
 //! The file of `run --metrics`. Each run replaces it, but carries over a failure until a success has followed.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use nix::fcntl::{Flock, FlockArg};
 
 use super::{Exposition, replace, seconds};
 use crate::clock::ms;
-use crate::file::open_regular;
+use crate::file::{STDOUT, open_regular};
 use crate::key::Key;
 
 const NAME: &str = "run_last_failure_timestamp_seconds";
@@ -33,6 +33,9 @@ pub(crate) enum Health {
 
 /// Replaces `path` with the `metrics` of a run on `keys`, and the times of the last shared and other failure.
 pub(crate) fn write(path: &Path, metrics: &str, keys: &[Key], health: Health, is_shared: bool) -> io::Result<()> {
+    if path.as_os_str() == STDOUT {
+        return io::stdout().write_all(format!("{metrics}{}", failures("", keys, health, is_shared)).as_bytes());
+    }
     // Or a skipped run could overwrite a failure that was written after it had read the file.
     let _lock = lock_directory(path);
     let mut old = String::new();

@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use crate::report::phrases::{held_by, inspect_hint, operand, ticked};
+use crate::report::phrases::{held_by, inspect_hint, ticked};
 use crate::store::{Foreign, KeyStatus};
+use crate::suggestion::{self, StoreChoice};
 use crate::text::short;
 
 /// The key was not obtained, at once or after `waited`. `is_first_level`: in the local store of `--local-first`.
 pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, is_first_level: bool) -> String {
     let waited = waited.map(|waited| format!("gave up after {}, ", short(waited))).unwrap_or_default();
     let hint = if is_first_level {
-        format!("--local-first; see: rlock inspect --url local: {}", operand(key))
+        let local = StoreChoice { options: vec![("url", "local:".into())], ..StoreChoice::default() };
+        format!("--local-first; see: {}", local.command("inspect", &[key]))
     } else {
         inspect_hint(key)
     };
@@ -41,7 +43,8 @@ fn is_held(key: &str, held: &KeyStatus) -> String {
         _ if held.foreign.as_ref().is_some_and(|foreign| foreign.kind == Foreign::DELAY) => " at most".into(),
         Some(Some(_)) => " unless its program renews it".into(),
         Some(None) => {
-            format!(": it never expires; only its program or `rlock force-release --now {}` frees it", operand(key))
+            let command = suggestion::command("force-release --now", &[key]);
+            format!(": it never expires; only its program or `{command}` frees it")
         }
         None => String::new(),
     };

@@ -6,6 +6,7 @@ use crate::lock::inherited::ClaimList;
 use crate::report::Owner;
 use crate::report::phrases::{held_by, kind, revoked_by};
 use crate::store::KeyStatus;
+use crate::suggestion;
 use crate::text::short_ms;
 
 /// Why a wait for a key that is held around this rlock could never end.
@@ -107,7 +108,8 @@ impl ClaimNotice<'_> {
                 "not released: the `rlock run` around this one has adopted the claim; release it after that run".into()
             }
             Self::LeftHeld(claims) => {
-                format!("not acquired, but some keys may still be held; run: rlock release {claims}")
+                let release = suggestion::command("release", &[&claims.to_string()]);
+                format!("not acquired, but some keys may still be held; run: {release}")
             }
             Self::Waiting => "waiting for the runs that adopted this claim, or one released with it, to end".into(),
             Self::AdoptedElsewhere { who, left_ms } => format!(

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use super::pause::PauseNotice;
+use crate::history::LogEntry;
 use crate::lock::lease::{Loss, OnLost};
 use crate::report::phrases::{MOST_NAMED, STARVED, held_by, revoked_by};
 use crate::settings::RunSettings;
-use crate::signal;
 use crate::store::KeyStatus;
 use crate::text::{instant, short};
+use crate::{signal, suggestion};
 
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
 
@@ -19,6 +20,7 @@ const NOT_KEPT: &str = "not kept as --hold-at-least asks";
 pub enum RunNotice<'a> {
     Delayed(Duration),
     Removed,
+    RemovedBy(&'a LogEntry),
     Obtained(Duration),
     NotRenewed(&'a str),
     Restored,
@@ -49,7 +51,8 @@ impl RunNotice<'_> {
     pub(super) fn text(self, hint: &str) -> String {
         match self {
             Self::Delayed(delay) => format!("asking for it in {} (--jitter)", short(delay)),
-            Self::Removed => format!("somebody removed this run from the queue (force-release); not run ({hint})"),
+            Self::Removed => removed(None, hint),
+            Self::RemovedBy(entry) => removed(revoked_by(entry), hint),
             Self::Obtained(waited) => format!("obtained after {}", short(waited)),
             Self::NotRenewed(error) => format!("a renewal failed: {error}"),
             Self::Restored => "the store had lost the lock, and it was taken again with its token".into(),
@@ -105,6 +108,13 @@ impl RunNotice<'_> {
     }
 }
 
+fn removed(by: Option<String>, hint: &str) -> String {
+    let what = by.map_or("somebody removed this run from the queue (force-release)".into(), |by| {
+        format!("force-release removed this run from the queue, run {by}")
+    });
+    format!("{what}; not run ({hint})")
+}
+
 fn at_risk(silent: Duration, left: Duration, error: Option<&str>, on_lost: OnLost) -> String {
     let why = error.unwrap_or(STARVED);
     let then = if on_lost == OnLost::Warn { "the lease is lost" } else { consequence(on_lost) };
@@ -113,7 +123,8 @@ fn at_risk(silent: Duration, left: Duration, error: Option<&str>, on_lost: OnLos
 
 fn lost_too_often(on_lost: Option<OnLost>) -> String {
     let why = "the store keeps losing the lock, so another run may be taking turns with this one";
-    format!("the lease is given up: {why}; {} (see: rlock doctor)", on_lost.map_or("not run", consequence))
+    let then = on_lost.map_or("not run", consequence);
+    format!("the lease is given up: {why}; {then} (see: {})", suggestion::command("doctor", &[]))
 }
 
 fn overran(run: &RunSettings) -> String {

@@ -147,7 +147,7 @@ impl Client {
                 Refused(format!(
                     "{name} says: {detail}; give --password-file with an ACL token that may write the key's key_prefix \
                      and the node's session{}",
-                    hint.map(|hint| format!("; {hint}")).unwrap_or_default()
+                    hint.map_or_else(|| policy::password_hint(self.token.as_deref()), |hint| format!("; {hint}"))
                 ))
             }
             // Every version refuses unprintable characters, without a message.

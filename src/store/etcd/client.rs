@@ -186,7 +186,12 @@ impl Client {
             Ok(result) => Ok(result["token"].as_str().unwrap_or_default().into()),
             Err(rejection) if rejection.message.contains("authentication is not enabled") => Ok(String::new()),
             // Only a known message is shown; an unknown one could be a proxy's echo of the password.
-            Err(rejection) => Err(self.classify(&rejection, &format!("HTTP {} to the login", rejection.status))),
+            Err(rejection) => {
+                Err(match self.classify(&rejection, &format!("HTTP {} to the login", rejection.status)) {
+                    Refused(text) => Refused(text + &policy::password_hint(Some(&password))),
+                    error => error,
+                })
+            }
         }
     }
 

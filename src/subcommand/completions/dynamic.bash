@@ -103,7 +103,7 @@ _rlock_words() {
         _rlock_offer_command "${starts[at]}" "$cur"
     elif [[ $takes == -k || $takes == --key ]]; then
         _rlock_offer_keys "$cur" "${store[@]}"
-    elif [[ $sub =~ ^(run|acquire)$ && $cur == --key=* ]]; then
+    elif [[ $cur == --key=* ]]; then
         _rlock_offer_keys "${cur#*=}" "${store[@]}"
     elif [[ $takes == --signal ]]; then
         mapfile -t COMPREPLY < <(compgen -W "$(compgen -A signal SIG | sed p\;s/SIG//)" -- "$cur")

@@ -129,7 +129,7 @@ fn one_busy_key_is_named_and_undoes_the_set() {
     let blocker = fixture.holder("b", &STAYS);
     for wait in ["-n", "-w0.5"] {
         let done = fixture.run("c", &["-q", "-kb", "-ka", wait, "-E9", "--report=report", "touch", "ran"]).done();
-        done.assert_message(9, &["`b` is held by", &format!("pid {}", blocker.pid()), "rlock inspect b"]);
+        done.assert_message(9, &["`b` is held by", &format!("pid {}", blocker.pid()), "see: rlock inspect ", " b)"]);
         assert_eq!(fixture.reports("report").pop().unwrap()["outcome"], "busy");
         assert_undone(&fixture);
     }

@@ -49,7 +49,7 @@ fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
 fn a_wait_stays_one_line_across_resizes() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
-    // Wide characters, and one that is shown escaped.
+    // Wide characters, and one that is shown escaped. It also gets a warning, between the rows and the live line.
     let key = "鍵\u{202e}備份".repeat(8);
     let holder = holder(&fixture, &key);
     // The rows above must stay intact. (tmux scrolls the top rows out of reach when a lower line wraps.)
@@ -65,14 +65,15 @@ fn a_wait_stays_one_line_across_resizes() {
         let found = within(PATIENCE, || {
             screen = terminal.scrollback();
             let lines: Vec<_> = screen.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
-            let (last, above) = lines.split_last()?;
+            let [above @ .., warning, last] = &lines[..] else { return None };
             let columns = rlock::text::columns(last);
             let full = usize::from(width);
             let fits = columns <= full && (full >= 80 || columns + 1 >= full);
             // Truncation spares the holder's name and holding time.
             let fits = fits && (full < 80 || last.contains(&who));
             let is_whole = above.iter().zip(1..).all(|(line, at)| *line == format!("row {at}")) && above.len() == 20;
-            (is_whole && last.starts_with("rlock: held by ") && fits).then_some(())
+            (is_whole && warning.ends_with("it is used as it is") && last.starts_with("rlock: held by ") && fits)
+                .then_some(())
         });
         assert!(found.is_some(), "not one line of {width} columns:\n{screen}");
     }

@@ -10,7 +10,7 @@ use crate::program;
 #[test]
 fn times_out_of_range_are_refused_with_the_range() {
     let fixture = Fixture::new();
-    for ttl in ["0", "500us", "1M", "99999999999999999999s", "1s", "25h", "-1", "soon", ""] {
+    for ttl in ["0", "500us", "1month", "99999999999999999999s", "1s", "25h", "-1", "soon", ""] {
         fixture.run("job", &["--ttl", ttl, "--", "touch", "ran"]).done().assert_message(64, &["ttl", "2s", "24h"]);
     }
     fixture
@@ -33,7 +33,7 @@ fn invalid_keys_are_refused() {
     for key in ["", "a\nb", "a}b", "{}a", "x:rlock1:y", &"x".repeat(513)] {
         fixture.run(key, &["--", "touch", "ran"]).done().assert_message(64, &["key"]);
     }
-    for key in ["with space", "it's", "\"q\"", "schlüssel:日本", "{tag}:a", &"x".repeat(512)] {
+    for key in ["with space", "it's", "a \"q\"", "schlüssel:日本", "{tag}:a", &"x".repeat(512)] {
         fixture.run(key, &["--", "true"]).done().is(0, "");
     }
     assert!(!fixture.path("ran").exists());

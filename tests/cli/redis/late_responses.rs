@@ -119,7 +119,8 @@ fn an_acquire_that_cannot_release_its_first_key_says_how() {
     waiting.signal(Signal::SIGTERM);
     let printed = waiting.done().stderr;
     assert!(fixture.is_held("a"));
-    fixture.rlock(["release", printed.split_once("run: rlock release ").unwrap().1.trim()]).done();
+    proxy.set(kit::Way::Open, kit::Way::Open);
+    fixture.rlock(kit::pasted(printed.split_once("run: rlock ").unwrap().1.trim())).done();
     assert_eq!(fixture.keys(), ["job"]);
 }
 

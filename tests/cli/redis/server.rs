@@ -390,8 +390,8 @@ fn run_and_inspect_describe_a_foreign_key_alike() {
     fixture.redis::<()>(&["RPUSH", "a b", "x"]);
     fixture.redis::<()>(&["SET", "newer", r#"{"rlock":9,"id":"?"}"#, "PX", "600000"]);
     let renewed = " left unless its program renews it";
-    let ends =
-        |key: &str| format!(": it never expires; only its program or `rlock force-release --now {key}` frees it");
+    let force = format!("rlock force-release --now --url {}", rlock::text::quoted(&fixture.url()));
+    let ends = |key: &str| format!(": it never expires; only its program or `{force} {key}` frees it");
     for (key, what, ends) in [
         ("timed", "probably a redis-py lock (string), 9m", renewed.to_owned()),
         ("endless", "probably a redis-py lock (string), without end", ends("endless")),

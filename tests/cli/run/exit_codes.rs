@@ -54,7 +54,14 @@ fn busy_is_75_with_the_holder_named() {
     let pid = holder.pid().to_string();
     let done = fixture.run("job:backup", &["-n", "--", "touch", "ran"]).done();
     let who = format!("pid {pid}");
-    let parts = ["`job:backup` is held by ", &who, "(sleep, nightly)", "lease ", "not run", "rlock inspect job:backup"];
+    let parts = [
+        "`job:backup` is held by ",
+        &who,
+        "(sleep, nightly)",
+        "lease ",
+        "not run (see: rlock inspect ",
+        " job:backup)",
+    ];
     done.assert_message(75, &parts);
     fixture
         .run("job:backup", &["-w", "300ms", "--", "touch", "ran"])

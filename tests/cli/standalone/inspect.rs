@@ -79,8 +79,9 @@ fn a_pattern_given_as_a_key_suggests_list() {
     let server = Server::start();
     for args in [&["inspect", "job:*"][..], &["ttl", "job:*"], &["force-release", "job:*"]] {
         let ended = server.rlock(args);
-        let hint = "rlock: `job:*` is a key here, not a pattern (see: rlock list 'job:*')\n";
-        assert!(ended.stderr.contains(hint), "{args:?}: {ended:?}");
+        let list = format!("rlock list --url {} 'job:*'", server.0.unix_url());
+        let hint = format!("rlock: `job:*` is a key here, not a pattern (see: {list})\n");
+        assert!(ended.stderr.contains(&hint), "{args:?}: {ended:?}");
     }
     server.acquire("job:*", 1, 60_000, DB1);
     for args in [&["inspect", "job:*", "none"][..], &["ttl", "job:*", "none"], &["force-release", "job:*", "-yw0"]] {
@@ -89,7 +90,7 @@ fn a_pattern_given_as_a_key_suggests_list() {
     }
     let ended = server.rlock(&["ttl", "--", "-[a]"]);
     let (_, hint) = ended.stderr.trim_end().trim_end_matches(')').split_once("(see: rlock ").unwrap();
-    assert_eq!(hint, "list -- '-[a]'");
+    assert_eq!(hint, format!("list --url {} -- '-[a]'", server.0.unix_url()));
 }
 
 #[test]

@@ -8,4 +8,6 @@ mod network;
 mod once_faults;
 mod once_periods;
 mod recovery;
+mod suggestions;
+mod tables;
 mod tls;

@@ -3,6 +3,7 @@
 pub(crate) mod acquire_release;
 mod agreement;
 mod ci_pipelines;
+mod claims;
 mod force_release;
 mod inspect;
 mod monitoring;

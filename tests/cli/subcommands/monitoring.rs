@@ -150,7 +150,7 @@ fn check_sees_the_last_success_beyond_both_bounds_of_the_log() {
     let whose = fixture.inspect("job").whose.map(|whose| format!(" in {whose}")).unwrap_or_default();
     check("--max-age=1h", 1, &format!("RLOCK WARNING - job: no success on record; free{whose} | held=0s waiters=0"));
     check("x* --max-held=1h", 64, "RLOCK UNKNOWN - x*: `x*` is a key here, not a pattern");
-    rlock(&fixture, "run -k x* true").is(0, "");
+    rlock(&fixture, "run -k x* true").assert_only_message(0, "`x*` is locked as one key");
     check("x* --max-held=1h", 0, "RLOCK OK");
     rlock(&fixture, "run -k job --log-max-age=100ms true").is(0, "");
     until("the entries have expired", || rlock(&fixture, "history job").stderr.contains("last success"));

@@ -32,9 +32,11 @@ const ENVIRONMENT: [(&str, &str); 11] = [
 
 /// The DURATIONS section of the man pages.
 const DURATIONS: &str = "A duration is a number of seconds (30, 0.5) or a sum of numbers with units (500ms, 90s, \
-    1m30s, 2h, 1d12h). The units are us, ms, s, m, h, d and w. Quote a duration that contains spaces. Durations cannot \
-    be negative, and each option has a range, which its error message states. 0 means no limit for --max-runtime, and \
-    no waiting for --wait. In the config file, use a string (\"30s\") or a number of seconds.";
+    1m30s, 2h, 1d12h). The units are us, ms, s, m, h, d, w and months, in either case. Only M is refused, since it could \
+    mean minutes or months; --log-max-age, --max-age and --since read it as months, with a warning. Quote a duration \
+    that contains spaces. Durations cannot be negative, and each option has a range, which its error message states. \
+    --wait takes 0 for no waiting, and forever. --max-runtime and --warn-held take 0 or never for no limit. In the \
+    config file, use a string (\"30s\") or a number of seconds.";
 
 /// Conventions shared by all JSON output.
 const JSON: &str = "Each line is one object. Fields ending in _ms are milliseconds; fields ending in _at are RFC 3339 \
@@ -186,6 +188,10 @@ fn json(page: &mut String, name: &str) {
         "stats" => part(&format!("{JSON} With --json there is one object per key."), fields::STATS),
         "check" => part(&format!("{JSON} With --json there is one object per key."), fields::CHECK),
         "ttl" => part(&format!("{JSON} With --json there is one object per key."), fields::TTL),
+        "renew" | "release" => {
+            part(&format!("{JSON} With --json there is one object per claim."), fields::CLAIM_RESULT);
+            part("The outcomes:", fields::OUTCOMES_OF_CLAIM);
+        }
         "force-release" => {
             part(&format!("{JSON} With --json there is one object per key."), fields::RELEASE);
             part("The outcomes:", fields::OUTCOMES_OF_RELEASE);

@@ -175,7 +175,9 @@ impl Context<'_> {
             // The protocol error's text would only mislead.
             Meaning::NoLogin if code == "ERR" => Refused(format!("{url} wants a login; {log_in}")),
             Meaning::NoLogin => refused("wants a login", &log_in),
-            Meaning::BadLogin if self.password.is_some() => bad_login("check the user and the password file"),
+            Meaning::BadLogin if self.password.is_some() => {
+                bad_login(&format!("check the user and the password file{}", policy::password_hint(self.password)))
+            }
             Meaning::BadLogin if url.user.is_none() => {
                 bad_login(&format!("no password was given: give it in a --password-file or in RLOCK_URL{hint}"))
             }

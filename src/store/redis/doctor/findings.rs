@@ -7,6 +7,7 @@ use crate::store::StoreError;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::redis::acl::{self, rights};
 use crate::store::redis::client::errors::{BYPASS_PROXY, Obstacle};
+use crate::suggestion;
 use crate::text::{quoted, short, size};
 
 /// Memory or client slots are nearly used up when less than one part in this many is left.
@@ -160,7 +161,8 @@ impl Survey {
             Finding::problem("keys", what, "every run on this key exits 77", usage.grant(&rights::key_rules(key)))
         } else {
             let why = "doctor does not know which, so it tried no write";
-            Finding::note("keys", "the user may touch only some keys", why, "name one: rlock doctor -k KEY")
+            let fix = format!("name one: {}", suggestion::command("doctor -k KEY", &[]));
+            Finding::note("keys", "the user may touch only some keys", why, fix)
         })
     }
 

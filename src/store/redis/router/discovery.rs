@@ -14,7 +14,7 @@ use crate::net::cancel::Cancel;
 use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::connection::Connection;
-use crate::store::{Options, Store as _, StoreError, StoreResult};
+use crate::store::{Options, Store as _, StoreError, StoreResult, policy};
 
 /// How long to wait for an answer before one more server is asked. It doubles each time, so that on a slow link not
 /// every node of a large cluster is asked.
@@ -194,7 +194,8 @@ fn query_topology(peer: &mut Redis, service: Option<&str>, deadline: BootInstant
         (Err(StoreError::Refused(text)), Some(_)) if text.contains(" login") => {
             let what = text.split("; ").next().unwrap_or_default();
             let advice = "sentinels have their own login: ?sentinel-user=NAME&sentinel-password-file=FILE in the URL";
-            Err(StoreError::Refused(format!("the sentinel {what}; {advice}")))
+            let hint = text.rfind(policy::PASSWORD_HINT).map_or("", |at| &text[at..]);
+            Err(StoreError::Refused(format!("the sentinel {what}; {advice}{hint}")))
         }
         (Err(StoreError::Refused(text)), Some(_)) => Err(StoreError::Refused(for_sentinels(&text))),
         (Err(StoreError::Config(text)), Some(_)) => Err(StoreError::Config(for_sentinels(&text))),

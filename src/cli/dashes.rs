@@ -1,0 +1,129 @@
+//! Catches options with the wrong dashes, which clap would accept as something else: `-skip` is `-s -k ip`.
+
+use std::ffi::{OsStr, OsString};
+
+use clap::{Arg, Command, CommandFactory as _};
+use strsim::damerau_levenshtein;
+
+use super::Cli;
+use super::usage_error::wants_value;
+use crate::text::is_typographic_dash;
+
+/// One typo away from a shorter name lie too many short options with a value, such as `-kex`.
+const LEAST_LENGTH_FOR_TYPOS: usize = 4;
+
+/// Explains the first such option among the words that are rlock's own.
+pub(super) fn mistake(args: &[OsString]) -> Option<String> {
+    let words = || args.iter().skip(1).take_while(|word| *word != "--").map(|word| word.to_str().unwrap_or_default());
+    // Building the parser takes longer than acquiring a lock.
+    if !words().any(|word| word.starts_with(is_typographic_dash) || after_one_dash(word).is_some()) {
+        return None;
+    }
+    let cli = Cli::command();
+    let mut subcommand = None;
+    let mut words = words();
+    while let Some(word) = words.next() {
+        if let Some(line) = explain(&cli, word) {
+            return Some(line);
+        }
+        if subcommand.into_iter().chain([&cli]).any(|command| wants_value(command, word).is_some()) {
+            words.next();
+        } else if !word.starts_with('-') {
+            match subcommand {
+                None => subcommand = Some(cli.find_subcommand(OsStr::new(word))?),
+                // The rest is the command's.
+                Some(command) if command.get_positionals().any(Arg::is_trailing_var_arg_set) => return None,
+                Some(_) => {}
+            }
+        }
+    }
+    None
+}
+
+/// The name in `-name` and `-name=value`, if it is too long for a usual pair of flags such as `-qq`.
+fn after_one_dash(word: &str) -> Option<&str> {
+    let name = word.strip_prefix('-')?.split('=').next()?;
+    (name.len() > 2 && !name.starts_with('-')).then_some(name)
+}
+
+fn explain(cli: &Command, word: &str) -> Option<String> {
+    if let Some(name) = after_one_dash(word) {
+        let is_similar = |long: &&str| long.len() >= LEAST_LENGTH_FOR_TYPOS && is_one_typo_from(long, name);
+        let long = long_names(cli).find(|long| *long == name).or_else(|| long_names(cli).find(is_similar))?;
+        return Some(format!("-{name} has one dash, so it would be read as short options; write --{long}"));
+    }
+    let name = word.strip_prefix(is_typographic_dash)?.trim_start_matches(|c| c == '-' || is_typographic_dash(c));
+    let name = name.split('=').next()?;
+    let dashes = if name.len() == 1 { "-" } else { "--" };
+    let is_option = name.len() <= 1 || long_names(cli).any(|long| long == name);
+    is_option.then(|| format!("`{word}` begins with a typographic dash, so it is no option; write {dashes}{name}"))
+}
+
+fn is_one_typo_from(long: &str, name: &str) -> bool {
+    long.len().abs_diff(name.len()) <= 1 && damerau_levenshtein(long, name) == 1
+}
+
+/// Those of every subcommand: `acquire` has no `--skip`, but would misread `-skip` all the same.
+fn long_names(cli: &Command) -> impl Iterator<Item = &str> {
+    let options = cli.get_subcommands().chain([cli]).flat_map(Command::get_arguments);
+    options.filter_map(Arg::get_long_and_visible_aliases).flatten().chain(["version"])
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn mistake_in(line: &str) -> Option<String> {
+        mistake(&["rlock"].into_iter().chain(line.split(' ')).map(OsString::from).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn every_long_option_with_one_dash_is_caught() {
+        for long in long_names(&Cli::command()).filter(|long| long.len() > 2) {
+            for line in [format!("run -k job -{long} -- x"), format!("-{long}=1 list"), format!("ttl a -{long}")] {
+                assert!(mistake_in(&line).is_some_and(|why| why.ends_with(&format!("write --{long}"))), "{line}");
+            }
+        }
+    }
+
+    #[test]
+    fn typos_and_typographic_dashes_are_caught() {
+        for (line, right) in [
+            ("run -k job -skp x", "--skip"),
+            ("run -kill_after 3 -k job x", "--kill-after"),
+            ("run -k job –skip x", "--skip"),
+            ("inspect job —json", "--json"),
+            ("run –k job x", "-k"),
+            ("run -k job — x", "--"),
+        ] {
+            assert!(mistake_in(line).is_some_and(|why| why.ends_with(&format!("write {right}"))), "{line}");
+        }
+    }
+
+    #[test]
+    fn short_options_values_and_the_commands_words_pass() {
+        for line in [
+            "run -kjob -nqq x",
+            "run -skjob -w10m x",
+            "run -kex x",
+            "run -k job find . -since",
+            "run -k job -- -skip",
+            "run -k job --label –skip x",
+            "run -k job --label=-skip x",
+            "fence --state s --token 1 java -verbose",
+            "inspect –2026",
+        ] {
+            assert_eq!(mistake_in(line), None, "{line}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn nothing_after_the_separator_is_judged(words in prop::collection::vec("[-–]?[a-zü=]{0,8}", 0..5)) {
+            prop_assert_eq!(mistake_in(&format!("run -k job -- {}", words.join(" "))), None);
+            prop_assert!(mistake_in(&words.join(" ")).is_none_or(|why| why.contains("; write -")));
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Tables, and how they are fitted to the width of a terminal.
+
+use textwrap::{Options, WordSplitter};
+
+use crate::text::{columns, fitted};
+
+/// The blanks between two columns.
+const GAP: &str = "  ";
+
+/// A column that may be made narrower, and down to how many characters.
+#[derive(Clone, Copy)]
+pub(crate) struct Shrink {
+    column: usize,
+    least: usize,
+    cut: fn(&str, usize) -> String,
+}
+
+impl Shrink {
+    /// Cuts the end off the cells.
+    pub(crate) const fn end(column: usize, least: usize) -> Self {
+        Self { column, least, cut: fitted }
+    }
+
+    /// Cuts the middle out of the cells. Keys that share a prefix differ at their ends.
+    pub(crate) const fn middle(column: usize, least: usize) -> Self {
+        Self { column, least, cut: without_middle }
+    }
+}
+
+/// Aligns rows in columns two spaces apart.
+pub fn aligned(rows: &[Vec<String>]) -> String {
+    let widths = widths(rows);
+    let line = |row: &Vec<String>| {
+        let padded = |(cell, width): (&String, &usize)| cell.clone() + &" ".repeat(width - columns(cell));
+        row.iter().zip(&widths).map(padded).collect::<Vec<_>>().join(GAP).trim_end().to_owned() + "\n"
+    };
+    rows.iter().map(line).collect()
+}
+
+/// Whether the aligned `rows` fit into `width` columns.
+pub(crate) fn fits(rows: &[Vec<String>], width: usize) -> bool {
+    total_width(rows) <= width
+}
+
+/// Like [`aligned`], but takes `steps` in turn for as long as the table is wider than `width`. No number is cut, so a
+/// very narrow terminal still wraps.
+pub(crate) fn aligned_within(mut rows: Vec<Vec<String>>, width: usize, steps: &[Shrink]) -> String {
+    for Shrink { column, least, cut } in steps {
+        let excess = total_width(&rows).saturating_sub(width);
+        let most = widths(&rows)[*column].saturating_sub(excess).max(*least);
+        for row in &mut rows {
+            row[*column] = cut(&row[*column], most);
+        }
+    }
+    aligned(&rows)
+}
+
+/// Breaks `line` between words to fit `width`. The lines after the first begin with `indent`.
+pub(crate) fn wrapped(line: &str, width: usize, indent: &str) -> String {
+    let options = Options::new(width).subsequent_indent(indent).word_splitter(WordSplitter::NoHyphenation);
+    textwrap::fill(line, options) + "\n"
+}
+
+fn widths(rows: &[Vec<String>]) -> Vec<usize> {
+    let count = rows.iter().map(Vec::len).max().unwrap_or(0);
+    let width = |at: usize| rows.iter().filter_map(|row| row.get(at)).map(|cell| columns(cell)).max();
+    (0..count).map(|at| width(at).unwrap_or(0)).collect()
+}
+
+fn total_width(rows: &[Vec<String>]) -> usize {
+    widths(rows).iter().map(|width| width + GAP.len()).sum::<usize>().saturating_sub(GAP.len())
+}
+
+fn without_middle(text: &str, most: usize) -> String {
+    if columns(text) <= most {
+        return text.to_owned();
+    }
+    let start = fitted(text, most.div_ceil(2));
+    let room = most - columns(&start);
+    let end = text.char_indices().map(|(at, _)| &text[at..]).find(|end| columns(end) <= room);
+    start + end.unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const STEPS: [Shrink; 2] = [Shrink::end(1, 6), Shrink::middle(0, 5)];
+
+    #[test]
+    fn each_step_takes_only_what_is_needed() {
+        let rows = vec![["job:eu:web1", "root@db1 pid 7", "21s"].map(String::from).to_vec()];
+        let within = |width| aligned_within(rows.clone(), width, &STEPS);
+        assert_eq!(within(32), "job:eu:web1  root@db1 pid 7  21s\n");
+        assert_eq!(within(27), "job:eu:web1  root@db1…  21s\n");
+        assert_eq!(within(21), "job…web1  root@…  21s\n");
+        assert_eq!(within(1), "jo…b1  root@…  21s\n");
+    }
+
+    proptest! {
+        #[test]
+        fn a_table_fits_and_keeps_its_numbers(key in "[a鍵:]{1,60}", holder in "[a鍵 ]{1,60}", width in 18..90_usize) {
+            let table = aligned_within(vec![vec![key, holder, "21s".into()]], width, &STEPS);
+            prop_assert!(columns(table.trim_end()) <= width && table.ends_with("  21s\n"), "{}", table);
+        }
+    }
+}

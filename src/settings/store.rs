@@ -1,0 +1,126 @@
+//! Resolves the options that select and reach the store.
+
+use std::ffi::OsStr;
+use std::ops::RangeInclusive;
+use std::path::{self, Path};
+use std::time::Duration;
+
+use super::file::File;
+use super::sources::{Setting, Sources};
+use super::{StoreSettings, monitoring};
+use crate::cli::{Cli, Global, TaskArgs};
+use crate::exit::{Error, ExitKind};
+use crate::registry::Url;
+use crate::store::Options;
+use crate::suggestion::StoreChoice;
+use crate::text::stray;
+use crate::timing;
+
+const STORE_TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(100)..=timing::GREATEST_TTL;
+const DEFAULT_STORE_TIMEOUT: Duration = Duration::from_secs(30);
+const RECOVERY_GRACE: RangeInclusive<Duration> = Duration::ZERO..=timing::GREATEST_TTL;
+/// In bytes: enough for a quorum with a token in each URL.
+const LONGEST_URL: usize = 32 << 10;
+
+pub(super) fn store_timeout(global: &Global, file: &File) -> Result<Duration, Error> {
+    let given = Sources { file }.duration("store-timeout", global.store_timeout.as_ref(), &STORE_TIMEOUT)?;
+    Ok(given.unwrap_or(DEFAULT_STORE_TIMEOUT))
+}
+
+pub(super) fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettings, Error> {
+    let timeout = store_timeout(global, sources.file)?;
+    let given = given_url(global, sources);
+    let url = given.as_ref().map(|given| url(given, global.url_from_environment)).transpose()?;
+    // A user without a lock directory gets an error instead of the notice about locking locally.
+    let (url, unconfigured) = url.map_or_else(Url::local, |url| (url, false));
+    if global.password_file.is_some()
+        && url.has_password()
+        && let Some(Setting { name, .. }) = &given
+    {
+        let advice = "remove it from the URL, or drop --password-file";
+        return Err(
+            ExitKind::Usage.error(format!("--password-file would not be used: {name} has a password; {advice}"))
+        );
+    }
+    // The config file's password is sent only to the server and user in the file's own `url`, wherever `url` came from.
+    let is_own = || {
+        sources.file.get("url").is_some_and(|(own, _)| {
+            Url::parse(own).is_ok_and(|own| own.login().is_some() && own.login() == url.login())
+        })
+    };
+    let mut options = Options { tls: super::tls::files(global, &url, sources)?, ..Options::default() };
+    match sources.get("password-file", global.password_file.as_ref()) {
+        Some(path) if path.is_from_cli() || is_own() => options.password_file = Some(path.input_path()?),
+        Some(Setting { name, .. }) if given.is_some() && !url.has_password() => {
+            let advice = "name this server there, or give --password-file";
+            options.login_hint = Some(format!("{name} applies only to the `url` in that file: {advice}"));
+        }
+        _ => {}
+    }
+    options.log = monitoring::retention(global, sources)?;
+    let replicas = match task {
+        TaskArgs::Run(run) => sources.get("wait-replicas", run.wait_replicas.as_ref()),
+        TaskArgs::Doctor(doctor) => sources.get("wait-replicas", doctor.wait_replicas.as_ref()),
+        TaskArgs::Acquire(_) | TaskArgs::Renew(_) => sources.in_file("wait-replicas"),
+        _ => None,
+    };
+    if let Some(replicas) = replicas {
+        options.replicas = replicas.parse(|text| text.parse().ok(), "is not a number of replicas; give 0, 1, 2, …")?;
+    }
+    Ok(StoreSettings { url, unconfigured, options, timeout, recovery_grace: recovery_grace(global, sources)? })
+}
+
+pub(super) fn given_url<'a>(global: &'a Global, sources: Sources<'a>) -> Option<Setting<'a>> {
+    let given = global.url.as_ref().map(|url| Setting::global("url", url, global.url_from_environment));
+    given.or_else(|| sources.in_file("url"))
+}
+
+fn recovery_grace(global: &Global, sources: Sources<'_>) -> Result<Duration, Error> {
+    let from_environment = global.recovery_grace_from_environment;
+    let given = global.recovery_grace.as_ref().map(|text| Setting::global("recovery-grace", text, from_environment));
+    let given = given.or_else(|| sources.in_file("recovery-grace"));
+    given.map_or(Ok(timing::RECOVERY_GRACE), |given| given.duration(&RECOVERY_GRACE))
+}
+
+fn url(given: &Setting<'_>, from_environment: bool) -> Result<Url, Error> {
+    let text = given.utf8()?;
+    if given.checked(LONGEST_URL)?.is_empty() {
+        let or = if from_environment { ", or unset it to use the file" } else { "" };
+        return Err(given.error(&format!("is empty; give a URL, as in redis://db1{or}")));
+    }
+    let url = Url::parse(text).map_err(|why| {
+        let why = stray(text).map_or(why, |what| format!("{what}; remove it"));
+        given.code.error(format!("{}: the URL {why}", given.name))
+    })?;
+    if url.has_password() && given.is_from_cli() {
+        let advice = "put the URL in RLOCK_URL or the file, or the password in a --password-file";
+        return Err(given.error(&format!("with a password would show it to every user of this host; {advice}")));
+    }
+    Ok(url)
+}
+
+/// What a suggested command needs to reach the same store. The environment counts as well: that of a crontab or a
+/// service is not that of the shell into which the command is pasted.
+pub(super) fn choice(global: &Global, file: &File) -> StoreChoice {
+    let url = global.url.as_deref().map(OsStr::to_string_lossy);
+    // Every user of the host can read `--url` anyway.
+    let has_secret_url = global.url_from_environment && url.as_ref().is_some_and(|url| may_have_secret(url));
+    let has_access_settings =
+        ["password-file", "tls-ca", "tls-cert", "tls-key"].iter().any(|it| file.get(it).is_some());
+    let files = [
+        ("config", global.config.as_ref().filter(|_| url.is_none() || has_access_settings)),
+        ("password-file", global.password_file.as_ref()),
+        ("tls-ca", global.tls_ca.as_ref()),
+        ("tls-cert", global.tls_cert.as_ref()),
+        ("tls-key", global.tls_key.as_ref()),
+    ];
+    let absolute = |file: &Path| path::absolute(file).as_deref().unwrap_or(file).to_string_lossy().into_owned();
+    let mut options = Vec::from_iter(url.filter(|_| !has_secret_url).map(|url| ("url", url.into_owned())));
+    options.extend(files.into_iter().filter_map(|(name, file)| Some((name, absolute(file?)))));
+    StoreChoice { has_secret_url, options }
+}
+
+/// Even a user name may be a misplaced password.
+fn may_have_secret(url: &str) -> bool {
+    url.contains('@') || url.split(['?', '&']).skip(1).any(|parameter| parameter.contains("pass"))
+}

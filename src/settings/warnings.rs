@@ -1,0 +1,98 @@
+//! Warnings about input that is valid, and is used as it stands, but was probably meant otherwise.
+
+use super::duration::months_warning;
+use super::sources::{Setting, Sources};
+use super::store::given_url;
+use super::{Monitor, Task, Watched};
+use crate::cli::{Cli, MonitorArgs, TaskArgs};
+use crate::key::Key;
+use crate::text::{abridged, lookalike, stray};
+
+/// How many characters of a name a warning repeats.
+const MOST_SHOWN: usize = 120;
+
+/// The warnings about a command line that has been resolved to `task`.
+pub(super) fn about(cli: &Cli, sources: Sources<'_>, task: &Task) -> Vec<String> {
+    let mut warnings: Vec<_> = names(task).into_iter().filter_map(|(kind, name)| about_name(kind, name)).collect();
+    warnings.extend(ages(cli, sources).iter().filter_map(about_age));
+    warnings.extend(given_url(&cli.global, sources).as_ref().and_then(about_url));
+    if let Task::Run(run) | Task::Acquire(run, _) = task {
+        warnings.extend(run.keys.iter().filter_map(about_wildcard));
+    }
+    if cli.global.json {
+        warnings.extend(about_json(task).map(|advice| format!("--json has no effect here; {advice}")));
+    }
+    warnings
+}
+
+/// What the task compares byte by byte, each with the word for its kind.
+fn names(task: &Task) -> Vec<(&'static str, &str)> {
+    fn of_keys<'a>(keys: impl IntoIterator<Item = &'a Key>) -> Vec<(&'static str, &'a str)> {
+        keys.into_iter().map(|key| ("key", key.as_str())).collect()
+    }
+    match task {
+        Task::Run(run) | Task::Acquire(run, _) => {
+            let id = run.once.iter().map(|once| ("ID", once.id.as_str()));
+            of_keys(&run.keys).into_iter().chain(id).collect()
+        }
+        Task::Inspect(keys)
+        | Task::Ttl { keys, .. }
+        | Task::Watch(Watched::Keys(keys))
+        | Task::Monitor(Monitor::History(keys, _) | Monitor::Check(keys, _)) => of_keys(keys),
+        Task::ForceRelease(force) => of_keys(&force.keys),
+        Task::Doctor(doctor) => of_keys(&doctor.key),
+        Task::List(pattern)
+        | Task::Watch(Watched::Matching(pattern))
+        | Task::Monitor(Monitor::Stats(pattern, _) | Monitor::Metrics(pattern, _)) => {
+            pattern.iter().map(|pattern| ("pattern", pattern.as_str())).collect()
+        }
+        Task::Acl(pattern, _) => vec![("pattern", pattern)],
+        // Their keys come from `acquire`, which has warned.
+        Task::Renew(..) | Task::Release(_) | Task::ReleaseWithin(..) => Vec::new(),
+    }
+}
+
+fn about_name(kind: &str, name: &str) -> Option<String> {
+    let what = lookalike(name)?;
+    let name = abridged(name, MOST_SHOWN);
+    Some(format!("the {kind} `{name}` {what}, so it only looks like another {kind}; it is used as it is"))
+}
+
+/// The URL is not repeated, since it may have a password.
+fn about_url(given: &Setting<'_>) -> Option<String> {
+    let what = stray(given.text.to_str()?)?;
+    Some(format!("{} {what}, so it only looks like another URL; remove it, or percent-encode it", given.name))
+}
+
+fn about_wildcard(key: &Key) -> Option<String> {
+    let name = abridged(key.as_str(), MOST_SHOWN);
+    name.ends_with('*')
+        .then(|| format!("`{name}` is locked as one key, not as a pattern; give -k for each key to lock"))
+}
+
+/// The values in which `M` means months.
+fn ages<'a>(cli: &'a Cli, sources: Sources<'a>) -> Vec<Setting<'a>> {
+    let own = match &cli.task {
+        TaskArgs::Monitor(MonitorArgs::History { since, .. } | MonitorArgs::Stats { since, .. }) => {
+            since.as_ref().map(|text| Setting::from_cli("--since", text))
+        }
+        TaskArgs::Monitor(MonitorArgs::Check(args)) => {
+            args.max_age.as_ref().map(|text| Setting::from_cli("--max-age", text))
+        }
+        _ => None,
+    };
+    own.into_iter().chain(sources.get("log-max-age", cli.global.log_max_age.as_ref())).collect()
+}
+
+fn about_age(given: &Setting<'_>) -> Option<String> {
+    Some(format!("{} {}", given.name, months_warning(given.text.to_str()?)?))
+}
+
+/// What to do instead, for a task that prints no JSON.
+fn about_json(task: &Task) -> Option<&'static str> {
+    match task {
+        Task::Run(run) if run.report.is_none() => Some("--report - prints the outcome as JSON"),
+        Task::Monitor(Monitor::Metrics(..)) => Some("`stats` and `list` print the same figures as JSON"),
+        _ => None,
+    }
+}

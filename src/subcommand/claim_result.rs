@@ -1,0 +1,109 @@
+//! What `renew` or `release` did with one claim, and its JSON.
+
+use serde::Serialize;
+
+use super::client::Client;
+use crate::claim::ClaimId;
+use crate::exit::ExitKind;
+use crate::key::Key;
+use crate::report::{ClaimNotice, Notice};
+
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Outcome {
+    /// The lease was extended.
+    Renewed,
+    /// The claim held the key, and was released.
+    Released,
+    /// There was nothing to release, and no overlap is on record.
+    NotHeld,
+    /// The lease had ended.
+    Lost,
+    /// The claim was left held, since a run has adopted it.
+    InUse,
+    /// An error; see the code.
+    Failed,
+}
+
+#[derive(Serialize)]
+struct ClaimResultView<'a> {
+    /// The format version.
+    v: u8,
+    /// The key.
+    key: &'a str,
+    /// The claim's id.
+    claim: ClaimId,
+    /// The store, without secrets.
+    store: &'a str,
+    /// One of the outcomes below.
+    outcome: Outcome,
+    /// The exit code for this claim.
+    code: u8,
+    /// The message that explains the outcome, if it needs one.
+    why: Option<&'a str>,
+    /// After a renewal, the time until the lease expires.
+    left_ms: Option<u64>,
+}
+
+/// The result for one claim.
+pub(super) struct ClaimResult {
+    outcome: Outcome,
+    code: ExitKind,
+    why: Option<String>,
+    left_ms: Option<u64>,
+}
+
+impl ClaimResult {
+    pub(super) const RELEASED: Self = Self::success(Outcome::Released, None);
+    pub(super) const RELEASED_BEFORE: Self = Self::success(Outcome::NotHeld, None);
+
+    const fn success(outcome: Outcome, left_ms: Option<u64>) -> Self {
+        Self { outcome, code: ExitKind::Ok, why: None, left_ms }
+    }
+
+    pub(super) fn renewed(left_ms: u64) -> Self {
+        Self::success(Outcome::Renewed, Some(left_ms))
+    }
+
+    /// Logs `what` about `key` as the reason for `code`.
+    pub(super) fn explained(client: &Client<'_>, key: &Key, what: ClaimNotice<'_>, code: ExitKind) -> Self {
+        let notice = Notice::Claim(key.as_str(), what);
+        client.logger.log(&notice);
+        let outcome = match code {
+            ExitKind::Ok => Outcome::NotHeld,
+            ExitKind::Lost => Outcome::Lost,
+            ExitKind::Busy => Outcome::InUse,
+            _ => Outcome::Failed,
+        };
+        Self { outcome, code, why: Some(notice.to_string()), left_ms: None }
+    }
+
+    /// See [`Client::failed`].
+    pub(super) fn failed(
+        client: &mut Client<'_>,
+        subcommand: &str,
+        key: &Key,
+        error: anyhow::Error,
+    ) -> anyhow::Result<Self> {
+        let why = Some(format!("{error:#}"));
+        Ok(Self { outcome: Outcome::Failed, code: client.failed(subcommand, key, error)?, why, left_ms: None })
+    }
+
+    /// Prints the result with `--json`, and returns its exit code. If stdout fails, the other claims still get their turn.
+    pub(super) fn finish(self, client: &Client<'_>, key: &Key, claim: ClaimId) -> u8 {
+        let code = self.code.number();
+        let view = ClaimResultView {
+            v: 1,
+            key: key.as_str(),
+            claim,
+            store: &client.store.name(),
+            outcome: self.outcome,
+            code,
+            why: self.why.as_deref(),
+            left_ms: self.left_ms,
+        };
+        let Err(error) = client.print([view], String::new) else { return code };
+        client.logger.log(&Notice::Error(&error));
+        code.max(ExitKind::of(&error).number())
+    }
+}

@@ -1,0 +1,104 @@
+//! Names the characters that slip into a value unnoticed, from an editor, a web page or one level of quoting too many.
+//!
+//! Each description follows the name of the value, as in "the key ends in a blank".
+
+use super::{escape, is_deceptive};
+
+const QUOTES: [char; 9] = ['"', '\'', '`', '‘', '’', '‚', '“', '”', '„'];
+/// These join or part the letters of some scripts and of emoji, so they are stray only among ASCII.
+const JOINERS: [char; 3] = ['\u{200c}', '\u{200d}', '\u{fe0f}'];
+
+/// Describes leading or trailing whitespace, or any control character, as a phrase such as "ends in a tab".
+pub fn unseen(text: &str) -> Option<String> {
+    let is_blank = |c: &char| c.is_whitespace() || c.is_control();
+    let first = text.chars().next().filter(is_blank);
+    let last = text.chars().next_back().filter(is_blank);
+    let ends = last.map(|c| format!("ends in {}", named(c)));
+    ends.or_else(|| first.map(|c| format!("begins with {}", named(c))))
+        .or_else(|| text.chars().find(|c| c.is_control()).map(|c| format!("has {} in it", named(c))))
+}
+
+fn named(c: char) -> String {
+    match c {
+        ' ' => "a blank".into(),
+        '\n' => "a newline".into(),
+        '\r' => "a carriage return (\\r), as in Windows line endings".into(),
+        '\t' => "a tab".into(),
+        c if c.is_control() => format!("the control character {}", escape(&c.to_string())),
+        c => format!("the blank {}", code_point(c)),
+    }
+}
+
+/// Like [`unseen`], but also finds quotes that no shell has removed. No URL, path or duration is meant to have these.
+pub(crate) fn wrapping(text: &str) -> Option<String> {
+    let is_quoted = text.strip_prefix(QUOTES).is_some_and(|rest| rest.ends_with(QUOTES));
+    unseen(text).or_else(|| is_quoted.then(|| "has a pair of literal quotes around it".into()))
+}
+
+/// Like [`wrapping`], but also finds an invisible character.
+pub(crate) fn stray(text: &str) -> Option<String> {
+    let is_ascii = text.chars().all(|c| c.is_ascii() || JOINERS.contains(&c));
+    let invisible = text.chars().find(|c| is_deceptive(*c) || is_ascii && JOINERS.contains(c));
+    wrapping(text).or_else(|| invisible.map(|c| format!("has the invisible character {}", code_point(c))))
+}
+
+/// Like [`stray`], but also finds a character that passes for one on the keyboard.
+pub(crate) fn lookalike(text: &str) -> Option<String> {
+    let describe = |c: char| match c {
+        _ if c.is_whitespace() && c != ' ' => Some(format!("has {}", named(c))),
+        _ if is_typographic_dash(c) => Some(format!("has the typographic dash {}", code_point(c))),
+        '\u{300}'..='\u{36f}' => Some(format!("has the accent {} as a character of its own", code_point(c))),
+        _ => None,
+    };
+    stray(text).or_else(|| text.chars().find_map(describe))
+}
+
+/// Whether `c` is one of the hyphens, dashes and minus signs that word processors put in place of `-` and `--`.
+pub(crate) fn is_typographic_dash(c: char) -> bool {
+    matches!(c, '\u{2010}'..='\u{2015}' | '\u{2212}')
+}
+
+fn code_point(c: char) -> String {
+    format!("U+{:04X}", u32::from(c))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn each_kind_is_named() {
+        for (text, what) in [
+            ("job ", "ends in a blank"),
+            ("\u{a0}job", "begins with the blank U+00A0"),
+            ("a\u{a0}b", "has the blank U+00A0"),
+            ("jo\u{200b}b", "has the invisible character U+200B"),
+            ("\u{feff}job", "has the invisible character U+FEFF"),
+            ("jo\u{200d}b", "has the invisible character U+200D"),
+            ("'job'", "has a pair of literal quotes around it"),
+            ("“job”", "has a pair of literal quotes around it"),
+            ("db–1", "has the typographic dash U+2013"),
+            ("cafe\u{301}", "has the accent U+0301 as a character of its own"),
+        ] {
+            assert_eq!(lookalike(text).as_deref(), Some(what), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn ordinary_text_of_any_script_passes() {
+        for text in
+            ["job", "a b", "'", "it's", "say \"a\"", "café", "鍵", "می\u{200c}خواهم", "👨\u{200d}👩", "❤\u{fe0f}"]
+        {
+            assert_eq!(lookalike(text), None, "{text:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_description_can_be_printed(text: String) {
+            prop_assert!(lookalike(&text).is_none_or(|what| what.is_ascii() && escape(&what) == what));
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! What people type and save: each ordinary form is understood, and each doubtful one is named.
+
+mod command_line;
+mod files;
+mod limits;
+mod names;
+
+use kit::{Directory, Done};
+
+type Fixture = kit::Fixture<Directory>;
+
+/// Runs rlock with the words of `line`.
+#[track_caller]
+fn typed(fixture: &Fixture, line: &str) -> Done {
+    fixture.rlock(line.split(' ')).done()
+}

@@ -1,0 +1,59 @@
+//! A suggested command reaches the same store from any shell and directory.
+
+use kit::{Cmd, Done, Fixture, Redis, Server};
+
+fn suggested(busy: Cmd) -> String {
+    let done = busy.done().code(75);
+    done.stderr.rsplit_once("(see: ").and_then(|(_, rest)| rest.strip_suffix(")\n")).expect(&done.stderr).to_owned()
+}
+
+/// Runs `line` as somebody would whose shell has another directory, and this `RLOCK_URL`.
+fn paste(fixture: &Fixture<Redis>, shell: &str, line: &str, url: &str) -> Done {
+    let mut pasted = fixture.through(shell, &["-c", line]).env("RLOCK_URL", url);
+    let path = format!("{}:/usr/bin:/bin", kit::binary().parent().unwrap().display());
+    pasted.0.current_dir("/").env("PATH", path);
+    pasted.done()
+}
+
+#[test]
+fn a_suggestion_names_the_store_wherever_that_came_from() {
+    let fixture = Fixture::on(Server::with(&["user app on >hunter2 ~* +@all"]));
+    let url = fixture.url();
+    let with_user = url.replace("//", "//app@");
+    let elsewhere = format!("local:{}", fixture.path("locks").display());
+    fixture.rlock(["acquire", "-k", "job", "--ttl", "1h"]).done().code(0);
+    fixture.secret("password", "hunter2");
+    let busy = |options: &[&str]| fixture.run("job", &[options, &["-n", "true"]].concat());
+    for command in [
+        busy(&[]),
+        busy(&["--url", &url]).env("RLOCK_URL", &elsewhere),
+        busy(&["--url", &with_user, "--password-file", "password"]),
+    ] {
+        paste(&fixture, "sh", &suggested(command), &elsewhere).code(0);
+    }
+
+    fixture.write("config", format!("url = '{url}'"));
+    let mut from_file = busy(&["--config", "config"]);
+    from_file.0.env_remove("RLOCK_URL");
+    paste(&fixture, "sh", &format!("unset RLOCK_URL; {}", suggested(from_file)), "").code(0);
+
+    let secret = url.replace("//", "//app:hunter2@");
+    let line = suggested(busy(&[]).env("RLOCK_URL", &secret));
+    assert!(!line.contains("hunter2"), "{line}");
+    paste(&fixture, "sh", &line, &secret).code(0);
+    paste(&fixture, "sh", &format!("unset RLOCK_URL; {line}"), "").assert_only_message(78, "RLOCK_URL is empty");
+}
+
+#[test]
+#[ignore = "needs zsh and fish"]
+fn a_suggestion_names_the_key_in_every_shell() {
+    let fixture = Fixture::single();
+    for key in ["=ls", "%self", r"a\\b\", "it's", "a!b", "^a", "{a,b}", "a?"] {
+        fixture.rlock(["acquire", "-k", key, "--ttl", "1h"]).done().code(0);
+        let line = suggested(fixture.run(key, &["-n", "true"]));
+        for shell in ["sh", "bash", "zsh", "fish"] {
+            let done = paste(&fixture, shell, &line, &fixture.url()).code(0);
+            assert_eq!(done.stdout.lines().next(), Some(key), "{shell}: {line}");
+        }
+    }
+}
