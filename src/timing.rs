@@ -103,6 +103,8 @@ pub const LONGEST_WAITERS_TRY: Duration = WINDOW;
 
 /// The backoff after a failed try. It doubles up to the timeout of a try.
 pub const FIRST_PAUSE: Duration = Duration::from_millis(50);
+/// The longest backoff for a request that belongs to no lease.
+pub(crate) const LONGEST_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The longest backoff between failed renewals: a holder must reach a restarted server well within [`RECOVERY_GRACE`].
 pub(crate) const LONGEST_RENEWAL_BACKOFF: Duration = Duration::from_millis(500);

@@ -13,9 +13,6 @@ use crate::once::{Once, OnceRecord};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
-/// The longest pause between two tries.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-
 /// What is due.
 #[derive(Debug)]
 pub(super) enum OnceAction {
@@ -112,7 +109,10 @@ impl OnceDriver {
         response: StoreResult<OnceRecord>,
         now: BootInstant,
     ) -> Option<(String, BootInstant, BootInstant)> {
-        let index = self.sent.take().filter(|_| self.phase != Phase::Idle)?;
+        let index = self.sent.take()?;
+        if self.phase == Phase::Idle {
+            return None;
+        }
         let error = match response {
             Ok(record) => {
                 self.attempt.on_stored(index, record);
@@ -129,7 +129,7 @@ impl OnceDriver {
             return None;
         }
         self.not_before = now + self.pause;
-        self.pause = timing::backoff(self.pause, LONGEST_PAUSE);
+        self.pause = timing::backoff(self.pause, timing::LONGEST_BACKOFF);
         Some((self.last_error.to_string(), self.began, self.deadline))
     }
 

@@ -18,9 +18,6 @@ use crate::store::{KeyStatus, Store, StoreResult};
 use crate::text::safe_json;
 use crate::{sys, timing};
 
-/// The longest pause between retries.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-
 /// How long to wait for a blocked stderr.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -107,7 +104,7 @@ impl<'a> Client<'a> {
                     Notice::NotDone { last: &error, within: timeout, advice: self.settings.url.advice(&error) };
                 return Err(error.code().error(notice.to_string()).into());
             }
-            pause = timing::backoff(pause, LONGEST_PAUSE);
+            pause = timing::backoff(pause, timing::LONGEST_BACKOFF);
             limit = timing::backoff(limit, timeout);
         }
     }

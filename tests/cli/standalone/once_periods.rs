@@ -118,7 +118,9 @@ fn each_period_has_one_success<P: TestStore>(periods: u64) {
     fixture.write("reports", "");
     thread::scope(|scope| {
         for contender in 0..CONTENDERS {
-            let (starter, clocks, steps) = (fixture.starter(), &clocks, &steps);
+            let starter = fixture.starter();
+            let clocks = &clocks;
+            let steps = &steps;
             scope.spawn(move || contend(&starter, clocks, steps, periods, Random::of(&[seed, contender])));
         }
     });
