@@ -43,22 +43,15 @@ impl Cluster {
         place
     }
 
-    /// A node that starts as a master refuses requests for two seconds, but one that is promoted does not. So servers
-    /// 3 to 5 start as the masters, and 0 to 2 take over.
+    /// Takes two seconds, for which a new master refuses requests. Promoting replicas would be quicker, but a failover
+    /// while the nodes connect can send Redis 8.8 into an endless loop.
     fn build(count: usize, has_proxies: bool, lines: &[&str]) -> Self {
         let place = until("the nodes get their ports", || Self::spawn(count, has_proxies, lines));
-        for master in &place.servers[..3] {
-            until("the node is up", || master.query::<String>(&["CLUSTER", "INFO"]).contains("cluster_state:ok"));
-            let takeover = redis::cmd("CLUSTER").arg("FAILOVER").arg("TAKEOVER").exec(&mut master.connect());
-            // On a busy machine it may have replaced a master that was slow to start.
-            assert!(takeover.is_ok() || master.is_master(), "{takeover:?}");
-        }
         for server in &place.servers {
             let mut connection = server.connect();
-            until("the node knows the masters", || {
-                let nodes: String = redis::cmd("CLUSTER").arg("NODES").query(&mut connection).unwrap();
-                let owns = |at| nodes.lines().any(|line| line.starts_with(&name(at)) && line.ends_with(&slots(at)));
-                (0..3).all(owns)
+            until("the node is up", || {
+                let info: String = redis::cmd("CLUSTER").arg("INFO").query(&mut connection).unwrap();
+                info.contains("cluster_state:ok")
             });
         }
         place
@@ -80,8 +73,8 @@ impl Cluster {
         let start = |own: usize| {
             let nodes = (0..count).map(|at| {
                 let role = match at {
-                    3..6 => format!("master - 0 0 {} connected {}", at - 2, slots(at - 3)),
-                    _ => format!("slave {} 0 0 0 connected", name(at % 3 + 3)),
+                    0..3 => format!("master - 0 0 {} connected {}", at + 1, slots(at)),
+                    _ => format!("slave {} 0 0 0 connected", name(at % 3)),
                 };
                 let myself = if at == own { "myself," } else { "" };
                 format!("{} 127.0.0.1:{}@{} {myself}{role}\n", name(at), ports[at], bus_port(at))
