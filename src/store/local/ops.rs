@@ -15,7 +15,7 @@ use super::sweep::Sweep;
 use super::wait::fifo::Fifos;
 use crate::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Op, OpResult, ReleaseResult, RenewResult, State};
 use crate::clock::{self, BootInstant};
-use crate::history::LogEntry;
+use crate::history::{LogEntry, RunResult};
 use crate::key::Key;
 use crate::store::{Foreign, StoreResult};
 
@@ -93,11 +93,8 @@ impl Local {
         let is_only_pauser = claim.is_only_pauser(&saved, now_us);
         let applied = queue::apply(&key_dir, &mut saved, op, &mut claim.hint, |saved| saved.apply(op, &fifos, now_us));
         let ((mut result, events, mut ended), position) = applied.map_err(self.url.cannot("update the queue"))?;
-        // The owner's operations are sequential, so none can arrive after this one.
         let has_ended = is_enrolled && ends_claim(op, &result);
-        if has_ended {
-            saved.remove_tombstone(id);
-        }
+        trim_tombstone(&mut saved, id, has_ended, note, now_us);
         claim.track_pause(&mut saved, is_only_pauser, has_ended);
         if is_done_with_fifo(op, &result) {
             ended.push(id);
@@ -146,6 +143,17 @@ impl Local {
             }
             _ => Ok(false),
         }
+    }
+}
+
+/// A tombstone keeps its key's directory on the disk, so it lasts no longer than this store needs it.
+fn trim_tombstone(saved: &mut Saved, id: ClaimId, has_ended_here: bool, note: Option<&LogEntry>, now_us: u64) {
+    if has_ended_here {
+        // The owner's operations are sequential, so none can arrive after this one.
+        saved.remove_tombstone(id);
+    } else if note.is_some_and(|note| note.result == Some(RunResult::Released)) {
+        // `rlock release` has waited for the adopters, so nobody is left who could restore the claim.
+        saved.shorten_tombstone(id, now_us);
     }
 }
 

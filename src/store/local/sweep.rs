@@ -92,6 +92,9 @@ impl Local {
         let expire_and_check = |saved: &mut Saved| {
             saved.expire_dead(&fifos, None, now_us);
             saved.state.at(now_us).serve();
+            if matches!(sweep, Sweep::ForSpace(_)) {
+                saved.remove_spare_tombstones(now_us);
+            }
             saved.is_unused(now_us) && sweep.can_forget(saved.state.number, now_us)
         };
         // The queue file of a busy key is not worth reading.

@@ -26,14 +26,19 @@ fn logs_leave_the_last_of_the_disk_to_the_locks() {
 #[ignore = "needs root"]
 fn keys_that_are_used_once_never_fill_the_disk() {
     let token = "$R run -k monthly -c 'echo $RLOCK_TOKEN'";
-    for options in ["", "--on-lost pause"] {
+    for job in [
+        "$R run -k k$n --store-timeout=5 true",
+        "$R run -k k$n --store-timeout=5 --on-lost pause true",
+        "claim=$($R acquire -k k$n --store-timeout=5 --ttl 1h); $R release $claim",
+    ] {
         let script = format!(
             "$R acquire -k held --ttl 1h > /dev/null; $R run -k monthly true; before=$({token})
              for n in $(seq 300); do
-                 $R run -k k$n --store-timeout=5 {options} true
+                 {job}
                  head -c 16k /dev/zero > d/another-program
              done
-             $R ttl held > /dev/null; $R check -q monthly k300 --max-age=1h; [ $({token}) -gt $before ]"
+             $R ttl held > /dev/null; $R check -q monthly --max-age=1h; $R history k300 > /dev/null
+             [ $({token}) -gt $before ]"
         );
         on_a_small_disk("size=1m", &script).is(0, "");
     }
@@ -56,4 +61,12 @@ fn the_records_of_once_leave_room_for_locks() {
                   $R run -k k0 --once 1 false; $R run -k other true; head -c 8k /dev/zero > d/another-program; cat error";
     let done = on_a_small_disk("size=256k", script).code(0);
     assert!(done.stdout.contains("the records of --once for another key: the disk is full"), "{done:?}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_sweep_for_space_keeps_a_revoked_claim_from_coming_back() {
+    let script = "$R acquire -k revoked --ttl 1h > /dev/null; $R force-release -y revoked 2> /dev/null
+                  $R run -k idle true; cat /dev/zero > d/fill 2>&- || $R run -k new --store-timeout=5 true; ls d/keys";
+    on_a_small_disk("size=1m", script).is(0, "new\nrevoked\n");
 }

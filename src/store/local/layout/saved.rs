@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::backlog::Backlog;
 use super::extras::Extras;
 use crate::claim::{AcquireRequest, ClaimId, Entry, Event, EventKind, Op, OpResult, RenewRequest, State};
-use crate::clock::{us, wall, wall_ms};
+use crate::clock::{ms, us, wall, wall_ms};
 use crate::store::local::client::host::Host;
 use crate::store::local::wait::fifo::{Fifos, Liveness};
 use crate::store::policy;
@@ -184,6 +184,19 @@ impl Saved {
     pub(in crate::store::local) fn remove_tombstone(&mut self, id: ClaimId) {
         let holds = self.has_holder(id);
         self.state.traces.retain(|mark| mark.id != id || holds);
+    }
+
+    /// Makes the tombstone of a claim that no longer holds last a minute from `now_us` at most.
+    pub(in crate::store::local) fn shorten_tombstone(&mut self, id: ClaimId, now_us: u64) {
+        let holds = self.has_holder(id);
+        for mark in self.state.traces.iter_mut().filter(|mark| mark.id == id && !holds) {
+            mark.until_ms = mark.until_ms.min(now_us / 1000 + ms(timing::TOMBSTONE));
+        }
+    }
+
+    /// Removes the tombstones of claims whose leases would have ended by now. They only guard against late requests.
+    pub(in crate::store::local) fn remove_spare_tombstones(&mut self, now_us: u64) {
+        self.state.traces.retain(|mark| mark.until_ms > now_us / 1000 + ms(timing::TOMBSTONE));
     }
 
     /// Whether the record contains only the last token, and no paused claim needs that.
