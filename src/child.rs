@@ -1,5 +1,6 @@
 //! The command: its lookup in PATH, its exit status, and its process tree.
 
+pub(crate) mod shell_line;
 mod tree;
 
 use std::ffi::{OsStr, OsString};
@@ -23,6 +24,8 @@ pub use tree::{SurvivalReason, Survivor, Tree};
 #[doc(hidden)]
 pub use crate::compat::in_child::*;
 
+const SHELL: &str = "/bin/sh";
+
 /// The C library's search path if PATH is unset.
 const DEFAULT_PATH: &str = "/bin:/usr/bin";
 
@@ -31,6 +34,9 @@ const MAX_PATH_SHOWN: usize = 120;
 
 /// How many bytes of a script the kernel reads to find its interpreter.
 const LONGEST_FIRST_LINE: u64 = 256;
+
+const WINDOWS_LINE_ENDS: &str = "its first line ends in a carriage return (\\r), as on Windows; save it with LF line \
+                                 ends, or convert it with dos2unix";
 
 /// How a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +64,7 @@ impl Program {
 
     /// `/bin/sh -c text`.
     pub fn shell(text: OsString) -> Result<Self, Error> {
-        Self::find(vec!["/bin/sh".into(), "-c".into(), text])
+        Self::find(vec![SHELL.into(), "-c".into(), text])
     }
 
     /// The file to execute.
@@ -76,15 +82,27 @@ impl Program {
         self.path.file_name().unwrap_or(self.path.as_os_str()).to_string_lossy().into_owned()
     }
 
+    /// For a command that has failed: a warning if it is a script from Windows, or a shell line that begins with one.
+    /// `env` and the shell start such a script, and their messages hide the cause.
+    pub(crate) fn line_end_warning(&self) -> Option<String> {
+        let script = match &self.argv[..] {
+            [shell, option, line] if shell == SHELL && option == "-c" => {
+                Self::find(vec![shell_line::program_in(line)?.into()]).ok()?.path
+            }
+            _ => self.path.clone(),
+        };
+        let why = format!("`{}` may have failed because {WINDOWS_LINE_ENDS}", script.display());
+        has_windows_line_ends(&script).then_some(why)
+    }
+
     /// The error for a fork or exec that failed with `errno`.
     pub fn not_started(&self, errno: i32) -> Error {
         let path = self.path.display();
         let reason = io::Error::from_raw_os_error(errno);
         match errno {
-            libc::ENOENT if has_windows_line_ends(&self.path) => ExitKind::NotFound.error(format!(
-                "`{path}` cannot be run: its first line ends in a carriage return (\\r), as on Windows; save it with LF \
-                 line ends, or convert it with dos2unix"
-            )),
+            libc::ENOENT if has_windows_line_ends(&self.path) => {
+                ExitKind::NotFound.error(format!("`{path}` cannot be run: {WINDOWS_LINE_ENDS}"))
+            }
             libc::ENOENT => ExitKind::NotFound.error(format!(
                 "`{path}` cannot be run: it is gone, or the interpreter that its first line names does not exist"
             )),
@@ -96,7 +114,7 @@ impl Program {
     }
 }
 
-/// Whether the file is a script whose interpreter the kernel looks for with a carriage return in its name.
+/// Whether the file is a script whose `#!` line ends in a carriage return, which the kernel takes for part of a word.
 fn has_windows_line_ends(script: &Path) -> bool {
     let mut head = Vec::new();
     let is_read = open_regular(script).and_then(|file| file.take(LONGEST_FIRST_LINE).read_to_end(&mut head)).is_ok();

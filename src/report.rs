@@ -24,7 +24,8 @@ use std::sync::mpsc::channel;
 use std::thread::Builder;
 use std::time::Duration;
 
-use crate::exit::{Error, ExitKind};
+use crate::child::Program;
+use crate::exit::{Error, Exit, ExitKind};
 
 pub use doctor::{DoctorView, TimelineView};
 pub(crate) use keyboard::Keyboard;
@@ -50,6 +51,9 @@ pub use view::{ForeignView, HolderView, KeyView, WaiterView};
 #[doc(hidden)]
 pub use crate::compat::in_report::*;
 
+/// How long the search for a hint may delay the exit.
+const HINT_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Runs `work`, which may block for ever, on a thread that is abandoned after `limit`.
 pub fn within<T: Send + 'static>(
     limit: Duration,
@@ -58,6 +62,14 @@ pub fn within<T: Send + 'static>(
     let (done, result) = channel();
     Builder::new().spawn(move || done.send(work()).is_ok())?;
     result.recv_timeout(limit).map_err(|_| ErrorKind::TimedOut)?
+}
+
+/// After `program` has ended with `exit`: [`Program::line_end_warning`] if it failed, unless its file system hangs.
+pub(crate) fn failure_hint(program: Program, exit: Exit) -> Option<String> {
+    if !matches!(exit, Exit::Code(1..)) {
+        return None;
+    }
+    within(HINT_TIMEOUT, move || Ok(program.line_end_warning())).ok()?
 }
 
 /// Prints unrequested help to stderr, giving up after `limit`. A failure has nowhere to be reported.

@@ -20,9 +20,9 @@ mod setup;
 pub mod events;
 pub mod supervisor;
 
-use crate::exit::Exit;
+use crate::exit::{Exit, ExitKind};
 use crate::net::cancel::Cancel;
-use crate::report::ReportFile;
+use crate::report::{self, ReportFile};
 use crate::settings::{RunSettings, Settings};
 use crate::store::Store;
 
@@ -53,9 +53,15 @@ pub fn run_on(
         Ok(_) => setup::start(&mut context, &mut reporter, open),
         Err(error) => Err(error.clone().into()),
     };
+    let program = resources.as_ref().ok().map(|resources| resources.program.clone());
     let result = resources.and_then(|resources| EventLoop::new(&mut context, &mut reporter, resources).run());
     context.clean_up();
     context.on_end(&result);
+    if let (Some(program), Ok(exit), ExitKind::Ok) = (program, &result, context.outcome)
+        && let Some(hint) = report::failure_hint(program, *exit)
+    {
+        reporter.warning(&hint);
+    }
     let summary = reporter.conclude(&context, &result);
     late_log::write(&context, &summary);
     reporter.finish(&context, &summary, file.unwrap_or_default());

@@ -5,15 +5,24 @@ use std::sync::{PoisonError, RwLock};
 use crate::text::quoted;
 
 /// Like the command line that it comes from, this holds for the whole process. Messages are made in every layer.
-static STORE: RwLock<StoreChoice> = RwLock::new(StoreChoice { has_secret_url: false, options: Vec::new() });
+static STORE: RwLock<StoreChoice> = RwLock::new(StoreChoice { variable: UrlVariable::Any, options: Vec::new() });
 
 /// What another rlock needs, beyond the default config file, to use the same store.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct StoreChoice {
-    /// The store is in `RLOCK_URL`, whose text cannot be shown.
-    pub(crate) has_secret_url: bool,
+    pub(crate) variable: UrlVariable,
     /// Long options and their values.
     pub(crate) options: Vec<(&'static str, String)>,
+}
+
+/// What a command needs of `RLOCK_URL`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UrlVariable {
+    Any,
+    /// It has the store, but its text cannot be shown.
+    Set,
+    /// It would override the config file that the options name.
+    Unset,
 }
 
 impl StoreChoice {
@@ -24,10 +33,13 @@ impl StoreChoice {
 
     /// `rlock`, the `subcommand` with any options of its own, the options of this store, and the `operands`.
     pub(crate) fn command(&self, subcommand: &str, operands: &[&str]) -> String {
-        let mut words = Vec::new();
-        // Where the variable is unset, this is refused instead of asking another store.
-        words.extend(self.has_secret_url.then(|| r#"RLOCK_URL="$RLOCK_URL""#.to_owned()));
-        words.push(format!("rlock {subcommand}"));
+        let prefix = match self.variable {
+            UrlVariable::Any => "",
+            // Where the variable is unset, this is refused instead of asking another store.
+            UrlVariable::Set => r#"RLOCK_URL="$RLOCK_URL" "#,
+            UrlVariable::Unset => "env -u RLOCK_URL ",
+        };
+        let mut words = vec![format!("{prefix}rlock {subcommand}")];
         words.extend(self.options.iter().map(|(name, value)| format!("--{name} {}", quoted(value))));
         words.extend(operands.iter().any(|operand| operand.starts_with('-')).then(|| "--".to_owned()));
         words.extend(operands.iter().map(|operand| quoted(operand)));

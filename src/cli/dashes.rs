@@ -48,9 +48,10 @@ fn after_one_dash(word: &str) -> Option<&str> {
 
 fn explain(cli: &Command, word: &str) -> Option<String> {
     if let Some(name) = after_one_dash(word) {
-        let is_similar = |long: &&str| long.len() >= LEAST_LENGTH_FOR_TYPOS && is_one_typo_from(long, name);
-        let long = long_names(cli).find(|long| *long == name).or_else(|| long_names(cli).find(is_similar))?;
-        return Some(format!("-{name} has one dash, so it would be read as short options; write --{long}"));
+        let word = is_no_cluster(cli, name).then_some(name);
+        let long = similar_long(cli, name).or(word).or_else(|| long_that_begins(cli, name))?;
+        let advice = format!("put blanks between those, or write --{long}");
+        return Some(format!("-{name} has one dash, so it would be read as short options; {advice}"));
     }
     let name = word.strip_prefix(is_typographic_dash)?.trim_start_matches(|c| c == '-' || is_typographic_dash(c));
     let name = name.split('=').next()?;
@@ -59,14 +60,42 @@ fn explain(cli: &Command, word: &str) -> Option<String> {
     is_option.then(|| format!("`{word}` begins with a typographic dash, so it is no option; write {dashes}{name}"))
 }
 
-fn is_one_typo_from(long: &str, name: &str) -> bool {
-    long.len().abs_diff(name.len()) <= 1 && damerau_levenshtein(long, name) == 1
+/// The long option that `name` is, or is one typo away from.
+fn similar_long<'a>(cli: &'a Command, name: &str) -> Option<&'a str> {
+    // The first letter must be right, since `-kreport` is a key.
+    let is_typo = |long: &&str| {
+        let is_near = long.len() >= LEAST_LENGTH_FOR_TYPOS && long.len().abs_diff(name.len()) <= 1;
+        is_near && long.get(..1) == name.get(..1) && damerau_levenshtein(long, name) == 1
+    };
+    long_names(cli).find(|long| *long == name).or_else(|| long_names(cli).find(is_typo))
+}
+
+/// The long option whose first word begins `name`, as in `-skip-if-held`.
+fn long_that_begins<'a>(cli: &'a Command, name: &str) -> Option<&'a str> {
+    let is_words = name.chars().all(|c| c.is_ascii_lowercase() || matches!(c, '-' | '_'));
+    let begins = |long: &str| long.split('-').next().is_some_and(|first| first.len() > 2 && name.starts_with(first));
+    long_names(cli).find(|long| is_words && begins(long))
+}
+
+/// Whether `name` is a word with a letter that is no flag. For an `h`, clap would print the help and exit 0.
+fn is_no_cluster(cli: &Command, name: &str) -> bool {
+    let is_short = |letter: char, takes_value: bool| {
+        let has_letter = |arg: &Arg| {
+            arg.get_short() == Some(letter) || arg.get_all_short_aliases().is_some_and(|all| all.contains(&letter))
+        };
+        options(cli).any(|arg| has_letter(arg) && arg.get_action().takes_values() == takes_value)
+    };
+    let after_flags = name.chars().find(|letter| !is_short(*letter, false));
+    name != "help" && after_flags.is_some_and(|letter| letter.is_ascii_lowercase() && !is_short(letter, true))
+}
+
+fn options(cli: &Command) -> impl Iterator<Item = &Arg> {
+    cli.get_subcommands().chain([cli]).flat_map(Command::get_arguments)
 }
 
 /// Those of every subcommand: `acquire` has no `--skip`, but would misread `-skip` all the same.
 fn long_names(cli: &Command) -> impl Iterator<Item = &str> {
-    let options = cli.get_subcommands().chain([cli]).flat_map(Command::get_arguments);
-    options.filter_map(Arg::get_long_and_visible_aliases).flatten().chain(["version"])
+    options(cli).filter_map(Arg::get_long_and_visible_aliases).flatten().chain(["version"])
 }
 
 #[cfg(test)]
@@ -92,6 +121,12 @@ mod tests {
     fn typos_and_typographic_dashes_are_caught() {
         for (line, right) in [
             ("run -k job -skp x", "--skip"),
+            ("run -k job -skip-if-held x", "--skip"),
+            ("run -k job -shared-lock x", "--shared-lock"),
+            ("run -k job -kill x", "--kill-after"),
+            ("run -keys job x", "--key"),
+            ("run -k job -nowait x", "--nowait"),
+            ("check job -hush", "--hush"),
             ("run -kill_after 3 -k job x", "--kill-after"),
             ("run -k job –skip x", "--skip"),
             ("inspect job —json", "--json"),
@@ -107,7 +142,9 @@ mod tests {
         for line in [
             "run -kjob -nqq x",
             "run -skjob -w10m x",
-            "run -kex x",
+            "run -kex -kreport -kskip -eskip:10.0.0.1 x",
+            "run -help",
+            "history -n20 job",
             "run -k job find . -since",
             "run -k job -- -skip",
             "run -k job --label –skip x",
@@ -123,7 +160,7 @@ mod tests {
         #[test]
         fn nothing_after_the_separator_is_judged(words in prop::collection::vec("[-–]?[a-zü=]{0,8}", 0..5)) {
             prop_assert_eq!(mistake_in(&format!("run -k job -- {}", words.join(" "))), None);
-            prop_assert!(mistake_in(&words.join(" ")).is_none_or(|why| why.contains("; write -")));
+            prop_assert!(mistake_in(&words.join(" ")).is_none_or(|why| why.contains(" write -")));
         }
     }
 }

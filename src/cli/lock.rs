@@ -51,7 +51,7 @@ pub struct LockArgs {
     pub no_reenter: bool,
     /// A note shown next to the holder
     ///
-    /// Up to 512 bytes of text are usually kept, and `inspect` shows them all. A note that was cut ends in an ellipsis.
+    /// Usually 512 bytes are kept, and `inspect` shows them all. A note that was cut ends in an ellipsis.
     #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
     pub label: Option<OsString>,
 }

@@ -172,6 +172,12 @@ fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>
 }
 
 fn read(option: &str, path: &Path) -> Result<Vec<u8>, String> {
-    read_text(path, LARGEST_PEM)
-        .map_err(|err| format!("cannot read {option} {}: {err}; check the path and its permissions", path.display()))
+    read_text(path, LARGEST_PEM).map_err(|err| {
+        let advice = if err.kind() == ErrorKind::FileTooLarge {
+            "name a PEM file"
+        } else {
+            "check the path and its permissions"
+        };
+        format!("cannot read {option} {}: {err}; {advice}", path.display())
+    })
 }

@@ -1,7 +1,5 @@
 //! The owner of a claim, as stored in its record and shown to people.
 
-mod shell_line;
-
 use std::ffi::OsStr;
 use std::fs;
 use std::net::IpAddr;
@@ -13,6 +11,7 @@ use serde::{Deserialize as _, Serialize};
 use serde_json::{Map, Value};
 
 use super::within;
+use crate::child::shell_line;
 use crate::settings::{Command, RunSettings};
 use crate::store::{LONGEST_RECORD, PAUSE_MEMBER};
 use crate::text::{cut_marked, shown};
@@ -167,7 +166,7 @@ fn lossy(text: &OsStr) -> String {
 
 fn program(command: &Command) -> String {
     let first = match command {
-        Command::Shell(line) => OsStr::new(line.to_str().and_then(shell_line::program).unwrap_or("sh")),
+        Command::Shell(line) => OsStr::new(shell_line::program_in(line).unwrap_or("sh")),
         Command::Argv(args) => args.first().map_or(OsStr::new(""), |first| first),
     };
     lossy(Path::new(first).file_name().unwrap_or(first))

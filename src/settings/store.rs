@@ -12,7 +12,7 @@ use crate::cli::{Cli, Global, TaskArgs};
 use crate::exit::{Error, ExitKind};
 use crate::registry::Url;
 use crate::store::Options;
-use crate::suggestion::StoreChoice;
+use crate::suggestion::{StoreChoice, UrlVariable};
 use crate::text::stray;
 use crate::timing;
 
@@ -103,8 +103,12 @@ fn url(given: &Setting<'_>, from_environment: bool) -> Result<Url, Error> {
 /// service is not that of the shell into which the command is pasted.
 pub(super) fn choice(global: &Global, file: &File) -> StoreChoice {
     let url = global.url.as_deref().map(OsStr::to_string_lossy);
-    // Every user of the host can read `--url` anyway.
-    let has_secret_url = global.url_from_environment && url.as_ref().is_some_and(|url| may_have_secret(url));
+    let variable = match &url {
+        // Every user of the host can read `--url` anyway.
+        Some(url) if global.url_from_environment && may_have_secret(url) => UrlVariable::Set,
+        None if global.config.is_some() => UrlVariable::Unset,
+        _ => UrlVariable::Any,
+    };
     let has_access_settings =
         ["password-file", "tls-ca", "tls-cert", "tls-key"].iter().any(|it| file.get(it).is_some());
     let files = [
@@ -115,9 +119,9 @@ pub(super) fn choice(global: &Global, file: &File) -> StoreChoice {
         ("tls-key", global.tls_key.as_ref()),
     ];
     let absolute = |file: &Path| path::absolute(file).as_deref().unwrap_or(file).to_string_lossy().into_owned();
-    let mut options = Vec::from_iter(url.filter(|_| !has_secret_url).map(|url| ("url", url.into_owned())));
+    let mut options = Vec::from_iter(url.filter(|_| variable != UrlVariable::Set).map(|url| ("url", url.into_owned())));
     options.extend(files.into_iter().filter_map(|(name, file)| Some((name, absolute(file?)))));
-    StoreChoice { has_secret_url, options }
+    StoreChoice { variable, options }
 }
 
 /// Even a user name may be a misplaced password.

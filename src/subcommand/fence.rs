@@ -15,7 +15,7 @@ use crate::child::Program;
 use crate::cli::FenceArgs;
 use crate::clock::BootInstant;
 use crate::exit::{Error, Exit, ExitKind};
-use crate::report::{Logger, Notice};
+use crate::report::{self, Logger, Notice};
 use crate::settings::{Output, check_state_path, cli_wait};
 use crate::text::shown;
 
@@ -65,7 +65,11 @@ fn admit(
             return Ok(exit);
         }
     }
-    event_loop.run()
+    let exit = event_loop.run()?;
+    if let Some(hint) = report::failure_hint(event_loop.program().clone(), exit) {
+        logger.log(&Notice::Warning(&hint));
+    }
+    Ok(exit)
 }
 
 fn log_waiting(state: &StateFile<'_>, logger: &Logger) {

@@ -7,10 +7,14 @@ use crate::clock::BootInstant;
 use crate::exit::Exit;
 use crate::history::MOST_ENTRIES;
 use crate::key::Key;
-use crate::report::{KeyView, Owner};
+use crate::report::table::wrapped;
+use crate::report::{KeyView, Owner, Screen};
 use crate::settings::Settings;
 use crate::store::Store;
 use crate::timing;
+
+/// Puts the rest of a wrapped line below its value.
+const CONTINUATION: &str = "          ";
 
 /// Prints the state of each key. Exits 1 if any of them is free.
 pub fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
@@ -21,8 +25,15 @@ pub fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
         add_revocations(client.store.as_mut(), key, &mut view);
         views.push(view);
     }
-    client.print(&views, || views.iter().map(KeyView::block).collect::<Vec<_>>().join("\n"))?;
+    client.print(&views, || blocks(&views, Screen::width()))?;
     Ok(client.explain_free(&views))
+}
+
+/// The text for a terminal of `width` columns, or for a pipe.
+pub(super) fn blocks(views: &[KeyView], width: Option<usize>) -> String {
+    let text = views.iter().map(KeyView::block).collect::<Vec<_>>().join("\n");
+    let Some(width) = width else { return text };
+    text.lines().map(|line| wrapped(line, width, CONTINUATION)).collect()
 }
 
 /// Adds who has told a holder to stop, and why, if the log can be read.

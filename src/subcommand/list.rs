@@ -9,9 +9,9 @@ use crate::settings::Settings;
 
 const KEY: usize = 0;
 const HOLDER: usize = 2;
-/// The key is worth more than the end of the holder, since it is needed for `inspect`, which shows the rest.
+/// The holder gives way first, down to its user and host. `inspect` shows the rest.
 const SHRINK: [Shrink; 4] =
-    [Shrink::end(HOLDER, 16), Shrink::middle(KEY, 16), Shrink::end(HOLDER, 6), Shrink::middle(KEY, 8)];
+    [Shrink::end(HOLDER, 24), Shrink::middle(KEY, 16), Shrink::end(HOLDER, 6), Shrink::middle(KEY, 8)];
 
 /// Prints a line for each key that matches `pattern`, sorted by key.
 pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {

@@ -13,7 +13,7 @@ use nix::poll::PollFlags;
 use serde::Serialize;
 
 use super::client::Client;
-use super::inspect::add_revocations;
+use super::inspect::{add_revocations, blocks};
 use super::list::{nothing_in_use, table};
 use super::paused::paused;
 use crate::clock::{BootInstant, wall_ms};
@@ -21,7 +21,6 @@ use crate::exit::{Error, Exit, ExitKind};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::report::table::wrapped;
 use crate::report::{KeyView, Keyboard, Notice, OnceView, Screen, and_more};
 use crate::settings::{Settings, Watched};
 use crate::signal::{self, Signals};
@@ -30,8 +29,6 @@ use crate::text::{escape, instant, local_time, local_zone, shown};
 use crate::timing;
 
 const EVERY: Duration = Duration::from_secs(1);
-/// Puts the rest of a wrapped line of `inspect` below its value.
-const CONTINUATION: &str = "          ";
 
 type KeyViews = BTreeMap<Key, KeyView>;
 
@@ -165,10 +162,7 @@ fn redraw(client: &Client<'_>, feed: &Feed, signals: &Signals, watched: &Watched
 /// The screen below the title, for a terminal of `width` columns.
 fn body(views: &[KeyView], watched: &Watched, width: usize) -> String {
     match watched {
-        Watched::Keys(_) => {
-            let blocks = views.iter().map(KeyView::block).collect::<Vec<_>>().join("\n");
-            blocks.lines().map(|line| wrapped(line, width, CONTINUATION)).collect()
-        }
+        Watched::Keys(_) => blocks(views, Some(width)),
         Watched::Matching(pattern) if views.is_empty() => nothing_in_use(pattern.as_deref()),
         Watched::Matching(_) => table(views, Some(width)),
     }

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use crate::report::phrases::{held_by, inspect_hint, ticked};
 use crate::store::{Foreign, KeyStatus};
-use crate::suggestion::{self, StoreChoice};
+use crate::suggestion::{self, StoreChoice, UrlVariable};
 use crate::text::short;
 
 /// The key was not obtained, at once or after `waited`. `is_first_level`: in the local store of `--local-first`.
 pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, is_first_level: bool) -> String {
     let waited = waited.map(|waited| format!("gave up after {}, ", short(waited))).unwrap_or_default();
     let hint = if is_first_level {
-        let local = StoreChoice { options: vec![("url", "local:".into())], ..StoreChoice::default() };
+        let local = StoreChoice { variable: UrlVariable::Any, options: vec![("url", "local:".into())] };
         format!("--local-first; see: {}", local.command("inspect", &[key]))
     } else {
         inspect_hint(key)

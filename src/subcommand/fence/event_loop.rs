@@ -61,6 +61,10 @@ impl<'a> EventLoop<'a> {
         })
     }
 
+    pub(super) fn program(&self) -> &Program {
+        &self.program
+    }
+
     /// Sleeps until the next try to lock the state file. Returns the exit if a signal ends the wait.
     pub(super) fn sleep_before_retry(&mut self) -> Option<Exit> {
         await_signal(&self.signals, RETRY_EVERY);

@@ -80,11 +80,19 @@ fn certificates_are_read_however_they_were_saved() {
 #[test]
 fn a_script_from_windows_is_named_as_such() {
     let fixture = Fixture::new();
-    fixture.write("draft", "#!/bin/sh\r\ntrue\r\n");
-    copied(fixture.path("draft").to_str().unwrap(), &fixture.path("script"));
-    fs::set_permissions(fixture.path("script"), fs::Permissions::from_mode(0o755)).unwrap();
-    for line in ["run -k job ./script", "fence --state state --token 1 ./script"] {
-        typed(&fixture, line).assert_only_message(127, "its first line ends in a carriage return");
+    for (first_line, command, code) in [
+        ("#!/bin/sh", "./script", 127),
+        ("#!/bin/sh", "-c ./script", 127),
+        ("#!/usr/bin/env sh", "./script", 127),
+        ("#!/bin/sh -e", "./script", 2),
+    ] {
+        fixture.write("draft", format!("{first_line}\r\ntrue\r\n"));
+        copied(fixture.path("draft").to_str().unwrap(), &fixture.path("script"));
+        fs::set_permissions(fixture.path("script"), fs::Permissions::from_mode(0o755)).unwrap();
+        for before in ["run -k job", "fence --state state --token 1"] {
+            let done = typed(&fixture, &format!("{before} {command}"));
+            done.assert_own_message(code, &["`./script`", "its first line ends in a carriage return"]);
+        }
     }
     // The last word of a line in such a script.
     typed(&fixture, "run -k job true\r").assert_only_message(127, "the name ends in a carriage return");

@@ -35,7 +35,7 @@ fn a_suggestion_names_the_store_wherever_that_came_from() {
     fixture.write("config", format!("url = '{url}'"));
     let mut from_file = busy(&["--config", "config"]);
     from_file.0.env_remove("RLOCK_URL");
-    paste(&fixture, "sh", &format!("unset RLOCK_URL; {}", suggested(from_file)), "").code(0);
+    paste(&fixture, "sh", &suggested(from_file), &elsewhere).code(0);
 
     let secret = url.replace("//", "//app:hunter2@");
     let line = suggested(busy(&[]).env("RLOCK_URL", &secret));

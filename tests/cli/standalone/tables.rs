@@ -6,7 +6,7 @@ use rlock::text::columns;
 use crate::support::tmux::{Terminal, raw};
 
 const HOST: &str = "ip-10-120-33-207.eu-central-1.compute.internal";
-const KEY: &str = "job:reports:nightly:europe";
+const KEY: &str = "job:reports:europe";
 
 /// A key with a holder on a cloud host, and a force-released run before it.
 fn busy_fixture() -> Fixture<Directory> {
@@ -30,12 +30,12 @@ fn on_terminal(fixture: &Fixture<Directory>, args: &str) -> String {
 fn no_table_wraps_and_only_a_terminal_gets_a_shorter_holder() {
     let fixture = busy_fixture();
     let [list, history, stats] = ["list", &format!("history {KEY}"), "stats"].map(|args| on_terminal(&fixture, args));
-    for table in [&list, &history, &stats] {
+    for table in [&list, &history, &stats, &on_terminal(&fixture, &format!("inspect {KEY}"))] {
         assert!(table.lines().all(|line| columns(line) <= 80), "{table}");
     }
     let row: Vec<_> = list.lines().nth(1).unwrap().split_whitespace().collect();
     assert!(
-        matches!(row[..], [KEY, "exclusive", holder, .., "1h59m", "0"] if holder.starts_with("root@ip-10")),
+        matches!(row[..], [KEY, "exclusive", holder, .., "1h59m", "0"] if holder.starts_with("root@ip-10-120-33-207")),
         "{list}"
     );
     let words = history.split_whitespace().collect::<Vec<_>>().join(" ");

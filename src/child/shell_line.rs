@@ -2,13 +2,19 @@
 //!
 //! Every user of the store can read the name, so any doubt ends the search: a wrong guess could be a password.
 
+use std::ffi::OsStr;
+
 /// Commands that only prepare for the next one.
 const PREPARATIONS: [&str; 8] = ["cd", "set", "export", "unset", "umask", "ulimit", ".", "source"];
 /// Words that begin a compound command, or otherwise name no program.
 const RESERVED: [&str; 9] = ["if", "for", "while", "until", "case", "eval", "trap", "function", "select"];
 
 /// The first program that `line` starts, with its directory.
-pub(super) fn program(mut line: &str) -> Option<&str> {
+pub(crate) fn program_in(line: &OsStr) -> Option<&str> {
+    program(line.to_str()?)
+}
+
+fn program(mut line: &str) -> Option<&str> {
     let mut is_preparing = false;
     loop {
         line = line.trim_start_matches([' ', '\t']);
