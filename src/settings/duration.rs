@@ -48,7 +48,7 @@ pub(super) fn months_warning(text: &str) -> Option<String> {
     has_capital_m(text).then(|| format!("`{shown}` is read as months; {advice}"))
 }
 
-/// humantime and systemd read this unit as months, ISO 8601 and most people as minutes.
+/// humantime and systemd read this unit as months, but most people mean minutes.
 pub(super) fn has_capital_m(text: &str) -> bool {
     text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M")
 }

@@ -16,7 +16,7 @@ use crate::text::{abridged, lookalike, short};
 /// The default location of the config file.
 pub const DEFAULT_PATH: &str = "/etc/rlock/config.toml";
 
-/// The largest file, in bytes. Parsing takes up to a hundred times as much memory.
+/// The largest file, in bytes. Parsing takes many times as much memory.
 const LARGEST: u64 = 256 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -19,6 +19,10 @@ pub(super) fn files(global: &Global, url: &Url, sources: Sources<'_>) -> Result<
         if given.is_from_cli() && in_url.iter_mut().all(|files| files.named(name).is_some_and(|file| file.is_some())) {
             return Err(given.error(&format!("would not be used: the URL has its own `{name}`; remove one of them")));
         }
+        // A file that is made from a template may have empty settings for a store without TLS.
+        if in_url.is_empty() && given.text.is_empty() {
+            return Ok(None);
+        }
         given.input_path().map(Some)
     };
     Ok(TlsFiles {

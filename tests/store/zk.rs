@@ -156,6 +156,7 @@ fn the_nodes_of_a_user_can_be_read_by_all_and_changed_by_that_user() {
     assert_eq!(fixture.keys(), ["job"]);
     let force = |login| fixture.rlock(["force-release", "job", "--now", "--yes"]).env("RLOCK_URL", url(login)).done();
     force("ann:wrong").assert_message(77, &["denies access"]);
+    force("ann:right%20").assert_message(77, &["the password ends in a blank"]);
     force("ann").assert_message(78, &["--password-file"]);
     fixture.run("other/job", &["--", "true"]).done().assert_message(77, &["denies access"]);
     force("ann:right").code(0);

@@ -1,11 +1,13 @@
 //! Refuses a pattern in place of a key, which would free nothing and still exit 0.
 
+use std::collections::BTreeSet;
+
 use crate::exit::{Error, ExitKind};
 use crate::key::Key;
 use crate::report::ticked;
 use crate::settings::ForceReleaseSettings;
+use crate::store::SearchEvent;
 use crate::subcommand::client::{Client, looks_like_a_glob};
-use crate::subcommand::search::{KeySearch, search};
 use crate::suggestion;
 
 /// How many matching keys the error names.
@@ -13,21 +15,33 @@ const MOST_NAMED: usize = 10;
 
 /// Fails with 64 if a key is not in use itself, but matches others that are. A search that fails proves nothing, and
 /// the release of that key reports its own errors.
-pub(super) fn refuse_any(client: &mut Client<'_>, force: &ForceReleaseSettings) -> anyhow::Result<()> {
+pub(super) fn refuse_any(client: &mut Client<'_>, force: &ForceReleaseSettings) -> Result<(), Error> {
     for key in force.keys.iter().filter(|key| looks_like_a_glob(key.as_str()) && force.references.0.is_empty()) {
         if !client.inspect(key).is_ok_and(|status| status.is_unknown()) {
             continue;
         }
-        match search(client, Some(key.as_str()), KeySearch::held) {
-            Ok(held) if !held.is_empty() => return Err(refusal(key, &held.into_keys().collect::<Vec<_>>()).into()),
-            Err(error) if ExitKind::of(&error) == ExitKind::Interrupted => return Err(error),
-            _ => {}
+        let matches = in_use(client, key.as_str()).unwrap_or_default();
+        if !matches.is_empty() {
+            return Err(refusal(key, &matches));
         }
     }
     Ok(())
 }
 
-fn refusal(pattern: &Key, matches: &[Key]) -> Error {
+/// Has no progress line, which would take the one handler for Ctrl-C that the wait for a holder needs.
+fn in_use(client: &mut Client<'_>, pattern: &str) -> anyhow::Result<BTreeSet<Key>> {
+    let mut keys = BTreeSet::new();
+    let mut visit = |event| {
+        if let SearchEvent::Key(listed) = event {
+            keys.insert(listed.key);
+        }
+        true
+    };
+    client.request(|store, deadline| store.search(Some(pattern), deadline.left(), &mut visit))?;
+    Ok(keys)
+}
+
+fn refusal(pattern: &Key, matches: &BTreeSet<Key>) -> Error {
     let named: Vec<_> = matches.iter().take(MOST_NAMED).map(Key::as_str).collect();
     let which = if matches.len() > MOST_NAMED {
         let list = suggestion::command("list", &[pattern.as_str()]);

@@ -39,6 +39,10 @@ fn a_password_is_read_however_it_was_saved() {
         done.assert_message(77, &[what]);
         assert!(!done.stderr.contains("hunter2"), "{done:?}");
     }
+    // Its login is refused before it would have to be a sentinel.
+    let sentinel =
+        format!("redis+sentinel://127.0.0.1:{}/main?sentinel-user=app&sentinel-password=x%20", server.port());
+    fixture.rlock(["list"]).env("RLOCK_URL", sentinel).done().assert_message(77, &["sentinel", "ends in a blank"]);
     fixture.write("password", b"p\xe4ssword\n");
     typed(&fixture, &line).assert_only_message(78, "is not in UTF-8");
 }
@@ -47,7 +51,7 @@ fn a_password_is_read_however_it_was_saved() {
 fn a_config_file_is_read_however_it_was_saved() {
     let fixture = Fixture::new();
     let line = "run --config config -k job --report - true";
-    for bytes in saved("label = 'nächtlich'\nttl = 5\n") {
+    for bytes in saved("label = 'nächtlich'\nttl = 5\ntls-ca = ''\n") {
         fixture.write("config", bytes);
         assert_eq!(typed(&fixture, line).code(0).json()[0]["label"], "nächtlich");
     }

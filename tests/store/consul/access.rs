@@ -35,7 +35,11 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
         refused.done().assert_message(77, &["ACL token"]);
     }
     assert_eq!(agent.call("GET", "session/list", ""), json!([]));
-    rlock("run -k jobs/a\u{a0}b true").done().assert_message(78, &["use only letters"]);
+    let refused = rlock("run -k jobs/a\u{a0}b true").done().code(78).stderr;
+    let [warning, error] = refused.lines().collect::<Vec<_>>()[..] else { panic!("{refused}") };
+    assert!(warning.contains("only looks like another key") && error.contains("use only letters"), "{refused}");
+    fixture.secret("quoted", "'token'");
+    anonymous("--password-file=quoted list").done().assert_message(77, &["the password has a pair of literal quotes"]);
     rlock("run -k jobs/a --ttl=2s true").done().assert_message(78, &["longer --ttl"]);
     anonymous(&format!("list --url consul://127.0.0.1:{port}")).done().assert_message(78, &["consuls://"]);
 
