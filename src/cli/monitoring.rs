@@ -11,8 +11,8 @@ use clap::{Args, Subcommand, ValueHint};
 pub enum MonitorArgs {
     /// Show what happened to a key.
     ///
-    /// Prints the key's log, oldest first and in the local time zone: grants, how each run ended, losses, and who force-released
-    /// whom. The logs of several keys are merged. The last failure stays until a success has followed.
+    /// Prints the key's log, oldest first and in the local time zone: grants, how each run ended, losses, and who
+    /// force-released whom. The logs of several keys are merged. The last failure stays until a success has followed.
     #[command(after_long_help = AFTER_HISTORY)]
     History {
         /// The keys

@@ -89,7 +89,7 @@ impl ClaimResult {
         Ok(Self { outcome: Outcome::Failed, code: client.failed(subcommand, key, error)?, why, left_ms: None })
     }
 
-    /// Prints the result with `--json`, and returns its exit code. If stdout fails, the other claims still get their turn.
+    /// Prints the result with `--json`, and returns its exit code. A failure of stdout stops no other claim.
     pub(super) fn finish(self, client: &Client<'_>, key: &Key, claim: ClaimId) -> u8 {
         let code = self.code.number();
         let view = ClaimResultView {

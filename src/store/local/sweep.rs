@@ -33,8 +33,8 @@ impl Sweep {
         matches!(self, Self::ForSpace(end) if end.left().is_zero())
     }
 
-    /// Whether a new record would yield a greater token than this one, going by the wall clock. Unless space is short, a
-    /// recent token is kept, because that clock may yet be set back a little.
+    /// Whether a new record would yield a greater token than this one, going by the wall clock. Unless space is short,
+    /// a recent token is kept, because that clock may yet be set back a little.
     fn can_forget(self, token: u64, now_us: u64) -> bool {
         let is_old = token.saturating_add(us(timing::TOMBSTONE)) < now_us;
         is_old || matches!(self, Self::ForSpace(_)) && token < us(wall())
