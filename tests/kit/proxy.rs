@@ -3,6 +3,7 @@
 use std::io::ErrorKind::{Interrupted, WouldBlock};
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -107,11 +108,19 @@ impl Proxy {
                     continue;
                 };
                 let _ = (client.set_nodelay(true), upstream.set_nodelay(true));
+                let is_closing = Arc::default();
                 for to_server in [true, false] {
                     let client = client.try_clone().unwrap();
                     let upstream = upstream.try_clone().unwrap();
                     let (from, to) = if to_server { (client, upstream) } else { (upstream, client) };
-                    let pipe = Pipe { ways: Arc::clone(&shared), filter: Arc::clone(&filter), to_server, number, to };
+                    let pipe = Pipe {
+                        ways: Arc::clone(&shared),
+                        filter: Arc::clone(&filter),
+                        is_closing: Arc::clone(&is_closing),
+                        to_server,
+                        number,
+                        to,
+                    };
                     thread::spawn(move || pipe.pass(from));
                 }
             }
@@ -180,6 +189,8 @@ impl Drop for Proxy {
 struct Pipe {
     ways: Arc<(Mutex<Ways>, Condvar)>,
     filter: Filter,
+    /// One direction is passing its last chunk. The answer could overtake the close, so the other passes nothing more.
+    is_closing: Arc<AtomicBool>,
     to_server: bool,
     number: usize,
     to: TcpStream,
@@ -217,11 +228,17 @@ impl Pipe {
 
     /// Applies the filter to a chunk; `None` if the connection is closed.
     fn relay(&mut self, from: &mut TcpStream, chunk: &[u8]) -> Option<()> {
+        if self.is_closing.load(Ordering::SeqCst) {
+            return Some(());
+        }
         match (self.filter)(self.number, self.to_server, chunk) {
             Fate::Pass => return self.send(chunk),
             Fate::Drop => return Some(()),
             Fate::Reply(reply) => return from.write_all(reply.as_bytes()).ok(),
-            Fate::PassAndClose => self.send(chunk)?,
+            Fate::PassAndClose => {
+                self.is_closing.store(true, Ordering::SeqCst);
+                self.send(chunk)?;
+            }
             Fate::Close => {}
         }
         let _ = (from.shutdown(Shutdown::Both), self.to.shutdown(Shutdown::Both));
