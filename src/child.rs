@@ -7,6 +7,7 @@ use std::ffi::{OsStr, OsString};
 use std::io::Read as _;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{env, fs, io};
 
 use nix::fcntl::{AT_FDCWD, AtFlags};
@@ -14,7 +15,7 @@ use nix::unistd::{AccessFlags, faccessat};
 use serde::{Deserialize, Serialize};
 
 use crate::exit::{Error, ExitKind};
-use crate::file::open_regular;
+use crate::file::{open_regular, read_within};
 use crate::text::{abridged, lookalike};
 
 pub use tree::freeze::{BlockReason, FreezeStatus, Freezer, PauseBlocker};
@@ -34,6 +35,9 @@ const MAX_PATH_SHOWN: usize = 120;
 
 /// How many bytes of a script the kernel reads to find its interpreter.
 const LONGEST_FIRST_LINE: u64 = 256;
+
+/// How long reading that line may take after a failed start.
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const WINDOWS_LINE_ENDS: &str = "its first line ends in a carriage return (\\r), as on Windows; save it with LF line \
                                  ends, or convert it with dos2unix";
@@ -99,8 +103,12 @@ impl Program {
     pub fn not_started(&self, errno: i32) -> Error {
         let path = self.path.display();
         let reason = io::Error::from_raw_os_error(errno);
+        // The lock is still held, so a file system that hangs must not keep it.
+        let script = self.path.clone();
+        let is_from_windows =
+            errno == libc::ENOENT && read_within(SCRIPT_TIMEOUT, move || has_windows_line_ends(&script)) == Some(true);
         match errno {
-            libc::ENOENT if has_windows_line_ends(&self.path) => {
+            libc::ENOENT if is_from_windows => {
                 ExitKind::NotFound.error(format!("`{path}` cannot be run: {WINDOWS_LINE_ENDS}"))
             }
             libc::ENOENT => ExitKind::NotFound.error(format!(

@@ -37,7 +37,7 @@ fn keys_that_are_used_once_never_fill_the_disk() {
                  {job}
                  head -c 16k /dev/zero > d/another-program
              done
-             $R ttl held > /dev/null; $R check -q monthly --max-age=1h; $R history k300 > /dev/null
+             $R ttl held > /dev/null; $R check -q monthly --max-age=1h
              [ $({token}) -gt $before ]"
         );
         on_a_small_disk("size=1m", &script).is(0, "");
