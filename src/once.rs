@@ -87,10 +87,15 @@ impl OnceRecord {
 /// Bounds the `records` of a key, which are in the order of their writing.
 pub(crate) fn trim(records: &mut Vec<OnceRecord>, now_ms: u64) {
     if records.len() > KEPT_RECORDS + SPARE_RECORDS {
-        let latest = records.split_off(records.len() - KEPT_RECORDS);
-        records.retain(|record| record.at_ms.saturating_add(record.keep_ms) > now_ms);
-        records.extend(latest);
+        keep_latest(records, KEPT_RECORDS, now_ms);
     }
+}
+
+/// Keeps the last `count` records, and those whose time to be kept is not over.
+pub(crate) fn keep_latest(records: &mut Vec<OnceRecord>, count: usize, now_ms: u64) {
+    let latest = records.split_off(records.len().saturating_sub(count));
+    records.retain(|record| record.at_ms.saturating_add(record.keep_ms) > now_ms);
+    records.extend(latest);
 }
 
 #[cfg(test)]

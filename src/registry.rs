@@ -33,6 +33,8 @@ const STORES: &[(&[&str], Parse)] = &[
     (&["rediss+cluster://", "valkeys+cluster://"], |rest| Deployment::parse_cluster(rest, true).map(Url::new)),
     (&["etcd://"], |rest| EtcdUrl::parse(rest, false).map(Url::new)),
     (&["etcds://"], |rest| EtcdUrl::parse(rest, true).map(Url::new)),
+    (&["etcd:"], |rest| EtcdUrl::parse_bare(only_query(rest)?).map(Url::new)),
+    (&["consul:"], |rest| consul::ConsulUrl::parse_bare(only_query(rest)?).map(Url::new)),
     (&["unix://", "redis+unix://", "valkey+unix://"], |rest| redis::RedisUrl::parse_unix(rest).map(Url::new)),
 ];
 
@@ -108,6 +110,15 @@ impl Deref for Url {
     }
 }
 
+/// The rest of a URL whose address comes from the variables of the store's own client.
+fn only_query(rest: &str) -> Result<&str, String> {
+    if rest.is_empty() || rest.starts_with('?') {
+        Ok(rest)
+    } else {
+        Err(format!("has no `//` after its scheme; {FORMS}"))
+    }
+}
+
 fn has_scheme(text: &str) -> bool {
     text.contains("://") || after_scheme(text, "local:").is_some()
 }
@@ -138,6 +149,12 @@ pub fn check_detached(store: &dyn Store) -> Result<(), Error> {
     let claim =
         Requirement::Claim { limit: Limit::EXCLUSIVE, ttl: capabilities.least_ttl, detached: true, replicas: 0 };
     if capabilities.detached { Ok(()) } else { check(store, claim) }
+}
+
+/// Refuses a `renew --ttl` that `acquire` would refuse. One that is too short is harmless: no lease is ever shortened.
+pub(crate) fn check_renewal(store: &dyn Store, ttl: Duration) -> Result<(), Error> {
+    let ttl = ttl.max(store.can().least_ttl);
+    check(store, Requirement::Claim { limit: Limit::EXCLUSIVE, ttl, detached: true, replicas: 0 })
 }
 
 /// Refuses `--once` on a store that could not remember a success.

@@ -6,6 +6,7 @@
 //! Each store has a folder, with the same file for the same role: `url` parses its URL, `client` talks to the server,
 //! `layout` says what is stored, `ops` acquires, renews and releases, `wait` wakes waiters, `inspect` reads the status
 //! of keys, `history` reads their past, `once` keeps the records of `--once`, and `doctor` checks the deployment.
+//! etcd, ZooKeeper and Consul share their log and `--once`, which `records` keeps.
 
 mod access;
 pub mod consul;
@@ -14,8 +15,10 @@ pub mod endpoints;
 pub mod etcd;
 mod glob;
 pub mod local;
+mod own_client;
 mod policy;
 pub mod quorum;
+mod records;
 pub mod redis;
 mod status;
 pub mod zk;
@@ -32,6 +35,8 @@ use nix::errno::Errno;
 #[doc(hidden)]
 pub use self::access::Access;
 use self::doctor::{DoctorReport, DoctorRequest};
+#[doc(hidden)]
+pub use self::own_client::ClientSettings;
 pub use self::status::{ClaimOutcome, Foreign, KeyStatus};
 use crate::claim::{ClaimId, Limit, Op, OpResult};
 use crate::clock::BootInstant;
@@ -351,6 +356,18 @@ pub trait StoreUrl: fmt::Debug + fmt::Display + Send + Sync {
         None
     }
 
+    /// What the variables of the store's own client say. The error is a sentence about one of them.
+    #[doc(hidden)]
+    fn client_settings(&self) -> Result<ClientSettings, String> {
+        Ok(ClientSettings::default())
+    }
+
+    /// The variables that such a client gives a command that runs under these claims, each with its token.
+    #[doc(hidden)]
+    fn command_variables(&self, _claims: &[(&Key, ClaimId, u64)]) -> Vec<(String, String)> {
+        Vec::new()
+    }
+
     /// What to check once retries have ended in `error`, unless the error's text says so.
     fn advice(&self, _error: &StoreError) -> Option<&'static str> {
         None
@@ -451,6 +468,12 @@ pub trait Store: Send {
         false
     }
 
+    /// Whether the permissions to lock and to list keys leave out their logs.
+    #[doc(hidden)]
+    fn has_separate_log(&self) -> bool {
+        false
+    }
+
     /// Stores `offer` unless the key has a higher record for its ID, and returns the one that it has now. Unlike the
     /// log, this is never best effort.
     fn offer_once(&mut self, _key: &Key, _offer: &OnceRecord, _deadline: BootInstant) -> StoreResult<OnceRecord> {
@@ -492,7 +515,7 @@ pub trait Store: Send {
         self.search(pattern, request_timeout, on_event)
     }
 
-    /// For a store without a log: what became of claim `id`, which no longer holds; `None` if it has nothing to add to
+    /// For a store whose log may lack a grant: what became of claim `id`, which no longer holds; `None` if it has nothing to add to
     /// the key's status. `grant` is the claim's limit and token, if this host acquired it and has not released it.
     fn retrace(
         &mut self,

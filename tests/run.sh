@@ -20,7 +20,7 @@ build. Any user can run them. For root on Debian it installs Redis. The others a
   --help      print this help
 
 These options need root on Debian, and micromamba. They install some 35 Debian packages, and Consul and Kvrocks under
-target/servers. --long also needs Go, pip and the git history. A test that lacks what it needs fails.
+target/servers. --long also needs Go, Maven, pip and the git history. A test that lacks what it needs fails.
 
 A TARGET is one of: ${all_targets[*]}
 With a TARGET, --long leaves out the long scripts. The logs are kept in $logs.
@@ -113,9 +113,9 @@ run_long_scripts() {
     PROPTEST_CASES=100000 step "fuzz cases" cargo_test fuzz
     RLOCK_SECONDS=900 step "chaos redis" cargo_test chaos --include-ignored whatever
     for store in etcd zk consul; do
-        RLOCK_ENSEMBLE=$store RLOCK_SECONDS=300 RLOCK_LANES=2 step "chaos $store" cargo_test chaos --include-ignored whatever
+        RLOCK_ENSEMBLE=$store RLOCK_SECONDS=600 RLOCK_LANES=2 step "chaos $store" cargo_test chaos --include-ignored whatever
     done
-    for script in deployments servers upgrades etcd consul static aarch64; do
+    for script in deployments servers upgrades etcd zookeeper consul static aarch64; do
         step "$script.sh" "tests/$script.sh"
     done
 }

@@ -91,7 +91,7 @@ Exit codes:
   70   an internal error in rlock
   71   the operating system refused something that rlock needs
   77   refused by the store: login or permission
-  78   bad configuration, or a store that keeps no log
+  78   bad configuration, or a server that keeps no log
 
 Examples:
   rlock history job:backup
@@ -105,7 +105,7 @@ Exit codes:
   70   an internal error in rlock
   71   the operating system refused something that rlock needs
   77   refused by the store: login or permission
-  78   bad configuration, or a store that keeps no log
+  78   bad configuration, or a server that keeps no log
 
 Examples:
   rlock stats

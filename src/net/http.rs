@@ -7,6 +7,7 @@ mod decoder;
 
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::time::Duration;
 
 use nix::poll::PollFlags;
@@ -74,6 +75,13 @@ impl HttpClient {
             dialer: Dialer::new(Endpoint::Tcp { host: host.clone(), port: *port }, cancel.clone()),
         };
         Self { members: members.iter().map(origin).collect(), tls, idle: None, round_trip: None }
+    }
+
+    /// A client for the server on a unix socket.
+    pub(crate) fn on_socket(path: &Path, cancel: &Cancel) -> Self {
+        let dialer = Dialer::new(Endpoint::Unix(path.into()), cancel.clone());
+        let origin = Origin { host: "localhost".into(), authority: "localhost".into(), dialer };
+        Self { members: vec![origin], tls: None, idle: None, round_trip: None }
     }
 
     /// The same client with other settings for TLS.

@@ -73,7 +73,7 @@ pub fn of_keys(keys: &[(KeyView, Totals)], has_log: bool) -> String {
         out.gauge(name, help, keys.iter().map(|(view, _)| (view.key.as_str(), value(view))));
     };
     gauge("holders", "Number of holders.", |view| Some(view.holders.len().max((!view.free).into()).to_string()));
-    gauge("waiters", "Number of waiters.", |view| Some(view.waiting().to_string()));
+    gauge("waiters", "Number of waiters.", |view| Some(view.waiters?.to_string()));
     gauge("lease_left_seconds", "Time until the last lease expires.", |view| view.left_ms.map(seconds));
     gauge("holder_age_seconds", "Time since the grant of the oldest holder whose run has not ended.", |view| {
         view.oldest_running().map(|holder| seconds(holder.held_ms))

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use serde::Serialize;
 
 use super::Owner;
-use crate::claim::ClaimId;
+use crate::claim::{ClaimId, Limit};
 use crate::clock::ms;
 use crate::history::{LogEntry, LogEvent};
 use crate::lock::claim_file::ClaimFile;
@@ -51,7 +51,11 @@ impl PausedView {
             |entry: &&LogEntry| matches!(entry.event, LogEvent::Acquired | LogEvent::Restored | LogEvent::Lost);
         let mut done: HashSet<_> = log.iter().filter(|entry| !is_open(entry)).map(|entry| entry.id).collect();
         let mut runs = Vec::new();
-        for entry in log.iter().filter(|entry| entry.token >= Some(status.number)) {
+        // Some stores forget the last token of a free key.
+        let grants =
+            log.iter().filter(|entry| entry.event == LogEvent::Acquired && entry.limit == Some(Limit::EXCLUSIVE));
+        let last_token = grants.filter_map(|entry| entry.token).next_back().filter(|_| status.number == 0);
+        for entry in log.iter().filter(|entry| entry.token >= last_token.or(Some(status.number))) {
             let is_first = done.insert(entry.id);
             if is_first {
                 runs.extend(Self::of_entry(entry, status.now_ms));

@@ -38,6 +38,8 @@ pub struct KeyView {
     pub holders: Vec<HolderView>,
     /// The waiters, next first.
     pub queue: Vec<WaiterView>,
+    /// The number of waiters of all programs, also where the store cannot list them; null if it cannot count them.
+    pub waiters: Option<usize>,
     /// From `inspect`: the paused runs, each with its claim, its owner and `paused_ms` (null if it may be dead instead).
     pub paused: Vec<PausedView>,
     /// From `inspect`: the last ID that --once has done, with its `id`, `attempts`, `host` and `recorded_at`.
@@ -235,6 +237,8 @@ impl KeyView {
             who: Owner::from_members(&entry.record),
         });
         let limit = status.holders.iter().map(|holder| holder.limit).reduce(Limit::stricter);
+        let listed = status.queue.len() + status.foreign_queue.len();
+        let is_listed = status.servers.is_empty() && !status.is_unordered || status.is_free();
         Self {
             v: 1,
             key: key.to_owned(),
@@ -246,6 +250,7 @@ impl KeyView {
             left_ms: status.left().map(ms),
             holders: holders.collect(),
             queue: queue.collect(),
+            waiters: if is_listed { Some(listed) } else { status.unlisted_waiters() },
             paused: Vec::new(),
             done: None,
             started: None,
@@ -307,9 +312,10 @@ impl KeyView {
             }
         }
         if self.is_unordered && !self.free {
-            line("queue", "not shown: this store keeps no order among waiters");
+            let count = self.waiters.map_or("not shown".into(), |count| format!("{count} waiting"));
+            line("queue", &format!("{count}: this store keeps no order among waiters"));
         }
-        for (position, text) in self.waiters() {
+        for (position, text) in self.waiter_lines() {
             line(if position == 1 { "queue" } else { "" }, &format!("{position}. {text}"));
         }
         self.done.iter().for_each(|once| line("done", &once.line()));
@@ -326,11 +332,11 @@ impl KeyView {
 
     /// The number of waiters of all programs.
     pub fn waiting(&self) -> usize {
-        self.queue.len() + self.foreign_queue.len()
+        self.waiters.unwrap_or(0)
     }
 
     /// The waiters of all programs, by position.
-    fn waiters(&self) -> BTreeMap<usize, String> {
+    fn waiter_lines(&self) -> BTreeMap<usize, String> {
         let own = self.queue.iter().map(|waiter| {
             let owner = waiter.who.in_full();
             let kind = self.other_kind(waiter.limit);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::enclosing::Enclosing;
-use super::members::Members;
+use super::members::{Level, Members};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::history::Cause;
@@ -172,6 +172,15 @@ impl<'a> RunContext<'a> {
             None => environment.unset.push("RLOCK_TOKEN".into()),
         }
         environment.set.extend(self.run.once.iter().map(|once| ("RLOCK_ONCE".into(), once.id.clone())));
+        environment
+    }
+
+    /// Those, and the variables that the store's own client would give it.
+    pub(super) fn command_environment(&self) -> Environment {
+        let members = self.members.ids_at(Level::Configured).map(|id| &self.members[id]);
+        let claims: Vec<_> = members.map(|it| (&it.key, it.claim_in_force(), it.token.unwrap_or(0))).collect();
+        let mut environment = self.environment();
+        environment.set.extend(self.settings.store.url.command_variables(&claims));
         environment
     }
 

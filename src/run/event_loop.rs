@@ -333,7 +333,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.context.is_spawned = true;
         self.resources.lock.mark_in_use();
         let keeper = self.resources.job.keeper.as_mut()?;
-        let sent = keeper.spawn(self.context.environment());
+        let sent = keeper.spawn(self.context.command_environment());
         keeper.resume();
         let error = sent.err()?;
         Some(match error.kind() {

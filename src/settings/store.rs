@@ -11,10 +11,11 @@ use super::password::{self, Password};
 use super::sources::{Setting, Sources};
 use super::{StoreSettings, monitoring, tls};
 use crate::cli::{Cli, Global, TaskArgs};
-use crate::exit::Error;
+use crate::exit::{Error, ExitKind};
 use crate::net::password_command::PasswordCommand;
+use crate::net::tls::{TlsChecks, TlsFiles};
 use crate::registry::Url;
-use crate::store::{Access, Options};
+use crate::store::{Access, ClientSettings, Options};
 use crate::suggestion::{StoreChoice, UrlVariable};
 use crate::text::stray;
 use crate::timing;
@@ -38,12 +39,14 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<
     let (url, unconfigured) = url.map_or_else(Url::local, |url| (url, false));
     let mut options = Options { tls: tls::files(global, &url, sources)?, ..Options::default() };
     let mut access = Access { tls: tls::checks(global, &url, sources)?, ..Access::default() };
+    let fallback = url.client_settings().map_err(|why| ExitKind::Config.error(why))?;
     match password::resolve(global, &url, given.as_ref(), sources)? {
         Password::File(path) => options.password_file = Some(path),
         Password::Command(line) => access.password_command = Some(PasswordCommand { line, limit: timeout }),
         Password::NotApplied { hint } => options.login_hint = Some(hint),
         Password::None => {}
     }
+    fall_back(&fallback, &url, &mut options, &mut access);
     let url = url.or_access(&access);
     tls::check_ca_is_used(global, &url)?;
     options.log = monitoring::retention(global, sources)?;
@@ -57,6 +60,20 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<
         options.replicas = replicas.parse(|text| text.parse().ok(), "is not a number of replicas; give 0, 1, 2, …")?;
     }
     Ok(StoreSettings { url, unconfigured, options, timeout, recovery_grace: recovery_grace(global, sources)? })
+}
+
+/// Takes the settings of the store's own client where rlock has none.
+fn fall_back(client: &ClientSettings, url: &Url, options: &mut Options, access: &mut Access) {
+    if !url.has_password() && options.password_file.is_none() && access.password_command.is_none() {
+        options.password_file.clone_from(&client.password_file);
+    }
+    access.fallback = client.login.clone();
+    let Some(own) = url.tls().first().map(|in_url| in_url.or(&options.tls)) else { return };
+    // Whoever names a CA wants it checked, and a key belongs to its certificate.
+    let is_insecure = client.checks.is_insecure.filter(|_| own.ca.is_none());
+    let key = client.files.key.clone().filter(|_| own.cert.is_none());
+    access.tls = access.tls.or(&TlsChecks { is_insecure, ..client.checks.clone() });
+    options.tls = options.tls.or(&TlsFiles { key, ..client.files.clone() });
 }
 
 pub(super) fn given_url<'a>(global: &'a Global, sources: Sources<'a>) -> Option<Setting<'a>> {
@@ -121,9 +138,12 @@ fn may_have_secret(url: &str) -> bool {
     url.contains('@') || url.split(['?', '&']).skip(1).any(|parameter| parameter.contains("pass"))
 }
 
-/// For the end of a message about an unconfigured store. rlock never takes that variable by itself: where only some
-/// jobs have it, they would no longer exclude the others.
-pub(crate) fn other_url_hint() -> &'static str {
-    let is_set = env::var_os("REDIS_URL").is_some_and(|url| !url.is_empty());
-    if is_set { r#"; REDIS_URL is set, but is used only with RLOCK_URL="$REDIS_URL""# } else { "" }
+/// For the end of a message about an unconfigured store. rlock never chooses a store by these variables: where only some
+/// jobs have one, they would no longer exclude the others.
+pub(crate) fn other_url_hint() -> String {
+    let urls = [("REDIS_URL", r#""$REDIS_URL""#), ("ETCDCTL_ENDPOINTS", "etcd:"), ("CONSUL_HTTP_ADDR", "consul:")];
+    let set = urls.into_iter().filter(|(name, _)| env::var_os(name).is_some_and(|url| !url.is_empty()));
+    let hints: Vec<_> =
+        set.map(|(name, url)| format!("; {name} is set, but is used only with RLOCK_URL={url}")).collect();
+    hints.concat()
 }

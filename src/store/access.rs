@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::own_client::Login;
 use super::{Options, StoreResult, policy};
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
@@ -14,20 +15,23 @@ use crate::net::tls::TlsChecks;
 pub struct Access {
     pub(crate) password_command: Option<PasswordCommand>,
     pub(crate) tls: TlsChecks,
+    /// The login of the store's own client.
+    pub(crate) fallback: Login,
 }
 
 impl Access {
     /// These settings, and those of `defaults` where there is none.
     pub(super) fn or(&self, defaults: &Self) -> Self {
         let password_command = self.password_command.clone().or(defaults.password_command.clone());
-        Self { password_command, tls: self.tls.or(&defaults.tls) }
+        Self { password_command, tls: self.tls.or(&defaults.tls), fallback: defaults.fallback.clone() }
     }
 }
 
 /// Where the password for each login comes from.
 pub(super) enum PasswordSource {
     None,
-    Url(String),
+    /// The password, and where it is written.
+    Fixed(String, &'static str),
     File(PathBuf, Rereader<String>),
     Command(PasswordFetcher),
 }
@@ -35,10 +39,10 @@ pub(super) enum PasswordSource {
 impl PasswordSource {
     pub(super) fn new(in_url: Option<&str>, options: &Options, access: &Access, cancel: &Cancel) -> Self {
         match (in_url, &access.password_command, &options.password_file) {
-            (Some(password), ..) => Self::Url(password.into()),
+            (Some(password), ..) => Self::Fixed(password.into(), "the URL's password"),
             (_, Some(command), _) => Self::Command(PasswordFetcher::new(command.clone(), cancel)),
             (.., Some(path)) => Self::File(path.clone(), Rereader::new(cancel)),
-            _ => Self::None,
+            _ => access.fallback.password.clone().map_or(Self::None, |(password, name)| Self::Fixed(password, name)),
         }
     }
 
@@ -46,7 +50,7 @@ impl PasswordSource {
     pub(super) fn read(&mut self, has_answered: bool, deadline: BootInstant) -> StoreResult<Option<String>> {
         let password = match self {
             Self::None => return Ok(None),
-            Self::Url(password) => Ok(password.clone()),
+            Self::Fixed(password, _) => Ok(password.clone()),
             Self::File(path, reader) => reader.password(path, deadline),
             Self::Command(fetcher) => fetcher.password(deadline),
         };
@@ -63,7 +67,7 @@ impl PasswordSource {
     /// What to check after a refused login.
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Self::Url(_) => "the URL's password",
+            Self::Fixed(_, name) => name,
             Self::Command(_) => "the password command",
             Self::None | Self::File(..) => "the password file",
         }

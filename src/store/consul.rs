@@ -9,7 +9,9 @@ mod history;
 mod inspect;
 mod layout;
 mod ops;
+mod records;
 mod url;
+mod variables;
 mod wait;
 
 use std::collections::HashMap;
@@ -25,7 +27,7 @@ use super::{
     Capabilities, ClaimOutcome, ConnectionState, Foreign, KeyStatus, Limits, Options, Requirement, SearchEvent, Store,
     StoreResult,
 };
-use crate::claim::{ClaimId, Limit, Op, OpResult};
+use crate::claim::{AcquireResult, ClaimId, Limit, Op, OpResult};
 use crate::clock::{BootInstant, wall_ms};
 use crate::history::{LogEntry, RunResult};
 use crate::key::Key;
@@ -53,6 +55,9 @@ struct ClaimState {
     has_unanswered_request: bool,
     /// The limit that it requests, while it waits.
     awaits: Option<Limit>,
+    /// The last result that told it to wait. It is repeated while the agent's limits keep requests out.
+    last_wait: Option<AcquireResult>,
+    is_granted: bool,
     /// The last known state, which saves the next write its read.
     cached: Option<Subtree>,
     /// The prefix and the index of that state, for the next blocking query.
@@ -66,6 +71,15 @@ struct ClaimState {
 impl Consul {
     fn new(url: &ConsulUrl, options: &Options, cancel: &Cancel) -> Self {
         Self { client: Client::new(url.clone(), options, cancel), claims: HashMap::new(), unanswered: Duration::ZERO }
+    }
+
+    fn is_holding(&self) -> bool {
+        self.claims.values().any(|state| state.is_granted)
+    }
+
+    /// Whether contenders are to send nothing for now.
+    fn is_throttled(&self) -> bool {
+        !self.client.throttle.left(BootInstant::now()).is_zero()
     }
 }
 
@@ -121,6 +135,9 @@ impl Store for Consul {
     }
 
     fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        if self.is_throttled() && self.claims.iter().any(|((other, _), state)| other == key && !state.is_granted) {
+            return Err(self.client.over_limit());
+        }
         inspect::key_status(&mut self.client, key, deadline)
     }
 

@@ -214,10 +214,19 @@ pub(super) fn trial(
     request: &DoctorRequest,
     request_timeout: Duration,
 ) -> StoreResult<DoctorReport> {
+    trial_as(store, request, false, request_timeout)
+}
+
+/// Like [`trial`], with a claim that a `process` backs or not.
+pub(super) fn trial_as(
+    store: &mut (impl Store + ?Sized),
+    request: &DoctorRequest,
+    process: bool,
+    request_timeout: Duration,
+) -> StoreResult<DoctorReport> {
     let id = request.id;
     let ttl_ms = ms(request.ttl);
-    let acquire =
-        AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process: false, wait: false, record: String::new() };
+    let acquire = AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process, wait: false, record: String::new() };
     store.obey(&request.scratch, &Op::Ask(acquire), BootInstant::now() + request_timeout)?;
     // The acquire also had to connect.
     let start = BootInstant::now();

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io::ErrorKind;
+use std::path::PathBuf;
 
 use nix::errno::Errno;
 
@@ -14,6 +15,7 @@ use crate::net::http::{HttpClient, HttpError, authority};
 use crate::net::stream::Abort;
 use crate::net::tls::{TlsClient, TlsFailure, TlsFiles};
 use crate::net::url::{UrlParts, pairs, parse_host, unknown};
+use crate::text::decode_path;
 
 /// The members of a cluster, and the login. `Display` and `Debug` show the scheme and the hosts.
 #[derive(Clone)]
@@ -30,6 +32,8 @@ pub struct Endpoints {
     pub tls: Option<TlsFiles>,
     /// The path as written: empty, or from its first slash.
     pub path: String,
+    /// The unix socket that is dialled instead of the hosts.
+    socket: Option<PathBuf>,
     access: Access,
 }
 
@@ -38,11 +42,35 @@ impl Endpoints {
     /// knows the name. The error completes the sentence "the URL …".
     pub fn parse(
         rest: &str,
+        scheme_and_port: (&'static str, u16),
+        is_tls: bool,
+        parameter: impl FnMut(&str, &str) -> Result<bool, String>,
+    ) -> Result<Self, String> {
+        Self::of_parts(UrlParts::split(rest)?, scheme_and_port, is_tls, parameter)
+    }
+
+    /// Like [`Self::parse`], but a plain URL without a host names a unix socket by its path.
+    pub(super) fn parse_or_socket(
+        rest: &str,
+        scheme_and_port: (&'static str, u16),
+        is_tls: bool,
+        parameter: impl FnMut(&str, &str) -> Result<bool, String>,
+    ) -> Result<Self, String> {
+        let parts = UrlParts::split(rest)?;
+        if is_tls || !parts.hosts.is_empty() || parts.path.len() < 2 {
+            return Self::of_parts(parts, scheme_and_port, is_tls, parameter);
+        }
+        let socket = Some(decode_path(parts.path)?);
+        let parts = UrlParts { hosts: "localhost", path: "", ..parts };
+        Ok(Self { socket, ..Self::of_parts(parts, scheme_and_port, is_tls, parameter)? })
+    }
+
+    fn of_parts(
+        UrlParts { user, password, hosts, path, query }: UrlParts<'_>,
         (scheme, default_port): (&'static str, u16),
         is_tls: bool,
         mut parameter: impl FnMut(&str, &str) -> Result<bool, String>,
     ) -> Result<Self, String> {
-        let UrlParts { user, password, hosts, path, query } = UrlParts::split(rest)?;
         let hosts = hosts.split(',').map(|host| parse_host(host, scheme, default_port)).collect::<Result<_, _>>()?;
         let mut tls = TlsFiles::default();
         let mut access = Access::default();
@@ -55,12 +83,15 @@ impl Endpoints {
                 return Err(unknown(name));
             }
         }
-        Ok(Self { scheme, hosts, user, password, tls: is_tls.then_some(tls), path: path.into(), access })
+        Ok(Self { scheme, hosts, user, password, tls: is_tls.then_some(tls), path: path.into(), socket: None, access })
     }
 
     /// A client for these members.
     pub fn client(&self, options: &Options, cancel: &Cancel) -> HttpClient {
-        HttpClient::new(&self.hosts, None, cancel).with_tls(self.tls_client(options, cancel))
+        match &self.socket {
+            Some(path) => HttpClient::on_socket(path, cancel),
+            None => HttpClient::new(&self.hosts, None, cancel).with_tls(self.tls_client(options, cancel)),
+        }
     }
 
     pub(super) fn tls_client(&self, options: &Options, cancel: &Cancel) -> Option<TlsClient> {
@@ -78,7 +109,11 @@ impl Endpoints {
 
     /// See [`StoreUrl::with_access`](super::StoreUrl::with_access).
     pub(super) fn with_access(&self, defaults: &Access) -> Self {
-        Self { access: self.access.or(defaults), ..self.clone() }
+        let mut access = self.access.or(defaults);
+        let user = self.user.clone().or(access.fallback.user.clone());
+        // One user's password is not sent in another's name.
+        access.fallback.password.take_if(|_| access.fallback.user.is_some() && access.fallback.user != user);
+        Self { user, access, ..self.clone() }
     }
 
     /// The URL's password, or else the file's. If the store `has_answered`, an unreadable file is being rewritten.
@@ -116,6 +151,9 @@ impl Endpoints {
 
 impl fmt::Display for Endpoints {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(path) = &self.socket {
+            return write!(f, "{}://{}", self.scheme, path.display());
+        }
         let hosts: Vec<_> = self.hosts.iter().map(|(host, port)| authority(host, *port)).collect();
         write!(f, "{}{}://{}", self.scheme, if self.tls.is_some() { "s" } else { "" }, hosts.join(","))
     }

@@ -10,7 +10,9 @@ mod history;
 mod inspect;
 mod layout;
 mod ops;
+mod records;
 mod url;
+mod variables;
 mod wait;
 
 use std::collections::HashMap;
@@ -48,6 +50,8 @@ struct ClaimState {
     held_at: i64,
     /// The value of its tombstone, whichever operation writes that.
     tombstone_value: Option<&'static [u8]>,
+    /// The names of its possible tombstones that this user may not read.
+    hidden_tombstones: Vec<Vec<u8>>,
     /// The entry right behind it, as last seen.
     successor: Option<api::KeyValue>,
     gap: Option<Gap>,

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
+use std::time::Duration;
 
 use serde_json::{Map, Value};
 
@@ -76,6 +77,16 @@ pub(super) fn loss(held: &Entry) -> LogEntry {
 /// Whether the holder's command is over, and only `--hold-at-least` keeps the key.
 pub(super) fn has_ended(held: &Entry) -> bool {
     !held.process && member(&held.record, "acquired").is_none()
+}
+
+/// The 64-bit FNV-1a hash.
+pub(super) fn fnv1a(words: impl Iterator<Item = u64>) -> u64 {
+    words.fold(0xcbf2_9ce4_8422_2325, |sum, word| (sum ^ word).wrapping_mul(0x0100_0000_01b3))
+}
+
+/// A random time between half of `most` and all of it, so that clients that retry do not stay in step.
+pub(super) fn jittered(most: Duration) -> Duration {
+    most / 2 + most / 2 * getrandom::u32().unwrap_or(0) / u32::MAX
 }
 
 fn member(record: &str, name: &str) -> Option<Value> {

@@ -6,6 +6,9 @@ use super::{StoreResult, policy};
 use crate::claim::{ClaimId, Entry};
 use crate::history::LogEntry;
 
+/// The name of a fact.
+const WAITERS: &str = "waiters";
+
 /// Who holds a key and who waits for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyStatus {
@@ -53,6 +56,16 @@ impl KeyStatus {
         let last =
             self.holders.iter().map(|held| Duration::from_millis(held.until_ms.saturating_sub(self.now_ms))).max();
         self.foreign.as_ref().map_or(last, |foreign| foreign.left.and(foreign.left.max(last)))
+    }
+
+    /// Notes how many wait in a store that cannot list them.
+    pub(super) fn set_unlisted_waiters(&mut self, count: usize) {
+        self.facts.push((WAITERS.into(), count.to_string()));
+    }
+
+    /// That number, if it is known.
+    pub(crate) fn unlisted_waiters(&self) -> Option<usize> {
+        self.facts.iter().find(|(name, _)| name == WAITERS)?.1.parse().ok()
     }
 
     /// Whether nobody holds the key.

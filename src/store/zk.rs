@@ -4,15 +4,18 @@
 //! removed and its sequence starts over. Claims with one ttl share a session, which their acquire requests and renewals
 //! keep alive; the last release ends it, so that a late request finds nothing to revive.
 
+mod acl;
 mod client;
 mod doctor;
 mod inspect;
 mod layout;
 mod ops;
+mod records;
+mod tree;
 mod url;
 mod wait;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::client::Session;
@@ -60,6 +63,8 @@ struct Zk {
     /// The layout of a client that was seen on a key and does not wait for rlock.
     other_layout: Option<Recipe>,
     has_warned: bool,
+    /// The nodes of other programs in the last listing that are known to be locks rather than data.
+    foreign_locks: BTreeSet<String>,
 }
 
 impl Zk {
@@ -70,6 +75,7 @@ impl Zk {
             others: Vec::new(),
             other_layout: None,
             has_warned: false,
+            foreign_locks: BTreeSet::new(),
         }
     }
 }

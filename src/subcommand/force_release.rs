@@ -117,6 +117,9 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
                 continue;
             }
         };
+        if let Some(warning) = client.store.warning().filter(|_| force.reason.is_some()) {
+            client.logger.log(&Notice::Warning(&warning));
+        }
         let code = match outcome {
             Verdict::LeftAlone => ExitKind::No.number(),
             Verdict::NotPassed => ExitKind::Busy.number(),
@@ -244,18 +247,28 @@ impl<'a> Removal<'a> {
                 (Verdict::WaiterRemoved, ForceReleaseNotice::WaiterRemoved(id))
             }
             Target::Holders(targets) if self.force.now => {
-                for held in targets {
-                    let (id, ttl_ms) = paused::renewable_for(held);
-                    // Revoking wakes the holder immediately; it would notice a release only at its next renewal.
-                    if registry::check(client.store.as_ref(), Requirement::Condemn).is_ok() {
-                        client.apply_logged(self.key, &Op::Condemn { id, ttl_ms }, &self.log_entry(held))?;
-                    }
-                    client.apply(self.key, &Op::Drop { id, ttl_ms })?;
-                }
+                targets.iter().try_for_each(|held| self.release_now(client, held))?;
                 (Verdict::PassedAtOnce, ForceReleaseNotice::PassedAtOnce { was, may_run: may_run(targets) })
             }
             Target::Holders(targets) => stop::stop_and_wait(client, self, targets)?,
         })
+    }
+
+    fn release_now(&self, client: &mut Client<'_>, held: &Entry) -> anyhow::Result<()> {
+        let (id, ttl_ms) = paused::renewable_for(held);
+        let release = Op::Drop { id, ttl_ms };
+        let entry = self.log_entry(held);
+        // Revoking wakes the holder immediately; it would notice a release only at its next renewal.
+        if registry::check(client.store.as_ref(), Requirement::Condemn).is_ok() {
+            match client.apply_logged(self.key, &Op::Condemn { id, ttl_ms }, &entry) {
+                // ZooKeeper may let a user delete a node that only its owner may change.
+                Err(error) if ExitKind::of(&error) == ExitKind::Refused => {
+                    return client.apply_logged(self.key, &release, &entry).map(drop);
+                }
+                revoked => revoked?,
+            };
+        }
+        client.apply(self.key, &release).map(drop)
     }
 
     fn remove_foreign(&self, client: &mut Client<'_>, found: &Foreign) -> anyhow::Result<Explained<'_>> {

@@ -14,12 +14,15 @@ pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>
     let mut client = Client::open(settings)?;
     let mut totals = BTreeMap::new();
     let keeps_log = client.store.keeps_records();
+    // The permissions that were enough for the present state of keys must stay enough.
+    let is_optional = client.store.has_separate_log();
     let (found, has_log) = search(&mut client, pattern, |search| {
         let found = search.known()?;
         let keys: Vec<_> = found.keys().cloned().collect();
         match search.read_logs(&keys, 0, |key, log| totals.extend([(key.clone(), log.totals)])) {
             // The store, or this server, keeps no log.
             Err(error) if ExitKind::of(&error) == ExitKind::Config => Ok((found, false)),
+            Err(error) if ExitKind::of(&error) == ExitKind::Refused && is_optional => Ok((found, false)),
             read => read.map(|()| (found, keeps_log)),
         }
     })?;

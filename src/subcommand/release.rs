@@ -5,7 +5,7 @@ mod expiry;
 use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
-use self::expiry::{Expiry, expiry_of};
+use self::expiry::{Expiry, expiry_of, has_later_grant, is_released};
 use super::acquired::Acquired;
 use super::claim_result::ClaimResult;
 use super::client::Client;
@@ -153,6 +153,9 @@ impl Acquired<'_> {
         if self.file.is_some() && info.is_none() && !log.totals.has_lost(self.id) {
             return Ok(ClaimResult::RELEASED_BEFORE);
         }
+        if is_released(&log, self.id) {
+            return Ok(ClaimResult::RELEASED_BEFORE);
+        }
         let has_newer_token = info.as_ref().is_some_and(|info| status.number > info.number);
         let grant = info.as_ref().map(|info| (info.limit, info.number));
         let retraced = client.request(|store, deadline| store.retrace(self.key, self.id, grant, deadline))?;
@@ -164,7 +167,7 @@ impl Acquired<'_> {
             (_, Expiry::Expired { limit, was_overtaken }) => {
                 was_overtaken || has_newer_token || !has_room(status, limit)
             }
-            (Some(ClaimOutcome::Untraced), _) if !status.is_free() => false,
+            (Some(ClaimOutcome::Untraced), Expiry::Unknown) if !status.is_free() => false,
             (_, Expiry::Unknown) if has_newer_token || !status.is_free() => {
                 if self.has_tombstone(client)? {
                     return Ok(ClaimResult::RELEASED_BEFORE);
@@ -179,7 +182,8 @@ impl Acquired<'_> {
         let revocation = log.revocation(self.id);
         let (what, code) = if was_overtaken {
             (ClaimNotice::Overtaken(status, revocation), ExitKind::Lost)
-        } else if retraced == Some(ClaimOutcome::Untraced) {
+        } else if retraced == Some(ClaimOutcome::Untraced) && revocation.is_none() && !has_later_grant(&log, self.id) {
+            // The log lacks the grants to other programs, so it counts only if it explains what has changed.
             (ClaimNotice::Untraced, ExitKind::Lost)
         } else {
             (ClaimNotice::Expired(revocation), ExitKind::Ok)

@@ -12,6 +12,7 @@ use crate::exit::{Exit, ExitKind};
 use crate::history::MOST_ENTRIES;
 use crate::lock::claim_file::ClaimFile;
 use crate::lock::inherited::ClaimList;
+use crate::registry;
 use crate::report::ClaimNotice;
 use crate::settings::Settings;
 use crate::timing;
@@ -20,6 +21,9 @@ use crate::timing;
 /// no longer holds.
 pub fn renew(settings: &Settings, claims: &ClaimList, ttl: Option<Duration>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
+    if let Some(ttl) = ttl {
+        registry::check_renewal(client.store.as_ref(), ttl)?;
+    }
     let (acquired, mut worst) = Acquired::select(claims, "renew", &mut client)?;
     for claim in &acquired {
         let result = claim

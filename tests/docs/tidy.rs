@@ -71,11 +71,9 @@ fn layer(module: &str) -> usize {
 
 /// The store that a module belongs to. No store may use another.
 fn store_of(module: &str) -> Option<&str> {
-    module
-        .strip_prefix("store/")?
-        .split('/')
-        .next()
-        .filter(|name| !matches!(*name, "access" | "doctor" | "endpoints" | "glob" | "policy" | "status"))
+    module.strip_prefix("store/")?.split('/').next().filter(|name| {
+        !"access doctor endpoints glob own_client policy records status".split(' ').any(|it| it == *name)
+    })
 }
 
 #[track_caller]

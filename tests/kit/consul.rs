@@ -136,8 +136,12 @@ pub struct ConsulPrefix {
 impl ConsulPrefix {
     /// On a server of its own, where no other test's crowd delays the answers.
     pub fn alone() -> Self {
-        let agent = ConsulAgent::with(&json!({"disable_http_unprintable_char_filter": true}));
-        Self { agent: Arc::new(agent), prefix: "test".into() }
+        Self::with(&json!({"disable_http_unprintable_char_filter": true}))
+    }
+
+    /// On a server of its own with this further configuration.
+    pub fn with(config: &Value) -> Self {
+        Self { agent: Arc::new(ConsulAgent::with(config)), prefix: "test".into() }
     }
 
     /// rlock's sessions for `key`, each with the pid of its process.
@@ -150,9 +154,12 @@ impl ConsulPrefix {
         all.as_array().unwrap().iter().filter_map(own).collect()
     }
 
-    /// Everything that is stored under the prefix; null if nothing is.
+    /// Everything that is stored under the prefix, except the log; null if nothing is.
     pub fn stored(&self) -> Value {
-        self.agent.call("GET", &format!("kv/{}/?recurse", self.prefix), "")
+        let all = self.agent.call("GET", &format!("kv/{}/?recurse", self.prefix), "");
+        let mut pairs = all.as_array().cloned().unwrap_or_default();
+        pairs.retain(|pair| !pair["Key"].as_str().unwrap().starts_with(&format!("{}/.rlock1/log/", self.prefix)));
+        if pairs.is_empty() { Value::Null } else { pairs.into() }
     }
 }
 

@@ -124,10 +124,6 @@ impl<P: TestStore> Fixture<P> {
         self.inspect("job").servers.len() as u64
     }
 
-    pub fn keeps_log(&self) -> bool {
-        crate::keeps_log(self.client.borrow_mut().as_mut())
-    }
-
     pub fn has_permits(&self) -> bool {
         self.grants(Limit::of(2))
     }

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use rlock::claim::{AcquireRequest, ClaimId, Limit, RenewRequest};
 use rlock::clock::BootInstant;
+use rlock::history::Retention;
 use rlock::key::Key;
 use rlock::net::cancel::Cancel;
 use rlock::registry::Url;
-use rlock::store::{Options, Store, StoreError};
+use rlock::store::{Options, Store};
 
 use crate::{Server, promptly};
 
@@ -19,9 +20,10 @@ pub fn open(url: &str) -> (Box<dyn Store>, Cancel) {
     (Url::parse(url).unwrap().open(&Options::default(), &cancel), cancel)
 }
 
-/// Whether the store answers a request for a log, rather than refusing it.
-pub fn keeps_log(store: &mut dyn Store) -> bool {
-    !matches!(store.history(&[key("job")], 1, ample()), Err(StoreError::Config(_)))
+/// Like [`open`], for a store that sends no request for its log.
+pub fn open_unlogged(url: &str) -> Box<dyn Store> {
+    let options = Options { log: Retention { entries: 0, ..Retention::default() }, ..Options::default() };
+    Url::parse(url).unwrap().open(&options, &Cancel::new().unwrap())
 }
 
 pub fn key(text: &str) -> Key {

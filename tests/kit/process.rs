@@ -51,12 +51,17 @@ impl Drop for Killed {
     }
 }
 
-/// `rlock` with these arguments, no inherited `RLOCK_*` variables and no input.
+/// `rlock` with these arguments, no inherited settings and no input.
 pub fn rlock<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Cmd {
     let mut command = Command::new(binary());
     command.args(args).stdin(Stdio::null());
     for name in ["RLOCK_URL", "RLOCK_CONFIG", "RLOCK_CLAIM", "RLOCK_KEY", "RLOCK_TOKEN"] {
         command.env_remove(name);
+    }
+    for (name, _) in std::env::vars_os() {
+        if ["ETCDCTL_", "CONSUL_"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
+            command.env_remove(name);
+        }
     }
     // The host's configuration must not affect a test.
     command.env("RLOCK_CONFIG", "/dev/null");

@@ -6,9 +6,9 @@ use std::io::{self, Write as _};
 /// and the local store must meet all.
 const MAY_LACK: &[(&str, &[&str])] = &[
     ("quorum", &["ordered", "has_permits", "Limits::Any", "takes(kind)"]),
-    ("etcd", &["grant_window", "remembers", "keeps_log", "speaks_redis"]),
-    ("zk", &["grant_window", "detached", "supports(", "remembers", "keeps_log", "speaks_redis"]),
-    ("consul", &["ordered", "remembers", "Limits::Any", "takes(", "keeps_log", "speaks_redis"]),
+    ("etcd", &["grant_window", "remembers", "speaks_redis"]),
+    ("zk", &["grant_window", "detached", "supports(", "remembers", "speaks_redis"]),
+    ("consul", &["ordered", "remembers", "Limits::Any", "takes(", "speaks_redis"]),
 ];
 
 /// Ends a test that is about something which the store cannot do. Fails unless that store is known to lack it.

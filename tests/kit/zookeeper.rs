@@ -1,4 +1,5 @@
-//! Debian's ZooKeeper: one server, a chroot on a server that all tests of a process share, and an ensemble of three.
+//! ZooKeeper: one server, a chroot on a server that all tests of a process share, and an ensemble of three. It is
+//! Debian's, unless `RLOCK_ZOOKEEPER` names a directory of jars.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -44,10 +45,23 @@ pub struct ZkServer {
 }
 
 impl ZkServer {
-    /// A standalone server with its files in `dir`, and with extra configuration lines.
+    /// A standalone server with its files in `dir`, and with extra configuration lines. A file `jvm-options` there
+    /// has further options for the JVM.
     pub fn with(dir: &Path, lines: &str) -> Self {
         let server = Self::begin(dir, &format!("tickTime=100\n{lines}"));
         server.serves();
+        server
+    }
+
+    /// The only member of an ensemble, once it takes requests.
+    pub fn as_ensemble(dir: &Path, lines: &str) -> Self {
+        fs::write(dir.join("myid"), "1").unwrap();
+        let member = format!("server.1=127.0.0.1:{}:{}", free_port(), free_port());
+        let server = Self::begin(
+            dir,
+            &format!("tickTime=100\nstandaloneEnabled=false\ninitLimit=50\nsyncLimit=50\n{member}\n{lines}"),
+        );
+        until("ZooKeeper serves", || server.status("Mode"));
         server
     }
 
@@ -63,11 +77,11 @@ impl ZkServer {
         self.process = None;
         // A static is never dropped, but its pipe closes with the process.
         let script = r#"exec 3<&0; (read -r _ <&3; kill -9 $$; [ -e shared ] && rm -r "$PWD") & exec java "$@""#;
+        let debian = || class_path(&["netty-codec", "netty-resolver", "netty-transport-native-unix-common"]);
+        let jars = std::env::var("RLOCK_ZOOKEEPER").map_or_else(|_| debian(), |dir| dir + "/*");
         let mut command = Command::new("sh");
-        command
-            .args(["-c", script, "sh"])
-            .args(SMALL_JVM)
-            .args(["-cp", &class_path(&["netty-codec", "netty-resolver", "netty-transport-native-unix-common"])]);
+        command.args(["-c", script, "sh"]).args(SMALL_JVM).args(["-cp", &jars]);
+        command.args(self.dir.join("jvm-options").exists().then_some("@jvm-options"));
         command.args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-Dzookeeper.jmx.log4j.disable=true"]);
         command.args(["org.apache.zookeeper.server.quorum.QuorumPeerMain", "./zoo.cfg"]).current_dir(&self.dir);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(File::create(self.dir.join("log")).unwrap());
@@ -108,9 +122,28 @@ pub struct ZooKeeper {
 impl ZooKeeper {
     /// On a server of its own.
     pub fn alone() -> Self {
+        Self::on(|dir| ZkServer::with(dir, ""))
+    }
+
+    /// On a server that `start` makes in a directory.
+    pub fn on(start: impl FnOnce(&Path) -> ZkServer) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let server = ZkServer::with(dir.path(), "");
+        let server = start(dir.path());
         Self { port: server.port, chroot: "/t".into(), own: Some((server, dir)) }
+    }
+
+    /// What Python `code` prints with the kazoo client `zk`, whose root is the chroot. Its session lives on for a minute.
+    #[track_caller]
+    pub fn kazoo(&self, code: &str) -> String {
+        let script = format!(
+            "import os, sys, kazoo.client\nfrom kazoo.security import *\n\
+             zk = kazoo.client.KazooClient('127.0.0.1:{}', 60)\nzk.start(60)\nzk.ensure_path('{1}')\nzk.chroot = '{1}'\n\
+             {code}\nsys.stdout.flush()\nos._exit(0)",
+            self.port, self.chroot
+        );
+        let mut python = Command::new("/usr/bin/python3");
+        python.args(["-c", &script]);
+        crate::Cmd(python).done().code(0).stdout
     }
 
     /// Compiles `tests/store/zk/Locker.java` into `dir`, and returns the arguments with which `java` runs it.
@@ -122,6 +155,11 @@ impl ZooKeeper {
         let rest =
             ["-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "-cp", &format!("{jars}:{}", dir.display()), "Locker"];
         SMALL_JVM.into_iter().chain(rest).map(String::from).collect()
+    }
+
+    /// How many requests its own server has received.
+    pub fn received(&self) -> u64 {
+        until("the count", || self.own.as_ref().unwrap().0.status("Received")).parse().unwrap()
     }
 
     /// Its URL through a proxy on `port`.

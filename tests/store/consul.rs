@@ -4,6 +4,7 @@ mod access;
 mod clients;
 mod cluster;
 mod releases;
+mod variables;
 mod waiters;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -72,7 +73,7 @@ fn a_waiter_does_not_get_the_room_that_it_saw_once_another_has_taken_it() {
 
 #[test]
 #[ignore = "needs Consul"]
-fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
+fn a_run_without_a_log_makes_six_requests_and_none_of_them_can_be_replayed() {
     for kind in ["-x", "--permits=2"] {
         let fixture = Fixture::new();
         let sent = Arc::new(Mutex::new(Vec::new()));
@@ -83,11 +84,11 @@ fn a_plain_run_makes_five_requests_and_none_of_them_can_be_replayed() {
         });
         let url = consul_url(&[proxy.port()], &fixture.store.prefix);
         // A run that takes a while also listens, and one that a stall delays repeats a request.
-        until("a run makes five requests", || {
+        until("a run makes six requests", || {
             sent.lock().unwrap().clear();
-            let done = fixture.run("job", &[kind, "--url", &url, "true"]).done().code(0);
+            let done = fixture.run("job", &[kind, "--log-entries=0", "--url", &url, "true"]).done().code(0);
             done.stderr.is_empty()
-                && sent.lock().unwrap().iter().filter(|request| !request.contains("&wait=")).count() == 5
+                && sent.lock().unwrap().iter().filter(|request| !request.contains("&wait=")).count() == 6
         });
         let sent = sent.lock().unwrap();
         let replay = || {
@@ -113,7 +114,7 @@ fn a_run_survives_the_loss_of_any_reply_and_any_transient_error() {
         "HTTP/1.1 429 \r\nContent-Length: 0\r\n\r\n",
         "HTTP/1.1 500 \r\nContent-Length: 17\r\n\r\nNo cluster leader",
     ];
-    for (nth, error) in (0..5).flat_map(|nth| errors.map(Some).into_iter().chain([None]).map(move |error| (nth, error)))
+    for (nth, error) in (0..9).flat_map(|nth| errors.map(Some).into_iter().chain([None]).map(move |error| (nth, error)))
     {
         let count = AtomicUsize::new(0);
         let port = fixture.store.agent.port;
@@ -253,7 +254,7 @@ fn confirming_an_unanswered_grant_takes_one_request_and_a_renewal_two() {
         count.fetch_add(1, Ordering::Relaxed);
         Fate::Pass
     });
-    let mut store = open(&consul_url(&[proxy.port()], &place.prefix)).0;
+    let mut store = kit::open_unlogged(&consul_url(&[proxy.port()], &place.prefix));
     store.try_acquire("job", 1).unwrap_err();
     store.acquire("job", 1);
     assert_eq!(sent.load(Ordering::Relaxed), 3 + 1);
@@ -297,7 +298,9 @@ fn what_consul_cannot_do_is_refused_with_the_way_out() {
         ("run -k job -s true", 78, "omit --shared"),
         ("run -k job --max-queue=1 true", 78, "omit --max-queue"),
         ("run -k a/../.. true", 78, "omit the `..`"),
-        ("history job", 78, "keeps no log"),
+        (&format!("renew --ttl=61s --url consul://h {}@job", id(1)), 78, "?node="),
+        (&format!("run -k a --url {}&dc=none true", fixture.url()), 78, "correct ?dc="),
+        (&format!("run -k a --url {}&ns=team true", fixture.url()), 78, "omit ?ns="),
         ("run -k job --ttl=9s --url consul://h true", 78, "under 10s"),
         ("run -k job --ttl=61s --url consul://h true", 78, "?node="),
         ("list --url consul://h?lock-delay=2m", 64, "from 0s to 1m"),
@@ -340,5 +343,15 @@ fn the_last_permit_removes_the_semaphore_unless_a_lock_delay_runs() {
         }
         store.release("job", last);
         assert_eq!(!place.stored().is_null(), dies, "{}", place.stored());
+    }
+}
+
+#[test]
+#[ignore = "needs Consul"]
+fn a_pattern_and_a_log_may_have_the_first_slash_of_their_key() {
+    let fixture = Fixture::new();
+    let _holder = fixture.holder("/slash/a", &["sleep", "600"]);
+    for line in ["list /slash/*", "stats /slash/*", "history /slash//a"] {
+        until(line, || fixture.rlock(line.split(' ').chain(["--json"])).done().code(0).json().len() == 1);
     }
 }

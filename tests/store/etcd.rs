@@ -3,7 +3,9 @@
 mod access;
 mod clients;
 mod cluster;
+mod data;
 mod queue;
+mod variables;
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -31,11 +33,11 @@ fn ticket(name: &str, claim: u64) -> String {
 #[ignore = "needs etcd"]
 fn a_refused_try_writes_no_key_and_a_run_leaves_nothing() {
     let fixture = Fixture::new();
-    let holder = fixture.holder_until_go(&["-kj"]);
+    let holder = fixture.holder_until_go(&["-kj", "--log-entries=0"]);
     let before = revision(&fixture.store);
     assert_eq!(fixture.held("job").number, before);
     for kind in ["-x", "-s", "--permits=2"] {
-        fixture.run("job", &["-n", kind, "true"]).done().assert_message(75, &["held by"]);
+        fixture.run("job", &["-n", kind, "--log-entries=0", "true"]).done().assert_message(75, &["held by"]);
     }
     assert_eq!(revision(&fixture.store), before);
     fixture.go();
@@ -44,21 +46,6 @@ fn a_refused_try_writes_no_key_and_a_run_leaves_nothing() {
         [fixture.store.etcdctl("get --prefix j"), fixture.store.etcdctl("lease list")],
         ["", "found 0 leases\n"]
     );
-}
-
-#[test]
-#[ignore = "needs etcd"]
-fn data_and_longer_keys_under_a_key_do_not_hold_it() {
-    let etcd = Etcd::start();
-    let mut store = open(&etcd.url()).0;
-    etcd.etcdctl("put job/config x");
-    (1..1200).step_by(100).for_each(|from| {
-        let script = format!("(echo; seq -f 'put data/%g x' {from} {}; echo; echo) | \"$@\"", from + 99);
-        etcd.client(&["txn"]).under(&["sh", "-c", &script, "sh"]).done().code(0);
-    });
-    store.acquire("job/daily", 1);
-    store.acquire("job", 2);
-    assert_eq!(store.names(None), ["job", "job/daily"]);
 }
 
 #[test]
@@ -72,7 +59,6 @@ fn the_lease_in_force_is_told_and_can_grow() {
     assert!(fixture.left("job").as_secs() > 3500 && fixture.held("job").number == token);
     fixture.rlock(["release", done.stdout.trim()]).done().is(0, "");
     assert!(!fixture.is_held("job"));
-    fixture.rlock(["history", "job"]).done().assert_message(78, &["keeps no log"]);
 }
 
 #[test]
@@ -273,6 +259,9 @@ fn another_host_tells_a_release_from_any_other_end() {
     assert_eq!(verdicts, [ClaimOutcome::Released, overtaken, alone]);
     fixture.store.etcdctl(&format!("compact {}", revision(&fixture.store)));
     fixture.rlock(["release", expired.trim()]).done().assert_message(79, &["no longer shows how"]);
+    // Only the log still knows this one, and its claim file is gone with the release.
+    acquire();
+    fixture.rlock(["release", released.trim()]).done().is(0, "");
 }
 
 #[test]

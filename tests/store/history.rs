@@ -39,12 +39,13 @@ fn history(store: &mut dyn Store) -> History {
 
 pub(crate) fn the_log_counts_each_run_once(url: &str) {
     let store = &mut *open(url).0;
-    kit::needs!(kit::keeps_log(store));
     // The note of an acquire request that is granted is not logged.
     send(store, &Op::Ask(acquire_request(1, false)), Busy);
     send(store, &Op::Ask(acquire_request(2, false)), Busy);
     finish(store, 1, Succeeded);
-    store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 2000, ..acquire_request(3, false) }), ample()).unwrap();
+    // On ZooKeeper, every request of its own store would extend this lease.
+    let brief = Op::Ask(AcquireRequest { ttl_ms: 2000, ..acquire_request(3, false) });
+    open(url).0.obey(&key("job"), &brief, ample()).unwrap();
     until("the lease has expired", || store.inspect("job").is_free());
     store.acquire("job", 4);
     expect!(history(store).totals.runs.get(&Lost), Some(1));
@@ -170,7 +171,6 @@ fn a_local_log_is_compacted_even_if_the_writer_that_filled_it_was_killed() {
 
 pub(crate) fn the_totals_outlast_a_flood_of_entries(url: &str) {
     let store = &mut *open(url).0;
-    kit::needs!(kit::keeps_log(store));
     store.acquire("job", 1);
     finish(store, 1, Succeeded);
     store.acquire("job", 2);

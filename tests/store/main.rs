@@ -1,5 +1,5 @@
-//! The stores. `suite` runs on every store, and `local`, `etcd`, `zk` and `consul` on the store of that name. The other
-//! modules are about Redis, and some about the local store too.
+//! The stores. `suite` runs on every store, and `local`, `etcd`, `zk` and `consul` on the store of that name.
+//! `crowds`, `neighbours` and `records` run on the last three. The other modules are about Redis, and some about the local store too.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -8,12 +8,16 @@ mod support;
 
 mod connection;
 mod consul;
+mod crowds;
 mod etcd;
 mod history;
 mod local;
 mod lua_parity;
+mod neighbours;
 mod once;
+mod other_client;
 mod quorum;
+mod records;
 mod recovery;
 mod routing;
 mod script;

@@ -32,7 +32,6 @@ pub(crate) fn offer(store: &mut dyn Store, record: &OnceRecord) -> OnceRecord {
 
 pub(crate) fn the_highest_record_stays_whatever_the_order_of_the_offers(url: &str) {
     let store = &mut *open(url).0;
-    kit::needs!(kit::keeps_log(store));
     let seed = kit::seed();
     let mut random = Random::new(seed);
     let rank = |record: &OnceRecord| (record.round, record.attempts, record.done);

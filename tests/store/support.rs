@@ -142,3 +142,21 @@ end
 ";
     [function, script].concat()
 }
+
+/// Makes a test of each function for etcd, ZooKeeper and Consul. It takes a fixture on any of them.
+macro_rules! on_consensus_stores {
+    ($($test:ident)*) => {
+        on_consensus_stores!(@each etcd, kit::Etcd, "needs etcd"; $($test)*);
+        on_consensus_stores!(@each zk, kit::ZooKeeper, "needs ZooKeeper"; $($test)*);
+        on_consensus_stores!(@each consul, kit::ConsulPrefix, "needs Consul"; $($test)*);
+    };
+    (@each $name:ident, $place:ty, $reason:literal; $($test:ident)*) => {
+        mod $name {$(
+            #[test]
+            #[ignore = $reason]
+            fn $test() {
+                super::$test(&kit::Fixture::<$place>::new());
+            }
+        )*}
+    };
+}

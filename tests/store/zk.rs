@@ -1,12 +1,12 @@
 //! What is particular to ZooKeeper: sessions, lost responses, logins and TLS.
 
+mod access;
 mod clients;
 mod ensemble;
 
-use std::fs;
 use std::sync::{Arc, Mutex};
 
-use kit::{Calls as _, Fate, Proxy, TTL, Way, ZkServer, ZooKeeper};
+use kit::{Calls as _, Fate, Proxy, TTL, ZkServer, ZooKeeper};
 use kit::{acquire_request, after, ample, id, key, open, promptly, until};
 use rlock::claim::{AcquireRequest, AcquireResult, RenewResult};
 use rlock::store::{Store, StoreError};
@@ -37,17 +37,25 @@ fn a_create_whose_response_is_lost_makes_one_node() {
 #[ignore = "needs ZooKeeper"]
 fn a_late_create_is_followed_by_the_end_of_its_session() {
     let fixture = Fixture::new();
-    let proxy = Proxy::before(fixture.store.port);
+    let barrier = Arc::new(Mutex::new(()));
+    let creates = Arc::clone(&barrier);
+    let proxy = Proxy::on_requests(fixture.store.port, move |_, chunk| {
+        if chunk.windows(8).any(|part| part == b"/job/_c_") {
+            // Blocks while the test holds the lock.
+            let _guard = creates.lock();
+        }
+        Fate::Pass
+    });
     let mut late = open(&fixture.store.url_at(proxy.port())).0;
     let mut other = open(&fixture.url()).0;
     other.acquire("job", 1);
     late.acquire("first", 2);
-    proxy.set(Way::Held, Way::Open);
-    expect!(late.send_acquire(&key("job"), &acquire_request(3, true), after(50)), Err(StoreError::Indeterminate(_)));
+    let no_creates = barrier.lock();
+    expect!(late.send_acquire(&key("job"), &acquire_request(3, true), after(500)), Err(StoreError::Indeterminate(_)));
     for (name, claim) in [("job", 3), ("first", 2)] {
         late.send_release(&key(name), id(claim), TTL, after(0)).unwrap_err();
     }
-    proxy.set(Way::Open, Way::Open);
+    drop(no_creates);
     promptly("the session has ended", || !fixture.is_held("first"));
     assert_eq!(fixture.inspect("job").queue, []);
 }
@@ -144,53 +152,23 @@ fn what_zookeeper_lacks_is_refused_before_it_is_asked() {
     for args in [&["acquire", "-k", "job"][..], &["renew", &claim], &["release", &claim]] {
         kit::rlock(args).env("RLOCK_URL", "zk://127.0.0.1:1").done().assert_message(78, &["session", "use `run`"]);
     }
-    kit::rlock(["history", "job", "--url", "zk://127.0.0.1:1"]).done().assert_message(78, &["keeps no log"]);
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn the_nodes_of_a_user_can_be_read_by_all_and_changed_by_that_user() {
-    let fixture = Fixture::new();
-    let url = |login: &str| fixture.url().replace("://", &format!("://{login}@"));
-    open(&url("ann:right")).0.acquire("job", 1);
-    assert_eq!(fixture.keys(), ["job"]);
-    let force = |login| fixture.rlock(["force-release", "job", "--now", "--yes"]).env("RLOCK_URL", url(login)).done();
-    force("ann:wrong").assert_message(77, &["denies access"]);
-    force("ann:right%20").assert_message(77, &["the password ends in a blank"]);
-    force("ann").assert_message(78, &["--password-file"]);
-    fixture.run("other/job", &["--", "true"]).done().assert_message(77, &["denies access"]);
-    force("ann:right").code(0);
-}
-
-#[test]
-#[ignore = "needs ZooKeeper and openssl"]
-fn a_server_with_tls_and_short_sessions() {
-    let dir = tempfile::tempdir().unwrap();
-    let certificates = kit::Certificates::new();
-    let port = kit::free_port();
-    let both = ["server.key", "server.pem"].map(|file| fs::read(certificates.path(file)).unwrap());
-    fs::write(dir.path().join("both.pem"), both.concat()).unwrap();
-    let lines = format!(
-        "maxSessionTimeout=6000\nsecureClientPort={port}\nsecureClientPortAddress=127.0.0.1\n\
-         serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\nssl.keyStore.location=both.pem\n\
-         ssl.trustStore.location={}",
-        certificates.path("ca.pem")
-    );
-    let _server = ZkServer::with(dir.path(), &lines);
-    let url = format!("zks://127.0.0.1:{port}?{}", certificates.query(""));
-    let rlock = |args: &[&str]| kit::rlock(args).env("RLOCK_URL", &url).done();
-    let report = rlock(&["doctor"]).code(1).stdout;
-    assert!(report.contains("30s becomes 6") && report.contains("standalone"), "{report}");
-    let done = rlock(&["run", "-k", "job", "--", "sleep", "7"]).code(0);
-    // A cold JVM may be slow enough for a second warning.
-    assert_eq!(done.stderr.matches("a lease of 6s, not 30s").count(), 1, "{done:?}");
-    let adopter = format!("'{}' run -k job sleep 7", env!("CARGO_BIN_EXE_rlock"));
-    rlock(&["run", "-k", "job", "-c", &adopter]).code(0);
-    rlock(&["ttl", "job", "--url", &format!("zks://127.0.0.1:{port}")]).assert_message(78, &["--tls-ca"]);
-    rlock(&["ttl", "job", "--tls-server-name=other"]).assert_message(78, &["not for other"]);
-    for url in [url.replace("ca.pem", "server.pem"), url.replace("ca.pem", "none") + "&tls-insecure=yes"] {
-        rlock(&["run", "-k", "job", "--ttl=6s", "--url", &url, "true"]).code(0);
-    }
+fn only_the_keys_own_node_is_swept_and_kazoo_keeps_even_that() {
+    let fixture = Fixture::at(ZooKeeper::on(|dir| {
+        std::fs::write(dir.join("jvm-options"), "-Dznode.container.checkIntervalMs=100").unwrap();
+        ZkServer::with(dir, "")
+    }));
+    fixture.run("shared/job", &["--url", &format!("{}?layout=kazoo", fixture.url()), "true"]).done().is(0, "");
+    fixture.run("myapp/config/init", &["true"]).done().is(0, "");
+    let exists = |path| fixture.store.kazoo(&format!("print(bool(zk.exists('{path}')))")) == "True\n";
+    until("the server has swept", || !exists("/myapp/config/init"));
+    // It sweeps one level at a time.
+    fixture.run("later", &["true"]).done().is(0, "");
+    until("it has swept again", || !exists("/later"));
+    assert!(exists("/shared/job") && exists("/myapp/config"));
 }
 
 #[test]
@@ -201,7 +179,7 @@ fn a_hand_over_takes_as_many_requests_with_200_waiters_as_with_10() {
     let received = || until("the count", || server.status("Received")).parse::<u64>().unwrap();
     let [few, many] = [10, 200].map(|waiters| {
         let url = format!("zk://127.0.0.1:{}/{waiters}", server.port);
-        let mut all: Vec<_> = (0..=waiters).map(|claim| (claim, open(&url).0)).collect();
+        let mut all: Vec<_> = (0..=waiters).map(|claim| (claim, kit::open_unlogged(&url))).collect();
         for (claim, store) in &mut all {
             store.send_acquire(&key("job"), &acquire_request(*claim, true), ample()).unwrap();
         }

@@ -145,7 +145,7 @@ fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     assert!(second > first);
     other.on(fixture, &format!("force-release --yes --now {key}")).done().code(0);
     one.with(fixture, &["renew", &claim]).done().code(79);
-    if fixture.keeps_log() {
+    if crate::second_keeps_log(fixture) {
         let [own, mut others] = [one, other].map(|build| {
             let entries = build.on(fixture, &format!("history --json {key}")).done().code(0).json();
             entries.iter().map(|entry| format!("{} {}", entry["event"], entry["token"])).collect::<Vec<_>>()

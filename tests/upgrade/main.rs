@@ -62,3 +62,8 @@ impl Build {
         done.stdout.trim().parse().unwrap()
     }
 }
+
+/// Whether the second release had a log on this store.
+fn second_keeps_log(fixture: &kit::Fixture<impl kit::TestStore>) -> bool {
+    !["etcd:", "zk:", "consul:"].iter().any(|scheme| fixture.url().starts_with(scheme))
+}

@@ -79,7 +79,7 @@ fn capture<P: Stored>(release: Build, name: &str) {
     fixture.store.dump(&mut snapshot);
     for key in keys {
         snapshot.add(&format!("inspect {key}"), &report(release, &fixture, "inspect", key));
-        if release == Second && fixture.keeps_log() {
+        if release == Second && crate::second_keeps_log(&fixture) {
             snapshot.add(&format!("history {key}"), &report(release, &fixture, "history", key));
             snapshot.add(&format!("metrics {key}"), &totals(release, &fixture, key));
         }

@@ -1,25 +1,30 @@
 //! The requests of Consul's HTTP API, and what their failures mean.
 
+mod throttle;
+
 use std::time::Duration;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use self::throttle::Throttle;
 use super::layout::{KvOp, KvPair, LOCK, MOST_OPS, Subtree};
-use super::url::ConsulUrl;
+use super::url::{ConsulUrl, ESCAPED};
 use crate::clock::{BootInstant, ms};
 use crate::net::cancel::Cancel;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
+use crate::net::poll;
 use crate::store::StoreError::{self, Config, Indeterminate, Refused, Unavailable};
 use crate::store::access::PasswordSource;
 use crate::store::{Options, StoreResult, policy};
 use crate::text::shown;
 
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
 /// Consul promises a session its ttl, and ends it after this many.
 pub(super) const TTLS_TO_EXPIRY: u32 = 2;
+/// A holder's pause after a 429. It must get what the agent allows next, ahead of any contender.
+const HOLDER_PAUSE: Duration = Duration::from_millis(40);
 /// Well-formed, but never issued.
 const NO_SESSION: &str = "00000000-0000-0000-0000-000000000000";
 
@@ -63,11 +68,9 @@ pub(super) struct Client {
     token: Option<String>,
     token_source: PasswordSource,
     has_answered: bool,
-}
-
-/// The request target under `/v1/`.
-fn target(path: &str, query: &str) -> String {
-    format!("/v1/{}?{query}", utf8_percent_encode(path, ESCAPED))
+    pub(super) throttle: Throttle,
+    /// The requests serve a claim that holds, so they do not back off.
+    pub(super) is_urgent: bool,
 }
 
 impl Client {
@@ -82,7 +85,24 @@ impl Client {
             token: None,
             token_source,
             has_answered: false,
+            throttle: Throttle::default(),
+            is_urgent: false,
         }
+    }
+
+    /// The request target under `/v1/`.
+    fn target(&self, path: &str, query: &str) -> String {
+        let parts = self.url.scope().into_iter().chain((!query.is_empty()).then(|| query.into()));
+        format!("/v1/{}?{}", utf8_percent_encode(path, ESCAPED), parts.collect::<Vec<_>>().join("&"))
+    }
+
+    /// The error for a request that the agent's limits have kept out.
+    pub(super) fn over_limit(&self) -> StoreError {
+        Unavailable(format!(
+            "{} says: too many requests; raise the agent's limits.rpc_rate or limits.http_max_conns_per_client, or give \
+             --local-first",
+            self.url
+        ))
     }
 
     pub(super) fn explain(&self, error: &HttpError) -> StoreError {
@@ -100,12 +120,19 @@ impl Client {
         if self.token.is_none() {
             self.reload_token(deadline)?;
         }
-        let path = &target(path, query);
+        let path = &self.target(path, query);
         let mut is_reloaded = false;
         loop {
             let header = self.token.as_deref().map(|token| ("X-Consul-Token", token));
             let request = HttpRequest { method, path, headers: header.as_slice(), body: body.as_bytes() };
             let response = self.http.call(&request, deadline).map_err(|error| self.explain(&error))?;
+            if response.status == 429 && self.is_urgent && deadline.left() > HOLDER_PAUSE * 2 {
+                poll::wait(&[], &self.cancel, BootInstant::now() + policy::jittered(HOLDER_PAUSE));
+                continue;
+            }
+            if response.status == 429 {
+                self.throttle.refused(BootInstant::now());
+            }
             // A command may print another token each time.
             if response.status != 403 || is_reloaded {
                 return Ok(response);
@@ -168,8 +195,20 @@ impl Client {
             _ if text.contains("Missing node registration") && name.node.is_some() => {
                 config("register the URL's node in the catalog (see: man rlock-consul)")
             }
+            _ if text.contains("Missing node registration") && name.datacenter.is_some() => {
+                config("the agent is no node of that datacenter; name one with ?node= (see: man rlock-consul)")
+            }
+            _ if text.contains("No path to datacenter") && !self.has_answered => config("correct ?dc= in the URL"),
+            _ if text.contains("Enterprise feature") => config("omit ?ns=, and unset CONSUL_NAMESPACE"),
             400 if text.contains("HTTPS") => config("write consuls:// for TLS"),
-            _ if self.has_answered || matches!(status, 408 | 429 | 500..) || status == 200 && text.is_empty() => {
+            429 => {
+                // A connection that works may be the last that the agent allows.
+                if !self.has_answered {
+                    self.http.next_member();
+                }
+                self.over_limit()
+            }
+            _ if self.has_answered || matches!(status, 408 | 500..) || status == 200 && text.is_empty() => {
                 self.http.next_member();
                 Indeterminate(format!("{name} says: {detail}"))
             }
@@ -221,7 +260,7 @@ impl Client {
         wait: Duration,
         deadline: BootInstant,
     ) -> StoreResult<Exchange> {
-        let path = &target(&format!("kv/{prefix}"), &format!("recurse&index={index}&wait={}ms", ms(wait)));
+        let path = &self.target(&format!("kv/{prefix}"), &format!("recurse&index={index}&wait={}ms", ms(wait)));
         let header = self.token.as_deref().map(|token| ("X-Consul-Token", token));
         let request = HttpRequest { method: "GET", path, headers: header.as_slice(), body: &[] };
         self.http.begin(&request, deadline).map_err(|error| self.explain(&error))
@@ -238,12 +277,19 @@ impl Client {
         // A transaction cannot read the root.
         let prefix = if prefix.is_empty() { LOCK.into() } else { prefix };
         let read = KvOp::new("get-tree", &prefix);
-        self.transact(ops, Some(&read), |pairs| Subtree::new(dir, prefix, pairs, None), deadline)
+        let written = ops.iter().filter(|op| op.has_result()).count();
+        let take = |pairs: Vec<_>| Subtree::new(dir, prefix, pairs.into_iter().skip(written).collect(), None);
+        self.transact(ops, Some(&read), take, deadline)
     }
 
     /// Runs `ops`, and reads nothing.
     pub(super) fn write(&mut self, ops: &[KvOp], deadline: BootInstant) -> StoreResult<Commit<()>> {
         self.transact(ops, None, drop, deadline)
+    }
+
+    /// Runs `op`, and returns the index of the key that it has written, or 0.
+    pub(super) fn write_one(&mut self, op: KvOp, deadline: BootInstant) -> StoreResult<Commit<u64>> {
+        self.transact(&[op], None, |pairs| pairs.first().map_or(0, |pair| pair.modify_index), deadline)
     }
 
     /// Those of `keys` on which a lock delay runs. No read shows that. An attempt to lock without a session always
@@ -266,7 +312,14 @@ impl Client {
         take: impl FnOnce(Vec<KvPair>) -> T,
         deadline: BootInstant,
     ) -> StoreResult<Commit<T>> {
-        let body: Value = ops.iter().chain(read).map(|op| json!({"KV": op})).collect();
+        let mut body: Vec<_> = ops.iter().chain(read).map(|op| json!({"KV": op})).collect();
+        // A transaction ignores the namespace in its query.
+        if let Some(namespace) = &self.url.namespace {
+            for op in &mut body {
+                op["KV"]["Namespace"] = namespace.as_str().into();
+            }
+        }
+        let body = Value::from(body);
         let TxnReply { results, errors } =
             self.put("txn", &body.to_string(), deadline)?.ok_or_else(|| self.failure(404, ""))?;
         let errors = errors.unwrap_or_default();
@@ -275,10 +328,7 @@ impl Client {
             with("lock delay").filter_map(|error| Some(ops.get(error.op_index)?.key.clone())).collect();
         let is_race = |what: &str| what.starts_with("failed ") || what.ends_with(" exists");
         Ok(match (results, errors.first()) {
-            (Some(results), None) => {
-                let read = results.into_iter().skip(ops.iter().filter(|op| op.has_result()).count());
-                Commit::Done(take(read.map(|result| result.pair).collect()))
-            }
+            (Some(results), None) => Commit::Done(take(results.into_iter().map(|result| result.pair).collect())),
             _ if !delayed.is_empty() => Commit::Delayed(delayed),
             _ if with("invalid session").next().is_some() => Commit::NoSession,
             (_, Some(error)) if is_race(&error.what) => Commit::Conflict,

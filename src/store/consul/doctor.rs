@@ -28,12 +28,20 @@ pub(super) fn diagnose(
     let client = &mut store.client;
     let mut report = DoctorReport { findings: servers(client, request_timeout)?, ..DoctorReport::default() };
     report.findings.push(lock_delay(&client.url, request.ttl));
+    let mut clusters = Vec::new();
     for host in &client.url.endpoints.hosts {
         let mut one = client.url.clone();
         one.endpoints.hosts = vec![host.clone()];
         let name = one.endpoints.to_string();
-        let found = member(&mut Client::new(one, &client.options, &client.cancel), &name, request_timeout);
+        let mut agent = Client::new(one, &client.options, &client.cancel);
+        let found = member(&mut agent, &name, request_timeout);
+        clusters.extend(found.as_ref().ok().and_then(|_| peers(&mut agent, request_timeout).ok()));
         report.add(name, found.as_ref().cloned());
+    }
+    if clusters.iter().any(|peers| !peers.iter().any(|peer| clusters[0].contains(peer))) {
+        let what = "the URL names agents of different datacenters";
+        let why = "each grants the same key to another holder";
+        report.findings.push(Finding::problem("members", what, why, "name the agents of one datacenter"));
     }
     Ok(report)
 }
@@ -64,11 +72,15 @@ fn member(client: &mut Client, name: &str, request_timeout: Duration) -> StoreRe
     Ok(report)
 }
 
+/// The addresses of the servers that vote. Any token may read them.
+fn peers(client: &mut Client, request_timeout: Duration) -> StoreResult<Vec<String>> {
+    Ok(client.get("status/peers", "", BootInstant::now() + request_timeout)?.unwrap_or_default())
+}
+
 fn servers(client: &mut Client, request_timeout: Duration) -> StoreResult<Vec<Finding>> {
     let mut findings = Vec::new();
     let why = "without a majority of the servers, every running command is stopped";
-    let peers =
-        client.get::<Vec<String>>("status/peers", "", BootInstant::now() + request_timeout)?.unwrap_or_default().len();
+    let peers = peers(client, request_timeout)?.len();
     if peers < 3 {
         let what = format!("a cluster of {peers} survives the loss of no server");
         findings.push(Finding::note("quorum", what, why, "run three or five servers"));

@@ -1,4 +1,5 @@
-//! What became of a claim that no longer holds. Consul keeps no log, so this goes by what the claim has left behind.
+//! What became of a claim that no longer holds. The log lacks the grants of other programs, so this goes by what the
+//! claim has left behind.
 
 use super::client::Client;
 use super::layout::{KvPair, tombstone_key};

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use super::client::{Client, Commit, TTLS_TO_EXPIRY};
 use super::layout::{KvPair, LOCK, Subtree};
 use super::url::LONGEST_DELAY;
+use super::wait::queue;
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::store::{Foreign, KeyStatus, Listed, SearchEvent, StoreError, StoreResult, glob};
@@ -65,6 +66,12 @@ pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) 
         _ if status.holders.is_empty() => lock_delay(client, &tree, deadline)?,
         _ => None,
     };
+    if !status.is_free() {
+        match queue::count_waiters(client, &tree.dir, deadline) {
+            Err(StoreError::Refused(_)) => {}
+            count => status.set_unlisted_waiters(count?),
+        }
+    }
     Ok(status)
 }
 
@@ -127,6 +134,23 @@ pub(super) fn delete_foreign(
     }
 }
 
+/// At least the names that begin with `start`. A token may have the right to list just that prefix, so it is tried whole.
+fn names_like(client: &mut Client, start: &str, deadline: BootInstant) -> StoreResult<Vec<String>> {
+    let prefix = client.url.prefix.clone();
+    let mut list = |start: &str| client.get(&format!("kv/{prefix}{start}"), "keys", deadline);
+    // The server would redirect a path with these.
+    let start = start.split("//").next().and_then(|start| start.split("/.").next()).unwrap_or_default();
+    let start = if start.starts_with('.') { "" } else { start };
+    let names = match list(start) {
+        // Some versions refuse the other characters.
+        Err(StoreError::Config(_)) => {
+            list(start.split(|c: char| !c.is_ascii_alphanumeric() && !"-_/".contains(c)).next().unwrap_or_default())
+        }
+        names => names,
+    };
+    Ok(names?.unwrap_or_default())
+}
+
 pub(super) fn find_keys(
     client: &mut Client,
     pattern: Option<&str>,
@@ -134,11 +158,8 @@ pub(super) fn find_keys(
     on_event: &mut dyn FnMut(SearchEvent) -> bool,
 ) -> StoreResult<()> {
     let prefix = client.url.prefix.clone();
-    // Only the characters that every version of Consul takes in a name.
-    let literal: String =
-        glob::literal_prefix(pattern).chars().take_while(|c| c.is_ascii_alphanumeric() || "-_".contains(*c)).collect();
-    let names: Vec<String> =
-        client.get(&format!("kv/{prefix}{literal}"), "keys", BootInstant::now() + request_timeout)?.unwrap_or_default();
+    let pattern = pattern.map(|pattern| pattern.trim_start_matches('/'));
+    let names = names_like(client, glob::literal_prefix(pattern), BootInstant::now() + request_timeout)?;
     for (done, name) in (1..).zip(&names) {
         let dir = name.strip_prefix(&prefix).and_then(|name| name.strip_suffix(LOCK));
         let key = dir.and_then(|dir| if dir.is_empty() { Some(".") } else { dir.strip_suffix('/') });

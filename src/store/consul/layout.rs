@@ -29,6 +29,10 @@ pub(super) fn tombstone_key(dir: &str, id: ClaimId) -> String {
     format!("{dir}.released-{id}")
 }
 
+pub(super) fn is_session_id(text: &str) -> bool {
+    text.len() == 36 && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
+}
+
 /// One key of Consul's.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -67,6 +71,12 @@ pub(super) struct KvOp {
 impl KvOp {
     pub(super) fn new(verb: &'static str, key: &str) -> Self {
         Self { verb, key: key.into(), ..Self::default() }
+    }
+
+    /// Sets `key` to `value`, or deletes it, if it was last written at `index`; for 0, if it does not exist.
+    pub(super) fn swap(key: &str, index: u64, value: Option<&[u8]>) -> Self {
+        let verb = if value.is_some() { "cas" } else { "delete-cas" };
+        Self { index, value: STANDARD.encode(value.unwrap_or_default()), ..Self::new(verb, key) }
     }
 
     pub(super) fn with_session(self, session: &str) -> Self {
@@ -241,8 +251,7 @@ impl Subtree {
 
     /// The listed sessions that have ended or left.
     fn dead(&self) -> impl Iterator<Item = &String> {
-        let is_id = |session: &str| session.len() == 36 && session.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
-        self.listed.iter().filter(move |session| is_id(session) && !self.is_alive(session))
+        self.listed.iter().filter(move |session| is_session_id(session) && !self.is_alive(session))
     }
 
     /// Whether a claim with `limit` may hold. A dead holder counts while its key is among the `delayed`.

@@ -33,17 +33,18 @@ impl Consul {
     ) -> StoreResult<OpResult> {
         let dir = self.client.url.dir(key)?;
         let id = op.id();
+        let is_acquire = matches!(op, Op::Ask(_));
+        self.client.is_urgent = matches!(op, Op::Renew(_)) || !is_acquire && self.is_holding();
         let state = self.claims.entry((key.clone(), id)).or_default();
         let mut operation =
             Operation { client: &mut self.client, state, dir, id, is_release, began: BootInstant::now(), deadline };
         let result = match op {
-            Op::Ask(request) => operation.acquire(request).map(OpResult::Ask),
+            Op::Ask(request) => operation.acquire_unless_throttled(request).map(OpResult::Ask),
             Op::Renew(request) => operation.renew(request.ttl_ms, request.process).map(OpResult::Renew),
             Op::Drop { .. } => operation.release().map(OpResult::Drop),
             Op::Finish { left_ms, .. } => operation.finish(*left_ms).map(OpResult::Renew),
             Op::Condemn { .. } => operation.revoke().map(OpResult::Condemn),
         };
-        let is_acquire = matches!(op, Op::Ask(_));
         if is_acquire && matches!(result, Err(StoreError::Refused(_))) {
             // No release follows a refusal. If this fails too, the session expires.
             let _ = operation.end_session();
@@ -58,6 +59,7 @@ impl Consul {
             }
             _ => {}
         }
+        self.client.is_urgent = self.is_holding();
         result
     }
 }

@@ -1,19 +1,25 @@
-//! `consul://[:token@]host[:8500],…[/prefix][?lock-delay=…&node=…&session-ttl-min=…]`.
+//! `consul://[:token@]host[:8500],…[/prefix][?…]`, or `consul://[:token@]/socket[?prefix=…&…]`.
 
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Consul;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+use super::{Consul, variables};
+use crate::claim::ClaimId;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
 use crate::store::endpoints::Endpoints;
-use crate::store::{Access, Options, Store, StoreError, StoreResult, StoreUrl};
+use crate::store::records::Recorded;
+use crate::store::{Access, ClientSettings, Options, Store, StoreError, StoreResult, StoreUrl};
 use crate::text::{decode, short, shown};
 use crate::timing;
 
+/// What is escaped in a request.
+pub(super) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
 /// The lock delay of `consul lock`.
 const USUAL_DELAY: Duration = Duration::from_secs(15);
 /// Consul cuts a longer lock delay down to this.
@@ -29,6 +35,9 @@ pub struct ConsulUrl {
     pub(super) prefix: String,
     /// The node that sessions belong to, if not the agent's.
     pub(super) node: Option<String>,
+    /// The datacenter and the namespace, if not the agent's and the token's.
+    pub(super) datacenter: Option<String>,
+    pub(super) namespace: Option<String>,
     pub(super) least_ttl: Duration,
     lock_delay: Option<Duration>,
 }
@@ -36,28 +45,41 @@ pub struct ConsulUrl {
 impl ConsulUrl {
     /// Parses the part after `consul://` or `consuls://`. The error completes the sentence "the URL …".
     pub fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
-        let mut node = None;
+        let [mut node, mut datacenter, mut namespace, mut prefix] = [const { None }; 4];
         let mut least_ttl = LEAST_TTL;
         let mut lock_delay = None;
-        let endpoints = Endpoints::parse(rest, ("consul", if is_tls { 8501 } else { 8500 }), is_tls, |name, value| {
+        let parameter = |name: &str, value: &str| {
+            let text =
+                |what| decode(value).filter(|text| !text.is_empty()).ok_or(format!("has no usable `{name}`; {what}"));
             match name {
                 "lock-delay" => lock_delay = Some(duration(name, value, Duration::ZERO..=LONGEST_DELAY)?),
                 "session-ttl-min" => least_ttl = duration(name, value, timing::LEAST_TTL..=timing::GREATEST_TTL)?,
-                "node" => {
-                    let name = decode(value).filter(|name| !name.is_empty());
-                    node = Some(name.ok_or("has no usable `node`; name a node of Consul's catalog")?);
-                }
+                "node" => node = Some(text("name a node of Consul's catalog")?),
+                "dc" => datacenter = Some(text("name a datacenter")?),
+                "ns" => namespace = Some(text("name a namespace")?),
+                "prefix" => prefix = Some(text("give a path, as in prefix=locks")?),
                 _ => return Ok(false),
             }
             Ok(true)
-        })?;
+        };
+        let endpoints =
+            Endpoints::parse_or_socket(rest, ("consul", if is_tls { 8501 } else { 8500 }), is_tls, parameter)?;
         if endpoints.user.is_some() {
             return Err("has a user, but Consul takes only an ACL token; put that into --password-file".into());
         }
-        let prefix =
-            decode(&endpoints.path).filter(|path| !path.contains(char::is_control)).as_deref().and_then(folder);
+        if prefix.is_some() && endpoints.path.len() > 1 {
+            return Err("has both a path and `prefix`; remove one".into());
+        }
+        let prefix = prefix.or_else(|| decode(&endpoints.path)).filter(|path| !path.contains(char::is_control));
+        let prefix = prefix.as_deref().and_then(folder);
         let prefix = prefix.ok_or("has a path that is no key prefix; write consul://host:8500/locks")?;
-        Ok(Self { endpoints, prefix, node, least_ttl, lock_delay })
+        Ok(Self { endpoints, prefix, node, datacenter, namespace, least_ttl, lock_delay })
+    }
+
+    /// The parameters that say whose keys are meant, for a query.
+    pub(super) fn scope(&self) -> Vec<String> {
+        let named = [("dc", &self.datacenter), ("ns", &self.namespace)].into_iter();
+        named.filter_map(|(name, value)| Some(parameter(name, value.as_ref()?))).collect()
     }
 
     /// Why a lease of `ttl` would be unsafe, unless the URL has chosen a lock delay and with it that risk.
@@ -82,6 +104,10 @@ impl ConsulUrl {
     }
 }
 
+fn parameter(name: &str, value: &str) -> String {
+    format!("{name}={}", utf8_percent_encode(value, ESCAPED))
+}
+
 /// Normalises a path as `consul lock` does, with a slash after each part; `None` if it leaves the root.
 fn folder(path: &str) -> Option<String> {
     let mut parts = Vec::new();
@@ -104,13 +130,16 @@ fn duration(name: &str, value: &str, range: RangeInclusive<Duration>) -> Result<
 
 impl fmt::Display for ConsulUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.endpoints, self.endpoints.path.trim_end_matches('/'))
+        let path = self.endpoints.path.trim_end_matches('/');
+        let prefix = Some(self.prefix.trim_end_matches('/')).filter(|prefix| path.is_empty() && !prefix.is_empty());
+        let query: Vec<_> = prefix.map(|prefix| parameter("prefix", prefix)).into_iter().chain(self.scope()).collect();
+        write!(f, "{}{path}{}{}", self.endpoints, if query.is_empty() { "" } else { "?" }, query.join("&"))
     }
 }
 
 impl StoreUrl for ConsulUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
-        Box::new(Consul::new(self, options, cancel))
+        Box::new(Recorded::new(Consul::new(self, options, cancel), options, cancel))
     }
 
     fn canonical(&self, key: &Key) -> Option<Key> {
@@ -140,6 +169,14 @@ impl StoreUrl for ConsulUrl {
 
     fn with_access(&self, defaults: &Access) -> Option<Arc<dyn StoreUrl>> {
         Some(Arc::new(Self { endpoints: self.endpoints.with_access(defaults), ..self.clone() }))
+    }
+
+    fn client_settings(&self) -> Result<ClientSettings, String> {
+        variables::client_settings()
+    }
+
+    fn command_variables(&self, _claims: &[(&Key, ClaimId, u64)]) -> Vec<(String, String)> {
+        vec![("CONSUL_LOCK_HELD".into(), "true".into())]
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {

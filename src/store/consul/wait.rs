@@ -39,6 +39,9 @@ impl Consul {
         until: BootInstant,
     ) -> StoreResult<Option<ClaimId>> {
         let mut watched: Vec<_> = claims.iter().map(|&(key, id)| (key.clone(), id)).collect();
+        self.client.is_urgent = false;
+        let is_throttled = self.is_throttled();
+        watched.retain(|claim| !is_throttled || self.claims.get(claim).is_none_or(|state| state.awaits.is_none()));
         watched.sort_by_key(|claim| (self.claims.get(claim).is_none_or(|state| state.awaits.is_none()), claim.1));
         watched.truncate(MOST_QUERIES);
         for (claim, state) in &mut self.claims {

@@ -21,8 +21,12 @@ use crate::text::shown;
 const REQUIRE_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
 /// How servers say that an auth token is missing or has expired. Their codes for that differ between versions.
 const NO_TOKEN: [&str; 3] = ["invalid auth token", "user name is empty", "revision of auth store is old"];
+/// How versions of the gateway say that their own connection to etcd has failed.
+const NO_BACKEND: [&str; 2] = ["connection error", "connection closed"];
 /// How much of a server's message is shown, in characters.
 const LONGEST_MESSAGE: usize = 200;
+/// Names in one page: about 200 KiB of JSON.
+pub(super) const PAGE: u64 = 1000;
 /// The way out of a NOSPACE alarm.
 pub(super) const MAKE_SPACE: &str = "run etcdctl compact, etcdctl defrag and etcdctl alarm disarm";
 
@@ -101,6 +105,22 @@ impl Client {
     /// A linearizable read. Unlike a transaction of reads, it also works while the database is full.
     pub(super) fn range(&mut self, range: &Value, deadline: BootInstant) -> StoreResult<RangeResponse> {
         self.call("kv/range", range, deadline)
+    }
+
+    /// All keys in `range` without their values, read in pages at one revision.
+    pub(super) fn names(&mut self, range: Value, deadline: BootInstant) -> StoreResult<RangeResponse> {
+        let mut request = api::with(range, [("keys_only", true.into()), ("limit", PAGE.into())]);
+        let mut all = self.range(&request, deadline)?;
+        if request["revision"].as_str().is_none_or(|revision| revision == "0") {
+            request = api::as_of(request, all.header.revision);
+        }
+        while let Some(last) = all.kvs.last().filter(|_| all.more) {
+            request["key"] = api::just_after(&last.key);
+            let page = self.range(&request, deadline)?;
+            all.more = page.more;
+            all.kvs.extend(page.kvs);
+        }
+        Ok(all)
     }
 
     pub(super) fn txn(&mut self, txn: &Value, deadline: BootInstant) -> StoreResult<TxnResponse> {
@@ -260,6 +280,13 @@ impl Client {
             )),
             _ if mentions("database space exceeded") => Unavailable(format!("{name} is full (NOSPACE); {MAKE_SPACE}")),
             _ if mentions("to an HTTPS server") => Config(format!("{name} wants TLS; write etcds://")),
+            503 if name.tls.is_some() && !self.has_answered && NO_BACKEND.iter().any(|phrase| mentions(phrase)) => {
+                self.http.next_member();
+                Unavailable(format!(
+                    "{name}: its JSON gateway cannot reach etcd ({detail}); with --client-cert-auth, the server's own \
+                     certificate needs the usage clientAuth"
+                ))
+            }
             200..=407 if !self.has_answered && !rejection.message.is_empty() && !mentions("etcdserver") => {
                 Config(format!(
                     "{name} is not the JSON gateway of etcd 3.3 or newer ({detail}); check the port, and that the server has \

@@ -12,7 +12,7 @@ use super::url::SCHEME_AND_PORT;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::url::parse_host;
-use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, trial};
+use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, trial_as};
 use crate::store::{StoreError, StoreResult};
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -113,14 +113,17 @@ impl Etcd {
         report
     }
 
-    /// Takes and releases a scratch key, which begins with the user's so that the same permissions apply.
+    /// Takes and releases a scratch key, which is below the user's so that the same permissions apply.
     fn check_lock(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<Option<Finding>> {
-        let beside =
-            request.key.as_ref().and_then(|key| Key::parse(&format!("{}:{}", key.as_str(), request.scratch)).ok());
-        let request = DoctorRequest { scratch: beside.unwrap_or_else(|| request.scratch.clone()), ..request.clone() };
-        match trial(self, &request, request_timeout) {
+        let below = request.key.as_ref().and_then(|key| Key::parse(&format!("{key}/{}", request.scratch)).ok());
+        let request = DoctorRequest { scratch: below.unwrap_or_else(|| request.scratch.clone()), ..request.clone() };
+        // As a run, it leaves no tombstone for `etcdctl lock` to wait for.
+        match trial_as(self, &request, true, request_timeout) {
             Err(StoreError::Refused(refusal)) if self.client.endpoints.user.is_some() => {
-                let what = format!("`{}` cannot be locked (name a key of your jobs with --key)", request.scratch);
+                let what = match &request.key {
+                    Some(key) => format!("`{key}` cannot be locked"),
+                    None => format!("`{}` cannot be locked (name a key of your jobs with --key)", request.scratch),
+                };
                 return Ok(Some(Finding::problem("permissions", what, "a run on such a key exits 77", refusal)));
             }
             result => result?,

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::Etcd;
 use super::client::api::{self, WatchEvent, WatchResponse};
-use super::layout::{self, Listing, Ticket};
+use super::layout::{self, Ticket};
 use crate::claim::{ClaimId, Limit, order};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
@@ -60,8 +60,7 @@ impl Etcd {
                 Err(_) => return Ok(grant.map(|_| ClaimOutcome::Untraced)),
             }
         };
-        let then = self.client.range(&api::as_of(layout::tickets(key), start), deadline)?;
-        let mut list = Listing::new(key, then.kvs, then.header).all;
+        let mut list = self.read_listing_at(key, start, deadline)?.all;
         let name = layout::ticket_name(key, id);
         let mut limit = grant.map(|(limit, _)| limit);
         let mut expired_at = None;
@@ -98,8 +97,7 @@ impl Etcd {
     }
 
     fn was_released(&mut self, key: &Key, id: ClaimId, revision: i64, deadline: BootInstant) -> StoreResult<bool> {
-        let tombstone = api::as_of(api::single(&layout::tombstone_name(key, id)), revision);
-        Ok(self.client.range(&tombstone, deadline)?.kvs.iter().any(|kv| kv.value == layout::RELEASED))
+        Ok(self.read_tombstone(key, id, revision, deadline)?.is_some_and(|value| value == layout::RELEASED))
     }
 
     /// A watch does not say when it has caught up, so this causes an event under the key and returns its revision.

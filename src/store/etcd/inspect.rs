@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use super::Etcd;
+use super::client::PAGE;
 use super::client::api::{self, KeyValue};
 use super::layout::{self, Ticket, TicketState};
 use crate::clock::{BootInstant, wall_ms};
@@ -12,8 +13,6 @@ use crate::store::{Foreign, KeyStatus, Listed, SearchEvent, StoreResult, glob};
 
 /// For how many holders the remaining lease is read, at one request each. The others are shown with their whole ttl.
 const MOST_TIMED: usize = 16;
-/// Names in one page of a search: about 200 KiB of JSON.
-const PAGE: u64 = 1000;
 
 fn describe_foreign(kv: &KeyValue) -> String {
     let what = match &kv.value[..] {
@@ -65,7 +64,8 @@ impl Etcd {
             .transpose()?
             .map(Duration::from_millis);
         let kind = if left.is_some() { "lease" } else { "key" }.into();
-        Ok(Foreign { kind, what: describe_foreign(kv), value: kv.value.clone(), left, seen: layout::snapshot(kv) })
+        let seen = if layout::has_no_data(kv) { layout::snapshot(kv) } else { Vec::new() };
+        Ok(Foreign { kind, what: describe_foreign(kv), value: kv.value.clone(), left, seen })
     }
 
     /// Reads the names that begin like `pattern`, and values only where a name looks like a claim.
@@ -95,7 +95,7 @@ impl Etcd {
             if !page.more || !on_event(SearchEvent::Searched(count, None)) {
                 return Ok(());
             }
-            request["key"] = api::encoded(&[&last.key[..], &[0]].concat());
+            request["key"] = api::just_after(&last.key);
         }
     }
 

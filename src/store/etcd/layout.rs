@@ -1,4 +1,4 @@
-//! What is stored: `KEY/<lease in hex>` for a claim's ticket, `KEY:rlock1:gone:<claim>` for its tombstone. No I/O.
+//! What is stored, and which of the names under `KEY/` are locks. A claim's ticket is `KEY/<lease in hex>`. No I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +12,8 @@ use crate::key::Key;
 
 /// The layout version in a ticket. One with another version counts as another program's exclusive lock.
 pub(super) const LAYOUT: u32 = 1;
+/// What rlock keeps apart from any key begins with this, which no key contains.
+pub(super) const ROOT: &str = ":rlock1:/";
 /// The value of a tombstone if the claim was revoked.
 pub(super) const REVOKED: &[u8] = b"condemned";
 /// The value of a tombstone if the claim was released by its owner.
@@ -28,8 +30,15 @@ pub(super) fn ticket_name(key: &Key, id: ClaimId) -> Vec<u8> {
     format!("{}/{:x}", key.as_str(), first_lease(id)).into()
 }
 
-pub(super) fn tombstone_name(key: &Key, id: ClaimId) -> Vec<u8> {
-    format!("{}:rlock1:gone:{id}", key.as_str()).into()
+/// Where the claim's tombstone may be, the better place first.
+pub(super) fn tombstone_names(key: &Key, id: ClaimId) -> Vec<Vec<u8>> {
+    let apart = key.as_str().contains('/').then(|| format!("{ROOT}gone/{id}/{key}"));
+    apart.into_iter().chain([format!("{key}:rlock1:gone:{id}")]).map(Into::into).collect()
+}
+
+/// Whether `name` is under [`ROOT`].
+pub(super) fn is_apart(name: &[u8]) -> bool {
+    name.starts_with(ROOT.as_bytes())
 }
 
 /// The range that has the claims on `key`.
@@ -49,18 +58,54 @@ pub(super) fn has_left(kv: &KeyValue) -> bool {
     kv.create_revision == 0 || kv.value.starts_with(RECEIPT)
 }
 
-/// The limit of `kv`, if it is any program's claim on `key`. Data is none, nor is a claim on `KEY/MORE`.
-pub(super) fn limit_on(key: &Key, kv: &KeyValue) -> Option<Limit> {
-    let name = String::from_utf8_lossy(kv.key.strip_prefix(key.as_str().as_bytes())?.strip_prefix(b"/")?);
-    match name.split_once('/') {
-        _ if kv.value.starts_with(RECEIPT) => None,
-        _ if name.contains(":rlock1:") || kv.lease == 0 && claimed_key(&kv.key).is_none() => None,
-        None => Some(Ticket::parse(kv).map_or(Limit::EXCLUSIVE, |ticket| ticket.claim.limit)),
-        // Go's `recipes.RWMutex` names its keys after the nanoseconds since 1970.
-        Some((_, time)) if time.len() != 19 || time.parse::<u64>().is_err() => None,
-        Some(("read", _)) => Some(Limit::SHARED),
-        Some((kind, _)) => (kind == "write").then_some(Limit::EXCLUSIVE),
+/// The part of the name of `kv` after `KEY/`.
+fn name_below<'a>(key: &Key, kv: &'a KeyValue) -> Option<&'a str> {
+    str::from_utf8(kv.key.strip_prefix(key.as_str().as_bytes())?.strip_prefix(b"/")?).ok()
+}
+
+fn is_hex(name: &str) -> bool {
+    (1..=16).contains(&name.len()) && name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// Whether `name` looks like a lease that etcd has chosen. A time in milliseconds is as long, but has no letter.
+fn is_chosen_lease(name: &str) -> bool {
+    is_hex(name) && name.len() >= 13 && name.contains(char::is_alphabetic)
+}
+
+/// The limit of a claim of Go's `recipes.RWMutex`, which is named after the nanoseconds since 1970.
+fn read_write_limit(name: &str) -> Option<Limit> {
+    match name.split_once('/').filter(|(_, time)| time.len() == 19 && time.parse::<u64>().is_ok())? {
+        ("read", _) => Some(Limit::SHARED),
+        (kind, _) => (kind == "write").then_some(Limit::EXCLUSIVE),
     }
+}
+
+/// Whether `kv` has nothing but what a lock has, so that no data is lost with it.
+pub(super) fn has_no_data(kv: &KeyValue) -> bool {
+    kv.value.is_empty() || kv.value.starts_with(b"{\"rlock\":")
+}
+
+/// Whether `kv`, which was read without its value, may be a claim on `key`. Some servers then leave its lease out too.
+pub(super) fn may_be_claim(key: &Key, kv: &KeyValue, is_lease_known: bool) -> bool {
+    let Some(name) = name_below(key, kv) else { return false };
+    let may_have_lease = kv.lease != 0 || !is_lease_known;
+    let may_be_copy = name.len() == 16 || is_chosen_lease(name);
+    if is_hex(name) { may_have_lease || may_be_copy } else { may_have_lease && read_write_limit(name).is_some() }
+}
+
+/// The limit of `kv`, if it is any program's claim on `key`. Data is none, nor is a claim on `KEY/MORE`.
+///
+/// Another program's claim is named after its own lease. A copy of a claim, by `make-mirror` for instance, has no lease
+/// and no data.
+pub(super) fn limit_on(key: &Key, kv: &KeyValue) -> Option<Limit> {
+    let name = name_below(key, kv).filter(|_| may_be_claim(key, kv, true) && !kv.value.starts_with(RECEIPT))?;
+    if !is_hex(name) {
+        return read_write_limit(name).filter(|_| kv.value.is_empty());
+    }
+    let is_named_after_lease = kv.lease != 0 && name == format!("{:x}", kv.lease);
+    let is_empty_copy = kv.lease == 0 && is_chosen_lease(name);
+    let is_claim = is_named_after_lease || if kv.value.is_empty() { is_empty_copy } else { has_no_data(kv) };
+    is_claim.then(|| Ticket::parse(kv).map_or(Limit::EXCLUSIVE, |ticket| ticket.claim.limit))
 }
 
 /// Identifies this version of a key.
@@ -98,6 +143,9 @@ pub(super) struct TicketValue {
     /// The Raft term in which the lease may be kept alive; in any other it must be replaced.
     pub(super) term: u64,
     pub(super) record: String,
+    /// Whether its owner looks for a tombstone under [`ROOT`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) sees_root: bool,
     /// The fields of a newer rlock.
     #[serde(flatten)]
     pub(super) unknown: BTreeMap<String, Value>,
@@ -219,19 +267,28 @@ mod tests {
 
     #[test]
     fn only_claims_on_the_key_itself_count() {
-        for (name, lease, limit) in [
-            ("job/694d7a1b2c3d4e5f", 7, Some(1)),
-            ("job/694d7a1b2c3d4e5f", 0, Some(1)),
-            ("job/7", 7, Some(1)),
-            ("job/read/1700000000000000000", 7, Some(0)),
-            ("job/write/1700000000000000000", 7, Some(1)),
-            ("job/7", 0, None),
-            ("job/write/6940701020304050", 7, None),
-            ("job/daily:rlock1:gone:ab", 7, None),
-            ("job:rlock1:gone:ab", 7, None),
+        for (name, lease, value, limit) in [
+            ("job/694d7a1b2c3d4e5f", 0x694d_7a1b_2c3d_4e5f, "", Some(1)),
+            ("job/694d7a1b2c3d4e5f", 0, "", Some(1)),
+            ("job/694d7a1b2c3d4e5f", 7, r#"{"rlock":2}"#, Some(1)),
+            ("job/7", 7, "a leader", Some(1)),
+            ("job/read/1700000000000000000", 7, "", Some(0)),
+            ("job/write/1700000000000000000", 7, "", Some(1)),
+            ("job/write/1700000000000000000", 7, "x", None),
+            ("job/694d7a1b2c3d4e5f", 0, "x", None),
+            ("job/694d7a1b2c3d4e5f", 7, "", None),
+            ("job/1735120000001", 0, "", None),
+            ("job/host1", 7, "", None),
+            ("job/7", 0, "", None),
+            ("job/write/6940701020304050", 7, "", None),
+            ("job/daily:rlock1:gone:ab", 7, "", None),
+            ("job:rlock1:gone:ab", 7, "", None),
         ] {
-            let kv = KeyValue { key: name.into(), lease, ..KeyValue::default() };
-            assert_eq!(limit_on(&Key::parse("job").unwrap(), &kv), limit.map(Limit::of), "{name}");
+            let key = Key::parse("job").unwrap();
+            let kv = KeyValue { key: name.into(), lease, value: value.into(), ..KeyValue::default() };
+            assert_eq!(limit_on(&key, &kv), limit.map(Limit::of), "{name} {value}");
+            let name_alone = KeyValue { key: name.into(), ..KeyValue::default() };
+            assert!(limit.is_none() || may_be_claim(&key, &name_alone, false), "{name}");
         }
     }
 

@@ -4,6 +4,7 @@ mod acquire;
 pub(super) mod listing;
 mod release;
 mod renew;
+mod tombstone;
 
 use std::time::Duration;
 

@@ -4,11 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Etcd;
+use super::{Etcd, layout, variables};
+use crate::claim::ClaimId;
+use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
 use crate::store::endpoints::Endpoints;
-use crate::store::{Access, Options, Store, StoreError, StoreUrl};
+use crate::store::records::Recorded;
+use crate::store::{Access, ClientSettings, Options, Store, StoreError, StoreUrl};
 
 pub(super) const SCHEME_AND_PORT: (&str, u16) = ("etcd", 2379);
 
@@ -35,7 +38,7 @@ impl fmt::Display for EtcdUrl {
 
 impl StoreUrl for EtcdUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
-        Box::new(Etcd::new(self.0.clone(), options, cancel))
+        Box::new(Recorded::new(Etcd::new(self.0.clone(), options, cancel), options, cancel))
     }
 
     /// A new leader adds its election timeout, 1 s by default, and looks for expired leases twice a second.
@@ -61,6 +64,17 @@ impl StoreUrl for EtcdUrl {
 
     fn with_access(&self, defaults: &Access) -> Option<Arc<dyn StoreUrl>> {
         Some(Arc::new(Self(self.0.with_access(defaults))))
+    }
+
+    fn client_settings(&self) -> Result<ClientSettings, String> {
+        variables::client_settings()
+    }
+
+    /// `etcdctl lock` has only one key, and a command would take several names for one.
+    fn command_variables(&self, claims: &[(&Key, ClaimId, u64)]) -> Vec<(String, String)> {
+        let [(key, id, token)] = claims else { return Vec::new() };
+        let ticket = String::from_utf8_lossy(&layout::ticket_name(key, *id)).into();
+        vec![("ETCD_LOCK_KEY".into(), ticket), ("ETCD_LOCK_REV".into(), token.to_string())]
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {

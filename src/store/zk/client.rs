@@ -1,19 +1,16 @@
-//! A session across connections and members, and how long it is certain to live.
-//!
-//! Only the leader expires sessions. A follower tells it of its clients' activity twice a tick, and a forwarded write
-//! does not count as activity. So an answer from a follower, even to a write, does not prove that the session was
-//! extended: the follower may be cut off before its next report. Resuming the session on a new connection does reach
-//! the leader at once, and a write that commits on that connection proves that it still was the leader. A later leader
-//! starts every timeout afresh.
+//! A session across connections and members.
 
 mod connection;
+mod extension;
 pub(super) mod jute;
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use self::connection::Connection;
+pub(super) use self::extension::Urgency;
 use self::jute::{Packet, Response, SessionTicket, Znode};
+use super::acl::Identity;
 use super::url::ZkUrl;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
@@ -41,6 +38,8 @@ pub(super) struct Session {
     members: Vec<(String, u16, Dialer)>,
     tls: Option<TlsClient>,
     login: Option<String>,
+    /// The login that the session began with. A new password is a new identity, which the session's nodes do not know.
+    first_login: Option<String>,
     password: PasswordSource,
     pub(super) connection: Option<Connection>,
     /// The last connection that timed out. Its member may yet carry out what it was sent.
@@ -69,6 +68,7 @@ impl Session {
             options: options.clone(),
             cancel: cancel.clone(),
             login: None,
+            first_login: None,
             password: url.endpoints.password_source(options, cancel),
             connection: None,
             abandoned: None,
@@ -95,21 +95,29 @@ impl Session {
         self.connection.as_ref().is_some_and(|connection| connection.watched.contains(path))
     }
 
-    /// Connects, and returns an instant at most `age` ago. Once a write has succeeded on this connection, the session
-    /// is certain to live for its timeout from that instant.
-    pub(super) fn extend(&mut self, age: Duration, deadline: BootInstant) -> StoreResult<BootInstant> {
-        let now = BootInstant::now();
-        if self.is_standalone == Some(false) && now.since(self.resumed) > age {
-            // Closing first frees a descriptor here and a connection slot there.
-            self.connection = None;
+    pub(super) fn identity(&self) -> Identity {
+        let has_certificate =
+            self.url.endpoints.tls.as_ref().is_some_and(|tls| tls.or(&self.options.tls).cert.is_some());
+        match self.login {
+            Some(_) => Identity::Login,
+            None if has_certificate => Identity::Certificate,
+            None => Identity::Anonymous,
         }
-        self.connect(deadline)?;
-        Ok(if self.is_standalone == Some(true) { now } else { self.resumed })
     }
 
-    /// Whether the instant from [`Self::extend`] is certain without a further write, once a request is answered.
-    pub(super) fn is_proven(&self) -> bool {
-        self.is_standalone == Some(true) || self.connection.as_ref().is_some_and(|connection| connection.has_written)
+    /// Makes the next request log in with the password as it is then.
+    pub(super) fn log_in_again(&mut self) {
+        if self.login.is_some() {
+            self.password.refused();
+            self.connection = None;
+        }
+    }
+
+    /// Leaves the member in use for the next one.
+    pub(super) fn next_member(&mut self) {
+        self.connection = None;
+        self.members[0].2.next_address();
+        self.members.rotate_left(1);
     }
 
     /// The round trip for timeouts to allow for. On an ensemble, any operation may begin with a new connection.
@@ -161,7 +169,7 @@ impl Session {
     /// Resumes the session of `old`, or else creates one.
     fn open_session(&mut self, old: SessionTicket, deadline: BootInstant) -> io::Result<()> {
         let dialed = BootInstant::now();
-        let mut connection = Connection::new(self.dial(deadline)?, self.login.is_some());
+        let mut connection = Connection::new(self.dial(deadline)?);
         let sent = BootInstant::now();
         let is_resuming = old.id != 0;
         let ticket = connection.open_session(&old, self.requested_ms)?;
@@ -180,8 +188,12 @@ impl Session {
         self.ticket = ticket;
         self.resumed = sent;
         self.abandoned = None;
+        if !is_resuming {
+            self.first_login.clone_from(&self.login);
+        }
+        let logins = self.login.iter().chain(self.first_login.iter().filter(|_| self.first_login != self.login));
         // This member may not have seen what the session wrote through another.
-        let first = self.login.as_deref().map(Packet::Auth).into_iter().chain(is_resuming.then_some(Packet::Sync));
+        let first = logins.map(|login| Packet::Auth(login)).chain(is_resuming.then_some(Packet::Sync));
         connection.send(&first.collect::<Vec<_>>(), deadline)?;
         self.connection = Some(connection);
         Ok(())
@@ -265,6 +277,9 @@ impl Session {
                 "{url} refuses the login; rlock has digest (zk://user@host) and TLS certificates, but no SASL"
             )),
             jute::UNIMPLEMENTED => Config(format!("{url} lacks an operation; use ZooKeeper 3.5 or newer")),
+            jute::LOCAL_SESSION => Config(format!(
+                "{url} has local sessions, which cannot hold a lock; set localSessionsUpgradingEnabled=true on its servers"
+            )),
             jute::EPHEMERAL_PARENT | jute::NOT_EMPTY => {
                 Config(format!("{url}: {path} is in use for something other than a lock; choose another key"))
             }
@@ -290,12 +305,11 @@ impl Session {
         if Abort::of(&cause) == Some(Abort::Cancelled) {
             return Cancelled;
         }
-        let (host, port, dialer) = &mut self.members[0];
+        let (host, port, _) = &self.members[0];
         let member = authority(host, *port);
-        let is_sent = self.connection.is_some();
-        dialer.next_address();
-        self.members.rotate_left(1);
         let failed = self.connection.take();
+        let is_sent = failed.is_some();
+        self.next_member();
         if failed.is_some() && Abort::of(&cause).is_some() {
             self.abandoned = failed;
         }

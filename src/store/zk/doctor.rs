@@ -3,15 +3,16 @@
 use std::io::{Read as _, Write as _};
 use std::time::Duration;
 
-use super::Zk;
 use super::client::jute::Packet;
 use super::client::{GET_CONFIG, LONGEST_MS, Session};
+use super::{Zk, tree};
 use crate::claim::{AcquireRequest, ClaimId, Limit, Op, OpResult, ReleaseResult};
 use crate::clock::{BootInstant, ms, wall_ms};
+use crate::key::Key;
 use crate::store::doctor::{
     DoctorReport, DoctorRequest, Finding, Offset, ServerReport, UNSYNCHRONISED_MS, in_parallel,
 };
-use crate::store::{Store, StoreResult};
+use crate::store::{Store, StoreError, StoreResult};
 use crate::text::short;
 
 /// How much of the answer to `srvr` is read, in bytes; it has about 300.
@@ -32,6 +33,9 @@ impl Zk {
         });
         let mut report = DoctorReport::default();
         let is_down = results.iter().all(|(_, result)| result.is_err());
+        let hosts = url.endpoints.hosts.iter().zip(&results);
+        let answering: Vec<_> = hosts.filter(|(_, (_, result))| result.is_ok()).map(|(host, _)| host.clone()).collect();
+        report.findings.extend(self.other_ensemble(answering, BootInstant::now() + request_timeout));
         for (name, result) in results {
             match result {
                 Err(error) if is_down => return Err(error),
@@ -39,6 +43,26 @@ impl Zk {
             }
         }
         Ok(report)
+    }
+
+    /// Takes one session to each of the `hosts`. Only the members of one ensemble all know it.
+    fn other_ensemble(&self, hosts: Vec<(String, u16)>, deadline: BootInstant) -> Option<Finding> {
+        let Session { url, options, cancel, .. } = &self.session;
+        let moves = hosts.len().checked_sub(1).filter(|moves| *moves > 0)?;
+        let mut url = url.clone();
+        url.endpoints.hosts = hosts;
+        let mut store = Self::new(&url, options, cancel);
+        store.session.connect(deadline).ok()?;
+        // This makes a local session known to the other members, even if it is refused.
+        let _ = store.try_create("", deadline).ok()?;
+        let id = store.session.id();
+        let is_unknown = (0..moves).any(|_| {
+            store.session.next_member();
+            store.session.connect(deadline).is_ok() && store.session.id() != id
+        });
+        let what = "the URL names members of different ensembles";
+        let why = "each grants the same key to another holder";
+        is_unknown.then(|| Finding::problem("members", what, why, "name the members of one ensemble"))
     }
 
     /// Diagnoses the only member of this store; the user's URL has `named` members.
@@ -67,19 +91,18 @@ impl Zk {
             );
             findings.push(Finding::problem("session", what, why, fix).on(&name));
         }
-        if let Some(key) = &request.key
-            && let Some(recipe) = self.list_queue(key, &[], deadline)?.0.other_layout
-        {
-            let what = "another program locks this key in another layout";
-            let fix = format!("add ?layout={} to the URL", recipe.name());
-            findings.push(Finding::problem("layout", what, "it does not wait for rlock, so both may run", fix));
+        if let Some(key) = &request.key {
+            findings.extend(self.check_key(key, deadline)?);
         }
         let mut facts = self.status(deadline);
         facts.extend(voters.map(|voters| ("voters", voters.into())));
         facts.extend([("min_session_ms", ms(least).into()), ("max_session_ms", ms(most).into())]);
-        if let Some(ahead) =
-            self.trial_lock(request, deadline)?.filter(|clock| clock.apart_ms(Offset::default()) > UNSYNCHRONISED_MS)
-        {
+        let clock = match self.trial_lock(request, deadline) {
+            // The user's key is the one that counts.
+            Err(StoreError::Refused(_)) if request.key.is_some() => None,
+            clock => clock?,
+        };
+        if let Some(ahead) = clock.filter(|clock| clock.apart_ms(Offset::default()) > UNSYNCHRONISED_MS) {
             facts.push(("leader_clock_ahead_ms", ahead.ahead_ms.into()));
             let what = "the leader's clock is over 1s off this host's";
             let why = "locks are safe, but ages and remaining leases are shown wrong";
@@ -90,6 +113,19 @@ impl Zk {
             findings,
             blind: None,
         })
+    }
+
+    /// Fails where a run on `key` would, and changes nothing.
+    fn check_key(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Finding>> {
+        let url = &self.session.url;
+        let path = &url.recipe.queue_path(&url.path(key));
+        let response = self.try_create(path, deadline)?;
+        self.session.found(response.or_else(tree::allowed), path)?;
+        Ok(self.list_queue(key, &[], deadline)?.0.other_layout.map(|recipe| {
+            let what = "another program locks this key in another layout";
+            let fix = format!("add ?layout={} to the URL", recipe.name());
+            Finding::problem("layout", what, "it does not wait for rlock, so both may run", fix)
+        }))
     }
 
     /// The timeout of a new session that requests this one.

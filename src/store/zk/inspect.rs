@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::Zk;
 use super::client::jute::{self, Packet, Znode};
 use super::client::{LONGEST_MS, PIPELINE};
 use super::layout::{LEASES, LOCKS, LockNode, NodeData, Recipe, entry};
+use super::{Zk, records};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::store::{Foreign, KeyStatus, Listed, SearchEvent, StoreResult, glob};
@@ -102,7 +102,7 @@ impl Zk {
                     Recipe::Semaphore => names.iter().any(|name| name == LOCKS || name == LEASES),
                     _ => !locks.is_empty(),
                 };
-                let below = below.iter().map(|name| format!("{path}/{name}"));
+                let below = below.iter().filter(|name| **name != records::ROOT).map(|name| format!("{path}/{name}"));
                 pending.extend(below.filter(|path| may_match(url.key_at(path))));
                 if is_key
                     && let Ok(key) = Key::parse(&url.key_at(path))

@@ -16,6 +16,7 @@ pub(super) const LOCKS: &str = "locks";
 pub(super) const LEASES: &str = "leases";
 
 const SEQUENCE_DIGITS: usize = 10;
+const NEWER: &str = "a newer rlock";
 
 /// Each marker, the recipe that writes it, its limit, and what it is called.
 const MARKERS: [(&str, Recipe, Limit, &str); 6] = [
@@ -88,16 +89,21 @@ pub(super) struct LockNode {
 impl LockNode {
     /// `None` for any other child of `parent`.
     pub(super) fn parse(parent: &str, name: &str) -> Option<Self> {
-        let (front, digits) = name.split_at_checked(name.len().checked_sub(SEQUENCE_DIGITS)?)?;
-        let sequence = crate::net::url::digits(digits)?;
-        let (recipe, limit, what) = match MARKERS.iter().find(|marker| front.ends_with(marker.0)) {
+        let (front, sequence) = split_sequence(name)?;
+        let session = front.strip_prefix("x-").and_then(|rest| rest.strip_suffix('-'));
+        let (recipe, limit, what) = match MARKERS.iter().find(|marker| ends_with_word(front, marker.0)) {
             Some(&(_, recipe, limit, what)) => (Some(recipe), limit, what),
-            None if front.starts_with("x-") && front.ends_with('-') => (None, Limit::EXCLUSIVE, "a Java WriteLock"),
+            None if session.is_some_and(|id| id.parse::<i64>().is_ok()) => (None, Limit::EXCLUSIVE, "a Java WriteLock"),
             None => return None,
         };
         let (id, own_limit) = claim_in(front).unzip();
-        let what = if id.is_none() && front.contains("-rlock") { "a newer rlock" } else { what };
+        let what = if id.is_none() && front.contains("-rlock") { NEWER } else { what };
         Some(Self { path: format!("{parent}/{name}"), id, limit: own_limit.unwrap_or(limit), what, recipe, sequence })
+    }
+
+    /// Whether it may be an application's data. The locks of other programs differ from that only by being ephemeral.
+    pub(super) fn may_be_data(&self) -> bool {
+        self.id.is_none() && self.what != NEWER
     }
 
     /// Whether the parent's counter, a signed 32-bit number, still puts nodes in order.
@@ -111,6 +117,24 @@ impl LockNode {
         let marker_and_sequence = back.split_once('-').unwrap_or_default().1;
         format!("{front}-rlock1.{}.{session:x}-{marker_and_sequence}", u32::from(self.limit))
     }
+}
+
+fn split_sequence(name: &str) -> Option<(&str, u32)> {
+    let (front, digits) = name.split_at_checked(name.len().checked_sub(SEQUENCE_DIGITS)?)?;
+    Some((front, crate::net::url::digits(digits)?))
+}
+
+/// `block-` is no `lock-`. A marker that begins with an underscore may follow anything.
+fn ends_with_word(front: &str, marker: &str) -> bool {
+    front.strip_suffix(marker).is_some_and(|before| marker.starts_with('_') || !before.ends_with(char::is_alphanumeric))
+}
+
+/// Whether a part of a key has to be encoded, since some client could take it for a lock. Every release must agree on
+/// this, so it is wider than [`LockNode::parse`].
+pub(super) fn is_reserved(name: &str) -> bool {
+    split_sequence(name).is_some_and(|(front, _)| {
+        MARKERS.iter().any(|marker| front.ends_with(marker.0)) || front.starts_with("x-") && front.ends_with('-')
+    })
 }
 
 fn claim_in(name: &str) -> Option<(ClaimId, Limit)> {
@@ -240,7 +264,14 @@ mod tests {
         let read = "_c_a-__READ__0000000001";
         let also_read = "b__rlock__0000000002";
         for writer in ["_c_c-lock-", "_c_c-__WRIT__", "c__lock__", "x-7-", "_c_c-rlock2.0-lock-"] {
-            let all = queue_of(&[&format!("{writer}0000000003"), "sub-key", "1700000000", "éééééa", also_read, read]);
+            let all = queue_of(&[
+                &format!("{writer}0000000003"),
+                "block-0000000000",
+                "1700000000",
+                "éééééa",
+                also_read,
+                read,
+            ]);
             assert_eq!((all.nodes.len(), all.holding, all.admits(Limit::SHARED)), (3, 2, false), "{writer}");
             assert_eq!(all.other_layout, Some(Recipe::ReadWrite));
         }

@@ -4,6 +4,7 @@ mod acquire;
 mod release;
 mod renew;
 
+use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
@@ -55,6 +56,14 @@ impl Zk {
             Op::Drop { id, .. } => self.release(key, *id, &state, deadline).map(OpResult::Drop),
             Op::Condemn { id, .. } => self.revoke(key, *id, deadline).map(OpResult::Condemn),
             Op::Finish { .. } => Err(StoreError::Config(format!("{}: {NOT_DETACHED}", self.session.url))),
+        };
+        let result = match result {
+            // The login has worked, so the password is probably being replaced.
+            Err(StoreError::Refused(text)) if state.path.is_some() && !matches!(op, Op::Drop { .. }) => {
+                self.session.log_in_again();
+                Err(StoreError::Unavailable(text))
+            }
+            result => result,
         };
         let is_over = match (op, &result) {
             (Op::Drop { .. }, result) => result != &Err(StoreError::Cancelled),
@@ -124,9 +133,35 @@ impl Zk {
         for (names, response) in names.iter_mut().zip(listings) {
             *names = self.session.found(response, &path)?.unwrap_or_default().children;
         }
+        let known = mem::take(&mut self.foreign_locks);
+        for (parent, names) in parents.iter().flatten().zip(&mut names) {
+            self.leave_out_data(parent, names, &known, deadline)?;
+        }
         let queue = Queue::new(recipe, &path, &names[0], &names[1]);
         self.other_layout = self.other_layout.or(queue.other_layout);
         Ok((queue, responses))
+    }
+
+    /// Removes the persistent nodes from the `names` below `parent`. Those among the `known` locks are not read again.
+    fn leave_out_data(
+        &mut self,
+        parent: &str,
+        names: &mut Vec<String>,
+        known: &BTreeSet<String>,
+        deadline: BootInstant,
+    ) -> StoreResult<()> {
+        let doubtful = names.iter().filter_map(|name| LockNode::parse(parent, name)).filter(LockNode::may_be_data);
+        let (locks, unknown): (Vec<_>, Vec<_>) = doubtful.map(|node| node.path).partition(|path| known.contains(path));
+        self.foreign_locks.extend(locks);
+        let packets: Vec<_> = unknown.iter().map(|path| Packet::Exists(path)).collect();
+        let responses = self.session.call_all(&packets, deadline)?;
+        let mut data = BTreeSet::new();
+        for (path, response) in unknown.into_iter().zip(responses) {
+            let is_persistent = response.is_ok_and(|node| node.stat.owner == 0);
+            if is_persistent { &mut data } else { &mut self.foreign_locks }.insert(path);
+        }
+        names.retain(|name| data.is_empty() || !data.contains(&format!("{parent}/{name}")));
+        Ok(())
     }
 
     /// Reads the nodes; `None` for one that has gone. One that may not be read counts as empty, in an unknown session.

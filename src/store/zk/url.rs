@@ -7,13 +7,14 @@ use std::time::Duration;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::Zk;
-use super::layout::{LockNode, Recipe};
+use super::layout::{self, Recipe};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
 use crate::store::access::PasswordSource;
 use crate::store::endpoints::Endpoints;
+use crate::store::records::Recorded;
 use crate::store::{Access, Options, Store, StoreError, StoreResult, StoreUrl};
 use crate::text::decode;
 
@@ -73,7 +74,7 @@ impl ZkUrl {
     pub(super) fn path(&self, key: &Key) -> String {
         let names = key.as_str().strip_prefix('/').unwrap_or(key.as_str()).split('/');
         names.fold(self.chroot.clone(), |path, name| {
-            let is_reserved = path.is_empty() && name == "zookeeper" || LockNode::parse(&path, name).is_some();
+            let is_reserved = path.is_empty() && name == "zookeeper" || layout::is_reserved(name);
             if is_legal(name) && !is_reserved {
                 format!("{path}/{name}")
             } else {
@@ -108,7 +109,7 @@ impl fmt::Display for ZkUrl {
 
 impl StoreUrl for ZkUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
-        Box::new(Zk::new(self, options, cancel))
+        Box::new(Recorded::new(Zk::new(self, options, cancel), options, cancel))
     }
 
     fn canonical(&self, key: &Key) -> Option<Key> {
@@ -163,9 +164,9 @@ mod tests {
         let url = ZkUrl::parse("a", false).unwrap();
         let path = |key| url.path(&Key::parse(key).unwrap());
         assert_eq!(["a/job:5%", "/a/job:5%"].map(path), ["/a/job:5%"; 2]);
-        for key in ["/", "//a", "a/", "a/../b", "zookeeper", "a/lock-0000000001", "🔒"] {
+        for key in ["/", "//a", "a/", "a/../b", "zookeeper", "a/lock-0000000001", "block-0000000001", "🔒"] {
             let path = path(key);
-            assert!(path[1..].split('/').all(|name| is_legal(name) && LockNode::parse("", name).is_none()), "{path}");
+            assert!(path[1..].split('/').all(|name| is_legal(name) && !layout::is_reserved(name)), "{path}");
             assert_eq!(url.key_at(&path), key);
         }
     }

@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 
 use crate::claim::{ClaimId, Limit};
-use crate::history::{History, LogEvent};
+use crate::history::{History, LogEntry, LogEvent};
 
 /// How a claim ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expiry {
-    /// By an earlier release.
+    /// By an earlier release, whose entry has been cut off.
     Released,
     /// It expired or was revoked. `was_overtaken`: somebody got the key who could not have held beside it.
     Expired { limit: Limit, was_overtaken: bool },
@@ -16,19 +16,34 @@ pub(super) enum Expiry {
     Unknown,
 }
 
-/// `unreleased` is the claim's limit, if this host acquired it and has not released it.
+fn entries_of(log: &History, id: ClaimId) -> impl DoubleEndedIterator<Item = &LogEntry> {
+    log.entries.iter().filter(move |entry| entry.id == Some(id))
+}
+
+fn is_lost(log: &History, id: ClaimId) -> bool {
+    log.totals.has_lost(id) || entries_of(log, id).any(|entry| entry.event == LogEvent::Condemned)
+}
+
+/// Whether the log shows an earlier release of the claim.
+pub(super) fn is_released(log: &History, id: ClaimId) -> bool {
+    let has_finished = log.totals.has_finished(id) || entries_of(log, id).any(|it| it.event == LogEvent::Finished);
+    let was_released = entries_of(log, id).next_back().is_some_and(|entry| entry.event == LogEvent::Released);
+    has_finished || was_released && !is_lost(log, id)
+}
+
+/// Whether the log shows the claim's grant, and another after it.
+pub(super) fn has_later_grant(log: &History, id: ClaimId) -> bool {
+    let grants = log.entries.iter().filter(|entry| entry.event == LogEvent::Acquired);
+    grants.skip_while(|entry| entry.id != Some(id)).any(|entry| entry.id != Some(id))
+}
+
+/// For a claim that was not [released](is_released). `unreleased` is its limit, if this host acquired it and has not
+/// released it.
 pub(super) fn expiry_of(log: &History, id: ClaimId, unreleased: Option<Limit>) -> Expiry {
-    let own = || log.entries.iter().filter(|entry| entry.id == Some(id));
-    let has = |event| own().any(|entry| entry.event == event);
-    let was_released = own().next_back().is_some_and(|entry| entry.event == LogEvent::Released);
-    let is_lost = log.totals.has_lost(id) || has(LogEvent::Condemned);
-    if log.totals.has_finished(id) || has(LogEvent::Finished) || was_released && !is_lost {
-        return Expiry::Released;
-    }
-    if let Some(limit) = own().find_map(|entry| entry.limit) {
+    if let Some(limit) = entries_of(log, id).find_map(|entry| entry.limit) {
         return Expiry::Expired { limit, was_overtaken: has_conflicting_grant(log, id, limit) };
     }
-    if is_lost || unreleased.is_some() {
+    if is_lost(log, id) || unreleased.is_some() {
         // Its entries were pushed out by those of others, which an exclusive claim would have kept away.
         let limit = unreleased.unwrap_or(Limit::EXCLUSIVE);
         let was_overtaken = limit.is_exclusive() && !log.entries.is_empty() || has_conflicting_grant(log, id, limit);

@@ -25,10 +25,15 @@ fn with_nothing_configured_it_locks_in_the_users_own_directory_and_says_so() {
 
 #[test]
 #[ignore = "needs root"]
-fn redis_url_is_mentioned_but_not_used() {
+fn the_variables_of_other_clients_are_mentioned_but_choose_no_store() {
     let (code, out, err) = in_sandbox("REDIS_URL=redis://:hunter2@127.0.0.1:1 ./rlock run -k job -- echo hi");
     assert_eq!((code, out.as_str(), err.lines().count()), (0, "hi\n", 1), "{err}");
     assert!(err.starts_with(NOTICE) && err.contains(r#"RLOCK_URL="$REDIS_URL""#) && !err.contains("hunter2"), "{err}");
+    for (variable, url) in [("ETCDCTL_ENDPOINTS", "etcd:"), ("CONSUL_HTTP_ADDR", "consul:")] {
+        let (code, _, err) = in_sandbox(&format!("{variable}=127.0.0.1:1 ./rlock run -k job -- true"));
+        let hint = format!("{variable} is set, but is used only with RLOCK_URL={url}");
+        assert!(code == 0 && err.starts_with(NOTICE) && err.contains(&hint), "{err}");
+    }
 }
 
 #[test]

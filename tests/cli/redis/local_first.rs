@@ -99,9 +99,7 @@ fn busy_at_either_level_leaves_nothing_at_the_other() {
         }
     }
     assert!(fixture.inspect("job").is_unknown());
-    if fixture.keeps_log() {
-        assert_eq!(fixture.rlock(["history", "--failed", "--json", "job"]).done().json()[0]["cause"], "timed_out");
-    }
+    assert_eq!(fixture.rlock(["history", "--failed", "--json", "job"]).done().json()[0]["cause"], "timed_out");
     host.go();
     holder.done().code(0);
     let holder = fixture.holder_until_go(&[]);

@@ -33,7 +33,15 @@ fn the_environment_is_as_given_plus_three() {
     let done = run.done().code(0);
     let mut names: Vec<_> = done.stdout.lines().filter_map(|line| line.split_once('=')).map(|(name, _)| name).collect();
     names.sort_unstable();
-    assert_eq!(names, ["EMPTY", "PATH", "RLOCK_CLAIM", "RLOCK_CONFIG", "RLOCK_KEY", "RLOCK_TOKEN", "RLOCK_URL"]);
+    let mut wanted = vec!["EMPTY", "PATH", "RLOCK_CLAIM", "RLOCK_CONFIG", "RLOCK_KEY", "RLOCK_TOKEN", "RLOCK_URL"];
+    // And those of the store's own client.
+    match fixture.url().split(':').next() {
+        Some("etcd") => wanted.extend(["ETCD_LOCK_KEY", "ETCD_LOCK_REV"]),
+        Some("consul") => wanted.push("CONSUL_LOCK_HELD"),
+        _ => {}
+    }
+    wanted.sort_unstable();
+    assert_eq!(names, wanted);
     let value = |name: &str| done.stdout.lines().find_map(|line| line.strip_prefix(&format!("{name}="))).unwrap();
     assert_eq!(value("RLOCK_KEY"), "job:a b");
     // A token that rlock keeps itself starts from the clock; the others are the server's count of writes.

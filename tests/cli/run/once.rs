@@ -17,9 +17,6 @@ fn inspected(fixture: &Fixture) -> Value {
 #[test]
 fn an_id_runs_until_it_succeeds_and_then_exits_0_in_silence() {
     let fixture = Fixture::new();
-    if !fixture.keeps_log() {
-        return run(&fixture, "--once a echo").assert_only_message(78, "--once and --once-per are not supported");
-    }
     run(&fixture, "--once a --report report false").is(1, "");
     assert_eq!([&inspected(&fixture)["done"], &inspected(&fixture)["started"]["id"]], [&json!(null), &json!("a")]);
     run(&fixture, "--once a --report report --log-entries=0 printenv RLOCK_ONCE").is(0, "a\n");
@@ -41,7 +38,6 @@ fn an_id_runs_until_it_succeeds_and_then_exits_0_in_silence() {
 #[test]
 fn an_id_stays_text() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
     for id in ["0", "00", "a/b c", r#"x","id":"0","#, "x", "鍵\\u0000", &"ü".repeat(128)] {
         for printed in [format!("{id}\n"), String::new()] {
             fixture.run("job", &["--once", id, "printenv", "RLOCK_ONCE"]).done().is(0, &printed);
@@ -53,7 +49,6 @@ fn an_id_stays_text() {
 #[test]
 fn ten_replicas_wait_for_one_migration_and_all_go_on() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
     let first = fixture.holder_until_go(&["--once=v7"]);
     let replicas: Vec<_> = (0..10).map(|_| fixture.run("job", &["-q", "--once=v7", "echo", "again"]).start()).collect();
     fixture.waiting("job", 10);
@@ -67,7 +62,6 @@ fn ten_replicas_wait_for_one_migration_and_all_go_on() {
 #[test]
 fn a_stop_a_kill_an_overrun_and_a_loss_record_nothing() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
     let start = |option: &str| {
         let _ = std::fs::remove_file(fixture.path("up"));
         let script = "trap 'exit 0' TERM; echo > up; until [ -e end ]; do sleep 0.02; done 2>&-";
@@ -91,7 +85,6 @@ fn a_stop_a_kill_an_overrun_and_a_loss_record_nothing() {
 #[test]
 fn a_script_that_ends_its_own_helpers_has_succeeded() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
     let args = ["--once=a", "-c", "trap '' TERM; kill 0; sleep 0.1"];
     fixture.run("job", &args).under(&["setsid", "--wait"]).done().is(0, "");
     run(&fixture, "--once=a echo again").is(0, "");
@@ -100,7 +93,6 @@ fn a_script_that_ends_its_own_helpers_has_succeeded() {
 #[test]
 fn attempts_bound_the_starts_and_again_begins_afresh() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
     for _ in 0..2 {
         run(&fixture, "--once=a --attempts=2 false").is(1, "");
     }
@@ -124,7 +116,6 @@ fn attempts_bound_the_starts_and_again_begins_afresh() {
 #[test]
 fn several_keys_are_done_only_if_each_is() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
     run(&fixture, "-k db --once=a echo first").is(0, "first\n");
     run(&fixture, "-k db --once=a echo again").is(0, "");
     fixture.run("db", &["--once=a", "echo", "again"]).done().is(0, "");
@@ -138,7 +129,6 @@ fn several_keys_are_done_only_if_each_is() {
 #[test]
 fn nested_steps_have_their_own_ids_and_the_outer_id_is_the_outer_runs() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
     let steps =
         "$R run -k job --once=step echo step && $R run -k job --once=all --attempts=1 echo inner && test -e fixed";
     let outer = || fixture.through("sh", &["-c", &format!("$R run -k job --once=all -c '{steps}'")]).done();
@@ -151,7 +141,6 @@ fn nested_steps_have_their_own_ids_and_the_outer_id_is_the_outer_runs() {
 #[test]
 fn skips_of_a_done_id_push_no_run_out_of_the_log() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
     run(&fixture, "--once=a false").is(1, "");
     (0..41).for_each(|_| run(&fixture, "--once=a true").is(0, ""));
     let stats = until("every server has the log", || {

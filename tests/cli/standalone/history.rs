@@ -25,7 +25,10 @@ impl Tombstones for Fixture<Directory> {
 
 impl Tombstones for Fixture<Redis> {
     fn forget_tombstones(&self) {
-        self.redis::<()>(&["DEL", "job:rlock1:gone:{job}"]);
+        // The store tests of etcd and Consul remove theirs.
+        if self.speaks_redis() {
+            self.redis::<()>(&["DEL", "job:rlock1:gone:{job}"]);
+        }
     }
 }
 

@@ -78,7 +78,6 @@ fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key()
     let next = acquire(taken, &[]);
     release(taken, &claims[1]).assert_only_message(79, "`job`");
     taken.rlock(["renew", &next]).done().is(0, "");
-    kit::needs!(taken_and_freed.capabilities().remembers);
     taken_and_freed.run("job", &["true"]).done().is(0, "");
     release(taken_and_freed, &claims[2]).assert_only_message(79, "`job`");
 }
@@ -386,9 +385,7 @@ fn an_expired_permit_was_overtaken_only_if_no_permit_is_left() {
     kit::needs!(fixture.has_permits());
     let [one, two] = [(); 2].map(|()| acquire(&fixture, &["--permits=2", "--ttl=2s"]));
     fixture.freed("job");
-    // Consul keeps no history that could show that there was room all along, so it must warn.
-    let with_room = if fixture.url().starts_with("consul:") { 79 } else { 0 };
-    for (claim, code) in [(one, with_room), (two, 79)] {
+    for (claim, code) in [(one, 0), (two, 79)] {
         acquire(&fixture, &["--permits=2"]);
         release(&fixture, &claim).assert_only_message(code, "`job`");
     }

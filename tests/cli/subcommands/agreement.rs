@@ -5,11 +5,15 @@ use serde_json::Value;
 
 use super::Fixture;
 
-/// `$RUN` is the run in question, on the key `$K`. `hold` keeps a key busy by a claim that is no run of the job.
+/// `$RUN` is the run in question, on the key `$K`. `hold` keeps a key busy by a run that is not logged.
 const PRELUDE: &str = r#"
 RUN="$R run -k $K --report $K.json --metrics $K.prom"
 SLEEP='touch $K.up; exec sleep 600'
-hold() { claim=$($R acquire -k ${1:-$K} --ttl 5m); trap '$R release $claim' EXIT; }
+hold() {
+    $R run -k ${1:-$K} --log-entries 0 sleep 600 & holder=$!
+    trap 'kill $holder; wait $holder || true' EXIT
+    await $R ttl ${1:-$K}
+}
 await() { until "$@"; do sleep 0.02; done; }
 up() { await test -e $K.up; }
 is_free() { ! $R ttl $K; }
@@ -53,7 +57,7 @@ const CASES: &[Case] = &[
         "failed",
         Some("stopped"),
     ),
-    ("interrupted", "hold; $RUN true 2> $K.err & await grep -q waiting $K.err; kill $!; wait", "failed", None),
+    ("interrupted", "hold; $RUN true 2> $K.err & await grep -q waiting $K.err; kill $!; wait $!", "failed", None),
     (
         "interrupted-early",
         "$RUN -v --jitter 24h true 2> $K.err & await grep -q jitter $K.err; kill $!; wait",
@@ -80,7 +84,7 @@ const CASES: &[Case] = &[
     (
         "frozen-with-0",
         "$RUN --ttl 3s --on-lost warn -c 'touch $K.up; until grep -q lost $K.err; do sleep 0.02; done' 2> $K.err &
-         up; kill -STOP $!; await is_free; $R release $($R acquire -k $K); kill -CONT $!; wait",
+         up; kill -STOP $!; await is_free; $R run -k $K --log-entries 0 true; kill -CONT $!; wait",
         "lost",
         None,
     ),
@@ -173,26 +177,30 @@ fn assert_run_agrees(fixture: &Fixture, ending: &Case) {
 #[test]
 fn all_outputs_agree_and_only_a_success_hides_a_failure() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
+    let is_possible = |(_, script, ..): &&Case| {
+        let is_detached = script.contains("acquire") || script.contains("--hold-at-least");
+        (!is_detached || fixture.capabilities().detached) && (!script.contains("$RUN -s") || fixture.takes("-s"))
+    };
+    let all: Vec<_> = CASES.iter().filter(is_possible).copied().collect();
     // A few at a time, so that the short leases survive on a busy machine.
-    for cases in CASES.chunks(6) {
+    for cases in all.chunks(6) {
         let runs: Vec<_> = cases.iter().map(|(key, script, ..)| start(&fixture, key, script)).collect();
         for run in runs {
             run.done();
         }
     }
     let has_report = |(_, script, ..): &Case| script.contains("$RUN");
-    for ending in CASES {
+    for ending in &all {
         assert_store_agrees(&fixture, ending);
         if has_report(ending) {
             assert_run_agrees(&fixture, ending);
         }
     }
-    for ending @ &(key, ..) in CASES.iter().filter(|ending| is_failure(ending)) {
+    for ending @ &(key, ..) in all.iter().filter(|ending| is_failure(ending)) {
         // Each of these would push the failure's entry out of a log this short.
         let hide = "hold; $RUN --log-entries=2 --skip true; $RUN --log-entries=2 -n true";
         start(&fixture, key, hide).done();
-        if key != "failing-reader" {
+        if key != "failing-reader" && fixture.takes("-s") {
             start(&fixture, key, "$RUN --log-entries=2 -s true").done().code(0);
         }
         assert_eq!(shows_failure(&fixture, key), [true; 4], "{key}");
@@ -206,7 +214,6 @@ fn all_outputs_agree_and_only_a_success_hides_a_failure() {
 #[test]
 fn a_success_that_is_reported_late_hides_no_later_failure() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
     let script = "
         $RUN --ttl 4s --once a -c 'touch $K.up; until [ -e $K.end ]; do sleep 0.02; done' &
         up; kill -STOP $!; touch $K.end; await is_free
@@ -224,7 +231,6 @@ fn a_success_that_is_reported_late_hides_no_later_failure() {
 #[test]
 fn a_flood_of_skips_is_counted_and_pushes_no_run_out() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
     fixture.run("job", &["false"]).done().is(1, "");
     fixture.run("job", &["true"]).done().is(0, "");
     let _holder = fixture.holder_until_go(&[]);
@@ -241,7 +247,6 @@ fn a_flood_of_skips_is_counted_and_pushes_no_run_out() {
 #[test]
 fn a_failure_outlasts_the_age_of_the_log_which_says_that_it_is_cut() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
     for (command, code) in [("true", 0), ("false", 1)] {
         fixture.run("job", &["--log-max-age=100ms", command]).done().is(code, "");
     }
@@ -257,7 +262,7 @@ fn a_failure_outlasts_the_age_of_the_log_which_says_that_it_is_cut() {
 #[test]
 fn readers_count_only_on_a_key_without_writers() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
+    kit::needs!(fixture.takes("-s"));
     let check = |options: &[&str]| fixture.rlock(["check", "job", "--max-age=1h"].iter().chain(options)).done();
     fixture.run("job", &["-s", "true"]).done().is(0, "");
     check(&[]).code(0);

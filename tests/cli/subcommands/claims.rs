@@ -61,6 +61,5 @@ fn a_waiter_that_is_removed_learns_by_whom_and_why() {
     fixture.rlock(["force-release"].iter().chain(&options)).done().code(0);
     let done = waiter.done();
     done.assert_message(75, &["removed this run from the queue"]);
-    kit::needs!(fixture.keeps_log());
     done.assert_message(75, &["run by ", "(on call): wrong build"]);
 }

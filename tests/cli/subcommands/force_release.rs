@@ -51,7 +51,6 @@ fn force_release_of_a_kept_key_does_not_warn_of_overlap() {
 #[test]
 fn inspect_shows_who_told_a_holder_to_stop_and_marks_a_reason_that_was_cut() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
     let _holder = fixture.holder_until_go(&["--on-lost", "warn"]);
     fixture.rlock(["force-release", "-y", "-w", "0", "--reason", &"x".repeat(300), "job"]).done().code(75);
     let shown = fixture.rlock(["inspect", "job"]).done().code(0).stdout;

@@ -81,7 +81,6 @@ fn round(fixture: &Fixture) {
 fn stats_history_metrics_and_reports_agree_with_what_was_done() {
     let fixture = Fixture::new();
     let rounds = kit::env_number("RLOCK_RUNS").unwrap_or(1).div_ceil(10 * LANES);
-    kit::needs!(fixture.keeps_log());
     fixture.write("config", "log-entries = 10000\nreport = 'report'\nquiet = true");
     fixture.write("hold", "touch $RLOCK_KEY; exec sleep 600");
     (0..rounds).for_each(|_| round(&fixture));
@@ -117,7 +116,6 @@ fn stats_history_metrics_and_reports_agree_with_what_was_done() {
 #[test]
 fn history_selects_entries_and_shows_local_times() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
     rlock(&fixture, "history job").assert_only_message(0, "`job` has no log entries");
     fixture.run("job", &["-c", "exit 3"]).done().is(3, "");
     fixture.run("job", &["-k", "other", "true"]).done().is(0, "");
@@ -142,7 +140,6 @@ fn history_selects_entries_and_shows_local_times() {
 #[test]
 fn check_sees_the_last_success_beyond_both_bounds_of_the_log() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
     let check = |options: &str, code, part: &str| {
         let done = rlock(&fixture, &format!("check job {options}")).code(code);
         assert!(done.stdout.lines().next().unwrap().contains(part) && done.stderr.is_empty(), "{done:?}");
@@ -180,13 +177,11 @@ fn a_long_queue_and_an_old_holder_are_reported() {
     assert!(rlock(&fixture, "check job --max-queue=1").code(1).stdout.contains("2 waiting, more than 1"));
     rlock(&fixture, "run -k job --skip --warn-held=1h echo").is(0, "");
     rlock(&fixture, "run -k job --skip --warn-held=1ms echo").assert_only_message(0, "longer than --warn-held 1ms");
-    kit::needs!(fixture.keeps_log());
     assert_eq!(rlock(&fixture, "stats --json").json()[0]["busy"], 3);
 }
 
 #[test]
 fn the_holder_and_the_log_learn_who_forced_the_release() {
-    kit::needs!(Fixture::new().keeps_log());
     for option in ["-q", "--now"] {
         let fixture = Fixture::new();
         let holder = fixture.holder("job", &["--metrics=run.prom", "-c", "echo > up; exec sleep 600"]);
@@ -205,7 +200,7 @@ fn the_holder_and_the_log_learn_who_forced_the_release() {
 #[test]
 fn renew_and_release_say_who_forced_the_release() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
+    kit::needs!(fixture.capabilities().detached);
     for code in [0, 79] {
         let claim = acquire(&fixture, &[]);
         rlock(&fixture, "force-release -y --label=ann --reason=stuck job").code(0);
@@ -254,7 +249,6 @@ fn bad_options_are_named() {
         rlock(&fixture, line).assert_only_message(64, part);
     }
     rlock(&fixture, "run -k job --log-entries=0 true").is(0, "");
-    kit::needs!(fixture.keeps_log());
     rlock(&fixture, "stats").is(0, "");
 }
 
@@ -262,7 +256,7 @@ fn bad_options_are_named() {
 #[ignore = "needs root"]
 fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.keeps_log());
+    kit::needs!(fixture.capabilities().detached);
     // The kind of the claim, that of the run that comes and goes, and the code.
     let cases = [
         ("-x", None, 0),
@@ -272,7 +266,9 @@ fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
         ("-s", Some("-s"), 0),
         ("-s", Some("-x"), 79),
     ];
-    let cases = cases.into_iter().flat_map(|case| [(case, &["env"][..]), (case, &ELSEWHERE)]).enumerate();
+    let cases =
+        cases.into_iter().filter(|(own, other, _)| fixture.takes(own) && other.is_none_or(|it| fixture.takes(it)));
+    let cases = cases.flat_map(|case| [(case, &["env"][..]), (case, &ELSEWHERE)]).enumerate();
     let take = |at, kind| rlock(&fixture, &format!("acquire -k k{at} --ttl=2s {kind}")).code(0).stdout;
     let claims: Vec<_> = cases.clone().map(|(at, ((kind, ..), _))| take(at, kind)).collect();
     for ((at, ((_, other, code), host)), claim) in cases.zip(claims) {
@@ -291,7 +287,7 @@ fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
 #[test]
 #[ignore = "needs root"]
 fn a_second_release_from_another_host_is_0_when_only_the_log_remembers_the_first() {
-    kit::needs!(Fixture::new().keeps_log());
+    kit::needs!(Fixture::new().capabilities().detached);
     for others in [0, 40] {
         let fixture = Fixture::new();
         let claim = acquire(&fixture, &[]);

@@ -14,7 +14,7 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
     let port = free_port();
     let agent = ConsulAgent::with(&json!({
         "primary_datacenter": "dc1", "session_ttl_min": "5s",
-        "acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": CONSUL_ROOT}},
+        "acl": {"enabled": true, "default_policy": "deny", "enable_key_list_policy": true, "tokens": {"master": CONSUL_ROOT}},
         "ports": {"https": port}, "verify_incoming_https": true,
         "ca_file": files.path("ca.pem"), "cert_file": files.path("server.pem"), "key_file": files.path("server.key"),
     }));
@@ -53,7 +53,12 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
     fixture.written("up");
     issue();
     agent.call("DELETE", &first, "");
-    assert!(rlock("list").done().code(0).stdout.contains("jobs/a"));
+    for line in ["list jobs/*", "metrics jobs/*"] {
+        assert!(rlock(line).done().code(0).stdout.contains("jobs/a"));
+    }
+    for line in ["history jobs/a", "stats jobs/*", "run -k jobs/b --once=a true"] {
+        rlock(line).done().assert_message(77, &[r#"key_prefix ".rlock1/" { policy = "write" }"#]);
+    }
     fixture.go();
     holder.done().is(0, "");
     rlock("inspect jobs/a").done().code(1);
@@ -73,4 +78,14 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
     assert_eq!(problems("doctor --json --key jobs/a --ttl=61s"), ["lock-delay", "settings"]);
     fixture.secret("token", CONSUL_ROOT);
     assert!(problems("doctor --json").contains(&json!("persistence")));
+}
+
+#[test]
+#[ignore = "needs Consul"]
+fn doctor_finds_a_second_datacenter_in_the_url() {
+    let [one, other] = ["dc1", "dc2"].map(|name| ConsulAgent::with(&json!({"datacenter": name})));
+    for (port, has_two) in [(other.port, true), (one.port, false)] {
+        let report = kit::rlock(["doctor", "--url", &kit::consul_url(&[one.port, port], "")]).done().code(1).stdout;
+        assert_eq!(report.contains("different datacenters"), has_two, "{report}");
+    }
 }

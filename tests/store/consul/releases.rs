@@ -1,4 +1,4 @@
-//! What `release` says without a log.
+//! What a repeated or late `release` says.
 
 use std::fs;
 
@@ -71,7 +71,18 @@ fn a_late_release_of_a_permit_that_another_has_had_is_79_while_a_peer_holds() {
     let _peer = fixture.holder_until_go(&["--permits=2"]);
     destroy(&fixture.store, &session);
     fixture.run("job", &["--permits=2", "true"]).done().is(0, "");
-    release(&fixture, &claim, false).assert_message(79, &["may have overlapped"]);
-    release(&fixture, &claim, true).code(79);
+    release(&fixture, &claim, false).assert_message(79, &["overlapped"]);
+    release(&fixture, &claim, true).is(0, "");
     release(&fixture, &claim, false).is(0, "");
+}
+
+#[test]
+#[ignore = "needs Consul"]
+fn another_host_may_repeat_a_release_after_its_tombstone_has_ended() {
+    let fixture = Fixture::new();
+    let claim = acquire(&fixture, "-x");
+    release(&fixture, &claim, false).is(0, "");
+    fixture.store.agent.call("DELETE", &format!("kv/{}/job/?recurse", fixture.store.prefix), "");
+    let _next = fixture.holder_until_go(&[]);
+    release(&fixture, &claim, true).is(0, "");
 }

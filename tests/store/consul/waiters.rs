@@ -115,3 +115,22 @@ fn a_short_wait_behind_a_dead_waiter_gets_the_free_key_and_removes_that_ticket()
     });
     assert_eq!(tickets(&fixture.store), 0);
 }
+
+#[test]
+#[ignore = "needs Consul"]
+fn waiters_are_counted_and_a_later_run_removes_the_ticket_of_a_killed_one() {
+    let fixture = Fixture::new();
+    let holder = fixture.holder_until_go(&[]);
+    let waiters = enqueue_waiters(&fixture, &fixture.url(), 2);
+    let output = |line: &str| fixture.rlock(line.split(' ')).done().code(0).stdout;
+    assert!(output("metrics").contains("rlock_waiters{key=\"job\"} 2\n"));
+    assert!(output("check job --max-held=1h").contains("2 waiting") && output("list").ends_with(" 2\n"));
+    drop(waiters);
+    fixture.go();
+    holder.done().is(0, "");
+    for (session, _) in fixture.store.sessions("job") {
+        destroy(&fixture.store, &session);
+    }
+    fixture.run("job", &["true"]).done().is(0, "");
+    assert_nothing_is_left(&fixture.store);
+}

@@ -7,7 +7,7 @@ use super::Fixture;
 use crate::support::StoreExt as _;
 
 /// User `app` may use the keys that begin with `job`.
-fn enable_logins(etcd: &Etcd) {
+pub(super) fn enable_logins(etcd: &Etcd) {
     let root = ["user add root:root", "role add root", "user grant-role root root"];
     let app = ["user add app:hunter2", "role add app", "role grant-permission app --prefix readwrite job"];
     for line in root.into_iter().chain(app).chain(["user grant-role app app", "auth enable"]) {
@@ -106,4 +106,59 @@ fn doctor_finds_a_dead_host_and_a_second_cluster_in_the_url() {
     let url = etcd_url(&[free_port(), fixture.store.port, other.port]);
     let output = fixture.rlock(["doctor", "--url", &url]).done().code(1).stdout;
     assert!(["cannot be reached", "different clusters", "leader"].iter().all(|part| output.contains(part)), "{output}");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn the_role_of_etcdctl_lock_is_enough_to_run_and_the_log_names_its_grant() {
+    let fixture = Fixture::at(Etcd::with(|_| vec!["--bcrypt-cost=4".into()]));
+    enable_logins(&fixture.store);
+    let grant = |prefix| {
+        fixture.store.etcdctl(&format!("--user root:root role grant-permission app --prefix readwrite {prefix}"))
+    };
+    grant("/locks/backup/");
+    let url = fixture.url().replace("//", "//app:hunter2@");
+    let rlock = |line: &str| fixture.rlock(line.replace('#', "/locks/backup").split(' ')).env("RLOCK_URL", &url);
+    fixture.write("stay", "echo > up; exec sleep 600");
+    let holder = rlock("run -k # sh stay").start();
+    fixture.written("up");
+    let waiter = rlock("run -q -k # true").start();
+    until("it waits", || rlock("inspect #").done().code(0).stdout.contains("queue"));
+    let forced = rlock("force-release -y --reason=stuck #").done().code(0);
+    assert!(forced.stderr.contains("is not told the --reason"), "{forced:?}");
+    holder.done().code(79);
+    waiter.done().is(0, "");
+    let claim = rlock("acquire -k #").done().code(0).stdout;
+    for line in ["renew", "release", "release"] {
+        rlock(&format!("{line} {}", claim.trim())).done().is(0, "");
+    }
+    assert_eq!(rlock("inspect #").done().code(1).stderr, "");
+    rlock("acquire -k job").done().code(0);
+    let metrics = rlock("metrics job*").done().code(0).stdout;
+    assert!(metrics.contains("rlock_holders{") && !metrics.contains("runs_total"), "{metrics}");
+    assert!(rlock("doctor -k #").done().code(0).stdout.contains("cannot keep the log"));
+    for line in ["history #", "stats", "run -k # --once=a true"] {
+        rlock(line).done().assert_message(77, &["--prefix readwrite :rlock1:/"]);
+    }
+    grant(":rlock1:/");
+    rlock("run -k # --once=a true").done().is(0, "");
+    rlock("check # --max-age=1h").done().code(0);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_waiter_whose_role_leaves_out_the_root_is_removed_by_one_that_has_it() {
+    let fixture = Fixture::at(Etcd::with(|_| vec!["--bcrypt-cost=4".into()]));
+    enable_logins(&fixture.store);
+    let url = |login| fixture.url().replace("//", &format!("//{login}@"));
+    let mut root = open(&url("root:root")).0;
+    root.acquire("job/a", 1);
+    let waiter = fixture.run("job/a", &["-q", "true"]).env("RLOCK_URL", url("app:hunter2")).start();
+    let claim = until("it waits", || root.inspect("job/a").queue.pop()).id.to_string();
+    fixture
+        .rlock(["force-release", "-y", "--claim", &claim, "job/a"])
+        .env("RLOCK_URL", url("root:root"))
+        .done()
+        .code(0);
+    waiter.done().assert_message(75, &["removed this run from the queue"]);
 }

@@ -8,7 +8,7 @@ use kit::{Cmd, until};
 use super::Fixture;
 
 /// Logs its token, and then its end.
-const SECTION: &str = "echo $RLOCK_TOKEN$ETCD_LOCK_REV >>log; sleep 0.005; echo end >>log";
+const SECTION: &str = "echo ${RLOCK_TOKEN-$ETCD_LOCK_REV} >>log; sleep 0.005; echo end >>log";
 
 /// Two loops of rlock and two of another client. `RLOCK_SECTIONS` is the number of sections for each program.
 fn contend(fixture: &Fixture, other: impl Fn() -> Cmd) {

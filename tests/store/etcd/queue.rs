@@ -34,6 +34,9 @@ fn queue(etcd: &Etcd, url: &str, claims: &[AcquireRequest]) -> Vec<Box<dyn Store
     all
 }
 
+/// Each release takes two requests and a write to the log. All but the first holder have yet to read that.
+const FIVE_HAND_OVERS: (u64, u64) = (5 * 3 + 4, 0);
+
 /// The requests of five releases, and those of the five grants.
 fn requests_for_hand_overs(waiters: u128) -> (u64, u64) {
     let etcd = Etcd::start();
@@ -61,15 +64,15 @@ fn requests_for_hand_overs(waiters: u128) -> (u64, u64) {
 
 #[test]
 #[ignore = "needs etcd"]
-fn a_hand_over_takes_two_requests_and_none_of_the_waiter() {
+fn a_hand_over_takes_two_requests_beside_the_log_and_none_of_the_waiter() {
     // A waiter that a stall delays does not trust its receipt, so one quick queue is enough.
-    until("five hand-overs take ten requests", || requests_for_hand_overs(10) == (10, 0));
+    until("five hand-overs take no more requests", || requests_for_hand_overs(10) == FIVE_HAND_OVERS);
 }
 
 #[test]
 #[ignore = "long: 200 waiters on etcd"]
 fn long_a_hand_over_among_200_takes_no_more() {
-    assert_eq!(requests_for_hand_overs(200), (10, 0));
+    assert_eq!(requests_for_hand_overs(200), FIVE_HAND_OVERS);
 }
 
 #[test]

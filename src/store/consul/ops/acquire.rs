@@ -20,7 +20,24 @@ const DETACHED_AGE: u32 = 15;
 const RETRIES: u32 = 1;
 
 impl Operation<'_> {
-    pub(super) fn acquire(&mut self, request: &AcquireRequest) -> StoreResult<AcquireResult> {
+    /// While the agent's limits keep a waiter out, it goes on waiting for the holders that it saw last.
+    pub(super) fn acquire_unless_throttled(&mut self, request: &AcquireRequest) -> StoreResult<AcquireResult> {
+        if self.client.throttle.left(self.began).is_zero() {
+            let result = self.acquire(request);
+            if self.client.throttle.left(BootInstant::now()).is_zero() || result.is_ok() {
+                self.client.throttle.answered();
+                self.state.is_granted |= matches!(result, Ok(AcquireResult::Granted { .. }));
+                return result;
+            }
+        }
+        let Some(AcquireResult::Waiting { position, count, holders, .. }) = self.state.last_wait.clone() else {
+            return Err(self.client.over_limit());
+        };
+        let lapse_ms = Some(ms(self.client.throttle.left(BootInstant::now())));
+        Ok(AcquireResult::Waiting { position, lapse_ms, count, holders })
+    }
+
+    fn acquire(&mut self, request: &AcquireRequest) -> StoreResult<AcquireResult> {
         let mut delayed = Vec::new();
         let mut current = None;
         let mut losses = 0;
@@ -138,7 +155,6 @@ impl Operation<'_> {
         if !request.wait {
             return self.end_session().map(|()| AcquireResult::Busy { count, holders });
         }
-        self.session(request, WAITER_AGE)?;
         self.state.awaits = Some(request.limit);
         // Nothing announces the end of a lock delay or of a finished claim, and the session must be renewed.
         let is_delayed =
@@ -147,7 +163,10 @@ impl Operation<'_> {
         let interval =
             if is_delayed { timing::REFRESH } else { self.state.queue.poll_interval(self.client.http.round_trip()) };
         let finished = tree.holders(now_ms).filter(|holder| holder.finished);
-        let lapse_ms = finished.map(|holder| holder.claim.until_ms - now_ms).chain([ms(interval.min(renewal))]).min();
-        Ok(AcquireResult::Waiting { position: 0, lapse_ms, count, holders })
+        let interval = interval.min(renewal).max(self.client.throttle.interval());
+        let lapse_ms = finished.map(|holder| holder.claim.until_ms - now_ms).chain([ms(interval)]).min();
+        let result = AcquireResult::Waiting { position: 0, lapse_ms, count, holders };
+        self.state.last_wait = Some(result.clone());
+        self.session(request, WAITER_AGE).map(|_| result)
     }
 }

@@ -9,6 +9,7 @@ use crate::store::StoreError::{self, Config};
 use crate::store::StoreResult;
 use crate::store::consul::client::TTLS_TO_EXPIRY;
 use crate::store::consul::layout::{HolderRecord, KvOp, Subtree, tombstone_key};
+use crate::store::consul::wait::queue;
 use crate::timing;
 
 impl Operation<'_> {
@@ -24,6 +25,11 @@ impl Operation<'_> {
                 has_left = self.leave(&tree, &holder, tree.withdraw(&holder).into())?;
             }
             if has_left {
+                // The ticket of a killed waiter outlives its session. A run that has waited has seen to that.
+                if self.state.last_wait.is_none() {
+                    self.client.is_urgent = false;
+                    let _ = queue::remove_ended_tickets(self.client, &self.dir, self.deadline);
+                }
                 return Ok(ReleaseResult::Held(Box::new(holder.claim)));
             }
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::clock::BootInstant;
 use crate::store::consul::client::{Client, Commit};
-use crate::store::consul::layout::{KvOp, KvPair, MOST_OPS};
+use crate::store::consul::layout::{KvOp, KvPair, MOST_OPS, is_session_id};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
@@ -24,6 +24,38 @@ const ROUND_TRIPS: u32 = 100;
 const LEAST_LEAD: Duration = Duration::from_millis(250);
 /// A grant takes up to two reads, a renewal and a transaction.
 const GRANT_REQUESTS: u32 = 4;
+
+fn ticket_prefix(client: &Client, dir: &str) -> String {
+    let stem = if dir == client.url.prefix { dir } else { dir.trim_end_matches('/') };
+    format!("{stem}.rlock-waiter-")
+}
+
+/// The tickets whose sessions have ended, and the others, oldest first.
+fn tickets(client: &mut Client, dir: &str, deadline: BootInstant) -> StoreResult<(Vec<KvPair>, Vec<KvPair>)> {
+    let prefix = ticket_prefix(client, dir);
+    let mut all: Vec<KvPair> = client.get(&format!("kv/{prefix}"), "recurse", deadline)?.unwrap_or_default();
+    all.retain(|pair| pair.key.strip_prefix(&prefix).is_some_and(is_session_id));
+    all.retain(|pair| pair.flags == 0 && pair.bytes().is_empty());
+    all.sort_by_key(|pair| pair.create_index);
+    Ok(all.into_iter().partition(|pair| pair.session.is_empty()))
+}
+
+fn remove(client: &mut Client, tickets: &[KvPair], deadline: BootInstant) -> StoreResult<()> {
+    for batch in tickets.chunks(MOST_OPS) {
+        client.write(&batch.iter().map(|pair| KvOp::new("delete", &pair.key)).collect::<Vec<_>>(), deadline)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn remove_ended_tickets(client: &mut Client, dir: &str, deadline: BootInstant) -> StoreResult<()> {
+    let (ended, _) = tickets(client, dir, deadline)?;
+    remove(client, &ended, deadline)
+}
+
+/// How many waiters have a ticket.
+pub(crate) fn count_waiters(client: &mut Client, dir: &str, deadline: BootInstant) -> StoreResult<usize> {
+    tickets(client, dir, deadline).map(|(_, live)| live.len())
+}
 
 /// A waiter's place among the others.
 #[derive(Default)]
@@ -50,9 +82,7 @@ impl QueuePlace {
         session: &str,
         deadline: BootInstant,
     ) -> StoreResult<()> {
-        let stem = if dir == client.url.prefix { dir } else { dir.trim_end_matches('/') };
-        let prefix = format!("{stem}.rlock-waiter-");
-        let own = prefix.clone() + session;
+        let own = ticket_prefix(client, dir) + session;
         if self.ticket.as_ref() != Some(&own) {
             *self = Self { ticket: Some(own.clone()), ..Self::default() };
         }
@@ -65,10 +95,7 @@ impl QueuePlace {
         if self.is_settled || self.position == Some(0) || self.ahead.is_some() || !self.is_stored {
             return Ok(());
         }
-        let mut all: Vec<KvPair> = client.get(&format!("kv/{prefix}"), "recurse", deadline)?.unwrap_or_default();
-        all.retain(|pair| pair.key.len() == own.len() && pair.flags == 0 && pair.bytes().is_empty());
-        all.sort_by_key(|pair| pair.create_index);
-        let (ended, live): (Vec<_>, Vec<_>) = all.iter().partition(|pair| pair.session.is_empty());
+        let (ended, live) = tickets(client, dir, deadline)?;
         self.ahead = live.windows(2).find(|two| two[1].key == own).map(|two| (two[0].key.clone(), two[0].modify_index));
         self.is_settled = true;
         self.position = live.iter().position(|pair| pair.key == own);
@@ -77,10 +104,7 @@ impl QueuePlace {
             self.is_stored = false;
             self.is_settled = false;
         }
-        for batch in ended.chunks(MOST_OPS) {
-            client.write(&batch.iter().map(|pair| KvOp::new("delete", &pair.key)).collect::<Vec<_>>(), deadline)?;
-        }
-        Ok(())
+        remove(client, &ended, deadline)
     }
 
     /// Takes the present state of the ticket ahead, and returns whether its owner has stopped waiting. One that is gone

@@ -135,6 +135,11 @@ pub(crate) fn single(key: &[u8]) -> Value {
     json!({"key": encoded(key)})
 }
 
+/// The first name after `key`.
+pub(crate) fn just_after(key: &[u8]) -> Value {
+    encoded(&[key, &[0]].concat())
+}
+
 /// The range of all keys that begin with `prefix`.
 pub(crate) fn prefixed(prefix: &str) -> Value {
     match prefix.as_bytes().split_last() {
@@ -176,6 +181,11 @@ pub(crate) fn is_at(key: &[u8], revision: i64) -> Value {
 pub(crate) fn all_created(range: Value, relation: &str, revision: i64) -> Value {
     let revision = revision.to_string().into();
     with(range, [("target", "CREATE".into()), ("result", relation.into()), ("create_revision", revision)])
+}
+
+/// The condition that no key in `range` has a lease.
+pub(crate) fn none_leased(range: Value) -> Value {
+    with(range, [("target", "LEASE".into()), ("lease", "0".into())])
 }
 
 pub(crate) fn get(range: &Value) -> Value {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::listing;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit};
@@ -22,6 +22,26 @@ const FRESH: u32 = 30;
 const LONGEST_WAITING_MS: u64 = 60_000;
 /// That short lease: the heartbeat of 10 s, less 2 s for etcd to notice an expiry.
 const SHORT_WAITING_MS: u64 = 8_000;
+/// A claim that does not wait is stored only if nothing has come under the key since it looked. After this many tries it
+/// takes a place in the queue instead, since an application may be adding data there all the time.
+const MOST_UNQUEUED_TRIES: u32 = 2;
+
+/// The transaction that stores a new ticket: as `holding` if nothing was created under the key after `admitted_at`, and
+/// otherwise as `waiting`. It reads the head of the list and, if the claim is not new, its ticket and its tombstones.
+fn creation(
+    key: &Key,
+    (holding, waiting): (&Ticket, Option<&Ticket>),
+    tombstones: &[Vec<u8>],
+    admitted_at: i64,
+) -> Value {
+    let names = || [&holding.name].into_iter().chain(tombstones);
+    let is_new: Vec<_> = names().map(|name| api::is_at(name, 0)).collect();
+    let head = api::get(&listing::head(key, holding.claim.limit));
+    let reads: Vec<_> = [head.clone()].into_iter().chain(names().map(|name| api::get(&api::single(name)))).collect();
+    let may_hold = api::all_created(layout::tickets(key), "LESS", admitted_at + 1);
+    let put = json!({"request_txn": api::txn(&[may_hold], &[holding.put()], waiting.map(Ticket::put).as_slice())});
+    api::txn(&is_new, &[put, head], &reads)
+}
 
 impl Etcd {
     pub(super) fn acquire(
@@ -153,34 +173,32 @@ impl Etcd {
         deadline: BootInstant,
     ) -> StoreResult<Option<Listing>> {
         let queued = self.new_ticket(key, request, restored.unwrap_or(0), deadline)?;
-        let holding = if restored.is_some() { queued.put() } else { queued.clone().granted(wall_ms()).put() };
+        let mut holding = if restored.is_some() { queued.clone() } else { queued.clone().granted(wall_ms()) };
         let mut waiting = queued.clone();
         if request.wait && request.ttl_ms > LONGEST_WAITING_MS {
             waiting = waiting.on(&self.client.grant_lease(0, SHORT_WAITING_MS, deadline)?);
         }
-        let holding = [holding];
-        let waiting = Vec::from_iter(request.wait.then(|| waiting.put()));
-        let tombstone = layout::tombstone_name(key, request.id);
-        let reads = [listing::head(key, request.limit), api::single(&queued.name), api::single(&tombstone)]
-            .map(|range| api::get(&range));
-        let is_new = [api::is_at(&queued.name, 0), api::is_at(&tombstone, 0)];
         // The claim may hold beside all that were created up to this revision.
         let mut admitted_at = 0;
+        let mut tries = 0;
         let outcome = loop {
-            let may_hold = api::all_created(layout::tickets(key), "LESS", admitted_at + 1);
-            let put = json!({"request_txn": api::txn(&[may_hold], &holding, &waiting)});
-            let done = self.client.txn(&api::txn(&is_new, &[put, reads[0].clone()], &reads), deadline)?;
+            let may_wait = request.wait || tries >= MOST_UNQUEUED_TRIES;
+            let tombstones = self.visible_tombstones(key, request.id);
+            holding.claim.sees_root = tombstones.iter().any(|name| layout::is_apart(name));
+            waiting.claim.sees_root = holding.claim.sees_root;
+            let creation = creation(key, (&holding, may_wait.then_some(&waiting)), &tombstones, admitted_at);
+            let done = match self.client.txn(&creation, deadline) {
+                Err(StoreError::Refused(_)) if self.finds_hidden_tombstone(key, request.id, deadline)? => continue,
+                done => done?,
+            };
             let header = done.header;
             let was_new = done.succeeded;
-            let [head, own, tombstones] = done.into_reads();
-            if !tombstones.kvs.is_empty() {
+            let [head, own, tombstones @ ..]: [_; 4] = done.into_reads();
+            if tombstones.iter().any(|found| !found.kvs.is_empty()) {
                 break None;
             }
-            let created = if was_new && request.wait {
-                header.revision
-            } else {
-                own.kvs.first().map_or(0, |kv| kv.create_revision)
-            };
+            let created =
+                if was_new && may_wait { header.revision } else { own.kvs.first().map_or(0, |kv| kv.create_revision) };
             let listing = self.complete_listing(key, request, head, created, deadline)?;
             match listing.find(key, request.id) {
                 Some((_, ticket)) if ticket.lease == queued.lease => return Ok(Some(listing)),
@@ -189,10 +207,11 @@ impl Etcd {
                     break None;
                 }
                 // It was deleted between two reads.
-                None if request.wait => {}
+                None if may_wait => {}
                 None if listing.admits(request.limit) => admitted_at = listing.header.revision,
                 _ => break Some(listing),
             }
+            tries += 1;
         };
         self.claim_state(key, request.id).seen = None;
         // The lease was not used. If this fails, it ends by itself.
@@ -235,6 +254,7 @@ impl Etcd {
             ttl_ms,
             term,
             record,
+            sees_root: false,
             unknown,
         };
         let ticket = Ticket { name: layout::ticket_name(key, id), lease: lease.id, created: 0, modified: 0, claim };

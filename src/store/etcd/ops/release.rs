@@ -1,13 +1,12 @@
 //! The ends of a claim: release, finish and revoke.
 
 use crate::claim::{ClaimId, ReleaseResult, RenewResult, RevokeResult};
-use crate::clock::{BootInstant, ms, wall_ms};
+use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
+use crate::store::StoreResult;
 use crate::store::etcd::client::api::{self, RangeResponse};
 use crate::store::etcd::layout::{self, REVOKED, Ticket, TicketState};
 use crate::store::etcd::{ClaimState, Etcd};
-use crate::store::{StoreError, StoreResult};
-use crate::timing;
 
 impl Etcd {
     /// An owner whose requests were all answered leaves no tombstone, since nothing of it can arrive late.
@@ -102,28 +101,5 @@ impl Etcd {
                 return Ok(RevokeResult::Dropped);
             }
         }
-    }
-
-    /// Leaves a tombstone, unless the claim has one.
-    fn write_tombstone(
-        &mut self,
-        key: &Key,
-        id: ClaimId,
-        cause: &[u8],
-        ttl_ms: u64,
-        deadline: BootInstant,
-    ) -> StoreResult<()> {
-        // An owner names no ttl, but a repeated `release` looks for the tombstone.
-        let ticket = if ttl_ms == 0 { self.read_ticket(key, id, deadline)?.0 } else { None };
-        let ttl_ms = ticket.map_or(ttl_ms, |ticket| ticket.entry(wall_ms()).ttl_ms);
-        let name = layout::tombstone_name(key, id);
-        let lease = match self.client.grant_lease(0, ttl_ms.saturating_add(ms(timing::TOMBSTONE)), deadline) {
-            // A full database takes no ticket either, and must not prevent a release.
-            Err(StoreError::Unavailable(_)) if cause != REVOKED => return Ok(()),
-            lease => lease?,
-        };
-        let cause = self.claim_state(key, id).tombstone_value.unwrap_or(cause);
-        let create = api::txn(&[api::is_at(&name, 0)], &[api::put(&name, cause, lease.id)], &[]);
-        self.client.txn(&create, deadline).map(drop)
     }
 }

@@ -10,8 +10,8 @@ use crate::claim::{AcquireRequest, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::store::etcd::Etcd;
-use crate::store::etcd::client::api::{self, ResponseHeader};
-use crate::store::etcd::layout::{self, REVOKED, Ticket, TicketState};
+use crate::store::etcd::client::api::ResponseHeader;
+use crate::store::etcd::layout::{REVOKED, Ticket, TicketState};
 use crate::store::{StoreResult, policy};
 
 impl Etcd {
@@ -82,11 +82,11 @@ impl Etcd {
         deadline: BootInstant,
     ) -> StoreResult<Option<RenewResult>> {
         let RenewRequest { id, limit, ttl_ms, process, number: token, record } = request.clone();
-        let tombstone = self.client.range(&api::single(&layout::tombstone_name(key, id)), deadline)?.kvs.pop();
-        if let Some(tombstone) = tombstone {
-            return Ok(Some(if tombstone.value == REVOKED { RenewResult::Condemned } else { RenewResult::Gone }));
+        if let Some(tombstone) = self.read_tombstone(key, id, 0, deadline)? {
+            return Ok(Some(if tombstone == REVOKED { RenewResult::Condemned } else { RenewResult::Gone }));
         }
-        if token.is_none() || !policy::may_pause(&record) {
+        let may_be_revoked = self.visible_tombstones(key, id).is_empty();
+        if token.is_none() || !policy::may_pause(&record) || may_be_revoked {
             return Ok(Some(RenewResult::Gone));
         }
         let listing = self.create_ticket(
@@ -95,13 +95,14 @@ impl Etcd {
             token,
             deadline,
         )?;
-        let Some((_, ticket)) = listing.and_then(|listing| listing.find(key, id)) else {
+        let found = listing.and_then(|listing| Some((listing.find(key, id)?, listing.holding)));
+        let Some(((at, ticket), holding)) = found else {
             return Ok(Some(RenewResult::Gone));
         };
         if ticket.claim.state != TicketState::Queued {
             return Ok(None);
         }
-        if Some(ticket.claim.token) != token || self.may_be_overtaken(key, &ticket, deadline)? {
+        if at >= holding || Some(ticket.claim.token) != token || self.may_be_overtaken(key, &ticket, deadline)? {
             self.delete(&ticket, deadline)?;
             return Ok(Some(RenewResult::Gone));
         }

@@ -24,8 +24,9 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::store::local::layout::record::{Record, fnv1a};
+use crate::store::local::layout::record::Record;
 use crate::store::local::url::LocalUrl;
+use crate::store::policy::fnv1a;
 use crate::store::{StoreError, StoreResult};
 use crate::{sys, text, timing};
 

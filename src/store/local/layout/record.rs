@@ -17,6 +17,7 @@ use nix::fcntl::OFlag;
 
 use crate::store::local::client::path::lstat;
 use crate::store::local::client::sharing::Sharing;
+use crate::store::policy::fnv1a;
 use crate::sys;
 
 /// The file names of the two copies.
@@ -229,11 +230,6 @@ fn first_checksum(generation: u64, text: &[u8]) -> u64 {
 
 fn words(text: &[u8]) -> impl Iterator<Item = u64> {
     text.chunks(8).map(|bytes| bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)))
-}
-
-/// The 64-bit FNV-1a hash.
-pub(in crate::store::local) fn fnv1a(words: impl Iterator<Item = u64>) -> u64 {
-    words.fold(0xcbf2_9ce4_8422_2325, |sum, word| (sum ^ word).wrapping_mul(0x0100_0000_01b3))
 }
 
 #[cfg(test)]

@@ -16,7 +16,6 @@ pub(crate) struct Connection {
     stream: Stream,
     unread: Vec<u8>,
     last_xid: i32,
-    with_login: bool,
     /// The paths with a watch that has not fired.
     pub(crate) watched: BTreeSet<String>,
     /// Whether a write has succeeded.
@@ -27,12 +26,11 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(stream: Stream, with_login: bool) -> Self {
+    pub(crate) fn new(stream: Stream) -> Self {
         Self {
             stream,
             unread: Vec::new(),
             last_xid: 0,
-            with_login,
             watched: BTreeSet::new(),
             has_written: false,
             posted: BTreeMap::new(),
@@ -53,7 +51,7 @@ impl Connection {
         for packet in packets {
             self.last_xid = self.last_xid % i32::MAX + 1;
             let xid = packet.xid(self.last_xid);
-            bytes.extend(packet.encode(xid, self.with_login));
+            bytes.extend(packet.encode(xid));
             xids.push(xid);
         }
         self.stream.set_deadline(deadline);
@@ -81,7 +79,7 @@ impl Connection {
                     if let Packet::GetData { path, watch: true } | Packet::GetChildren { path, watch: true } = packet {
                         self.watched.insert((*path).into());
                     }
-                    self.has_written |= matches!(packet, Packet::Create { .. } | Packet::SetData { .. });
+                    self.has_written |= matches!(packet, Packet::Create(_) | Packet::SetData { .. });
                     return Ok(packet.decode(from).ok_or(InvalidData)?);
                 }
                 (_, code) => return Ok(Err(code)),

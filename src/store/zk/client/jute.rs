@@ -6,9 +6,11 @@ pub(crate) const NO_NODE: i32 = -101;
 pub(crate) const NO_AUTH: i32 = -102;
 pub(crate) const BAD_VERSION: i32 = -103;
 pub(crate) const EPHEMERAL_PARENT: i32 = -108;
+pub(crate) const NODE_EXISTS: i32 = -110;
 pub(crate) const NOT_EMPTY: i32 = -111;
 pub(crate) const SESSION_EXPIRED: i32 = -112;
 pub(crate) const AUTH_FAILED: i32 = -115;
+pub(crate) const LOCAL_SESSION: i32 = -120;
 pub(crate) const NEEDS_SASL: i32 = -124;
 pub(crate) const OVER_QUOTA: i32 = -125;
 
@@ -19,12 +21,27 @@ pub(crate) const NO_VERSION: i32 = i32::MAX;
 /// The id of a watch event, in place of a request's.
 pub(crate) const EVENT_XID: i32 = -1;
 
-const READ_PERMISSION: i32 = 1;
-const ALL_PERMISSIONS: i32 = 31;
+/// One entry of a node's access control list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct AclEntry {
+    pub(crate) permissions: i32,
+    pub(crate) scheme: String,
+    pub(crate) id: String,
+}
+
+/// A node to create.
+#[derive(Clone, Copy)]
+pub(crate) struct NewNode<'a> {
+    pub(crate) path: &'a str,
+    pub(crate) data: &'a [u8],
+    pub(crate) acl: &'a [AclEntry],
+    pub(crate) mode: CreateMode,
+}
 
 /// How long a node lives, and whether the server appends a sequence number to its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CreateMode {
+    Persistent = 0,
     Ephemeral = 1,
     EphemeralSequential = 3,
     /// Removed some time after its last child.
@@ -34,18 +51,17 @@ pub(crate) enum CreateMode {
 /// One request. A `watch` fires once: that on children when the node is deleted, that on data also when it is written.
 #[derive(Clone, Copy)]
 pub(crate) enum Packet<'a> {
-    Create {
-        path: &'a str,
-        data: &'a [u8],
-        mode: CreateMode,
-    },
-    /// Creates an ephemeral node in a transaction, provided that `sibling` has this version.
+    Create(NewNode<'a>),
+    /// Creates a node in a transaction, provided that `sibling` has this version.
     CreateBeside {
-        path: &'a str,
-        data: &'a [u8],
+        node: NewNode<'a>,
         sibling: &'a str,
         version: i32,
     },
+    /// Creates a node in a transaction that then fails. The code is [`BAD_VERSION`] if nothing else is in the way.
+    TryCreate(NewNode<'a>),
+    Exists(&'a str),
+    GetAcl(&'a str),
     Delete {
         path: &'a str,
         version: i32,
@@ -90,6 +106,7 @@ pub(crate) struct Znode {
     pub(crate) path: String,
     pub(crate) data: Vec<u8>,
     pub(crate) children: Vec<String>,
+    pub(crate) acl: Vec<AclEntry>,
     pub(crate) stat: NodeStat,
 }
 
@@ -136,17 +153,17 @@ impl Packet<'_> {
         }
     }
 
-    /// The frame. Nodes that are created `with_login` can be changed only by that user, and read by all.
-    pub(crate) fn encode(&self, xid: i32, with_login: bool) -> Vec<u8> {
+    /// The frame.
+    pub(crate) fn encode(&self, xid: i32) -> Vec<u8> {
         let op = |opcode| JuteWriter::default().int(xid).int(opcode);
         let written = match *self {
-            Self::Create { path, data, mode } => {
-                op(if mode == CreateMode::Container { 19 } else { 15 }).node(path, data, mode, with_login)
+            Self::Create(node) => op(if node.mode == CreateMode::Container { 19 } else { 15 }).node(node),
+            Self::CreateBeside { node, sibling, version } => {
+                op(14).part(13).text(sibling).int(version).part(1).node(node).part(-1)
             }
-            Self::CreateBeside { path, data, sibling, version } => {
-                let checked = op(14).part(13).text(sibling).int(version);
-                checked.part(1).node(path, data, CreateMode::Ephemeral, with_login).part(-1)
-            }
+            Self::TryCreate(node) => op(14).part(1).node(node).part(13).text(node.path).int(NO_VERSION).part(-1),
+            Self::Exists(path) => op(3).text(path).flag(false),
+            Self::GetAcl(path) => op(6).text(path),
             Self::Delete { path, version } => op(2).text(path).int(version),
             Self::GetData { path, watch } => op(4).text(path).flag(watch),
             Self::SetData { path, data, version } => op(5).text(path).bytes(data).int(version),
@@ -163,7 +180,7 @@ impl Packet<'_> {
     pub(crate) fn decode(&self, mut from: JuteReader<'_>) -> Option<Response> {
         let mut node = Znode::default();
         match self {
-            Self::Create { .. } => {
+            Self::Create(_) => {
                 node.path = from.text()?;
                 node.stat = from.stat()?;
             }
@@ -171,10 +188,11 @@ impl Packet<'_> {
                 node.data = from.bytes()?.into();
                 node.stat = from.stat()?;
             }
-            Self::SetData { .. } => node.stat = from.stat()?,
+            Self::SetData { .. } | Self::Exists(_) => node.stat = from.stat()?,
+            Self::GetAcl(_) => node.acl = (0..from.int()?).map(|_| from.acl_entry()).collect::<Option<_>>()?,
             Self::GetChildren { .. } => node.children = (0..from.int()?).map(|_| from.text()).collect::<Option<_>>()?,
             // Each part of a failed transaction has the type -1; those before the failure have the code 0.
-            Self::CreateBeside { .. } => {
+            Self::CreateBeside { .. } | Self::TryCreate(_) => {
                 while from.int()? == -1 {
                     let _is_last = from.take::<1>()?;
                     let _header_code = from.int()?;
@@ -224,14 +242,10 @@ impl JuteWriter {
         self.int(op).flag(op == -1).int(-1)
     }
 
-    fn node(self, path: &str, data: &[u8], mode: CreateMode, with_login: bool) -> Self {
-        let start = self.text(path).bytes(data);
-        let acl = if with_login {
-            start.int(2).int(ALL_PERMISSIONS).text("auth").text("").int(READ_PERMISSION)
-        } else {
-            start.int(1).int(ALL_PERMISSIONS)
-        };
-        acl.text("world").text("anyone").int(mode as i32)
+    fn node(self, NewNode { path, data, acl, mode }: NewNode<'_>) -> Self {
+        let start = self.text(path).bytes(data).int(i32::try_from(acl.len()).unwrap_or(i32::MAX));
+        let entries = acl.iter().fold(start, |to, entry| to.int(entry.permissions).text(&entry.scheme).text(&entry.id));
+        entries.int(mode as i32)
     }
 
     fn frame(self) -> Vec<u8> {
@@ -279,6 +293,10 @@ impl<'a> JuteReader<'a> {
         Some(String::from_utf8_lossy(self.bytes()?).into())
     }
 
+    fn acl_entry(&mut self) -> Option<AclEntry> {
+        Some(AclEntry { permissions: self.int()?, scheme: self.text()?, id: self.text()? })
+    }
+
     fn stat(&mut self) -> Option<NodeStat> {
         let czxid = self.long()?;
         let _mzxid = self.long()?;
@@ -305,8 +323,9 @@ mod tests {
         fn no_response_causes_a_panic(frame in vec(select(&[0_u8, 0, 0, 1, 127, 255][..]), 0..99)) {
             let path = "/";
             let watch = false;
-            let beside = Packet::CreateBeside { path, data: b"", sibling: path, version: 0 };
-            for packet in [Packet::GetData { path, watch }, Packet::GetChildren { path, watch }, beside] {
+            let trial = Packet::TryCreate(NewNode { path, data: b"", acl: &[], mode: CreateMode::Ephemeral });
+            let reads = [Packet::GetData { path, watch }, Packet::GetChildren { path, watch }, Packet::GetAcl(path)];
+            for packet in reads.into_iter().chain([trial]) {
                 packet.decode(JuteReader(&frame));
             }
             SessionTicket::decode(&frame);

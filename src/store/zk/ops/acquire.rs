@@ -3,9 +3,11 @@
 use crate::claim::{AcquireRequest, AcquireResult, Entry, RenewResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
-use crate::store::zk::client::jute::{self, CreateMode, Packet};
-use crate::store::zk::layout::{LockNode, NodeData, Queue, entry};
-use crate::store::zk::{ClaimState, Zk};
+use crate::store::zk::client::Urgency;
+use crate::store::zk::client::jute::CreateMode::{Container, EphemeralSequential, Persistent};
+use crate::store::zk::client::jute::{self, NewNode, Packet};
+use crate::store::zk::layout::{LockNode, NodeData, Queue, Recipe, entry};
+use crate::store::zk::{ClaimState, Zk, acl, tree};
 use crate::store::{StoreError, StoreResult};
 
 /// How many holders a result describes.
@@ -21,7 +23,11 @@ impl Zk {
     ) -> StoreResult<AcquireResult> {
         let began = BootInstant::now();
         // A grant then leaves three quarters of the lease, so its first renewal, at a third, is still ahead.
-        let extended = self.session.extend(self.session.timeout() / 4, deadline)?;
+        let age = self.session.timeout() / 4;
+        let extended = self.session.extend(age, Urgency::Waiter, deadline)?;
+        if self.claims.is_empty() && state.session != self.session.id() {
+            self.session.leave_room(deadline)?;
+        }
         if state.session != self.session.id() {
             // Any earlier node has ended with its session: start over at the back.
             let data =
@@ -42,6 +48,10 @@ impl Zk {
         let Some(at) = queue.index_of(request.id) else { return self.confirm_removal(state, deadline) };
         state.session = self.session.id();
         state.path = Some(queue.nodes[at].path.clone());
+        if at < queue.holding && began.since(extended) > age {
+            self.session.extend(age, Urgency::Holder, deadline)?;
+            return self.acquire(key, request, state, deadline);
+        }
         if at < queue.holding {
             let is_plain = state.data.token.is_none() && !state.data.revoked && self.session.is_proven();
             let renewal = match czxid {
@@ -123,16 +133,26 @@ impl Zk {
         state: &mut ClaimState,
         deadline: BootInstant,
     ) -> StoreResult<Queue> {
-        let url = &self.session.url;
-        let parent = url.recipe.queue_path(&url.path(key));
-        let path = format!("{parent}/{}", url.recipe.prefix(request.id, request.limit));
-        let data = state.data.encode();
-        let create = Packet::Create { path: &path, data: &data, mode: CreateMode::EphemeralSequential };
-        let mut packets = vec![create];
-        state.session = self.session.id();
+        let recipe = self.session.url.recipe;
+        let key_path = self.session.url.path(key);
+        let parent = recipe.queue_path(&key_path);
+        let path = &format!("{parent}/{}", recipe.prefix(request.id, request.limit));
+        let data = &state.data.encode();
+        // Others may come to rely on a node above the key's, and kazoo creates the path of a lock only once.
+        let is_lasting = |path: &str| path.len() < key_path.len() || recipe == Recipe::Kazoo;
         let mut is_refused = false;
         // The server may remove an empty container at any moment, so this can take several turns.
         loop {
+            let nearest = self.nearest_node(&parent, deadline)?;
+            let for_path = &acl::of_path(&nearest.acl, self.session.identity());
+            let for_lock = &acl::of_lock(&nearest.acl, self.session.identity());
+            let parents = nearest.missing.iter().map(|path| {
+                let (acl, mode) = if is_lasting(path) { (for_path, Persistent) } else { (for_lock, Container) };
+                NewNode { path, data: b"", acl, mode }
+            });
+            let own = NewNode { path, data, acl: for_lock, mode: EphemeralSequential };
+            let packets: Vec<_> = parents.chain([own]).map(Packet::Create).collect();
+            state.session = self.session.id();
             let (queue, mut responses) = self.list_queue(key, &packets, deadline)?;
             if let Some(node) = self.session.found(responses.remove(packets.len() - 1), &parent)? {
                 if LockNode::parse("", &node.path).is_some_and(|name| name.is_in_order()) {
@@ -143,16 +163,13 @@ impl Zk {
                 let text = format!("{url}: {parent} has run out of sequence numbers; delete it while it is free");
                 return Err(StoreError::Config(text));
             }
-            let refusal = responses.into_iter().filter_map(Result::err).rfind(|code| *code != jute::NO_NODE);
-            if let Some(code) = refusal {
+            // The first refusal may concern a node that another user has just created.
+            if let Some(code) = tree::refusal(responses) {
                 if is_refused {
                     return Err(self.session.error(code, &parent));
                 }
                 is_refused = true;
             }
-            let ancestors = path.match_indices('/').skip(1).map(|(end, _)| &path[..end]);
-            let containers = ancestors.map(|path| Packet::Create { path, data: b"", mode: CreateMode::Container });
-            packets = containers.chain([create]).collect();
         }
     }
 

@@ -4,9 +4,10 @@ use crate::claim::{ClaimId, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 use crate::store::StoreResult;
-use crate::store::zk::client::jute::{self, Packet};
+use crate::store::zk::client::Urgency;
+use crate::store::zk::client::jute::{self, CreateMode, NewNode, Packet};
 use crate::store::zk::layout::NodeData;
-use crate::store::zk::{ClaimState, Zk};
+use crate::store::zk::{ClaimState, Zk, acl};
 use crate::timing;
 
 impl Zk {
@@ -20,7 +21,8 @@ impl Zk {
     ) -> StoreResult<RenewResult> {
         let began = BootInstant::now();
         // Renewals within a quarter of their interval, such as those of several keys, share one extension.
-        let extended = self.session.extend(timing::renew_every(self.session.timeout()) / 4, deadline)?;
+        let extended =
+            self.session.extend(timing::renew_every(self.session.timeout()) / 4, Urgency::Holder, deadline)?;
         let refusal = if state.path.is_none() { self.adopt(key, request.id, state, deadline)? } else { None };
         if let Some(refusal) = refusal {
             return Ok(refusal);
@@ -94,8 +96,10 @@ impl Zk {
             let sibling = &queue.nodes[at].path;
             let path = queue.nodes[at].adopter_path(session);
             if queue.of(id).all(|name| name.path != path) {
-                let create =
-                    Packet::CreateBeside { path: &path, data: &data.encode(), sibling, version: node.stat.version };
+                let parent = self.nearest_node(path.rsplit_once('/').unwrap_or_default().0, deadline)?;
+                let acl = &acl::of_lock(&parent.acl, self.session.identity());
+                let own = NewNode { path: &path, data: &data.encode(), acl, mode: CreateMode::Ephemeral };
+                let create = Packet::CreateBeside { node: own, sibling, version: node.stat.version };
                 match self.session.call([create], deadline)? {
                     [Ok(_)] => {}
                     [Err(jute::NO_NODE | jute::BAD_VERSION)] => continue,

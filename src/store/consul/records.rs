@@ -1,0 +1,71 @@
+//! Records on Consul: keys under `PREFIX/.rlock1/`, whose version is their `ModifyIndex`.
+
+use super::Consul;
+use super::client::Commit;
+use super::layout::{KvOp, KvPair};
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::records::{Record, RecordName, RecordStore};
+use crate::store::{StoreError, StoreResult, StoreUrl as _};
+
+/// A lock on a key below this has `.lock` in its name, which no record has.
+const ROOT: &str = ".rlock1/";
+
+impl Consul {
+    fn explain_refusal(&self, error: StoreError) -> StoreError {
+        let url = &self.client.url;
+        match error {
+            StoreError::Refused(text) if text.contains("Permission denied") => StoreError::Refused(format!(
+                "{url} denies this ACL token the log and the records of --once; add to its policy: key_prefix \
+                 \"{}{ROOT}\" {{ policy = \"write\" }}",
+                url.prefix
+            )),
+            error => error,
+        }
+    }
+}
+
+impl RecordStore for Consul {
+    fn read_record(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<Record> {
+        let found = self.client.get::<[KvPair; 1]>(&format!("kv/{}", self.record_path(name)), "consistent", deadline);
+        let found = found.map_err(|error| self.explain_refusal(error))?;
+        Ok(found.map(|[pair]| Record { version: pair.modify_index, value: pair.bytes() }).unwrap_or_default())
+    }
+
+    fn swap_record(
+        &mut self,
+        name: &RecordName,
+        version: u64,
+        value: Option<&[u8]>,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<u64>> {
+        let op = KvOp::swap(&self.record_path(name), version, value);
+        Ok(match self.client.write_one(op, deadline).map_err(|error| self.explain_refusal(error))? {
+            Commit::Done(index) => Some(index),
+            _ => None,
+        })
+    }
+
+    fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {
+        let prefix = self.record_path(start);
+        let names = self.client.get::<Vec<String>>(&format!("kv/{prefix}"), "keys&consistent", deadline);
+        let names = names.map_err(|error| self.explain_refusal(error))?.unwrap_or_default();
+        if names.is_empty() {
+            // Consul filters a listing without saying so.
+            self.read_record(start, deadline)?;
+        }
+        Ok(names.iter().filter_map(|name| name.get(prefix.len() - start.leaf.len()..)).map(Into::into).collect())
+    }
+
+    fn record_path(&self, name: &RecordName) -> String {
+        format!("{}{ROOT}{name}", self.client.url.prefix)
+    }
+
+    fn canonical(&self, key: &Key) -> Option<Key> {
+        self.client.url.canonical(key)
+    }
+
+    fn canonical_pattern<'a>(&self, pattern: &'a str) -> &'a str {
+        pattern.trim_start_matches('/')
+    }
+}

@@ -1,0 +1,38 @@
+//! The variables that `etcdctl` reads.
+
+use super::url::EtcdUrl;
+use crate::net::tls::{TlsChecks, TlsFiles};
+use crate::store::own_client::{self, ClientSettings, Login, path, switch, text};
+
+const ENDPOINTS: &str = "ETCDCTL_ENDPOINTS";
+const USER: &str = "ETCDCTL_USER";
+const PASSWORD: &str = "ETCDCTL_PASSWORD";
+
+impl EtcdUrl {
+    /// Parses the part after a bare `etcd:`. The error completes the sentence "the URL …".
+    pub(crate) fn parse_bare(query: &str) -> Result<Self, String> {
+        let unusable = |why: &str| format!("takes its hosts from {ENDPOINTS}, which {why}");
+        let addresses = text(ENDPOINTS).map_err(|_| unusable("is not valid UTF-8"))?;
+        let (hosts, is_tls) = own_client::hosts(addresses.as_deref().unwrap_or("127.0.0.1")).map_err(unusable)?;
+        let is_tls = is_tls.unwrap_or_else(|| tls_files() != TlsFiles::default());
+        Self::parse(&hosts, is_tls).map_err(|why| unusable(&why))?;
+        Self::parse(&(hosts + query), is_tls)
+    }
+}
+
+fn tls_files() -> TlsFiles {
+    TlsFiles { ca: path("ETCDCTL_CACERT"), cert: path("ETCDCTL_CERT"), key: path("ETCDCTL_KEY") }
+}
+
+pub(super) fn client_settings() -> Result<ClientSettings, String> {
+    let user = text(USER)?;
+    let password = text(PASSWORD)?;
+    let login = match user.as_ref().and_then(|user| user.split_once(':')) {
+        Some((user, own)) if password.is_none() => {
+            Login { user: Some(user.into()), password: Some((own.into(), USER)) }
+        }
+        _ => Login { user, password: password.map(|password| (password, PASSWORD)) },
+    };
+    let checks = TlsChecks { is_insecure: switch("ETCDCTL_INSECURE_SKIP_TLS_VERIFY")?, ..TlsChecks::default() };
+    Ok(ClientSettings { login, password_file: None, files: tls_files(), checks })
+}

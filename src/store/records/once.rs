@@ -1,0 +1,84 @@
+//! The records of `--once`. A key's IDs are spread over [`PARTS`] records by their hash, so that each write stays small.
+
+use super::history::{read, spelling};
+use super::{RecordName, RecordStore, envelope};
+use crate::clock::{BootInstant, ms, wall_ms};
+use crate::key::Key;
+use crate::once::{self, KEPT_FOR, KEPT_RECORDS, OnceRecord};
+use crate::store::{StoreResult, policy};
+
+const PARTS: usize = 16;
+/// Twice a part's share of the latest IDs, which is eight standard deviations above it.
+const KEPT_IN_PART: usize = 2 * KEPT_RECORDS / PARTS;
+
+fn part_of(id: &str) -> u64 {
+    // IDs differ in their last bytes, which only a further multiplication carries into the top bits.
+    policy::fnv1a(id.bytes().map(u64::from)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - PARTS.ilog2())
+}
+
+/// See [`Store::offer_once`](crate::store::Store::offer_once).
+pub(super) fn offer(
+    store: &mut impl RecordStore,
+    key: &Key,
+    offer: &OnceRecord,
+    deadline: BootInstant,
+) -> StoreResult<OnceRecord> {
+    let start = RecordName::once(&spelling(store, key));
+    let name = start.sibling(format!("{}{:x}", start.leaf, part_of(&offer.id)));
+    envelope::check_memory()?;
+    loop {
+        let (version, mut records): (_, Vec<OnceRecord>) = read(store, &name, deadline)?;
+        if let Some(stored) = records.iter().find(|stored| stored.id == offer.id && !offer.replaces(stored)) {
+            return Ok(stored.clone());
+        }
+        let now_ms = wall_ms();
+        let record = OnceRecord { at_ms: now_ms, ..offer.clone() };
+        records.retain(|other| other.id != record.id);
+        records.push(record.clone());
+        once::keep_latest(&mut records, KEPT_IN_PART, now_ms);
+        let value = envelope::encode(&records, now_ms.saturating_add(ms(KEPT_FOR)));
+        if store.swap_record(&name, version, Some(&value), deadline)?.is_some() {
+            return Ok(record);
+        }
+    }
+}
+
+/// All records of `key`.
+pub(super) fn all(store: &mut impl RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+    let start = RecordName::once(&spelling(store, key));
+    let mut all = Vec::new();
+    for leaf in store.list_records(&start, deadline)? {
+        all.extend(read::<Vec<OnceRecord>>(store, &start.sibling(leaf), deadline)?.1);
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::once::period::Period;
+
+    #[test]
+    fn no_part_overflows_with_the_usual_kinds_of_id() {
+        let kinds: [fn(u64) -> String; 4] = [
+            |at| at.to_string(),
+            |at| format!("v1.{at}.0"),
+            |at| Period::Day.id(at * 86_400, 0),
+            |at| Period::Fixed(60).id(at * 60, 0),
+        ];
+        for id in kinds {
+            for first in (0..20_000).step_by(500) {
+                let mut counts = [0; PARTS];
+                for at in (first..).take(KEPT_RECORDS) {
+                    counts[usize::try_from(part_of(&id(at))).unwrap()] += 1;
+                }
+                assert!(counts.iter().all(|count| *count <= KEPT_IN_PART), "{}: {counts:?}", id(first));
+            }
+        }
+    }
+
+    #[test]
+    fn an_id_stays_in_the_part_that_it_was_stored_in() {
+        assert_eq!(["a", "2026-03-01"].map(part_of), [6, 5]);
+    }
+}

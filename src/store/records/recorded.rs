@@ -1,0 +1,317 @@
+//! A store with a log: when each entry is written, relative to the operation that it tells of.
+//!
+//! - A grant to a run that has waited is written once its command has begun, or with its end. Others are written at once.
+//! - The end of a holder is written before its release, so the next holder does not take it for lost. The lock itself
+//!   then keeps the writers of a queue apart.
+//! - A revocation is written before it takes effect, since the claim's owner looks for it at once.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use super::log::OpenRun;
+use super::writer::LogWriter;
+use super::{RecordName, RecordStore, history, once, sweep};
+use crate::claim::{AcquireRequest, AcquireResult, ClaimId, Limit, Op, OpResult, RenewRequest, RenewResult};
+use crate::clock::{BootInstant, ms, wall_ms};
+use crate::history::{History, LogEntry, LogEvent, Retention};
+use crate::key::Key;
+use crate::net::cancel::Cancel;
+use crate::once::OnceRecord;
+use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
+use crate::store::{
+    Capabilities, ClaimOutcome, ConnectionState, Foreign, KeyStatus, Options, Requirement, SearchEvent, Store,
+    StoreError, StoreResult,
+};
+use crate::timing;
+
+/// How often the log may fail ahead of a claim's release, or of its wait. From then on the lock has all the time.
+const MOST_DELAYS: u8 = 2;
+/// A shorter wait is not used for the log, since a request that it cut short would cost the connection.
+const SHORTEST_WAIT: Duration = Duration::from_millis(250);
+/// A grant is returned after this share of its ttl at the latest, logged or not. At a third it would be too old to use.
+const GRANT_SHARE: u32 = 6;
+
+/// What this process remembers of a claim.
+struct ClaimLog {
+    writer: LogWriter,
+    /// When it was first requested, and whether it had to wait.
+    began: BootInstant,
+    has_waited: bool,
+    is_granted: bool,
+    /// Its end has been given to the writer.
+    is_ending: bool,
+    /// How many more writes may delay it.
+    delays_left: u8,
+}
+
+impl ClaimLog {
+    fn flush_ahead(&mut self, store: &mut impl RecordStore, deadline: BootInstant) {
+        if self.delays_left > 0 && self.writer.is_due() {
+            self.writer.flush(store, deadline);
+            self.delays_left -= u8::from(self.writer.failure.as_ref().is_some_and(StoreError::is_transient));
+        }
+    }
+
+    fn grant(&mut self, grant: LogEntry, left_ms: u64) {
+        let at_ms = wall_ms();
+        self.is_granted = true;
+        self.writer.unlogged.grant = Some(OpenRun { grant: LogEntry { at_ms, ..grant }, until_ms: at_ms + left_ms });
+    }
+
+    fn note(&mut self, note: Option<&LogEntry>) {
+        self.writer.unlogged.note = note.map(|note| LogEntry { at_ms: wall_ms(), ..note.clone() });
+    }
+}
+
+/// A store that keeps its logs, and the records of `--once`, in records.
+pub(crate) struct Recorded<S> {
+    store: S,
+    retention: Retention,
+    cancel: Cancel,
+    claims: HashMap<(Key, ClaimId), ClaimLog>,
+    warning: Option<String>,
+}
+
+impl<S: RecordStore> Recorded<S> {
+    pub(crate) fn new(store: S, options: &Options, cancel: &Cancel) -> Self {
+        Self { store, retention: options.log, cancel: cancel.clone(), claims: HashMap::new(), warning: None }
+    }
+
+    fn take_claim(&mut self, key: &Key, id: ClaimId) -> ClaimLog {
+        self.claims.remove(&(key.clone(), id)).unwrap_or_else(|| ClaimLog {
+            writer: LogWriter::new(key, id, self.retention, &self.cancel),
+            began: BootInstant::now(),
+            has_waited: false,
+            is_granted: false,
+            is_ending: false,
+            delays_left: MOST_DELAYS,
+        })
+    }
+
+    fn is_holding(&self) -> bool {
+        self.claims.values().any(|claim| claim.is_granted)
+    }
+
+    /// A write after its operation has been answered may take until `latest`, to outlast a crowd of writers. Beside a
+    /// claim that holds it keeps to the operation's `deadline` too, since a renewal could be due.
+    fn flush_patiently(&mut self, claim: &mut ClaimLog, deadline: BootInstant, latest: BootInstant) {
+        let deadline = if self.is_holding() { deadline.min(latest) } else { latest };
+        claim.writer.flush(&mut self.store, deadline);
+    }
+
+    fn acquire(
+        &mut self,
+        key: &Key,
+        request: &AcquireRequest,
+        note: Option<&LogEntry>,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
+        let mut claim = self.take_claim(key, request.id);
+        let result = self.store.obey(key, &Op::Ask(request.clone()), deadline);
+        match result {
+            Ok(OpResult::Ask(AcquireResult::Granted { number: token, left_ms })) if !claim.is_granted => {
+                let waited_ms = Some(if claim.has_waited { ms(BootInstant::now().since(claim.began)) } else { 0 });
+                let entry = entry(LogEvent::Acquired, request.id, request.limit, Some(token), &request.record);
+                claim.grant(LogEntry { waited_ms, ..entry }, left_ms);
+                if !claim.has_waited || !request.process {
+                    let limit = timing::LONGEST_TRY.min(Duration::from_millis(request.ttl_ms) / GRANT_SHARE);
+                    self.flush_patiently(&mut claim, deadline, BootInstant::now() + limit);
+                }
+            }
+            Ok(OpResult::Ask(AcquireResult::Waiting { .. })) => claim.has_waited = true,
+            Ok(OpResult::Ask(AcquireResult::Busy { .. })) => {
+                claim.note(note);
+                self.flush_patiently(&mut claim, deadline, BootInstant::now() + timing::LONGEST_TRY);
+                return result;
+            }
+            _ => {}
+        }
+        self.claims.insert((key.clone(), request.id), claim);
+        result
+    }
+
+    fn renew(&mut self, key: &Key, request: &RenewRequest, deadline: BootInstant) -> StoreResult<OpResult> {
+        let result = self.store.obey(key, &Op::Renew(request.clone()), deadline)?;
+        if let OpResult::Renew(RenewResult::Renewed { left_ms, restored: true }) = result {
+            let mut claim = self.take_claim(key, request.id);
+            claim.grant(entry(LogEvent::Restored, request.id, request.limit, request.number, &request.record), left_ms);
+            self.claims.insert((key.clone(), request.id), claim);
+        }
+        Ok(result)
+    }
+
+    /// Releases, finishes or revokes a claim.
+    fn end(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, deadline: BootInstant) -> StoreResult<OpResult> {
+        let mut claim = self.take_claim(key, op.id());
+        let is_revocation = note.is_some_and(|note| note.event == LogEvent::Condemned);
+        let has_held = claim.is_granted || note.is_some_and(|note| note.held_ms.is_some());
+        if !claim.is_ending {
+            claim.is_ending = true;
+            claim.delays_left = MOST_DELAYS;
+            claim.note(note);
+            let kept_ms = if let Op::Finish { left_ms, .. } = op { *left_ms } else { 0 };
+            claim.writer.unlogged.release = (has_held && !is_revocation).then(|| (wall_ms(), kept_ms));
+        }
+        if has_held || is_revocation {
+            claim.flush_ahead(&mut self.store, BootInstant::now() + deadline.left() / 2);
+        }
+        let result = self.store.obey_noted(key, op, note, deadline);
+        match &result {
+            Ok(_) => {
+                self.flush_patiently(&mut claim, deadline, BootInstant::now() + timing::LONGEST_TRY);
+                if let Some(error) = claim.writer.failure.filter(|_| note.is_some_and(|note| note.reason.is_some())) {
+                    self.warning =
+                        Some(format!("the holder is not told the --reason, which is kept in the log: {error}"));
+                }
+                if note.is_some() && !is_revocation && !self.is_holding() {
+                    sweep::sweep_if_due(&mut self.store, op.id());
+                }
+            }
+            Err(StoreError::Refused(_)) if is_revocation => claim.writer.undo(&mut self.store, deadline),
+            Err(_) => {
+                self.claims.insert((key.clone(), op.id()), claim);
+            }
+        }
+        result
+    }
+}
+
+fn entry(event: LogEvent, id: ClaimId, limit: Limit, token: Option<u64>, record: &str) -> LogEntry {
+    LogEntry { event, id: Some(id), limit: Some(limit), token, record: record.into(), ..LogEntry::default() }
+}
+
+impl<S: RecordStore> Store for Recorded<S> {
+    fn name(&self) -> String {
+        self.store.name()
+    }
+
+    fn can(&self) -> Capabilities {
+        self.store.can()
+    }
+
+    fn refusal(&self, requirement: Requirement) -> Option<String> {
+        self.store.refusal(requirement)
+    }
+
+    fn line(&self) -> ConnectionState {
+        self.store.line()
+    }
+
+    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
+        self.obey_noted(key, op, None, deadline)
+    }
+
+    fn obey_noted(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        note: Option<&LogEntry>,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
+        match op {
+            _ if self.retention.entries == 0 => self.store.obey_noted(key, op, note, deadline),
+            Op::Ask(request) => self.acquire(key, request, note, deadline),
+            Op::Renew(request) => self.renew(key, request, deadline),
+            Op::Drop { .. } | Op::Finish { .. } | Op::Condemn { .. } => self.end(key, op, note, deadline),
+        }
+    }
+
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
+        for claim in self.claims.values_mut().filter(|claim| !claim.is_ending && until.left() >= SHORTEST_WAIT) {
+            claim.flush_ahead(&mut self.store, until.min(BootInstant::now() + timing::LONGEST_TRY));
+        }
+        self.store.wait(claims, until)
+    }
+
+    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.store.look(key, deadline)
+    }
+
+    fn search(
+        &mut self,
+        pattern: Option<&str>,
+        request_timeout: Duration,
+        on_event: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
+        self.store.search(pattern, request_timeout, on_event)
+    }
+
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+        self.store.remove_foreign(key, shown, deadline)
+    }
+
+    fn keeps_records(&self) -> bool {
+        true
+    }
+
+    fn has_separate_log(&self) -> bool {
+        true
+    }
+
+    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
+        once::offer(&mut self.store, key, offer, deadline)
+    }
+
+    /// A login that may only lock has none to show.
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+        match once::all(&mut self.store, key, deadline) {
+            Err(StoreError::Refused(_)) => Ok(Vec::new()),
+            all => all,
+        }
+    }
+
+    fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
+        keys.iter().map(|key| history::history(&mut self.store, key, newest, deadline)).collect()
+    }
+
+    fn search_logs(
+        &mut self,
+        pattern: Option<&str>,
+        request_timeout: Duration,
+        on_event: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
+        history::search(&mut self.store, pattern, request_timeout, on_event)
+    }
+
+    fn search_known(
+        &mut self,
+        pattern: Option<&str>,
+        request_timeout: Duration,
+        on_event: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
+        match self.search_logs(pattern, request_timeout, on_event) {
+            Ok(()) | Err(StoreError::Refused(_)) => self.search(pattern, request_timeout, on_event),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn retrace(
+        &mut self,
+        key: &Key,
+        id: ClaimId,
+        grant: Option<(Limit, u64)>,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<ClaimOutcome>> {
+        self.store.retrace(key, id, grant, deadline)
+    }
+
+    fn examine(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+        let mut report = self.store.examine(request, request_timeout)?;
+        let key = request.key.as_ref().unwrap_or(&request.scratch);
+        let name = RecordName::log(&history::spelling(&self.store, key));
+        if let Err(StoreError::Refused(refusal)) = self.store.check_record(&name, BootInstant::now() + request_timeout)
+        {
+            let why = "locks work, but runs are not logged, and --once exits 77";
+            report.findings.push(Finding::note("permissions", "this login cannot keep the log", why, refusal));
+        }
+        Ok(report)
+    }
+
+    fn rest(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
+        self.store.rest(position, next_expiry)
+    }
+
+    fn warning(&mut self) -> Option<String> {
+        self.warning.take().or_else(|| self.store.warning())
+    }
+}

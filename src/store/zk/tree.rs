@@ -1,0 +1,51 @@
+//! Finds how much of a path exists, and whether this user may create the rest.
+
+use super::client::jute::{self, AclEntry, CreateMode, NewNode, Packet, Response, Znode};
+use super::{Zk, acl};
+use crate::clock::BootInstant;
+use crate::store::StoreResult;
+
+/// The deepest node that exists on a path.
+pub(super) struct Ancestor<'a> {
+    /// Empty for the root.
+    pub(super) path: &'a str,
+    /// Empty if it may not be read.
+    pub(super) acl: Vec<AclEntry>,
+    /// The paths below it, up to the whole one.
+    pub(super) missing: Vec<&'a str>,
+}
+
+impl Zk {
+    pub(super) fn nearest_node<'a>(&mut self, path: &'a str, deadline: BootInstant) -> StoreResult<Ancestor<'a>> {
+        let mut paths: Vec<_> = path.match_indices('/').map(|(end, _)| &path[..end]).chain([path]).collect();
+        let packets: Vec<_> =
+            paths.iter().map(|path| Packet::GetAcl(if path.is_empty() { "/" } else { path })).collect();
+        let mut responses = self.session.call_all(&packets, deadline)?;
+        let at = responses.iter().rposition(|response| !matches!(response, Err(jute::NO_NODE))).unwrap_or(0);
+        let acl = match responses.swap_remove(at) {
+            Err(jute::NO_AUTH) => Vec::new(),
+            response => self.session.found(response, path)?.unwrap_or_default().acl,
+        };
+        let missing = paths.split_off(at + 1);
+        Ok(Ancestor { path: paths[at], acl, missing })
+    }
+
+    /// Finds out whether a node could be created below `path`, and changes nothing. See [`allowed`] for the response.
+    pub(super) fn try_create(&mut self, path: &str, deadline: BootInstant) -> StoreResult<Response> {
+        let parent = self.nearest_node(path, deadline)?;
+        let path = &format!("{}/:rlock1:trial", parent.path);
+        let acl = &acl::of_lock(&parent.acl, self.session.identity());
+        let trial = Packet::TryCreate(NewNode { path, data: b"", acl, mode: CreateMode::Ephemeral });
+        self.session.call([trial], deadline).map(|[response]| response)
+    }
+}
+
+/// A write that was made to fail by its version has passed all other checks.
+pub(super) fn allowed(code: i32) -> Response {
+    if code == jute::BAD_VERSION { Ok(Znode::default()) } else { Err(code) }
+}
+
+/// Why the parents of a node were not created, unless another client or the server's sweep has come in between.
+pub(super) fn refusal(responses: Vec<Response>) -> Option<i32> {
+    responses.into_iter().filter_map(Result::err).find(|code| ![jute::NO_NODE, jute::NODE_EXISTS].contains(code))
+}

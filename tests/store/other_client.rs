@@ -1,0 +1,84 @@
+//! etcd, ZooKeeper and Consul as another application uses them.
+
+use std::collections::BTreeMap;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use kit::{ConsulPrefix, Etcd, TestStore, ZooKeeper};
+use serde_json::json;
+
+/// A path, its value, and whether it ends with its writer's lease or session.
+pub(crate) type Item = (String, String, bool);
+
+pub(crate) trait OtherClient: TestStore {
+    /// Where rlock keeps its records.
+    const RECORDS: &str;
+
+    fn write(&self, items: &[Item]);
+    /// Every path with its value.
+    fn read(&self) -> BTreeMap<String, String>;
+}
+
+fn decoded(value: &serde_json::Value) -> String {
+    String::from_utf8(BASE64_STANDARD.decode(value.as_str().unwrap_or_default()).unwrap()).unwrap()
+}
+
+impl OtherClient for Etcd {
+    const RECORDS: &str = ":rlock1:/";
+
+    fn write(&self, items: &[Item]) {
+        let granted = self.etcdctl("lease grant 600");
+        for (path, value, is_leased) in items {
+            let lease = if *is_leased { granted.split(' ').nth(1).unwrap() } else { "0" };
+            self.client(&["put", "--lease", lease, "--", path, value]).done().code(0);
+        }
+    }
+
+    fn read(&self) -> BTreeMap<String, String> {
+        let all = self.client(&["get", "", "--from-key", "-wjson"]).0.output().unwrap().stdout;
+        let all: serde_json::Value = serde_json::from_slice(&all).unwrap();
+        all["kvs"].as_array().into_iter().flatten().map(|kv| (decoded(&kv["key"]), decoded(&kv["value"]))).collect()
+    }
+}
+
+impl OtherClient for ZooKeeper {
+    const RECORDS: &str = ":rlock1:records/";
+
+    fn write(&self, items: &[Item]) {
+        let items: Vec<_> = items.iter().map(|(path, value, is_leased)| (path, value, u8::from(*is_leased))).collect();
+        self.kazoo(&format!(
+            "for path, value, is_leased in {}:
+    if zk.exists('/' + path): zk.set('/' + path, value.encode())
+    else: zk.create('/' + path, value.encode(), ephemeral=bool(is_leased), makepath=True)",
+            json!(items)
+        ));
+    }
+
+    fn read(&self) -> BTreeMap<String, String> {
+        let code = "import json
+def walk(path):
+    for name in zk.get_children(path or '/'):
+        try: yield from [((path + '/' + name)[1:], zk.get(path + '/' + name)[0].decode()), *walk(path + '/' + name)]
+        except kazoo.exceptions.NoNodeError: pass
+print(json.dumps(dict(walk(''))))";
+        serde_json::from_str(&self.kazoo(code)).unwrap()
+    }
+}
+
+impl OtherClient for ConsulPrefix {
+    const RECORDS: &str = ".rlock1/";
+
+    fn write(&self, items: &[Item]) {
+        let session = self.agent.call("PUT", "session/create", r#"{"TTL": "600s"}"#);
+        for (path, value, is_leased) in items {
+            let query =
+                if *is_leased { format!("?acquire={}", session["ID"].as_str().unwrap()) } else { String::new() };
+            assert_eq!(self.agent.call("PUT", &format!("kv/{}/{path}{query}", self.prefix), value), true);
+        }
+    }
+
+    fn read(&self) -> BTreeMap<String, String> {
+        let all = self.agent.call("GET", &format!("kv/{}/?recurse", self.prefix), "");
+        let path = |pair: &serde_json::Value| pair["Key"].as_str().unwrap()[self.prefix.len() + 1..].to_owned();
+        all.as_array().into_iter().flatten().map(|pair| (path(pair), decoded(&pair["Value"]))).collect()
+    }
+}

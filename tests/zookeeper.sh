@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# Runs the tests of the ZooKeeper store, long forms included, on ZooKeeper 3.9 from Maven Central. Other tests use
+# Debian's, unless RLOCK_ZOOKEEPER names a directory of jars.
+#
+#   tests/zookeeper.sh           the tests
+#   tests/zookeeper.sh --path    installs 3.9 under target/servers, and prints its directory
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# shellcheck source=tests/common.sh
+source tests/common.sh
+
+dir=$(realpath -m "${CARGO_TARGET_DIR:-target}/servers")/zookeeper-3.9/jars
+if [[ ! -d $dir ]]; then
+    command -v mvn >/dev/null || die "ZooKeeper 3.9 comes from Maven Central; install maven"
+    mvn --quiet --batch-mode --file tests/zookeeper/pom.xml dependency:copy-dependencies -DoutputDirectory="$dir.new" >&2
+    mv "$dir.new" "$dir"
+fi
+
+if [[ ${1-} == --path ]]; then
+    echo "$dir"
+else
+    RLOCK_ZOOKEEPER=$dir RLOCK_SECTIONS=200 cargo_test store --include-ignored zk::
+fi
