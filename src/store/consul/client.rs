@@ -10,8 +10,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use self::throttle::Throttle;
-use super::layout::{KvOp, KvPair, LOCK, MOST_OPS, Subtree};
-use super::url::{ConsulUrl, ESCAPED};
+use super::layout::{ESCAPED, KvOp, KvPair, LOCK, MOST_OPS, Subtree};
+use super::url::ConsulUrl;
 use crate::clock::{BootInstant, ms};
 use crate::net::cancel::Cancel;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};

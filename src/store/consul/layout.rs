@@ -8,11 +8,14 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::claim::{ClaimId, Entry, Limit};
 
+/// What is escaped in a request.
+pub(super) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
 pub(super) const LOCK: &str = ".lock";
 /// The flags by which Consul's client library tells its two recipes from other data.
 const LOCK_FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;

@@ -5,8 +5,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
 
+use super::layout::ESCAPED;
 use super::{Consul, variables};
 use crate::claim::ClaimId;
 use crate::key::Key;
@@ -18,8 +19,6 @@ use crate::store::{Access, ClientSettings, Options, Store, StoreError, StoreResu
 use crate::text::{decode, short, shown};
 use crate::timing;
 
-/// What is escaped in a request.
-pub(super) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
 /// The lock delay of `consul lock`.
 const USUAL_DELAY: Duration = Duration::from_secs(15);
 /// Consul cuts a longer lock delay down to this.
@@ -74,6 +73,14 @@ impl ConsulUrl {
         let prefix = prefix.as_deref().and_then(folder);
         let prefix = prefix.ok_or("has a path that is no key prefix; write consul://host:8500/locks")?;
         Ok(Self { endpoints, prefix, node, datacenter, namespace, least_ttl, lock_delay })
+    }
+
+    /// Likewise, the part after a bare `consul:`.
+    pub(crate) fn parse_bare(query: &str) -> Result<Self, String> {
+        let (address, is_tls) = variables::address()?;
+        Self::parse(&address, is_tls).map_err(|why| variables::unusable(&why))?;
+        let url = Self::parse(&(address + query), is_tls)?;
+        Ok(Self { namespace: url.namespace.or(variables::namespace()?), ..url })
     }
 
     /// The parameters that say whose keys are meant, for a query.

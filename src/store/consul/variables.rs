@@ -2,31 +2,35 @@
 
 use percent_encoding::utf8_percent_encode;
 
-use super::url::{ConsulUrl, ESCAPED};
+use super::layout::ESCAPED;
 use crate::net::tls::{TlsChecks, TlsFiles};
 use crate::store::own_client::{self, ClientSettings, Login, path, server_name, switch, text};
 
 const ADDRESS: &str = "CONSUL_HTTP_ADDR";
 const TOKEN: &str = "CONSUL_HTTP_TOKEN";
 
-impl ConsulUrl {
-    /// Parses the part after a bare `consul:`. The error completes the sentence "the URL …".
-    pub(crate) fn parse_bare(query: &str) -> Result<Self, String> {
-        let unreadable = |why| format!("is taken from Consul's variables, but {why}");
-        let unusable = |why: &str| format!("takes its host from {ADDRESS}, which {why}");
-        let address = text(ADDRESS).map_err(unreadable)?.unwrap_or("127.0.0.1:8500".into());
-        let (place, is_tls) = if let Some(socket) = address.strip_prefix("unix://").filter(|path| path.starts_with('/'))
-        {
-            (utf8_percent_encode(socket, ESCAPED).to_string(), false)
-        } else {
-            let (hosts, is_tls) = own_client::hosts(&address).map_err(unusable)?;
-            (hosts, is_tls == Some(true) || switch("CONSUL_HTTP_SSL").map_err(unreadable)? == Some(true))
-        };
-        Self::parse(&place, is_tls).map_err(|why| unusable(&why))?;
-        let mut url = Self::parse(&(place + query), is_tls)?;
-        url.namespace = url.namespace.or(text("CONSUL_NAMESPACE").map_err(unreadable)?);
-        Ok(url)
+/// Why the address cannot be used, to complete the sentence "the URL …".
+pub(super) fn unusable(why: &str) -> String {
+    format!("takes its host from {ADDRESS}, which {why}")
+}
+
+fn unreadable(why: &str) -> String {
+    format!("is taken from Consul's variables, but {why}")
+}
+
+/// The host or the socket as in a URL, and whether it takes TLS.
+pub(super) fn address() -> Result<(String, bool), String> {
+    let address = text(ADDRESS).map_err(|why| unreadable(&why))?.unwrap_or("127.0.0.1:8500".into());
+    if let Some(socket) = address.strip_prefix("unix://").filter(|path| path.starts_with('/')) {
+        return Ok((utf8_percent_encode(socket, ESCAPED).to_string(), false));
     }
+    let (hosts, is_tls) = own_client::hosts(&address).map_err(unusable)?;
+    let wants_tls = switch("CONSUL_HTTP_SSL").map_err(|why| unreadable(&why))?;
+    Ok((hosts, [is_tls, wants_tls].contains(&Some(true))))
+}
+
+pub(super) fn namespace() -> Result<Option<String>, String> {
+    text("CONSUL_NAMESPACE").map_err(|why| unreadable(&why))
 }
 
 pub(super) fn client_settings() -> Result<ClientSettings, String> {

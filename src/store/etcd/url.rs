@@ -28,6 +28,13 @@ impl EtcdUrl {
         }
         Ok(Self(endpoints))
     }
+
+    /// Likewise, the part after a bare `etcd:`.
+    pub(crate) fn parse_bare(query: &str) -> Result<Self, String> {
+        let (hosts, is_tls) = variables::address()?;
+        Self::parse(&hosts, is_tls).map_err(|why| variables::unusable(&why))?;
+        Self::parse(&(hosts + query), is_tls)
+    }
 }
 
 impl fmt::Display for EtcdUrl {

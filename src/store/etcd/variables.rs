@@ -1,6 +1,5 @@
 //! The variables that `etcdctl` reads.
 
-use super::url::EtcdUrl;
 use crate::net::tls::{TlsChecks, TlsFiles};
 use crate::store::own_client::{self, ClientSettings, Login, path, switch, text};
 
@@ -8,16 +7,16 @@ const ENDPOINTS: &str = "ETCDCTL_ENDPOINTS";
 const USER: &str = "ETCDCTL_USER";
 const PASSWORD: &str = "ETCDCTL_PASSWORD";
 
-impl EtcdUrl {
-    /// Parses the part after a bare `etcd:`. The error completes the sentence "the URL …".
-    pub(crate) fn parse_bare(query: &str) -> Result<Self, String> {
-        let unusable = |why: &str| format!("takes its hosts from {ENDPOINTS}, which {why}");
-        let addresses = text(ENDPOINTS).map_err(|_| unusable("is not valid UTF-8"))?;
-        let (hosts, is_tls) = own_client::hosts(addresses.as_deref().unwrap_or("127.0.0.1")).map_err(unusable)?;
-        let is_tls = is_tls.unwrap_or_else(|| tls_files() != TlsFiles::default());
-        Self::parse(&hosts, is_tls).map_err(|why| unusable(&why))?;
-        Self::parse(&(hosts + query), is_tls)
-    }
+/// Why the address cannot be used, to complete the sentence "the URL …".
+pub(super) fn unusable(why: &str) -> String {
+    format!("takes its hosts from {ENDPOINTS}, which {why}")
+}
+
+/// The hosts as in a URL, and whether they take TLS.
+pub(super) fn address() -> Result<(String, bool), String> {
+    let addresses = text(ENDPOINTS).map_err(|_| unusable("is not valid UTF-8"))?;
+    let (hosts, is_tls) = own_client::hosts(addresses.as_deref().unwrap_or("127.0.0.1")).map_err(unusable)?;
+    Ok((hosts, is_tls.unwrap_or_else(|| tls_files() != TlsFiles::default())))
 }
 
 fn tls_files() -> TlsFiles {
