@@ -1,5 +1,7 @@
 //! More waiters on one host than a server admits by default.
 
+#![expect(clippy::print_stdout, reason = "the figures are of interest")]
+
 use std::thread;
 use std::time::Duration;
 
@@ -9,7 +11,7 @@ use serde_json::json;
 
 /// Starts a holder and then `count` waiters, and lets it hold for two of its leases. Checks that it lives, that a waiter
 /// fails only if the server has turned it away with `refusal`, and returns how many were served.
-pub(crate) fn served<P: TestStore>(fixture: &Fixture<P>, count: usize, ttl: u64, refusal: &str) -> usize {
+fn served<P: TestStore>(fixture: &Fixture<P>, count: usize, ttl: u64, refusal: &str) -> usize {
     fixture.fifo("go");
     let holder = fixture.run("job", &[&format!("--ttl={ttl}"), "-c", "echo > up; read x < go"]).start();
     fixture.written("up");
@@ -25,11 +27,11 @@ pub(crate) fn served<P: TestStore>(fixture: &Fixture<P>, count: usize, ttl: u64,
     for done in failed {
         assert!(done.status.code() == Some(69) && !refusal.is_empty() && done.stderr.contains(refusal), "{done:?}");
     }
+    println!("{} of {count} waiters were served", served.len());
     served.len()
 }
 
 /// Prints and returns the requests for each hand-over in a queue of `count`.
-#[expect(clippy::print_stdout, reason = "the figures are of interest")]
 fn requests_per_hand_over<P: TestStore>(fixture: &Fixture<P>, count: usize, requests: impl Fn() -> u64) -> u64 {
     let holder = fixture.holder_until_go(&[]);
     let waiters: Vec<_> = (0..count).map(|_| fixture.run("job", &["-q", "true"]).start()).collect();
@@ -77,7 +79,7 @@ mod zk {
     #[test]
     #[ignore = "needs ZooKeeper"]
     fn waiters_beyond_the_limit_of_connections_leave_the_holder_its_lease() {
-        assert!(served(&limited(4), 25, 6, "maxClientCnxns") >= 2);
+        assert!(served(&limited(5), 80, 6, "maxClientCnxns") >= 3);
     }
 
     #[test]

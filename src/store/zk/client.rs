@@ -320,10 +320,12 @@ impl Session {
                 let text = format!("{url}: {member} does not speak ZooKeeper's protocol; check host and port");
                 policy::transient_once_answered(Config(text), has_answered, Indeterminate)
             }
-            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset if !is_sent => Unavailable(format!(
-                "{url}: {member} hung up: it has no quorum, this host exceeds its maxClientCnxns, or only one side \
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe if !is_sent => {
+                Unavailable(format!(
+                    "{url}: {member} hung up: it has no quorum, this host exceeds its maxClientCnxns, or only one side \
                  uses TLS (zks://)"
-            )),
+                ))
+            }
             ErrorKind::UnexpectedEof => self.closed(),
             _ => url.endpoints.explain(&HttpError { member, is_sent, cause }, has_answered),
         }

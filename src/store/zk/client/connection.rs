@@ -20,6 +20,8 @@ pub(crate) struct Connection {
     pub(crate) watched: BTreeSet<String>,
     /// Whether a write has succeeded.
     pub(crate) has_written: bool,
+    /// Whether the member is known to have taken a further connection beside it.
+    pub(crate) leaves_room: bool,
     /// The paths of the reads that [`Self::post`] has sent, by id, and then their responses, by path.
     posted: BTreeMap<i32, String>,
     pub(crate) read_back: BTreeMap<String, Response>,
@@ -33,6 +35,7 @@ impl Connection {
             last_xid: 0,
             watched: BTreeSet::new(),
             has_written: false,
+            leaves_room: false,
             posted: BTreeMap::new(),
             read_back: BTreeMap::new(),
         }

@@ -6,15 +6,15 @@
 //! the leader at once, and a write that commits on that connection proves that it still was the leader. A later leader
 //! starts every timeout afresh.
 //!
-//! A member allows a host only so many connections. So no run stays on the last one, and none gives up its connection
-//! before it has the next.
+//! A member allows a host only so many connections. So only a holder stays on the last one, and no run gives up its
+//! connection before it has the next.
 
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::time::Duration;
 
 use super::Session;
 use crate::clock::BootInstant;
-use crate::net::poll;
+use crate::net::poll::{self, Abort};
 use crate::store::{StoreError, StoreResult, policy};
 use crate::timing;
 
@@ -57,7 +57,12 @@ impl Session {
         let half_time = BootInstant::now() + deadline.left() / 2;
         let mut pause = FIRST_PAUSE;
         loop {
-            let Err(error) = self.connect(deadline) else { return Ok(()) };
+            let Err(error) = self.connect(deadline) else {
+                if let Some((new, old)) = self.connection.as_mut().zip(old) {
+                    new.leaves_room = old.leaves_room;
+                }
+                return Ok(());
+            };
             // The member of the old connection may be the one that has used up the time.
             if deadline.left() <= pause {
                 return Err(error);
@@ -75,25 +80,28 @@ impl Session {
         }
     }
 
-    /// Ends a session that has no claim yet, if it has the last connection that a member of an ensemble allows.
-    pub(crate) fn leave_room(&mut self, deadline: BootInstant) -> StoreResult<()> {
-        if self.is_standalone == Some(true) {
+    /// Fails unless the member would take a further connection of this host, or none is ever needed. It asks only once
+    /// for a connection and its replacements.
+    pub(crate) fn check_room(&mut self, deadline: BootInstant) -> StoreResult<()> {
+        if self.is_standalone == Some(true) || self.connection.as_ref().is_some_and(|open| open.leaves_room) {
             return Ok(());
         }
         // A member answers this even if it does not allow the command.
-        let answer = self.dial(BootInstant::now() + deadline.left() / 2).and_then(|mut stream| {
+        let answer = self.dial(deadline).and_then(|mut stream| {
             stream.write_all(b"ruok")?;
             stream.read_exact(&mut [0])
         });
-        let hang_ups = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
-        if !answer.is_err_and(|error| hang_ups.contains(&error.kind())) {
-            return Ok(());
+        match answer {
+            Err(error) if Abort::of(&error) == Some(Abort::Cancelled) => Err(StoreError::Cancelled),
+            // A run that is short of descriptors replaces its connection by closing it first.
+            Err(error) if error.raw_os_error() != Some(libc::EMFILE) => Err(StoreError::Unavailable(format!(
+                "{} takes no further connection of this host; raise maxClientCnxns, or give --local-first",
+                self.url
+            ))),
+            _ => self.with_connection(|open| {
+                open.leaves_room = true;
+                Ok(())
+            }),
         }
-        self.close();
-        self.next_member();
-        Err(StoreError::Unavailable(format!(
-            "{} allows this host no more connections; raise maxClientCnxns, or give --local-first",
-            self.url
-        )))
     }
 }

@@ -26,7 +26,10 @@ impl Zk {
         let age = self.session.timeout() / 4;
         let extended = self.session.extend(age, Urgency::Waiter, deadline)?;
         if self.claims.is_empty() && state.session != self.session.id() {
-            self.session.leave_room(deadline)?;
+            self.session.check_room(deadline).inspect_err(|_| {
+                self.session.close();
+                self.session.next_member();
+            })?;
         }
         if state.session != self.session.id() {
             // Any earlier node has ended with its session: start over at the back.
@@ -75,8 +78,22 @@ impl Zk {
             state.session = 0;
             return self.busy(&queue, deadline);
         }
+        self.keep_waiting(&queue, at, state, deadline)
+    }
+
+    /// The result for the waiter at index `at`. If it has the host's last connection, it gives that up and polls.
+    fn keep_waiting(
+        &mut self,
+        queue: &Queue,
+        at: usize,
+        state: &mut ClaimState,
+        deadline: BootInstant,
+    ) -> StoreResult<AcquireResult> {
         state.watching = self.watch(queue.to_watch(at), deadline)?;
-        let holders = self.holders(&queue, deadline)?;
+        let holders = self.holders(queue, deadline)?;
+        if self.claims.is_empty() && self.session.check_room(deadline).is_err() {
+            self.session.next_member();
+        }
         let lapse_ms = holders.iter().map(|held| held.until_ms.saturating_sub(wall_ms())).min();
         Ok(AcquireResult::Waiting { position: at + 1 - queue.holding, lapse_ms, count: queue.holding, holders })
     }
