@@ -1,6 +1,7 @@
 //! Reads the files that users name, however an editor has saved them, and without blocking on a FIFO, a device or a
 //! hung file system.
 
+use std::env;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -113,6 +114,12 @@ pub(crate) fn without_blank_lines(text: &str) -> &str {
 /// The message for a password file that cannot be opened or read.
 pub(crate) fn unreadable_password(path: &Path, error: &io::Error) -> String {
     format!("cannot read the password file {}: {error}", path.display())
+}
+
+/// The variable of `etcdctl` or `consul` that names `path`. Its user may not expect rlock to read that.
+pub(crate) fn variable_naming(path: &Path) -> Option<String> {
+    let names = env::vars_os().filter(|(_, value)| value == path).filter_map(|(name, _)| name.into_string().ok());
+    names.filter(|name| name.starts_with("ETCDCTL_") || name.starts_with("CONSUL_")).min()
 }
 
 #[cfg(test)]

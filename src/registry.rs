@@ -33,8 +33,10 @@ const STORES: &[(&[&str], Parse)] = &[
     (&["rediss+cluster://", "valkeys+cluster://"], |rest| Deployment::parse_cluster(rest, true).map(Url::new)),
     (&["etcd://"], |rest| EtcdUrl::parse(rest, false).map(Url::new)),
     (&["etcds://"], |rest| EtcdUrl::parse(rest, true).map(Url::new)),
-    (&["etcd:"], |rest| EtcdUrl::parse_bare(only_query(rest)?).map(Url::new)),
-    (&["consul:"], |rest| consul::ConsulUrl::parse_bare(only_query(rest)?).map(Url::new)),
+    (&["etcd:"], |rest| EtcdUrl::parse_bare(only_query(rest)?, false).map(Url::new)),
+    (&["etcds:"], |rest| EtcdUrl::parse_bare(only_query(rest)?, true).map(Url::new)),
+    (&["consul:"], |rest| consul::ConsulUrl::parse_bare(only_query(rest)?, false).map(Url::new)),
+    (&["consuls:"], |rest| consul::ConsulUrl::parse_bare(only_query(rest)?, true).map(Url::new)),
     (&["unix://", "redis+unix://", "valkey+unix://"], |rest| redis::RedisUrl::parse_unix(rest).map(Url::new)),
 ];
 
@@ -117,6 +119,17 @@ fn only_query(rest: &str) -> Result<&str, String> {
     } else {
         Err(format!("has no `//` after its scheme; {FORMS}"))
     }
+}
+
+/// Such a URL with its address written out, so that it means the same in any environment; `None` for any other.
+pub(crate) fn with_address(text: &str) -> Option<String> {
+    let (scheme, query) = text.split_once('?').unwrap_or((text, ""));
+    if !scheme.ends_with(':') || scheme.contains('/') || has_scheme(scheme) {
+        return None;
+    }
+    let name = Url::parse(scheme).ok()?.name();
+    let separator = if name.contains('?') { '&' } else { '?' };
+    Some(if query.is_empty() { name } else { format!("{name}{separator}{query}") })
 }
 
 fn has_scheme(text: &str) -> bool {

@@ -145,7 +145,7 @@ impl Capabilities {
         } else if detached && !self.detached {
             Some("a claim cannot outlive its process in this store; use `run` without --hold-at-least".into())
         } else if replicas > 0 && !self.replicas {
-            Some("this store has no replicas; omit --wait-replicas".into())
+            Some("this store has no replicas to wait for; omit --wait-replicas".into())
         } else {
             None
         }
@@ -380,7 +380,7 @@ pub trait StoreUrl: fmt::Debug + fmt::Display + Send + Sync {
 
     /// The server's command that grants what `subcommands` (all, if empty) need on the keys that match the glob.
     fn acl(&self, _pattern: &str, _subcommands: &[String], _options: &Options) -> Result<String, Error> {
-        Err(ExitKind::Config.error(format!("{self} has no ACL; name a Redis server with --url")))
+        Err(ExitKind::Config.error(format!("{self} has no ACL that rlock prints; name a Redis server with --url")))
     }
 
     /// A shell command that deletes a foreign key which rlock will not remove.

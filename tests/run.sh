@@ -97,7 +97,7 @@ run_target() {
     --all) run_matching "$1" . "$unwanted" --include-ignored ;;
     --ignored) run_matching "$1" . "$unwanted" --ignored ;;
     # The scripts for etcd, Consul and upgrades build what those long forms need, and run them.
-    --long) run_matching "$1" "$LONG" '^(etcd|consul|long_contend)::' --ignored --test-threads=1 ;;
+    --long) run_matching "$1" "$LONG" '(^|::)(etcd|consul|long_contend)::' --ignored --test-threads=1 ;;
     esac
 }
 

@@ -23,7 +23,7 @@ use self::verifier::{Trusted, Verifier};
 use super::cancel::Cancel;
 use super::reread::Rereader;
 use crate::clock::BootInstant;
-use crate::file::read_text;
+use crate::file::{read_text, variable_naming};
 use crate::text::decode_path;
 
 /// The largest PEM file, in bytes: twenty times a bundle of all public CAs (200 KiB).
@@ -217,6 +217,7 @@ fn read(option: &str, path: &Path) -> Result<Vec<u8>, String> {
         } else {
             "check the path and its permissions"
         };
-        format!("cannot read {option} {}: {err}; {advice}", path.display())
+        let setting = variable_naming(path).unwrap_or(option.into());
+        format!("cannot read {setting} {}: {err}; {advice}", path.display())
     })
 }

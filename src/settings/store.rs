@@ -14,7 +14,7 @@ use crate::cli::{Cli, Global, TaskArgs};
 use crate::exit::{Error, ExitKind};
 use crate::net::password_command::PasswordCommand;
 use crate::net::tls::{TlsChecks, TlsFiles};
-use crate::registry::Url;
+use crate::registry::{self, Url};
 use crate::store::{Access, ClientSettings, Options};
 use crate::suggestion::{StoreChoice, UrlVariable};
 use crate::text::stray;
@@ -125,7 +125,8 @@ pub(super) fn choice(global: &Global, file: &File) -> StoreChoice {
         ("tls-key", global.tls_key.as_ref()),
     ];
     let absolute = |file: &Path| path::absolute(file).as_deref().unwrap_or(file).to_string_lossy().into_owned();
-    let mut options = Vec::from_iter(url.filter(|_| variable != UrlVariable::Set).map(|url| ("url", url.into_owned())));
+    let url = url.filter(|_| variable != UrlVariable::Set);
+    let mut options = Vec::from_iter(url.map(|url| ("url", registry::with_address(&url).unwrap_or(url.into_owned()))));
     options.extend(files.into_iter().filter_map(|(name, file)| Some((name, absolute(file?)))));
     options.extend(global.tls_server_name.clone().map(|name| ("tls-server-name", name)));
     // The line may contain a secret, and messages end up in logs.

@@ -74,8 +74,8 @@ pub(super) fn hosts(addresses: &str) -> Result<(String, Option<bool>), &'static 
         }
         is_tls = is_tls.or(wants_tls);
         let host = host.trim_end_matches('/');
-        if host.is_empty() || host.contains(['/', '?', '#', '@']) {
-            return Err("has more or less than a host and a port");
+        if host.is_empty() || host.contains(['/', '?', '#', '@', ' ', ';']) {
+            return Err("is no list like HOST:PORT,HOST:PORT");
         }
         hosts.push(host);
     }
@@ -92,7 +92,7 @@ mod tests {
     fn addresses_are_read_as_their_clients_read_them() {
         assert_eq!(hosts("a:1, https://[::1]:2/"), Ok(("a:1,[::1]:2".into(), Some(true))));
         assert_eq!(hosts("a"), Ok(("a".into(), None)));
-        for bad in ["http://a,https://b", "unix:///a", "a,", "http://u:secret@a", "a/path"] {
+        for bad in ["http://a,https://b", "unix:///a", "a,", "a b", "http://u:secret@a", "a/path"] {
             assert!(hosts(bad).is_err(), "{bad}");
         }
     }

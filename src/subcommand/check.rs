@@ -75,9 +75,6 @@ pub fn check(settings: &Settings, keys: &[Key], most: Thresholds) -> anyhow::Res
 
 impl CheckView<'_> {
     fn read(&mut self, client: &mut Client<'_>, key: &Key, most: Thresholds) -> anyhow::Result<()> {
-        if most.queue.is_some() {
-            registry::check(client.store.as_ref(), Requirement::Queue)?;
-        }
         if let Some(age) = most.age {
             let mut log = client.history(key, 0)?;
             let failure_ms = log.totals.last_failure_ms();
@@ -93,7 +90,12 @@ impl CheckView<'_> {
         if is_glob && !client.history(key, 0).is_ok_and(|log| log.totals.count() > 0) {
             return Err(ExitKind::Usage.error(Notice::NotAPattern(key.as_str()).to_string()).into());
         }
-        self.judge_state(&state, &client.view(key, &state), most);
+        let view = client.view(key, &state);
+        // Consul has no queue, but counts its waiters.
+        if most.queue.is_some() && !(state.is_unordered && view.waiters.is_some()) {
+            registry::check(client.store.as_ref(), Requirement::Queue)?;
+        }
+        self.judge_state(&state, &view, most);
         Ok(())
     }
 

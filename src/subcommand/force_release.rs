@@ -95,6 +95,9 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
     if !force.now {
         registry::check(client.store.as_ref(), Requirement::Condemn)?;
     }
+    if force.reason.is_some() && client.settings.options.log.entries == 0 {
+        client.logger.log(&Notice::Warning("the holder is not told the --reason, since --log-entries is 0"));
+    }
     let mut worst = ExitKind::Ok.number();
     let mut removals = Vec::new();
     pattern::refuse_any(&mut client, force)?;

@@ -96,8 +96,8 @@ impl KeySearch<'_, '_> {
         self.read_logs(&found.into_keys().collect::<Vec<_>>(), newest, each)
     }
 
-    /// Calls `each` with the `newest` entries of each key's log. Skips those that this user may not read, unless that
-    /// is all of them.
+    /// Calls `each` with the `newest` entries of each key's log. Skips those that this user may not read, and with a
+    /// warning those that are damaged, unless that is all of them.
     pub(super) fn read_logs(
         &mut self,
         keys: &[Key],
@@ -106,7 +106,9 @@ impl KeySearch<'_, '_> {
     ) -> anyhow::Result<()> {
         let mut batches = keys.chunks(LOGS).rev().collect::<Vec<_>>();
         let mut read = 0;
-        let mut refusal = None;
+        let mut skipped = Vec::new();
+        let has_separate_log = self.client.store.has_separate_log();
+        let is_damage = |error: &anyhow::Error| has_separate_log && ExitKind::of(error) == ExitKind::Config;
         while let Some(batch) = batches.pop() {
             let goes_on = self.progress.show(&Notice::ReadingLogs { read, all: keys.len() });
             if !goes_on {
@@ -117,15 +119,18 @@ impl KeySearch<'_, '_> {
                     read += batch.len();
                     batch.iter().zip(logs).for_each(|(key, log)| each(key, log));
                 }
-                Err(error) if ExitKind::of(&error) != ExitKind::Refused => return Err(error),
+                Err(error) if ExitKind::of(&error) != ExitKind::Refused && !is_damage(&error) => return Err(error),
                 Err(_) if batch.len() > 1 => batches.extend(batch.chunks(1).rev()),
-                Err(error) => refusal = Some(error),
+                Err(error) => skipped.push(error),
             }
         }
-        match refusal {
-            Some(error) if read == 0 => Err(error),
-            _ => Ok(()),
+        if read == 0 {
+            return skipped.pop().map_or(Ok(()), Err);
         }
+        for error in skipped.into_iter().filter(is_damage) {
+            self.client.logger.log(&Notice::Warning(&error.to_string()));
+        }
+        Ok(())
     }
 
     fn find<T>(

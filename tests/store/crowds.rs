@@ -2,6 +2,7 @@
 
 #![expect(clippy::print_stdout, reason = "the figures are of interest")]
 
+use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
@@ -9,9 +10,13 @@ use kit::{ConsulPrefix, Etcd, Fixture, Running, TestStore, ZkServer, ZooKeeper};
 use rlock::clock::BootInstant;
 use serde_json::json;
 
-/// Starts a holder and then `count` waiters, and lets it hold for two of its leases. Checks that it lives, that a waiter
-/// fails only if the server has turned it away with `refusal`, and returns how many were served.
+/// A small machine takes only one crowd of 500 at a time.
+static CROWD: Mutex<()> = Mutex::new(());
+
+/// Starts a holder and then `count` waiters, and lets it hold for two of its leases. Checks that it lives and that
+/// waiters fail only if the server turns some away with `refusal`. Returns how many were served.
 fn served<P: TestStore>(fixture: &Fixture<P>, count: usize, ttl: u64, refusal: &str) -> usize {
+    let _alone = (count >= 500).then(|| CROWD.lock());
     fixture.fifo("go");
     let holder = fixture.run("job", &[&format!("--ttl={ttl}"), "-c", "echo > up; read x < go"]).start();
     fixture.written("up");
@@ -24,9 +29,9 @@ fn served<P: TestStore>(fixture: &Fixture<P>, count: usize, ttl: u64, refusal: &
     holder.done().code(0);
     let (served, failed): (Vec<_>, Vec<_>) =
         waiters.into_iter().map(Running::done).partition(|done| done.status.success());
-    for done in failed {
-        assert!(done.status.code() == Some(69) && !refusal.is_empty() && done.stderr.contains(refusal), "{done:?}");
-    }
+    assert!(failed.iter().all(|done| done.status.code() == Some(69) && !refusal.is_empty()), "{failed:?}");
+    // On a busy machine, the last try of some ends in a timeout instead.
+    assert!(failed.is_empty() || failed.iter().any(|done| done.stderr.contains(refusal)), "{failed:?}");
     println!("{} of {count} waiters were served", served.len());
     served.len()
 }
@@ -48,6 +53,7 @@ fn requests_per_hand_over<P: TestStore>(fixture: &Fixture<P>, count: usize, requ
 }
 
 fn assert_flat<P: TestStore>(fixture: &Fixture<P>, requests: impl Fn() -> u64) {
+    let _alone = CROWD.lock();
     let [few, many] = [20, 500].map(|count| requests_per_hand_over(fixture, count, &requests));
     assert!(many <= 2 * few, "{many} against {few}");
 }

@@ -14,6 +14,7 @@ on_consensus_stores!(
     a_queue_and_a_crowd_of_skips_are_counted_exactly
     a_holder_that_has_waited_is_logged_while_it_runs
     a_full_log_is_small
+    a_reason_without_the_log_gets_a_warning
     a_sweep_deletes_only_what_has_expired
     a_record_that_cannot_be_read_is_kept_and_stops_no_lock
     a_part_keeps_its_latest_ids_and_any_within_its_two_periods
@@ -55,6 +56,13 @@ fn a_full_log_is_small<P: OtherClient>(fixture: &Fixture<P>) {
     assert!(counts(fixture, ["cut_off"])[0].as_u64() > Some(0) && size < 4096, "{size}");
 }
 
+fn a_reason_without_the_log_gets_a_warning<P: OtherClient>(fixture: &Fixture<P>) {
+    let holder = fixture.holder("job", &["-q", "sleep", "600"]);
+    let forced = fixture.rlock(["force-release", "-y", "--reason=stuck", "--log-entries=0", "job"]).done().code(0);
+    assert!(forced.stderr.contains("is not told the --reason"), "{forced:?}");
+    assert!(!holder.done().code(79).stderr.contains("stuck"));
+}
+
 fn a_sweep_deletes_only_what_has_expired<P: OtherClient>(fixture: &Fixture<P>) {
     for name in ["old", "recent"] {
         fixture.run(name, &["--once=a", "true"]).done().is(0, "");
@@ -91,6 +99,9 @@ fn a_record_that_cannot_be_read_is_kept_and_stops_no_lock<P: OtherClient>(fixtur
         .done()
         .assert_only_message(78, "once/job.6 is damaged, or a newer");
     fixture.rlock(["history", "job"]).done().assert_only_message(78, "log/job is damaged, or a newer rlock's");
+    fixture.run("other", &["true"]).done().is(0, "");
+    let stats = fixture.rlock(["stats"]).done().code(0);
+    assert!(stats.stdout.contains("other") && stats.stderr.contains("log/job is damaged"), "{stats:?}");
     let stored = fixture.store.read();
     assert!(items.iter().all(|(path, value, _)| stored[path] == *value));
 }

@@ -179,9 +179,13 @@ impl Client {
             }
             _ if matches!(status, 401 | 403) || text.contains("Permission denied") => {
                 let hint = if self.token.is_none() { self.options.login_hint.as_ref() } else { None };
+                let (verb, source) = match self.token_source {
+                    PasswordSource::Fixed(_, source) => ("replace", source),
+                    _ => ("give", "--password-file"),
+                };
                 Refused(format!(
-                    "{name} says: {detail}; give --password-file with an ACL token that may write the key's key_prefix \
-                     and the node's session{}",
+                    "{name} says: {detail}; {verb} {source} with an ACL token that may write the key's key_prefix and the \
+                     node's session{}",
                     hint.map_or_else(|| policy::password_hint(self.token.as_deref()), |hint| format!("; {hint}"))
                 ))
             }

@@ -46,14 +46,10 @@ pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) 
         tree.sessions(status.now_ms).filter(|session| tree.holder_of(session).is_none()).collect();
     status.foreign = match (foreign_sessions.first(), tree.lock()) {
         (_, Some(pair)) if tree.has_foreign_value() => {
-            let what = format!("another program's value at {LOCK}");
-            Some(Foreign {
-                kind: "value".into(),
-                what,
-                value: pair.bytes(),
-                left: None,
-                seen: snapshot(&tree, &pair.session),
-            })
+            let what = format!("another program's value at {}", shown(&pair.key, 200));
+            // Without a session it is no lock, but data in the lock's place.
+            let seen = if pair.session.is_empty() { Vec::new() } else { snapshot(&tree, &pair.session) };
+            Some(Foreign { kind: "value".into(), what, value: pair.bytes(), left: None, seen })
         }
         (Some(session), _) => {
             let found: Option<Option<Vec<SessionInfo>>> =
@@ -125,8 +121,7 @@ pub(super) fn delete_foreign(
 ) -> StoreResult<bool> {
     loop {
         let tree = client.read(&client.url.dir(key)?, None, deadline)?;
-        let foreign = if tree.has_foreign_value() { tree.lock().map(|lock| &lock.session) } else { None };
-        let found = tree.sessions(wall_ms()).chain(foreign).find(|session| snapshot(&tree, session) == shown.seen);
+        let found = tree.sessions(wall_ms()).find(|session| snapshot(&tree, session) == shown.seen);
         let Some(session) = found else { return Ok(false) };
         if let Commit::Done(_) = client.commit(&tree.dir, tree.lock_key(), &tree.vacate(session), deadline)? {
             return Ok(true);

@@ -75,9 +75,10 @@ impl ConsulUrl {
         Ok(Self { endpoints, prefix, node, datacenter, namespace, least_ttl, lock_delay })
     }
 
-    /// Likewise, the part after a bare `consul:`.
-    pub(crate) fn parse_bare(query: &str) -> Result<Self, String> {
-        let (address, is_tls) = variables::address()?;
+    /// Likewise, the part after a bare `consul:` or `consuls:`.
+    pub(crate) fn parse_bare(query: &str, is_tls: bool) -> Result<Self, String> {
+        let (address, wants_tls) = variables::address()?;
+        let is_tls = is_tls || wants_tls;
         Self::parse(&address, is_tls).map_err(|why| variables::unusable(&why))?;
         let url = Self::parse(&(address + query), is_tls)?;
         Ok(Self { namespace: url.namespace.or(variables::namespace()?), ..url })

@@ -21,7 +21,10 @@ fn unreadable(why: &str) -> String {
 /// The host or the socket as in a URL, and whether it takes TLS.
 pub(super) fn address() -> Result<(String, bool), String> {
     let address = text(ADDRESS).map_err(|why| unreadable(&why))?.unwrap_or("127.0.0.1:8500".into());
-    if let Some(socket) = address.strip_prefix("unix://").filter(|path| path.starts_with('/')) {
+    if let Some(socket) = address.strip_prefix("unix://") {
+        if !socket.starts_with('/') {
+            return Err(unusable("has a relative path; write unix:///PATH"));
+        }
         return Ok((utf8_percent_encode(socket, ESCAPED).to_string(), false));
     }
     let (hosts, is_tls) = own_client::hosts(&address).map_err(unusable)?;

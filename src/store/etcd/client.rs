@@ -272,7 +272,10 @@ impl Client {
             }
             _ if rejection.wants_login() && self.auth_token.as_deref() == Some("") => {
                 let hint = self.options.login_hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default();
-                Refused(format!("{name} wants a login; give a --password-file, and a user as etcd://user@host{hint}"))
+                Refused(format!(
+                    "{name} wants a login; give a --password-file and a user as etcd://user@host, or set ETCDCTL_USER \
+                     and ETCDCTL_PASSWORD{hint}"
+                ))
             }
             _ if mentions("permission denied") => Refused(format!(
                 "{name} denies permission to user {user}; grant it with: etcdctl role grant-permission ROLE --prefix \

@@ -10,9 +10,12 @@ use super::layout::{self, Ticket, TicketState};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::store::{Foreign, KeyStatus, Listed, SearchEvent, StoreResult, glob};
+use crate::text::shown;
 
 /// For how many holders the remaining lease is read, at one request each. The others are shown with their whole ttl.
 const MOST_TIMED: usize = 16;
+/// How much of a name is shown, in characters.
+const LONGEST_NAME: usize = 200;
 
 fn describe_foreign(kv: &KeyValue) -> String {
     let what = match &kv.value[..] {
@@ -20,7 +23,11 @@ fn describe_foreign(kv: &KeyValue) -> String {
         value if value.starts_with(b"{\"rlock\":") && !value.starts_with(b"{\"rlock\":1,") => "a newer rlock",
         _ => "another program",
     };
-    if kv.lease == 0 { what.into() } else { format!("{what} with lease {:x}", kv.lease) }
+    if kv.lease == 0 {
+        format!("{what} at {}", shown(&String::from_utf8_lossy(&kv.key), LONGEST_NAME))
+    } else {
+        format!("{what} with lease {:x}", kv.lease)
+    }
 }
 
 impl Etcd {
@@ -64,7 +71,7 @@ impl Etcd {
             .transpose()?
             .map(Duration::from_millis);
         let kind = if left.is_some() { "lease" } else { "key" }.into();
-        let seen = if layout::has_no_data(kv) { layout::snapshot(kv) } else { Vec::new() };
+        let seen = if layout::is_removable(kv) { layout::snapshot(kv) } else { Vec::new() };
         Ok(Foreign { kind, what: describe_foreign(kv), value: kv.value.clone(), left, seen })
     }
 
@@ -75,8 +82,9 @@ impl Etcd {
         request_timeout: Duration,
         on_event: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        let literal = glob::literal_prefix(pattern);
-        let mut request = api::with(api::prefixed(literal), [("keys_only", true.into()), ("limit", PAGE.into())]);
+        // A role on `KEY/` alone may not read the names that begin with `KEY`.
+        let literal = pattern.and_then(glob::literal).map_or(glob::literal_prefix(pattern).into(), |key| key + "/");
+        let mut request = api::with(api::prefixed(&literal), [("keys_only", true.into()), ("limit", PAGE.into())]);
         let mut seen = HashSet::new();
         let mut count = 0;
         loop {

@@ -80,9 +80,13 @@ fn read_write_limit(name: &str) -> Option<Limit> {
     }
 }
 
-/// Whether `kv` has nothing but what a lock has, so that no data is lost with it.
-pub(super) fn has_no_data(kv: &KeyValue) -> bool {
-    kv.value.is_empty() || kv.value.starts_with(b"{\"rlock\":")
+fn has_ticket(kv: &KeyValue) -> bool {
+    kv.value.starts_with(b"{\"rlock\":")
+}
+
+/// Whether no data can be lost with the claim `kv`. Without a lease, an empty key may be data by its name alone.
+pub(super) fn is_removable(kv: &KeyValue) -> bool {
+    has_ticket(kv) || kv.value.is_empty() && kv.lease != 0
 }
 
 /// Whether `kv`, which was read without its value, may be a claim on `key`. Some servers then leave its lease out too.
@@ -104,7 +108,7 @@ pub(super) fn limit_on(key: &Key, kv: &KeyValue) -> Option<Limit> {
     }
     let is_named_after_lease = kv.lease != 0 && name == format!("{:x}", kv.lease);
     let is_empty_copy = kv.lease == 0 && is_chosen_lease(name);
-    let is_claim = is_named_after_lease || if kv.value.is_empty() { is_empty_copy } else { has_no_data(kv) };
+    let is_claim = is_named_after_lease || if kv.value.is_empty() { is_empty_copy } else { has_ticket(kv) };
     is_claim.then(|| Ticket::parse(kv).map_or(Limit::EXCLUSIVE, |ticket| ticket.claim.limit))
 }
 

@@ -29,9 +29,10 @@ impl EtcdUrl {
         Ok(Self(endpoints))
     }
 
-    /// Likewise, the part after a bare `etcd:`.
-    pub(crate) fn parse_bare(query: &str) -> Result<Self, String> {
-        let (hosts, is_tls) = variables::address()?;
+    /// Likewise, the part after a bare `etcd:` or `etcds:`.
+    pub(crate) fn parse_bare(query: &str, is_tls: bool) -> Result<Self, String> {
+        let (hosts, wants_tls) = variables::address()?;
+        let is_tls = is_tls || wants_tls;
         Self::parse(&hosts, is_tls).map_err(|why| variables::unusable(&why))?;
         Self::parse(&(hosts + query), is_tls)
     }

@@ -24,14 +24,11 @@ fn tls_files() -> TlsFiles {
 }
 
 pub(super) fn client_settings() -> Result<ClientSettings, String> {
-    let user = text(USER)?;
-    let password = text(PASSWORD)?;
-    let login = match user.as_ref().and_then(|user| user.split_once(':')) {
-        Some((user, own)) if password.is_none() => {
-            Login { user: Some(user.into()), password: Some((own.into(), USER)) }
-        }
-        _ => Login { user, password: password.map(|password| (password, PASSWORD)) },
-    };
+    let given = text(USER)?;
+    let mut parts = given.iter().flat_map(|given| given.splitn(2, ':')).map(String::from);
+    let user = parts.next();
+    let password = text(PASSWORD)?.map(|password| (password, PASSWORD)).or(parts.next().map(|own| (own, USER)));
+    let login = Login { user, password };
     let checks = TlsChecks { is_insecure: switch("ETCDCTL_INSECURE_SKIP_TLS_VERIFY")?, ..TlsChecks::default() };
     Ok(ClientSettings { login, password_file: None, files: tls_files(), checks })
 }

@@ -160,8 +160,7 @@ impl<S: RecordStore> Recorded<S> {
             Ok(_) => {
                 self.flush_patiently(&mut claim, deadline, BootInstant::now() + timing::LONGEST_TRY);
                 if let Some(error) = claim.writer.failure.filter(|_| note.is_some_and(|note| note.reason.is_some())) {
-                    self.warning =
-                        Some(format!("the holder is not told the --reason, which is kept in the log: {error}"));
+                    self.warning = Some(format!("the holder is not told the --reason, which needs the log: {error}"));
                 }
                 if note.is_some() && !is_revocation && !self.is_holding() {
                     sweep::sweep_if_due(&mut self.store, op.id());

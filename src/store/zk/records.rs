@@ -22,7 +22,7 @@ impl Zk {
         }
         let url = &self.session.url;
         Err(StoreError::Refused(format!(
-            "{url} denies this user the log and the records of --once; grant cdrw on {}/{ROOT} and all below it",
+            "{url} denies this user the log and the records of --once; grant cdrw on {}/{ROOT} with setAcl -R",
             url.chroot
         )))
     }
@@ -48,7 +48,14 @@ impl RecordStore for Zk {
     fn read_record(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<Record> {
         let path = &self.record_path(name);
         self.session.connect(deadline)?;
-        let [_, response] = self.session.call([Packet::Sync, Packet::GetData { path, watch: false }], deadline)?;
+        let [_, mut response] = self.session.call([Packet::Sync, Packet::GetData { path, watch: false }], deadline)?;
+        // Anybody may learn that a node is missing, which would pass for an empty log.
+        if matches!(response, Err(jute::NO_NODE)) {
+            let parent = self.nearest_node(path, deadline)?;
+            if parent.path.contains(ROOT) && parent.acl.is_empty() {
+                response = Err(jute::NO_AUTH);
+            }
+        }
         let node = self.found_record(response, path)?;
         Ok(node.map(|node| Record { version: version_of(node.stat), value: node.data }).unwrap_or_default())
     }

@@ -45,12 +45,13 @@ fn each_keeps_the_other_out_and_rlock_says_who_holds() {
 
 #[test]
 #[ignore = "needs Consul"]
-fn other_data_at_the_lock_is_left_alone_until_it_is_removed_by_force() {
+fn other_data_at_the_lock_is_left_alone() {
     let fixture = Fixture::new();
-    fixture.store.agent.call("PUT", &format!("kv/{}/job/.lock", fixture.store.prefix), "precious");
+    let path = format!("{}/job/.lock", fixture.store.prefix);
+    fixture.store.agent.call("PUT", &format!("kv/{path}"), "precious");
     fixture.run("job", &["-n", "true"]).done().assert_message(75, &["another program's value", "without end"]);
-    fixture.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
-    fixture.run("job", &["-n", "true"]).done().is(0, "");
+    fixture.rlock(["force-release", "--yes", "--now", "job"]).done().assert_message(1, &[&path, "does not remove"]);
+    assert_eq!(fixture.store.agent.call("GET", &format!("kv/{path}"), "")[0]["Value"], "cHJlY2lvdXM=");
 }
 
 /// Four lanes of each program run `rounds` sections each, all at once.

@@ -21,16 +21,18 @@ fn the_token_and_the_certificates_of_consul_serve_where_rlock_has_none() {
     until("ACLs are ready", || agent.try_call("PUT", "kv/ready", "", kit::PATIENCE));
     fixture.secret("token", CONSUL_ROOT);
     let run = |option: &str| {
-        let run = fixture.run("job", &["--url=consul:", option, "printenv", "CONSUL_LOCK_HELD"]);
+        let run = fixture.run("job", &[option, "printenv", "CONSUL_LOCK_HELD"]).env("RLOCK_URL", "consul:");
         let own =
             [("CONSUL_CACERT", "ca.pem"), ("CONSUL_CLIENT_CERT", "client.pem"), ("CONSUL_CLIENT_KEY", "client.key")];
         let run = own.into_iter().fold(run, |run, (name, file)| run.env(name, files.path(file)));
         run.env("CONSUL_HTTP_ADDR", format!("127.0.0.1:{port}")).env("CONSUL_HTTP_SSL", "true")
     };
     run("-n").env("CONSUL_HTTP_TOKEN", CONSUL_ROOT).done().is(0, "true\n");
-    run("-n").env("CONSUL_HTTP_TOKEN", "wrong").done().assert_only_message(77, "ACL token");
+    run("-n").env("CONSUL_HTTP_TOKEN", "wrong").done().assert_only_message(77, "replace CONSUL_HTTP_TOKEN with");
+    run("-n").env("CONSUL_HTTP_TOKEN_FILE", "missing").done().assert_only_message(78, "correct CONSUL_HTTP_TOKEN_FILE");
     run("-n").env("CONSUL_HTTP_TOKEN", "wrong").env("CONSUL_HTTP_TOKEN_FILE", "token").done().is(0, "true\n");
     run("--password-file=token").env("CONSUL_HTTP_TOKEN_FILE", "missing").done().is(0, "true\n");
+    run("--url=consuls:").env("CONSUL_HTTP_SSL", "").env("CONSUL_HTTP_TOKEN", CONSUL_ROOT).done().is(0, "true\n");
     let misnamed = || run("--password-file=token").env("CONSUL_TLS_SERVER_NAME", "other");
     misnamed().done().assert_only_message(78, "not for other");
     misnamed().env("CONSUL_HTTP_SSL_VERIFY", "false").done().is(0, "true\n");

@@ -23,6 +23,16 @@ fn enqueue_waiters(fixture: &Fixture, url: &str, count: usize) -> Vec<Running> {
     (1..=count).map(start).collect()
 }
 
+#[test]
+#[ignore = "needs Consul"]
+fn check_compares_the_number_of_tickets_with_max_queue() {
+    let fixture = Fixture::new();
+    let _holder = fixture.holder_until_go(&[]);
+    let _waiters = enqueue_waiters(&fixture, &fixture.url(), 2);
+    fixture.rlock(["check", "job", "--max-queue=2"]).done().code(0);
+    assert!(fixture.rlock(["check", "job", "--max-queue=1"]).done().code(1).stdout.contains("2 waiting, more than 1"));
+}
+
 /// The transactions for each hand-over among `count` waiters, of which a grant and a release are the least.
 #[expect(clippy::print_stdout, reason = "the figures are of interest")]
 fn transactions_per_hand_over(count: usize) -> usize {

@@ -124,6 +124,7 @@ fn the_role_of_etcdctl_lock_is_enough_to_run_and_the_log_names_its_grant() {
     fixture.written("up");
     let waiter = rlock("run -q -k # true").start();
     until("it waits", || rlock("inspect #").done().code(0).stdout.contains("queue"));
+    assert!(rlock("list #").done().code(0).stdout.contains("/locks/backup"));
     let forced = rlock("force-release -y --reason=stuck #").done().code(0);
     assert!(forced.stderr.contains("is not told the --reason"), "{forced:?}");
     holder.done().code(79);

@@ -72,6 +72,17 @@ fn a_key_that_is_named_after_its_lease_and_has_data_holds_but_is_not_removed() {
 
 #[test]
 #[ignore = "needs etcd"]
+fn an_empty_key_that_may_be_the_copy_of_a_lock_holds_but_is_not_removed() {
+    let fixture = Fixture::new();
+    let name = "job/694d7a1b2c3d4e5f";
+    fixture.store.client(&["put", name, ""]).done().code(0);
+    fixture.run("job", &["-n", "true"]).done().code(75);
+    fixture.rlock(["force-release", "-y", "--now", "job"]).done().assert_message(1, &[name, "does not remove"]);
+    assert!(fixture.store.etcdctl("get --prefix job/").contains(name));
+}
+
+#[test]
+#[ignore = "needs etcd"]
 fn nothing_that_a_longer_key_leaves_blocks_etcdctl_on_its_parent() {
     let fixture = Fixture::new();
     let acquire = || fixture.rlock(["acquire", "-k", "deploy/web", "--ttl=30m"]).done().code(0).stdout;

@@ -17,6 +17,10 @@ fn a_bare_scheme_takes_the_endpoints_and_the_command_gets_the_key_and_the_revisi
     let revision = run("etcd:", &*endpoints).code(0).stdout;
     assert!(fixture.written("fields").contains(&format!("\"CreateRevision\" : {revision}")), "{revision}");
     run("etcd:", "unix:///etcd").assert_only_message(64, "takes its hosts from ETCDCTL_ENDPOINTS, which has a scheme");
+    let _holder = fixture.holder_until_go(&[]);
+    let address = format!("127.0.0.1:{}", fixture.store.port);
+    let busy = fixture.run("job", &["-n", "--url=etcd:", "true"]).env("ETCDCTL_ENDPOINTS", &address).done();
+    busy.assert_only_message(75, &format!("--url etcd://{address}"));
     run("etcd:a", &endpoints).assert_only_message(64, "etcd://host");
 }
 
@@ -31,6 +35,7 @@ fn the_login_of_etcdctl_serves_where_rlock_has_none() {
     run("app", "-n").env("ETCDCTL_PASSWORD", "hunter2").done().is(0, "");
     run("app:wrong", "--password-file=password").done().is(0, "");
     run("app", "-n").env("ETCDCTL_PASSWORD", "wrong").done().assert_only_message(77, "and ETCDCTL_PASSWORD");
+    run("app:other", "-n").env("ETCDCTL_PASSWORD", "hunter2").done().is(0, "");
     let as_root = format!("--url={}", fixture.url().replace("//", "//root@"));
     run("app:root", &as_root).done().assert_only_message(77, "wants a login");
 }
@@ -44,7 +49,9 @@ fn the_certificates_of_etcdctl_serve_and_a_gateway_without_one_is_explained() {
         let fixture = Fixture::at(Etcd::with(|plain| {
             let files = [("trusted-ca", "ca.pem"), ("cert", "server.pem"), ("key", "server.key")];
             let mut options = Vec::from(files.map(|(name, file)| format!("--{name}-file={}", certificates.path(file))));
-            options.push(format!("--listen-client-urls=http://127.0.0.1:{plain},https://127.0.0.1:{port}"));
+            // The gateway of etcd 3.6 may dial any of the listeners for clients.
+            options.push(format!("--listen-metrics-urls=http://127.0.0.1:{plain}"));
+            options.push(format!("--listen-client-urls=https://127.0.0.1:{port}"));
             options.push("--client-cert-auth".into());
             options
         }));
@@ -58,6 +65,7 @@ fn the_certificates_of_etcdctl_serve_and_a_gateway_without_one_is_explained() {
     };
     let server = start();
     run(&server, "-n").done().is(0, "");
+    run(&server, "-n").env("ETCDCTL_CACERT", "/none").done().assert_only_message(78, "read ETCDCTL_CACERT /none");
     let strangers = Certificates::new();
     let other = format!("--tls-ca={}", strangers.path("ca.pem"));
     run(&server, &other).env("ETCDCTL_INSECURE_SKIP_TLS_VERIFY", "true").done().code(78);

@@ -104,6 +104,7 @@ fn nodes_below_one_that_only_a_certificate_opens_are_closed_too() {
     for line in ["force-release -y a/job", "force-release -y --now a/job", "run -k a/other true", "history a/job"] {
         fixture.rlock([&*anonymous].into_iter().chain(line.split(' '))).done().code(77);
     }
+    fixture.rlock([&*anonymous, "history", "unused"]).done().assert_only_message(77, "setAcl -R");
     fixture.go();
     holder.done().is(0, "");
 }
