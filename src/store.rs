@@ -515,8 +515,9 @@ pub trait Store: Send {
         self.search(pattern, request_timeout, on_event)
     }
 
-    /// For a store whose log may lack a grant: what became of claim `id`, which no longer holds; `None` if it has nothing to add to
-    /// the key's status. `grant` is the claim's limit and token, if this host acquired it and has not released it.
+    /// For a store whose log may lack a grant: what became of claim `id`, which no longer holds; `None` if it has
+    /// nothing to add to the key's status. `grant` is the claim's limit and token, if this host acquired it and has not
+    /// released it.
     fn retrace(
         &mut self,
         _key: &Key,

@@ -71,9 +71,8 @@ fn layer(module: &str) -> usize {
 
 /// The store that a module belongs to. No store may use another.
 fn store_of(module: &str) -> Option<&str> {
-    module.strip_prefix("store/")?.split('/').next().filter(|name| {
-        !"access doctor endpoints glob own_client policy records status".split(' ').any(|it| it == *name)
-    })
+    const SHARED: [&str; 8] = ["access", "doctor", "endpoints", "glob", "own_client", "policy", "records", "status"];
+    module.strip_prefix("store/")?.split('/').next().filter(|name| !SHARED.contains(name))
 }
 
 #[track_caller]

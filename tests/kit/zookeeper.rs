@@ -132,7 +132,7 @@ impl ZooKeeper {
         Self { port: server.port, chroot: "/t".into(), own: Some((server, dir)) }
     }
 
-    /// What Python `code` prints with the kazoo client `zk`, whose root is the chroot. Its session lives on for a minute.
+    /// What Python `code` prints with the kazoo client `zk`, whose root is the chroot. Its session outlives it.
     #[track_caller]
     pub fn kazoo(&self, code: &str) -> String {
         let script = format!(

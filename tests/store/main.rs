@@ -1,5 +1,6 @@
 //! The stores. `suite` runs on every store, and `local`, `etcd`, `zk` and `consul` on the store of that name.
-//! `crowds`, `neighbours` and `records` run on the last three. The other modules are about Redis, and some about the local store too.
+//! `crowds`, `neighbours` and `records` run on the last three. The other modules are about Redis, and some about the
+//! local store too.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

@@ -184,8 +184,8 @@ impl Client {
                     _ => ("give", "--password-file"),
                 };
                 Refused(format!(
-                    "{name} says: {detail}; {verb} {source} with an ACL token that may write the key's key_prefix and the \
-                     node's session{}",
+                    "{name} says: {detail}; {verb} {source} with an ACL token that may write the key's key_prefix \
+                     and the node's session{}",
                     hint.map_or_else(|| policy::password_hint(self.token.as_deref()), |hint| format!("; {hint}"))
                 ))
             }

@@ -13,6 +13,9 @@ use crate::key::Key;
 use crate::store::{Foreign, KeyStatus, Listed, SearchEvent, StoreError, StoreResult, glob};
 use crate::text::{short, short_ms, shown};
 
+/// How much of a key's name is shown, in characters.
+const LONGEST_NAME: usize = 200;
+
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct SessionInfo {
@@ -46,7 +49,7 @@ pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) 
         tree.sessions(status.now_ms).filter(|session| tree.holder_of(session).is_none()).collect();
     status.foreign = match (foreign_sessions.first(), tree.lock()) {
         (_, Some(pair)) if tree.has_foreign_value() => {
-            let what = format!("another program's value at {}", shown(&pair.key, 200));
+            let what = format!("another program's value at {}", shown(&pair.key, LONGEST_NAME));
             // Without a session it is no lock, but data in the lock's place.
             let seen = if pair.session.is_empty() { Vec::new() } else { snapshot(&tree, &pair.session) };
             Some(Foreign { kind: "value".into(), what, value: pair.bytes(), left: None, seen })
@@ -129,7 +132,7 @@ pub(super) fn delete_foreign(
     }
 }
 
-/// At least the names that begin with `start`. A token may have the right to list just that prefix, so it is tried whole.
+/// At least the names that begin with `start`. It is tried whole, since a token may be allowed to list only that.
 fn names_like(client: &mut Client, start: &str, deadline: BootInstant) -> StoreResult<Vec<String>> {
     let prefix = client.url.prefix.clone();
     let mut list = |start: &str| client.get(&format!("kv/{prefix}{start}"), "keys", deadline);

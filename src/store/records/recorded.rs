@@ -1,6 +1,6 @@
 //! A store with a log: when each entry is written, relative to the operation that it tells of.
 //!
-//! - A grant to a run that has waited is written once its command has begun, or with its end. Others are written at once.
+//! - A grant is written at once, but that to a run which has waited only once its command has begun, or with its end.
 //! - The end of a holder is written before its release, so the next holder does not take it for lost. The lock itself
 //!   then keeps the writers of a queue apart.
 //! - A revocation is written before it takes effect, since the claim's owner looks for it at once.

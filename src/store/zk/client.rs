@@ -278,7 +278,8 @@ impl Session {
             )),
             jute::UNIMPLEMENTED => Config(format!("{url} lacks an operation; use ZooKeeper 3.5 or newer")),
             jute::LOCAL_SESSION => Config(format!(
-                "{url} has local sessions, which cannot hold a lock; set localSessionsUpgradingEnabled=true on its servers"
+                "{url} has local sessions, which cannot hold a lock; set localSessionsUpgradingEnabled=true on its \
+                 servers"
             )),
             jute::EPHEMERAL_PARENT | jute::NOT_EMPTY => {
                 Config(format!("{url}: {path} is in use for something other than a lock; choose another key"))
@@ -322,8 +323,8 @@ impl Session {
             }
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe if !is_sent => {
                 Unavailable(format!(
-                    "{url}: {member} hung up: it has no quorum, this host exceeds its maxClientCnxns, or only one side \
-                 uses TLS (zks://)"
+                    "{url}: {member} hung up: it has no quorum, this host exceeds its maxClientCnxns, or only one \
+                     side uses TLS (zks://)"
                 ))
             }
             ErrorKind::UnexpectedEof => self.closed(),

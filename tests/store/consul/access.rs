@@ -14,7 +14,9 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
     let port = free_port();
     let agent = ConsulAgent::with(&json!({
         "primary_datacenter": "dc1", "session_ttl_min": "5s",
-        "acl": {"enabled": true, "default_policy": "deny", "enable_key_list_policy": true, "tokens": {"master": CONSUL_ROOT}},
+        "acl": {
+            "enabled": true, "default_policy": "deny", "enable_key_list_policy": true, "tokens": {"master": CONSUL_ROOT},
+        },
         "ports": {"https": port}, "verify_incoming_https": true,
         "ca_file": files.path("ca.pem"), "cert_file": files.path("server.pem"), "key_file": files.path("server.key"),
     }));

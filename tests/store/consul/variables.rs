@@ -14,7 +14,8 @@ fn the_token_and_the_certificates_of_consul_serve_where_rlock_has_none() {
     let files = Certificates::new();
     let port = free_port();
     let agent = ConsulAgent::with(&json!({
-        "primary_datacenter": "dc1", "acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": CONSUL_ROOT}},
+        "primary_datacenter": "dc1",
+        "acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": CONSUL_ROOT}},
         "ports": {"https": port}, "verify_incoming_https": true,
         "ca_file": files.path("ca.pem"), "cert_file": files.path("server.pem"), "key_file": files.path("server.key"),
     }));
