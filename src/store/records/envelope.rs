@@ -1,7 +1,7 @@
 //! The stored form of a record: `{"rlock":1,"expires_ms":…,"deflated":"…"}`. No I/O.
 //!
 //! The content is JSON, compressed and then written in base64. etcd keeps every version of a value until it is
-//! compacted, and a full log is an eighth of its size this way.
+//! compacted, and a full log is a sixth of its size this way.
 
 use std::hint::black_box;
 
