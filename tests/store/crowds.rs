@@ -121,7 +121,10 @@ mod consul {
     #[ignore = "long: 500 waiters"]
     fn long_of_500_waiters_those_admitted_are_served_and_the_holder_lives() {
         let place = ConsulPrefix::with(&json!({"limits": {"http_max_conns_per_client": 200}}));
-        assert!(served(&Fixture::at(place), 500, 30, "consul://") >= 90);
+        // Consul 1.7 hangs up instead of answering 429.
+        let is_newer = std::env::var("RLOCK_CONSUL").is_ok_and(|version| version != "1.7");
+        let refusal = if is_newer { "http_max_conns_per_client" } else { "broke the connection" };
+        assert!(served(&Fixture::at(place), 500, 30, refusal) >= 90);
     }
 
     /// The server behind a proxy that counts requests.

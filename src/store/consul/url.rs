@@ -180,7 +180,7 @@ impl StoreUrl for ConsulUrl {
     }
 
     fn client_settings(&self) -> Result<ClientSettings, String> {
-        variables::client_settings()
+        variables::client_settings(self.endpoints.tls.is_some())
     }
 
     fn command_variables(&self, _claims: &[(&Key, ClaimId, u64)]) -> Vec<(String, String)> {

@@ -36,14 +36,19 @@ pub(super) fn namespace() -> Result<Option<String>, String> {
     text("CONSUL_NAMESPACE").map_err(|why| unreadable(&why))
 }
 
-pub(super) fn client_settings() -> Result<ClientSettings, String> {
-    let login = Login { user: None, password: text(TOKEN)?.map(|token| (token, TOKEN)) };
-    let files =
-        TlsFiles { ca: path("CONSUL_CACERT"), cert: path("CONSUL_CLIENT_CERT"), key: path("CONSUL_CLIENT_KEY") };
-    let checks = TlsChecks {
+fn tls_checks() -> Result<TlsChecks, String> {
+    Ok(TlsChecks {
         server_name: server_name("CONSUL_TLS_SERVER_NAME")?,
         is_insecure: switch("CONSUL_HTTP_SSL_VERIFY")?.map(|verifies| !verifies),
         ..TlsChecks::default()
-    };
+    })
+}
+
+/// Without TLS, a faulty variable for it stops no run.
+pub(super) fn client_settings(is_tls: bool) -> Result<ClientSettings, String> {
+    let login = Login { user: None, password: text(TOKEN)?.map(|token| (token, TOKEN)) };
+    let files =
+        TlsFiles { ca: path("CONSUL_CACERT"), cert: path("CONSUL_CLIENT_CERT"), key: path("CONSUL_CLIENT_KEY") };
+    let checks = if is_tls { tls_checks()? } else { TlsChecks::default() };
     Ok(ClientSettings { login, password_file: path("CONSUL_HTTP_TOKEN_FILE"), files, checks })
 }

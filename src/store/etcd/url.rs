@@ -75,7 +75,7 @@ impl StoreUrl for EtcdUrl {
     }
 
     fn client_settings(&self) -> Result<ClientSettings, String> {
-        variables::client_settings()
+        variables::client_settings(self.0.tls.is_some())
     }
 
     /// `etcdctl lock` has only one key, and a command would take several names for one.

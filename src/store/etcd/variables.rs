@@ -23,12 +23,14 @@ fn tls_files() -> TlsFiles {
     TlsFiles { ca: path("ETCDCTL_CACERT"), cert: path("ETCDCTL_CERT"), key: path("ETCDCTL_KEY") }
 }
 
-pub(super) fn client_settings() -> Result<ClientSettings, String> {
+/// Without TLS, a faulty variable for it stops no run.
+pub(super) fn client_settings(is_tls: bool) -> Result<ClientSettings, String> {
     let given = text(USER)?;
     let mut parts = given.iter().flat_map(|given| given.splitn(2, ':')).map(String::from);
     let user = parts.next();
     let password = text(PASSWORD)?.map(|password| (password, PASSWORD)).or(parts.next().map(|own| (own, USER)));
     let login = Login { user, password };
-    let checks = TlsChecks { is_insecure: switch("ETCDCTL_INSECURE_SKIP_TLS_VERIFY")?, ..TlsChecks::default() };
+    let is_insecure = if is_tls { switch("ETCDCTL_INSECURE_SKIP_TLS_VERIFY")? } else { None };
+    let checks = TlsChecks { is_insecure, ..TlsChecks::default() };
     Ok(ClientSettings { login, password_file: None, files: tls_files(), checks })
 }

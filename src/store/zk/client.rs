@@ -270,7 +270,7 @@ impl Session {
         match code {
             jute::NO_AUTH => Refused(format!(
                 "{url} denies access to {path}; check the user (zk://user@host) and --password-file, or grant \
-                 cdrw on it and the nodes above with setAcl -R{}",
+                 cdrw on it and its parent with setAcl{}",
                 policy::password_hint(self.login.as_deref().and_then(|login| Some(login.split_once(':')?.1)))
             )),
             jute::AUTH_FAILED | jute::NEEDS_SASL => Refused(format!(

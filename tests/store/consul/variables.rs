@@ -81,3 +81,12 @@ fn every_request_and_every_operation_of_a_transaction_names_the_namespace() {
         assert_eq!(request.matches(r#""Namespace":"team""#).count(), request.matches(r#""Verb":"#).count());
     }
 }
+
+#[test]
+#[ignore = "needs Consul"]
+fn faulty_variables_for_tls_stop_no_run_without_it() {
+    let fixture = Fixture::new();
+    for name in ["CONSUL_HTTP_SSL_VERIFY", "CONSUL_TLS_SERVER_NAME", "CONSUL_CACERT"] {
+        fixture.run("job", &["true"]).env(name, "no good").done().is(0, "");
+    }
+}

@@ -75,3 +75,12 @@ fn the_certificates_of_etcdctl_serve_and_a_gateway_without_one_is_explained() {
     );
     run(&start(), "--store-timeout=3s").done().assert_message(69, &["clientAuth"]);
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn faulty_variables_for_tls_stop_no_run_without_it() {
+    let fixture = Fixture::new();
+    for name in ["ETCDCTL_INSECURE_SKIP_TLS_VERIFY", "ETCDCTL_CACERT"] {
+        fixture.run("job", &["true"]).env(name, "no good").done().is(0, "");
+    }
+}

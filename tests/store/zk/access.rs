@@ -40,7 +40,8 @@ fn the_nodes_of_a_user_can_be_read_by_all_and_changed_by_that_user() {
     open(&url("ann:right")).0.acquire("job", 1);
     assert_eq!(fixture.keys(), ["job"]);
     let force = |login| fixture.rlock(["force-release", "job", "--now", "--yes"]).env("RLOCK_URL", url(login)).done();
-    force("ann:wrong").assert_message(77, &["denies access"]);
+    // With -R, it would replace the ACLs of other applications' nodes too.
+    force("ann:wrong").assert_message(77, &["denies access", "its parent with setAcl"]);
     force("ann:right%20").assert_message(77, &["the password ends in a blank"]);
     force("ann").assert_message(78, &["--password-file"]);
     // Neither the chroot nor the log belongs to the user who has happened to create it.
