@@ -66,6 +66,7 @@ complete -c rlock -n "__rlock_in_options run" -l label -d 'A note shown next to 
 complete -c rlock -n "__rlock_in_options run" -l once-per -d 'Like --once, with the current hour, day, week, month or DUR as the ID' -r -f
 complete -c rlock -n "__rlock_in_options run" -l once -d 'Run only if the key has no success under this ID, such as a commit; otherwise exit 0 silently' -r -f
 complete -c rlock -n "__rlock_in_options run" -l attempts -d 'Start the command at most N times for one ID, then end as if the lock were busy [default: no limit]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins' -r -f
 complete -c rlock -n "__rlock_in_options run" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l warn-held -d 'If the lock is busy and has been held for longer than this, say so even with --skip or -qq' -r -f
 complete -c rlock -n "__rlock_in_options run" -l max-queue -d 'Exit 75 at once if more than N are already waiting' -r -f
@@ -101,6 +102,7 @@ complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Take a shared l
 complete -c rlock -n "__rlock_in_options run" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__rlock_in_options run" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
 complete -c rlock -n "__rlock_in_options run" -l again -d 'Forget the success and the attempts of this ID, and run it'
+complete -c rlock -n "__rlock_in_options run" -l next -d 'Go to the head of the queue, behind only earlier waiters that have this option too'
 complete -c rlock -n "__rlock_in_options run" -l local-first -d 'Queue on this host first, so that only one of its waiters queues in the store'
 complete -c rlock -n "__rlock_in_options run" -l hold-tree -d 'Hold the lock until every process that the command started has ended'
 complete -c rlock -n "__rlock_in_options run" -l die-with-parent -d 'Act as on TERM when the process that started rlock dies'
@@ -111,13 +113,14 @@ complete -c rlock -n "__rlock_in_options run" -l tls-insecure -d 'For TLS, accep
 complete -c rlock -n "__rlock_in_options run" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l ttl -d 'How long the lease lasts unless renewed, 2s to 24h [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l ttl -d 'How long the lease lasts unless renewed, 2s to 30d [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l format -d 'How to print the claim [default: word]' -r -f -a "word\t'One word, for renew, release and RLOCK_CLAIM'
-env\t'RLOCK_CLAIM=, RLOCK_KEY= and RLOCK_TOKEN= lines for a CI env file; with several keys the last two are empty'
+env\t'Lines for a CI env file: RLOCK_CLAIM, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT; with several keys only the first is set'
 sh\t'The same variables as shell commands, for eval'
 json\t'One JSON object'"
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l label -d 'A note shown next to the holder' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
@@ -136,12 +139,14 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s n -l nonblock -l
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l next -d 'Go to the head of the queue, behind only earlier waiters that have this option too'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l die-with-parent -d 'Give up when the process that started rlock dies'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l json -d 'Same as --format json'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s h -l help -d 'Print help (see more with \'--help\')'
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -l ttl -d 'Make the lease last this long from now; it never gets shorter [default: the claim\'s ttl]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l ttl -d 'Make the lease last this long from now, 2s to 30d; it never gets shorter [default: the claim\'s ttl]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -354,7 +359,7 @@ function __rlock_command
                 contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --accept --acl --attempts --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --once --once-per --output --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
+            case --accept --acl --attempts --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --once --once-per --output --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --signal --since --state --store-timeout --supersede --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]

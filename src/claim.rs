@@ -4,13 +4,18 @@
 //! the number of holders, counting it, exceeds neither its limit nor any holder's*, and from one function,
 //! [`Transaction::serve`], which runs before and after every operation. Exclusive locks, shared locks and permits are
 //! limits of 1, none and N, and can be mixed. The queue provides ordering and keeps writers from starving.
+//! A claim's [`ClaimOptions`] may give it a slot, or change where it enters the queue. They never change how many hold.
 //!
 //! This file is the engine of the local store, the oracle that `store/redis/lua/claim.lua` is compared with on random
 //! histories, and the model of the simulator. Times are milliseconds of the store's clock unless a name says `us`.
 
 mod entry;
+mod memory;
 mod op;
+mod options;
 pub mod order;
+mod queue;
+mod slots;
 
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +24,14 @@ use crate::timing;
 pub use self::entry::{ClaimId, Entry, Limit};
 pub use self::op::{
     AcquireRequest, AcquireResult, Op, OpResult, ReleaseResult, RenewRequest, RenewResult, RevokeResult,
+};
+
+pub(crate) use self::options::with_slot;
+// Public for the simulator.
+#[doc(hidden)]
+pub use self::{
+    memory::{Applied, Detail, Displaced, HighestBuild, Memory},
+    options::ClaimOptions,
 };
 
 #[doc(hidden)]
@@ -84,18 +97,24 @@ pub enum EventKind {
 }
 
 impl State {
-    /// Starts an operation at `now_us`, in microseconds of the store's clock.
+    /// Starts an operation at `now_us`, in microseconds of the store's clock. It remembers no past claims; a store
+    /// uses [`Memory::apply`].
     pub fn at(&mut self, now_us: u64) -> Transaction<'_> {
-        Transaction { state: self, now_us, events: Vec::new() }
+        let memory = Memory::default();
+        Transaction { state: self, memory, now_us, events: Vec::new(), detail: None, displaced: Vec::new() }
     }
 }
 
 /// One operation at one instant, and its effects.
 pub struct Transaction<'a> {
     state: &'a mut State,
+    memory: Memory,
     now_us: u64,
     /// What happened, in order.
     pub events: Vec<Event>,
+    /// As in [`Applied`].
+    detail: Option<Detail>,
+    displaced: Vec<ClaimId>,
 }
 
 impl Transaction<'_> {
@@ -118,34 +137,31 @@ impl Transaction<'_> {
     pub fn acquire(&mut self, request: &AcquireRequest) -> AcquireResult {
         self.serve();
         if self.tombstone(request.id).is_some() {
+            self.detail = self.successor_of(request.id).map(Detail::Superseded);
             return AcquireResult::Gone;
+        }
+        if self.holder_index(request.id).is_none() && self.waiter_index(request.id).is_none() {
+            if let Some(successor) = self.higher_build(ClaimOptions::of(&request.record)) {
+                self.detail = Some(Detail::Superseded(successor));
+                return AcquireResult::Gone;
+            }
+            self.admit(request);
         }
         let now = self.now_ms();
         if let Some(at) = self.holder_index(request.id) {
-            let held = &mut self.state.holders[at];
-            held.until_ms = held.until_ms.max(now + request.ttl_ms);
-            held.ttl_ms = held.ttl_ms.max(request.ttl_ms);
-            return AcquireResult::Granted { number: held.number, left_ms: held.until_ms - now };
+            // An earlier release may have served the claim, and knows no slots.
+            self.assign_slot(at);
+            let left_ms = self.extend(at, request.ttl_ms);
+            return AcquireResult::Granted { number: self.state.holders[at].number, left_ms };
         }
-        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
-        let until_ms = now + HEARTBEAT_MS;
-        let entry = Entry { id, limit, process, number: 0, since_ms: now, until_ms, ttl_ms, record };
         let position = self.waiter_index(request.id);
-        if position.is_none() && self.state.queue.is_empty() && self.may_hold(request.limit) {
-            let token = self.grant(entry, request.ttl_ms, EventKind::Acquired);
-            return AcquireResult::Granted { number: token, left_ms: request.ttl_ms };
-        }
-        if !request.wait {
+        let Some(at) = position.filter(|_| request.wait) else {
             if let Some(at) = position {
                 self.state.queue.remove(at);
                 self.serve();
             }
             return AcquireResult::Busy { count: self.state.holders.len(), holders: self.state.holders.clone() };
-        }
-        let at = position.unwrap_or_else(|| {
-            self.state.queue.push(entry);
-            self.state.queue.len() - 1
-        });
+        };
         self.state.queue[at].until_ms = now + HEARTBEAT_MS;
         AcquireResult::Waiting {
             position: at + 1,
@@ -155,8 +171,43 @@ impl Transaction<'_> {
         }
     }
 
+    /// Grants the key to a new claim, or queues it if it waits.
+    fn admit(&mut self, request: &AcquireRequest) {
+        let AcquireRequest { id, limit, ttl_ms, process, record, wait } = request.clone();
+        let options = ClaimOptions::of(&record);
+        let is_granted = self.waiters_before(options) == 0 && self.may_hold(limit);
+        if !is_granted && !wait {
+            return;
+        }
+        let since_ms = self.now_ms();
+        let entry =
+            Entry { id, limit, process, number: 0, since_ms, until_ms: since_ms + HEARTBEAT_MS, ttl_ms, record };
+        if options.supersede {
+            self.displace(&entry);
+        }
+        if is_granted {
+            self.grant(entry, ttl_ms, EventKind::Acquired);
+        } else {
+            self.state.queue.insert(self.waiters_before(options), entry);
+        }
+        // A displaced waiter may have kept others out.
+        self.serve();
+    }
+
+    /// Makes the lease of the holder at this index last at least `ttl_ms`, and returns how long it lasts.
+    fn extend(&mut self, at: usize, ttl_ms: u64) -> u64 {
+        let now = self.now_ms();
+        let held = &mut self.state.holders[at];
+        held.until_ms = held.until_ms.max(now + ttl_ms);
+        held.ttl_ms = held.ttl_ms.max(ttl_ms);
+        self.memory.remember(held, now);
+        self.detail = ClaimOptions::of(&held.record).slot.map(Detail::Slot);
+        held.until_ms - now
+    }
+
     /// Extends the lease and raises the claim's token; neither ever decreases. An unknown claim is restored with its
-    /// token if it may hold at once, nobody waits, and no later token was issued. One that has a later token is gone.
+    /// token if it may hold at once, nobody waits, no later token was issued, and no other claim has had its slot. One
+    /// that has a later token or another slot is gone.
     pub fn renew(&mut self, request: &RenewRequest) -> RenewResult {
         self.serve();
         match self.tombstone(request.id) {
@@ -165,23 +216,24 @@ impl Transaction<'_> {
             None => {}
         }
         let now = self.now_ms();
+        let slot = ClaimOptions::of(&request.record).slot;
         if let Some(at) = self.holder_index(request.id) {
             let held = &mut self.state.holders[at];
             // The lease lapsed, and a delayed acquire request got a new one. Others may have held the key in between.
-            if request.number.is_some_and(|token| token < held.number) {
+            let has_other_slot = slot.is_some() && slot != ClaimOptions::of(&held.record).slot;
+            if has_other_slot || request.number.is_some_and(|token| token < held.number) {
                 return RenewResult::Gone;
             }
-            held.until_ms = held.until_ms.max(now + request.ttl_ms);
-            held.ttl_ms = held.ttl_ms.max(request.ttl_ms);
             held.process |= request.process;
             held.number = held.number.max(request.number.unwrap_or(0));
             self.state.number = self.state.number.max(held.number);
-            return RenewResult::Renewed { left_ms: held.until_ms - now, restored: false };
+            return RenewResult::Renewed { left_ms: self.extend(at, request.ttl_ms), restored: false };
         }
         let Some(token) = request.number.filter(|token| *token >= self.state.number) else {
             return RenewResult::Gone;
         };
-        if !self.state.queue.is_empty() || !self.may_hold(request.limit) {
+        let has_slot = slot.is_none_or(|slot| self.may_take_back(request.id, slot));
+        if !self.state.queue.is_empty() || !self.may_hold(request.limit) || !has_slot {
             return RenewResult::Gone;
         }
         let RenewRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
@@ -189,7 +241,7 @@ impl Transaction<'_> {
         self.state.number = token;
         self.emit(EventKind::Restored, entry.clone());
         self.state.holders.push(entry);
-        RenewResult::Renewed { left_ms: request.ttl_ms, restored: true }
+        RenewResult::Renewed { left_ms: self.extend(self.state.holders.len() - 1, ttl_ms), restored: true }
     }
 
     /// Releases a claim: removes the holder or waiter. `ttl_ms` is the lease that a delayed request of this claim could
@@ -275,6 +327,7 @@ impl Transaction<'_> {
         self.shorten();
         let now = self.now_ms();
         self.state.traces.retain(|mark| mark.until_ms > now);
+        self.memory.displaced.retain(|displaced| displaced.until_ms > now);
         while let Some(at) = self.state.holders.iter().position(|held| held.until_ms <= now) {
             let held = self.state.holders.remove(at);
             let finished = self.tombstone(held.id).is_some_and(|tombstone| !tombstone.condemned);
@@ -304,17 +357,19 @@ impl Transaction<'_> {
 
     /// An exclusive grant raises the key's last token; others carry the current one. Using the store's clock in
     /// microseconds as a floor keeps tokens growing even if the counter is lost.
-    fn grant(&mut self, mut entry: Entry, lease_ms: u64, kind: EventKind) -> u64 {
+    fn grant(&mut self, mut entry: Entry, lease_ms: u64, kind: EventKind) {
         if entry.limit.is_exclusive() {
             self.state.number = (self.state.number + 1).max(self.now_us);
         }
         entry.number = self.state.number;
-        // Emit the event while `since_ms` is still the start of the wait: the log reports the time waited.
-        self.emit(kind, entry.clone());
-        entry.since_ms = self.now_ms();
-        entry.until_ms = self.now_ms() + lease_ms;
+        let at = self.state.holders.len();
         self.state.holders.push(entry);
-        self.state.number
+        self.assign_slot(at);
+        // Emit the event while `since_ms` is still the start of the wait: the log reports the time waited.
+        self.emit(kind, self.state.holders[at].clone());
+        let now = self.now_ms();
+        self.state.holders[at].since_ms = now;
+        self.state.holders[at].until_ms = now + lease_ms;
     }
 
     fn remove(&mut self, id: ClaimId, ttl_ms: u64) -> ReleaseResult {

@@ -131,6 +131,8 @@ pub enum Cause {
     TimedOut,
     /// The run was busy because `--attempts` were used up.
     NoAttemptsLeft,
+    /// The run was busy because another with `--supersede` took its place. This is also its outcome.
+    Superseded,
     /// A stop signal reached the running command, so it failed whatever its exit code.
     Stopped,
     /// A cause of a newer rlock.
@@ -235,6 +237,9 @@ impl LogEntry {
 
     pub(crate) fn with_cause(mut self, cause: Option<Cause>) -> Self {
         self.unknown.extend(cause.map(|cause| (CAUSE.into(), json!(cause))));
+        if cause == Some(Cause::Superseded) {
+            self.outcome = cause.map(word);
+        }
         self
     }
 

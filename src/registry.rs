@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::claim::Limit;
+use crate::claim::{ClaimOptions, Limit};
 use crate::exit::{Error, ExitKind};
 use crate::store::etcd::EtcdUrl;
 use crate::store::redis::Deployment;
@@ -174,6 +174,20 @@ pub(crate) fn check_renewal(store: &dyn Store, ttl: Duration) -> Result<(), Erro
 pub(crate) fn check_once(store: &dyn Store) -> Result<(), Error> {
     let why = "--once and --once-per are not supported; use Redis or a local store";
     if store.keeps_records() { Ok(()) } else { Err(ExitKind::Config.error(format!("{}: {why}", store.name()))) }
+}
+
+/// The options of a claim as far as the store acts on them. Permits work without slots; the others are refused.
+pub(crate) fn check_options(store: &dyn Store, options: ClaimOptions) -> Result<ClaimOptions, Error> {
+    let support = store.option_support();
+    let option = match options {
+        ClaimOptions { supersede: true, .. } if !support.supersede => "--supersede",
+        ClaimOptions { next: true, .. } if !support.next => "--next",
+        _ => return Ok(ClaimOptions { wants_slot: options.wants_slot && support.slots, ..options }),
+    };
+    let why =
+        if store.can().ordered { "orders waiters by their arrival alone" } else { "keeps no order among waiters" };
+    let advice = format!("omit {option}, or use a local store, one Redis server, Sentinel or Cluster");
+    Err(ExitKind::Config.error(format!("{}: this store {why}; {advice}", store.name())))
 }
 
 /// Why the store would refuse an exclusive run with this lease and `--wait-replicas`, and what to do instead.

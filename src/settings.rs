@@ -7,6 +7,7 @@ mod duration;
 mod file;
 mod monitoring;
 mod once;
+mod order;
 mod password;
 mod resolve;
 mod sources;
@@ -18,7 +19,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::claim::{ClaimId, Limit};
+use crate::claim::{ClaimId, ClaimOptions, Limit};
 use crate::cli::{Cli, Format};
 use crate::clock;
 use crate::exit::Error;
@@ -141,6 +142,16 @@ pub struct RunSettings {
     pub keys: Vec<Key>,
     /// How many may hold each key at once.
     pub limit: Limit,
+    /// Whether `--permits` gave that limit, so that the command gets a slot.
+    pub has_permits: bool,
+    /// Whether the claims displace earlier waiters that have this option too.
+    pub supersede: bool,
+    /// The build number of `--supersede=N`.
+    pub build: Option<u64>,
+    /// Whether that number replaces any higher one that has held.
+    pub resets_build: bool,
+    /// Whether the claims go to the head of the queue.
+    pub next: bool,
     /// Whether each key is taken in the user's local store first.
     pub local_first: bool,
     /// Whether claims held around this process are adopted.
@@ -187,6 +198,14 @@ pub struct RunSettings {
     pub forward: bool,
     /// The command; `None` for `acquire`.
     pub command: Option<Command>,
+}
+
+impl RunSettings {
+    /// What its claims ask of the locking rule.
+    pub(crate) fn claim_options(&self) -> ClaimOptions {
+        let Self { has_permits: wants_slot, supersede, build, resets_build: again, next, .. } = *self;
+        ClaimOptions { wants_slot, slot: None, supersede, build, again, next }
+    }
 }
 
 /// The settings of `doctor`.

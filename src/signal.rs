@@ -34,6 +34,11 @@ pub struct Received {
 }
 
 impl Received {
+    /// Whether it only says that `ulimit -f` refused to let rlock write a claim file.
+    pub(crate) fn is_own_size_limit(&self) -> bool {
+        self.signal == libc::SIGXFSZ && self.sender == Some(Pid::this())
+    }
+
     /// Whether the kernel sent it because of [`sys::sigcont_on_hangup`].
     pub fn is_from_descriptor(&self) -> bool {
         self.signal == libc::SIGCONT && self.code > 0 && self.code != FROM_KERNEL

@@ -38,7 +38,7 @@ use self::doctor::{DoctorReport, DoctorRequest};
 #[doc(hidden)]
 pub use self::own_client::ClientSettings;
 pub use self::status::{ClaimOutcome, Foreign, KeyStatus};
-use crate::claim::{ClaimId, Limit, Op, OpResult};
+use crate::claim::{ClaimId, Detail, Limit, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::exit::{Error, ExitKind};
 use crate::history::{History, LogEntry, Retention};
@@ -96,6 +96,18 @@ pub enum Limits {
     ExclusiveAndPermits,
     /// Every limit.
     Any,
+}
+
+/// Which of a claim's options a store acts on. It ignores the others.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OptionSupport {
+    /// Whether holders get slots.
+    pub slots: bool,
+    /// Whether a waiter can displace others.
+    pub supersede: bool,
+    /// Whether a waiter can go to the head of the queue.
+    pub next: bool,
 }
 
 /// What a subcommand needs from a store.
@@ -280,9 +292,9 @@ pub struct Operation<'a> {
     pub(crate) note: Option<LogEntry>,
 }
 
-/// Its result, and what it has shown of a recovery; `None` if it was not carried out, and must be sent alone.
+/// Its result, with [`Store::recovery`] and [`Store::detail`]; `None` if it was not carried out, and must be sent alone.
 #[doc(hidden)]
-pub type BatchResult = Option<(StoreResult<OpResult>, Option<Recovery>)>;
+pub type BatchResult = Option<(StoreResult<OpResult>, Option<Recovery>, Option<Detail>)>;
 
 /// The further arguments of an operation on one server of a quorum.
 #[derive(Clone, Debug, Default)]
@@ -405,6 +417,12 @@ pub trait Store: Send {
     /// Why the store cannot meet `requirement`; `None` if it can. By default, [`Capabilities::refusal`].
     fn refusal(&self, requirement: Requirement) -> Option<String> {
         self.can().refusal(requirement)
+    }
+
+    /// Which of a claim's options it acts on.
+    #[doc(hidden)]
+    fn option_support(&self) -> OptionSupport {
+        OptionSupport::default()
     }
 
     /// The state of the connection: whether it is up, its round trip, and the store's clock.
@@ -564,6 +582,12 @@ pub trait Store: Send {
 
     /// Sets how long a server that has just started or been promoted grants nothing new. Until then it is zero.
     fn set_recovery_grace(&mut self, _grace: Duration) {}
+
+    /// Returns, once, what the result of the last operation has left unsaid.
+    #[doc(hidden)]
+    fn detail(&mut self) -> Option<Detail> {
+        None
+    }
 
     /// Returns, once, what the last operation has shown of a recovery.
     #[doc(hidden)]

@@ -12,8 +12,19 @@ pub use crate::compat::in_timing::*;
 /// The minimum `--ttl`. Pauses of rlock itself caused 368 late kills at 1 s, 58 at 2 s and none at 5 s.
 pub const LEAST_TTL: Duration = Duration::from_secs(2);
 
-/// The maximum `--ttl`: a day. A longer lease is in effect a lock that never expires.
+/// The maximum `--ttl` of `run`: a day. A longer lease is in effect a lock that never expires.
 pub const GREATEST_TTL: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The maximum `--ttl` of `acquire` and `renew`, with which an operator freezes a key.
+pub(crate) const GREATEST_ACQUIRED_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+/// The lease that `acquire` takes until it has printed its claim, if its `--ttl` is more than twice as long. That is
+/// how long a killed `acquire` can block the key. Twice this is the most that Consul grants, whose leases cannot grow.
+pub(crate) const PROVISIONAL_TTL: Duration = Duration::from_secs(30);
+
+/// How long a store remembers the highest build number after that build last held: over a year, so that the retry of an
+/// old pipeline gives way.
+pub(crate) const BUILD_KEPT_FOR: Duration = Duration::from_secs(400 * 24 * 60 * 60);
 
 /// How long a waiter has to confirm a grant made by another claim's operation, capped at its ttl. A dead waiter delays
 /// the next by this much, and a waiter paused for longer loses its place (of 2,300 waiters paused for about a second,

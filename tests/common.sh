@@ -2,7 +2,7 @@
 # What the scripts in this folder share. They source it from the root of the project.
 
 # The user's own lock settings must not affect the tests.
-unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN
+unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN RLOCK_SLOT
 # Most tests wait, so run two on each core.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((2 * $(nproc)))}
 

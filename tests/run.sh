@@ -19,8 +19,8 @@ build. Any user can run them. For root on Debian it installs Redis. The others a
   --install   only install what --all needs
   --help      print this help
 
-These options need root on Debian, and micromamba. They install some 35 Debian packages, and Consul and Kvrocks under
-target/servers. --long also needs Go, Maven, pip and the git history. A test that lacks what it needs fails.
+These options need root on Debian, and micromamba. They install some 35 Debian packages, and Consul, Kvrocks and
+actionlint under target. --long also needs Go, Maven, pip and the git history. A test that lacks what it needs fails.
 
 A TARGET is one of: ${all_targets[*]}
 With a TARGET, --long leaves out the long scripts. The logs are kept in $logs.
@@ -150,6 +150,7 @@ need_basics
 install_missing
 [[ -z $mode ]] || tests/consul.sh --path >/dev/null
 [[ -z $mode ]] || tests/kvrocks.sh >/dev/null
+[[ -z $mode ]] || tests/actionlint.sh >/dev/null
 [[ $mode != --install ]] || exit 0
 [[ $mode == --long ]] || export RLOCK_TEST_LIMIT=${RLOCK_TEST_LIMIT:-20m}
 

@@ -116,8 +116,8 @@ pub struct Entry {
     pub until_ms: u64,
     /// The requested lease.
     pub ttl_ms: u64,
-    /// Describes the owner to people. Opaque to the locking rule, and preserved verbatim by every store. A field that
-    /// older versions must not ignore needs a new layout number.
+    /// The claim's options, if any, and then a description of its owner for people, which every store preserves
+    /// verbatim. A field that older versions must not ignore needs a new layout number.
     pub record: String,
 }
 

@@ -15,7 +15,7 @@ pub struct AcquireArgs {
     /// Which lock to take.
     #[command(flatten)]
     pub lock: LockArgs,
-    /// How long the lease lasts unless renewed, 2s to 24h [default: 30s]
+    /// How long the lease lasts unless renewed, 2s to 30d [default: 30s]
     ///
     /// Nothing renews the lease between steps. Give a ttl longer than the longest stretch without `rlock renew` or an
     /// `rlock run` on the key. It is also how long others wait if the script dies before it releases.
@@ -24,6 +24,12 @@ pub struct AcquireArgs {
     /// How to print the claim [default: word]
     #[arg(long, ignore_case = true)]
     pub format: Option<Format>,
+    /// Give up when the process that started rlock dies
+    ///
+    /// For a CI runner that cancels a step by signalling only its shell. Otherwise rlock would wait on, and take a lock
+    /// that no later step releases.
+    #[arg(long)]
+    pub die_with_parent: bool,
 }
 
 /// The output of `acquire`.
@@ -31,7 +37,7 @@ pub struct AcquireArgs {
 pub enum Format {
     /// One word, for renew, release and RLOCK_CLAIM
     Word,
-    /// RLOCK_CLAIM=, RLOCK_KEY= and RLOCK_TOKEN= lines for a CI env file; with several keys the last two are empty
+    /// Lines for a CI env file: RLOCK_CLAIM, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT; with several keys only the first is set
     Env,
     /// The same variables as shell commands, for eval
     Sh,
@@ -46,7 +52,7 @@ pub struct RenewArgs {
     /// The claim that acquire printed
     #[arg(value_hint = ValueHint::Other)]
     pub claim: OsString,
-    /// Make the lease last this long from now; it never gets shorter [default: the claim's ttl]
+    /// Make the lease last this long from now, 2s to 30d; it never gets shorter [default: the claim's ttl]
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub ttl: Option<String>,
 }
@@ -73,15 +79,16 @@ Exit codes:
   69   the store is unreachable or failing
   70   an internal error in rlock
   71   the claim could not be printed and was released, or another system error
-  75   busy (-n, -w), or removed from the queue (-E changes the code)
+  75   busy (-n, -w), superseded, or removed from the queue (-E changes the code)
   77   refused by the store: login or permission
   78   bad configuration, or a store that cannot do what was asked
-  79   a key was lost before the claim was printed, as during the wait for another
+  79   a key was lost before acquire was done, as during the wait for another
   if a signal ends the wait, rlock dies of that signal
 
 Examples:
   claim=$(rlock acquire -k job:deploy --ttl 30m) || exit
-  rlock acquire -k job:deploy --ttl 30m --format env >> \"$GITHUB_ENV\"";
+  rlock acquire -k job:deploy --ttl 30m --format env --die-with-parent >> \"$GITHUB_ENV\"
+  rlock acquire -k job:deploy --ttl 3d --next --label 'release freeze'";
 
 const AFTER_RENEW: &str = "\
 Exit codes:

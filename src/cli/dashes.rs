@@ -1,4 +1,5 @@
-//! Catches options with the wrong dashes, which clap would accept as something else: `-skip` is `-s -k ip`.
+//! Catches options with the wrong dashes, which clap would accept as something else: `-skip` is `-s -k ip`. So
+//! too a build number without its `=`, which would become the command.
 
 use std::ffi::{OsStr, OsString};
 
@@ -7,24 +8,34 @@ use strsim::damerau_levenshtein;
 
 use super::Cli;
 use super::usage_error::wants_value;
-use crate::text::is_typographic_dash;
+use crate::text::{abridged, is_typographic_dash};
 
 /// One typo away from a shorter name lie too many short options with a value, such as `-kex`.
 const LEAST_LENGTH_FOR_TYPOS: usize = 4;
+
+/// How many digits of a build number are repeated.
+const LONGEST_SHOWN: usize = 20;
 
 /// Explains the first such option among the words that are rlock's own.
 pub(super) fn mistake(args: &[OsString]) -> Option<String> {
     let words = || args.iter().skip(1).take_while(|word| *word != "--").map(|word| word.to_str().unwrap_or_default());
     // Building the parser takes longer than acquiring a lock.
-    if !words().any(|word| word.starts_with(is_typographic_dash) || after_one_dash(word).is_some()) {
+    let has_detached_build = words().zip(words().skip(1)).any(|(word, next)| is_detached_build(word, next));
+    if !has_detached_build
+        && !words().any(|word| word.starts_with(is_typographic_dash) || after_one_dash(word).is_some())
+    {
         return None;
     }
     let cli = Cli::command();
     let mut subcommand = None;
-    let mut words = words();
+    let mut words = words().peekable();
     while let Some(word) = words.next() {
         if let Some(line) = explain(&cli, word) {
             return Some(line);
+        }
+        if let Some(build) = words.peek().filter(|next| is_detached_build(word, next)) {
+            let build = abridged(build, LONGEST_SHOWN);
+            return Some(format!("--supersede takes its number after an equals sign; write --supersede={build}"));
         }
         if subcommand.into_iter().chain([&cli]).any(|command| wants_value(command, word).is_some()) {
             words.next();
@@ -38,6 +49,10 @@ pub(super) fn mistake(args: &[OsString]) -> Option<String> {
         }
     }
     None
+}
+
+fn is_detached_build(word: &str, next: &str) -> bool {
+    word == "--supersede" && !next.is_empty() && next.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// The name in `-name` and `-name=value`, if it is too long for a usual pair of flags such as `-qq`.

@@ -28,7 +28,10 @@ const LOCKING_SECTIONS: &[Section] = &[
     (None, &["keys", "nonblock", "wait", "skip", "ttl", "format", "shell"]),
     (Some("Lock options"), &["shared", "permits", "exclusive", "label", "no_reenter"]),
     (Some("Once options"), &["once_per", "once", "attempts", "again"]),
-    (Some("Waiting options"), &["conflict_exit_code", "warn_held", "max_queue", "jitter", "wait_log", "local_first"]),
+    (
+        Some("Waiting options"),
+        &["supersede", "next", "conflict_exit_code", "warn_held", "max_queue", "jitter", "wait_log", "local_first"],
+    ),
     (Some("Command options"), &["max_runtime", "hold_at_least", "hold_tree", "die_with_parent", "no_forward"]),
     (Some("Lost lease options"), &["on_lost", "signal", "kill_after", "pause_at_most"]),
     (Some("Output options"), &["quiet", "verbose", "json", "report", "metrics"]),

@@ -39,8 +39,20 @@ pub struct LockArgs {
     /// Let at most N hold the key at once, this one included
     ///
     /// If holders give different numbers, the smallest applies. 1 is an exclusive lock; more gets no fencing token.
+    /// RLOCK_SLOT has the lowest number from 1 to N that no other holder has, on the local store and on Redis.
     #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub permits: Option<String>,
+    /// Displace earlier waiters that have this option too; with =N, the highest build number wins
+    ///
+    /// A displaced run exits 75 at once, and names its successor. Holders and other waiters are never touched. A run
+    /// also gives way to a higher N that waits, holds or has held the key. See rlock-queues(7).
+    #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true, value_hint = ValueHint::Other)]
+    pub supersede: Option<Option<String>>,
+    /// Go to the head of the queue, behind only earlier waiters that have this option too
+    ///
+    /// The holder is not disturbed. Use this to freeze a key with acquire, or for an urgent run.
+    #[arg(long)]
+    pub next: bool,
     /// The exit code when the lock is busy [default: 75]
     #[arg(short = 'E', long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub conflict_exit_code: Option<String>,

@@ -43,6 +43,8 @@ pub struct RunArgs {
     #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub attempts: Option<String>,
     /// Forget the success and the attempts of this ID, and run it
+    ///
+    /// With --supersede=N, forget any higher number that holds or has held the key.
     #[arg(long)]
     pub again: bool,
     /// What to do when the lease is about to be lost [default: terminate]
@@ -150,7 +152,7 @@ Exit codes:
   70   an internal error in rlock, or its keeper process was killed
   71   the operating system refused something that rlock needs
   73   the report cannot be opened
-  75   busy (-n, -w, --max-queue, --attempts), or removed from the queue (-E changes the code)
+  75   busy (-n, -w, --max-queue, --attempts), superseded, or removed from the queue (-E changes the code)
   77   refused by the store: login or permission
   78   bad configuration, or a store that cannot do what was asked
   79   the lease was lost; the command was stopped or not run (with --on-lost warn it runs on)
@@ -161,6 +163,7 @@ Exit codes:
 Examples:
   rlock run -k job:backup -- pg_dump -Fc app -f app.dump
   rlock run -k job:deploy -w 10m -- ./deploy.sh
+  rlock run -k job:deploy --supersede=42 -- ./deploy.sh
   rlock run -k job:report --skip -c 'make report > report.txt'
   rlock run -k job:backup --skip --once-per day -- backup
   rlock run -k job:build --permits 4 --max-runtime 1h -- make";

@@ -47,7 +47,9 @@ pub(super) fn explain_dashed_value(
 
 /// The option that `word` ends with, if it takes the next word as its value.
 pub(super) fn wants_value<'a>(command: &'a clap::Command, word: &str) -> Option<&'a Arg> {
-    let valued = || command.get_arguments().filter(|arg| arg.get_action().takes_values() && !arg.is_positional());
+    let takes_word =
+        |arg: &&Arg| arg.get_action().takes_values() && !arg.is_positional() && !arg.is_require_equals_set();
+    let valued = || command.get_arguments().filter(takes_word);
     if let Some(long) = word.strip_prefix("--") {
         let is_alias = |arg: &Arg| arg.get_all_aliases().is_some_and(|names| names.contains(&long));
         return valued().find(|arg| arg.get_long() == Some(long) || is_alias(arg));

@@ -37,7 +37,8 @@ const FOLDERS: [&str; 2] = [sys::fs::MEMORY_DIR, "/tmp"];
 const PREFIX: &str = "rlock-";
 /// One new claim file in this many, chosen by its random claim id, also removes abandoned claim files.
 const SWEEP_EVERY: u128 = 256;
-/// A claim file that is unlocked and untouched for this long is abandoned: its lease ended at least a day ago.
+/// A claim file that is unlocked and untouched for this long is abandoned: its lease ended at least a day ago. The
+/// file of a lease that is longer than a day is dated ahead.
 const ABANDONED: Duration = timing::GREATEST_TTL.saturating_mul(2);
 /// How long an adopter waits for an owner that is trying to close its claim files, which takes microseconds.
 const ENTER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -113,6 +114,8 @@ impl ClaimFile {
             serde_json::to_vec(info).map_err(io::Error::from).and_then(|text| self.file.write_all_at(&text, 0));
         if written.is_err() {
             self.remove();
+        } else if Duration::from_millis(info.ttl_ms) > timing::GREATEST_TTL {
+            self.touch();
         }
     }
 
@@ -211,7 +214,14 @@ impl ClaimFile {
     /// Protects the claim file from the sweep for another lease. Best effort: a missing claim file only prevents
     /// adoption.
     pub fn touch(&self) {
-        let _ = self.file.set_modified(SystemTime::now());
+        self.keep_for(Duration::from_millis(self.kept_info().map_or(0, |info| info.ttl_ms)));
+    }
+
+    /// Likewise, for a lease of which this much is left.
+    pub(crate) fn keep_for(&self, lease: Duration) {
+        let date = SystemTime::now() + lease.min(timing::GREATEST_ACQUIRED_TTL).saturating_sub(timing::GREATEST_TTL);
+        let former = self.file.metadata().and_then(|stat| stat.modified());
+        let _ = self.file.set_modified(former.map_or(date, |former| former.max(date)));
     }
 
     /// Deletes the file. Best effort: the sweep gets the rest.

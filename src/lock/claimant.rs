@@ -18,7 +18,7 @@ use super::lease::Loss;
 use super::message::{AcquireFailure, ClaimCommand, ClaimEvent};
 use super::renewal_schedule::RenewalSchedule;
 use super::store_clock::StoreClock;
-use crate::claim::{AcquireRequest, ClaimId, Op, OpResult};
+use crate::claim::{AcquireRequest, ClaimId, Detail, Op, OpResult, with_slot};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
 use crate::store::{ConnectionState, KeyStatus, Recovery, StoreError, StoreResult};
@@ -125,6 +125,8 @@ pub struct Claimant {
     /// For the log: the exit code if the key is busy, and the grant's token.
     busy_code: u8,
     token: Option<u64>,
+    /// What the store has added to the result of the last acquire request.
+    detail: Option<Detail>,
     /// See [`ClaimCommand::ListHolders`].
     lists_holders: bool,
     /// Nothing is due before this instant.
@@ -177,6 +179,7 @@ impl Claimant {
             max_queue: None,
             busy_code: ExitKind::Busy.number(),
             token: None,
+            detail: None,
             lists_holders: false,
             config,
             phase: Phase::Acquiring,
@@ -246,6 +249,29 @@ impl Claimant {
     #[doc(hidden)]
     pub fn recovering(&mut self, recovery: Option<Recovery>) {
         self.recovery = recovery;
+    }
+
+    /// Takes [`Store::detail`](crate::store::Store::detail). Call it just before [`Claimant::on_response`].
+    #[doc(hidden)]
+    pub fn note_detail(&mut self, detail: Option<Detail>) {
+        // A command keeps the slot that it was started with.
+        if matches!(self.phase, Phase::Acquiring) {
+            self.detail = detail;
+        }
+    }
+
+    /// The claim's slot once it is granted, or its successor once it is superseded.
+    #[doc(hidden)]
+    pub fn detail(&self) -> Option<&Detail> {
+        self.detail.as_ref()
+    }
+
+    /// The claim's record, with its slot.
+    fn record(&self) -> String {
+        match self.detail {
+            Some(Detail::Slot(slot)) => with_slot(&self.config.ask.record, slot),
+            _ => self.config.ask.record.clone(),
+        }
     }
 
     /// Takes the response to the request sent at `sent`. `rest` is [`Store::rest`](crate::store::Store::rest).

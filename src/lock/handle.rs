@@ -1,16 +1,18 @@
 //! The main thread's side of the workers: feeds their events to the lock set, and delivers its commands.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 use std::{io, thread};
 
 use super::lock_set::{LockSet, LockSetAction};
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
 use super::worker::{Outbox, StoreWorker, WorkerClaim, WorkerCommand};
+use crate::claim::Detail;
 use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::net::cancel::Cancel;
@@ -36,6 +38,7 @@ pub(crate) struct LockHandle {
     log_entry: Arc<OnceLock<LogEntry>>,
     unproven_reclaims: Arc<AtomicU64>,
     removal: Arc<OnceLock<LogEntry>>,
+    details: Arc<Mutex<BTreeMap<MemberId, Detail>>>,
     is_in_use: Arc<AtomicBool>,
     /// The lock set's unread events.
     unread: VecDeque<(MemberId, ClaimEvent)>,
@@ -62,6 +65,7 @@ impl LockHandle {
         let log_entry = Arc::default();
         let unproven_reclaims = Arc::default();
         let removal = Arc::default();
+        let details = Arc::default();
         let is_in_use = Arc::default();
         let mut workers = Vec::new();
         // The first level starts last, so that a thread that fails does so before its first request.
@@ -74,6 +78,7 @@ impl LockHandle {
                 log_entry: Arc::clone(&log_entry),
                 unproven_reclaims: Arc::clone(&unproven_reclaims),
                 removal: Arc::clone(&removal),
+                details: Arc::clone(&details),
                 is_in_use: Arc::clone(&is_in_use),
             };
             let (worker, commands) = StoreWorker::new(store, claims, cancel.clone(), outbox);
@@ -89,6 +94,7 @@ impl LockHandle {
             log_entry,
             unproven_reclaims,
             removal,
+            details,
             is_in_use,
             unread: VecDeque::new(),
             is_over: false,
@@ -108,6 +114,27 @@ impl LockHandle {
     /// The log entry that says who removed a member from its queue, if the store has one.
     pub(crate) fn removal(&self) -> Option<&LogEntry> {
         self.removal.get()
+    }
+
+    /// The slot of a member that holds, or the successor of one that was superseded.
+    pub(crate) fn detail(&self, member: MemberId) -> Option<Detail> {
+        self.details.lock().unwrap_or_else(PoisonError::into_inner).get(&member).cloned()
+    }
+
+    /// Has every member renewed now, for the longer `ttl`.
+    pub(crate) fn extend(&self, ttl: Duration) {
+        for worker in &self.workers {
+            for member in &worker.members {
+                // A worker that is gone has reported its panic.
+                let _ = worker.commands.send((*member, WorkerCommand::Extend(ttl)));
+            }
+            worker.cancel.fire();
+        }
+    }
+
+    /// The shortest lease that the store has last given any member.
+    pub(crate) fn shortest_lease(&self) -> Duration {
+        self.lock_set.shortest_lease()
     }
 
     /// Notes that the command starts. From then on, an expired lease is worth reclaiming even without proof.

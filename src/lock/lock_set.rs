@@ -128,6 +128,11 @@ impl LockSet {
         self.grants().map(|grant| grant.token).collect()
     }
 
+    /// The shortest lease that the store has last given any member, whatever the ttl at its grant.
+    pub(super) fn shortest_lease(&self) -> Duration {
+        self.grants().map(|grant| grant.left).min().unwrap_or_default()
+    }
+
     /// Takes a member's event.
     pub fn on_event(&mut self, index: usize, event: ClaimEvent, now: BootInstant) -> Vec<LockSetAction> {
         match (event, self.members[index]) {

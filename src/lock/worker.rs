@@ -2,16 +2,17 @@
 
 mod batch;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use super::claimant::{ClaimAction, Claimant, Request, Response};
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
-use crate::claim::{AcquireResult, ClaimId, Op, OpResult, RenewResult};
+use crate::claim::{AcquireResult, ClaimId, Detail, Op, OpResult, RenewResult};
 use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::key::Key;
@@ -36,6 +37,8 @@ pub(super) enum WorkerCommand {
     Claim(ClaimCommand),
     /// Offer this record of `--once` for its key, in one try.
     Offer(OnceRecord),
+    /// Renew its claim now, for this longer ttl.
+    Extend(Duration),
 }
 
 /// What a worker has to do next.
@@ -78,6 +81,8 @@ pub(super) struct Outbox {
     pub(super) unproven_reclaims: Arc<AtomicU64>,
     /// The entry that says who removed a claim from its queue. It is set before the event of that removal.
     pub(super) removal: Arc<OnceLock<LogEntry>>,
+    /// Each member's slot or successor. It is set before the event that ends the member's wait.
+    pub(super) details: Arc<Mutex<BTreeMap<MemberId, Detail>>>,
     /// The main thread has started the command.
     pub(super) is_in_use: Arc<AtomicBool>,
 }
@@ -204,12 +209,15 @@ impl StoreWorker {
         let timeout = response.as_ref().err().filter(|error| matches!(error, StoreError::Indeterminate(_))).cloned();
         let is_interrupted = matches!(response, Err(StoreError::Cancelled));
         self.may_batch = response.is_ok() || is_interrupted && self.may_batch;
+        let detail = self.store.detail();
         if matches!(response, Ok(Response::Said(OpResult::Ask(AcquireResult::Gone))))
+            && detail.is_none()
             && let Some(entry) = revocation(self.store.as_mut(), key, claimant.id(), deadline)
         {
             self.outbox.removal.get_or_init(|| *entry);
         }
         let recovery = self.store.recovery();
+        self.claims[at].claimant.note_detail(detail);
         self.deliver_response(at, (sent, received), &connection, response, recovery);
         if let Some(error) = timeout {
             for other in (0..self.claims.len()).filter(|other| *other != at) {
@@ -318,6 +326,7 @@ impl StoreWorker {
     fn deliver(&mut self, at: usize, command: WorkerCommand, now: BootInstant) {
         match command {
             WorkerCommand::Offer(record) => self.offer = Some((at, record)),
+            WorkerCommand::Extend(ttl) => self.claims[at].claimant.extend(ttl, now),
             WorkerCommand::Claim(command) => {
                 // A run that is ending must not use up an attempt.
                 if matches!(command, ClaimCommand::Release { .. } | ClaimCommand::Leave) {
@@ -331,6 +340,12 @@ impl StoreWorker {
     fn post_events(&mut self) {
         for claim in &mut self.claims {
             for event in claim.claimant.take_events() {
+                if matches!(event, ClaimEvent::Granted { .. } | ClaimEvent::NotObtained(_))
+                    && let Some(detail) = claim.claimant.detail()
+                {
+                    let mut details = self.outbox.details.lock().unwrap_or_else(PoisonError::into_inner);
+                    details.insert(claim.member, detail.clone());
+                }
                 self.outbox.post(claim.member, event);
             }
         }
@@ -345,8 +360,6 @@ fn revocation(store: &mut dyn Store, key: &Key, id: ClaimId, deadline: BootInsta
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Mutex, PoisonError};
-
     use super::*;
     use crate::claim::{AcquireRequest, Limit, OpResult};
     use crate::lock::claimant::ClaimConfig;
@@ -416,6 +429,7 @@ mod tests {
             log_entry: Arc::default(),
             unproven_reclaims: Arc::default(),
             removal: Arc::default(),
+            details: Arc::default(),
             is_in_use: Arc::default(),
         };
         let store = Box::new(FailingStore(error, Arc::clone(&sent)));

@@ -18,6 +18,7 @@ use self::claim::{ClaimNotice, Deadlock};
 use self::force_release::ForceReleaseNotice;
 use self::once::OnceNotice;
 use self::run::RunNotice;
+use super::Owner;
 use super::phrases::{inspect_hint, ticked};
 use crate::child::Survivor;
 use crate::settings::{self, DEFAULT_PATH};
@@ -105,6 +106,12 @@ pub enum Notice<'a> {
         held: &'a KeyStatus,
         waiting: usize,
     },
+    /// A run with this build number, if any, gives way to another.
+    Superseded {
+        key: &'a str,
+        build: Option<u64>,
+        by: &'a Owner,
+    },
     HeldTooLong {
         key: &'a str,
         held: &'a KeyStatus,
@@ -135,7 +142,7 @@ impl Notice<'_> {
             | Self::Run(_, Obtained(_))
             | Self::Claim(_, ClaimNotice::Waiting)
             | Self::ForceRelease(_, ForceReleaseNotice::Waiting { .. }) => Level::Waiting,
-            Self::Busy { .. } | Self::QueueFull { .. } => Level::Busy,
+            Self::Busy { .. } | Self::QueueFull { .. } | Self::Superseded { .. } => Level::Busy,
             Self::Once(_, notice) => notice.level(),
             _ => Level::Always,
         }
@@ -201,6 +208,7 @@ impl fmt::Display for Notice<'_> {
                 format!("cannot write the metrics to {}: {error}; give a file in a writable directory", path.display())
             }
             Self::QueueFull { key, held, waiting } => busy::queue_full(key, held, waiting),
+            Self::Superseded { key, build, by } => busy::superseded(key, build, by),
             Self::HeldTooLong { key, held, most } => busy::held_too_long(key, held, most),
             Self::EmptyLog(key, success_ms) => empty_log(key, success_ms),
             Self::LogCut(key, runs, skips) => log_cut(key, runs, skips),

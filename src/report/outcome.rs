@@ -34,7 +34,7 @@ pub struct Report {
     pub code: u8,
     /// What the run counts as, as in `rlock history --json`.
     pub result: Option<RunVerdict>,
-    /// What the outcome and the code leave unsaid: `timed_out`, `no_attempts_left` or `stopped`.
+    /// What the outcome and the code leave unsaid: `timed_out`, `no_attempts_left`, `superseded` or `stopped`.
     pub cause: Option<Cause>,
     /// With --once, which start of the ID this was, from 1.
     pub attempt: Option<u32>,
@@ -50,7 +50,7 @@ pub struct Report {
     pub token: Option<u64>,
     /// How many may hold at once; 1 is exclusive, 0 shared.
     pub limit: u32,
-    /// For each key, an object with its key, claim and token, and whether the claim was adopted (adopted).
+    /// For each key, an object with its key, claim, token and slot, and whether the claim was adopted (adopted).
     pub claims: Vec<ClaimView>,
     /// The store, without secrets.
     pub store: String,
@@ -76,6 +76,8 @@ pub struct Report {
     pub why: Option<String>,
     /// The conflicting holder, as in `rlock inspect --json`.
     pub holder: Option<HolderView>,
+    /// Who has superseded the run, with host, pid, user, label and build as below.
+    pub successor: Option<Owner>,
     /// When the run began, by this host's clock.
     pub began_at: String,
     /// When the run ended.
@@ -94,6 +96,8 @@ pub struct ClaimView {
     pub claim: ClaimId,
     /// The fencing token, if the lock is exclusive.
     pub token: Option<u64>,
+    /// The slot, with --permits.
+    pub slot: Option<u32>,
     /// Whether the claim is an enclosing one.
     pub adopted: bool,
 }
@@ -127,6 +131,7 @@ impl Report {
             unkilled: Vec::new(),
             why: None,
             holder: None,
+            successor: None,
             began_at: instant(wall_ms()),
             ended_at: None,
             who: Owner::default(),
@@ -160,6 +165,8 @@ impl ReportFile {
         // `ExitKind` is released, and cannot gain a variant for an outcome that has no exit code of its own.
         if report.result == Some(RunVerdict::AlreadyDone) {
             line = line.replacen(r#""outcome":"ran""#, &format!(r#""outcome":"{ALREADY_DONE}""#), 1);
+        } else if report.cause == Some(Cause::Superseded) {
+            line = line.replacen(r#""outcome":"busy""#, r#""outcome":"superseded""#, 1);
         }
         within(LIMIT, move || self.0.write_all(line.as_bytes()))
     }

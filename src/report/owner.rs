@@ -12,6 +12,7 @@ use serde_json::{Map, Value};
 
 use super::within;
 use crate::child::shell_line;
+use crate::claim::ClaimOptions;
 use crate::settings::{Command, RunSettings};
 use crate::store::{LONGEST_RECORD, PAUSE_MEMBER};
 use crate::text::{cut_marked, shown};
@@ -21,6 +22,9 @@ const PASSWD: &str = "/etc/passwd";
 
 /// The timeout for looking up a user, since the directory server may be down.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// The most bytes that a claim's options add to its record.
+const LONGEST_OPTIONS: usize = 96;
 
 /// How much of a name is shown.
 const MOST_SHOWN: usize = 64;
@@ -48,6 +52,14 @@ pub struct Owner {
     pub pause_at_most_ms: Option<u64>,
     /// The ID of --once or --once-per.
     pub once: Option<String>,
+    /// With --permits, the holder's slot, if the store has slots.
+    pub slot: Option<u32>,
+    /// Whether it has --supersede.
+    pub supersede: bool,
+    /// The N of --supersede=N.
+    pub build: Option<u64>,
+    /// Whether it has --next.
+    pub next: bool,
 }
 
 impl Owner {
@@ -60,6 +72,9 @@ impl Owner {
             acquired: run.command.is_none(),
             pause_at_most_ms: run.on_lost.pause_at_most().map(crate::clock::ms),
             once: run.once.as_ref().map(|once| once.id.clone()),
+            supersede: run.supersede,
+            build: run.build,
+            next: run.next,
             set_size: set.len(),
             set,
             ..Self::this_process(run.label.clone())
@@ -74,10 +89,20 @@ impl Owner {
 
     /// The members of the record, as JSON without the braces, of at most [`LONGEST_RECORD`] bytes.
     pub fn to_members(&self) -> String {
+        self.members_within(LONGEST_RECORD)
+    }
+
+    /// The record of a claim of this owner with these options.
+    pub(crate) fn to_record(&self, options: ClaimOptions) -> String {
+        let reserved = if options == ClaimOptions::default() { 0 } else { LONGEST_OPTIONS };
+        options.applied_to(&self.members_within(LONGEST_RECORD - reserved))
+    }
+
+    fn members_within(&self, longest: usize) -> String {
         let mut most = LONGEST_RECORD;
         loop {
             let members = self.members(most);
-            if members.len() <= LONGEST_RECORD || most == 0 {
+            if members.len() <= longest || most == 0 {
                 return members;
             }
             most /= 2;
@@ -91,7 +116,12 @@ impl Owner {
         };
         let text = |name: &str| members.get(name).and_then(Value::as_str).map(str::to_owned);
         let pid = members.get("pid").and_then(Value::as_u64).and_then(|pid| u32::try_from(pid).ok());
+        let ClaimOptions { slot, supersede, build, next, .. } = ClaimOptions::of(record);
         Self {
+            slot,
+            supersede,
+            build,
+            next,
             host: text("host"),
             pid,
             user: text("user"),
@@ -260,7 +290,10 @@ mod tests {
     proptest! {
         #[test]
         fn a_record_fits_and_is_json_whatever_it_holds(host: String, user: String, cmd: String, label in "\\PC{0,2000}", control in "[\\x00-\\x1f\"]{0,1500}") {
-            let owner = Owner { once: Some(cmd.clone()), pause_at_most_ms: Some(86_400_000), acquired: true, set: vec![host.clone(); 64], set_size: 64, host: Some(host), pid: Some(1), user: Some(user), cmd: Some(cmd), label: Some(label + &control) };
+            let owner = Owner { once: Some(cmd.clone()), pause_at_most_ms: Some(86_400_000), acquired: true, set: vec![host.clone(); 64], set_size: 64, host: Some(host), pid: Some(1), user: Some(user), cmd: Some(cmd), label: Some(label + &control), ..Owner::default() };
+            let build = Some(ClaimOptions::GREATEST_BUILD);
+            let longest = ClaimOptions { wants_slot: true, slot: Some(u32::MAX), supersede: true, build, again: true, next: true };
+            prop_assert!(owner.to_record(longest).len() <= LONGEST_RECORD);
             let members = owner.to_members();
             prop_assert!(members.len() <= LONGEST_RECORD);
             let back = Owner::from_members(&members);

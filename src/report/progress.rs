@@ -6,13 +6,15 @@
 
 use std::time::Duration;
 
-use super::{Logger, Notice};
-use crate::claim::ClaimId;
+use super::{Logger, Notice, Owner};
+use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ms};
 use crate::store::KeyStatus;
 
 /// A shorter wait is not reported.
 const FIRST: Duration = Duration::from_secs(1);
+/// A claim of `acquire` with more than this left is a freeze.
+const FREEZE: Duration = Duration::from_secs(60 * 60);
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Reports the progress of one wait.
@@ -94,7 +96,7 @@ impl WaitProgress {
                 let is_live = logger.can_be_live();
                 let lines = &mut self.lines;
                 let notice = |is_live| Notice::Queued { key, held, position: *position, waited, is_live };
-                let is_endless = held.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none());
+                let is_endless = is_endless(held);
                 // An unlimited wait gets a permanent line even on a terminal.
                 let at_once = is_endless && !lines.logged_endless && (is_live || lines.logged.is_none());
                 let holder = held.holders.first().map(|holder| holder.id);
@@ -109,6 +111,13 @@ impl WaitProgress {
             }
         }
     }
+}
+
+/// Whether the key never expires, or is frozen.
+fn is_endless(held: &KeyStatus) -> bool {
+    let is_freeze =
+        |holder: &Entry| Owner::from_members(&holder.record).acquired && holder.until_ms > held.now_ms + ms(FREEZE);
+    held.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none()) || held.holders.first().is_some_and(is_freeze)
 }
 
 /// The permanent lines printed about the queue so far.

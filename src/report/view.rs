@@ -78,6 +78,8 @@ pub struct HolderView {
     pub held_ms: u64,
     /// Time until the lease expires.
     pub left_ms: u64,
+    /// When that is, unless it is renewed.
+    pub until_at: String,
     /// The length of the lease.
     pub ttl_ms: u64,
     /// The renewal interval; null if nothing renews the lease any more.
@@ -163,6 +165,7 @@ impl HolderView {
             since_at: instant(entry.since_ms),
             held_ms: now_ms.saturating_sub(entry.since_ms),
             left_ms: entry.until_ms.saturating_sub(now_ms),
+            until_at: instant(entry.until_ms),
             ttl_ms: entry.ttl_ms,
             renew_every_ms: every.map(ms),
             not_renewed_ms: every.filter(is_late).map(|_| ms(since)),
@@ -184,6 +187,36 @@ impl HolderView {
     pub fn line(&self) -> String {
         let told = if self.condemned { ", told to stop" } else { "" };
         format!("{}{}, lease {} left{told}{}", self.past(), self.end(), short_ms(self.left_ms), self.late(", "))
+    }
+
+    /// The lines of `inspect` below the owner, each as a name and a text.
+    fn details(&self, line: &mut impl FnMut(&str, &str)) {
+        self.who.slot.iter().for_each(|slot| line("slot", &slot.to_string()));
+        self.who.build.iter().for_each(|build| line("build", &build.to_string()));
+        if let Some(id) = &self.who.once {
+            line("once", &escape(id));
+        }
+        if let Some(set) = set(&self.who) {
+            line("set", &set);
+        }
+        line("since", &format!("{} ({})", self.since_at, short_ms(self.held_ms)));
+        let told = if self.condemned { "; told to stop" } else { "" };
+        let late = self.late("; ");
+        line("lease", &format!("{} left of {}{told}{late}", short_ms(self.left_ms), short_ms(self.ttl_ms)));
+        if self.who.acquired {
+            line("until", &self.until_at);
+        }
+        if let Some(by) = &self.revoked_by {
+            let reason = self.reason.as_ref().map(|reason| format!(": {}", escape(reason)));
+            line("revoked", &format!("by {}{}", by.in_full(), reason.unwrap_or_default()));
+        }
+        if let Some(at_most) = self.who.pause_at_most_ms {
+            line("on lost", &format!("pause, for at most {}", short_ms(at_most)));
+        }
+        if let Some(token) = self.token {
+            line("token", &token.to_string());
+        }
+        line("claim", &self.claim.to_string());
     }
 
     /// A note that the run has ended; empty if it has not.
@@ -280,27 +313,7 @@ impl KeyView {
         }
         for holder in &self.holders {
             line("held by", &(holder.who.in_full() + &self.other_kind(holder.limit) + holder.end()));
-            if let Some(id) = &holder.who.once {
-                line("once", &escape(id));
-            }
-            if let Some(set) = set(&holder.who) {
-                line("set", &set);
-            }
-            line("since", &format!("{} ({})", holder.since_at, short_ms(holder.held_ms)));
-            let told = if holder.condemned { "; told to stop" } else { "" };
-            let late = holder.late("; ");
-            line("lease", &format!("{} left of {}{told}{late}", short_ms(holder.left_ms), short_ms(holder.ttl_ms)));
-            if let Some(by) = &holder.revoked_by {
-                let reason = holder.reason.as_ref().map(|reason| format!(": {}", escape(reason)));
-                line("revoked", &format!("by {}{}", by.in_full(), reason.unwrap_or_default()));
-            }
-            if let Some(at_most) = holder.who.pause_at_most_ms {
-                line("on lost", &format!("pause, for at most {}", short_ms(at_most)));
-            }
-            if let Some(token) = holder.token {
-                line("token", &token.to_string());
-            }
-            line("claim", &holder.claim.to_string());
+            holder.details(&mut line);
         }
         for run in &self.paused {
             line("paused", &run.line());
@@ -341,8 +354,9 @@ impl KeyView {
             let owner = waiter.who.in_full();
             let kind = self.other_kind(waiter.limit);
             let set = set(&waiter.who).map(|set| format!(", set {set}")).unwrap_or_default();
+            let order = order_options(&waiter.who);
             let waited = short_ms(waiter.waited_ms);
-            (waiter.position, format!("{owner} waiting {waited}{kind}{set}, claim {}", waiter.claim))
+            (waiter.position, format!("{owner} waiting {waited}{kind}{set}{order}, claim {}", waiter.claim))
         });
         own.chain(self.foreign_queue.iter().map(|waiter| (waiter.position, waiter.what.clone()))).collect()
     }
@@ -371,6 +385,13 @@ impl KeyView {
         let last = if states.is_empty() { self.waiting().to_string() } else { states.join(",") };
         vec![shown(&self.key, MOST_SHOWN), kind, holder, since, left, last]
     }
+}
+
+/// `, --supersede=7, --next`, as far as the waiter has them.
+fn order_options(owner: &Owner) -> String {
+    let build = owner.build.map(|build| format!("={build}")).unwrap_or_default();
+    let supersede = if owner.supersede { format!(", --supersede{build}") } else { String::new() };
+    if owner.next { supersede + ", --next" } else { supersede }
 }
 
 /// The keys that a claim's owner takes together, if there are several.

@@ -1,4 +1,7 @@
 //! `rlock acquire`: a run that ends at the grant, prints its claims and leaves them held.
+//!
+//! Until the claims are printed, nobody could release them. So a long lease is taken only after that: whenever this
+//! process is killed, either its caller has the claims or they expire soon.
 
 use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
@@ -10,6 +13,7 @@ use serde::Serialize;
 use super::context::RunContext;
 use super::event_loop::sleep;
 use super::events::Input;
+use super::parent::Parent;
 use super::reporter::Reporter;
 use super::{claim_events, setup};
 use crate::cli::Format;
@@ -22,6 +26,7 @@ use crate::lock::message::ClaimCommand;
 use crate::report::{self, ClaimView};
 use crate::settings::{RunSettings, Settings};
 use crate::signal::{self, Signals};
+use crate::sys::events::Timer;
 use crate::text::safe_json;
 use crate::timing;
 
@@ -38,11 +43,13 @@ struct AcquiredView<'a> {
     key: &'a str,
     /// The first key's fencing token, if the lock is exclusive.
     token: Option<u64>,
+    /// Its slot, with --permits.
+    slot: Option<u32>,
     /// The store, without secrets.
     store: &'a str,
     /// The length of the lease.
     ttl_ms: u64,
-    /// Each key with its claim id and token, as in the report of `run`.
+    /// Each key with its claim id, token and slot, as in the report of `run`.
     claims: &'a [ClaimView],
 }
 
@@ -58,17 +65,22 @@ pub fn acquire(settings: &Settings, run: &RunSettings, format: Format) -> anyhow
 
 fn obtain(context: &mut RunContext<'_>, reporter: &mut Reporter, format: Format) -> anyhow::Result<Exit> {
     let signals = Signals::block_all()?;
+    let parent = context.run.die_with_parent.then(Parent::watch).transpose()?;
+    if context.ttl > timing::PROVISIONAL_TTL * 2 {
+        context.ttl = timing::PROVISIONAL_TTL;
+    }
     let store = &context.settings.store;
     let (stores, _) = setup::create_members(context, |cancel| store.open(cancel))?;
-    let mut lock = setup::start_workers(context, reporter, stores)?;
-    let failure = match wait(context, reporter, &mut lock, &signals) {
-        Ok(WaitResult::Held) => match print(context, reporter, format) {
-            Ok(()) => {
-                lock.send_to_all(ClaimCommand::Leave);
-                return Ok(ExitKind::Ok.exit());
-            }
-            Err(error) => Err(error),
-        },
+    let timer = setup::timer()?;
+    let lock = setup::start_workers(context, reporter, stores)?;
+    let mut acquisition = Acquisition { lock, signals, timer, parent };
+    let result = acquisition.run(context, reporter, format);
+    let mut lock = acquisition.lock;
+    let failure = match result {
+        Ok(WaitResult::Held) => {
+            lock.send_to_all(ClaimCommand::Leave);
+            return Ok(ExitKind::Ok.exit());
+        }
         Ok(WaitResult::Failed(exit)) => Ok(exit),
         Err(error) => Err(error),
     };
@@ -89,47 +101,122 @@ enum WaitResult {
     Failed(Exit),
 }
 
-fn wait(
-    context: &mut RunContext<'_>,
-    reporter: &mut Reporter,
-    lock: &mut LockHandle,
-    signals: &Signals,
-) -> anyhow::Result<WaitResult> {
-    let timer = setup::timer()?;
-    let is_set = context.members.len() > 1;
-    loop {
-        sleep(&timer, reporter.next_progress_at(), &[Some(signals.as_fd()), lock.fd()])
-            .context(ExitKind::Os.error("cannot wait for events"))?;
-        reporter.show_progress();
-        while let Some(received) = signals.read() {
-            if received.signal == libc::SIGTSTP {
+/// What a wait is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Goal {
+    Grant,
+    /// Every provisional lease has been extended, as was requested then.
+    FullLease(BootInstant),
+}
+
+/// The claims, and what else ends a wait for them.
+struct Acquisition {
+    lock: LockHandle,
+    signals: Signals,
+    timer: Timer,
+    /// With `--die-with-parent`.
+    parent: Option<Parent>,
+}
+
+impl Acquisition {
+    fn run(
+        &mut self,
+        context: &mut RunContext<'_>,
+        reporter: &mut Reporter,
+        format: Format,
+    ) -> anyhow::Result<WaitResult> {
+        let is_provisional = context.ttl < context.run.ttl;
+        let result = self.wait(context, reporter, Goal::Grant)?;
+        if !matches!(result, WaitResult::Held) {
+            return Ok(result);
+        }
+        print(context, reporter, format)?;
+        // Whoever was to read the claims may be gone by now.
+        if let Some(exit) = self.interruption(context, reporter) {
+            return Ok(WaitResult::Failed(exit));
+        }
+        if !is_provisional {
+            return Ok(WaitResult::Held);
+        }
+        self.lock.extend(context.run.ttl);
+        self.wait(context, reporter, Goal::FullLease(BootInstant::now()))
+    }
+
+    fn wait(
+        &mut self,
+        context: &mut RunContext<'_>,
+        reporter: &mut Reporter,
+        goal: Goal,
+    ) -> anyhow::Result<WaitResult> {
+        loop {
+            if let Some(exit) = self.interruption(context, reporter) {
+                return Ok(WaitResult::Failed(exit));
+            }
+            self.lock.clear();
+            while let Some(input) = claim_events::next_input(context, reporter, &mut self.lock) {
+                if let Some(result) = self.on_input(context, reporter, input, goal) {
+                    return Ok(result);
+                }
+            }
+            let since = if let Goal::FullLease(requested) = goal { Some(requested) } else { context.granted };
+            let deadline = since.map(|since| since + context.settings.store.timeout);
+            if deadline.is_some_and(|deadline| BootInstant::now() >= deadline) {
+                return Ok(lost(context, reporter, Loss::Late));
+            }
+            let until = deadline.into_iter().chain(reporter.next_progress_at()).min();
+            sleep(&self.timer, until, &[Some(self.signals.as_fd()), self.lock.fd()])
+                .context(ExitKind::Os.error("cannot wait for events"))?;
+            reporter.show_progress();
+        }
+    }
+
+    /// The exit, if a signal or the parent's death ends the wait.
+    fn interruption(&mut self, context: &RunContext<'_>, reporter: &Reporter) -> Option<Exit> {
+        while let Some(received) = self.signals.read() {
+            if received.signal == libc::SIGCHLD {
+                self.parent.iter_mut().for_each(|parent| parent.on_sigchld(received));
+            } else if received.signal == libc::SIGTSTP {
                 reporter.wait_suspended(context);
                 reporter.flush();
                 signal::stop_self(received.signal);
-            } else if signal::is_deadly(received.signal) {
-                return Ok(WaitResult::Failed(Exit::Signal(received.signal)));
+            } else if signal::is_deadly(received.signal) && !received.is_own_size_limit() {
+                return Some(Exit::Signal(received.signal));
             }
         }
-        lock.clear();
-        while let Some(input) = claim_events::next_input(context, reporter, lock) {
-            match input {
-                // No renewal follows that would reveal an earlier key's removal, so confirm them all now.
-                Input::Granted { .. } if is_set => lock.send_to(context.members.ids(), ClaimCommand::Renew),
-                Input::Renewed { sent, .. } if is_set && Some(sent) < context.granted => {}
-                Input::Granted { sent, .. } | Input::Renewed { sent, .. } => {
-                    // Otherwise this process was stopped after the response: wait for the renewal, which is due.
-                    if BootInstant::now().since(sent) < timing::renew_every(context.run.ttl) {
-                        return Ok(WaitResult::Held);
-                    }
-                }
-                Input::NotObtained(exit) => return Ok(WaitResult::Failed(exit)),
-                Input::SelfDeadlock => return Ok(WaitResult::Failed(ExitKind::Usage.exit())),
-                Input::Lost(loss) => return Ok(lost(context, reporter, loss)),
-                _ => return Ok(WaitResult::Failed(ExitKind::Software.exit())),
-            }
+        if !self.parent.as_ref()?.is_dead() {
+            return None;
         }
-        if context.granted.is_some_and(|at| BootInstant::now().since(at) > context.settings.store.timeout) {
-            return Ok(lost(context, reporter, Loss::Late));
+        reporter.parent_died(context);
+        Some(Exit::Signal(libc::SIGTERM))
+    }
+
+    /// The result, if `input` ends the wait.
+    fn on_input(
+        &mut self,
+        context: &mut RunContext<'_>,
+        reporter: &mut Reporter,
+        input: Input,
+        goal: Goal,
+    ) -> Option<WaitResult> {
+        let is_set = context.members.len() > 1;
+        match input {
+            Input::Renewed { .. } if goal != Goal::Grant => {
+                (self.lock.shortest_lease() > timing::PROVISIONAL_TTL).then_some(WaitResult::Held)
+            }
+            // No renewal may follow that would reveal an earlier key's removal, so confirm them all now.
+            Input::Granted { .. } if is_set => {
+                self.lock.send_to(context.members.ids(), ClaimCommand::Renew);
+                None
+            }
+            Input::Renewed { sent, .. } if is_set && Some(sent) < context.granted => None,
+            Input::Granted { sent, .. } | Input::Renewed { sent, .. } => {
+                // Otherwise this process was stopped after the response: wait for the renewal, which is due.
+                (BootInstant::now().since(sent) < timing::renew_every(context.ttl)).then_some(WaitResult::Held)
+            }
+            Input::NotObtained(exit) => Some(WaitResult::Failed(exit)),
+            Input::SelfDeadlock => Some(WaitResult::Failed(ExitKind::Usage.exit())),
+            Input::Lost(loss) => Some(lost(context, reporter, loss)),
+            _ => Some(WaitResult::Failed(ExitKind::Software.exit())),
         }
     }
 }
@@ -161,7 +248,8 @@ fn print(context: &RunContext<'_>, reporter: &Reporter, format: Format) -> anyho
             let store = &report.store;
             let claims = &report.claims;
             let ttl_ms = ms(context.run.ttl);
-            let view = AcquiredView { v: 1, claim, key, token: report.token, store, ttl_ms, claims };
+            let view =
+                AcquiredView { v: 1, claim, key, token: report.token, slot: report.who.slot, store, ttl_ms, claims };
             vec![safe_json(&serde_json::to_string(&view)?)]
         }
     };

@@ -4,7 +4,9 @@
 use super::context::RunContext;
 use super::events::Input;
 use super::reporter::Reporter;
+use crate::claim::Detail;
 use crate::exit::{Exit, ExitKind};
+use crate::history::Cause;
 use crate::lock::handle::LockHandle;
 use crate::lock::member::MemberId;
 use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent, Release};
@@ -54,12 +56,17 @@ fn apply(
             reporter.record_claims(context);
         }
         ClaimEvent::Granted { sent, left, ttl, .. } => {
+            context.note_slots(|member| lock.detail(member));
             context.on_granted(lock.tokens(), ttl);
             reporter.granted(context);
             return Some(Input::Granted { sent, left });
         }
         ClaimEvent::NotObtained(failure) => {
             reporter.record_removal(lock.removal());
+            if let (AcquireFailure::Removed, Some(Detail::Superseded(successor))) = (&failure, lock.detail(member)) {
+                context.cause = Some(Cause::Superseded);
+                reporter.record_successor(&successor);
+            }
             return Some(Input::NotObtained(not_obtained(context, reporter, member, failure)));
         }
         ClaimEvent::ShortTtl(round_trip) => reporter.short_ttl(context, round_trip),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::enclosing::Enclosing;
 use super::members::{Level, Members};
+use crate::claim::{ClaimOptions, Detail};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::history::Cause;
@@ -26,7 +27,9 @@ pub(super) struct RunContext<'a> {
     pub(super) enclosing: Enclosing,
     /// This process, as its claims describe it. Set when the wait begins.
     pub(super) owner: Owner,
-    /// The ttl in force, which is an adopted claim's own.
+    /// The run's options for the locking rule, as far as the store acts on them.
+    pub(super) options: ClaimOptions,
+    /// The ttl in force, which is an adopted claim's own, and for `acquire` may be a provisional one.
     pub(super) ttl: Duration,
     /// When the wait for the key began, after any `--jitter`.
     pub(super) began: BootInstant,
@@ -58,6 +61,7 @@ impl<'a> RunContext<'a> {
             members: Members::default(),
             enclosing: Enclosing::find(),
             owner: Owner::default(),
+            options: ClaimOptions::default(),
             ttl: run.ttl,
             began: BootInstant::now(),
             last_crowded: None,
@@ -77,6 +81,23 @@ impl<'a> RunContext<'a> {
     pub(super) fn begin_wait(&mut self, delay: Duration) {
         self.owner = Owner::here(self.run);
         self.began = BootInstant::now() + delay;
+    }
+
+    /// The record of the run's claims at this level. Only the configured store decides on slots and on the order.
+    pub(super) fn record(&self, level: Level) -> String {
+        self.owner.to_record(if level == Level::Configured { self.options } else { ClaimOptions::default() })
+    }
+
+    /// Takes each member's slot from what the store has added to its grant.
+    pub(super) fn note_slots(&mut self, detail: impl Fn(MemberId) -> Option<Detail>) {
+        for id in self.members.ids().filter(|_| self.options.wants_slot) {
+            let member = &mut self.members[id];
+            member.slot = match detail(id) {
+                Some(Detail::Slot(slot)) => Some(slot),
+                // Under an adopted claim that is exclusive, nobody else has a slot.
+                _ => member.outer.as_ref().filter(|outer| outer.info.limit.is_exclusive()).map(|_| 1),
+            };
+        }
     }
 
     /// Every member holds, with these `tokens` and a lease of `ttl`. Admits adopters.
@@ -170,6 +191,13 @@ impl<'a> RunContext<'a> {
         match views.iter().map(|view| Some(view.token?.to_string())).collect::<Option<Vec<_>>>() {
             Some(tokens) => environment.set.push(("RLOCK_TOKEN".into(), tokens.join("\n"))),
             None => environment.unset.push("RLOCK_TOKEN".into()),
+        }
+        // A run without permits passes on the slot of the run around it.
+        if self.run.has_permits {
+            match views.iter().map(|view| Some(view.slot?.to_string())).collect::<Option<Vec<_>>>() {
+                Some(slots) => environment.set.push(("RLOCK_SLOT".into(), slots.join("\n"))),
+                None => environment.unset.push("RLOCK_SLOT".into()),
+            }
         }
         environment.set.extend(self.run.once.iter().map(|once| ("RLOCK_ONCE".into(), once.id.clone())));
         environment

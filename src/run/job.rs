@@ -47,8 +47,7 @@ impl Job {
         if received.is_from_descriptor() {
             return None;
         }
-        // `ulimit -f` refused to let rlock write a claim file.
-        if received.signal == libc::SIGXFSZ && received.sender == Some(Pid::this()) {
+        if received.is_own_size_limit() {
             return None;
         }
         let keeper = self.keeper.as_ref();

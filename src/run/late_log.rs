@@ -30,7 +30,7 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
         return;
     }
     let deadline = BootInstant::now() + TIMEOUT;
-    let record = context.owner.to_members();
+    let record = context.record(Level::Configured);
     for (key, id) in claims {
         let note = LogEntry { id: Some(id), limit: Some(context.run.limit), record: record.clone(), ..summary.clone() };
         let Ok(_) = store.obey_noted(key, &Op::Drop { id, ttl_ms: 0 }, Some(&note), deadline) else { return };

@@ -33,6 +33,8 @@ pub(super) struct Member {
     pub(super) outer: Option<OuterClaim>,
     /// The fencing token, once the whole lock set holds.
     pub(super) token: Option<u64>,
+    /// Likewise its slot, if the run has `--permits` and the store has slots.
+    pub(super) slot: Option<u32>,
 }
 
 impl Member {
@@ -137,6 +139,7 @@ impl Members {
             key: member.key.to_string(),
             claim: member.claim_in_force(),
             token: if limit.is_exclusive() { member.token } else { None },
+            slot: member.slot,
             adopted: member.outer.is_some() && member.token.is_some(),
         };
         self.configured().map(view).collect()

@@ -20,7 +20,7 @@ use crate::lock::lease::{Loss, OnLost};
 use crate::lock::member::MemberId;
 use crate::lock::message::{AcquireFailure, Release};
 use crate::report::{
-    ClaimNotice, Deadlock, HolderView, Logger, Notice, PauseNotice, Report, RunNotice, Terminal, WaitProgress,
+    ClaimNotice, Deadlock, HolderView, Logger, Notice, Owner, PauseNotice, Report, RunNotice, Terminal, WaitProgress,
 };
 use crate::settings::RunSettings;
 use crate::store::KeyStatus;
@@ -135,6 +135,7 @@ impl Reporter {
         let claims = context.members.views(context.run.limit);
         self.report.claim = Some(claims[0].claim);
         self.report.token = claims[0].token;
+        self.report.who.slot = claims[0].slot;
         self.report.claims = claims;
     }
 
@@ -194,6 +195,11 @@ impl Reporter {
         self.removal = entry.cloned();
     }
 
+    /// Takes the record of the claim that has superseded this run.
+    pub(super) fn record_successor(&mut self, record: &str) {
+        self.report.successor = Some(Owner::from_members(record));
+    }
+
     pub(super) fn not_obtained(&mut self, context: &RunContext<'_>, failure: AcquireFailure) {
         let key = self.key(context);
         let member = &context.members[self.subject];
@@ -220,15 +226,22 @@ impl Reporter {
             AcquireFailure::QueueFull { held, waiting } => {
                 self.busy(context, &held, &Notice::QueueFull { key, held: &held, waiting });
             }
-            AcquireFailure::Removed => {
-                let removal = self.removal.take();
-                self.explain(context, removal.as_ref().map_or(RunNotice::Removed, RunNotice::RemovedBy));
-            }
+            AcquireFailure::Removed => self.removed(context),
             AcquireFailure::Silent { after, last } => {
                 let advice = if is_first_level { None } else { context.settings.store.url.advice(&last) };
                 self.explain_with(&Notice::StoreTimedOut { last: &last, after, advice });
             }
             AcquireFailure::Failed(error) => self.explain_with(&Notice::StoreFailed(&error)),
+        }
+    }
+
+    fn removed(&mut self, context: &RunContext<'_>) {
+        let removal = self.removal.take();
+        match self.report.successor.clone() {
+            Some(by) => {
+                self.explain_with(&Notice::Superseded { key: self.key(context), build: context.run.build, by: &by })
+            }
+            None => self.explain(context, removal.as_ref().map_or(RunNotice::Removed, RunNotice::RemovedBy)),
         }
     }
 
@@ -351,6 +364,11 @@ impl Reporter {
                 self.explain(context, notice);
             }
         }
+    }
+
+    /// The parent of `rlock acquire --die-with-parent` has died.
+    pub(super) fn parent_died(&self, context: &RunContext<'_>) {
+        self.log(context, RunNotice::ParentDied(None));
     }
 
     /// `rlock acquire` failed, and could not release what it had.

@@ -51,7 +51,15 @@ impl OpenStore {
     fn new_member(&mut self, key: &Key, keep: &mut Vec<RawFd>) -> Result<Member, Error> {
         let claim = new_claim_id()?;
         keep.extend(self.store.enrol(claim).map(|fd| fd.as_raw_fd()));
-        Ok(Member { key: key.clone(), level: self.level, claim, claim_file: None, outer: None, token: None })
+        Ok(Member {
+            key: key.clone(),
+            level: self.level,
+            claim,
+            claim_file: None,
+            outer: None,
+            token: None,
+            slot: None,
+        })
     }
 }
 
@@ -106,6 +114,7 @@ pub(super) fn create_members(
     if run.once.is_some() {
         registry::check_once(configured.store.as_ref())?;
     }
+    context.options = registry::check_options(configured.store.as_ref(), run.claim_options())?;
     let mut keep = Vec::new();
     let mut local_keys = Vec::new();
     for key in &run.keys {
@@ -173,10 +182,10 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
     let request = AcquireRequest {
         id: member.claim,
         limit: run.limit,
-        ttl_ms: ms(run.ttl),
+        ttl_ms: ms(context.ttl),
         process: run.command.is_some(),
         wait: run.wait != Some(Duration::ZERO),
-        record: context.owner.to_members(),
+        record: context.record(member.level),
     };
     let adoption = member.outer.as_ref().map(|OuterClaim { id, info, .. }| Adoption {
         id: *id,

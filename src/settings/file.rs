@@ -33,8 +33,8 @@ enum Kind {
 }
 
 /// Every long option that can have a default, with an example value. That excludes `--key` (required), `--config`
-/// (names this file), the kind of lock and the options of `--once` (each job must state them) and
-/// `--skip` (shorthand for three others).
+/// (names this file), the kind of lock, `--supersede`, `--next` and the options of `--once` (each job must state them)
+/// and `--skip` (shorthand for three others).
 const KEYS: &[(&str, Kind, &str)] = &[
     ("accept", Kind::List, "[\"persistence\"]"),
     ("conflict-exit-code", Kind::Number, "75"),

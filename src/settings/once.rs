@@ -24,9 +24,13 @@ pub(super) fn once(args: &RunArgs, started: Duration) -> Result<Option<Once>, Er
             let now_secs = started.as_secs();
             (period.id(now_secs, sys::utc_offset(now_secs)), period.longest() * 2)
         }
-        _ if args.attempts.is_some() || args.again => {
-            let option = if args.again { "--again" } else { "--attempts" };
-            return Err(ExitKind::Usage.error(format!("{option} would have no effect; add --once or --once-per")));
+        _ if args.again && !matches!(args.lock.supersede, Some(Some(_))) => {
+            return Err(
+                ExitKind::Usage.error("--again would have no effect; add --once or --once-per, or --supersede=N")
+            );
+        }
+        _ if args.attempts.is_some() => {
+            return Err(ExitKind::Usage.error("--attempts would have no effect; add --once or --once-per"));
         }
         _ => return Ok(None),
     };

@@ -13,7 +13,7 @@ use super::monitoring::LONGEST_PATTERN;
 use super::sources::{Setting, Sources};
 use super::{
     Command, DoctorSettings, Output, ReportTarget, RunSettings, Settings, Task, Watched, claims, monitoring, once,
-    store, warnings,
+    order, store, warnings,
 };
 use crate::claim::Limit;
 use crate::cli::{AcquireArgs, Cli, DoctorArgs, Format, LockArgs, OnLostArg, RunArgs, TaskArgs};
@@ -26,6 +26,7 @@ use crate::text::{LONGEST_PATH, escape, short, shown};
 use crate::{signal, timing};
 
 const TTL: RangeInclusive<Duration> = timing::LEAST_TTL..=timing::GREATEST_TTL;
+const ACQUIRED_TTL: RangeInclusive<Duration> = timing::LEAST_TTL..=timing::GREATEST_ACQUIRED_TTL;
 const WAIT: RangeInclusive<Duration> = Duration::ZERO..=YEAR;
 const WAIT_LOG: RangeInclusive<Duration> = Duration::from_secs(1)..=YEAR;
 const HOLD: RangeInclusive<Duration> = Duration::ZERO..=timing::GREATEST_TTL;
@@ -55,7 +56,7 @@ pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Sett
         TaskArgs::Acquire(args) => acquire(args, cli.global.json, Sources { file })?,
         TaskArgs::Doctor(args) => doctor(args, Sources { file })?,
         TaskArgs::Renew(args) => {
-            let ttl = args.ttl.as_ref().map(|ttl| Setting::from_cli("--ttl", ttl).duration(&TTL));
+            let ttl = args.ttl.as_ref().map(|ttl| Setting::from_cli("--ttl", ttl).duration(&ACQUIRED_TTL));
             Task::Renew(claims::to_renew(&args.claim)?, ttl.transpose()?)
         }
         TaskArgs::Release(args) => match cli_wait(args.nonblock, args.wait.as_ref())? {
@@ -89,7 +90,7 @@ pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Sett
 }
 
 /// The settings of a lock without a command.
-fn lock(args: &LockArgs, ttl: Option<&String>, skip: bool, sources: Sources<'_>) -> Result<RunSettings, Error> {
+fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: Sources<'_>) -> Result<RunSettings, Error> {
     let mut keys = keys(&args.keys)?;
     keys.sort();
     keys.dedup();
@@ -98,10 +99,14 @@ fn lock(args: &LockArgs, ttl: Option<&String>, skip: bool, sources: Sources<'_>)
             format!("{} keys are too many; give at most {MOST_KEYS}, or one key that stands for them all", keys.len());
         return Err(ExitKind::Usage.error(why));
     }
-    let ttl = sources.duration("ttl", ttl, &TTL)?.unwrap_or(DEFAULT_TTL);
     Ok(RunSettings {
         keys,
         limit: limit(args)?,
+        has_permits: args.permits.is_some(),
+        supersede: args.supersede.is_some(),
+        build: order::build(args)?,
+        resets_build: false,
+        next: args.next,
         local_first: false,
         reenter: !(args.no_reenter || sources.file.is_on("no-reenter")),
         ttl,
@@ -143,9 +148,10 @@ fn limit(args: &LockArgs) -> Result<Limit, Error> {
 }
 
 /// Scripts depend on what `acquire` prints and returns, so the file's `json` and `conflict-exit-code` do not apply: a
-/// code of 0, meant for cron, would let the steps run without the lock.
+/// code of 0, meant for cron, would let the steps run without the lock. Nor does its `die-with-parent`.
 fn acquire(args: &AcquireArgs, json: bool, sources: Sources<'_>) -> Result<Task, Error> {
-    let mut lock = lock(&args.lock, args.ttl.as_ref(), false, sources)?;
+    let ttl = sources.duration("ttl", args.ttl.as_ref(), &ACQUIRED_TTL)?.unwrap_or(DEFAULT_TTL);
+    let mut lock = RunSettings { die_with_parent: args.die_with_parent, ..lock(&args.lock, ttl, false, sources)? };
     if args.lock.conflict_exit_code.is_none() {
         lock.busy_code = ExitKind::Busy.number();
     }
@@ -153,11 +159,13 @@ fn acquire(args: &AcquireArgs, json: bool, sources: Sources<'_>) -> Result<Task,
 }
 
 fn run(args: &RunArgs, sources: Sources<'_>, started: Duration) -> Result<RunSettings, Error> {
-    let lock = lock(&args.lock, args.ttl.as_ref(), args.skip, sources)?;
+    let ttl = sources.duration("ttl", args.ttl.as_ref(), &TTL)?.unwrap_or(DEFAULT_TTL);
+    let lock = lock(&args.lock, ttl, args.skip, sources)?;
     // Zero disables a bound, as in timeout(1).
     let is_set = |bound: &Duration| !bound.is_zero();
     let bound = |name, on_cli| sources.get(name, on_cli).map_or(Ok(None), |given| given.limit(NO_BOUND));
-    Ok(RunSettings {
+    let run = RunSettings {
+        resets_build: args.again && lock.build.is_some(),
         local_first: args.local_first || sources.file.is_on("local-first"),
         on_lost: on_lost(args, sources)?,
         signal: match sources.get("signal", args.signal.as_ref()) {
@@ -179,7 +187,8 @@ fn run(args: &RunArgs, sources: Sources<'_>, started: Duration) -> Result<RunSet
         forward: !(args.no_forward || sources.file.is_on("no-forward")),
         command: Some(args.shell.clone().map_or_else(|| Command::Argv(args.command.clone()), Command::Shell)),
         ..lock
-    })
+    };
+    order::reconcile(args, run)
 }
 
 fn wait(args: &LockArgs, sources: Sources<'_>) -> Result<Option<Duration>, Error> {

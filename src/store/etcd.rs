@@ -100,7 +100,7 @@ impl Store for Etcd {
     fn can(&self) -> Capabilities {
         Capabilities {
             least_ttl: timing::LEAST_TTL,
-            greatest_ttl: timing::GREATEST_TTL,
+            greatest_ttl: timing::GREATEST_ACQUIRED_TTL,
             limits: Limits::Any,
             ordered: true,
             grant_window: false,

@@ -35,8 +35,10 @@ use self::client::host::Host;
 use self::client::root::Root;
 pub(crate) use self::url::LocalUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
-use super::{Capabilities, ConnectionState, Foreign, KeyStatus, Limits, SearchEvent, Store, StoreResult};
-use crate::claim::{ClaimId, Op, OpResult};
+use super::{
+    Capabilities, ConnectionState, Foreign, KeyStatus, Limits, OptionSupport, SearchEvent, Store, StoreResult,
+};
+use crate::claim::{ClaimId, Detail, Op, OpResult};
 use crate::clock::{self, BootInstant};
 use crate::history::{History, LogEntry, Retention};
 use crate::key::Key;
@@ -63,6 +65,8 @@ pub(crate) struct Local {
     pending: VecDeque<ClaimId>,
     /// The last operation failed because its key's directory had no record at all.
     found_empty: bool,
+    /// What the result of the last operation has left unsaid.
+    detail: Option<Detail>,
     /// A warning not yet passed on to the user.
     warning: Option<String>,
 }
@@ -78,6 +82,7 @@ impl Local {
             claims: Vec::new(),
             pending: VecDeque::new(),
             found_empty: false,
+            detail: None,
             warning: None,
         }
     }
@@ -87,7 +92,7 @@ impl Store for Local {
     fn can(&self) -> Capabilities {
         Capabilities {
             least_ttl: timing::LEAST_TTL,
-            greatest_ttl: timing::GREATEST_TTL,
+            greatest_ttl: timing::GREATEST_ACQUIRED_TTL,
             limits: Limits::Any,
             ordered: true,
             grant_window: true,
@@ -97,6 +102,10 @@ impl Store for Local {
             replicas: false,
             other_hosts: false,
         }
+    }
+
+    fn option_support(&self) -> OptionSupport {
+        OptionSupport { slots: true, supersede: true, next: true }
     }
 
     fn enrol(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {
@@ -181,6 +190,10 @@ impl Store for Local {
 
     fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
         wait::refresh_interval(position, lapse)
+    }
+
+    fn detail(&mut self) -> Option<Detail> {
+        self.detail.take()
     }
 
     fn warning(&mut self) -> Option<String> {

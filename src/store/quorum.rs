@@ -90,7 +90,7 @@ impl Store for Quorum {
     fn can(&self) -> Capabilities {
         Capabilities {
             least_ttl: timing::LEAST_TTL,
-            greatest_ttl: self.url.max_ttl.unwrap_or(timing::GREATEST_TTL),
+            greatest_ttl: self.url.max_ttl.unwrap_or(timing::GREATEST_ACQUIRED_TTL),
             limits: Limits::ExclusiveAndShared,
             ordered: false,
             grant_window: true,

@@ -1,4 +1,4 @@
-//! The log and `--once` for stores that run no logic of rlock's: etcd, ZooKeeper and Consul.
+//! The log, `--once` and `--supersede` for stores that run no logic of rlock's: etcd, ZooKeeper and Consul.
 //!
 //! Such a store only reads, swaps and lists *records*: small values with a version. They lie under a root of their own,
 //! where no other client takes them for a lock or for its data. [`Recorded`] wraps the store, and does the rest.
@@ -9,6 +9,7 @@ mod log;
 mod name;
 mod once;
 mod recorded;
+mod supersede;
 mod sweep;
 mod writer;
 

@@ -36,7 +36,7 @@ pub(crate) use self::router::url::Deployment;
 pub(crate) use self::url::RedisUrl;
 use self::wait::watch::Watch;
 use super::{ConnectionState, Options, Recovery};
-use crate::claim::{ClaimId, Entry};
+use crate::claim::{ClaimId, Detail, Entry};
 use crate::clock::{self, BootInstant, ms};
 use crate::history::Retention;
 use crate::key::Key;
@@ -72,6 +72,8 @@ pub(crate) struct Redis {
     loading_at: Option<BootInstant>,
     /// What the last operation has shown of a recovery.
     recovery: Option<Recovery>,
+    /// What its result has left unsaid.
+    detail: Option<Detail>,
     fallback: wait::Fallback,
     /// Connections that owe a reply, newest first, each with its request's key. The server may still execute those
     /// requests, so a release is sent behind them.
@@ -116,6 +118,7 @@ impl Redis {
             grace_ends: None,
             loading_at: None,
             recovery: None,
+            detail: None,
             fallback: wait::Fallback::default(),
             unanswered: Vec::new(),
             mode: ReadMode::default(),

@@ -10,7 +10,6 @@ use crate::claim::{Op, OpResult, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
 use crate::history::MOST_ENTRIES;
-use crate::lock::claim_file::ClaimFile;
 use crate::lock::inherited::ClaimList;
 use crate::registry;
 use crate::report::ClaimNotice;
@@ -51,7 +50,7 @@ impl Acquired<'_> {
         });
         let result = renewal.map(|renewal| client.apply(key, &renewal)).transpose()?;
         if let Some(OpResult::Renew(RenewResult::Renewed { left_ms, .. })) = result {
-            self.file.iter().for_each(ClaimFile::touch);
+            self.file.iter().for_each(|file| file.keep_for(Duration::from_millis(left_ms)));
             return Ok(ClaimResult::renewed(left_ms));
         }
         // Without the log, the line is only less specific.

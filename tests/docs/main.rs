@@ -15,6 +15,7 @@ mod links;
 mod man;
 mod markdown;
 mod tidy;
+mod workflows;
 
 use std::fs;
 use std::path::{Path, PathBuf};

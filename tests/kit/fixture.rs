@@ -14,7 +14,7 @@ use nix::unistd::mkfifo;
 use rlock::claim::{Entry, Limit};
 use rlock::clock::BootInstant;
 use rlock::key::Key;
-use rlock::store::{Capabilities, KeyStatus, Requirement, SearchEvent, Store};
+use rlock::store::{Capabilities, KeyStatus, OptionSupport, Requirement, SearchEvent, Store};
 use serde_json::Value;
 
 use crate::{Cmd, PATIENCE, Running, binary, json_lines, open, rlock, until};
@@ -105,6 +105,10 @@ impl<P: TestStore> Fixture<P> {
 
     pub fn capabilities(&self) -> Capabilities {
         self.client.borrow().can()
+    }
+
+    pub fn options(&self) -> OptionSupport {
+        self.client.borrow().option_support()
     }
 
     /// Whether the store grants claims with this limit.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rlock::claim::{AcquireRequest, ClaimId, Limit, RenewRequest};
+use rlock::claim::{AcquireRequest, ClaimId, ClaimOptions, Limit, RenewRequest};
 use rlock::clock::BootInstant;
 use rlock::history::Retention;
 use rlock::key::Key;
@@ -10,7 +10,7 @@ use rlock::net::cancel::Cancel;
 use rlock::registry::Url;
 use rlock::store::{Options, Store};
 
-use crate::{Server, promptly};
+use crate::{Random, Server, promptly};
 
 pub const TTL: Duration = Duration::from_secs(30);
 
@@ -63,4 +63,12 @@ pub fn after(ms: u64) -> BootInstant {
 pub fn cut(server: &Server, store: &dyn Store) {
     redis::cmd("CLIENT").arg(&["KILL", "TYPE", "normal"]).exec(&mut server.connect()).unwrap();
     promptly("the connection is closed", || !store.line().is_up);
+}
+
+/// Any options that a new claim may have. Build numbers are few, so that equal ones meet.
+pub fn random_options(random: &mut Random) -> ClaimOptions {
+    let supersede = random.percent(35);
+    let build = (supersede && random.percent(70)).then(|| random.below(6));
+    let again = build.is_some() && random.percent(15);
+    ClaimOptions { wants_slot: random.percent(60), slot: None, supersede, build, again, next: random.percent(15) }
 }

@@ -55,7 +55,7 @@ impl Drop for Killed {
 pub fn rlock<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Cmd {
     let mut command = Command::new(binary());
     command.args(args).stdin(Stdio::null());
-    for name in ["RLOCK_URL", "RLOCK_CONFIG", "RLOCK_CLAIM", "RLOCK_KEY", "RLOCK_TOKEN"] {
+    for name in ["RLOCK_URL", "RLOCK_CONFIG", "RLOCK_CLAIM", "RLOCK_KEY", "RLOCK_TOKEN", "RLOCK_SLOT"] {
         command.env_remove(name);
     }
     for (name, _) in std::env::vars_os() {

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use rlock::claim::{Entry, State};
+use rlock::claim::{Entry, Memory, State};
 use serde_json::{Value, json};
 
 /// The last token in a record of [`write_later`], far ahead of the clock.
@@ -74,6 +74,11 @@ pub fn state(folder: &Path) -> State {
     let mut state: State = serde_json::from_value(record["state"].take()).expect("a state");
     state.queue.extend(slots(folder).iter().map(|(_, slot)| serde_json::from_str::<Entry>(&slot.text).unwrap()));
     state
+}
+
+/// What the record remembers of past claims.
+pub fn memory(folder: &Path) -> Memory {
+    read(folder).and_then(|mut record| serde_json::from_value(record["memory"].take()).ok()).unwrap_or_default()
 }
 
 /// Edits the record in place.

@@ -3,7 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use rlock::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Limit, Op, OpResult, RenewResult, State};
+use rlock::claim::{
+    AcquireResult, Applied, ClaimId, ClaimOptions, Detail, Entry, Event, EventKind, Limit, Memory, Op, OpResult,
+    RenewResult, State,
+};
 use rlock::clock::ms;
 use rlock::store::redis::recovery::{Envelope, Reclaim, Witness, WitnessKind};
 use rlock::timing;
@@ -71,6 +74,8 @@ pub enum Flaw {
     NoRoomMade,
     /// A reclaim is always called proven.
     AlwaysProven,
+    /// A holder is put back although another has its slot.
+    SlotIgnored,
 }
 
 /// The server at the time of a request, and the client's grace.
@@ -90,6 +95,7 @@ pub struct Conditions {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Keys {
     pub state: State,
+    pub memory: Memory,
     pub has_token: bool,
     /// When the marker expires, if its hash is lost.
     pub marker_until_ms: Option<u64>,
@@ -101,6 +107,7 @@ pub struct Keys {
 #[derive(Clone, Debug)]
 pub struct Outcome {
     pub result: OpResult,
+    pub detail: Option<Detail>,
     pub envelope: Envelope,
     /// Those of the plain rule.
     pub events: Vec<Event>,
@@ -185,6 +192,17 @@ impl Script<'_> {
         let holders = &self.keys.state.holders;
         let strictest = holders.iter().fold(limit, |limit, held| limit.stricter(held.limit));
         self.keys.marker_until_ms.is_none() && strictest.allows(holders.len() + 1)
+    }
+
+    /// The holder that has the slot in `record`.
+    fn slot_holder(&self, record: &str) -> Option<Entry> {
+        let slot = ClaimOptions::of(record).slot.filter(|_| !self.has(Flaw::SlotIgnored))?;
+        self.keys.state.holders.iter().find(|held| ClaimOptions::of(&held.record).slot == Some(slot)).cloned()
+    }
+
+    fn may_take_back(&self, record: &str) -> bool {
+        let last = ClaimOptions::of(record).slot.and_then(|slot| self.keys.memory.slots.get(&slot));
+        last.is_none_or(|last| *last == self.id) && self.slot_holder(record).is_none()
     }
 
     fn pin(&mut self, role: Role, entry: &Entry) {
@@ -297,6 +315,13 @@ impl Script<'_> {
     }
 
     fn make_room(&mut self, entry: &Entry, is_own: bool) -> bool {
+        if let Some(rival) = self.slot_holder(&entry.record) {
+            if rival.since_ms > entry.since_ms {
+                return false;
+            }
+            self.leave(rival.id);
+            self.keys.awaited.remove(&Awaited::Claim(rival.id));
+        }
         while !self.keys.state.holders.is_empty() && !self.fits(entry.limit) && !self.has(Flaw::NoRoomMade) {
             let holders = &self.keys.state.holders;
             if entry.limit.is_exclusive() || holders[0].limit.is_exclusive() {
@@ -336,7 +361,7 @@ impl Script<'_> {
                 continue;
             }
             self.keys.marker_until_ms = None;
-            if self.fits(entry.limit) {
+            if self.fits(entry.limit) && self.slot_holder(&entry.record).is_none() {
                 self.put_back(role, entry);
             }
         }
@@ -453,7 +478,7 @@ impl Script<'_> {
     fn operate(mut self) -> Outcome {
         let was_marked = self.is_marked();
         let before = self.keys.state.clone();
-        let (result, events) = self.apply();
+        let Applied { result, detail, events, .. } = self.apply();
         self.keys.has_token |= events.iter().any(|event| event.what == EventKind::Served);
         let is_restored = matches!(result, OpResult::Renew(RenewResult::Renewed { restored: true, .. }));
         let number = self.keys.state.number;
@@ -481,18 +506,18 @@ impl Script<'_> {
                 if !is_renewed && !was_marked && self.find(self.id).is_none() && self.fits(renew.limit) =>
             {
                 let is_latest = renew.number.is_none_or(|number| number >= self.keys.state.number);
-                if is_latest { self.grace_left().max(left) } else { 0 }
+                if is_latest && self.may_take_back(&renew.record) { self.grace_left().max(left) } else { 0 }
             }
             _ => 0,
         };
         let awaited_ms = if is_refused { left } else { 0 };
         let own = if is_leased { self.find(self.id) } else { None };
         let envelope = Envelope { put_off_ms, awaited_ms, reclaim: self.reclaim, has_pins, own, unwoken: Vec::new() };
-        Outcome { result, envelope, events }
+        Outcome { result, detail, envelope, events }
     }
 
     /// Runs the plain rule, which grants nothing during a recovery or behind a marker.
-    fn apply(&mut self) -> (OpResult, Vec<Event>) {
+    fn apply(&mut self) -> Applied {
         let marker = self.keys.marker_until_ms;
         if self.is_on() || marker.is_some() {
             self.keys.state.holders.push(Entry {
@@ -506,28 +531,26 @@ impl Script<'_> {
                 record: String::new(),
             });
         }
-        let mut step = self.keys.state.at(self.conditions.now_us);
-        let mut result = step.apply(self.op);
-        let mut events = step.events;
+        let mut applied = self.keys.memory.apply(&mut self.keys.state, self.op, self.conditions.now_us);
         self.keys.state.holders.retain(|held| held.id != BLOCKER);
         // The operation may have ended the last claim that was awaited.
         if !matches!(self.op, Op::Ask(_) | Op::Renew(_)) && !self.is_on() && marker.is_none() {
             let mut step = self.keys.state.at(self.conditions.now_us);
             step.serve();
-            events.extend(step.events);
+            applied.events.extend(step.events);
         }
         if let OpResult::Ask(AcquireResult::Busy { count, holders } | AcquireResult::Waiting { count, holders, .. }) =
-            &mut result
+            &mut applied.result
         {
             holders.retain(|held| held.id != BLOCKER);
             *count = holders.len();
             holders.sort_by_key(|held| (held.since_ms, held.id));
             holders.truncate(MOST_SHOWN);
         }
-        if let OpResult::Ask(AcquireResult::Waiting { lapse_ms, count: 0, .. }) = &mut result {
+        if let OpResult::Ask(AcquireResult::Waiting { lapse_ms, count: 0, .. }) = &mut applied.result {
             *lapse_ms = marker.map(|until| until - self.now);
         }
-        (result, events)
+        applied
     }
 
     /// Makes the pins follow what the plain rule did. `role` is the client's, if its entry was stored as a holder's.

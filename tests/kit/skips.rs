@@ -5,10 +5,13 @@ use std::io::{self, Write as _};
 /// For each store, the only conditions of [`needs!`](crate::needs) that may be false, each by a part of its text. Redis
 /// and the local store must meet all.
 const MAY_LACK: &[(&str, &[&str])] = &[
-    ("quorum", &["ordered", "has_permits", "Limits::Any", "takes(kind)"]),
-    ("etcd", &["grant_window", "remembers", "speaks_redis"]),
-    ("zk", &["grant_window", "detached", "supports(", "remembers", "speaks_redis"]),
-    ("consul", &["ordered", "remembers", "Limits::Any", "takes(", "speaks_redis"]),
+    ("quorum", &["ordered", "has_permits", "Limits::Any", "takes(kind)", "options()"]),
+    ("etcd", &["grant_window", "remembers", "speaks_redis", "options().slots", "options().next"]),
+    (
+        "zk",
+        &["grant_window", "detached", "supports(", "remembers", "speaks_redis", "options().slots", "options().next"],
+    ),
+    ("consul", &["ordered", "remembers", "Limits::Any", "takes(", "speaks_redis", "options()"]),
 ];
 
 /// Ends a test that is about something which the store cannot do. Fails unless that store is known to lack it.

@@ -31,10 +31,16 @@ pub(crate) enum Bug {
     NoTombstone,
     /// A paused command is continued without a renewal.
     ResumeUnrenewed,
+    /// A claim that is restored does not get its slot back.
+    SlotNotRestored,
+    /// The store does not remember who had a slot last.
+    SlotUseForgotten,
+    /// The store does not remember the highest build.
+    BuildForgotten,
 }
 
 /// Part of the message of the law that must catch each bug.
-const CAUGHT_BY: [(Bug, &str); 12] = [
+const CAUGHT_BY: [(Bug, &str); 13] = [
     (Bug::ResumeUnrenewed, "resumed after its lease"),
     (Bug::DeadlineFromReply, "deadline later than its lease"),
     (Bug::DeadlineFromUnanswered, "deadline later than its lease"),
@@ -47,6 +53,7 @@ const CAUGHT_BY: [(Bug, &str); 12] = [
     (Bug::RenewAfterRelease, "uses its id after its release"),
     (Bug::NoWakeUp, "was free"),
     (Bug::NoTombstone, "got the key after its run ended"),
+    (Bug::BuildForgotten, "is below the build"),
 ];
 
 #[test]

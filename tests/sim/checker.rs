@@ -1,9 +1,12 @@
 //! The laws. They are judged by the true time, the server's state and what each command really does, never by what an
 //! owner believes. The world reports to the `on_` methods; each `require` is one law.
 
+mod options;
+
+use std::collections::BTreeMap;
 use std::fmt::Arguments;
 
-use rlock::claim::{Entry, Event, EventKind, Op, State};
+use rlock::claim::{ClaimOptions, Entry, Event, EventKind, Op, State};
 
 use crate::clock::{S, Time, seconds};
 use crate::plan::{Kind, Plan};
@@ -19,6 +22,9 @@ const LOSS_ALLOWANCE: Time = 4 * S;
 pub(crate) struct Claim {
     key: usize,
     limit: u32,
+    options: ClaimOptions,
+    /// The slot that its command gets.
+    pub(crate) slot: Option<u32>,
     /// When the command started, as long as it runs.
     running_since: Option<Time>,
     paused: bool,
@@ -63,6 +69,9 @@ struct Key {
     free_since: Time,
     /// When a hand-over began that has not started a command yet.
     released_at: Option<Time>,
+    /// Since the store last lost its data: the highest build that confirmed a grant, and who last ran with each slot.
+    highest_build: Option<u64>,
+    slot_users: BTreeMap<u32, usize>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -72,6 +81,9 @@ pub(crate) struct Counts {
     pub(crate) commands: u64,
     pub(crate) pauses: u64,
     pub(crate) resumes: u64,
+    /// Commands that started or resumed with a slot.
+    pub(crate) slots: u64,
+    pub(crate) superseded: u64,
     /// Lost leases, by cause.
     pub(crate) late: u64,
     pub(crate) gone: u64,
@@ -100,6 +112,8 @@ impl Counts {
         self.commands += other.commands;
         self.pauses += other.pauses;
         self.resumes += other.resumes;
+        self.slots += other.slots;
+        self.superseded += other.superseded;
         self.late += other.late;
         self.gone += other.gone;
         self.revoked += other.revoked;
@@ -138,7 +152,12 @@ fn find(entries: &[Entry], claim: usize) -> Option<&Entry> {
 impl Checker {
     pub(crate) fn new(plan: &Plan) -> Self {
         let is_strict = plan.kind == Kind::Quiet && plan.lost_ppm == 0;
-        let claims = plan.owners.iter().map(|spec| Claim { key: spec.key, limit: spec.limit, ..Claim::default() });
+        let claims = plan.owners.iter().map(|spec| Claim {
+            key: spec.key,
+            limit: spec.limit,
+            options: spec.options,
+            ..Claim::default()
+        });
         Self {
             is_strict,
             max_idle: MAX_IDLE + 20 * plan.latency + if is_strict { 0 } else { LOSS_ALLOWANCE },
@@ -164,6 +183,7 @@ impl Checker {
         let state = &server.keys[key];
         let is_release = matches!(op, Op::Drop { .. });
         self.check_removals(server, by, op, old);
+        self.check_queue(&state.queue);
         for event in events {
             let at = server::claim(event.entry.id);
             match event.what {
@@ -201,7 +221,7 @@ impl Checker {
         }
     }
 
-    /// A claim leaves only by expiry or through an operation on itself.
+    /// A claim leaves only by expiry, through an operation on itself, or if it is displaced.
     fn check_removals(&mut self, server: &Server, by: usize, op: &Op, old: &State) {
         let key = self.claims[by].key;
         let now_ms = server.now_ms(self.now);
@@ -225,6 +245,8 @@ impl Checker {
             let at = server::claim(waiter.id);
             if waiter.until_ms <= now_ms {
                 self.count_if_missed(at);
+            } else if matches!(op, Op::Ask(_)) && self.may_displace(by, at) {
+                self.claims[at].disturbed = true;
             } else {
                 self.require(removes && at == by, format_args!("waiter {at} was removed by {op:?} of {by}"));
             }
@@ -244,9 +266,10 @@ impl Checker {
     }
 
     fn check_grant(&mut self, at: usize, entry: &Entry) {
-        let Claim { key, queued, exited, release_sent, release_arrived, duplicated, .. } = self.claims[at];
+        let Claim { key, exited, release_sent, release_arrived, duplicated, .. } = self.claims[at];
         self.counts.grants += 1;
         self.claims[at].granted = true;
+        self.check_build(at);
         if entry.limit.is_exclusive() {
             self.keys[key].stored_token = entry.number;
             let last = std::mem::replace(&mut self.keys[key].granted_token, entry.number);
@@ -255,7 +278,8 @@ impl Checker {
         let is_unavoidable = (release_sent || duplicated) && !release_arrived;
         self.require(!exited || is_unavoidable, format_args!("{at} got the key after its run ended"));
         let waiters = self.claims.iter().filter(|other| other.deserves(key) && !other.granted);
-        let passed = waiters.filter_map(|other| other.queued).filter(|other| queued.is_none_or(|own| *other < own));
+        let place = |claim: &Claim| (!claim.options.next, claim.queued.map_or(u64::MAX, |(rank, _)| rank));
+        let passed = waiters.filter(|other| other.queued.is_some() && place(other) < place(&self.claims[at]));
         let passed = passed.count() as u64;
         self.counts.passed += passed;
         self.require(passed == 0 || !self.is_strict, format_args!("{at} overtook {passed} earlier waiters"));
@@ -272,6 +296,7 @@ impl Checker {
             self.require(idle <= self.max_idle, format_args!("a wanted key was free for {:.3} s", seconds(idle)));
         }
         self.claims[at].confirmed = true;
+        self.keys[key].highest_build = self.keys[key].highest_build.max(self.claims[at].options.build);
     }
 
     /// Nothing more will happen.
@@ -323,6 +348,7 @@ impl Checker {
         let covered: Vec<_> = running.filter(|claim| !claim.exempt).map(|claim| claim.limit).collect();
         let fit = |limits: &[u32]| limits.iter().all(|&limit| limit == 0 || limits.len() <= limit as usize);
         self.require(fit(&covered), format_args!("the command of {at} is one too many for the limits {covered:?}"));
+        self.check_slot(at, false);
         self.counts.excused += u64::from(fit(&covered) && !fit(&all));
         if limit == 1 && !exempt {
             let last = std::mem::replace(&mut self.keys[key].started_token, token);
@@ -351,6 +377,7 @@ impl Checker {
         self.claims[at].paused = false;
         self.claims[at].running_since = Some(self.now);
         self.require_lease(at, server, "resumed");
+        self.check_slot(at, true);
         let last = self.keys[key].stored_token;
         let is_latest = token >= last || self.claims[at].joined_by == last;
         self.require(is_latest || exempt, format_args!("{at} resumed with token {token} after {last}"));
@@ -383,6 +410,8 @@ impl Checker {
         for key in &mut self.keys {
             key.free_since = self.now;
             key.stored_token = 0;
+            key.highest_build = None;
+            key.slot_users.clear();
         }
         for (at, claim) in self.claims.iter_mut().enumerate() {
             claim.exempt |= find(&server.keys[claim.key].holders, at).is_some();

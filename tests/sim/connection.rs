@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rlock::claim::{AcquireResult, Op, OpResult};
+use rlock::claim::{AcquireResult, Detail, Op, OpResult};
 use rlock::clock::BootInstant;
 use rlock::lock::claimant;
 use rlock::store::{ConnectionState, KeyStatus, StoreError};
@@ -26,7 +26,7 @@ pub(crate) enum Call {
 /// The server's reply.
 #[derive(Clone, Debug)]
 pub(crate) enum Response {
-    Op(OpResult),
+    Op(OpResult, Option<Detail>),
     Status,
     WakeUp(bool),
 }
@@ -87,11 +87,14 @@ impl Owner {
             (Waits::Reply { sent }, Woken::Response(response, round_trip)) => {
                 self.connection.round_trips = [Some(round_trip), self.connection.round_trips[0]];
                 self.connection.queued = match response {
-                    Response::Op(OpResult::Ask(AcquireResult::Waiting { .. })) => Some(now),
+                    Response::Op(OpResult::Ask(AcquireResult::Waiting { .. }), _) => Some(now),
                     _ => None,
                 };
                 let received = match response {
-                    Response::Op(result) => claimant::Response::Said(result),
+                    Response::Op(result, detail) => {
+                        claimant.note_detail(detail);
+                        claimant::Response::Said(result)
+                    }
                     _ => claimant::Response::Look(KeyStatus::default()),
                 };
                 claimant.on_response((sent, now), &self.connection.shown(), rest, Ok(received));

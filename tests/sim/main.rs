@@ -23,7 +23,8 @@
 //! Messages are lost, delayed, duplicated and reordered in both directions; owners are cut off, one way or both; rlock
 //! is stopped, or its machine pauses for less than the slack; rlock, keepers and hosts die; the server freezes or
 //! restarts, with or without its data; clocks drift up to 1 % apart; operators send signals and `force-release`, with
-//! or without `--now`. Limits are exclusive, shared, permits, or a mix.
+//! or without `--now`. Limits are exclusive, shared, permits, or a mix. In every third world permits have slots, and some
+//! owners supersede or go next.
 //!
 //! # The laws
 //!
@@ -32,7 +33,11 @@
 //! - A paused command is no actor. It has stopped when its lease ends, gets no signal but KILL, and resumes only as a
 //!   holder that no exclusive grant has overtaken.
 //! - Tokens grow, at the store and from command to command. No claim is restored over a later token or past waiters.
-//! - A claim leaves only by expiry, its own request or force. No waiter is overtaken (enforced if no message is lost).
+//! - A claim leaves only by expiry, its own request or force. No waiter is overtaken, except by one with `--next`
+//!   (enforced if no message is lost).
+//! - No two running commands share a slot, and none resumes in one that another has used since.
+//! - Only a superseding claim that is not a lower build displaces a waiter, and only one of its kind. No build is
+//!   granted the key after a higher one.
 //! - A free key with a live waiter is granted within 14 s + 1 % + a few round trips (4 s more if messages are lost),
 //!   counted from the last death in the queue or the end of a server outage.
 //! - No id is used after its release, and no run gets the key after it has ended. Every run ends; everything expires.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rlock::claim::{AcquireResult, Op, OpResult};
+use rlock::claim::{AcquireResult, Applied, EventKind, Op, OpResult};
 use rlock::store::StoreError;
 
 use crate::clock::{MS, S, Time, nanos};
@@ -164,24 +164,25 @@ impl World {
             return;
         }
         let key = self.plan.owners[claim].key;
-        let (response, events) = if let Call::Op(op) = &call {
+        let (response, events, displaced) = if let Call::Op(op) = &call {
             let old = self.server.keys[key].clone();
-            let (result, events) = self.server.operate(self.now, key, op.clone());
+            let Applied { result, detail, events, displaced } = self.server.operate(self.now, key, op.clone());
             self.checker.on_op(&self.server, claim, op, &old, &events);
-            (Response::Op(result), events)
+            (Response::Op(result, detail), events, displaced)
         } else {
-            (Response::Status, Vec::new())
+            (Response::Status, Vec::new(), Vec::new())
         };
         self.checker.on_reply(&self.server.keys[key], key);
-        if matches!(response, Response::Op(OpResult::Ask(AcquireResult::Granted { .. }))) {
+        if matches!(response, Response::Op(OpResult::Ask(AcquireResult::Granted { .. }), _)) {
             self.checker.on_confirm(&self.server.keys[key], claim);
         }
         if self.trace {
             let events: Vec<_> = events.iter().map(|event| (event.what, event.entry.id)).collect();
             println!("  reply to {claim}: {response:?}, {events:?}");
         }
-        for event in &events {
-            if let Some((who, turn)) = self.server.wake(self.now, event) {
+        let woken = events.iter().filter(|event| matches!(event.what, EventKind::Served | EventKind::Condemned));
+        for id in woken.map(|event| event.entry.id).chain(displaced) {
+            if let Some((who, turn)) = self.server.wake(self.now, id) {
                 self.respond(who, Some(turn), &Response::WakeUp(true), self.now);
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use rlock::claim::{AcquireRequest, Limit, Op, OpResult, RenewResult};
+use rlock::claim::{AcquireRequest, Detail, Limit, Op, OpResult, RenewResult};
 use rlock::clock::BootInstant;
 use rlock::exit::ExitKind;
 use rlock::keeper::PauseRule;
@@ -126,7 +126,7 @@ impl World {
             ttl_ms,
             process: true,
             wait,
-            record: String::new(),
+            record: spec.options.applied_to(""),
         }
     }
 
@@ -157,7 +157,7 @@ impl World {
         self.owners[owner].pending = None;
         if matches!(
             woken,
-            Woken::Response(Response::Op(OpResult::Renew(RenewResult::Gone | RenewResult::Condemned)), _)
+            Woken::Response(Response::Op(OpResult::Renew(RenewResult::Gone | RenewResult::Condemned), _), _)
         ) {
             self.expect_death(owner);
         }
@@ -262,9 +262,11 @@ impl World {
     fn input_for(&mut self, owner: usize, event: ClaimEvent) -> Option<Input> {
         let now = self.boot(owner);
         let counted_from = |sent| if self.bug == Some(Bug::DeadlineFromReply) { now } else { sent };
+        let detail = self.owners[owner].claimant.as_ref().and_then(Claimant::detail).cloned();
         Some(match event {
             ClaimEvent::Granted { number: token, sent, left, .. } => {
                 self.owners[owner].token = token;
+                self.checker.claims[owner].slot = if let Some(Detail::Slot(slot)) = detail { Some(slot) } else { None };
                 Input::Granted { sent: counted_from(sent), left }
             }
             ClaimEvent::Renewed { sent, left, .. } => Input::Renewed { sent: counted_from(sent), left },
@@ -272,8 +274,12 @@ impl World {
                 Input::Renewed { sent: self.boot(owner), left: self.plan.owners[owner].lease.ttl }
             }
             ClaimEvent::NotObtained(end) => {
-                let is_true = !matches!(end, AcquireFailure::Removed) || self.checker.claims[owner].forced;
-                self.checker.require(is_true, format_args!("{owner} was wrongly told that an operator removed it"));
+                if let Some(Detail::Superseded(successor)) = detail {
+                    self.checker.on_superseded(owner, &successor);
+                } else {
+                    let is_true = !matches!(end, AcquireFailure::Removed) || self.checker.claims[owner].forced;
+                    self.checker.require(is_true, format_args!("{owner} was wrongly told that an operator removed it"));
+                }
                 Input::NotObtained(ExitKind::Busy.exit())
             }
             ClaimEvent::Lost(loss, _) => {

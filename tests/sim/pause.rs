@@ -11,7 +11,7 @@ use crate::bug::Bug;
 use crate::clock::{Time, nanos};
 use crate::command::KILL;
 use crate::plan::{Kind, Plan};
-use crate::seeds::play;
+use crate::seeds::{first_to_break, play};
 use crate::world::{SimEvent, World};
 
 impl World {
@@ -98,4 +98,30 @@ fn no_law_breaks_where_everybody_pauses() {
     println!("{seeds} seeds: {} pauses, {} resumed", counts.pauses, counts.resumes);
     assert!(broken.is_empty(), "{} broke a law: {:#?}", broken.len(), &broken[..broken.len().min(10)]);
     assert!(counts.resumes > seeds / 2, "{counts:?}");
+}
+
+/// Commands on four permits, which may all pause and outlast their ttl.
+fn pool(seed: u64) -> Plan {
+    let mut plan = Plan::of_kind(seed, Kind::All, None);
+    for spec in &mut plan.owners {
+        spec.limit = 4;
+        spec.lease.on_lost = OnLost::Pause(Duration::from_secs(60));
+        spec.work = if spec.born % 3 == 0 { 2 * nanos(spec.lease.ttl) } else { spec.work };
+    }
+    plan.with_options(seed)
+}
+
+#[test]
+fn no_slot_is_shared_across_a_pause() {
+    let seeds = kit::env_number("RLOCK_SEEDS").unwrap_or(4000).div_ceil(5);
+    if let Some(seed) = kit::env_number("RLOCK_SEED") {
+        return assert_eq!(crate::world::play(pool(seed), seed, None, true).1, None);
+    }
+    let (counts, broken) = play(kit::env_number("RLOCK_FIRST").unwrap_or(0), seeds, None, pool);
+    println!("{seeds} seeds: {} slots, {} pauses, {} resumed", counts.slots, counts.pauses, counts.resumes);
+    assert!(broken.is_empty(), "{} broke a law: {:#?}", broken.len(), &broken[..broken.len().min(10)]);
+    assert!(counts.slots > 5 * seeds && counts.resumes > seeds / 10, "{counts:?}");
+    for (bug, law) in [(Bug::SlotNotRestored, "shares slot"), (Bug::SlotUseForgotten, "had used it")] {
+        assert!(first_to_break(law, 2000, Some(bug), pool).is_some(), "{bug:?} was not caught by \"{law}\"");
+    }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kit::Random;
+use rlock::claim::ClaimOptions;
 use rlock::lock::lease::{LeaseConfig as Lease, OnLost};
 use rlock::timing;
 
@@ -44,6 +45,7 @@ pub(crate) enum Fault {
 pub(crate) struct Spec {
     pub(crate) key: usize,
     pub(crate) limit: u32,
+    pub(crate) options: ClaimOptions,
     pub(crate) lease: Lease,
     pub(crate) wait: Option<Duration>,
     pub(crate) store_timeout: Duration,
@@ -87,7 +89,20 @@ impl Plan {
     pub(crate) fn of(seed: u64) -> Self {
         let kinds = [Kind::Quiet, Kind::Lossy, Kind::Stopped, Kind::Server, Kind::Cut, Kind::All];
         let kind = Random::new(seed).pick(&kinds);
-        Self::of_kind(seed, kind, None)
+        let plan = Self::of_kind(seed, kind, None);
+        if seed % 3 == 2 { plan.with_options(seed) } else { plan }
+    }
+
+    /// Gives permits their slots, and has some owners supersede or go next.
+    pub(crate) fn with_options(mut self, seed: u64) -> Self {
+        let random = &mut Random::new(seed ^ 3);
+        for spec in &mut self.owners {
+            let options = kit::random_options(random);
+            // Later builds mostly have higher numbers.
+            let build = options.build.map(|build| build + spec.born / S);
+            spec.options = ClaimOptions { wants_slot: spec.limit > 1, build, again: false, ..options };
+        }
+        self
     }
 
     /// With `clock_step`, the store's clock jumps ahead by that much three times.
@@ -242,6 +257,7 @@ impl Plan {
         Spec {
             key,
             limit,
+            options: ClaimOptions::default(),
             lease: Lease { ttl, grace, on_lost },
             wait,
             store_timeout: Duration::from_secs(random.pick(&[30, 30, 8, 120])),

@@ -2,9 +2,9 @@
 //!
 //! The server runs `kit::recovery`, which `tests/store/lua_parity/losses.rs` compares with the script. Each client has
 //! the real `Claimant` and `Witnesses`; a holder reads its key once a second, as one without tracking does. Clients are
-//! exclusive, shared or permits; they may pause, adopt, keep the key after their command, or `acquire` it without a
-//! process. They are killed and cut off, and their messages are lost and delayed. `laws.rs` has the laws and what is
-//! exempt from them.
+//! exclusive, shared or permits, with or without slots; they may pause, adopt, keep the key after their command, or
+//! `acquire` it without a process. They are killed and cut off, and their messages are lost and delayed. `laws.rs` has
+//! the laws and what is exempt from them.
 //!
 //! | | |
 //! |---|---|
@@ -90,6 +90,7 @@ fn every_bug_of_a_recovery_is_caught() {
         (Bug::Server(Flaw::ExpiryIsLoss), "looks like a loss"),
         (Bug::Server(Flaw::AlwaysExtended), "long after its lease"),
         (Bug::Server(Flaw::AlwaysProven), "in silence"),
+        (Bug::Server(Flaw::SlotIgnored), "take turns"),
         (Bug::NoCheck, "overlaps"),
         (Bug::NeverGivesUp, "take turns"),
     ] {

@@ -82,6 +82,7 @@ fn the_laws_hold_in_every_world() {
     // A world where nothing happens would break no law.
     assert!(counts.commands > 4 * seeds && counts.hand_overs > seeds && counts.late > seeds / 100, "{counts:?}");
     assert!(counts.resumes > seeds / 200 && counts.pauses > counts.resumes, "{counts:?}");
+    assert!(counts.slots > seeds / 2 && counts.superseded > seeds / 4, "{counts:?}");
 }
 
 /// Random plans rarely come near the 14 s bound. This one does: a heartbeat of 20 s breaks it in every seed.

@@ -1,6 +1,6 @@
 //! The server: the real locking rule for each key, its own clock, and the wake lists.
 
-use rlock::claim::{ClaimId, Event, EventKind, Op, OpResult, State};
+use rlock::claim::{Applied, ClaimId, ClaimOptions, Memory, Op, State};
 use rlock::timing;
 
 use crate::bug::Bug;
@@ -18,6 +18,7 @@ pub(crate) enum Health {
 pub(crate) struct Server {
     pub(crate) clock: Clock,
     pub(crate) keys: Vec<State>,
+    memories: Vec<Memory>,
     pub(crate) health: Health,
     bug: Option<Bug>,
     /// Per claim: when its undelivered wake-up expires.
@@ -38,7 +39,8 @@ impl Server {
     pub(crate) fn new(clock: Clock, keys: usize, claims: usize, bug: Option<Bug>) -> Self {
         let wake_ups = vec![None; claims];
         let listeners = vec![Vec::new(); claims];
-        Self { clock, keys: vec![State::default(); keys], health: Health::Up, bug, wake_ups, listeners }
+        let memories = vec![Memory::default(); keys];
+        Self { clock, keys: vec![State::default(); keys], memories, health: Health::Up, bug, wake_ups, listeners }
     }
 
     pub(crate) fn now_ms(&self, now: Time) -> u64 {
@@ -46,28 +48,36 @@ impl Server {
     }
 
     /// Applies the rule, and the planted bug if it is the server's.
-    pub(crate) fn operate(&mut self, now: Time, key: usize, mut op: Op) -> (OpResult, Vec<Event>) {
+    pub(crate) fn operate(&mut self, now: Time, key: usize, mut op: Op) -> Applied {
         let now_us = self.clock.wall_us(now);
         let state = &mut self.keys[key];
-        if let (Some(Bug::ReleaseOfAnybody), Op::Drop { id, .. }) = (self.bug, &mut op) {
-            *id = state.holders.first().map_or(*id, |held| held.id);
+        let memory = &mut self.memories[key];
+        match (self.bug, &mut op) {
+            (Some(Bug::ReleaseOfAnybody), Op::Drop { id, .. }) => {
+                *id = state.holders.first().map_or(*id, |held| held.id);
+            }
+            (Some(Bug::SlotNotRestored), Op::Renew(renew)) => {
+                renew.record = ClaimOptions::default().applied_to(&renew.record);
+            }
+            _ => {}
         }
-        let mut step = state.at(now_us);
-        let result = (step.apply(&op), step.events);
+        let applied = memory.apply(state, &op, now_us);
         match self.bug {
             Some(Bug::HeartbeatIgnored) => state.queue.iter_mut().for_each(|waiter| waiter.until_ms = now_us),
             Some(Bug::NoTombstone) => state.traces.clear(),
+            Some(Bug::BuildForgotten) => memory.highest = None,
+            Some(Bug::SlotUseForgotten) => memory.slots.clear(),
             _ => {}
         }
-        result
+        applied
     }
 
-    /// Pushes the event's wake-up. Returns the claim and turn that receive it, if any is listening.
-    pub(crate) fn wake(&mut self, now: Time, event: &Event) -> Option<(usize, u64)> {
-        if !matches!(event.what, EventKind::Served | EventKind::Condemned) || self.bug == Some(Bug::NoWakeUp) {
+    /// Pushes a wake-up for the claim `id`. Returns the claim and turn that receive it, if any is listening.
+    pub(crate) fn wake(&mut self, now: Time, id: ClaimId) -> Option<(usize, u64)> {
+        if self.bug == Some(Bug::NoWakeUp) {
             return None;
         }
-        let who = claim(event.entry.id);
+        let who = claim(id);
         if self.listeners[who].is_empty() {
             self.wake_ups[who] = Some(now + nanos(timing::WINDOW));
             return None;
@@ -97,6 +107,7 @@ impl Server {
         self.listeners.iter_mut().for_each(Vec::clear);
         if loses {
             self.keys.fill(State::default());
+            self.memories.fill(Memory::default());
             self.wake_ups.fill(None);
         }
     }

@@ -1,9 +1,10 @@
 //! On random histories `claim.rs` and `claim.lua` give the same replies and leave the same state.
 //!
 //! The script runs on a real server, on the test's clock. After each operation the test compares the reply and all
-//! stored state: holders, queue, token, tombstones, log, wake lists and every key's expiry. It found each bug planted
-//! in the script within seconds, such as a holder's own limit ignored, stale holders not purged, an old wake list kept,
-//! and nine holders shown instead of eight. `RLOCK_SEED` repeats a history; `RLOCK_OPS` sets the number of operations.
+//! stored state: holders, queue, token, tombstones, what options leave behind, log, wake lists and every key's expiry.
+//! It found each bug planted in the script within seconds, such as a holder's own limit ignored, stale holders not
+//! purged, an old wake list kept, and nine holders shown instead of eight. `RLOCK_SEED` repeats a history; `RLOCK_OPS`
+//! sets the number of operations.
 
 mod generator;
 mod interference;
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use kit::{Random, Server};
 use redis::{Cmd, Value};
-use rlock::claim::{AcquireResult, ClaimId, Op, OpResult, RenewResult};
+use rlock::claim::{AcquireResult, ClaimId, Detail, Op, OpResult, RenewResult};
 use rlock::history::Retention;
 use rlock::store::redis::script::{self, Call};
 
@@ -24,8 +25,9 @@ use generator::{KeyModel, Step};
 
 /// Enough for every kind of reply to occur.
 const OPERATIONS: u64 = 100_000;
-/// The kinds of reply: 4 to an acquire request, 4 to a renewal (with "restored"), 3 to a release, 3 to a revocation.
-const KINDS: usize = 14;
+/// The kinds of reply: 4 to an acquire request, 4 to a renewal (with "restored"), 3 to a release, 3 to a revocation,
+/// and the 2 details.
+const KINDS: usize = 16;
 /// After this many operations the server is flushed and new limits are drawn.
 const ROUND_LENGTH: u64 = 2_000;
 /// Operations per pipeline.
@@ -73,7 +75,7 @@ struct Sent {
     now_us: u64,
     step: Step,
     ids: Vec<ClaimId>,
-    /// The index of its reply in the batch; the inspection's reply is next.
+    /// The index of its reply in the batch; the inspection's reply is the next but one.
     at: usize,
 }
 
@@ -130,7 +132,7 @@ impl Comparison {
                 pipe.add_command(command);
             }
             self.done.push((model, step.label.clone()));
-            sent.push(Sent { model, now_us: self.now_us, step, ids, at: replies - 2 });
+            sent.push(Sent { model, now_us: self.now_us, step, ids, at: replies - 3 });
         }
         let replies: Vec<Value> = match pipe.query(&mut self.connection) {
             Ok(replies) => replies,
@@ -140,7 +142,7 @@ impl Comparison {
         for (nth, sent) in sent.into_iter().enumerate() {
             let seed = self.seed;
             let at = sent.at;
-            if let Err(what) = self.compare(&sent, &replies[at], replies[at + 1].clone()) {
+            if let Err(what) = self.compare(&sent, &replies[at], replies[at + 2].clone()) {
                 self.done.truncate(done + nth + 1);
                 panic!("RLOCK_SEED={seed}, after\n{}\n{what}", self.recent_steps(sent.model, 25));
             }
@@ -187,6 +189,8 @@ impl Comparison {
             .with(&(self.now_us / 1_000_000))
             .with(&(self.now_us % 1_000_000));
         commands.push(timed.command("EVALSHA", &self.scripts[0]));
+        // The script prunes this set only when it adds to it.
+        commands.push(Cmd::zrembyscore(side("displaced"), "-inf", self.now_us / 1000));
         let mut ids = self.models[model].ids();
         ids.extend(step.fresh.iter().filter(|id| !ids.contains(id)).copied().collect::<Vec<_>>());
         let mut state = redis::cmd("EVALSHA");
@@ -219,8 +223,14 @@ impl Comparison {
         let is_restored = matches!(result, OpResult::Renew(RenewResult::Renewed { restored: true, .. }));
         *self.counts.entry(if is_restored { "restored".into() } else { crate::support::kind(&result) }).or_default() +=
             1;
-        if result != step.result {
-            return Err(format!("the rule answers  {:?}\nthe script answers {result:?}", step.result));
+        let detail = script::detail(reply);
+        if let Some(detail) = &detail {
+            let kind = if matches!(detail, Detail::Slot(_)) { "slot" } else { "superseded" };
+            *self.counts.entry(kind.into()).or_default() += 1;
+        }
+        let expected = (&step.result, &step.detail);
+        if (&result, &detail) != expected {
+            return Err(format!("the rule answers  {expected:?}\nthe script answers {result:?}, {detail:?}"));
         }
         let stands = match (&step.op, &step.result) {
             (Op::Ask(_), OpResult::Ask(reply)) => {

@@ -36,6 +36,10 @@ fn upgrade<P: TestStore>(release: Build, store: &str) {
             steps(&fixture, one, other);
         }
     }
+    if release != First && fixture.options().next {
+        queue_options(&fixture, release);
+        slots(&fixture, release);
+    }
 }
 
 /// Every round has a new key, so that the builds also race to create it.
@@ -162,6 +166,45 @@ fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
             assert!(others.contains(&format!("\"{event}\" {token}")), "no {event} {token} in {others:?}");
         }
     }
+}
+
+/// The release holds and waits, and knows neither option.
+fn queue_options(fixture: &Fixture<impl TestStore>, release: Build) {
+    let holder = release.run(fixture, "-k options", HOLDER).start();
+    fixture.written("options");
+    let waiter = |build: Build, option: &str, position| {
+        let run = build.run(fixture, &format!("-q -k options {option}"), &format!("echo {option} >> order")).start();
+        fixture.waiting("options", position);
+        run
+    };
+    let old = waiter(release, "-x", 1);
+    let displaced = waiter(Present, "--supersede=1", 2);
+    let newest = waiter(Present, "--supersede=2", 2);
+    displaced.done().code(75);
+    let next = waiter(Present, "--next", 3);
+    fixture.go();
+    for run in [holder, old, newest, next] {
+        run.done().is(0, "");
+    }
+    assert_eq!(fixture.lines("order"), ["--next", "-x", "--supersede=2"]);
+    let freeze = Present.on(fixture, "acquire -k options --ttl 30d").done().code(0).stdout;
+    release.on(fixture, "run -n -k options true").done().code(75);
+    assert!(fixture.left("options").as_secs() > 29 * 24 * 60 * 60);
+    release.with(fixture, &["release", freeze.trim()]).done().code(0);
+    assert!(!fixture.is_held("options"));
+}
+
+/// The release has a permit without a slot, and hands it over.
+fn slots(fixture: &Fixture<impl TestStore>, release: Build) {
+    let old = release.run(fixture, "-k slots --permits 2", "read -r _ < go").start();
+    fixture.held("slots");
+    let _first = Present.run(fixture, "-k slots --permits 2", "echo $RLOCK_SLOT > first; exec sleep 600").start();
+    assert_eq!(fixture.written("first"), "1");
+    let second = Present.run(fixture, "-q -k slots --permits 2", "echo $RLOCK_SLOT").start();
+    fixture.waiting("slots", 1);
+    fixture.go();
+    old.done().is(0, "");
+    second.done().is(0, "2\n");
 }
 
 macro_rules! on {

@@ -1,6 +1,7 @@
 //! The `finished` entry that travels with a claim's last request.
 
 use super::{Claimant, Phase};
+use crate::claim::Detail;
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
 use crate::history::{Cause, LogEntry};
@@ -27,6 +28,9 @@ impl Claimant {
                 AcquireFailure::Busy { waited: Some(_), .. } => {
                     not_obtained(ExitKind::Busy).with_cause(Some(Cause::TimedOut))
                 }
+                AcquireFailure::Removed if matches!(self.detail, Some(Detail::Superseded(_))) => {
+                    not_obtained(ExitKind::Busy).with_cause(Some(Cause::Superseded))
+                }
                 AcquireFailure::Busy { .. } | AcquireFailure::QueueFull { .. } | AcquireFailure::Removed => {
                     not_obtained(ExitKind::Busy)
                 }
@@ -43,7 +47,7 @@ impl Claimant {
             id: Some(request.id),
             limit: Some(request.limit),
             token: self.token,
-            record: request.record.clone(),
+            record: self.record(),
             ..entry
         })
     }

@@ -6,7 +6,7 @@ use super::{ClaimAction, Claimant, Phase, Request, Response};
 use crate::claim::{AcquireRequest, Op, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::lock::lease::Loss;
-use crate::lock::message::ClaimEvent;
+use crate::lock::message::{ClaimCommand, ClaimEvent};
 use crate::store::{ConnectionState, StoreError, StoreResult};
 use crate::timing;
 
@@ -44,6 +44,12 @@ impl Claimant {
         }
     }
 
+    /// Renews at once, and from now on for `ttl`.
+    pub(in crate::lock) fn extend(&mut self, ttl: Duration, now: BootInstant) {
+        self.config.ask.ttl_ms = ms(ttl);
+        self.interrupted(Some(ClaimCommand::Renew), now);
+    }
+
     /// Whether the claim holds, but has not been renewed for a whole ttl by `now`.
     pub(in crate::lock) fn has_expired(&self, now: BootInstant) -> bool {
         matches!(self.phase, Phase::Holding { .. }) && now.since(self.schedule.sent()) >= self.ttl()
@@ -55,10 +61,10 @@ impl Claimant {
     }
 
     pub(super) fn renew_request(&self, token: u64) -> RenewRequest {
-        let AcquireRequest { limit, process, record, .. } = self.config.ask.clone();
+        let AcquireRequest { limit, process, .. } = self.config.ask;
         let process = process && self.adoption.is_none_or(|adoption| adoption.is_enough);
         let token = self.adoption.is_none().then_some(token);
-        RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, number: token, record }
+        RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, number: token, record: self.record() }
     }
 
     pub(super) fn on_renew_result(&mut self, sent: BootInstant, connection: &ConnectionState, result: RenewResult) {

@@ -43,10 +43,11 @@ impl StoreWorker {
         let received = BootInstant::now();
         let connection = self.store.line();
         let is_interrupted = matches!(results, Err(StoreError::Cancelled));
-        let results = results.unwrap_or_else(|error| vec![Some((Err(error), None)); indices.len()]);
-        self.may_batch = is_interrupted || results.iter().all(|result| matches!(result, Some((Ok(_), _))));
+        let results = results.unwrap_or_else(|error| vec![Some((Err(error), None, None)); indices.len()]);
+        self.may_batch = is_interrupted || results.iter().all(|result| matches!(result, Some((Ok(_), ..))));
         for (at, result) in indices.into_iter().zip(results) {
-            if let Some((result, recovery)) = result {
+            if let Some((result, recovery, detail)) = result {
+                self.claims[at].claimant.note_detail(detail);
                 self.deliver_response(at, (sent, received), &connection, result.map(Response::Said), recovery);
             }
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::report::Owner;
 use crate::report::phrases::{held_by, inspect_hint, ticked};
 use crate::store::{Foreign, KeyStatus};
 use crate::suggestion::{self, StoreChoice, UrlVariable};
@@ -22,6 +23,13 @@ pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, is_fir
 
 pub(super) fn queue_full(key: &str, held: &KeyStatus, waiting: usize) -> String {
     format!("{}; {waiting} waiting is more than --max-queue, not run ({})", is_held(key, held), inspect_hint(key))
+}
+
+pub(super) fn superseded(key: &str, build: Option<u64>, by: &Owner) -> String {
+    let own = build.map(|build| format!("build {build} is ")).unwrap_or_default();
+    let other = by.build.map(|build| format!("build {build} of ")).unwrap_or_default();
+    let hint = if build.is_some() && build < by.build { " (to go back to it, see: man rlock-queues)" } else { "" };
+    format!("{}: {own}superseded by {other}{}; not run{hint}", ticked(key), by.shown())
 }
 
 pub(super) fn held_too_long(key: &str, held: &KeyStatus, most: Duration) -> String {

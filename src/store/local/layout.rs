@@ -69,8 +69,8 @@ impl Local {
         }
     }
 
-    /// Parses and validates a record. Of a record from an earlier boot, and of an expired one in a later layout,
-    /// only the last token is kept.
+    /// Parses and validates a record. Of one from an earlier boot no claim is kept, and of an expired one in a
+    /// later layout only the last token.
     pub(super) fn decode(
         &mut self,
         key_dir: &KeyDir,
@@ -115,7 +115,7 @@ impl Local {
         }
         queue::load_all(key_dir, &mut saved).map_err(url.cannot("read the queue"))?;
         let Some(live) = saved.live_claim(fifos) else {
-            return Ok(Decoded::Known(Saved::new(&host, &saved.key, saved.state.number)));
+            return Ok(Decoded::Known(saved.after_reboot(&host)));
         };
         Err(url.config(format!(
             "`{stored}` is in use under another boot id, probably by a container that shares this directory, so lease \

@@ -13,7 +13,9 @@ use super::layout::saved::Saved;
 use super::layout::{Decoded, queue};
 use super::sweep::Sweep;
 use super::wait::fifo::Fifos;
-use crate::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Op, OpResult, ReleaseResult, RenewResult, State};
+use crate::claim::{
+    AcquireResult, Applied, ClaimId, Entry, Event, EventKind, Op, OpResult, ReleaseResult, RenewResult, State,
+};
 use crate::clock::{self, BootInstant};
 use crate::history::{LogEntry, RunResult};
 use crate::key::Key;
@@ -72,11 +74,7 @@ impl Local {
             Decoded::Known(saved) => saved,
             Decoded::Foreign(newer) => {
                 drop(record);
-                let result = newer.result_of(op);
-                self.log(&key_dir, key, history::entries(op, &result, note, &[], 0));
-                fifos.remove((is_enrolled && ends_claim(op, &result)).then_some(id));
-                claim.forget_position();
-                return Ok(result);
+                return Ok(self.meet_newer(&newer, (&key_dir, &fifos), key, op, note, claim));
             }
         };
         if matches!(op, Op::Ask(_)) && saved.state == State::default() && claim.yields_to_holder() {
@@ -92,7 +90,8 @@ impl Local {
         let now_us = saved.now_us(&host);
         let is_only_pauser = claim.is_only_pauser(&saved, now_us);
         let applied = queue::apply(&key_dir, &mut saved, op, &mut claim.hint, |saved| saved.apply(op, &fifos, now_us));
-        let ((mut result, events, mut ended), position) = applied.map_err(self.url.cannot("update the queue"))?;
+        let ((applied, mut ended), position) = applied.map_err(self.url.cannot("update the queue"))?;
+        let Applied { mut result, detail, events, displaced } = applied;
         let has_ended = is_enrolled && ends_claim(op, &result);
         trim_tombstone(&mut saved, id, has_ended, note, now_us);
         claim.track_pause(&mut saved, is_only_pauser, has_ended);
@@ -108,14 +107,32 @@ impl Local {
 
         // Unlock first: a woken claim needs the directory at once.
         drop(key_dir);
-        wake_affected(&fifos, events, id);
+        wake_affected(&fifos, events, displaced, id);
         fifos.remove(ended);
         drop(fifos);
         self.compact(key, full, deadline);
         complete(&mut result, claim, position, &saved, is_rebuilt);
         to_wall_clock(entries_of(&mut result), saved.now_us(&host) / 1000, clock::wall_ms());
+        self.detail = detail;
         claim.backup = if is_enrolled { saved.into_backup(id) } else { None };
         Ok(result)
+    }
+
+    /// The result of `op` on a key that a newer rlock holds.
+    fn meet_newer(
+        &self,
+        newer: &NewerRecord,
+        (key_dir, fifos): (&KeyDir, &Fifos),
+        key: &Key,
+        op: &Op,
+        note: Option<&LogEntry>,
+        claim: &mut ClaimState,
+    ) -> OpResult {
+        let result = newer.result_of(op);
+        self.log(key_dir, key, history::entries(op, &result, note, &[], 0));
+        fifos.remove((claim.fifo.is_some() && ends_claim(op, &result)).then(|| op.id()));
+        claim.forget_position();
+        result
     }
 
     /// Close the record first: the log needs its descriptors. A failure to write the log undoes nothing.
@@ -172,8 +189,11 @@ fn complete(
     }
 }
 
-/// Wakes the claims that an operation for claim `id` has revoked, and the others that it has served.
-fn wake_affected(fifos: &Fifos, events: Vec<Event>, id: ClaimId) {
+/// Wakes the claims that an operation for claim `id` has revoked or displaced, and the others that it has served.
+fn wake_affected(fifos: &Fifos, events: Vec<Event>, displaced: Vec<ClaimId>, id: ClaimId) {
+    for waiter in displaced {
+        fifos.wake(waiter);
+    }
     for Event { what: kind, entry } in events {
         if kind == EventKind::Condemned || kind == EventKind::Served && entry.id != id {
             fifos.wake(entry.id);

@@ -1,4 +1,4 @@
-//! The names of records: `log/KEY` and `once/KEY.PART`. No I/O.
+//! The names of records: `log/KEY`, `once/KEY.PART` and `supersede/KEY`. No I/O.
 //!
 //! A key is escaped to the characters that every store takes in one part of a path, so `job:a` becomes `job_3Aa`.
 
@@ -11,6 +11,7 @@ use crate::text::decode;
 
 pub(super) const LOG: &str = "log";
 pub(super) const ONCE: &str = "once";
+pub(super) const SUPERSEDE: &str = "supersede";
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-');
 
 /// The name of a record below the store's root for records, or the start of such names.
@@ -29,6 +30,11 @@ impl RecordName {
     /// The start of the names of a key's records of `--once`.
     pub(super) fn once(key: &str) -> Self {
         Self { folder: ONCE, leaf: escaped(key) + "." }
+    }
+
+    /// The record of a key's superseding claims.
+    pub(super) fn succession(key: &str) -> Self {
+        Self { folder: SUPERSEDE, leaf: escaped(key) }
     }
 
     /// Another record in the same folder.

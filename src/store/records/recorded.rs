@@ -5,13 +5,16 @@
 //!   then keeps the writers of a queue apart.
 //! - A revocation is written before it takes effect, since the claim's owner looks for it at once.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use super::log::OpenRun;
+use super::supersede::{self, Progress};
 use super::writer::LogWriter;
 use super::{RecordName, RecordStore, history, once, sweep};
-use crate::claim::{AcquireRequest, AcquireResult, ClaimId, Limit, Op, OpResult, RenewRequest, RenewResult};
+use crate::claim::{
+    AcquireRequest, AcquireResult, ClaimId, ClaimOptions, Detail, Limit, Op, OpResult, RenewRequest, RenewResult,
+};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::history::{History, LogEntry, LogEvent, Retention};
 use crate::key::Key;
@@ -19,8 +22,8 @@ use crate::net::cancel::Cancel;
 use crate::once::OnceRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::{
-    Capabilities, ClaimOutcome, ConnectionState, Foreign, KeyStatus, Options, Requirement, SearchEvent, Store,
-    StoreError, StoreResult,
+    Capabilities, ClaimOutcome, ConnectionState, Foreign, KeyStatus, OptionSupport, Options, Requirement, SearchEvent,
+    Store, StoreError, StoreResult,
 };
 use crate::timing;
 
@@ -69,12 +72,52 @@ pub(crate) struct Recorded<S> {
     retention: Retention,
     cancel: Cancel,
     claims: HashMap<(Key, ClaimId), ClaimLog>,
+    /// The superseding claims that have been the last of their key.
+    entered: HashSet<ClaimId>,
+    detail: Option<Detail>,
     warning: Option<String>,
 }
 
 impl<S: RecordStore> Recorded<S> {
     pub(crate) fn new(store: S, options: &Options, cancel: &Cancel) -> Self {
-        Self { store, retention: options.log, cancel: cancel.clone(), claims: HashMap::new(), warning: None }
+        Self {
+            store,
+            retention: options.log,
+            cancel: cancel.clone(),
+            claims: HashMap::new(),
+            entered: HashSet::new(),
+            detail: None,
+            warning: None,
+        }
+    }
+
+    /// Sends an acquire request, and ends it as gone if the claim is superseded. Its owner then releases it.
+    fn request(&mut self, key: &Key, request: &AcquireRequest, deadline: BootInstant) -> StoreResult<OpResult> {
+        let result = self.store.obey(key, &Op::Ask(request.clone()), deadline)?;
+        let is_granted = matches!(result, OpResult::Ask(AcquireResult::Granted { .. }));
+        let is_stored = is_granted || matches!(result, OpResult::Ask(AcquireResult::Waiting { .. }));
+        if !is_stored || !ClaimOptions::of(&request.record).supersede {
+            return Ok(result);
+        }
+        let progress = Progress { has_entered: self.entered.contains(&request.id), is_granted };
+        match supersede::contend(&mut self.store, key, request, progress, deadline) {
+            Ok(None) => {
+                self.entered.insert(request.id);
+                Ok(result)
+            }
+            Ok(Some(successor)) => {
+                self.detail = Some(Detail::Superseded(successor));
+                Ok(OpResult::Ask(AcquireResult::Gone))
+            }
+            // The caller takes these to mean that nothing was done.
+            Err(error @ (StoreError::Refused(_) | StoreError::Config(_) | StoreError::ProcessLimit(_))) => {
+                let release = Op::Drop { id: request.id, ttl_ms: 0 };
+                let _ = self.store.obey(key, &release, BootInstant::now() + timing::FINAL_RELEASE_TIMEOUT);
+                Err(error)
+            }
+            Err(StoreError::Cancelled) => Err(StoreError::Cancelled),
+            Err(error) => Err(StoreError::Indeterminate(error.to_string())),
+        }
     }
 
     fn take_claim(&mut self, key: &Key, id: ClaimId) -> ClaimLog {
@@ -107,7 +150,7 @@ impl<S: RecordStore> Recorded<S> {
         deadline: BootInstant,
     ) -> StoreResult<OpResult> {
         let mut claim = self.take_claim(key, request.id);
-        let result = self.store.obey(key, &Op::Ask(request.clone()), deadline);
+        let result = self.request(key, request, deadline);
         match result {
             Ok(OpResult::Ask(AcquireResult::Granted { number: token, left_ms })) if !claim.is_granted => {
                 let waited_ms = Some(if claim.has_waited { ms(BootInstant::now().since(claim.began)) } else { 0 });
@@ -192,6 +235,10 @@ impl<S: RecordStore> Store for Recorded<S> {
         self.store.refusal(requirement)
     }
 
+    fn option_support(&self) -> OptionSupport {
+        OptionSupport { supersede: self.can().ordered, ..OptionSupport::default() }
+    }
+
     fn line(&self) -> ConnectionState {
         self.store.line()
     }
@@ -208,6 +255,7 @@ impl<S: RecordStore> Store for Recorded<S> {
         deadline: BootInstant,
     ) -> StoreResult<OpResult> {
         match op {
+            Op::Ask(request) if self.retention.entries == 0 => self.request(key, request, deadline),
             _ if self.retention.entries == 0 => self.store.obey_noted(key, op, note, deadline),
             Op::Ask(request) => self.acquire(key, request, note, deadline),
             Op::Renew(request) => self.renew(key, request, deadline),
@@ -307,7 +355,13 @@ impl<S: RecordStore> Store for Recorded<S> {
     }
 
     fn rest(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
-        self.store.rest(position, next_expiry)
+        let rest = self.store.rest(position, next_expiry);
+        // Nothing wakes a waiter that was displaced.
+        if self.entered.is_empty() { rest } else { rest.min(timing::REFRESH) }
+    }
+
+    fn detail(&mut self) -> Option<Detail> {
+        self.detail.take()
     }
 
     fn warning(&mut self) -> Option<String> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::name::{LOG, ONCE};
+use super::name::{LOG, ONCE, SUPERSEDE};
 use super::{RecordName, RecordStore, envelope};
 use crate::claim::ClaimId;
 use crate::clock::{BootInstant, wall_ms};
@@ -18,8 +18,8 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 /// Best effort: a later sweep gets the rest.
 pub(super) fn sweep_if_due(store: &mut impl RecordStore, id: ClaimId) {
     if id.bits().is_multiple_of(SWEEP_EVERY) {
-        for folder in [LOG, ONCE] {
-            let _ = sweep(store, folder, id.bits() / SWEEP_EVERY, BootInstant::now() + TIMEOUT / 2);
+        for folder in [LOG, ONCE, SUPERSEDE] {
+            let _ = sweep(store, folder, id.bits() / SWEEP_EVERY, BootInstant::now() + TIMEOUT / 3);
         }
     }
 }

@@ -5,7 +5,8 @@
 //! ids and the hash `waiters` their entries. The sorted set `gone` has marks scored by expiry: a plain id is a
 //! tombstone, and one prefixed with `c:` is a revocation mark. The sorted set `index` orders the entries of `holders`;
 //! only the script reads it, and rebuilds it if it is lost. `recovery.lua`, `pins.lua` and `server.lua` describe
-//! the side keys `awaited`, `pins` and `promoted`, `log.lua` those of the log, and `once.lua` the side key `once`.
+//! the side keys `awaited`, `pins` and `promoted`, `log.lua` those of the log, `options.lua` `slots`, `build` and
+//! `displaced`, and `once.lua` the side key `once`.
 
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::key::Key;

@@ -165,6 +165,7 @@ impl Redis {
         let (envelope, inner) = Envelope::open(value);
         let reply = script::read(op, inner).map_err(|what| StoreError::Config(format!("{}: {what}", self.name())))?;
         self.clock = Some((reply.now_ms, BootInstant::now()));
+        self.detail = script::detail(inner);
         Ok((envelope, reply))
     }
 

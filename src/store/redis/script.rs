@@ -7,8 +7,8 @@ use redis::{Arg, Cmd, Value};
 use super::client::reply::{items, text};
 use super::layout::{ONCE_KEY, RECOVERY_KEYS, digits};
 use crate::claim::{
-    AcquireRequest, AcquireResult, ClaimId, Entry, Limit, Op, OpResult, ReleaseResult, RenewRequest, RenewResult,
-    RevokeResult,
+    AcquireRequest, AcquireResult, ClaimId, Detail, Entry, Limit, Op, OpResult, ReleaseResult, RenewRequest,
+    RenewResult, RevokeResult,
 };
 use crate::clock::ms;
 use crate::history::{LogEntry, Retention, word};
@@ -25,12 +25,13 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/server.lua"),
     include_str!("lua/pins.lua"),
     include_str!("lua/holders.lua"),
+    include_str!("lua/options.lua"),
     include_str!("lua/recovery.lua"),
     include_str!("lua/claim.lua"),
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "834612c9fc498e0c44f691b90614ce1f1a7e14ed";
+pub const SHA1: &str = "ea5c7aad57efea9f08d95ed0e1602f30e463bfb8";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
@@ -70,7 +71,9 @@ impl Call {
     pub fn of(key: &Key, op: &Op) -> Self {
         let sides = ["queue", "waiters", "holders", "token", "gone", "log", "index"].map(|name| side_key(key, name));
         let logs = ["log-open", "log-totals", "log-minor"].map(|name| side_key(key, name));
-        let keys = [key.to_string()].into_iter().chain(sides).chain([wake_key(key, op.id())]).chain(logs).collect();
+        let memory = ["slots", "build", "displaced"].map(|name| side_key(key, name));
+        let own = [wake_key(key, op.id())];
+        let keys = [key.to_string()].into_iter().chain(sides).chain(own).chain(logs).chain(memory).collect();
         let empty = Self { keys, retention: Retention::default(), note: String::new(), args: Vec::new() };
         let call = |name: &str, ttl_ms: &u64| empty.with(&name).with(&op.id()).with(ttl_ms);
         match op {
@@ -163,6 +166,17 @@ pub fn read(op: &Op, value: &Value) -> Result<ScriptReply, String> {
     };
     let quoted = || format!("{value:?}").escape_debug().to_string();
     decode(items(value)).ok_or_else(|| format!("unexpected reply from the server: {}", cut(&quoted(), MOST_SHOWN)))
+}
+
+/// What the reply says besides its result.
+#[doc(hidden)]
+pub fn detail(value: &Value) -> Option<Detail> {
+    let fields = items(value);
+    match &*text(fields.first()?)? {
+        "gone" => Some(Detail::Superseded(text(fields.get(2)?)?.into_owned())),
+        "granted" | "renewed" => Some(Detail::Slot(integer(fields, 4)?.try_into().ok()?)),
+        _ => None,
+    }
 }
 
 fn result(op: &Op, status: &str, fields: &[Value]) -> Option<OpResult> {
@@ -263,6 +277,8 @@ mod tests {
             ("WINDOW", crate::clock::ms(timing::WINDOW)),
             ("LONG_WAIT", crate::clock::ms(timing::LONG_WAIT)),
             ("TOMBSTONE", crate::clock::ms(timing::TOMBSTONE)),
+            ("DAY", ms(timing::GREATEST_TTL)),
+            ("BUILD_AGE", ms(timing::BUILD_KEPT_FOR)),
             ("WEEK", 7 * 86_400_000),
             ("SECOND", 1000),
             ("MANY_TOMBSTONES", crate::claim::MANY_TRACES as u64),

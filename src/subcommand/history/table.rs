@@ -83,7 +83,10 @@ fn details(entry: &LogEntry, owner: &Owner) -> String {
         if entry.event == LogEvent::Acquired { token(entry).map(|token| format!("token {token}")) } else { None };
     let unknown = entry.newer_fields().into_iter().map(|(name, value)| format!("{name}={value}"));
     let unproven = entry.is_unproven().then(|| "another run may have held it meanwhile".into());
-    let details: Vec<String> = [outcome, code, entry.cause().map(word), token, once, unproven, revoked_by(entry)]
+    let cause = entry.cause().map(word).filter(|cause| Some(cause) != outcome.as_ref());
+    let build = owner.build.map(|build| format!("build {build}"));
+    let slot = owner.slot.map(|slot| format!("slot {slot}"));
+    let details: Vec<String> = [outcome, code, cause, token, slot, build, once, unproven, revoked_by(entry)]
         .into_iter()
         .flatten()
         .chain(unknown)

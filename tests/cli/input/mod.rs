@@ -4,6 +4,7 @@ mod command_line;
 mod files;
 mod limits;
 mod names;
+mod queue_options;
 
 use kit::{Directory, Done};
 

@@ -12,6 +12,7 @@ mod lost_lease;
 mod open_connections;
 mod pause_outages;
 mod proxies;
+mod queue_options;
 mod random_signals;
 mod release_retries;
 mod server;

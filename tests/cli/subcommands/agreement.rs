@@ -77,6 +77,19 @@ const CASES: &[Case] = &[
         "busy",
         Some("no_attempts_left"),
     ),
+    (
+        "superseded",
+        "$R run -k $K --log-entries 0 --supersede=2 true; $RUN --supersede=1 true",
+        "busy",
+        Some("superseded"),
+    ),
+    (
+        "displaced",
+        "hold; $RUN --supersede true 2> $K.err & await grep -q waiting $K.err
+         $R run -k $K --log-entries 0 --supersede -w 1 true; wait $!",
+        "busy",
+        Some("superseded"),
+    ),
     ("done", "$R run -k $K --log-entries 0 --once a true; $RUN --once a true", "already_done", None),
     ("forced", r#"$RUN -c "$SLEEP" & up; $R force-release -y $K; wait"#, "force_released", None),
     ("forced-now", r#"$RUN -c "$SLEEP" & up; $R force-release -y --now $K; wait"#, "force_released", None),
@@ -179,7 +192,9 @@ fn all_outputs_agree_and_only_a_success_hides_a_failure() {
     let fixture = Fixture::new();
     let is_possible = |(_, script, ..): &&Case| {
         let is_detached = script.contains("acquire") || script.contains("--hold-at-least");
-        (!is_detached || fixture.capabilities().detached) && (!script.contains("$RUN -s") || fixture.takes("-s"))
+        (!is_detached || fixture.capabilities().detached)
+            && (!script.contains("$RUN -s") || fixture.takes("-s"))
+            && (!script.contains("--supersede") || fixture.options().supersede)
     };
     let all: Vec<_> = CASES.iter().filter(is_possible).copied().collect();
     // A few at a time, so that the short leases survive on a busy machine.

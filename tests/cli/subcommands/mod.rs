@@ -2,6 +2,7 @@
 
 pub(crate) mod acquire_release;
 mod agreement;
+mod cancelled_jobs;
 mod ci_pipelines;
 mod claims;
 mod force_release;

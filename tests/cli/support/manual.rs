@@ -2,6 +2,10 @@
 
 use std::path::Path;
 
+use kit::{Cmd, Fixture, TestStore};
+
+use crate::program;
+
 /// A file of the project.
 pub(crate) fn read(path: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect(path)
@@ -18,4 +22,11 @@ pub(crate) fn example(page: &str, heading: &str) -> String {
 pub(crate) fn blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
     let all = text.split("```").skip(1).step_by(2);
     all.filter(|block| block.starts_with(language)).map(|block| block.split_once('\n').unwrap().1).collect()
+}
+
+/// A shell that runs `script`. It finds programs in the fixture's `bin` first, and then rlock.
+pub(crate) fn shell(fixture: &Fixture<impl TestStore>, shell: &str, script: &str) -> Cmd {
+    let path = format!("bin:{}:{}", Path::new(program()).parent().unwrap().display(), std::env::var("PATH").unwrap());
+    // The last line keeps the shell from replacing itself by the command, which it does not for a file either.
+    fixture.through(shell, &["-ec", &format!("{script}\nexit")]).env("PATH", path)
 }

@@ -121,7 +121,7 @@ fn environment<'a>(command: &'a mut Command, at: &Path) -> &'a mut Command {
     for (name, folder) in [("CARGO_HOME", ".cargo"), ("RUSTUP_HOME", ".rustup")] {
         command.env(name, std::env::var_os(name).unwrap_or_else(|| home.join(folder).into()));
     }
-    for name in ["RLOCK_URL", "RLOCK_CONFIG", "RLOCK_KEY", "RLOCK_TOKEN", "RLOCK_CLAIM"] {
+    for name in ["RLOCK_URL", "RLOCK_CONFIG", "RLOCK_KEY", "RLOCK_TOKEN", "RLOCK_SLOT", "RLOCK_CLAIM"] {
         command.env_remove(name);
     }
     // The manual's server has been running for a while.

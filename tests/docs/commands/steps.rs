@@ -136,7 +136,7 @@ fn unit(block: &Block) -> Result<Vec<Step>, String> {
 
 /// The steps of a CI job, with its environment.
 fn yaml(block: &Block) -> Result<Step, String> {
-    let mut script = "export GITHUB_RUN_ID=42\n".to_owned();
+    let mut script = "export GITHUB_RUN_ID=42 GITHUB_RUN_NUMBER=7\n".to_owned();
     let variables = block.text.lines().skip_while(|line| line.trim() != "env:").skip(1);
     for (name, value) in
         variables.map_while(|line| line.trim().split_once(": ")).filter(|(name, _)| !name.starts_with('-'))

@@ -12,7 +12,7 @@ use super::{see_also, topics};
 use crate::fields;
 use crate::help::exit_codes;
 
-const ENVIRONMENT: [(&str, &str); 12] = [
+const ENVIRONMENT: [(&str, &str); 13] = [
     ("RLOCK_URL", "The store, unless --url is given. May contain a password."),
     ("RLOCK_CONFIG", "The config file, unless --config is given."),
     ("RLOCK_RECOVERY_GRACE", "The grace after a restart or failover of Redis, unless --recovery-grace is given."),
@@ -22,6 +22,7 @@ const ENVIRONMENT: [(&str, &str); 12] = [
         "Set for the command: a fencing token that increases with every grant of the key. A resource that rejects \
          tokens lower than one it has seen is safe from stale holders.",
     ),
+    ("RLOCK_SLOT", "Set for the command with --permits N: a number from 1 to N that no other holder has."),
     ("RLOCK_CLAIM", "Set for the command: the held claims, outermost first, each as id@key."),
     ("RLOCK_ONCE", "Set for the command: the ID of --once or --once-per."),
     ("ETCDCTL_*, CONSUL_*", "Fallbacks for those stores; see rlock-etcd(7) and rlock-consul(7)."),
@@ -101,8 +102,8 @@ fn related(command: &clap::Command) -> Vec<(String, u8)> {
         return subcommands.chain(topics).chain([("flock".to_owned(), 1)]).collect();
     }
     let topics: &[&str] = match command.get_name() {
-        "run" => &["locks", "hosts", "pausing", "guarantees", "fencing", "cron", "once", "ci"],
-        "acquire" | "renew" | "release" => &["steps", "ci"],
+        "run" => &["locks", "hosts", "pausing", "guarantees", "fencing", "cron", "once", "ci", "queues"],
+        "acquire" | "renew" | "release" => &["steps", "ci", "queues"],
         "inspect" | "list" | "ttl" | "force-release" => &["troubleshooting"],
         "history" | "stats" | "check" | "metrics" => &["monitoring"],
         "doctor" => &["stores", "redis"],
@@ -208,6 +209,7 @@ fn outcomes(page: &mut String) {
     let mut meanings = std::collections::BTreeMap::<_, Vec<_>>::new();
     meanings.insert("ran", vec!["the command ran under the lock and ended by itself; code and signal are its own"]);
     meanings.insert("already_done", vec!["--once found its ID done, so the command was not run"]);
+    meanings.insert("superseded", vec!["a later run with --supersede, or a higher build, took its place"]);
     for (_, outcome, text) in exit::TABLE.iter().filter(|(_, outcome, _)| !matches!(*outcome, "ran" | "stale")) {
         meanings.entry(outcome).or_default().extend(text.split(';').next());
     }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use kit::recovery::Outcome;
-use rlock::claim::{AcquireRequest, Limit, Op};
+use rlock::claim::{AcquireRequest, ClaimOptions, Detail, Limit, Op};
 use rlock::clock::BootInstant;
 use rlock::lock::claimant::{self, Adoption, ClaimAction, ClaimConfig, Claimant, Request};
 use rlock::lock::message::{ClaimCommand, ClaimEvent, Release};
@@ -62,13 +62,14 @@ impl World {
             }
             _ => None,
         };
+        let options = ClaimOptions { wants_slot: self.plan.has_slots && spec.limit > 1, ..ClaimOptions::default() };
         let request = AcquireRequest {
             id: server::id(client),
             limit: Limit::of(spec.limit),
             ttl_ms,
             process: spec.role != Role::Acquires,
             wait: spec.wait != Some(Duration::ZERO),
-            record: String::new(),
+            record: options.applied_to(""),
         };
         let config = ClaimConfig { ask: request, wait: spec.wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
         self.clients[client].claimant = Some(Claimant::new(config, boot(self.now)).adopting(adoption));
@@ -172,7 +173,7 @@ impl World {
         outcome: Outcome,
         now_ms: u64,
     ) -> (Option<Recovery>, StoreResult<claimant::Response>) {
-        let Outcome { result, mut envelope, .. } = outcome;
+        let Outcome { result, detail, mut envelope, .. } = outcome;
         if envelope.put_off_ms > 0 {
             return (Some(Recovery::Grace), Err(StoreError::Unavailable("put off".into())));
         }
@@ -180,6 +181,9 @@ impl World {
             envelope.reclaim = Reclaim::None;
         }
         let one = &mut self.clients[client];
+        if let Some(claimant) = &mut one.claimant {
+            claimant.note_detail(detail);
+        }
         let op = one.op.as_ref().expect("an operation");
         let reported = one.witnesses.on_reply(op, boot(one.sent), now_ms, &envelope, result.clone());
         self.laws.on_result(server::claim(op.id()), &result, &reported);
@@ -226,11 +230,13 @@ impl World {
         let one = &mut self.clients[client];
         one.command = Command::Runs;
         one.token = token;
+        let detail = one.claimant.as_ref().and_then(Claimant::detail);
+        let slot = if let Some(Detail::Slot(slot)) = detail { Some(*slot) } else { None };
         if spec.role == Role::Acquires {
             one.claimant = None;
             self.laws.count("acquired");
         }
-        self.laws.on_start(client, token, one.deadline);
+        self.laws.on_start(client, token, slot, one.deadline);
         self.at(self.now + spec.work, SimEvent::WorkDone(client));
         if let Some(adopter) = self.adopter(client) {
             self.at(self.now + self.plan.births[adopter], SimEvent::Born(adopter));

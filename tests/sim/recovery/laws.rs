@@ -1,6 +1,7 @@
 //! The laws of a recovery:
 //!
-//! - No command starts or resumes beyond a limit. Tokens grow. Two holders never go on reclaiming in turn.
+//! - No command starts or resumes beyond a limit or in another's slot. Tokens grow. Two holders never go on reclaiming
+//!   in turn.
 //! - A holder whose lease lasts is never refused or put off, and one that reaches the server never runs out of time.
 //! - No waiter takes a grant while a holder that it saw is missing.
 //! - A holder that another command ran beside is told so.
@@ -15,11 +16,11 @@
 //! then evicts `awaited`. A paused claim with token 0 is not told of a loss once another run has stored that token
 //! again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;
 
 use kit::recovery::{Evicted, Keys, Outcome};
-use rlock::claim::{AcquireResult, EventKind, Op, OpResult, RenewResult};
+use rlock::claim::{AcquireResult, ClaimOptions, Detail, Entry, EventKind, Op, OpResult, RenewResult};
 use rlock::store::redis::recovery::{Reclaim, Witness, WitnessKind};
 
 use super::plan::{Fault, Plan, Role};
@@ -52,6 +53,9 @@ struct Claim {
     limit: u32,
     ttl: Time,
     has_process: bool,
+    /// The slot of its command or, before that starts, of its last lease.
+    slot: Option<u32>,
+    has_started: bool,
     /// Its command acts until then, or the key is meant to stay held.
     acts_until: Time,
     /// When the server last answered with a lease, and the end of that.
@@ -123,6 +127,12 @@ impl Laws {
         claims.iter().map(|at| self.claims[*at].limit as usize).all(|limit| limit == 0 || claims.len() <= limit)
     }
 
+    /// Whether the claims fit their limits, and no two have one slot.
+    fn may_coexist(&self, claims: &[usize]) -> bool {
+        let mut slots = BTreeSet::new();
+        self.fit(claims) && claims.iter().filter_map(|at| self.claims[*at].slot).all(|slot| slots.insert(slot))
+    }
+
     pub(super) fn on_disturbance(&mut self, at: usize, until: Time) {
         self.claims[at].disturbed_until = self.claims[at].disturbed_until.max(until + SETBACK);
     }
@@ -179,11 +189,16 @@ impl Laws {
 
     pub(super) fn on_outcome(&mut self, keys: &Keys, message: &Message, op: &Op, outcome: &Outcome) {
         let by = server::claim(op.id());
-        let Outcome { result, envelope, events } = outcome;
+        let Outcome { result, detail, envelope, events } = outcome;
         for event in
             events.iter().filter(|it| matches!(it.what, EventKind::Acquired | EventKind::Served | EventKind::Restored))
         {
-            self.note_grant(keys, server::claim(event.entry.id));
+            self.note_grant(keys, &event.entry);
+        }
+        if let Some(Detail::Slot(slot)) = detail
+            && !self.claims[by].has_started
+        {
+            self.claims[by].slot = Some(*slot);
         }
         let is_recovering = envelope.awaited_ms > 0 || envelope.put_off_ms > 0;
         let shows_loss = is_recovering || envelope.reclaim != Reclaim::None;
@@ -207,20 +222,22 @@ impl Laws {
         self.check_end(keys, is_recovering);
     }
 
-    /// The server has granted the key to `by`. Marks the holders that this passes over, if they have an excuse.
-    fn note_grant(&mut self, keys: &Keys, by: usize) {
+    /// The server has made this grant. Marks the holders that it passes over, if they have an excuse.
+    fn note_grant(&mut self, keys: &Keys, granted: &Entry) {
+        let by = server::claim(granted.id);
+        let slot = ClaimOptions::of(&granted.record).slot;
         self.claims[by].granted_at = self.now;
         // A server that went back to when the holder still waited passes it over by serving it anew, with another
-        // token.
-        if self.claims[by].limit == 1 && self.now < self.claims[by].acts_until {
+        // token or slot.
+        if (self.claims[by].limit == 1 || self.claims[by].slot != slot) && self.now < self.claims[by].acts_until {
             let excuse = self.excuse(keys, by);
             self.claims[by].passed_over.extend(excuse.map(|excuse| (by, excuse)));
         }
         let all = self.those(|at, claim| is_stored(keys, at) || self.now < claim.leased_until && !claim.has_ended);
-        if self.fit(&all) {
-            return;
-        }
-        for at in all.into_iter().filter(|at| !is_stored(keys, *at)) {
+        let is_full = !self.fit(&all);
+        let loses_place =
+            |at: usize, claim: &Claim| all.contains(&at) && (is_full || slot.is_some() && claim.slot == slot);
+        for at in self.those(|at, claim| loses_place(at, claim) && !is_stored(keys, at)) {
             let excuse = self.excuse(keys, at);
             self.claims[at].passed_over.extend(excuse.map(|excuse| (by, excuse)));
         }
@@ -325,8 +342,10 @@ impl Laws {
         }
     }
 
-    pub(super) fn on_start(&mut self, at: usize, token: u64, deadline: Time) {
+    pub(super) fn on_start(&mut self, at: usize, token: u64, slot: Option<u32>, deadline: Time) {
         self.count("commands");
+        self.claims[at].slot = slot;
+        self.claims[at].has_started = true;
         if self.claims[at].limit == 1 {
             let last = self.last_token;
             let is_late = !self.claims[at].passed_over.is_empty();
@@ -348,11 +367,11 @@ impl Laws {
     fn check_overlap(&mut self, by: usize, deadline: Time) {
         self.claims[by].acts_until = deadline;
         let acting = self.those(|_, claim| self.now < claim.acts_until);
-        if self.fit(&acting) {
+        if self.may_coexist(&acting) {
             return;
         }
         let covered = self.those(|at, claim| acting.contains(&at) && claim.passed_over.is_empty());
-        self.require(self.fit(&covered), format_args!("{by} overlaps: {covered:?}"));
+        self.require(self.may_coexist(&covered), format_args!("{by} overlaps: {covered:?}"));
         let excuse = acting.iter().find_map(|at| self.claims[*at].passed_over.last());
         self.count(excuse.map_or("overlaps", |(_, excuse)| excuse));
         for at in acting {
@@ -368,7 +387,7 @@ impl Laws {
         // In a grace, reclaims do not count as unproven.
         let is_down = self.up_at.is_some_and(|up_at| now < up_at + self.grace + S);
         let since = self.overlap_since.unwrap_or(now);
-        self.overlap_since = (!self.fit(&able) && !is_down).then_some(since);
+        self.overlap_since = (!self.may_coexist(&able) && !is_down).then_some(since);
         self.require(self.overlap_since.is_none() || now < since + TURNS, format_args!("{able:?} take turns"));
     }
 

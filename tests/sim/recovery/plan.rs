@@ -57,6 +57,8 @@ pub(super) struct Plan {
     pub(super) faults: Vec<(Time, Fault)>,
     pub(super) grace: Time,
     pub(super) is_volatile: bool,
+    /// Whether permits ask for slots.
+    pub(super) has_slots: bool,
     /// One-way latency.
     pub(super) latency: Time,
     /// How many messages are lost, and how many delayed.
@@ -71,6 +73,7 @@ impl Plan {
             faults: Vec::new(),
             grace: random.pick(&[3 * S, 3 * S, 10 * S]),
             is_volatile: random.one_in(3),
+            has_slots: false,
             latency: random.pick(&[MS / 5, 2 * MS, 10 * MS]),
             fault_ppm: random.pick(&[0, 0, 20_000]),
         };
@@ -94,6 +97,7 @@ impl Plan {
             plan.add(random, spec, span);
         }
         plan.lose_data(random);
+        plan.has_slots = random.one_in(2);
         plan
     }
 

@@ -7,7 +7,8 @@ use std::process::{Child, Command, Stdio};
 
 use kit::{Random, acquire_request, ample, id, key, promptly, record, renew_request};
 use rlock::claim::{
-    AcquireRequest, AcquireResult, ClaimId, Entry, Limit, Op, OpResult, ReleaseResult, RenewRequest, State,
+    AcquireRequest, AcquireResult, Applied, ClaimId, ClaimOptions, Detail, Entry, Limit, Memory, Op, OpResult,
+    ReleaseResult, RenewRequest, State,
 };
 
 use rlock::store::{Store, StoreError};
@@ -21,8 +22,14 @@ const CLAIMS: u64 = 10;
 const LIMITS: [&[u32]; 5] = [&[1], &[1, 0], &[1, 2, 3, 0], &[2, 3], &[0]];
 
 /// Applies `op` to the model. `own` is the asking store's claim, for which that store leaves no tombstone.
-fn on_model(op: &Op, model: &mut State, now_us: u64, own: Option<ClaimId>) -> OpResult {
-    let result = model.at(now_us).apply(op);
+fn on_model(
+    op: &Op,
+    model: &mut State,
+    memory: &mut Memory,
+    now_us: u64,
+    own: Option<ClaimId>,
+) -> (OpResult, Option<Detail>) {
+    let Applied { result, detail, .. } = memory.apply(model, op, now_us);
     let is_over = matches!(
         (op, &result),
         (_, OpResult::Ask(AcquireResult::Busy { .. } | AcquireResult::Gone)) | (Op::Drop { .. } | Op::Finish { .. }, _)
@@ -31,8 +38,22 @@ fn on_model(op: &Op, model: &mut State, now_us: u64, own: Option<ClaimId>) -> Op
     if is_over && Some(ended) == own {
         let holds = model.holders.iter().any(|held| held.id == ended);
         model.traces.retain(|trace| trace.id != ended || holds);
+        memory.displaced.retain(|displaced| displaced.claim != ended);
     }
-    result
+    (plain(result), detail)
+}
+
+/// Gives the request the options of its claim. A renewal names any slot.
+fn with_options(mut op: Op, seed: u64, rng: &mut Random) -> Op {
+    let options = kit::random_options(&mut Random::of(&[seed, op.id().to_string().bytes().map(u64::from).sum()]));
+    match &mut op {
+        Op::Ask(request) => request.record = options.applied_to(&request.record),
+        Op::Renew(request) => {
+            request.record = ClaimOptions { slot: Some(rng.pick(&[1, 1, 2])), ..options }.applied_to(&request.record);
+        }
+        _ => {}
+    }
+    op
 }
 
 fn random(state: &State, claim: ClaimId, limits: &[u32], rng: &mut Random) -> Op {
@@ -86,6 +107,7 @@ fn now_us(origin_us: u64) -> u64 {
 fn both(local: &LocalDir, store: &mut dyn Store, own: Option<ClaimId>, model: &mut State, op: &Op) -> OpResult {
     let since_boot = since_boot_us();
     let before = local.origin_us("job").map(|origin| origin + since_boot);
+    let memory = record::memory(&local.folder("job"));
     // One store plays all claims here, and a store that has waited briefly takes an empty record for a deleted one.
     let mut obey = || kit::group::in_turn(&local.url(), || store.obey(&key("job"), op, ample()));
     let result = promptly("the store answers", || match obey() {
@@ -101,9 +123,10 @@ fn both(local: &LocalDir, store: &mut dyn Store, own: Option<ClaimId>, model: &m
     let each_ms = (before / 1000..=after / 1000).map(|ms| (ms * 1000).max(before));
     let at = |now_us| {
         let mut state = model.clone();
-        (plain(on_model(op, &mut state, now_us, own)), state)
+        let mut memory = memory.clone();
+        (on_model(op, &mut state, &mut memory, now_us, own), state, memory)
     };
-    let actual = (result.clone(), left.clone());
+    let actual = ((result.clone(), store.detail()), left.clone(), record::memory(&local.folder("job")));
     let agrees = granted.chain(each_ms).any(|now_us| at(now_us) == actual);
     assert!(agrees, "{op:?} on {model:#?}\nthe rule: {:#?}\nthe store: {actual:#?}", at(after));
     *model = left;
@@ -137,9 +160,11 @@ fn the_store_and_the_locking_rule_agree() {
         let mut stores = [local.open(), local.open()];
         assert!(stores[0].enrol(id(1)).is_some());
         let mut model = State::default();
+        let options = rng.percent(50).then(|| rng.bits());
         for _ in 0..ROUND_LENGTH {
             pass(&local, &model, &mut rng);
             let op = random(&model, id(rng.between(1, CLAIMS).into()), limits, &mut rng);
+            let op = if let Some(seed) = options { with_options(op, seed, &mut rng) } else { op };
             let at = rng.index(2);
             let own = (at == 0).then(|| id(1));
             let result = both(&local, stores[at].as_mut(), own, &mut model, &op);
@@ -179,6 +204,7 @@ fn the_store_and_the_locking_rule_agree_on_large_queues() {
                 3 => Op::Drop { id: holder, ttl_ms: 0 },
                 _ => random(&model, rng.pick(&[any, holder, waiter, waiter, waiter]), limits, &mut rng),
             };
+            let op = if round % 4 < 2 { with_options(op, round, &mut rng) } else { op };
             // In every other round only the owner asks, as in real use. It then never searches the queue.
             if rng.percent(20) && (round % 2 == 1 || !matches!(op, Op::Ask(_))) {
                 both(&local, local.open().as_mut(), None, &mut model, &op);

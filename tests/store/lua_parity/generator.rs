@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use kit::Random;
 use redis::Cmd;
 use rlock::claim::{
-    AcquireRequest, AcquireResult, ClaimId, Entry, Event, EventKind, Limit, Op, OpResult, RenewRequest, RenewResult,
-    State,
+    AcquireRequest, AcquireResult, Applied, ClaimId, ClaimOptions, Detail, Entry, Event, EventKind, Limit, Memory, Op,
+    OpResult, RenewRequest, RenewResult, State,
 };
 use rlock::key::Key;
 
 use super::interference::{FOREIGN, Interference, NEVER};
-use super::readback::Snapshot;
+use super::readback::{self, Snapshot};
 
 /// Clients per key: more than the eight holders that a reply shows.
 const CLIENTS: usize = 16;
@@ -26,6 +26,7 @@ pub(crate) struct Step {
     pub(crate) expire: bool,
     pub(crate) op: Op,
     pub(crate) result: OpResult,
+    pub(crate) detail: Option<Detail>,
     pub(crate) seen: Snapshot,
     /// The claims that this operation wakes.
     pub(crate) fresh: Vec<ClaimId>,
@@ -37,12 +38,14 @@ struct Client {
     id: ClaimId,
     limit: Limit,
     token: Option<u64>,
+    options: ClaimOptions,
 }
 
 impl Client {
-    fn random(limits: &[u32], rng: &mut Random) -> Self {
+    fn random(limits: &[u32], has_options: bool, rng: &mut Random) -> Self {
         let bits = u128::from(rng.bits()) << 64 | u128::from(rng.bits());
-        Self { id: ClaimId::from_bits(bits), limit: Limit::of(rng.pick(limits)), token: None }
+        let options = if has_options { kit::random_options(rng) } else { ClaimOptions::default() };
+        Self { id: ClaimId::from_bits(bits), limit: Limit::of(rng.pick(limits)), token: None, options }
     }
 }
 
@@ -52,7 +55,9 @@ pub(crate) struct KeyModel {
     limits: &'static [u32],
     /// Whether few claims leave, so that many hold at once.
     calm: bool,
+    has_options: bool,
     state: State,
+    memory: Memory,
     clients: Vec<Client>,
     /// The expected length of each wake list.
     wakes: BTreeMap<ClaimId, u64>,
@@ -60,8 +65,18 @@ pub(crate) struct KeyModel {
 
 impl KeyModel {
     pub(crate) fn new(key: &str, limits: &'static [u32], calm: bool, rng: &mut Random) -> Self {
-        let clients = (0..CLIENTS).map(|_| Client::random(limits, rng)).collect();
-        Self { key: kit::key(key), limits, calm, state: State::default(), clients, wakes: BTreeMap::new() }
+        let has_options = rng.percent(60);
+        let clients = (0..CLIENTS).map(|_| Client::random(limits, has_options, rng)).collect();
+        Self {
+            key: kit::key(key),
+            limits,
+            calm,
+            has_options,
+            state: State::default(),
+            memory: Memory::default(),
+            clients,
+            wakes: BTreeMap::new(),
+        }
     }
 
     /// The next expiry of a lease, a heartbeat or a tombstone.
@@ -100,14 +115,14 @@ impl KeyModel {
             before.extend(interference.commands(&self.key, rng));
         }
         let previous = self.state.clone();
-        let (op, result, events) = self.operation(self.choose(rng), now_us, rng);
-        let mut fresh = self.wake(&previous, &op, &events, now);
+        let (op, Applied { result, detail, events, displaced }) = self.operation(self.choose(rng), now_us, rng);
+        let mut fresh = self.wake(&previous, &op, &events, displaced, now);
         // A finish logs the future end of its lease at once; on a revoked claim it is a release.
         let finished = matches!((&op, &result), (Op::Finish { .. }, OpResult::Renew(RenewResult::Renewed { .. })));
         fresh.extend(self.alert(op.id(), &events, now, finished));
         let seen = self.seen(&events, now, finished);
         let label = format!("{now_us} {}: expire {expire}, {interference:?}, {op:?} -> {result:?}", self.key);
-        Step { label, before, expire, op, result: shown(result), seen, fresh }
+        Step { label, before, expire, op, result: shown(result), detail, seen, fresh }
     }
 
     fn foreign(&self) -> Option<&Entry> {
@@ -121,59 +136,64 @@ impl KeyModel {
         if known.is_empty() || rng.percent(40) { rng.index(CLIENTS) } else { rng.pick(&known) }
     }
 
-    fn operation(&mut self, at: usize, now_us: u64, rng: &mut Random) -> (Op, OpResult, Vec<Event>) {
-        let Client { id, limit, token } = self.clients[at];
+    fn operation(&mut self, at: usize, now_us: u64, rng: &mut Random) -> (Op, Applied) {
+        let Client { id, limit, token, options } = self.clients[at];
         let ttl_ms = rng.pick(&[2000, 2500, 5000, 30_000]);
         let process = rng.percent(75);
-        let record = rng.pick(&["", r#""host":"db1","pid":4121"#, r#""host":"a, \"b\"}","label":"ü""#]).to_owned();
+        let owner = rng.pick(&["", r#""host":"db1","pid":4121"#, r#""host":"a, \"b\"}","label":"ü""#]);
         let last = self.state.number;
         let reach_ms = if rng.percent(50) { 0 } else { ttl_ms };
         let op = match rng.below(if self.calm { 78 } else { 100 }) {
-            0..50 => Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait: rng.percent(75), record }),
+            0..50 => {
+                let record = ClaimOptions { slot: None, ..options }.applied_to(owner);
+                Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait: rng.percent(75), record })
+            }
             50..75 => {
                 let any = rng.pick(&[None, Some(last), Some(last.saturating_sub(1)), Some(last + 1000)]);
                 let token = if rng.percent(60) { token } else { any };
-                Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: token, record })
+                Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: token, record: options.applied_to(owner) })
             }
             75..87 => Op::Drop { id, ttl_ms: reach_ms },
             87..94 => Op::Finish { id, left_ms: rng.pick(&[0, 1, 500, 4000, 40_000]), ttl_ms: reach_ms },
             _ => Op::Condemn { id, ttl_ms: reach_ms },
         };
-        let mut step = self.state.at(now_us);
-        let result = step.apply(&op);
-        let events = step.events;
-        if let OpResult::Ask(AcquireResult::Granted { number: token, .. }) = result {
+        let applied = self.memory.apply(&mut self.state, &op, now_us);
+        if let OpResult::Ask(AcquireResult::Granted { number: token, .. }) = applied.result {
             self.clients[at].token = Some(token);
         }
+        if let Some(Detail::Slot(slot)) = applied.detail {
+            self.clients[at].options.slot.get_or_insert(slot);
+        }
         let over = matches!(
-            result,
+            applied.result,
             OpResult::Ask(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Drop(_)
         );
         // Either a new claim replaces this one, ended or not, or it stays and sends late messages.
         if rng.percent(if over { 50 } else { 2 }) {
-            self.clients[at] = Client::random(self.limits, rng);
+            self.clients[at] = Client::random(self.limits, self.has_options, rng);
         }
-        (op, result, events)
+        (op, applied)
     }
 
     /// Updates the expected wake lists after `op`, and returns the claims that it woke.
-    fn wake(&mut self, previous: &State, op: &Op, events: &[Event], now: u64) -> Vec<ClaimId> {
+    fn wake(&mut self, previous: &State, op: &Op, events: &[Event], displaced: Vec<ClaimId>, now: u64) -> Vec<ClaimId> {
+        let id = op.id();
+        // Joining the queue deletes the claim's wake list. One that displaces another may be served at once.
+        let is_new = |waiter: &Entry| waiter.id == id && waiter.since_ms == now;
+        let served = events.iter().filter(|event| event.what == EventKind::Served).map(|event| &event.entry);
+        if self.state.queue.iter().chain(served).any(is_new) && !previous.queue.iter().any(is_new) {
+            self.wakes.remove(&id);
+        }
         let woken = events.iter().filter(|event| matches!(event.what, EventKind::Served | EventKind::Condemned));
-        let mut fresh: Vec<_> = woken.map(|event| event.entry.id).collect();
+        let mut fresh: Vec<_> = woken.map(|event| event.entry.id).chain(displaced).collect();
         for id in &fresh {
             *self.wakes.entry(*id).or_default() += 1;
         }
-        let id = op.id();
-        // A release deletes the claim's wake list, unless that announces a revocation.
+        // A release deletes it too, unless it announces a revocation.
         let is_revoked = previous.traces.iter().any(|it| it.id == id && it.condemned && it.until_ms > now);
         if matches!(op, Op::Drop { .. }) && !is_revoked {
             self.wakes.remove(&id);
             fresh.retain(|woken| *woken != id);
-        }
-        // So does joining the queue.
-        let has_joined = |state: &State| state.queue.iter().any(|waiter| waiter.id == id && waiter.since_ms == now);
-        if has_joined(&self.state) && !has_joined(previous) {
-            self.wakes.remove(&id);
         }
         fresh
     }
@@ -209,7 +229,8 @@ impl KeyModel {
         let State { queue, number: token, traces: tombstones, .. } = self.state.clone();
         let foreign = self.foreign().is_some();
         let wakes = self.wakes.clone();
-        Snapshot { foreign, holders, queue, token, tombstones, events: events.collect(), wakes }.sorted()
+        let memory = readback::canonical(self.memory.clone());
+        Snapshot { foreign, holders, queue, token, tombstones, memory, events: events.collect(), wakes }.sorted()
     }
 }
 

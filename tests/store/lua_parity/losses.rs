@@ -9,7 +9,9 @@ use std::time::Duration;
 use kit::recovery::{Awaited, Conditions, Evicted, Keys, Outcome, Pins, Role};
 use kit::{Random, Server};
 use redis::{Cmd, Value};
-use rlock::claim::{AcquireRequest, AcquireResult, ClaimId, Limit, Op, OpResult, RenewRequest, RenewResult};
+use rlock::claim::{
+    AcquireRequest, AcquireResult, ClaimId, ClaimOptions, Detail, Limit, Op, OpResult, RenewRequest, RenewResult,
+};
 use rlock::clock::BootInstant;
 use rlock::history::Retention;
 use rlock::key::Key;
@@ -25,7 +27,8 @@ const OPERATIONS: u64 = 15_000;
 const ROUND_LENGTH: u64 = 150;
 const CLIENTS: usize = 14;
 /// The side keys that [`readback::READ_STATE`] takes, then the others of the rule.
-const SIDES: [&str; 9] = ["queue", "waiters", "holders", "token", "gone", "log", "index", "awaited", "pins"];
+const SIDES: [&str; 12] =
+    ["queue", "waiters", "holders", "token", "gone", "log", "index", "awaited", "pins", "slots", "build", "displaced"];
 
 /// Copies the keys after the first into that one if ARGV[1] is `save`, and back otherwise.
 const SNAPSHOT: &str = r"
@@ -81,6 +84,7 @@ fn script_with_fake_clock() -> String {
 struct Client {
     request: AcquireRequest,
     token: Option<u64>,
+    slot: Option<u32>,
 }
 
 struct Round<'a> {
@@ -91,6 +95,7 @@ struct Round<'a> {
     limits: &'static [u32],
     /// In a calm round the clock hardly moves and few claims leave.
     is_calm: bool,
+    has_options: bool,
     conditions: Conditions,
     started_s: u64,
     keys: Keys,
@@ -127,6 +132,7 @@ impl<'a> Round<'a> {
             },
             limits: random.pick(&LIMITS),
             is_calm: random.one_in(3),
+            has_options: random.one_in(2),
             random,
             scripts,
             pipe,
@@ -147,7 +153,9 @@ impl<'a> Round<'a> {
         let ttl_ms = self.random.pick(&[2000, 5000, 30_000]);
         let process = self.random.percent(85);
         let request = kit::acquire_request(self.random.bits().into(), self.random.percent(85));
-        Client { request: AcquireRequest { limit, ttl_ms, process, record: String::new(), ..request }, token: None }
+        let options = if self.has_options { kit::random_options(&mut self.random) } else { ClaimOptions::default() };
+        let record = options.applied_to("");
+        Client { request: AcquireRequest { limit, ttl_ms, process, record, ..request }, token: None, slot: None }
     }
 
     fn side(&self, name: &str) -> String {
@@ -230,8 +238,9 @@ impl<'a> Round<'a> {
 
     fn request(&mut self) -> (Op, Option<Witness>) {
         let among = if self.is_calm { CLIENTS } else { 5 };
-        let Client { request, token } = &self.clients[self.random.index(among)];
+        let Client { request, token, slot } = &self.clients[self.random.index(among)];
         let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
+        let record = ClaimOptions { slot: *slot, ..ClaimOptions::of(&record) }.applied_to("");
         let reach_ms = self.random.pick(&[0, ttl_ms]);
         let op = match self.random.below(if self.is_calm { 84 } else { 100 }) {
             0..76 if token.is_none() => Op::Ask(request.clone()),
@@ -253,6 +262,7 @@ impl<'a> Round<'a> {
         let at = self.clients.iter().position(|client| client.request.id == op.id()).unwrap();
         if let OpResult::Ask(AcquireResult::Granted { number: token, .. }) = result {
             self.clients[at].token = Some(token);
+            self.clients[at].slot = if let Some(Detail::Slot(slot)) = outcome.detail { Some(slot) } else { None };
         }
         let is_over = matches!(
             result,
@@ -275,6 +285,7 @@ impl<'a> Round<'a> {
         let call = call.with(&info).with(&(now_us / 1_000_000)).with(&(now_us % 1_000_000));
         let names = self.names();
         self.pipe.add_command(call.command("EVALSHA", &self.scripts[0]));
+        self.pipe.zrembyscore(self.side("displaced"), "-inf", now_us / 1000).ignore();
         self.pipe.cmd("EVALSHA").arg(&self.scripts[1]).arg(8).arg(&names[..8]);
         self.pipe.zrange_withscores(&names[8], 0, -1).pttl(&names[8]).hgetall(&names[9]).pttl(&names[9]);
     }
@@ -289,22 +300,25 @@ impl Turn {
     fn compare(&self, replies: &[Value]) -> Result<(), String> {
         let (envelope, inner) = Envelope::open(&replies[0]);
         let result = script::read(&self.op, inner)?.said;
-        if result != self.outcome.result || envelope != self.outcome.envelope {
-            return Err(format!("the model answers  {:?}\nthe script answers {result:?} {envelope:?}", self.outcome));
+        let found = (&result, &script::detail(inner), &envelope);
+        if found != (&self.outcome.result, &self.outcome.detail, &self.outcome.envelope) {
+            return Err(format!("the model answers  {:?}\nthe script answers {found:?}", self.outcome));
         }
         if replies[3] == Value::Int(-1) || !matches!(replies[5], Value::Int(-2 | -1)) {
             return Err(format!("`awaited` must have a TTL and `pins` none: {:?}, {:?}", replies[3], replies[5]));
         }
         let readback = readback::read(replies[1].clone(), &[], &[])?;
-        let readback::Snapshot { foreign, holders, queue, token, tombstones, .. } = readback.seen;
+        let readback::Snapshot { foreign, holders, queue, token, tombstones, memory, .. } = readback.seen;
         let found = Keys {
             state: rlock::claim::State { number: token, holders, queue, traces: tombstones },
+            memory,
             has_token: readback.listed,
             marker_until_ms: foreign.then(|| self.keys.marker_until_ms.unwrap_or_default()),
             awaited: awaited(&replies[2]),
             pins: pins(&replies[4]),
         };
         let mut expected = self.keys.clone();
+        expected.memory = readback::canonical(expected.memory);
         expected.state.holders.sort_by_key(|held| held.id);
         expected.state.traces.sort_by_key(|tombstone| tombstone.id);
         if found == expected {

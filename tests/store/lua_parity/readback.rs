@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use redis::Value;
-use rlock::claim::{ClaimId, Entry, Tombstone};
+use rlock::claim::{ClaimId, Displaced, Entry, HighestBuild, Memory, Tombstone};
 use rlock::store::redis::script::{self, Stored};
 
 /// Reads all of one key's state atomically. KEYS: the key, its seven side keys, then wake lists. ARGV: 1 for each wake
@@ -18,11 +18,17 @@ for i = 9, #KEYS do
 end
 redis.call('PEXPIRE', KEYS[2], day)
 local clock, log, kind = redis.call('TIME'), redis.call('XRANGE', KEYS[7], '-', '+'), redis.call('TYPE', KEYS[1]).ok
-redis.call('DEL', KEYS[7], (string.gsub(KEYS[7], ':rlock1:log', ':rlock1:log-open')))
+local function side(name) return (string.gsub(KEYS[7], ':rlock1:log', ':rlock1:' .. name)) end
+redis.call('DEL', KEYS[7], side('log-open'))
+local memory = {
+  redis.call('HGETALL', side('slots')), redis.call('GET', side('build')),
+  redis.call('ZRANGE', side('displaced'), 0, -1, 'WITHSCORES'), expiry(side('slots')), expiry(side('displaced')),
+}
 return {
   kind, kind == 'string' and redis.call('GET', KEYS[1]) or '', redis.call('HVALS', KEYS[4]),
   redis.call('ZRANGE', KEYS[2], 0, -1), redis.call('HGETALL', KEYS[3]), redis.call('GET', KEYS[5]) or '0',
   redis.call('ZRANGE', KEYS[6], 0, -1, 'WITHSCORES'), log, ends, wakes, clock[1] * 1000 + math.floor(clock[2] / 1000),
+  memory,
 }";
 
 /// Deletes the keys that have expired by the simulated clock in ARGV[1], as the server does by its own.
@@ -40,6 +46,7 @@ pub(crate) struct Snapshot {
     pub(crate) queue: Vec<Entry>,
     pub(crate) token: u64,
     pub(crate) tombstones: Vec<Tombstone>,
+    pub(crate) memory: Memory,
     /// One operation's log entries: event, claim, token, milliseconds.
     pub(crate) events: Vec<(String, ClaimId, u64, u64)>,
     /// The wake lists and their lengths.
@@ -75,13 +82,16 @@ type StateReply = (
     Vec<i64>,
     Vec<(u64, i64)>,
     u64,
+    MemoryReply,
 );
+
+type MemoryReply = (BTreeMap<u32, String>, Option<String>, Vec<(String, i64)>, i64, i64);
 
 /// Parses the reply to [`READ_STATE`] for the wake lists of `ids`, of which `fresh` were just written. An
 /// inconsistency, such as a missing or wrong expiry, is an error.
 pub(crate) fn read(value: Value, ids: &[ClaimId], fresh: &[ClaimId]) -> Result<Readback, String> {
     let reply: StateReply = redis::from_redis_value(value).map_err(|error| error.to_string())?;
-    let (kind, value, aside, order, waiters, token, gone, log, ends, lists, real_ms) = reply;
+    let (kind, value, aside, order, waiters, token, gone, log, ends, lists, real_ms, remembered) = reply;
     let entry = |text: &String| script::parse_entry(text).ok_or_else(|| format!("not an entry: {text}"));
     let (foreign, holders) = match Stored::of(&value) {
         _ if kind != "string" => (kind != "none", vec![]),
@@ -106,8 +116,34 @@ pub(crate) fn read(value: Value, ids: &[ClaimId], fresh: &[ClaimId]) -> Result<R
         }
     }
     let events = log.iter().map(|(_, fields)| event(fields)).collect::<Option<_>>().ok_or("malformed log")?;
-    let seen = Snapshot { foreign, holders, queue, token, tombstones, events, wakes }.sorted();
+    let seen =
+        Snapshot { foreign, holders, queue, token, tombstones, memory: memory(remembered)?, events, wakes }.sorted();
     Ok(Readback { seen, real_ms, listed: ends[4] > 0 })
+}
+
+fn memory((slots, build, displaced, slots_end, displaced_end): MemoryReply) -> Result<Memory, String> {
+    if slots_end == -1 || displaced.iter().any(|(_, end)| *end > displaced_end) {
+        return Err(format!("the slots end at {slots_end}, and {displaced:?} at {displaced_end}"));
+    }
+    let displaced = displaced.iter().map(|(member, end)| {
+        let (claim, successor) = member.split_once(',').unwrap_or((member, ""));
+        Ok(Displaced { claim: id(claim)?, until_ms: end.cast_unsigned(), successor: successor.into() })
+    });
+    Ok(canonical(Memory {
+        slots: slots.iter().map(|(slot, claim)| Ok((*slot, id(claim)?))).collect::<Result<_, String>>()?,
+        highest: build.map(|tail| HighestBuild { record: tail[1..].into(), at_ms: 0 }),
+        displaced: displaced.collect::<Result<_, String>>()?,
+    }))
+}
+
+/// The memory in the order of the script's, and without the time that the script keeps as a TTL.
+pub(crate) fn canonical(mut memory: Memory) -> Memory {
+    memory.highest.iter_mut().for_each(|highest| highest.at_ms = 0);
+    // A sorted set has each member once, with its last score.
+    let displaced = std::mem::take(&mut memory.displaced).into_iter();
+    let members: BTreeMap<_, _> = displaced.map(|it| ((it.claim, it.successor.clone()), it)).collect();
+    memory.displaced.extend(members.into_values());
+    memory
 }
 
 fn id(text: &str) -> Result<ClaimId, String> {

@@ -4,12 +4,13 @@
 //! which slots are in use and in what order. The locking rule runs on an excerpt of the queue: both ends, and the
 //! neighbours of the operation's claim. It walks a queue only from those points and stops at the first waiter that
 //! stays. So if all waiters at the edges of the excerpt stay, the result is that for the whole queue; otherwise a wider
-//! one is tried.
+//! one is tried. Only a superseding claim needs the whole queue. Waiters with the option `next` all stay in the record.
 //!
 //! Writing the record commits an operation. Before that, only a heartbeat or a slot that the record has as free is
 //! written, so a kill at any step harms no other claim. A waiter whose slot is damaged joins the queue again.
 
 use std::collections::BTreeSet;
+use std::iter;
 use std::os::unix::fs::FileExt as _;
 
 use nix::errno::Errno;
@@ -18,8 +19,8 @@ use nix::unistd::{UnlinkatFlags, unlinkat};
 
 use super::backlog::Backlog;
 use super::record::{BLOCK, Frame, QUEUE, WITH_QUEUE};
-use super::saved::{Saved, is_in_range};
-use crate::claim::{ClaimId, Entry, Op};
+use super::saved::{Saved, is_in_range, is_superseding};
+use crate::claim::{ClaimId, ClaimOptions, Entry, Op};
 use crate::store::local::client::key_dir::KeyDir;
 use crate::store::local::url::QUEUE_FULL;
 use crate::sys;
@@ -78,6 +79,9 @@ pub(in crate::store::local) fn apply<T>(
     let is_extension = matches!(op, Op::Ask(_) | Op::Renew(_)) && saved.has_holder(id);
     let centres = [Some(0), own, (matches!(op, Op::Ask(_)) && !is_extension).then(|| backlog.len())];
     let mut reach = if is_extension { 1 } else { FIRST_REACH };
+    if is_superseding(op) {
+        reach = backlog.len();
+    }
     let (result, slots) = loop {
         let indices = backlog.around(centres.into_iter().flatten(), reach);
         let for_retry = (indices.len() < backlog.len()).then(|| saved.clone());
@@ -145,7 +149,8 @@ fn load(
 }
 
 /// Returns each waiter of `saved`'s queue to where it came from: the record, which had `front`, or one of `slots`.
-/// The locking rule keeps their order, and can add only the claim `id`, at the end.
+/// The locking rule keeps their order, and can add only the claim `id`: at the end, or among the waiters with the
+/// option `next`, who come first.
 fn store(
     key_dir: &KeyDir,
     saved: &mut Saved,
@@ -167,7 +172,8 @@ fn store(
     // Choose before freeing any slot: those stay in use until the record is written.
     let free = backlog.free_slot();
     let mut waiters = std::mem::take(&mut state.queue).into_iter().peekable();
-    state.queue = front.iter().filter_map(|id| waiters.next_if(|waiter| waiter.id == *id)).collect();
+    state.queue = iter::from_fn(|| waiters.next_if(|waiter| ClaimOptions::of(&waiter.record).next)).collect();
+    state.queue.extend(front.iter().filter_map(|id| waiters.next_if(|waiter| waiter.id == *id)));
     for QueueSlot { slot_number, waiter: before, .. } in slots {
         let Some(waiter) = before.as_ref().and_then(|before| waiters.next_if(|waiter| waiter.id == before.id)) else {
             backlog.remove(*slot_number);

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backlog::Backlog;
 use super::extras::Extras;
-use crate::claim::{AcquireRequest, ClaimId, Entry, Event, EventKind, Op, OpResult, RenewRequest, State};
+use crate::claim::{AcquireRequest, Applied, ClaimId, ClaimOptions, Entry, EventKind, Memory, Op, RenewRequest, State};
 use crate::clock::{ms, us, wall, wall_ms};
 use crate::store::local::client::host::Host;
 use crate::store::local::wait::fifo::{Fifos, Liveness};
@@ -32,6 +32,8 @@ pub(in crate::store::local) struct Saved {
     /// Until then a paused claim may come back, and only the last token tells it whether it was overtaken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::store::local) keep_until_us: Option<u64>,
+    #[serde(default, skip_serializing_if = "Memory::is_empty")]
+    memory: Memory,
 }
 
 impl Saved {
@@ -47,7 +49,14 @@ impl Saved {
             state,
             backlog,
             extras: Extras::default(),
+            memory: Memory::default(),
         }
+    }
+
+    /// What remains of a record from an earlier boot: the last token and the highest build.
+    pub(super) fn after_reboot(self, host: &Host) -> Self {
+        let memory = Memory { highest: self.memory.highest, ..Memory::default() };
+        Self { memory, ..Self::new(host, &self.key, self.state.number) }
     }
 
     pub(in crate::store::local) fn parse(text: &[u8]) -> serde_json::Result<Self> {
@@ -122,13 +131,8 @@ impl Saved {
         holders.iter().chain(queue).find(|entry| entry.process && is_alive(entry))
     }
 
-    /// Runs the locking rule on the live claims. Returns its result, its events, and the claims that were found dead.
-    pub(in crate::store::local) fn apply(
-        &mut self,
-        op: &Op,
-        fifos: &Fifos,
-        now_us: u64,
-    ) -> (OpResult, Vec<Event>, Vec<ClaimId>) {
+    /// Runs the locking rule on the live claims. Also returns the claims that were found dead.
+    pub(in crate::store::local) fn apply(&mut self, op: &Op, fifos: &Fifos, now_us: u64) -> (Applied, Vec<ClaimId>) {
         if let Op::Ask(AcquireRequest { record, .. }) | Op::Renew(RenewRequest { record, .. }) = op
             && policy::may_pause(record)
         {
@@ -137,11 +141,15 @@ impl Saved {
         let may_queue = matches!(op, Op::Ask(_)) && !self.has_holder(op.id());
         let requester = may_queue.then_some(op.id());
         let mut expired = self.expire_dead(fifos, requester, now_us);
-        let mut transaction = self.state.at(now_us);
-        let result = transaction.apply(op);
-        let mut events = transaction.events;
+        if may_queue && is_superseding(op) {
+            // No build must give way to a dead one, wherever that stands.
+            let is_dead_rival =
+                |waiter: &mut Entry| ClaimOptions::of(&waiter.record).supersede && fifos.is_dead(waiter.id);
+            expired.extend(self.state.queue.extract_if(.., is_dead_rival).map(|waiter| waiter.id));
+        }
+        let mut applied = self.memory.apply(&mut self.state, op, now_us);
         // The locking rule may have granted the key to a dead process: repeat until the new holder is alive.
-        while events.last().is_some_and(|event| event.what == EventKind::Served) {
+        while applied.events.last().is_some_and(|event| event.what == EventKind::Served) {
             let dead = self.expire_dead(fifos, None, now_us);
             if dead.is_empty() {
                 break;
@@ -149,9 +157,9 @@ impl Saved {
             expired.extend(dead);
             let mut transaction = self.state.at(now_us);
             transaction.serve();
-            events.extend(transaction.events);
+            applied.events.extend(transaction.events);
         }
-        (result, events, expired)
+        (applied, expired)
     }
 
     /// Expires the leases of dead holders. Removes the dead waiters at the head of the queue and those directly ahead
@@ -184,6 +192,7 @@ impl Saved {
     pub(in crate::store::local) fn remove_tombstone(&mut self, id: ClaimId) {
         let holds = self.has_holder(id);
         self.state.traces.retain(|mark| mark.id != id || holds);
+        self.memory.displaced.retain(|displaced| displaced.claim != id);
     }
 
     /// Makes the tombstone of a claim that no longer holds last a minute from `now_us` at most.
@@ -199,11 +208,18 @@ impl Saved {
         self.state.traces.retain(|mark| mark.until_ms > now_us / 1000 + ms(timing::TOMBSTONE));
     }
 
-    /// Whether the record contains only the last token, and no paused claim needs that.
+    /// Whether the record contains only the last token, and no paused claim or later build needs it.
     pub(in crate::store::local) fn is_unused(&self, now_us: u64) -> bool {
         let State { holders, queue, traces: tombstones, .. } = &self.state;
-        holders.is_empty() && queue.is_empty() && tombstones.is_empty() && self.keep_until_us < Some(now_us)
+        let build_until_ms = self.memory.highest.as_ref().map(|it| it.at_ms.saturating_add(ms(timing::BUILD_KEPT_FOR)));
+        let is_needed = self.keep_until_us >= Some(now_us) || build_until_ms >= Some(now_us / 1000);
+        holders.is_empty() && queue.is_empty() && tombstones.is_empty() && !is_needed
     }
+}
+
+/// Whether `op` may displace waiters.
+pub(super) fn is_superseding(op: &Op) -> bool {
+    matches!(op, Op::Ask(request) if ClaimOptions::of(&request.record).supersede)
 }
 
 /// Whether every number of a claim is in the range that rlock writes.

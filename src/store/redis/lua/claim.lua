@@ -17,6 +17,7 @@ end
 local function grant(e, lease)
   keep_token(e.limit == 1 and math.max(last_token + 1, now_us) or nil)
   e.token = last_token
+  options.assign_slot(e)
   log.event(now, 'acquired', e, 'waited_ms', now - e.since)
   e.since = now
   e.ends = now + lease
@@ -109,48 +110,94 @@ local function lapse()
   return first and math.max(first.ends - now, 0) or foreign and math.max(redis.call('PTTL', KEY), -1) or -1
 end
 
+-- Puts a new waiter at the end of the queue or, with the option `next`, behind those that have it too.
+local function enqueue(e, is_next)
+  keep_token()
+  -- Discard any wake-up left from an earlier place in the queue.
+  redis.call('DEL', WAKE)
+  if is_next then
+    local first = tonumber(redis.call('ZRANGE', QUEUE, '0', '0', 'WITHSCORES')[2] or 1)
+    local head = options.next_waiters()
+    head[#head + 1] = id
+    for at, claim_id in ipairs(head) do
+      redis.call('ZADD', QUEUE, int(first + at - 2), claim_id)
+    end
+  else
+    local last = redis.call('ZREVRANGE', QUEUE, '0', '0', 'WITHSCORES')[2]
+    redis.call('ZADD', QUEUE, int(tonumber(last or 0) + 1), id)
+  end
+  refresh_waiter(e)
+end
+
+local function waiting()
+  return with_holders({ 'waiting', now, redis.call('ZRANK', QUEUE, id) + 1, lapse() })
+end
+
+local function confirm(held)
+  -- An earlier release may have served the claim, and knows no slots.
+  options.assign_slot(held)
+  held.ends = math.max(held.ends, now + ttl)
+  held.ttl = math.max(held.ttl, ttl)
+  put_holder(held)
+  keep_token()
+  return { 'granted', now, int(held.token), held.ends - now }
+end
+
+local function superseded(successor_tail)
+  return { 'gone', now, successor_tail and string.sub(successor_tail, 2) }
+end
+
+-- Grants the key to a new claim, or queues it if it waits.
+local function admit(e, waits)
+  local own = options.of(e.tail)
+  local higher = options.higher_build(own)
+  if higher then
+    return superseded(higher)
+  end
+  local is_first = not has_queue or own.next and #options.next_waiters() == 0
+  local is_granted = is_first and may_hold(e.limit)
+  if not is_granted and not waits then
+    return with_holders({ 'busy', now })
+  end
+  check_commands()
+  local has_displaced = own.supersede and options.displace(e)
+  if is_granted then
+    grant(e, ttl)
+  else
+    enqueue(e, own.next)
+  end
+  -- A displaced waiter may have kept others out.
+  if has_displaced then
+    serve()
+  end
+  if is_granted then
+    return { 'granted', now, int(e.token), ttl }
+  end
+  local served = has_displaced and find(id)
+  return served and confirm(served) or waiting()
+end
+
 local operations = {}
 
 function operations.ask()
+  local entry = new_entry()
+  local waits = ARGV[7] == '1'
   if own_mark then
-    return { 'gone', now }
+    return superseded(options.successor())
   end
   local held = find(id)
   if held then
-    held.ends = math.max(held.ends, now + ttl)
-    held.ttl = math.max(held.ttl, ttl)
-    put_holder(held)
-    keep_token()
-    return { 'granted', now, int(held.token), held.ends - now }
-  end
-  local position = has_queue and redis.call('ZRANK', QUEUE, id)
-  local entry = new_entry()
-  if not has_queue and may_hold(entry.limit) then
-    check_commands()
-    grant(entry, ttl)
-    return { 'granted', now, int(entry.token), ttl }
-  end
-  if ARGV[7] ~= '1' then
-    if position then
-      unqueue(id)
-      serve()
-    end
+    return confirm(held)
+  elseif not (has_queue and redis.call('ZRANK', QUEUE, id)) then
+    return admit(entry, waits)
+  elseif not waits then
+    unqueue(id)
+    serve()
     return with_holders({ 'busy', now })
   end
-  if position then
-    keep_token()
-    refresh_waiter(waiter(id) or entry)
-  else
-    check_commands()
-    keep_token()
-    -- Discard any wake-up left from an earlier place in the queue.
-    redis.call('DEL', WAKE)
-    local last = redis.call('ZREVRANGE', QUEUE, '0', '0', 'WITHSCORES')[2]
-    redis.call('ZADD', QUEUE, int(tonumber(last or 0) + 1), id)
-    refresh_waiter(entry)
-    position = redis.call('ZRANK', QUEUE, id)
-  end
-  return with_holders({ 'waiting', now, position + 1, lapse() })
+  keep_token()
+  refresh_waiter(waiter(id) or entry)
+  return waiting()
 end
 
 function operations.renew()
@@ -159,7 +206,9 @@ function operations.renew()
   end
   local held = find(id)
   local given = tonumber(ARGV[7])
-  if held and given and given < held.token then
+  local entry = new_entry()
+  local slot = options.of(entry.tail).slot
+  if held and (given and given < held.token or slot and slot ~= options.of(held.tail).slot) then
     -- The lease lapsed, and a delayed acquire request got a new one.
     return { 'gone', now }
   elseif held then
@@ -171,8 +220,7 @@ function operations.renew()
     keep_token(held.token > last_token and held.token or nil)
     return { 'renewed', now, held.ends - now, 0 }
   end
-  local entry = new_entry()
-  if not given or given < last_token or has_queue or not may_hold(entry.limit) then
+  if not given or given < last_token or has_queue or not may_hold(entry.limit) or not options.may_take_back(slot) then
     return { 'gone', now }
   end
   local is_proven = recovery.shows_no_grant_after(given, entry.limit)
@@ -268,8 +316,10 @@ local function apply(name, operation)
   end
   local reply = operation()
   save()
+  keep_token_beyond_lease()
   alert_waiters(name == 'finish' and reply[1] == 'renewed')
   local leased = (reply[1] == 'granted' or (reply[1] == 'renewed' and name == 'renew')) and find(id)
+  reply[5] = leased and options.remember(leased) or reply[5]
   local put_off = recovery.delay(name, reply[1])
   if leased and leased.ttl > 0 then
     log.holder(id, leased.text)

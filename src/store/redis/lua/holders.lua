@@ -3,7 +3,9 @@
 
 -- `count`: how many hold; all but a `sole` holder are in the side hash.
 -- `foreign`: the key holds another program's value or an unreadable one, and is never modified.
+-- `revision` rises when a holder is removed or put back, but not with a grant.
 local count = 0
+local revision = 0
 local foreign = false
 local changed = false
 local last_token = stored_token()
@@ -100,6 +102,7 @@ local function remove_holder(e)
   end
   sole = nil
   count = count - 1
+  revision = revision + 1
   changed = true
 end
 
@@ -130,6 +133,14 @@ local function keep_token(given)
   if given or redis.call('PEXPIRE', TOKEN, WEEK) == 0 then
     last_token = given or last_token
     redis.call('SET', TOKEN, int(last_token), 'PX', WEEK)
+  end
+end
+
+-- A claim of `acquire` may hold for longer than that.
+local function keep_token_beyond_lease()
+  local last = nth(BY_END, count)
+  if last and last.ends > now + DAY then
+    redis.call('PEXPIREAT', TOKEN, int(math.min(last.ends + WEEK, GREATEST)))
   end
 end
 

@@ -1,7 +1,7 @@
 -- What every operation reads first, and access to the keys of one lock. script.rs describes the keys and their formats.
 --
--- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, the wake list of the claim in ARGV[2], and
--- three more for log.lua. A call that takes part in recovery adds awaited, pins and promoted.
+-- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, the wake list of the claim in ARGV[2],
+-- three for log.lua, and three for options.lua. A call that takes part in recovery adds awaited, pins and promoted.
 -- ARGV: the operation, the claim, its ttl_ms; then
 --   ask (acquire): limit, process (0 or 1), record, wait (0 or 1)
 --   renew: limit, process, record, token (empty: none)
@@ -18,8 +18,8 @@ local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, _, INDEX, WAKE = unpack(KEYS)
 local AWAITED, PINS, PROMOTED
 local GRACE = 0
 local LEAST_GRACE_LEFT = 0
-if #KEYS == 15 then
-  AWAITED, PINS, PROMOTED = unpack(KEYS, 13)
+if #KEYS == 18 then
+  AWAITED, PINS, PROMOTED = unpack(KEYS, 16)
   GRACE = tonumber(ARGV[8])
   LEAST_GRACE_LEFT = tonumber(ARGV[9])
 end
@@ -27,6 +27,7 @@ local HEARTBEAT = 10000
 local WINDOW = 3000
 local LONG_WAIT = 30000
 local TOMBSTONE = 60000
+local DAY = 86400000
 local WEEK = 604800000
 local SECOND = 1000
 local MANY_TOMBSTONES = 64
@@ -51,7 +52,7 @@ local function int(n)
   return string.format('%.0f', n)
 end
 
--- `tail` is the record with its leading comma, or empty. It is passed through unread. `text` is the entry as it is
+-- `tail` is the record with its leading comma, or empty. Only options.lua reads it. `text` is the entry as it is
 -- stored; whatever stores a changed entry encodes it anew.
 local function parse(text)
   local claim_id, limit, process, token, since, ends, lease, tail = string.match(text, ENTRY)
@@ -151,6 +152,12 @@ local released_until = redis.call('ZSCORE', GONE, id)
 local revoked_until = redis.call('ZSCORE', GONE, 'c:' .. id)
 local own_mark = released_until and 'dropped' or revoked_until and 'condemned'
 
+-- Makes a sorted set that is scored by expiry last as long as its last member.
+local function expire_with_last(key)
+  local last = redis.call('ZREVRANGE', key, '0', '0', 'WITHSCORES')[2]
+  redis.call('PEXPIREAT', key, int(math.min(tonumber(last), GREATEST)))
+end
+
 -- A tombstone replaces a revocation mark, never the reverse; neither is ever shortened.
 local function mark(ends, is_revoked)
   ends = math.max(ends, tonumber(released_until or 0), tonumber(revoked_until or 0))
@@ -158,8 +165,7 @@ local function mark(ends, is_revoked)
     redis.call('ZREM', GONE, 'c:' .. id)
   end
   redis.call('ZADD', GONE, int(ends), is_revoked and not released_until and 'c:' .. id or id)
-  local last = redis.call('ZREVRANGE', GONE, '0', '0', 'WITHSCORES')[2]
-  redis.call('PEXPIREAT', GONE, int(math.min(tonumber(last), GREATEST)))
+  expire_with_last(GONE)
 end
 
 -- Transaction::add_tombstone in claim.rs: the tombstone of a claim that `ends`, and could have held until `reach`.

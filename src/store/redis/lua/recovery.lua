@@ -36,7 +36,7 @@ do
   local function await(claim_id, ends)
     may_await = true
     redis.call('ZADD', AWAITED, int(math.max(ends, tonumber(redis.call('ZSCORE', AWAITED, claim_id) or 0))), claim_id)
-    redis.call('PEXPIREAT', AWAITED, int(tonumber(redis.call('ZREVRANGE', AWAITED, '0', '0', 'WITHSCORES')[2])))
+    expire_with_last(AWAITED)
   end
 
   -- Removes those that are no longer awaited. Returns how much longer the others are, at most.
@@ -98,8 +98,15 @@ do
     return last_choice
   end
 
-  -- Two claims that exclude each other never held together, so the one granted earlier has ended.
+  -- Two claims that exclude each other, or have one slot, never held together, so the one granted earlier has ended.
   local function make_room(e, is_own)
+    local rival = find(options.slot_holder(options.of(e.tail).slot) or '')
+    if rival and rival.since > e.since then
+      return false
+    elseif rival then
+      remove_holder(rival)
+      redis.call('ZREM', AWAITED, rival.id)
+    end
     while count > 0 and not fits(e.limit) do
       local is_exclusive = e.limit == 1 or sole
       local other = is_exclusive and nth(BY_AGE, count) or is_own and unconfirmed()
@@ -121,6 +128,7 @@ do
     unqueue(e.id)
     keep_token(math.max(last_token, e.token))
     put_holder(e)
+    revision = revision + 1
   end
 
   local function restore_pinned()
@@ -130,7 +138,7 @@ do
         pins.remove(e.id)
       else
         foreign = false
-        if fits(e.limit) then
+        if fits(e.limit) and not options.slot_holder(options.of(e.tail).slot) then
           put_back(e)
         end
       end
@@ -291,6 +299,7 @@ do
       return server.grace_left()
     end
     local may_be_restored = name == 'renew' and status == 'gone' and not own_mark and not find(id)
+      and options.may_take_back(options.of(new_entry().tail).slot)
     if may_be_restored and (tonumber(ARGV[7]) or last_token) >= last_token and fits(tonumber(ARGV[4])) then
       return math.max(server.grace_left(), awaited_left())
     end

@@ -37,7 +37,7 @@ impl Redis {
             let reply = self.decode(op, value);
             let envelope = envelope_of(&reply);
             let result = self.conclude(key, op, call, sent, reply);
-            results.push(Some((result, self.recovery.take())));
+            results.push(Some((result, self.recovery.take(), self.detail.take())));
             self.wake_missed(key, &envelope, deadline);
             if envelope.has_pins && matches!(op, Op::Drop { .. }) {
                 swept_for = Some(op.id());
@@ -54,7 +54,7 @@ impl Redis {
     fn replicate_leases(&mut self, batch: &[Operation<'_>], results: &mut [BatchResult], deadline: BootInstant) {
         let mut outcome = None;
         for (one, result) in batch.iter().zip(results) {
-            if let Some((result, _)) = result
+            if let Some((result, ..)) = result
                 && is_leased(&one.op, result)
                 && let Err(error) = outcome.get_or_insert_with(|| self.replicate(one.key, deadline))
             {

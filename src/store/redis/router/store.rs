@@ -4,7 +4,7 @@ use std::mem;
 use std::time::Duration;
 
 use super::{Router, Trust};
-use crate::claim::{ClaimId, Op, OpResult};
+use crate::claim::{ClaimId, Detail, Op, OpResult};
 use crate::clock::{self, BootInstant};
 use crate::history::{History, LogEntry};
 use crate::key::Key;
@@ -14,8 +14,8 @@ use crate::store::redis::Redis;
 use crate::store::redis::history::history;
 use crate::store::redis::inspect::search::Wanted;
 use crate::store::{
-    Ballot, BatchResult, Capabilities, ConnectionState, Foreign, KeyStatus, Limits, Operation, Recovery, SearchEvent,
-    Store, StoreError, StoreResult,
+    Ballot, BatchResult, Capabilities, ConnectionState, Foreign, KeyStatus, Limits, Operation, OptionSupport, Recovery,
+    SearchEvent, Store, StoreError, StoreResult,
 };
 use crate::timing;
 
@@ -27,7 +27,7 @@ impl Store for Router {
     fn can(&self) -> Capabilities {
         Capabilities {
             least_ttl: timing::LEAST_TTL,
-            greatest_ttl: timing::GREATEST_TTL,
+            greatest_ttl: timing::GREATEST_ACQUIRED_TTL,
             limits: Limits::Any,
             ordered: true,
             grant_window: true,
@@ -37,6 +37,10 @@ impl Store for Router {
             replicas: true,
             other_hosts: true,
         }
+    }
+
+    fn option_support(&self) -> OptionSupport {
+        OptionSupport { slots: true, supersede: true, next: true }
     }
 
     fn line(&self) -> ConnectionState {
@@ -163,6 +167,10 @@ impl Store for Router {
 
     fn set_recovery_grace(&mut self, grace: Duration) {
         self.grace = grace;
+    }
+
+    fn detail(&mut self) -> Option<Detail> {
+        self.nodes.iter_mut().find_map(|node| node.detail.take())
     }
 
     fn recovery(&mut self) -> Option<Recovery> {

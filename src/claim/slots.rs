@@ -1,0 +1,31 @@
+//! Slots: each holder that wants one has a number from 1 that no other holder has.
+//!
+//! A grant takes the lowest that is free. Fewer than its limit hold beside it, so that number is within the limit.
+
+use std::collections::BTreeSet;
+
+use super::options::with_slot;
+use super::{ClaimId, ClaimOptions, Transaction};
+
+impl Transaction<'_> {
+    /// Gives the holder at this index a slot, if it wants one and has none.
+    pub(super) fn assign_slot(&mut self, at: usize) {
+        let options = ClaimOptions::of(&self.state.holders[at].record);
+        if !options.wants_slot || options.slot.is_some() {
+            return;
+        }
+        let taken = self.taken_slots();
+        let lowest = (1..u32::MAX).find(|slot| !taken.contains(slot)).unwrap_or(u32::MAX);
+        let held = &mut self.state.holders[at];
+        held.record = with_slot(&held.record, lowest);
+    }
+
+    /// Whether the expired claim `id` may have `slot` again: no other has had it since.
+    pub(super) fn may_take_back(&self, id: ClaimId, slot: u32) -> bool {
+        self.memory.slots.get(&slot).is_none_or(|last| *last == id) && !self.taken_slots().contains(&slot)
+    }
+
+    fn taken_slots(&self) -> BTreeSet<u32> {
+        self.state.holders.iter().filter_map(|held| ClaimOptions::of(&held.record).slot).collect()
+    }
+}

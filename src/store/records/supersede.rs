@@ -1,0 +1,81 @@
+//! `--supersede` on stores whose servers cannot run the locking rule.
+//!
+//! One record names the last superseding claim of a key, and only that one may wait on or use a grant. A claim enters
+//! the record after it has joined the queue, and reads it after each further acquire request. So a single swap both
+//! displaces a waiter and decides whether that waiter was granted the key first.
+
+use serde::{Deserialize, Serialize};
+
+use super::history::{read, spelling};
+use super::{RecordName, RecordStore, envelope};
+use crate::claim::{AcquireRequest, ClaimId, ClaimOptions};
+use crate::clock::{BootInstant, ms, wall_ms};
+use crate::key::Key;
+use crate::store::StoreResult;
+use crate::timing;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Succession {
+    /// The last superseding claim, and its record.
+    last: Option<(ClaimId, String)>,
+    /// The record of the highest build that has held the key.
+    highest: Option<String>,
+}
+
+/// How far a superseding claim has come.
+#[derive(Clone, Copy)]
+pub(super) struct Progress {
+    /// It has been the last one.
+    pub(super) has_entered: bool,
+    pub(super) is_granted: bool,
+}
+
+/// Makes or keeps the claim the last one. If it has to give way instead, returns the record of its successor.
+pub(super) fn contend(
+    store: &mut impl RecordStore,
+    key: &Key,
+    request: &AcquireRequest,
+    progress: Progress,
+    deadline: BootInstant,
+) -> StoreResult<Option<String>> {
+    let name = RecordName::succession(&spelling(store, key));
+    let options = ClaimOptions::of(&request.record);
+    loop {
+        let (version, Succession { last, highest }) = read(store, &name, deadline)?;
+        match last {
+            Some((id, _)) if id == request.id && !progress.is_granted => return Ok(None),
+            Some((id, _)) if id == request.id => {}
+            Some((_, record)) if progress.has_entered => return Ok(Some(record)),
+            Some((id, record)) if options.is_below(&record) && is_rival(store, key, id, options, deadline)? => {
+                return Ok(Some(record));
+            }
+            _ => {}
+        }
+        if !options.again && highest.as_ref().is_some_and(|highest| options.is_below(highest)) {
+            return Ok(highest);
+        }
+        let is_highest = progress.is_granted && options.build.is_some();
+        let succession = Succession {
+            last: Some((request.id, request.record.clone())),
+            highest: if is_highest { Some(request.record.clone()) } else { highest },
+        };
+        envelope::check_memory()?;
+        let value = envelope::encode(&succession, wall_ms().saturating_add(ms(timing::BUILD_KEPT_FOR)));
+        if store.swap_record(&name, version, Some(&value), deadline)?.is_some() {
+            return Ok(None);
+        }
+    }
+}
+
+/// Whether claim `id` still waits, or holds and counts for a claim with these options.
+fn is_rival(
+    store: &mut impl RecordStore,
+    key: &Key,
+    id: ClaimId,
+    options: ClaimOptions,
+    deadline: BootInstant,
+) -> StoreResult<bool> {
+    let status = store.look(key, deadline)?;
+    let holders = status.holders.iter().filter(|_| !options.again);
+    Ok(status.queue.iter().chain(holders).any(|entry| entry.id == id))
+}

@@ -1,0 +1,160 @@
+
+-- The options at the start of a record, and what claim/slots.rs, claim/queue.rs and claim/memory.rs do with them.
+--
+-- SLOTS is a hash from each slot to the last claim that had it. BUILD has the record of the highest build that has held.
+-- DISPLACED is a sorted set, scored by expiry, of a displaced waiter's id followed by the record of its successor. Each
+-- record has its leading comma.
+
+local options = {}
+do
+  local SLOTS, BUILD, DISPLACED = unpack(KEYS, 13, 15)
+  local BUILD_AGE = 34560000000
+  -- The holder of each slot. Grants keep it current, since one operation may serve many waiters.
+  local taken = nil
+  local taken_at = nil
+
+  -- A `slot` is nil until it is assigned.
+  function options.of(tail)
+    local function take(name, pattern)
+      local value, after = string.match(tail, '^,"' .. name .. '":(' .. pattern .. ')()')
+      tail = value and string.sub(tail, after) or tail
+      return value
+    end
+    local all = {}
+    local slot = tonumber(take('slot', '%d+') or '')
+    all.wants_slot = slot ~= nil
+    all.slot = slot ~= 0 and slot or nil
+    all.supersede = take('supersede', 'true')
+    all.build = tonumber(take('build', '%d+') or '')
+    all.again = take('again', 'true')
+    all.next = take('next', 'true')
+    return all
+  end
+
+  local function holder_texts()
+    return sole and { sole.text } or count > 0 and redis.call('HVALS', HOLDERS) or {}
+  end
+
+  -- The id of the holder that has `slot`, if any.
+  function options.slot_holder(slot)
+    if slot and taken_at ~= revision then
+      taken = {}
+      taken_at = revision
+      for _, text in ipairs(holder_texts()) do
+        local claim_id, number = string.match(text, '^{"rlock":1,"id":"(%x+)".-"ttl_ms":%d+,"slot":(%d+)')
+        taken[tonumber(number or 0)] = claim_id
+      end
+    end
+    return slot and taken[slot]
+  end
+
+  -- Gives `e` a slot if it wants one and has none. The caller stores it as a holder.
+  function options.assign_slot(e)
+    local own = options.of(e.tail)
+    if not own.wants_slot or own.slot then
+      return
+    end
+    local lowest = 1
+    while options.slot_holder(lowest) do
+      lowest = lowest + 1
+    end
+    taken[lowest] = e.id
+    e.tail = string.gsub(e.tail, '^,"slot":%d+', ',"slot":' .. lowest)
+  end
+
+  -- Whether the expired claim may have `slot` again, if it had one: no other has had it since.
+  function options.may_take_back(slot)
+    return not slot or (redis.call('HGET', SLOTS, slot) or id) == id and not options.slot_holder(slot)
+  end
+
+  -- The record of the highest build, if a claim with the options `own` must give way to it.
+  local function remembered_above(own)
+    local tail = not own.again and redis.call('GET', BUILD)
+    return tail and (options.of(tail).build or 0) > own.build and tail
+  end
+
+  -- Notes the slot and the build number of a holder that gets a lease. Returns the slot.
+  function options.remember(held)
+    local own = options.of(held.tail)
+    if own.slot then
+      redis.call('HSET', SLOTS, own.slot, held.id)
+      redis.call('PEXPIRE', SLOTS, WEEK)
+    end
+    if own.build and not remembered_above(own) then
+      -- As for the pins, a TTL would let the server evict it.
+      redis.call('SET', BUILD, held.tail, unpack(pins.exist() and {} or { 'PX', int(BUILD_AGE) }))
+    end
+    return own.slot
+  end
+
+  local function superseding(texts)
+    local all = {}
+    for _, text in ipairs(texts) do
+      local e = string.find(text, ',"supersede":', 1, true) and parse(text)
+      all[#all + 1] = e and options.of(e.tail).supersede and e or nil
+    end
+    return all
+  end
+
+  local function superseding_waiters()
+    return superseding(has_queue and redis.call('HVALS', WAITERS) or {})
+  end
+
+  -- The record of a claim with a higher build number, to which a new claim gives way.
+  function options.higher_build(own)
+    if not own.build then
+      return nil
+    end
+    local highest = nil
+    local highest_build = own.build
+    for _, rivals in ipairs({ superseding_waiters(), superseding(own.again and {} or holder_texts()) }) do
+      for _, e in ipairs(rivals) do
+        local build = e.ends > now and options.of(e.tail).build or 0
+        if build > highest_build or highest and build == highest_build and e.id > highest.id then
+          highest = e
+          highest_build = build
+        end
+      end
+    end
+    return highest and highest.tail or remembered_above(own)
+  end
+
+  -- Removes the superseding waiters in favour of `successor`. Returns whether there were any.
+  function options.displace(successor)
+    local waiters = superseding_waiters()
+    for _, e in ipairs(waiters) do
+      local ends = int(now + e.ttl + TOMBSTONE)
+      unqueue(e.id)
+      redis.call('ZADD', GONE, ends, e.id)
+      expire_with_last(GONE)
+      redis.call('ZREMRANGEBYSCORE', DISPLACED, '-inf', int(now))
+      redis.call('ZADD', DISPLACED, ends, e.id .. successor.tail)
+      expire_with_last(DISPLACED)
+      wake(e.id, 'superseded')
+    end
+    return #waiters > 0
+  end
+
+  -- The record of the claim that has displaced the client's.
+  function options.successor()
+    local all = redis.call('ZREVRANGE', DISPLACED, '0', '-1', 'WITHSCORES')
+    for at = 1, #all, 2 do
+      if string.sub(all[at], 1, #id) == id and tonumber(all[at + 1]) > now then
+        return string.sub(all[at], #id + 1)
+      end
+    end
+  end
+
+  -- The ids of the waiters with the option `next`, who stand at the head of the queue.
+  function options.next_waiters()
+    local all = {}
+    while has_queue do
+      local e = waiter(redis.call('ZRANGE', QUEUE, #all, #all)[1] or '')
+      if not (e and options.of(e.tail).next) then
+        break
+      end
+      all[#all + 1] = e.id
+    end
+    return all
+  end
+end

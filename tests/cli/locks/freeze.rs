@@ -1,0 +1,89 @@
+//! Long leases of `acquire`, and `--next`.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use kit::{Running, until};
+use nix::sys::signal::Signal;
+
+use super::super::subcommands::acquire_release::acquire;
+use super::Fixture;
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+#[test]
+fn a_freeze_goes_before_the_queue_and_tells_blocked_runs_why() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.options().next);
+    let holder = fixture.holder_until_go(&[]);
+    let deploy = fixture.waiter("job", 1, &["-q", "touch", "deployed"]);
+    let freeze = fixture.rlock(["acquire", "-qk", "job", "--ttl=3d", "--next", "--label=release freeze"]).start();
+    let who = format!(" pid {}", freeze.pid());
+    fixture.waiting("job", 2);
+    fixture.go();
+    holder.done().is(0, "");
+    let claim = freeze.done().code(0).stdout;
+    assert!(fixture.left("job") > DAY * 29 / 10);
+    let key = fixture.rlock(["inspect", "--json", "job"]).done().json().remove(0);
+    // Up to the hour, since the local store converts to the wall clock each time.
+    let until = format!(", until {}", &key["holders"][0]["until_at"].as_str().unwrap()[..13]);
+    fixture.run("job", &["-n", "true"]).done().assert_message(75, &["release freeze", &who, &until]);
+    let waited = fixture.run("job", &["-w", "1500ms", "true"]).done().code(75).stderr;
+    assert!(waited.lines().all(|line| line.contains("release freeze") && line.contains(&until)), "{waited}");
+    assert!(!fixture.path("deployed").exists());
+    fixture.rlock(["release", claim.trim()]).done().is(0, "");
+    deploy.done().is(0, "");
+}
+
+#[test]
+fn waiters_that_go_next_keep_their_own_order() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.options().next);
+    let holder = fixture.holder_until_go(&[]);
+    // More than a local record has room for.
+    let waiter = |at: usize| {
+        let option = if at.is_multiple_of(2) { "--next" } else { "-x" };
+        fixture.waiter("job", at, &["-q", option, "-c", &format!("echo {at} >> order")])
+    };
+    let waiters: Vec<_> = (1..=12).map(waiter).collect();
+    fixture.go();
+    for run in waiters.into_iter().chain([holder]) {
+        run.done().is(0, "");
+    }
+    assert_eq!(fixture.lines("order").join(" "), "2 4 6 8 10 12 1 3 5 7 9 11");
+}
+
+#[test]
+fn acquire_and_renew_take_up_to_thirty_days_where_the_store_does() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.capabilities().detached);
+    if fixture.capabilities().greatest_ttl < DAY * 30 {
+        return fixture.rlock(["acquire", "-k", "job", "--ttl=30d"]).done().assert_only_message(78, "--ttl");
+    }
+    let claim = acquire(&fixture, &["--ttl=3d"]);
+    assert!((DAY * 2..DAY * 4).contains(&fixture.left("job")));
+    fixture.rlock(["renew", &claim, "--ttl=30d"]).done().is(0, "");
+    assert!(fixture.left("job") > DAY * 29);
+    // Whoever froze the key can still work under it, and does not shorten the freeze.
+    fixture.run("job", &["-n", "echo", "fixed"]).env("RLOCK_CLAIM", &claim).done().is(0, "fixed\n");
+    assert!(fixture.left("job") > DAY * 29);
+    fixture.rlock(["release", &claim]).done().is(0, "");
+}
+
+#[test]
+fn an_acquire_that_is_killed_before_it_has_printed_leaves_only_short_leases() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.capabilities().detached);
+    let _holder = fixture.holder_until_go(&[]);
+    let (_reader, full) = kit::full_pipe();
+    let mut unread = fixture.rlock(["acquire", "-q", "-k", "unread", "--ttl=1h"]);
+    let unread = Running::from(unread.0.stdout(full).stderr(Stdio::null()).spawn().unwrap());
+    let halfway = fixture.rlock(["acquire", "-q", "-k", "early", "-k", "job", "--ttl=1h"]).start();
+    fixture.waiting("job", 1);
+    for (run, key) in [(unread, "unread"), (halfway, "early")] {
+        until("it holds", || fixture.is_held(key));
+        run.signal(Signal::SIGKILL);
+        run.ended();
+        assert!(fixture.left(key) < Duration::from_secs(70), "{key}");
+    }
+}

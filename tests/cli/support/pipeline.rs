@@ -1,0 +1,70 @@
+//! The manual's patterns for a lock across steps, as the scripts that each CI system would run.
+
+use kit::{Cmd, Fixture, TestStore};
+
+use super::manual::{self, example};
+
+/// What one shell runs.
+pub(crate) struct Step {
+    pub(crate) script: String,
+    /// What another shell runs if that one fails or is cancelled. All later steps are then skipped.
+    pub(crate) clean_up: String,
+}
+
+/// The steps of a pattern, whose first acquires `job:deploy`.
+pub(crate) struct Pipeline {
+    shell: &'static str,
+    pub(crate) steps: Vec<Step>,
+}
+
+impl Pipeline {
+    /// The last of these lines always runs.
+    fn ending_always(shell: &'static str, lines: &[&str]) -> Self {
+        let step = |line: &&str| Step { script: (*line).into(), clean_up: lines[lines.len() - 1].into() };
+        Self { shell, steps: lines.iter().map(step).collect() }
+    }
+
+    pub(crate) fn github() -> Self {
+        let text = example("ci.md", "GitHub Actions");
+        assert!(text.ends_with("    if: always()\n"));
+        Self::ending_always("bash", &Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("  - run: "))))
+    }
+
+    pub(crate) fn jenkins() -> Self {
+        let text = example("ci.md", "Jenkins");
+        let lines = text.lines().filter_map(|line| line.trim().strip_prefix("sh '")?.strip_suffix('\''));
+        Self::ending_always("sh", &Vec::from_iter(lines))
+    }
+
+    /// A cancelled pipeline runs no later job, not even one with `when: always`.
+    pub(crate) fn gitlab() -> Self {
+        let text = example("ci.md", "GitLab CI");
+        let list = |job: &str, name: &str| {
+            let lines = text.lines().skip_while(|line| *line != format!("{job}:")).skip(1);
+            let lines = lines.take_while(|line| line.starts_with(' ')).skip_while(|line| *line != format!("  {name}:"));
+            let items: Vec<_> = lines.skip(1).map_while(|line| line.strip_prefix("    - ")).collect();
+            (!items.is_empty()).then(|| items.join("\n"))
+        };
+        let step = |job: &str| {
+            let after = list(job, "after_script").or_else(|| list("default", "after_script")).unwrap_or_default();
+            // A job does not get the variables of its own report.
+            let own = if job == "lock" { "unset RLOCK_CLAIM\n" } else { "" };
+            let script = format!("{}\nCI_JOB_STATUS=success\n{after}", list(job, "script").expect(job));
+            Step { script, clean_up: format!("{own}CI_JOB_STATUS=canceled\n{after}") }
+        };
+        Self { shell: "bash", steps: ["lock", "migrate", "deploy", "unlock"].map(step).into() }
+    }
+
+    /// The script under this heading of steps.md.
+    pub(crate) fn script(shell: &'static str, heading: &str) -> Self {
+        Self { shell, steps: vec![Step { script: example("steps.md", heading), clean_up: String::new() }] }
+    }
+
+    /// The shell for one script, with the variables that earlier steps have put into `lock.env`.
+    pub(crate) fn shell(&self, fixture: &Fixture<impl TestStore>, script: &str) -> Cmd {
+        let mut shell = manual::shell(fixture, self.shell, script).env("GITHUB_ENV", "lock.env");
+        shell.0.envs(["GITHUB_RUN_ID", "CI_PIPELINE_URL", "BUILD_URL"].map(|name| (name, "4711")));
+        shell.0.envs(fixture.lines("lock.env").iter().map(|line| line.split_once('=').unwrap()));
+        shell
+    }
+}

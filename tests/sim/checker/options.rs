@@ -1,0 +1,48 @@
+//! The laws of slots and of superseding.
+
+use rlock::claim::{ClaimOptions, Entry};
+
+use super::{Checker, Claim};
+
+impl Checker {
+    /// The command of `at` starts or resumes.
+    pub(super) fn check_slot(&mut self, at: usize, is_resume: bool) {
+        let Claim { key, limit, options, slot, exempt, .. } = self.claims[at];
+        let is_in_range = slot.is_some_and(|slot| (1..=limit).contains(&slot));
+        self.require(is_in_range == options.wants_slot, format_args!("{at} has slot {slot:?} of {limit}"));
+        let Some(slot) = slot.filter(|_| !exempt) else { return };
+        self.counts.slots += 1;
+        let uses = |claim: &&Claim| claim.key == key && claim.slot == Some(slot) && claim.running_since.is_some();
+        let users = self.claims.iter().filter(uses).filter(|claim| !claim.exempt).count();
+        self.require(users == 1, format_args!("the command of {at} shares slot {slot}"));
+        let last = self.keys[key].slot_users.insert(slot, at).unwrap_or(at);
+        self.require(!is_resume || last == at, format_args!("{at} resumed in slot {slot} after {last} had used it"));
+    }
+
+    /// The store grants the key to `at`.
+    pub(super) fn check_build(&mut self, at: usize) {
+        let Claim { key, options: ClaimOptions { build, .. }, .. } = self.claims[at];
+        let highest = self.keys[key].highest_build;
+        self.require(build.is_none() || build >= highest, format_args!("{at} is below the build {highest:?}"));
+    }
+
+    pub(super) fn check_queue(&mut self, queue: &[Entry]) {
+        let superseding = queue.iter().filter(|waiter| ClaimOptions::of(&waiter.record).supersede).count();
+        self.require(superseding <= 1, format_args!("{superseding} superseding claims wait"));
+    }
+
+    pub(super) fn may_displace(&self, by: usize, waiter: usize) -> bool {
+        let [new, old] = [by, waiter].map(|at| self.claims[at].options);
+        by != waiter && new.supersede && old.supersede && (new.build.is_none() || new.build >= old.build)
+    }
+
+    /// The owner of `at` is told that the claim with the record `successor` has superseded it.
+    pub(crate) fn on_superseded(&mut self, at: usize, successor: &str) {
+        let own = self.claims[at].options;
+        let other = ClaimOptions::of(successor);
+        let is_true = own.supersede && other.supersede && (other.build.is_none() || other.build >= own.build);
+        self.require(is_true, format_args!("{at} was wrongly superseded by {successor}"));
+        self.claims[at].disturbed = true;
+        self.counts.superseded += 1;
+    }
+}
