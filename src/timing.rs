@@ -19,7 +19,7 @@ pub const GREATEST_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 pub(crate) const GREATEST_ACQUIRED_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// The lease that `acquire` takes until it has printed its claim, if its `--ttl` is more than twice as long. That is
-/// how long a killed `acquire` can block the key. Twice this is the most that Consul grants, whose leases cannot grow.
+/// how long a killed `acquire` can block the key.
 pub(crate) const PROVISIONAL_TTL: Duration = Duration::from_secs(30);
 
 /// How long a store remembers the highest build number after that build last held: over a year, so that the retry of an

@@ -90,7 +90,7 @@ fn every_bug_of_a_recovery_is_caught() {
         (Bug::Server(Flaw::ExpiryIsLoss), "looks like a loss"),
         (Bug::Server(Flaw::AlwaysExtended), "long after its lease"),
         (Bug::Server(Flaw::AlwaysProven), "in silence"),
-        (Bug::Server(Flaw::SlotIgnored), "take turns"),
+        (Bug::Server(Flaw::SlotIgnored), "has the slot"),
         (Bug::NoCheck, "overlaps"),
         (Bug::NeverGivesUp, "take turns"),
     ] {

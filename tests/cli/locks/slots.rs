@@ -56,7 +56,7 @@ fn acquire_prints_its_slot_and_a_nested_run_has_the_same() {
     kit::needs!(fixture.options().slots);
     let _first = holder(&fixture, "first", "1");
     let acquire = |format| fixture.rlock(["acquire", "-k", "job", "--permits=3", "--ttl=1h", format]).done().code(0);
-    assert!(acquire("--format=env").stdout.ends_with("\nRLOCK_SLOT=2\n"));
+    assert!(acquire("--format=env").stdout.lines().any(|line| line == "RLOCK_SLOT=2"));
     let acquired = acquire("--json").json().remove(0);
     assert_eq!(acquired["slot"], 3);
     let claim = acquired["claim"].as_str().unwrap();

@@ -1,6 +1,7 @@
 //! What slots, builds and freezes keep on a Redis server.
 
 use nix::sys::signal::Signal;
+use rlock::store::redis::script::side_key;
 
 use super::Fixture;
 use super::locks::slots::holder;
@@ -26,7 +27,8 @@ fn what_a_freeze_needs_outlasts_it() {
     // A waiter writes the token too.
     fixture.run("job", &["-q", "-w0.2", "true"]).done().code(75);
     for (name, days) in [("token", 30), ("build", 399)] {
-        assert!(fixture.redis::<i64>(&["TTL", &format!("job:rlock1:{name}")]) > days * DAY, "{name}");
+        let side_key = side_key(&kit::key("job"), name);
+        assert!(fixture.redis::<i64>(&["TTL", &side_key]) > days * DAY, "{name}");
     }
     let id = claim.split('@').next().unwrap();
     let mut files = std::fs::read_dir("/dev/shm").unwrap().flatten();

@@ -10,7 +10,11 @@ impl Checker {
         let Claim { key, limit, options, slot, exempt, .. } = self.claims[at];
         let is_in_range = slot.is_some_and(|slot| (1..=limit).contains(&slot));
         self.require(is_in_range == options.wants_slot, format_args!("{at} has slot {slot:?} of {limit}"));
-        let Some(slot) = slot.filter(|_| !exempt) else { return };
+        let Some(slot) = slot else { return };
+        if exempt {
+            self.keys[key].slot_users.remove(&slot);
+            return;
+        }
         self.counts.slots += 1;
         let uses = |claim: &&Claim| claim.key == key && claim.slot == Some(slot) && claim.running_since.is_some();
         let users = self.claims.iter().filter(uses).filter(|claim| !claim.exempt).count();

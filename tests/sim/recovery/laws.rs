@@ -5,6 +5,7 @@
 //! - A holder whose lease lasts is never refused or put off, and one that reaches the server never runs out of time.
 //! - No waiter takes a grant while a holder that it saw is missing.
 //! - A holder that another command ran beside is told so.
+//! - The server never has two holders with one slot.
 //! - Until something is lost, nothing looks like a loss.
 //! - A recovery ends, and no dead holder is put back for ever.
 //!
@@ -219,6 +220,9 @@ impl Laws {
         {
             self.note_lease(by, *left_ms, envelope.reclaim);
         }
+        let mut taken = BTreeSet::new();
+        let mut slots = keys.state.holders.iter().filter_map(|held| ClaimOptions::of(&held.record).slot);
+        self.require(slots.all(|slot| taken.insert(slot)), format_args!("a holder has the slot of another"));
         self.check_end(keys, is_recovering);
     }
 
