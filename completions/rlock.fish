@@ -115,7 +115,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s k -l key -d 'The
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l ttl -d 'How long the lease lasts unless renewed, 2s to 30d [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l format -d 'How to print the claim [default: word]' -r -f -a "word\t'One word, for renew, release and RLOCK_CLAIM'
-env\t'Lines for a CI env file: RLOCK_CLAIM, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT; with several keys only the first is set'
+env\t'Lines for a CI env file: RLOCK_CLAIM and, with one key, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT'
 sh\t'The same variables as shell commands, for eval'
 json\t'One JSON object'"
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this one included' -r -f

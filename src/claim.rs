@@ -31,7 +31,7 @@ pub(crate) use self::options::with_slot;
 #[doc(hidden)]
 pub use self::{
     memory::{Applied, Detail, Displaced, HighestBuild, Memory},
-    options::ClaimOptions,
+    options::{ClaimOptions, EarlierBuilds},
 };
 
 #[doc(hidden)]

@@ -234,7 +234,8 @@ mod tests {
                     [first, last, ..] => (first.get_name(), last.get_name()),
                     _ => ("first", "last"),
                 };
-                let line = format!("rlock {name} {option} {first} {option} {last} {rest}");
+                let gap = if arg.is_require_equals_set() { '=' } else { ' ' };
+                let line = format!("rlock {name} {option}{gap}{first} {option}{gap}{last} {rest}");
                 parse(line.split_whitespace()).expect(&line);
                 let matches = Cli::command().get_matches_from(line.split_whitespace());
                 assert!(last.is_empty() || matches.subcommand().unwrap().1.get_raw(id).unwrap().eq([last]), "{line}");
@@ -286,7 +287,8 @@ mod tests {
         command.build();
         for sub in command.get_subcommands().filter(|sub| sub.get_name() != "completions") {
             let name = sub.get_name();
-            for arg in sub.get_arguments().filter(|arg| arg.get_action().takes_values() && !arg.is_positional()) {
+            let takes_word = |arg: &&clap::Arg| arg.get_action().takes_values() && !arg.is_require_equals_set();
+            for arg in sub.get_arguments().filter(takes_word).filter(|arg| !arg.is_positional()) {
                 let best = arg.get_long().map_or("-c".into(), |long| format!("--{long}"));
                 let short = arg.get_short().into_iter().flat_map(|c| [format!("-{c}"), format!("-v{c}")]);
                 let long = arg.get_all_aliases().into_iter().flatten().chain(arg.get_long());

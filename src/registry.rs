@@ -179,14 +179,14 @@ pub(crate) fn check_once(store: &dyn Store) -> Result<(), Error> {
 /// The options of a claim as far as the store acts on them. Permits work without slots; the others are refused.
 pub(crate) fn check_options(store: &dyn Store, options: ClaimOptions) -> Result<ClaimOptions, Error> {
     let support = store.option_support();
-    let option = match options {
-        ClaimOptions { supersede: true, .. } if !support.supersede => "--supersede",
-        ClaimOptions { next: true, .. } if !support.next => "--next",
+    let (option, others) = match options {
+        ClaimOptions { supersede: true, .. } if !support.supersede => ("--supersede", "etcd, ZooKeeper, "),
+        ClaimOptions { next: true, .. } if !support.next => ("--next", ""),
         _ => return Ok(ClaimOptions { wants_slot: options.wants_slot && support.slots, ..options }),
     };
     let why =
         if store.can().ordered { "orders waiters by their arrival alone" } else { "keeps no order among waiters" };
-    let advice = format!("omit {option}, or use a local store, one Redis server, Sentinel or Cluster");
+    let advice = format!("omit {option}, or use a local store, {others}one Redis server, Sentinel or Cluster");
     Err(ExitKind::Config.error(format!("{}: this store {why}; {advice}", store.name())))
 }
 

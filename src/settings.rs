@@ -19,7 +19,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::claim::{ClaimId, ClaimOptions, Limit};
+use crate::claim::{ClaimId, ClaimOptions, EarlierBuilds, Limit};
 use crate::cli::{Cli, Format};
 use crate::clock;
 use crate::exit::Error;
@@ -203,8 +203,8 @@ pub struct RunSettings {
 impl RunSettings {
     /// What its claims ask of the locking rule.
     pub(crate) fn claim_options(&self) -> ClaimOptions {
-        let Self { has_permits: wants_slot, supersede, build, resets_build: again, next, .. } = *self;
-        ClaimOptions { wants_slot, slot: None, supersede, build, again, next }
+        let Self { has_permits: wants_slot, supersede, build, resets_build, next, .. } = *self;
+        ClaimOptions { wants_slot, slot: None, supersede, build, earlier_builds: EarlierBuilds::of(resets_build), next }
     }
 }
 

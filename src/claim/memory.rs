@@ -85,7 +85,7 @@ impl Memory {
 
     /// The record of the highest build, if a claim with these options must give way to it.
     pub(super) fn higher_than(&self, options: ClaimOptions) -> Option<&str> {
-        let highest = self.highest.as_ref().filter(|_| !options.again)?;
+        let highest = self.highest.as_ref().filter(|_| options.earlier_builds.count())?;
         options.is_below(&highest.record).then_some(&highest.record)
     }
 }

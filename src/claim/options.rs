@@ -17,10 +17,31 @@ pub struct ClaimOptions {
     pub supersede: bool,
     /// With `supersede`: it gives way to a higher number.
     pub build: Option<u64>,
-    /// With `build`: the numbers that hold or have held do not count, and its own replaces them.
-    pub again: bool,
+    /// With `build`: what it makes of the numbers that hold or have held.
+    pub earlier_builds: EarlierBuilds,
     /// Whether it queues before all waiters that lack this option.
     pub next: bool,
+}
+
+/// How a claim treats the build numbers that hold or have held the key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EarlierBuilds {
+    /// It gives way to a higher one.
+    #[default]
+    Count,
+    /// Its own replaces them, as with `--again`.
+    Replaced,
+}
+
+impl EarlierBuilds {
+    /// What a run with or without `--again` asks for.
+    pub fn of(again: bool) -> Self {
+        if again { Self::Replaced } else { Self::Count }
+    }
+
+    pub(crate) fn count(self) -> bool {
+        self == Self::Count
+    }
 }
 
 impl ClaimOptions {
@@ -39,7 +60,7 @@ impl ClaimOptions {
             self.wants_slot.then(|| format!(r#""slot":{}"#, self.slot.unwrap_or(UNASSIGNED))),
             self.supersede.then(|| r#""supersede":true"#.into()),
             self.build.map(|build| format!(r#""build":{build}"#)),
-            self.again.then(|| r#""again":true"#.into()),
+            (!self.earlier_builds.count()).then(|| r#""again":true"#.into()),
             self.next.then(|| r#""next":true"#.into()),
             (!rest.is_empty()).then(|| rest.into()),
         ];
@@ -66,7 +87,7 @@ impl ClaimOptions {
             slot: slot.filter(|slot| *slot != UNASSIGNED),
             supersede: take(r#""supersede":"#) == Some("true"),
             build: take(r#""build":"#).and_then(|value| value.parse().ok()),
-            again: take(r#""again":"#) == Some("true"),
+            earlier_builds: EarlierBuilds::of(take(r#""again":"#) == Some("true")),
             next: take(r#""next":"#) == Some("true"),
         };
         (options, rest)
@@ -87,8 +108,14 @@ mod tests {
 
     #[test]
     fn the_options_keep_their_stored_form() {
-        let all =
-            ClaimOptions { wants_slot: true, slot: None, supersede: true, build: Some(7), again: true, next: true };
+        let all = ClaimOptions {
+            wants_slot: true,
+            slot: None,
+            supersede: true,
+            build: Some(7),
+            earlier_builds: EarlierBuilds::Replaced,
+            next: true,
+        };
         let text = r#""slot":0,"supersede":true,"build":7,"again":true,"next":true,"pid":1"#;
         assert_eq!(all.applied_to(r#""pid":1"#), text);
         assert_eq!(with_slot(text, 12), text.replace(":0", ":12"));
@@ -103,7 +130,9 @@ mod tests {
             owner in r#"("host":".{0,9}(,"next":true)?)?"#,
         ) {
             let wants_slot = slot.is_some();
-            let options = ClaimOptions { wants_slot, slot: slot.filter(|slot| *slot > 0), supersede, build, again, next };
+            let slot = slot.filter(|slot| *slot > 0);
+            let earlier_builds = EarlierBuilds::of(again);
+            let options = ClaimOptions { wants_slot, slot, supersede, build, earlier_builds, next };
             let record = options.applied_to(&owner);
             prop_assert_eq!(ClaimOptions::split(&record), (options, owner.as_str()));
             prop_assert_eq!(ClaimOptions::default().applied_to(&record), owner);

@@ -16,7 +16,7 @@ impl Transaction<'_> {
         options.build?;
         let waiters = self.state.queue.iter().filter(|waiter| waiter.until_ms > self.now_ms());
         // A holder is remembered only once it has confirmed its grant.
-        let holders = self.state.holders.iter().filter(|_| !options.again);
+        let holders = self.state.holders.iter().filter(|_| options.earlier_builds.count());
         let rivals = waiters.chain(holders).filter(|other| options.is_below(&other.record));
         let highest = rivals.max_by_key(|other| (ClaimOptions::of(&other.record).build, other.id));
         highest.map(|other| other.record.as_str()).or(self.memory.higher_than(options)).map(Into::into)

@@ -28,7 +28,7 @@ pub struct AcquireArgs {
     ///
     /// For a CI runner that cancels a step by signalling only its shell. Otherwise rlock would wait on, and take a lock
     /// that no later step releases.
-    #[arg(long)]
+    #[arg(id = "give_up_with_parent", long = "die-with-parent")]
     pub die_with_parent: bool,
 }
 
@@ -37,7 +37,7 @@ pub struct AcquireArgs {
 pub enum Format {
     /// One word, for renew, release and RLOCK_CLAIM
     Word,
-    /// Lines for a CI env file: RLOCK_CLAIM, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT; with several keys only the first is set
+    /// Lines for a CI env file: RLOCK_CLAIM and, with one key, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT
     Env,
     /// The same variables as shell commands, for eval
     Sh,

@@ -292,7 +292,9 @@ mod tests {
         fn a_record_fits_and_is_json_whatever_it_holds(host: String, user: String, cmd: String, label in "\\PC{0,2000}", control in "[\\x00-\\x1f\"]{0,1500}") {
             let owner = Owner { once: Some(cmd.clone()), pause_at_most_ms: Some(86_400_000), acquired: true, set: vec![host.clone(); 64], set_size: 64, host: Some(host), pid: Some(1), user: Some(user), cmd: Some(cmd), label: Some(label + &control), ..Owner::default() };
             let build = Some(ClaimOptions::GREATEST_BUILD);
-            let longest = ClaimOptions { wants_slot: true, slot: Some(u32::MAX), supersede: true, build, again: true, next: true };
+            let earlier_builds = crate::claim::EarlierBuilds::Replaced;
+            let slot = Some(u32::MAX);
+            let longest = ClaimOptions { wants_slot: true, slot, supersede: true, build, earlier_builds, next: true };
             prop_assert!(owner.to_record(longest).len() <= LONGEST_RECORD);
             let members = owner.to_members();
             prop_assert!(members.len() <= LONGEST_RECORD);

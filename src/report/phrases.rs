@@ -61,7 +61,7 @@ pub(super) fn held_by(held: &KeyStatus) -> String {
     let limit = held.holders.iter().fold(first.limit, |limit, holder| limit.stricter(holder.limit));
     let kind = if limit.is_exclusive() { String::new() } else { format!(" ({})", kind(limit)) };
     // Nothing renews such a lease by itself.
-    let until = if first.process { String::new() } else { format!(", until {}", instant(first.until_ms)) };
+    let until = if owner.acquired { format!(", until {}", instant(first.until_ms)) } else { String::new() };
     format!(
         "held by {name} for {}, lease {left} left{until}{more}{kind}",
         short_ms(held.now_ms.saturating_sub(first.since_ms))

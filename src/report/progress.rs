@@ -96,9 +96,10 @@ impl WaitProgress {
                 let is_live = logger.can_be_live();
                 let lines = &mut self.lines;
                 let notice = |is_live| Notice::Queued { key, held, position: *position, waited, is_live };
-                let is_endless = is_endless(held);
+                let is_frozen = is_frozen(held);
+                let is_endless = is_frozen || held.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none());
                 // An unlimited wait gets a permanent line even on a terminal.
-                let at_once = is_endless && !lines.logged_endless && (is_live || lines.logged.is_none());
+                let at_once = is_endless && !lines.logged_endless && (is_live || is_frozen || lines.logged.is_none());
                 let holder = held.holders.first().map(|holder| holder.id);
                 if at_once || !is_live && lines.is_due(waited, holder, is_endless) {
                     lines.note(waited, holder, is_endless);
@@ -113,11 +114,9 @@ impl WaitProgress {
     }
 }
 
-/// Whether the key never expires, or is frozen.
-fn is_endless(held: &KeyStatus) -> bool {
-    let is_freeze =
-        |holder: &Entry| Owner::from_members(&holder.record).acquired && holder.until_ms > held.now_ms + ms(FREEZE);
-    held.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none()) || held.holders.first().is_some_and(is_freeze)
+fn is_frozen(held: &KeyStatus) -> bool {
+    let is_long = |holder: &&Entry| holder.until_ms > held.now_ms + ms(FREEZE);
+    held.holders.first().filter(is_long).is_some_and(|holder| Owner::from_members(&holder.record).acquired)
 }
 
 /// The permanent lines printed about the queue so far.

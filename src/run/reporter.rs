@@ -177,10 +177,13 @@ impl Reporter {
     pub(super) fn granted(&mut self, context: &RunContext<'_>) {
         self.record_claims(context);
         self.progress.end();
-        if context.run.hold_at_least.is_some()
-            && let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted)
-        {
-            self.logger.log(&Notice::Run(&claim.key, RunNotice::AdopterCannotKeep));
+        if let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted) {
+            if context.run.hold_at_least.is_some() {
+                self.logger.log(&Notice::Run(&claim.key, RunNotice::AdopterCannotKeep));
+            }
+            if context.run.supersede {
+                self.logger.log(&Notice::Run(&claim.key, RunNotice::AdopterCannotSupersede));
+            }
         }
         if self.progress.was_shown() {
             self.log(context, RunNotice::Obtained(Duration::from_millis(self.report.waited_ms)));
@@ -239,7 +242,7 @@ impl Reporter {
         let removal = self.removal.take();
         match self.report.successor.clone() {
             Some(by) => {
-                self.explain_with(&Notice::Superseded { key: self.key(context), build: context.run.build, by: &by })
+                self.explain_with(&Notice::Superseded { key: self.key(context), build: context.run.build, by: &by });
             }
             None => self.explain(context, removal.as_ref().map_or(RunNotice::Removed, RunNotice::RemovedBy)),
         }

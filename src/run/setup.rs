@@ -28,7 +28,7 @@ use crate::settings::Command;
 use crate::signal::Signals;
 use crate::store::{Options, Requirement, Store};
 use crate::sys::events::Timer;
-use crate::{registry, sys};
+use crate::{registry, sys, timing};
 
 /// How long a run that cannot begin waits for the store to release its claim.
 const SETUP_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -190,7 +190,8 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
     let adoption = member.outer.as_ref().map(|OuterClaim { id, info, .. }| Adoption {
         id: *id,
         number: info.number,
-        ttl_ms: info.ttl_ms,
+        // The ttl of a freeze would move its end with every renewal.
+        ttl_ms: if info.ttl_ms > ms(timing::GREATEST_TTL) { request.ttl_ms } else { info.ttl_ms },
         has_owner: !info.acquired,
         // `acquire` cannot adopt: its `release` would end the enclosing claim.
         is_enough: request.process && info.limit.stricter(run.limit) == info.limit,

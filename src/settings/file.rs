@@ -338,8 +338,20 @@ mod tests {
         let command = crate::cli::Cli::command();
         let run = command.find_subcommand("run").unwrap();
         let options = command.get_arguments().chain(run.get_arguments()).filter_map(clap::Arg::get_long);
-        let has_none =
-            ["again", "attempts", "config", "exclusive", "key", "once", "once-per", "permits", "shared", "skip"];
+        let has_none = [
+            "again",
+            "attempts",
+            "config",
+            "exclusive",
+            "key",
+            "next",
+            "once",
+            "once-per",
+            "permits",
+            "shared",
+            "skip",
+            "supersede",
+        ];
         let mut wanted: Vec<_> = options.filter(|name| !has_none.contains(name)).chain(["accept"]).collect();
         wanted.sort_unstable();
         assert_eq!(KEYS.iter().map(|(name, ..)| *name).collect::<Vec<_>>(), wanted);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rlock::claim::{AcquireRequest, ClaimId, ClaimOptions, Limit, RenewRequest};
+use rlock::claim::{AcquireRequest, ClaimId, ClaimOptions, EarlierBuilds, Limit, RenewRequest};
 use rlock::clock::BootInstant;
 use rlock::history::Retention;
 use rlock::key::Key;
@@ -69,6 +69,13 @@ pub fn cut(server: &Server, store: &dyn Store) {
 pub fn random_options(random: &mut Random) -> ClaimOptions {
     let supersede = random.percent(35);
     let build = (supersede && random.percent(70)).then(|| random.below(6));
-    let again = build.is_some() && random.percent(15);
-    ClaimOptions { wants_slot: random.percent(60), slot: None, supersede, build, again, next: random.percent(15) }
+    let earlier_builds = EarlierBuilds::of(build.is_some() && random.percent(15));
+    ClaimOptions {
+        wants_slot: random.percent(60),
+        slot: None,
+        supersede,
+        build,
+        earlier_builds,
+        next: random.percent(15),
+    }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kit::Random;
-use rlock::claim::ClaimOptions;
+use rlock::claim::{ClaimOptions, EarlierBuilds};
 use rlock::lock::lease::{LeaseConfig as Lease, OnLost};
 use rlock::timing;
 
@@ -100,7 +100,8 @@ impl Plan {
             let options = kit::random_options(random);
             // Later builds mostly have higher numbers.
             let build = options.build.map(|build| build + spec.born / S);
-            spec.options = ClaimOptions { wants_slot: spec.limit > 1, build, again: false, ..options };
+            spec.options =
+                ClaimOptions { wants_slot: spec.limit > 1, build, earlier_builds: EarlierBuilds::Count, ..options };
         }
         self
     }

@@ -38,6 +38,8 @@ pub enum ForceReleaseNotice<'a> {
         waited: Duration,
         not_renewed: bool,
     },
+    /// A claim of `acquire` that a run has used, and whose claim file is out of reach.
+    Adopted,
     Interrupted {
         told: bool,
     },
@@ -82,6 +84,10 @@ impl ForceReleaseNotice<'_> {
                 holder.who.shown(),
                 short_ms(holder.left_ms),
                 if not_renewed { "; it was not renewed before either, so its rlock is probably gone" } else { "" }
+            ),
+            Self::Adopted => format!(
+                "a run has used the claim on {key}, and only its own host and user can see its end; if no run uses it \
+                 any more, --now frees the key"
             ),
             Self::Interrupted { told: true } => {
                 format!("stopped waiting; the holder of {key} has already been told to stop")

@@ -34,6 +34,7 @@ pub enum RunNotice<'a> {
     ThreadGone { is_held: bool },
     Outlived(&'a [i32]),
     AdopterCannotKeep,
+    AdopterCannotSupersede,
     AdoptersStopped(i32),
     LeftToAdopter,
     HoldingTree(usize),
@@ -80,6 +81,9 @@ impl RunNotice<'_> {
                 pids.iter().take(MOST_NAMED).map(ToString::to_string).collect::<Vec<_>>().join(" ")
             ),
             Self::AdopterCannotKeep => format!("{NOT_KEPT}: the claim is adopted; give that option to the outer run"),
+            Self::AdopterCannotSupersede => "--supersede displaces nobody, and older builds may still follow: the \
+                                             claim is adopted; give that option to the run or acquire that takes the lock"
+                .into(),
             Self::AdoptersStopped(number) => {
                 format!("{} stops the nested runs that outlived the command", signal::name(number))
             }

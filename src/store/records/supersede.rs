@@ -51,7 +51,7 @@ pub(super) fn contend(
             }
             _ => {}
         }
-        if !options.again && highest.as_ref().is_some_and(|highest| options.is_below(highest)) {
+        if options.earlier_builds.count() && highest.as_ref().is_some_and(|highest| options.is_below(highest)) {
             return Ok(highest);
         }
         let is_highest = progress.is_granted && options.build.is_some();
@@ -76,6 +76,6 @@ fn is_rival(
     deadline: BootInstant,
 ) -> StoreResult<bool> {
     let status = store.look(key, deadline)?;
-    let holders = status.holders.iter().filter(|_| !options.again);
+    let holders = status.holders.iter().filter(|_| options.earlier_builds.count());
     Ok(status.queue.iter().chain(holders).any(|entry| entry.id == id))
 }

@@ -52,6 +52,7 @@ fn wait(
     let mut unrevoked = targets.to_vec();
     let mut pause = FIRST_PAUSE;
     let mut is_reported = false;
+    let mut is_advised = false;
     loop {
         for held in &unrevoked {
             let (id, ttl_ms) = paused::renewable_for(held);
@@ -83,6 +84,10 @@ fn wait(
         let was_late = removal.view.holders.iter().any(|held| held.claim == first.id && held.not_renewed_ms.is_some());
         let holder = HolderView::new(first, true, status.now_ms);
         let waited = BootInstant::now().since(start);
+        if !is_advised && holder.who.acquired && ClaimFile::find(first.id).is_none() && waited >= FIRST_LINE {
+            is_advised = true;
+            client.logger.log(&removal.notice(ForceReleaseNotice::Adopted));
+        }
         let line = removal.notice(ForceReleaseNotice::Waiting { holder: &holder, waited, not_renewed: was_late });
         if waited >= FIRST_LIVE && client.logger.can_be_live() {
             client.logger.live(&line);

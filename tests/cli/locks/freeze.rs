@@ -8,6 +8,7 @@ use nix::sys::signal::Signal;
 
 use super::super::subcommands::acquire_release::acquire;
 use super::Fixture;
+use crate::support::sandbox::ELSEWHERE;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -16,7 +17,9 @@ fn a_freeze_goes_before_the_queue_and_tells_blocked_runs_why() {
     let fixture = Fixture::new();
     kit::needs!(fixture.options().next);
     let holder = fixture.holder_until_go(&[]);
-    let deploy = fixture.waiter("job", 1, &["-q", "touch", "deployed"]);
+    let deploy = fixture.waiter("job", 1, &["touch", "deployed"]);
+    // It has then named the holder.
+    std::thread::sleep(Duration::from_millis(1200));
     let freeze = fixture.rlock(["acquire", "-qk", "job", "--ttl=3d", "--next", "--label=release freeze"]).start();
     let who = format!(" pid {}", freeze.pid());
     fixture.waiting("job", 2);
@@ -30,9 +33,12 @@ fn a_freeze_goes_before_the_queue_and_tells_blocked_runs_why() {
     fixture.run("job", &["-n", "true"]).done().assert_message(75, &["release freeze", &who, &until]);
     let waited = fixture.run("job", &["-w", "1500ms", "true"]).done().code(75).stderr;
     assert!(waited.lines().all(|line| line.contains("release freeze") && line.contains(&until)), "{waited}");
+    // Long enough for the deploy to refresh its place.
+    std::thread::sleep(Duration::from_secs(3));
     assert!(!fixture.path("deployed").exists());
     fixture.rlock(["release", claim.trim()]).done().is(0, "");
-    deploy.done().is(0, "");
+    let waited = deploy.done().code(0).stderr;
+    assert_eq!(waited.matches(&until).count(), 1, "{waited}");
 }
 
 #[test]
@@ -64,10 +70,36 @@ fn acquire_and_renew_take_up_to_thirty_days_where_the_store_does() {
     assert!((DAY * 2..DAY * 4).contains(&fixture.left("job")));
     fixture.rlock(["renew", &claim, "--ttl=30d"]).done().is(0, "");
     assert!(fixture.left("job") > DAY * 29);
-    // Whoever froze the key can still work under it, and does not shorten the freeze.
-    fixture.run("job", &["-n", "echo", "fixed"]).env("RLOCK_CLAIM", &claim).done().is(0, "fixed\n");
-    assert!(fixture.left("job") > DAY * 29);
     fixture.rlock(["release", &claim]).done().is(0, "");
+}
+
+#[test]
+fn a_fix_under_a_freeze_leaves_its_end_where_it_was() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.options().next);
+    let claim = acquire(&fixture, &["--ttl=3d"]);
+    let fix = |args| fixture.run("job", args).env("RLOCK_CLAIM", &claim).done();
+    std::thread::sleep(Duration::from_secs(1));
+    let before = fixture.left("job");
+    fix(&["echo", "fixed"]).is(0, "fixed\n");
+    assert!((DAY * 29 / 10..=before).contains(&fixture.left("job")));
+    fixture.run("job", &["-n", "true"]).done().assert_message(75, &[" left, until 2"]);
+    fix(&["--supersede=2", "true"]).assert_message(0, &["--supersede displaces nobody", "adopted"]);
+    fixture.rlock(["release", &claim]).done().is(0, "");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn another_host_is_told_how_to_end_a_freeze_that_a_fix_has_used() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.options().next);
+    let claim = acquire(&fixture, &["--ttl=3d"]);
+    fixture.run("job", &["true"]).env("RLOCK_CLAIM", &claim).done().is(0, "");
+    let force = |option| fixture.rlock(["force-release", "--yes", option, "job"]).under(&ELSEWHERE).done();
+    let waited = force("-w3").code(75).stderr;
+    assert_eq!(waited.matches("if no run uses it any more, --now frees the key").count(), 1, "{waited}");
+    force("--now").code(0);
+    assert!(!fixture.is_held("job"));
 }
 
 #[test]

@@ -99,7 +99,7 @@ fn leaves_no_lock(pipeline: &Pipeline, cancel: Cancel, is_guarded: bool) {
             other.signal(Signal::SIGTERM);
             other.ended();
         }
-        rlocks.iter().for_each(|pid| kit::dies(pid));
+        until("every rlock of the job has ended", || !rlocks.iter().any(|pid| is_alive(pid)));
         fixture.freed("job:deploy");
         assert!(!is_guarded || !fixture.lines("blocked").iter().any(|pid| is_alive(pid)), "the step outlives its lock");
     }
@@ -135,7 +135,9 @@ fn shell_scripts() {
             leaves_no_lock(&Pipeline::script(shell, "Shell script"), cancel, true);
         }
         for cancel in [Cancel::GitLab, Cancel::Jenkins] {
-            leaves_no_lock(&Pipeline::script(shell, "Exporting the variables"), cancel, false);
+            for heading in ["Acquire, renew and release", "Exporting the variables"] {
+                leaves_no_lock(&Pipeline::script(shell, heading), cancel, false);
+            }
         }
     }
 }

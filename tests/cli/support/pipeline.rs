@@ -27,13 +27,14 @@ impl Pipeline {
     pub(crate) fn github() -> Self {
         let text = example("ci.md", "GitHub Actions");
         assert!(text.ends_with("    if: always()\n"));
-        Self::ending_always("bash", &Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("  - run: "))))
+        let lines: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("  - run: ")).collect();
+        Self::ending_always("bash", &lines)
     }
 
     pub(crate) fn jenkins() -> Self {
         let text = example("ci.md", "Jenkins");
         let lines = text.lines().filter_map(|line| line.trim().strip_prefix("sh '")?.strip_suffix('\''));
-        Self::ending_always("sh", &Vec::from_iter(lines))
+        Self::ending_always("sh", &lines.collect::<Vec<_>>())
     }
 
     /// A cancelled pipeline runs no later job, not even one with `when: always`.

@@ -16,8 +16,8 @@ impl Checker {
             return;
         }
         self.counts.slots += 1;
-        let uses = |claim: &&Claim| claim.key == key && claim.slot == Some(slot) && claim.running_since.is_some();
-        let users = self.claims.iter().filter(uses).filter(|claim| !claim.exempt).count();
+        let has_it = |claim: &&Claim| claim.key == key && claim.slot == Some(slot) && claim.running_since.is_some();
+        let users = self.claims.iter().filter(has_it).filter(|claim| !claim.exempt).count();
         self.require(users == 1, format_args!("the command of {at} shares slot {slot}"));
         let last = self.keys[key].slot_users.insert(slot, at).unwrap_or(at);
         self.require(!is_resume || last == at, format_args!("{at} resumed in slot {slot} after {last} had used it"));
