@@ -73,6 +73,7 @@ impl<'a, P: TestStore> Limited<'a, P> {
         self.works("run -k job:a -k job:b -s true");
         if self.0.has_permits() {
             self.works("run -k job:a --permits 2 true");
+            self.works("run -k job:a --supersede=1 --next true");
         }
         self.works("run -k job:c --hold-at-least 1h true");
         assert!(self.0.is_held("job:c"));

@@ -192,6 +192,7 @@ fn queue_options(fixture: &Fixture<impl TestStore>, release: Build) {
     assert!(fixture.left("options").as_secs() > 29 * 24 * 60 * 60);
     release.with(fixture, &["release", freeze.trim()]).done().code(0);
     assert!(!fixture.is_held("options"));
+    Present.on(fixture, "run -k options --supersede=1 true").done().assert_message(75, &["by build 2"]);
 }
 
 /// The release has a permit without a slot, and hands it over.

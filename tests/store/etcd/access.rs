@@ -138,11 +138,11 @@ fn the_role_of_etcdctl_lock_is_enough_to_run_and_the_log_names_its_grant() {
     let metrics = rlock("metrics job*").done().code(0).stdout;
     assert!(metrics.contains("rlock_holders{") && !metrics.contains("runs_total"), "{metrics}");
     assert!(rlock("doctor -k #").done().code(0).stdout.contains("cannot keep the log"));
-    for line in ["history #", "stats", "run -k # --once=a true"] {
+    for line in ["history #", "stats", "run -k # --once=a true", "run -k # --supersede true"] {
         rlock(line).done().assert_message(77, &["--prefix readwrite :rlock1:/"]);
     }
     grant(":rlock1:/");
-    rlock("run -k # --once=a true").done().is(0, "");
+    rlock("run -n -k # --once=a --supersede true").done().is(0, "");
     rlock("check # --max-age=1h").done().code(0);
 }
 
