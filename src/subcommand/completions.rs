@@ -34,6 +34,8 @@ pub fn script(shell: Shell) -> String {
             let keyed = generated
                 .replace(":KEY:' \\", ":KEY:_rlock_keys' \\")
                 .replace(" -- The keys:' \\", " -- The keys:_rlock_keys' \\")
+                // Its value is never the next word, which `clap_complete` ignores.
+                .replace("'--supersede=[", "'--supersede=-[")
                 .replace(":SIGNAL:' \\", ":SIGNAL:_signals' \\")
                 .replace("    (rlock)\n", "    (rlock)\n        local -A _rlock_opt_args=(\"${(@kv)opt_args}\")\n");
             keyed.replacen("_rlock() {", &(filled_in(include_str!("completions/dynamic.zsh")) + "\n_rlock() {"), 1)
@@ -45,6 +47,7 @@ pub fn script(shell: Shell) -> String {
                     // fish splits `run -nk` by every subcommand's short options, whatever their conditions.
                     .replace(" -s n -l lines ", " -l lines ")
                     .replace("__fish_rlock_using_subcommand fence", "__rlock_in_options fence");
+                let line = if line.contains(" -l supersede ") { line.replace(" -r -f", "") } else { line };
                 let values = match line {
                     _ if line.contains(" -l key ") => " -a \"(__rlock_keys)\"\n",
                     _ if line.contains(" -l signal ") => " -a \"(string split ' ' (kill -l))\"\n",
@@ -74,11 +77,13 @@ fn without_hidden_options(mut cli: Command) -> Command {
         .subcommands(cli.get_subcommands().map(copy))
 }
 
-/// Every spelling of every option that takes a value.
+/// Every spelling of every option that takes the next word as its value.
 fn valued(command: &Command) -> Vec<String> {
     let all = std::iter::once(command).chain(command.get_subcommands()).flat_map(Command::get_arguments);
     let mut names = Vec::new();
-    for option in all.filter(|arg| !arg.is_positional() && arg.get_action().takes_values()) {
+    for option in
+        all.filter(|arg| !arg.is_positional() && arg.get_action().takes_values() && !arg.is_require_equals_set())
+    {
         names.extend(option.get_short_and_visible_aliases().iter().flatten().map(|short| format!("-{short}")));
         names.extend(option.get_long_and_visible_aliases().iter().flatten().map(|long| format!("--{long}")));
     }

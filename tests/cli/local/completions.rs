@@ -50,7 +50,7 @@ fn complete(terminal: &Terminal<Directory>, lines: &[(&str, &str)]) {
 }
 
 /// Completions that bash and zsh share.
-const IN_EACH: [(&str, &str); 26] = [
+const IN_EACH: [(&str, &str); 27] = [
     ("rlock ru", "> rlock run"),
     ("rlock fence --state some", r"> rlock fence --state some\ file"),
     ("rlock fence --state s --token 1 whoam", "> rlock fence --state s --token 1 whoami"),
@@ -76,6 +76,7 @@ const IN_EACH: [(&str, &str); 26] = [
     ("rlock run -k a -w 3 -- whoam", "> rlock run -k a -w 3 -- whoami"),
     ("rlock run -k a -n whoam", "> rlock run -k a -n whoami"),
     ("rlock run -k a --skip whoam", "> rlock run -k a --skip whoami"),
+    ("rlock run -k a --supersede whoam", "> rlock run -k a --supersede whoami"),
     ("rlock run -k a -- cat some", r"> rlock run -k a -- cat some\ file"),
 ];
 
@@ -172,6 +173,7 @@ fn fish_completes_options_held_keys_and_the_command() {
         ("rlock force-release -y i", &["it's"]),
         ("rlock run -k a -w 3 -- whoam", &["whoami"]),
         ("rlock run -k a --skip whoam", &["whoami"]),
+        ("rlock run -k a --supersede whoam", &["whoami"]),
         ("rlock run -k a -- cat some", &["some file"]),
         ("rlock run -k a ls --almost", &["--almost-all"]),
         ("rlock run -k a -- ls --on-l", &[]),
