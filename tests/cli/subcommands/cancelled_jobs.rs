@@ -15,7 +15,7 @@ use crate::support::pipeline::{Pipeline, Step};
 const WORK: &str =
     "#!/bin/sh\ngrep -q $0 block || exit 0\necho $$ > blocked\nwhile [ -e block ]; do sleep 0.02; done\n";
 /// In place of the several seconds that GitHub waits between its signals.
-const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE: Duration = Duration::from_secs(2);
 
 /// How a runner cancels a step.
 #[derive(Clone, Copy, Debug)]
