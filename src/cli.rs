@@ -28,6 +28,7 @@ pub use self::lock::LockArgs;
 pub use self::monitoring::MonitorArgs;
 pub use self::run::{OnLostArg, RunArgs};
 pub use self::subcommands::{Cli, Shell, TaskArgs};
+pub(crate) use self::usage_error::takes_next_word;
 use self::usage_error::{explain, explain_dashed_value, similar_subcommand, wants_value};
 use crate::registry;
 use crate::text::abridged;
@@ -287,8 +288,7 @@ mod tests {
         command.build();
         for sub in command.get_subcommands().filter(|sub| sub.get_name() != "completions") {
             let name = sub.get_name();
-            let takes_word = |arg: &&clap::Arg| arg.get_action().takes_values() && !arg.is_require_equals_set();
-            for arg in sub.get_arguments().filter(takes_word).filter(|arg| !arg.is_positional()) {
+            for arg in sub.get_arguments().filter(|arg| takes_next_word(arg)) {
                 let best = arg.get_long().map_or("-c".into(), |long| format!("--{long}"));
                 let short = arg.get_short().into_iter().flat_map(|c| [format!("-{c}"), format!("-v{c}")]);
                 let long = arg.get_all_aliases().into_iter().flatten().chain(arg.get_long());

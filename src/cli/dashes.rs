@@ -19,8 +19,8 @@ const LONGEST_SHOWN: usize = 20;
 /// Explains the first such option among the words that are rlock's own.
 pub(super) fn mistake(args: &[OsString]) -> Option<String> {
     let words = || args.iter().skip(1).take_while(|word| *word != "--").map(|word| word.to_str().unwrap_or_default());
-    // Building the parser takes longer than acquiring a lock.
     let has_detached_build = words().zip(words().skip(1)).any(|(word, next)| is_detached_build(word, next));
+    // Building the parser takes longer than acquiring a lock.
     if !has_detached_build
         && !words().any(|word| word.starts_with(is_typographic_dash) || after_one_dash(word).is_some())
     {

@@ -38,11 +38,13 @@ pub enum TaskArgs {
     /// Waits for the lock unless -n is given, runs the command, and releases the lock. The command keeps its stdin, stdout,
     /// stderr, terminal and exit code. Its environment gains RLOCK_KEY, RLOCK_CLAIM and RLOCK_TOKEN (a fencing token: it
     /// only increases for a key, so a resource can reject an older one). With several keys, RLOCK_KEY and RLOCK_TOKEN
-    /// have one line per key, in sorted order. With --once or --once-per, RLOCK_ONCE has the ID. With one key on etcd it
-    /// also gets ETCD_LOCK_KEY and ETCD_LOCK_REV, and on Consul CONSUL_LOCK_HELD.
+    /// have one line per key, in sorted order. With --once or --once-per, RLOCK_ONCE has the ID, and with --permits
+    /// RLOCK_SLOT has the slot. With one key on etcd it also gets ETCD_LOCK_KEY and ETCD_LOCK_REV, and on Consul
+    /// CONSUL_LOCK_HELD.
     ///
-    /// A run inside another run's command, on the same key, adopts the outer claim with its ttl and starts at once. The
-    /// key stays held until the last adopter has ended. An adopter never releases, so --hold-at-least has no effect on it.
+    /// A run inside another run's command, on the same key, adopts the outer claim and starts at once. It takes that
+    /// claim's ttl, unless that is over a day. The key stays held until the last adopter has ended. An adopter never
+    /// releases, so --hold-at-least has no effect on it.
     ///
     /// If the store is out of reach when the command ends, the release is retried while the lease lasts, within
     /// --store-timeout. A stop signal cuts that short. The exit code remains the command's.

@@ -45,11 +45,14 @@ pub(super) fn explain_dashed_value(
     )))
 }
 
+/// Whether `arg` is an option whose value may be the next word.
+pub(crate) fn takes_next_word(arg: &Arg) -> bool {
+    arg.get_action().takes_values() && !arg.is_positional() && !arg.is_require_equals_set()
+}
+
 /// The option that `word` ends with, if it takes the next word as its value.
 pub(super) fn wants_value<'a>(command: &'a clap::Command, word: &str) -> Option<&'a Arg> {
-    let takes_word =
-        |arg: &&Arg| arg.get_action().takes_values() && !arg.is_positional() && !arg.is_require_equals_set();
-    let valued = || command.get_arguments().filter(takes_word);
+    let valued = || command.get_arguments().filter(|arg| takes_next_word(arg));
     if let Some(long) = word.strip_prefix("--") {
         let is_alias = |arg: &Arg| arg.get_all_aliases().is_some_and(|names| names.contains(&long));
         return valued().find(|arg| arg.get_long() == Some(long) || is_alias(arg));

@@ -115,7 +115,7 @@ impl ClaimFile {
         if written.is_err() {
             self.remove();
         } else if Duration::from_millis(info.ttl_ms) > timing::GREATEST_TTL {
-            self.touch();
+            self.keep_for(Duration::from_millis(info.ttl_ms));
         }
     }
 
@@ -214,7 +214,7 @@ impl ClaimFile {
     /// Protects the claim file from the sweep for another lease. Best effort: a missing claim file only prevents
     /// adoption.
     pub fn touch(&self) {
-        self.keep_for(Duration::from_millis(self.kept_info().map_or(0, |info| info.ttl_ms)));
+        self.keep_for(Duration::ZERO);
     }
 
     /// Likewise, for a lease of which this much is left.

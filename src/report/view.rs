@@ -191,8 +191,12 @@ impl HolderView {
 
     /// The lines of `inspect` below the owner, each as a name and a text.
     fn details(&self, line: &mut impl FnMut(&str, &str)) {
-        self.who.slot.iter().for_each(|slot| line("slot", &slot.to_string()));
-        self.who.build.iter().for_each(|build| line("build", &build.to_string()));
+        if let Some(slot) = self.who.slot {
+            line("slot", &slot.to_string());
+        }
+        if let Some(build) = self.who.build {
+            line("build", &build.to_string());
+        }
         if let Some(id) = &self.who.once {
             line("once", &escape(id));
         }

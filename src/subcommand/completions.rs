@@ -81,9 +81,7 @@ fn without_hidden_options(mut cli: Command) -> Command {
 fn valued(command: &Command) -> Vec<String> {
     let all = std::iter::once(command).chain(command.get_subcommands()).flat_map(Command::get_arguments);
     let mut names = Vec::new();
-    for option in
-        all.filter(|arg| !arg.is_positional() && arg.get_action().takes_values() && !arg.is_require_equals_set())
-    {
+    for option in all.filter(|arg| crate::cli::takes_next_word(arg)) {
         names.extend(option.get_short_and_visible_aliases().iter().flatten().map(|short| format!("-{short}")));
         names.extend(option.get_long_and_visible_aliases().iter().flatten().map(|long| format!("--{long}")));
     }

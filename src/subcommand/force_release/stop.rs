@@ -84,7 +84,7 @@ fn wait(
         let was_late = removal.view.holders.iter().any(|held| held.claim == first.id && held.not_renewed_ms.is_some());
         let holder = HolderView::new(first, true, status.now_ms);
         let waited = BootInstant::now().since(start);
-        if !is_advised && holder.who.acquired && ClaimFile::find(first.id).is_none() && waited >= FIRST_LINE {
+        if !is_advised && holder.who.acquired && waited >= FIRST_LINE && ClaimFile::find(first.id).is_none() {
             is_advised = true;
             client.logger.log(&removal.notice(ForceReleaseNotice::Adopted));
         }

@@ -17,9 +17,8 @@ fn a_freeze_goes_before_the_queue_and_tells_blocked_runs_why() {
     let fixture = Fixture::new();
     kit::needs!(fixture.options().next);
     let holder = fixture.holder_until_go(&[]);
-    let deploy = fixture.waiter("job", 1, &["touch", "deployed"]);
-    // It has then named the holder.
-    std::thread::sleep(Duration::from_millis(1200));
+    let deploy = fixture.through("sh", &["-c", "exec $R run -k job touch deployed 2> waited"]).start();
+    assert!(fixture.written("waited").contains("is held by"));
     let freeze = fixture.rlock(["acquire", "-qk", "job", "--ttl=3d", "--next", "--label=release freeze"]).start();
     let who = format!(" pid {}", freeze.pid());
     fixture.waiting("job", 2);
@@ -33,12 +32,12 @@ fn a_freeze_goes_before_the_queue_and_tells_blocked_runs_why() {
     fixture.run("job", &["-n", "true"]).done().assert_message(75, &["release freeze", &who, &until]);
     let waited = fixture.run("job", &["-w", "1500ms", "true"]).done().code(75).stderr;
     assert!(waited.lines().all(|line| line.contains("release freeze") && line.contains(&until)), "{waited}");
-    // Long enough for the deploy to refresh its place.
-    std::thread::sleep(Duration::from_secs(3));
+    let told = || fixture.lines("waited").iter().filter(|line| line.contains(&until)).count();
+    kit::promptly("the deploy names the freeze", || told() > 0);
     assert!(!fixture.path("deployed").exists());
     fixture.rlock(["release", claim.trim()]).done().is(0, "");
-    let waited = deploy.done().code(0).stderr;
-    assert_eq!(waited.matches(&until).count(), 1, "{waited}");
+    deploy.done().code(0);
+    assert_eq!(told(), 1);
 }
 
 #[test]
@@ -79,6 +78,7 @@ fn a_fix_under_a_freeze_leaves_its_end_where_it_was() {
     kit::needs!(fixture.options().next);
     let claim = acquire(&fixture, &["--ttl=3d"]);
     let fix = |args| fixture.run("job", args).env("RLOCK_CLAIM", &claim).done();
+    // Time has to pass, or a renewal would not show.
     std::thread::sleep(Duration::from_secs(1));
     let before = fixture.left("job");
     fix(&["echo", "fixed"]).is(0, "fixed\n");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{Random, Running, until};
+use kit::{Random, Running, TestStore as _, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rlock::clock::BootInstant;
@@ -93,7 +93,7 @@ fn a_paused_command_resumes_only_if_nobody_has_used_its_slot() {
 const USE_SLOT: &str = "exec 9< slot$RLOCK_SLOT; flock -n -E 99 9; [ $? != 99 ] || echo $RLOCK_SLOT >> clashes; \
     echo $RLOCK_SLOT >> grants; sleep 0.03";
 
-/// Ten runs at a time compete for four permits, while they and the store are signalled.
+/// Ten runs at a time compete for four permits, while they are signalled and revoked, and a server pauses.
 fn contend(grants: usize) {
     let fixture = Fixture::new();
     kit::needs!(fixture.options().slots);
@@ -101,6 +101,8 @@ fn contend(grants: usize) {
     println!("RLOCK_SEED={seed}");
     let mut random = Random::new(seed);
     (1..=4).for_each(|slot| fixture.write(&format!("slot{slot}"), ""));
+    // Without flock(1), no clash would show.
+    fixture.through("flock", &["slot1", "flock", "-n", "-E", "99", "slot1", "true"]).done().is(99, "");
     let start = || fixture.run("job", &["-qq", "--permits=4", "--ttl=2s", "-c", USE_SLOT]).start();
     let mut runs: Vec<_> = (0..10).map(|_| start()).collect();
     let mut stopped = Vec::new();
@@ -142,10 +144,11 @@ fn strike(fixture: &Fixture, victim: &Running, random: &mut Random) -> Option<Pi
             return Some(victim.pid());
         }
         4 => {
-            let server = Pid::from_raw(kit::TestStore::own_server(&fixture.store)?.cast_signed());
-            kill(server, Signal::SIGSTOP).unwrap();
-            sleep(Duration::from_millis(random.below(2500)));
-            kill(server, Signal::SIGCONT).unwrap();
+            // The local store has no server.
+            for mut server in fixture.store.redis_clients() {
+                redis::cmd("CLIENT").arg("PAUSE").arg(random.below(2500)).exec(&mut server).unwrap();
+                println!("the server is paused");
+            }
         }
         5..8 => {
             let held = fixture.inspect("job").holders.pop()?;
