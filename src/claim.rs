@@ -151,6 +151,7 @@ impl Transaction<'_> {
         if let Some(at) = self.holder_index(request.id) {
             // An earlier release may have served the claim, and knows no slots.
             self.assign_slot(at);
+            self.memory.forget_replaced_build(&self.state.holders[at]);
             let left_ms = self.extend(at, request.ttl_ms);
             return AcquireResult::Granted { number: self.state.holders[at].number, left_ms };
         }

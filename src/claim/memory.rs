@@ -78,8 +78,18 @@ impl Memory {
     pub(super) fn remember(&mut self, held: &Entry, now_ms: u64) {
         let options = ClaimOptions::of(&held.record);
         self.slots.extend(options.slot.map(|slot| (slot, held.id)));
-        if options.build.is_some() && self.higher_than(options).is_none() {
+        let is_overtaken = self.highest.as_ref().is_some_and(|highest| options.is_below(&highest.record));
+        if options.build.is_some() && !is_overtaken {
             self.highest = Some(HighestBuild { record: held.record.clone(), at_ms: now_ms });
+        }
+    }
+
+    /// Forgets the highest build if this holder replaces it. Only its grant does: by the time of a renewal, a higher
+    /// build may have held beside it.
+    pub(super) fn forget_replaced_build(&mut self, held: &Entry) {
+        let options = ClaimOptions::of(&held.record);
+        if options.build.is_some() && !options.earlier_builds.count() {
+            self.highest = None;
         }
     }
 

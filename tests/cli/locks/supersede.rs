@@ -77,6 +77,22 @@ fn the_highest_build_wins_and_an_equal_one_runs_again() {
 }
 
 #[test]
+fn a_run_with_again_does_not_erase_a_higher_build_that_came_after_it() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.options().slots);
+    fixture.fifo("go");
+    let options = ["--permits=2", "--ttl=3s", "--supersede=5", "--again", "-c", "echo > up; read x < go"];
+    let rollback = fixture.run("job", &options).start();
+    fixture.written("up");
+    build(&fixture, 7, &["--permits=2"]).is(0, "");
+    let lease_ends = fixture.held("job").until_ms;
+    until("the holder has renewed", || fixture.held("job").until_ms > lease_ends + 100);
+    build(&fixture, 6, &["--permits=2"]).assert_message(75, &["superseded by build 7 of "]);
+    fixture.go();
+    rollback.done().is(0, "");
+}
+
+#[test]
 fn a_build_that_gave_up_its_wait_supersedes_no_later_one() {
     let fixture = Fixture::new();
     kit::needs!(fixture.options().supersede);

@@ -319,7 +319,7 @@ local function apply(name, operation)
   keep_token_beyond_lease()
   alert_waiters(name == 'finish' and reply[1] == 'renewed')
   local leased = (reply[1] == 'granted' or (reply[1] == 'renewed' and name == 'renew')) and find(id)
-  reply[5] = leased and options.remember(leased) or reply[5]
+  reply[5] = leased and options.remember(leased, reply[1] == 'granted') or reply[5]
   local put_off = recovery.delay(name, reply[1])
   if leased and leased.ttl > 0 then
     log.holder(id, leased.text)

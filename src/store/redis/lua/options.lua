@@ -67,20 +67,20 @@ do
     return not slot or (redis.call('HGET', SLOTS, slot) or id) == id and not options.slot_holder(slot)
   end
 
-  -- The record of the highest build, if a claim with the options `own` must give way to it.
-  local function remembered_above(own)
-    local tail = not own.again and redis.call('GET', BUILD)
-    return tail and (options.of(tail).build or 0) > own.build and tail
+  -- The record of the highest build, if that is above `build`.
+  local function remembered_above(build)
+    local tail = redis.call('GET', BUILD)
+    return tail and (options.of(tail).build or 0) > build and tail
   end
 
   -- Notes the slot and the build number of a holder that gets a lease. Returns the slot.
-  function options.remember(held)
+  function options.remember(held, is_grant)
     local own = options.of(held.tail)
     if own.slot then
       redis.call('HSET', SLOTS, own.slot, held.id)
       redis.call('PEXPIRE', SLOTS, WEEK)
     end
-    if own.build and not remembered_above(own) then
+    if own.build and (is_grant and own.again or not remembered_above(own.build)) then
       -- As for the pins, a TTL would let the server evict it.
       redis.call('SET', BUILD, held.tail, unpack(pins.exist() and {} or { 'PX', int(BUILD_AGE) }))
     end
@@ -116,7 +116,7 @@ do
         end
       end
     end
-    return highest and highest.tail or remembered_above(own)
+    return highest and highest.tail or not own.again and remembered_above(own.build)
   end
 
   -- Removes the superseding waiters in favour of `successor`. Returns whether there were any.
