@@ -1,8 +1,8 @@
 use std::time::Duration;
 
 use kit::{
-    Done, EXITS_ON_TERM, Fixture, Proxy, Quorum, Running, Server, Way, ample, is_alive, key, open, promptly,
-    stubborn_tree, until,
+    EXITS_ON_TERM, Fixture, Proxy, Quorum, Running, Server, Way, ample, is_alive, key, open, promptly, stubborn_tree,
+    until,
 };
 use rlock::store::KeyStatus;
 
@@ -40,14 +40,6 @@ fn proxied(servers: &[Server]) -> (Vec<Proxy>, String) {
     let proxies: Vec<_> = servers.iter().map(|server| Proxy::before(server.port())).collect();
     let url = proxies.iter().map(Proxy::url).collect::<Vec<_>>().join(" ") + "?quorum-max-ttl=0";
     (proxies, url)
-}
-
-/// Takes the warnings about dead servers out of stderr, and returns them beside the rest.
-fn shortages(mut done: Done) -> (String, Done) {
-    let lines = done.stderr.split_inclusive('\n');
-    let (warnings, rest) = lines.partition(|line| line.starts_with("rlock: the quorum is "));
-    done.stderr = rest;
-    (warnings, done)
 }
 
 /// Five servers, of which `count` fail just after a renewal.
@@ -97,13 +89,13 @@ fn losing_two_of_five_disturbs_nothing() {
         let args = ["--ttl", "6s", "-c", "echo > began; read x < go"];
         let Outage { fixture, proxies, holder, end_ms } = Outage::begin(2, fault, &args, "began");
         until("that lease is over", || lease(&fixture.store.servers()[4]) > Some(end_ms + 6000));
-        shortages(fixture.run("job", &["-n", "true"]).done()).1.assert_message(75, &["is held by"]);
+        fixture.run("job", &["-n", "true"]).done().without_shortages().assert_message(75, &["is held by"]);
         fixture.go();
-        let (warnings, rest) = shortages(holder.done());
+        let (warnings, rest) = holder.done().split_shortages();
         rest.is(0, "");
         let named: Vec<_> = proxies.iter().map(|proxy| warnings.matches(&(proxy.url() + " ")).count()).collect();
         assert!(named == [1, 1, 0, 0, 0] || !matches!(fault, Fault::Killed), "{warnings}");
-        shortages(fixture.run("job", &["-n", "true"]).done()).1.is(0, "");
+        fixture.run("job", &["-n", "true"]).done().without_shortages().is(0, "");
     });
 }
 
@@ -136,7 +128,7 @@ fn ten_contenders_all_get_their_turn() {
         // With a limit, each vote and each write-back reads the uptime, which the server counts.
         let url = fixture.store.bare_url() + "?quorum-max-ttl=6s";
         let args = ["-q", "--ttl", "6s", "-c", GUARDED];
-        let run = || shortages(starter.run("job", &args).env("RLOCK_URL", &url).done()).1.is(0, "");
+        let run = || starter.run("job", &args).env("RLOCK_URL", &url).done().without_shortages().is(0, "");
         run();
         let before = servers[4].calls("info");
         in_parallel(0..10, |_| (0..turns).for_each(|_| run()));
@@ -282,7 +274,7 @@ fn a_sit_out_counts_against_the_wait_but_a_dead_majority_does_not() {
     // One has a vote, one sits out and one is dead.
     fixture.store.servers_mut()[1].restart();
     fixture.store.servers_mut()[2].stop();
-    shortages(run()).1.is(0, "");
+    run().without_shortages().is(0, "");
     fixture.store.servers_mut()[1].restart();
     fixture.store.servers_mut()[0].stop();
     run().assert_message(69, &["no majority", "cannot be reached"]);
@@ -295,7 +287,7 @@ fn a_short_run_names_a_dead_minority_in_one_line() {
     for command in [&["run", "-nk", "job", "true"][..], &["acquire", "-sk", "job"]] {
         // No run waits for a minority, so on a busy host one may end before it has heard from them.
         let warning = until("a run names both", || {
-            let (warnings, rest) = shortages(fixture.rlock(command).done().code(0));
+            let (warnings, rest) = fixture.rlock(command).done().code(0).split_shortages();
             assert_eq!(rest.stderr, "");
             warnings.contains("2 servers short").then_some(warnings)
         });
@@ -335,7 +327,7 @@ fn restarted_servers_take_the_holder_back_and_elect_no_rival() {
     everywhere(fixture.store.servers());
     fixture.go();
     // It may have caught a server while that was down.
-    shortages(holder.done()).1.is(0, "");
+    holder.done().without_shortages().is(0, "");
 }
 
 #[test]

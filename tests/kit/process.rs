@@ -288,6 +288,19 @@ impl Done {
         self
     }
 
+    /// Takes a quorum's warnings about dead servers out of stderr, and returns them beside the rest.
+    pub fn split_shortages(mut self) -> (String, Self) {
+        let lines = self.stderr.split_inclusive('\n');
+        let (warnings, rest) = lines.partition(|line| line.starts_with("rlock: the quorum is "));
+        self.stderr = rest;
+        (warnings, self)
+    }
+
+    /// The second half of [`Done::split_shortages`].
+    pub fn without_shortages(self) -> Self {
+        self.split_shortages().1
+    }
+
     /// Asserts death by this signal.
     #[track_caller]
     pub fn died(self, signal: Signal) -> Self {

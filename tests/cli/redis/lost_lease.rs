@@ -148,7 +148,8 @@ fn a_server_that_died_ends_the_command_in_time() {
     let pid = fixture.written("pid");
     fixture.stop();
     dies_within(&pid, Duration::from_secs(2));
-    run.done().after_a_warning().assert_message(79, &["`job`", "lease"]);
+    // On a quorum, a request of the grant may still be under way, so one server's death can show before the others'.
+    run.done().without_shortages().after_a_warning().assert_message(79, &["`job`", "lease"]);
 }
 
 #[test]
