@@ -42,6 +42,15 @@ run_matching() {
     cargo_test "$target" --exact "${skips[@]}" "$@"
 }
 
+# run_store_tests PATTERN: the tests of one store, long forms included. A crowd takes the whole of a small machine, and
+# its requests grow with its time, so those tests run alone.
+run_store_tests() {
+    local status=0
+    run_matching store "$1" ^crowds:: --include-ignored || status=1
+    run_matching store "^crowds::.*$1" '^$' --include-ignored --test-threads=1 || status=1
+    return $status
+}
+
 # The figures of the test programs that wrote this log.
 result_in() {
     sed -En 's/^test result: (.* ignored).* finished in (.*)/\1; \2/p' "$1" | grep . || echo "FAILED without a result"

@@ -12,7 +12,7 @@ source tests/common.sh
 if [[ ${1-} != --path ]]; then
     export RLOCK_CONSUL=${RLOCK_CONSUL:-1.14}
     tests/consul.sh --path >/dev/null
-    cargo_test store --include-ignored consul
+    run_store_tests consul
     exit
 fi
 

@@ -46,5 +46,5 @@ for version; do
     fetch "$version"
     filter=etcd::
     [[ $version != 3.3 ]] || filter=suite::etcd::
-    PATH=$cache/etcd-$version/bin:$PATH RLOCK_SECTIONS=200 cargo_test store --include-ignored $filter
+    PATH=$cache/etcd-$version/bin:$PATH RLOCK_SECTIONS=200 run_store_tests $filter
 done

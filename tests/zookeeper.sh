@@ -19,5 +19,5 @@ fi
 if [[ ${1-} == --path ]]; then
     echo "$dir"
 else
-    RLOCK_ZOOKEEPER=$dir RLOCK_SECTIONS=200 cargo_test store --include-ignored zk::
+    RLOCK_ZOOKEEPER=$dir RLOCK_SECTIONS=200 run_store_tests zk::
 fi
