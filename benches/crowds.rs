@@ -12,7 +12,7 @@ use kit::{Calls as _, Directory, Fixture, Machine, Redis, Server, TTL, TestStore
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::time::ClockId;
 use nix::unistd::Pid;
-use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult};
+use rlock::claim::{AcquireRequest, AcquireResult, ClaimOptions, Limit, RenewResult};
 use rlock::clock::BootInstant;
 use rlock::key::Key;
 use rlock::store::Store;
@@ -42,6 +42,7 @@ fn one_key() {
         for size in SIZES {
             row(&format!("{name}, {size} shared"), &operations(open(), size, Limit::SHARED));
             row(&format!("{name}, {size} permits"), &operations(open(), size, Limit::of(size)));
+            row(&format!("{name}, {size} slots"), &operations(open().with_slots(), size, Limit::of(size)));
         }
     }
 
@@ -81,6 +82,7 @@ fn median(mut costs: Vec<Cost>) -> String {
 struct Crowd {
     store: Box<dyn Store>,
     key: Key,
+    options: ClaimOptions,
     redis: Option<Fixture<Redis>>,
     _directory: Option<Directory>,
 }
@@ -89,17 +91,29 @@ impl Crowd {
     fn on_redis() -> Self {
         let fixture = Fixture::<Redis>::new();
         let store = kit::open(&fixture.server().unix_url()).0;
-        Self { store, key: kit::key("job"), redis: Some(fixture), _directory: None }
+        Self { store, key: kit::key("job"), options: ClaimOptions::default(), redis: Some(fixture), _directory: None }
     }
 
     fn on_disk() -> Self {
         let directory = Directory::start();
-        Self { store: kit::open(&directory.url()).0, key: kit::key("job"), redis: None, _directory: Some(directory) }
+        Self {
+            store: kit::open(&directory.url()).0,
+            key: kit::key("job"),
+            options: ClaimOptions::default(),
+            redis: None,
+            _directory: Some(directory),
+        }
+    }
+
+    fn with_slots(self) -> Self {
+        Self { options: ClaimOptions { wants_slot: true, ..self.options }, ..self }
     }
 
     fn request(&mut self, claim: u32, limit: Limit, wait: bool) -> AcquireResult {
         self.store.enrol(id(claim.into()));
-        let request = AcquireRequest { limit, ttl_ms: 3_600_000, ..kit::acquire_request(claim.into(), wait) };
+        let plain = kit::acquire_request(claim.into(), wait);
+        let record = self.options.applied_to(&plain.record);
+        let request = AcquireRequest { limit, ttl_ms: 3_600_000, record, ..plain };
         self.store.send_acquire(&self.key, &request, ample()).unwrap()
     }
 
