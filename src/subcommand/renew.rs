@@ -12,7 +12,7 @@ use crate::exit::{Exit, ExitKind};
 use crate::history::MOST_ENTRIES;
 use crate::lock::inherited::ClaimList;
 use crate::registry;
-use crate::report::ClaimNotice;
+use crate::report::{ClaimNotice, Notice};
 use crate::settings::Settings;
 use crate::timing;
 
@@ -33,6 +33,13 @@ pub fn renew(settings: &Settings, claims: &ClaimList, ttl: Option<Duration>) -> 
     Ok(Exit::Code(worst))
 }
 
+/// Whether a renewal for `ttl` was probably meant to shorten a lease with this much `left`. Up to a day, scripts renew
+/// for less than they have as a matter of course.
+fn is_longer_freeze(left: Duration, ttl: Duration) -> bool {
+    // A store may round a ttl up.
+    left > ttl.max(timing::GREATEST_TTL) + Duration::from_secs(60)
+}
+
 impl Acquired<'_> {
     fn renew(&self, client: &mut Client<'_>, ttl: Option<Duration>) -> anyhow::Result<ClaimResult> {
         let Self { id, key, .. } = *self;
@@ -51,6 +58,9 @@ impl Acquired<'_> {
         let result = renewal.map(|renewal| client.apply(key, &renewal)).transpose()?;
         if let Some(OpResult::Renew(RenewResult::Renewed { left_ms, .. })) = result {
             self.file.iter().for_each(|file| file.keep_for(Duration::from_millis(left_ms)));
+            if ttl.is_some_and(|ttl| is_longer_freeze(Duration::from_millis(left_ms), ttl)) {
+                client.logger.log(&Notice::Claim(key.as_str(), ClaimNotice::NotShortened { left_ms }));
+            }
             return Ok(ClaimResult::renewed(left_ms));
         }
         // Without the log, the line is only less specific.

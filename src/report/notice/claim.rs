@@ -57,6 +57,10 @@ pub enum ClaimNotice<'a> {
     },
     /// Not renewed because the claim was revoked, with the log entry if there is one.
     Condemned(Option<&'a LogEntry>),
+    /// The lease of a freeze outlasts the ttl of a renewal.
+    NotShortened {
+        left_ms: u64,
+    },
     OtherStore {
         store: &'a str,
     },
@@ -98,6 +102,11 @@ impl ClaimNotice<'_> {
                 format!("not renewed: the claim has expired or was released in {store}; stop the work ({hint})")
             }
             Self::Condemned(entry) => format!("not renewed: {}; stop the work and release ({hint})", revoked(entry)),
+            Self::NotShortened { left_ms } => format!(
+                "not shortened: the lease has {} left; to end it sooner, queue another acquire with --next, and \
+                 release this claim",
+                short_ms(left_ms)
+            ),
             Self::OtherStore { store } => format!("left alone: it was acquired in {store}; give that store as --url"),
             Self::OtherKey => "left alone: the claim is for another key; pass the word as acquire printed it".into(),
             Self::OwnedByRun => {

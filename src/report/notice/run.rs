@@ -81,7 +81,7 @@ impl RunNotice<'_> {
                 pids.iter().take(MOST_NAMED).map(ToString::to_string).collect::<Vec<_>>().join(" ")
             ),
             Self::AdopterCannotKeep => format!("{NOT_KEPT}: the claim is adopted; give that option to the outer run"),
-            Self::AdopterCannotSupersede => "--supersede displaces nobody, and older builds may still follow: the \
+            Self::AdopterCannotSupersede => "--supersede has no effect, so older builds may still follow: the \
                                              claim is adopted; give that option to the run or acquire that takes the lock"
                 .into(),
             Self::AdoptersStopped(number) => {

@@ -73,6 +73,22 @@ fn acquire_and_renew_take_up_to_thirty_days_where_the_store_does() {
 }
 
 #[test]
+fn renew_says_that_it_cannot_shorten_a_freeze_and_its_advice_can() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.options().next);
+    let claim = acquire(&fixture, &["--ttl=30d"]);
+    fixture.rlock(["renew", &claim, "--ttl=3d"]).done().assert_message(0, &["not shortened", "29d", "--next"]);
+    let deploy = fixture.waiter("job", 1, &["-q", "touch", "deployed"]);
+    let shorter = fixture.rlock(["acquire", "-qk", "job", "--ttl=3d", "--next"]).start();
+    fixture.waiting("job", 2);
+    fixture.rlock(["release", &claim]).done().is(0, "");
+    let claim = shorter.done().code(0).stdout;
+    assert!((DAY * 2..=DAY * 3).contains(&fixture.left("job")) && !fixture.path("deployed").exists());
+    fixture.rlock(["release", claim.trim()]).done().is(0, "");
+    deploy.done().is(0, "");
+}
+
+#[test]
 fn a_fix_under_a_freeze_leaves_its_end_where_it_was() {
     let fixture = Fixture::new();
     kit::needs!(fixture.options().next);
@@ -84,7 +100,7 @@ fn a_fix_under_a_freeze_leaves_its_end_where_it_was() {
     fix(&["echo", "fixed"]).is(0, "fixed\n");
     assert!((DAY * 29 / 10..=before).contains(&fixture.left("job")));
     fixture.run("job", &["-n", "true"]).done().assert_message(75, &[" left, until 2"]);
-    fix(&["--supersede=2", "true"]).assert_message(0, &["--supersede displaces nobody", "adopted"]);
+    fix(&["--supersede=2", "true"]).assert_message(0, &["--supersede has no effect", "adopted"]);
     fixture.rlock(["release", &claim]).done().is(0, "");
 }
 
