@@ -44,7 +44,8 @@ pub struct RunArgs {
     pub attempts: Option<String>,
     /// Forget the success and the attempts of this ID, and run it
     ///
-    /// With --supersede=N, forget any higher number that holds or has held the key.
+    /// With --supersede=N, run even if a higher number holds or has held the key. Once the run holds, N replaces the
+    /// numbers of the past.
     #[arg(long)]
     pub again: bool,
     /// What to do when the lease is about to be lost [default: terminate]
