@@ -314,9 +314,13 @@ impl Script<'_> {
         holders.min_by_key(|held| (!held.process && !has_expired(held), held.until_ms, held.id)).cloned()
     }
 
-    fn make_room(&mut self, entry: &Entry, is_own: bool) -> bool {
+    fn has_ended(&self, other: &Entry, entry: &Entry, may_be_behind: bool) -> bool {
+        other.since_ms <= entry.since_ms && (may_be_behind || self.keys.awaited.contains_key(&Awaited::Claim(other.id)))
+    }
+
+    fn make_room(&mut self, entry: &Entry, is_own: bool, may_be_behind: bool) -> bool {
         if let Some(rival) = self.slot_holder(&entry.record) {
-            if rival.since_ms > entry.since_ms {
+            if !self.has_ended(&rival, entry, may_be_behind) {
                 return false;
             }
             self.leave(rival.id);
@@ -325,12 +329,12 @@ impl Script<'_> {
         while !self.keys.state.holders.is_empty() && !self.fits(entry.limit) && !self.has(Flaw::NoRoomMade) {
             let holders = &self.keys.state.holders;
             if entry.limit.is_exclusive() || holders[0].limit.is_exclusive() {
-                let (since_ms, latest) = holders.iter().map(|held| (held.since_ms, held.id)).max().unwrap();
-                if since_ms > entry.since_ms {
+                let latest = holders.iter().max_by_key(|held| (held.since_ms, held.id)).cloned().unwrap();
+                if !self.has_ended(&latest, entry, may_be_behind) {
                     return false;
                 }
-                self.leave(latest);
-                self.keys.awaited.remove(&Awaited::Claim(latest));
+                self.leave(latest.id);
+                self.keys.awaited.remove(&Awaited::Claim(latest.id));
             } else {
                 if !is_own {
                     return false;
@@ -385,7 +389,7 @@ impl Script<'_> {
         if let Some(until) = self.keys.marker_until_ms.take() {
             self.await_until(Awaited::Hash, until);
         }
-        if self.make_room(own, true) {
+        if self.make_room(own, true, true) {
             self.put_back(Role::Holds, own.clone());
             self.keys.awaited.remove(&Awaited::Claim(self.id));
             self.reclaimed();
@@ -414,8 +418,12 @@ impl Script<'_> {
         true
     }
 
+    fn latest_time(&self) -> u64 {
+        self.keys.state.holders.iter().map(|held| held.since_ms).fold(self.now, u64::max)
+    }
+
     fn restore_seen(&mut self, seen: &Entry, witness: &Witness, has_forgotten: bool) -> bool {
-        let is_running = seen.until_ms > self.now && self.now < witness.seen_ms + ms(timing::TOMBSTONE);
+        let is_running = seen.until_ms > self.latest_time() && self.now < witness.seen_ms + ms(timing::TOMBSTONE);
         let may_hold = is_running || has_forgotten || self.has(Flaw::ExpiryIsLoss);
         let has_tombstone = self.has_tombstone(seen.id) && !self.has(Flaw::TombstonesIgnored);
         if !may_hold || self.is_accounted_for(seen, witness) || has_tombstone {
@@ -432,9 +440,10 @@ impl Script<'_> {
         if !self.withdraw_grant(seen) {
             return true;
         }
+        let may_be_behind = has_forgotten || self.began() == 0 || self.began() > witness.seen_ms;
         if is_running && let Some(held) = self.find(seen.id) {
             self.put(Role::Holds, Entry { until_ms, ttl_ms: seen.ttl_ms, process: seen.process, ..held });
-        } else if is_running && self.make_room(seen, false) {
+        } else if is_running && self.make_room(seen, false, may_be_behind) {
             self.put_back(Role::Holds, Entry { until_ms, ..seen.clone() });
         }
         if is_running && !seen.process && self.find(seen.id).is_some() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kit::{Calls as _, Server, TTL, acquire_request, ample, id, key, renew_request, until};
 use redis::FromRedisValue;
-use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewRequest, RenewResult};
+use rlock::claim::{AcquireRequest, AcquireResult, ClaimOptions, Limit, RenewRequest, RenewResult};
 use rlock::history::LogEvent;
 use rlock::store::redis::script::side_key;
 use rlock::store::{Recovery, Store, StoreError, StoreResult};
@@ -309,6 +309,43 @@ fn an_expiry_or_a_release_is_no_loss() {
     assert_eq!(store.recovery(), None);
     server.step_clock(2 * HOUR_MS);
     store.acquire(JOB, 3);
+}
+
+#[test]
+fn an_expiry_is_no_loss_after_the_clock_is_set_back() {
+    let server = Server::with_own_clock(&[]);
+    let store = &mut *open(&server, Duration::ZERO);
+    let short = AcquireRequest { ttl_ms: 5000, ..acquire_request(1, false) };
+    store.send_acquire(&key(JOB), &short, ample()).unwrap();
+    store.enqueue(JOB, 2);
+    server.step_clock(5000);
+    expect!(store.try_acquire(JOB, 3), Ok(AcquireResult::Busy { holders, .. }) => assert_eq!(holders[0].id, id(2)));
+    // The lease that claim 2 saw seems to be running again.
+    server.step_clock(0);
+    store.acquire(JOB, 2);
+}
+
+#[test]
+fn after_the_clock_is_set_back_no_waiter_takes_a_slot_from_its_holder() {
+    let server = Server::with_own_clock(&[]);
+    let store = &mut *open(&server, Duration::from_millis(1));
+    let mut request = |claim, ttl_ms| {
+        let record = ClaimOptions { wants_slot: true, ..ClaimOptions::default() }.applied_to("");
+        let request = AcquireRequest { limit: Limit::of(2), ttl_ms, record, ..acquire_request(claim, true) };
+        store.send_acquire(&key(JOB), &request, ample()).unwrap()
+    };
+    server.step_clock(2 * HOUR_MS);
+    for (claim, ttl_ms) in [(1, 5000), (2, 60_000), (3, 60_000), (4, 60_000)] {
+        request(claim, ttl_ms);
+    }
+    // Claim 1 expires, and claim 3 gets its slot at what seems an earlier time. Claim 4 sees none of this.
+    server.step_clock(HOUR_MS);
+    expect!(request(3, 60_000), AcquireResult::Waiting { .. });
+    server.step_clock(HOUR_MS + 5000);
+    expect!(request(3, 60_000), AcquireResult::Granted { .. });
+    expect!(request(4, 60_000), AcquireResult::Waiting { holders, .. } => {
+        assert_eq!(holders.iter().map(|held| held.id).collect::<Vec<_>>(), [id(3), id(2)]);
+    });
 }
 
 #[test]

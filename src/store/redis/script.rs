@@ -31,7 +31,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "1cc83a284663b2a2bf4d45f44c2894ca2fc38d6e";
+pub const SHA1: &str = "901a77241a5b9133058411e49f7e9ca58f10958d";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

@@ -98,10 +98,15 @@ do
     return last_choice
   end
 
-  -- Two claims that exclude each other, or have one slot, never held together, so the one granted earlier has ended.
-  local function make_room(e, is_own)
+  -- Two claims that exclude each other, or have one slot, never held together, so the one granted earlier has ended. But
+  -- a server that has kept its data has no such holder unless a witness put it back: its clock was set back instead.
+  local function has_ended(other, e, may_be_behind)
+    return other.since <= e.since and (may_be_behind or redis.call('ZSCORE', AWAITED, other.id))
+  end
+
+  local function make_room(e, is_own, may_be_behind)
     local rival = find(options.slot_holder(options.of(e.tail).slot) or '')
-    if rival and rival.since > e.since then
+    if rival and not has_ended(rival, e, may_be_behind) then
       return false
     elseif rival then
       remove_holder(rival)
@@ -110,7 +115,7 @@ do
     while count > 0 and not fits(e.limit) do
       local is_exclusive = e.limit == 1 or sole
       local other = is_exclusive and nth(BY_AGE, count) or is_own and unconfirmed()
-      if not other or is_exclusive and other.since > e.since then
+      if not other or is_exclusive and not has_ended(other, e, may_be_behind) then
         return false
       end
       remove_holder(other)
@@ -162,7 +167,7 @@ do
       foreign = false
       await('hash', now + redis.call('PTTL', KEY))
     end
-    if make_room(e, true) then
+    if make_room(e, true, true) then
       put_back(e)
       redis.call('ZREM', AWAITED, id)
       recovery.reclaimed(e)
@@ -197,9 +202,15 @@ do
     return true
   end
 
+  -- The latest time that the clock is known to have shown. A lease that ended by then stays ended if it is set back.
+  local function latest_time()
+    local newest = nth(BY_AGE, count)
+    return math.max(now, newest and newest.since or 0)
+  end
+
   -- Awaits a holder that the client saw, if it is missing for no ordinary reason. Returns whether it is.
   local function restore_seen(e, has_forgotten)
-    local is_running = e.ends > now and now - SEEN < TOMBSTONE
+    local is_running = e.ends > latest_time() and now - SEEN < TOMBSTONE
     if not (is_running or has_forgotten) or is_accounted_for(e) or has_tombstone(e.id) then
       return false
     end
@@ -216,12 +227,13 @@ do
     -- A lease that may have run out is not put back: its holder may be paused, and must not resume beside a later one.
     local held = find(e.id)
     local ends = e.ends
+    local may_be_behind = has_forgotten or server.began() == 0 or server.began() > SEEN
     if is_running and held then
       held.ends = e.ends
       held.ttl = e.ttl
       held.process = e.process
       put_holder(held)
-    elseif is_running and make_room(e, false) then
+    elseif is_running and make_room(e, false, may_be_behind) then
       put_back(e)
       -- The holder's own check would find nothing amiss.
       wake(e.id, 'restored')
