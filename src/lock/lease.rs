@@ -152,6 +152,11 @@ impl Lease {
         }
     }
 
+    /// Whether a pause has begun whose [`LeaseAction::CheckPause`] is yet to come.
+    pub(crate) fn awaits_pause_check(&self) -> bool {
+        matches!(self.state, LeaseState::Paused(pause) if !pause.is_checked())
+    }
+
     /// Ends a pause if the renewals so far leave time to run. Returns whether it did.
     pub fn resume(&mut self, now: BootInstant) -> bool {
         let resumes = matches!(self.state, LeaseState::Paused(_)) && now < self.first_due();

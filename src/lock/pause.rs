@@ -42,6 +42,10 @@ impl Pause {
         Some(PauseAction::Check)
     }
 
+    pub(super) fn is_checked(&self) -> bool {
+        self.check_at.is_none()
+    }
+
     /// When to call [`Pause::due`] next.
     pub(super) fn next_at(&self) -> BootInstant {
         self.check_at.map_or(self.kill_at, |check_at| check_at.min(self.kill_at))

@@ -161,6 +161,8 @@ impl Supervisor {
             Input::Tick if matches!(self.stage, Stage::Lingering { retry_at } if now >= retry_at) => {
                 match self.stopping {
                     Some(_) => self.count(),
+                    // If the adopters are gone now, the keeper may have killed them.
+                    None if self.is_pause_in_doubt() => self.linger(now),
                     None => self.release(),
                 }
             }

@@ -3,13 +3,18 @@
 
 use super::{Action, Supervisor};
 use crate::clock::BootInstant;
-use crate::lock::lease::Loss;
+use crate::lock::lease::{Lease, Loss};
 use crate::signal;
 
 impl Supervisor {
     /// Whether the keeper may have paused the command.
     pub fn is_paused(&self, now: BootInstant) -> bool {
         self.stage.has_command() && self.lease.as_ref().is_some_and(|lease| lease.is_paused(now))
+    }
+
+    /// Whether a pause has begun, and it is not known yet if the keeper could stop the tree.
+    pub(super) fn is_pause_in_doubt(&self) -> bool {
+        self.lease.as_ref().is_some_and(Lease::awaits_pause_check) || self.actions.contains(&Action::CheckPause)
     }
 
     /// Handles a signal that the pause [`intercepts`].
@@ -80,6 +85,22 @@ mod tests {
         let mut run = paused();
         run.next(Input::Ended(ChildStatus::Signal(libc::SIGKILL)), at(40_000));
         assert!(matches!(run.next(Input::Survivors(1), at(40_000))[..], [Action::KillTree { .. }]));
+    }
+
+    #[test]
+    fn an_owner_that_waits_for_adopters_releases_only_after_the_pause_was_checked() {
+        let checked = || {
+            let mut run = running(PAUSE);
+            for input in [Input::Ended(ChildStatus::Code(0)), Input::Survivors(1), Input::Adopted] {
+                run.next(input, at(20_000));
+            }
+            assert_eq!(run.next(Input::Tick, at(24_398)), []);
+            assert_eq!(run.next(Input::Tick, at(29_398)), [Action::CheckPause]);
+            run
+        };
+        let not_paused = checked().next(Input::NotPaused, at(29_398));
+        assert!(matches!(not_paused[..], [Action::SayLost(_), Action::KillTree { .. }]), "{not_paused:?}");
+        assert_eq!(checked().next(Input::Tick, at(31_000)), [Action::Release { keep_until: None }]);
     }
 
     #[test]
