@@ -290,9 +290,8 @@ impl<'a> Checker<'a> {
         // A stopped command logs nothing, and rlock may keep trying to release after a loss: look back from the log.
         let last = [number, number + NESTED].into_iter().filter_map(|run| Some(self.life(run)?.to)).max();
         // A set that still waits has no deadline: it hears of a loss only when the store answers again, however late.
-        let last_held = |claim| self.recording.samples.iter().rfind(|sample| sample.holders.contains_key(claim));
-        let lapsed =
-            run.claims().filter_map(last_held).map(|sample| sample.to).fold(run.to.before(LEAVING), BootInstant::min);
+        let each = run.claims().filter_map(|claim| self.first_lapse(claim, ttl));
+        let lapsed = each.fold(run.to.before(LEAVING), BootInstant::min);
         let from = last.unwrap_or(lapsed).before(ttl + timing::grace(ttl));
         // A paused command may be seen alive long after the outage that paused it.
         let last_beat = self.stretches.iter().filter(|life| life.run == number).map(|life| life.to).max();
@@ -313,6 +312,14 @@ impl<'a> Checker<'a> {
         } else {
             self.stats.needless.push(line);
         }
+    }
+
+    /// When the claim was last seen before it was missing for a whole ttl. It may have come back since: a run takes an
+    /// expired claim again, and gives it up if the store cannot prove that nobody had the key.
+    fn first_lapse(&self, claim: &str, ttl: Duration) -> Option<BootInstant> {
+        let samples = self.recording.samples.iter().filter(|sample| sample.holders.contains_key(claim));
+        let held: Vec<_> = samples.map(|sample| sample.to).collect();
+        held.chunk_by(|before, at| at.since(*before) < ttl).next()?.last().copied()
     }
 
     /// Except with `--hold-at-least`, after a lost lease, or if a fault may have lost or delayed the release.
