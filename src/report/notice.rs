@@ -21,6 +21,7 @@ use self::run::RunNotice;
 use super::Owner;
 use super::phrases::{inspect_hint, ticked};
 use crate::child::Survivor;
+use crate::clock::ms;
 use crate::settings::{self, DEFAULT_PATH};
 use crate::store::{KeyStatus, StoreError};
 use crate::text::{local_time, local_zone, short};
@@ -198,7 +199,8 @@ impl fmt::Display for Notice<'_> {
             Self::ShortTtl { ttl, round_trip } => {
                 let ttl = short(ttl);
                 let one = short(round_trip);
-                let least = short(round_trip.saturating_mul(100));
+                // Rounded down, this could be the ttl that was given.
+                let least = short(Duration::from_secs(ms(round_trip.saturating_mul(100)) / 1000 + 1));
                 format!("--ttl {ttl} is short for a store whose answers take {one}; give {least} or more")
             }
             Self::CannotStop(all) => survivors::cannot_stop(all),
@@ -246,6 +248,12 @@ fn advised(advice: Option<&str>) -> String {
 mod tests {
     use super::*;
     use crate::lock::lease::{Loss, OnLost};
+
+    #[test]
+    fn the_advised_ttl_is_above_one_that_is_barely_too_short() {
+        let notice = Notice::ShortTtl { ttl: Duration::from_secs(2), round_trip: Duration::from_micros(20_300) };
+        assert_eq!(notice.to_string(), "--ttl 2s is short for a store whose answers take 20ms; give 3s or more");
+    }
 
     #[test]
     fn a_loss_says_why_and_what_follows() {

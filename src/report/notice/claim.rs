@@ -92,11 +92,6 @@ pub enum ClaimNotice<'a> {
 impl ClaimNotice<'_> {
     /// The text after the key; `hint` says how to inspect it.
     pub(super) fn text(self, hint: &str) -> String {
-        const LONGER: &str = "give acquire a longer --ttl, or renew between steps";
-        let revoked = |entry: Option<&LogEntry>| {
-            let by = entry.and_then(revoked_by).map(|by| format!(", run {by}"));
-            format!("force-release revoked it{}", by.unwrap_or_default())
-        };
         match self {
             Self::NotRenewed { store } => {
                 format!("not renewed: the claim has expired or was released in {store}; stop the work ({hint})")
@@ -147,15 +142,21 @@ impl ClaimNotice<'_> {
                 "the claim had ended before this release, and the store no longer shows how; the work may have \
                  overlapped: {LONGER}"
             ),
-            Self::Overtaken(status, entry) => {
-                let why = if entry.is_some() { revoked(entry) } else { LONGER.into() };
-                let now = if status.is_free() {
-                    "has been held by another since".into()
-                } else {
-                    format!("is now {}", held_by(status))
-                };
-                format!("the lease was lost before the release, and the key {now}; the work may have overlapped: {why}")
-            }
+            Self::Overtaken(status, entry) => overtaken(status, entry),
         }
     }
+}
+
+const LONGER: &str = "give acquire a longer --ttl, or renew between steps";
+
+fn revoked(entry: Option<&LogEntry>) -> String {
+    let by = entry.and_then(revoked_by).map(|by| format!(", run {by}"));
+    format!("force-release revoked it{}", by.unwrap_or_default())
+}
+
+fn overtaken(status: &KeyStatus, entry: Option<&LogEntry>) -> String {
+    let why = if entry.is_some() { revoked(entry) } else { LONGER.into() };
+    let now =
+        if status.is_free() { "has been held by another since".into() } else { format!("is now {}", held_by(status)) };
+    format!("the lease was lost before the release, and the key {now}; the work may have overlapped: {why}")
 }
