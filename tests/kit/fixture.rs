@@ -14,6 +14,7 @@ use nix::unistd::mkfifo;
 use rlock::claim::{Entry, Limit};
 use rlock::clock::BootInstant;
 use rlock::key::Key;
+use rlock::report::Owner;
 use rlock::store::{Capabilities, KeyStatus, OptionSupport, Requirement, SearchEvent, Store};
 use serde_json::Value;
 
@@ -165,10 +166,13 @@ impl<P: TestStore> Fixture<P> {
         command
     }
 
-    /// Starts a run and waits until `key` is held.
+    /// Starts a run and waits until it holds `key`, which others may hold already.
+    #[track_caller]
     pub fn holder(&self, key: &str, args: &[&str]) -> Running {
         let run = self.run(key, args).start();
-        self.held(key);
+        let pid = u32::try_from(run.pid().as_raw()).ok();
+        let is_own = |held: &Entry| Owner::from_members(&held.record).pid == pid;
+        until(&format!("the run holds {key}"), || self.inspect(key).holders.iter().any(is_own));
         run
     }
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use kit::Done;
+use kit::{Done, EXITS_ON_TERM};
 
 use super::{Fixture, destroy};
 
@@ -68,7 +68,9 @@ fn a_late_release_of_a_permit_that_another_has_had_is_79_while_a_peer_holds() {
     let fixture = Fixture::new();
     let claim = acquire(&fixture, "--permits=2");
     let session = fixture.store.sessions("job").remove(0).0;
-    let _peer = fixture.holder_until_go(&["--permits=2"]);
+    let _peer = fixture.run("job", &["--permits=2", "-c", EXITS_ON_TERM]).start();
+    // A grant is in the log by the time its command starts.
+    fixture.written("pid");
     destroy(&fixture.store, &session);
     fixture.run("job", &["--permits=2", "true"]).done().is(0, "");
     release(&fixture, &claim, false).assert_message(79, &["overlapped"]);
