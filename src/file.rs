@@ -2,6 +2,7 @@
 //! hung file system.
 
 use std::env;
+use std::fmt::Display;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -11,6 +12,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
+use crate::exit::{Error, ExitKind};
 use crate::sys;
 use crate::sys::proc::ThreadEntry;
 
@@ -23,6 +25,51 @@ const STEP: Duration = Duration::from_millis(100);
 pub(crate) const STDOUT: &str = "-";
 /// The advice for a file that was not read in time.
 pub(crate) const HUNG: &str = "check whether its file system hangs";
+
+/// Why the content of a file, or the output of a command, could not be had. The text says what to fix.
+#[derive(Debug)]
+pub(crate) enum LoadError {
+    /// The user must correct it, or the setting that names it.
+    Unusable(String),
+    /// This host has run out of descriptors, memory or processes.
+    HostExhausted(String),
+}
+
+impl LoadError {
+    /// The failure to read the file `what`. `advice` is for a fault of the file or its name.
+    pub(crate) fn unreadable(what: impl Display, error: &io::Error, advice: &str) -> Self {
+        let limits = match error.raw_os_error() {
+            Some(libc::EMFILE | libc::ENFILE) => "ulimit -n",
+            Some(libc::ENOMEM) => "ulimit -v",
+            _ => return Self::Unusable(format!("cannot read {what}: {error}; {advice}")),
+        };
+        Self::HostExhausted(format!("cannot read {what}: {error} (see {limits})"))
+    }
+}
+
+impl From<String> for LoadError {
+    fn from(why: String) -> Self {
+        Self::Unusable(why)
+    }
+}
+
+impl From<LoadError> for io::Error {
+    fn from(error: LoadError) -> Self {
+        match error {
+            LoadError::Unusable(why) => Self::new(io::ErrorKind::InvalidInput, why),
+            LoadError::HostExhausted(why) => Self::new(io::ErrorKind::QuotaExceeded, why),
+        }
+    }
+}
+
+impl From<LoadError> for Error {
+    fn from(error: LoadError) -> Self {
+        match error {
+            LoadError::Unusable(why) => ExitKind::Config.error(why),
+            LoadError::HostExhausted(why) => ExitKind::Os.error(why),
+        }
+    }
+}
 
 /// Runs `read` on a thread, since no flag keeps a file system from blocking; `None` if it takes longer than `limit`.
 /// After any other result the thread is gone, so the process can still fork. If no thread can start, there is no limit.
@@ -89,8 +136,8 @@ fn to_utf8(bytes: Vec<u8>) -> Option<Vec<u8>> {
     }
 }
 
-/// Returns the password in a file, or a message that says what to fix.
-pub(crate) fn read_password(path: &Path) -> Result<String, String> {
+/// Returns the password in a file.
+pub(crate) fn read_password(path: &Path) -> Result<String, LoadError> {
     let bytes = read_text(path, LONGEST_PASSWORD).map_err(|error| unreadable_password(path, &error))?;
     let problem = match str::from_utf8(&bytes).map(without_blank_lines) {
         Err(_) => "is not in UTF-8; save it as that",
@@ -98,7 +145,7 @@ pub(crate) fn read_password(path: &Path) -> Result<String, String> {
         Ok("") => "has an empty line and no password; write the password into it",
         Ok(password) => return Ok(password.to_owned()),
     };
-    Err(format!("the password file {} {problem}", path.display()))
+    Err(format!("the password file {} {problem}", path.display()).into())
 }
 
 /// Removes the line end, and the blank lines before and after. Blanks on the password's own line may belong to it.
@@ -111,9 +158,10 @@ pub(crate) fn without_blank_lines(text: &str) -> &str {
     &text[start..end]
 }
 
-/// The message for a password file that cannot be opened or read.
-pub(crate) fn unreadable_password(path: &Path, error: &io::Error) -> String {
-    format!("cannot read the password file {}: {error}", path.display())
+/// The error for a password file that cannot be opened or read.
+pub(crate) fn unreadable_password(path: &Path, error: &io::Error) -> LoadError {
+    let setting = variable_naming(path).unwrap_or("--password-file".into());
+    LoadError::unreadable(format_args!("the password file {}", path.display()), error, &format!("correct {setting}"))
 }
 
 /// The variable of `etcdctl` or `consul` that names `path`. Its user may not expect rlock to read that.

@@ -40,8 +40,8 @@ pub struct HttpError {
     pub member: String,
     /// Whether the request may have reached it.
     pub is_sent: bool,
-    /// `InvalidInput` for unusable TLS files or headers, `InvalidData` if the member does not speak HTTP. It may carry
-    /// a timeout, a cancel or a TLS failure.
+    /// `InvalidInput` for unusable TLS files or headers, `QuotaExceeded` if the host lacks the means to read those files,
+    /// `InvalidData` if the member does not speak HTTP. It may carry a timeout, a cancel or a TLS failure.
     pub cause: io::Error,
 }
 

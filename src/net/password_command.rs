@@ -11,7 +11,7 @@ use super::cancel::Cancel;
 use super::poll::{self, Abort, Woken};
 use super::reread::{Background, with_fallback};
 use crate::clock::BootInstant;
-use crate::file::{LONGEST_PASSWORD, without_blank_lines};
+use crate::file::{LONGEST_PASSWORD, LoadError, without_blank_lines};
 use crate::sys;
 use crate::text::short;
 
@@ -56,8 +56,8 @@ impl PasswordFetcher {
         Self { command, cancel: cancel.clone(), pending: None, last_good: None }
     }
 
-    /// A new password, or the last one if the command is slow or fails. The error is `InvalidInput` if it fails and
-    /// `TimedOut` at `deadline`, or carries a cancel.
+    /// A new password, or the last one if the command is slow or fails. The error is `InvalidInput` or
+    /// `QuotaExceeded` if it fails and `TimedOut` at `deadline`, or carries a cancel.
     pub(crate) fn password(&mut self, deadline: BootInstant) -> io::Result<String> {
         let late = self.pending.take_if(|run| run.done.is_fired()).map(Background::finish);
         let fetched = match late {
@@ -66,7 +66,7 @@ impl PasswordFetcher {
                 self.last_good = Some(password);
                 self.fetch(deadline)
             }
-            Some(Err(why)) if self.last_good.is_none() => Err(io::Error::new(ErrorKind::InvalidInput, why)),
+            Some(Err(why)) if self.last_good.is_none() => Err(why.into()),
             Some(Err(_)) | None => self.fetch(deadline),
         };
         match fetched {
@@ -84,11 +84,11 @@ impl PasswordFetcher {
     fn fetch(&mut self, deadline: BootInstant) -> io::Result<String> {
         let command = self.command.clone();
         let start = || Background::start("password", move || Ok((command.run()?, BootInstant::now())));
-        let run = self.pending.take().map_or_else(start, Ok).map_err(|error| io::Error::other(not_started(&error)))?;
+        let run = self.pending.take().map_or_else(start, Ok).map_err(|error| not_started(&error))?;
         let deadline = if self.last_good.is_some() { with_fallback(deadline) } else { deadline };
         let error = match poll::wait(&[(&run.done, PollFlags::POLLIN)], &self.cancel, deadline) {
             Woken::Ready => {
-                let (password, _) = run.finish().map_err(|why| io::Error::new(ErrorKind::InvalidInput, why))?;
+                let (password, _) = run.finish()?;
                 return Ok(password);
             }
             Woken::Cancelled => Abort::Cancelled.into(),
@@ -102,7 +102,7 @@ impl PasswordFetcher {
 }
 
 impl PasswordCommand {
-    fn run(&self) -> Result<String, String> {
+    fn run(&self) -> Result<String, LoadError> {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", WRAPPER, "password-command"]).arg(&self.line);
         shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
@@ -112,7 +112,7 @@ impl PasswordCommand {
         let password = child.stdout.take().map_or(Err("has no output".into()), |out| self.read(out, &never));
         // This closes its stdin. It fails if the main thread has reaped the child first.
         let _ = child.wait();
-        password.map_err(|what| format!("the password command {what}; {BY_HAND}"))
+        password.map_err(|what| format!("the password command {what}; {BY_HAND}").into())
     }
 
     fn read(&self, mut stdout: ChildStdout, cancel: &Cancel) -> Result<String, String> {
@@ -130,8 +130,12 @@ impl PasswordCommand {
     }
 }
 
-fn not_started(error: &io::Error) -> String {
-    format!("cannot start the password command: {error} (see ulimit -n and -u)")
+fn not_started(error: &io::Error) -> LoadError {
+    let what = format!("cannot start the password command: {error}");
+    match error.kind() {
+        ErrorKind::NotFound | ErrorKind::PermissionDenied => format!("{what}; it needs /bin/sh").into(),
+        _ => LoadError::HostExhausted(format!("{what} (see ulimit -n and -u)")),
+    }
 }
 
 /// The result of a command, once the `output` of its wrapper is complete.

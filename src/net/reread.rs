@@ -11,7 +11,7 @@ use nix::poll::PollFlags;
 use super::cancel::Cancel;
 use super::poll::{self, Abort, Woken};
 use crate::clock::BootInstant;
-use crate::file::{HUNG, read_password};
+use crate::file::{HUNG, LoadError, read_password};
 
 /// How long a file is waited for if its last good content can serve instead.
 const WAIT_WITH_FALLBACK: Duration = Duration::from_millis(250);
@@ -39,13 +39,13 @@ impl<T: Clone + Send + 'static> Rereader<T> {
         self.last_good.clone()
     }
 
-    /// The result of `load`, or the last good one if that takes long. The error is `InvalidInput` if `load` fails and
-    /// `TimedOut` at `deadline`, or carries a cancel. `what` names the files.
+    /// The result of `load`, or the last good one if that takes long. The error is `InvalidInput` or
+    /// `QuotaExceeded` if `load` fails and `TimedOut` at `deadline`, or carries a cancel. `what` names the files.
     pub(super) fn read(
         &mut self,
         what: &str,
         deadline: BootInstant,
-        load: impl FnOnce() -> Result<T, String> + Clone + Send + 'static,
+        load: impl FnOnce() -> Result<T, LoadError> + Clone + Send + 'static,
     ) -> io::Result<T> {
         // A result that came late may be hours old by now, so it serves only as a fallback.
         if let Some(Ok(late)) = self.pending.take_if(|read| read.done.is_fired()).map(Background::finish) {
@@ -69,9 +69,8 @@ impl<T: Clone + Send + 'static> Rereader<T> {
             .ok_or_else(|| io::Error::new(ErrorKind::TimedOut, format!("cannot read {what} in time; {HUNG}")))
     }
 
-    fn keep(&mut self, result: Result<T, String>) -> io::Result<T> {
-        let value = result.map_err(|why| io::Error::new(ErrorKind::InvalidInput, why))?;
-        Ok(self.last_good.insert(value).clone())
+    fn keep(&mut self, result: Result<T, LoadError>) -> io::Result<T> {
+        Ok(self.last_good.insert(result?).clone())
     }
 }
 
@@ -85,12 +84,12 @@ impl Rereader<String> {
 
 /// Work on a thread of its own, whose end can be polled for.
 pub(super) struct Background<T> {
-    thread: JoinHandle<Result<T, String>>,
+    thread: JoinHandle<Result<T, LoadError>>,
     pub(super) done: Cancel,
 }
 
 impl<T: Send + 'static> Background<T> {
-    pub(super) fn start(name: &str, work: impl FnOnce() -> Result<T, String> + Send + 'static) -> io::Result<Self> {
+    pub(super) fn start(name: &str, work: impl FnOnce() -> Result<T, LoadError> + Send + 'static) -> io::Result<Self> {
         let done = Cancel::new()?;
         let signal = done.clone();
         let thread = Builder::new().name(name.into()).spawn(move || {
@@ -102,7 +101,7 @@ impl<T: Send + 'static> Background<T> {
     }
 
     /// Call it once `done` has fired.
-    pub(super) fn finish(self) -> Result<T, String> {
+    pub(super) fn finish(self) -> Result<T, LoadError> {
         self.thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     }
 }

@@ -5,6 +5,7 @@ mod failure;
 mod session;
 mod verifier;
 
+use std::error::Error as _;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,11 +24,12 @@ use self::verifier::{Trusted, Verifier};
 use super::cancel::Cancel;
 use super::reread::Rereader;
 use crate::clock::BootInstant;
-use crate::file::{read_text, variable_naming};
+use crate::file::{LoadError, read_text, variable_naming};
 use crate::text::decode_path;
 
 /// The largest PEM file, in bytes: twenty times a bundle of all public CAs (200 KiB).
 const LARGEST_PEM: u64 = 4 << 20;
+const HOST_ROOTS: &str = "this host's root certificates";
 
 /// The PEM files of a TLS client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -74,12 +76,12 @@ impl TlsFiles {
     /// The files for a message that cannot tell which of them is at fault.
     fn names(&self) -> String {
         let named = |option, path: &Option<PathBuf>| Some(format!("{option} {}", path.as_ref()?.display()));
-        let ca = named("tls-ca", &self.ca).unwrap_or_else(|| "this host's root certificates".into());
+        let ca = named("tls-ca", &self.ca).unwrap_or_else(|| HOST_ROOTS.into());
         let all = [Some(ca), named("tls-cert", &self.cert), named("tls-key", &self.key)];
         all.into_iter().flatten().collect::<Vec<_>>().join(" or ")
     }
 
-    fn load(&self, is_insecure: bool) -> Result<Loaded, String> {
+    fn load(&self, is_insecure: bool) -> Result<Loaded, LoadError> {
         let trusted = match &self.ca {
             _ if is_insecure => None,
             Some(path) => Some(own_roots(path)?),
@@ -87,7 +89,9 @@ impl TlsFiles {
         };
         let identity = match (&self.cert, &self.key) {
             (None, None) => None,
-            (None, Some(key)) => return Err(format!("tls-key {} has no certificate; add --tls-cert", key.display())),
+            (None, Some(key)) => {
+                return Err(format!("tls-key {} has no certificate; add --tls-cert", key.display()).into());
+            }
             (Some(cert), key) => Some(identity(cert, key.as_ref().unwrap_or(cert))?),
         };
         Ok(Loaded { trusted: trusted.map(Arc::new), identity })
@@ -120,7 +124,9 @@ impl TlsClient {
         let files = self.files.clone();
         let is_insecure = self.checks.is_insecure == Some(true);
         let loaded = match self.reader.read(&self.files.names(), deadline, move || files.load(is_insecure)) {
-            Err(err) if err.kind() == ErrorKind::InvalidInput => self.reader.last_good().ok_or(err)?,
+            Err(err) if matches!(err.kind(), ErrorKind::InvalidInput | ErrorKind::QuotaExceeded) => {
+                self.reader.last_good().ok_or(err)?
+            }
             loaded => loaded?,
         };
         let unusable = |why: String| io::Error::new(ErrorKind::InvalidInput, why);
@@ -165,16 +171,24 @@ fn config(
 }
 
 /// Read once for all threads: it takes milliseconds.
-fn system_roots() -> Result<Arc<RootCertStore>, String> {
+fn system_roots() -> Result<Arc<RootCertStore>, LoadError> {
     static ROOTS: Mutex<Option<Arc<RootCertStore>>> = Mutex::new(None);
     let mut roots = ROOTS.lock().unwrap_or_else(PoisonError::into_inner);
     if roots.is_none() {
-        *roots = root_store(rustls_native_certs::load_native_certs().certs);
+        let found = rustls_native_certs::load_native_certs();
+        // Other failures cost only the certificates of one file. These could leave an arbitrary part for good.
+        let causes = found.errors.iter().filter_map(|error| error.source()?.downcast_ref::<io::Error>());
+        let mut failures = causes.map(|cause| LoadError::unreadable(HOST_ROOTS, cause, ""));
+        if let Some(failure) = failures.find(|failure| matches!(failure, LoadError::HostExhausted(_))) {
+            return Err(failure);
+        }
+        *roots = root_store(found.certs);
     }
-    roots.clone().ok_or_else(|| "this host has no root certificates; install ca-certificates, or give --tls-ca".into())
+    let none = "this host has no root certificates; install ca-certificates, or give --tls-ca";
+    roots.clone().ok_or_else(|| LoadError::Unusable(none.into()))
 }
 
-fn own_roots(path: &Path) -> Result<Trusted, String> {
+fn own_roots(path: &Path) -> Result<Trusted, LoadError> {
     let own = certificates("tls-ca", path)?;
     let invalid = || format!("tls-ca {} has no valid certificate; copy it again from the CA", path.display());
     Ok(Trusted { roots: root_store(own.clone()).ok_or_else(invalid)?, own })
@@ -186,7 +200,7 @@ fn root_store(certificates: Vec<CertificateDer<'static>>) -> Option<Arc<RootCert
     (!roots.is_empty()).then(|| Arc::new(roots))
 }
 
-fn identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, String> {
+fn identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, LoadError> {
     let chain = certificates("tls-cert", cert)?;
     let shown = key.display();
     // The parser's error could quote a line of the key.
@@ -198,19 +212,21 @@ fn identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, String> {
     let identity = CertifiedKey::new(chain, key);
     // Any other flaw is for the server to judge: OpenSSL issues and accepts version 1, which rustls cannot parse.
     if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
-        return Err(format!("the key in {shown} does not belong to tls-cert {}; correct --tls-key", cert.display()));
+        let why = format!("the key in {shown} does not belong to tls-cert {}; correct --tls-key", cert.display());
+        return Err(why.into());
     }
     Ok(Arc::new(identity.into()))
 }
 
-fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, LoadError> {
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(option, path)?).collect();
     parsed.ok().filter(|all| !all.is_empty()).ok_or_else(|| {
         format!("{option} {} has no certificate in PEM; name a file with BEGIN CERTIFICATE in it", path.display())
+            .into()
     })
 }
 
-fn read(option: &str, path: &Path) -> Result<Vec<u8>, String> {
+fn read(option: &str, path: &Path) -> Result<Vec<u8>, LoadError> {
     read_text(path, LARGEST_PEM).map_err(|err| {
         let advice = if err.kind() == ErrorKind::FileTooLarge {
             "name a PEM file"
@@ -218,6 +234,6 @@ fn read(option: &str, path: &Path) -> Result<Vec<u8>, String> {
             "check the path and its permissions"
         };
         let setting = variable_naming(path).unwrap_or(option.into());
-        format!("cannot read {setting} {}: {err}; {advice}", path.display())
+        LoadError::unreadable(format_args!("{setting} {}", path.display()), &err, advice)
     })
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use toml::de::{DeTable, DeValue};
 
 use crate::exit::{Error, ExitKind};
-use crate::file::{HUNG, read_text, read_within};
+use crate::file::{HUNG, LoadError, read_text, read_within};
 use crate::registry;
 use crate::text::{abridged, lookalike, short};
 
@@ -125,7 +125,7 @@ impl File {
             Some(_) => "correct --config or RLOCK_CONFIG".into(),
             None => dangling(path).unwrap_or("let this user read it, or recreate it".into()),
         };
-        Err(ExitKind::Config.error(format!("cannot read {}: {error}; {advice}", path.display())))
+        Err(LoadError::unreadable(path.display(), &error, &advice).into())
     }
 
     /// Parses `text`, the contents of `path`.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::sources::{Setting, Sources};
 use crate::cli::Global;
 use crate::exit::{Error, ExitKind};
-use crate::file::{HUNG, open_regular, read_within, unreadable_password, variable_naming};
+use crate::file::{HUNG, open_regular, read_within, unreadable_password};
 use crate::registry::Url;
 use crate::text::short;
 
@@ -89,8 +89,7 @@ pub(super) fn check(path: &Path, limit: Duration) -> Result<Option<String>, Erro
 }
 
 fn check_file(path: &Path) -> Result<Option<String>, Error> {
-    let setting = variable_naming(path).unwrap_or("--password-file".into());
-    let unreadable = |error| ExitKind::Config.error(unreadable_password(path, &error) + "; correct " + &setting);
+    let unreadable = |error| unreadable_password(path, &error);
     let metadata = open_regular(path).and_then(|file| file.metadata()).map_err(unreadable)?;
     let file = format!("the password file {}", path.display());
     let mode = metadata.mode() & 0o7777;

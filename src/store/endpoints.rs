@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use nix::errno::Errno;
 
-use super::StoreError::{self, Cancelled, Config, Indeterminate, Unavailable};
+use super::StoreError::{self, Cancelled, Config, Indeterminate};
 use super::access::PasswordSource;
 use super::{Access, Options, StoreResult, policy};
 use crate::file::read_password;
@@ -120,8 +120,7 @@ impl Endpoints {
     pub fn password(&self, options: &Options, has_answered: bool) -> StoreResult<Option<String>> {
         match (&self.password, &options.password_file) {
             (None, Some(path)) => {
-                let password = read_password(path).map(Some);
-                password.map_err(|why| policy::transient_once_answered(Config(why), has_answered, Unavailable))
+                read_password(path).map(Some).map_err(|error| policy::file_error(&error.into(), has_answered))
             }
             (password, _) => Ok(password.clone()),
         }
@@ -138,6 +137,7 @@ impl Endpoints {
             (Some(Abort::Late), ..) => Indeterminate(format!("{name} cannot be reached: no connection in time")),
             (_, Some(failure), _) => policy::tls_error(&name, failure, scheme),
             (.., ErrorKind::InvalidInput) => Config(format!("{self}: {cause}")),
+            (.., ErrorKind::QuotaExceeded) if !*is_sent => StoreError::HostExhausted(format!("{self}: {cause}")),
             (.., ErrorKind::InvalidData) => {
                 Config(format!("{name} does not speak HTTP; check host and port, or write {scheme}s:// for TLS"))
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 
 use super::PAUSE_MEMBER;
-use super::StoreError::{self, Cancelled, Config, Refused, Unavailable};
+use super::StoreError::{self, Cancelled, Config, HostExhausted, Refused, Unavailable};
 use crate::claim::Entry;
 use crate::history::{LogEntry, LogEvent, RunResult};
 use crate::net::stream::Abort;
@@ -47,6 +47,8 @@ pub(super) fn file_error(error: &io::Error, has_answered: bool) -> StoreError {
         Cancelled
     } else if error.kind() == ErrorKind::InvalidInput {
         transient_once_answered(Config(error.to_string()), has_answered, Unavailable)
+    } else if error.kind() == ErrorKind::QuotaExceeded {
+        HostExhausted(error.to_string())
     } else {
         Unavailable(error.to_string())
     }
