@@ -142,6 +142,27 @@ fn shell_scripts() {
     }
 }
 
+/// No step follows that could release instead.
+#[test]
+fn a_cancel_during_the_release_does_not_end_it() {
+    kit::needs!(Fixture::new().capabilities().detached);
+    let headings = ["Acquire, renew and release", "Shell script", "Exporting the variables"];
+    let scripts = ["dash", "bash"].map(|shell| headings.map(|heading| Pipeline::script(shell, heading)));
+    for pipeline in scripts.into_iter().flatten().chain([Pipeline::jenkins()]) {
+        let fixture = Fixture::new();
+        fixture.write("work", "#!/bin/sh\n");
+        fixture.write("cancelled", "#!/bin/sh\n[ $1 != release ] || kill -TERM 0\nexec \"$R\" \"$@\"\n");
+        let install = "install work migrate.sh; install work deploy.sh; install -D cancelled bin/rlock";
+        fixture.through("sh", &["-c", install]).done().is(0, "");
+        for step in &pipeline.steps {
+            let mut shell = pipeline.shell(&fixture, &step.script);
+            shell.0.process_group(0);
+            shell.done().is(0, "");
+        }
+        fixture.freed("job:deploy");
+    }
+}
+
 #[test]
 fn one_step() {
     let text = manual::example("ci.md", "One step");
