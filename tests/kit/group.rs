@@ -22,6 +22,8 @@ const ONE_MEMBER: &[&str] = &[
     // A claim file is open only to its own user.
     "::nested::",
     "::acquire_release::",
+    "::freeze::a_fix_under",
+    "a_freeze_that_a_fix_has_used",
     "the_keeper_pauses_and_a_reader",
 ];
 /// Likewise for root.
@@ -38,7 +40,8 @@ const ONLY_ROOT: &[&str] = &[
     "real_time_priority",
     // A member cannot create the group's directory again.
     "a_directory_that_is_removed",
-    // These adopt the claim of a command behind a wrapper, or resume one.
+    // These share a claim with a command behind a wrapper, or resume one.
+    "a_release_that_may_not_wait",
     "every_format_carries",
     "stopped_in_the_middle",
     "stopped_during_a_renewal",
