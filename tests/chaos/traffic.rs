@@ -1,7 +1,7 @@
 //! Records the script calls that pass the hosts' proxies, and the server's replies. These times decide who came first
 //! after a loss of data.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -72,8 +72,10 @@ pub(crate) struct Traffic(Arc<Mutex<Vec<Option<Exchange>>>>);
 struct Connection {
     /// The start of a request that is not complete yet.
     partial: Vec<u8>,
-    /// The indices of the calls that have no reply yet.
-    pending: Vec<usize>,
+    /// Likewise for a reply.
+    partial_reply: Vec<u8>,
+    /// The indices of the calls that have no reply yet. The server answers them in this order.
+    pending: VecDeque<usize>,
 }
 
 impl Traffic {
@@ -87,7 +89,7 @@ impl Traffic {
             if to_server {
                 traffic.note_requests(connection, chunk);
             } else {
-                traffic.note_reply(connection, &String::from_utf8_lossy(chunk));
+                traffic.note_replies(connection, chunk);
             }
             Fate::Pass
         };
@@ -104,7 +106,7 @@ impl Traffic {
         while let Some((words, length)) = command(&connection.partial) {
             let mut all = self.0.lock().unwrap();
             if let Some(exchange) = call(&words) {
-                connection.pending.push(all.len());
+                connection.pending.push_back(all.len());
                 all.push(Some(exchange));
             }
             connection.partial.drain(..length);
@@ -112,9 +114,16 @@ impl Traffic {
         connection.partial.shrink_to_fit();
     }
 
+    fn note_replies(&self, connection: &mut Connection, chunk: &[u8]) {
+        connection.partial_reply.extend(chunk);
+        while let Some(length) = value_end(&connection.partial_reply, 0) {
+            let reply: Vec<_> = connection.partial_reply.drain(..length).collect();
+            self.note_reply(connection, &String::from_utf8_lossy(&reply));
+        }
+    }
+
     fn note_reply(&self, connection: &mut Connection, text: &str) {
-        // With several calls in flight it is not clear whose reply this is, and all of them stay unanswered.
-        let [index] = connection.pending[..] else { return };
+        let Some(&index) = connection.pending.front() else { return };
         let mut all = self.0.lock().unwrap();
         if let Some(status) = text.lines().find_map(|line| STATUSES.into_iter().find(|status| *status == line)) {
             all[index].as_mut().unwrap().reply =
@@ -124,22 +133,35 @@ impl Traffic {
         } else if !text.lines().any(|line| line.starts_with('-')) {
             return;
         }
-        connection.pending.clear();
+        connection.pending.pop_front();
+    }
+}
+
+/// The type and the number of a line such as `*3` or `$5`, and where it ends; `None` if it is not complete.
+fn header(bytes: &[u8], at: usize) -> Option<(u8, Option<usize>, usize)> {
+    let line = bytes.get(at..)?.split_inclusive(|byte| *byte == b'\n').next()?;
+    let (kind, text) = line.strip_suffix(b"\r\n")?.split_first()?;
+    Some((*kind, String::from_utf8_lossy(text).parse().ok(), at + line.len()))
+}
+
+/// Where the value that starts `at` ends; `None` if it is not complete.
+fn value_end(bytes: &[u8], at: usize) -> Option<usize> {
+    let after = |count: usize, start| (0..count).try_fold(start, |at, _| value_end(bytes, at));
+    match header(bytes, at)? {
+        (b'$' | b'=' | b'!', Some(length), start) => Some(start + length + 2).filter(|end| *end <= bytes.len()),
+        (b'*' | b'~' | b'>', Some(count), start) => after(count, start),
+        (b'%', Some(pairs), start) => after(2 * pairs, start),
+        (.., end) => Some(end),
     }
 }
 
 /// The words of the first command in `bytes` and its length; `None` if it is not complete.
 fn command(bytes: &[u8]) -> Option<(Vec<String>, usize)> {
-    // Reads a line such as `*3` or `$5`, and returns its number and where it ends.
-    let header = |at: usize| {
-        let line = bytes.get(at..)?.split_inclusive(|byte| *byte == b'\n').next()?;
-        let number: usize = str::from_utf8(line.strip_suffix(b"\r\n")?).unwrap()[1..].parse().unwrap();
-        Some((number, at + line.len()))
-    };
-    let (count, mut at) = header(0)?;
+    let (_, count, mut at) = header(bytes, 0)?;
     let mut words = Vec::new();
-    for _ in 0..count {
-        let (length, start) = header(at)?;
+    for _ in 0..count.unwrap() {
+        let (_, length, start) = header(bytes, at)?;
+        let length = length.unwrap();
         at = start + length + 2;
         words.push(String::from_utf8_lossy(&bytes.get(start..at)?[..length]).into_owned());
     }
@@ -171,4 +193,20 @@ fn call(words: &[String]) -> Option<Exchange> {
 /// The claims of the entries in this text.
 fn claims(text: &str) -> Vec<String> {
     text.split(r#"{"rlock":1,"id":""#).skip(1).filter_map(|rest| Some(rest.split_once('"')?.0.to_owned())).collect()
+}
+
+/// A run with several keys sends its calls together.
+pub(crate) fn pipelined_calls_get_their_own_replies() {
+    let request =
+        |claim: &str| redis::cmd("EVALSHA").arg(("sha", 1, KEYS[0], 0, 0, 0, 0, "renew", claim, 1000)).clone();
+    let requests = ["one", "two", "three"].map(|claim| request(claim).get_packed_command());
+    let replies = "*2\r\n$7\r\nrenewed\r\n$-1\r\n+PONG\r\n-BUSY script\r\n*1\r\n*1\r\n$4\r\ngone\r\n";
+    for size in 1..=replies.len() {
+        let traffic = Traffic::default();
+        let connection = &mut Connection::default();
+        traffic.note_requests(connection, &requests.concat());
+        replies.as_bytes().chunks(size).for_each(|chunk| traffic.note_replies(connection, chunk));
+        let statuses: Vec<_> = traffic.exchanges().iter().map(|call| Some(call.reply.as_ref()?.status)).collect();
+        assert_eq!(statuses, [Some("renewed"), None, Some("gone")], "in chunks of {size}");
+    }
 }
