@@ -12,7 +12,6 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
-use crate::exit::{Error, ExitKind};
 use crate::sys;
 use crate::sys::proc::ThreadEntry;
 
@@ -58,15 +57,6 @@ impl From<LoadError> for io::Error {
         match error {
             LoadError::Unusable(why) => Self::new(io::ErrorKind::InvalidInput, why),
             LoadError::HostExhausted(why) => Self::new(io::ErrorKind::QuotaExceeded, why),
-        }
-    }
-}
-
-impl From<LoadError> for Error {
-    fn from(error: LoadError) -> Self {
-        match error {
-            LoadError::Unusable(why) => ExitKind::Config.error(why),
-            LoadError::HostExhausted(why) => ExitKind::Os.error(why),
         }
     }
 }

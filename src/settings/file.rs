@@ -93,6 +93,15 @@ pub(super) struct File {
     values: BTreeMap<String, (String, usize)>,
 }
 
+impl From<LoadError> for Error {
+    fn from(error: LoadError) -> Self {
+        match error {
+            LoadError::Unusable(why) => ExitKind::Config.error(why),
+            LoadError::HostExhausted(why) => ExitKind::Os.error(why),
+        }
+    }
+}
+
 impl File {
     /// Reads the file within `limit`. The default file may be absent; a `chosen` one must exist.
     pub(super) fn load(chosen: Option<&Path>, limit: Duration) -> Result<Self, Error> {

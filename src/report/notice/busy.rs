@@ -28,7 +28,8 @@ pub(super) fn queue_full(key: &str, held: &KeyStatus, waiting: usize) -> String 
 pub(super) fn superseded(key: &str, build: Option<u64>, by: &Owner) -> String {
     let own = build.map(|build| format!("build {build} is ")).unwrap_or_default();
     let other = by.build.map(|build| format!("build {build} of ")).unwrap_or_default();
-    let hint = if build.is_some() && build < by.build { " (to go back, add --again to one run)" } else { "" };
+    let is_lower = build.is_some() && build < by.build;
+    let hint = if is_lower { " (to go back, use `run --again` while no higher build waits)" } else { "" };
     format!("{}: {own}superseded by {other}{}; not run{hint}", ticked(key), by.shown())
 }
 

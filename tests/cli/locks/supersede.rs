@@ -71,7 +71,7 @@ fn the_highest_build_wins_and_an_equal_one_runs_again() {
     deploy(&fixture, "unnumbered", &["--supersede"]).done().is(0, "");
     build(&fixture, 10, &["-n"]).code(75);
     build(&fixture, 5, &["--again"]).is(0, "");
-    build(&fixture, 4, &[]).assert_message(75, &["superseded by build 5 of ", "add --again"]);
+    build(&fixture, 4, &[]).assert_message(75, &["superseded by build 5 of ", "`run --again` while no higher"]);
     build(&fixture, 6, &[]).is(0, "");
     assert_eq!(fixture.lines("ran"), ["11", "11", "unnumbered", "5", "6"]);
 }
