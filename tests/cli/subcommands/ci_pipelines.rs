@@ -55,7 +55,8 @@ fn jenkins() {
 #[test]
 fn shell_scripts() {
     for (heading, wrapper) in [
-        ("Shell script", &["env"][..]),
+        ("Acquire, renew and release", &["env"][..]),
+        ("Shell script", &["env"]),
         ("Shell script", &[program(), "run", "-k", "outer"]),
         ("Exporting the variables", &["env"]),
     ] {

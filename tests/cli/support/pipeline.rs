@@ -58,7 +58,9 @@ impl Pipeline {
 
     /// The script under this heading of steps.md.
     pub(crate) fn script(shell: &'static str, heading: &str) -> Self {
-        Self { shell, steps: vec![Step { script: example("steps.md", heading), clean_up: String::new() }] }
+        // Unlike a step in CI, a script gets `-e` from nobody else.
+        let script = format!("set +e\n{}", example("steps.md", heading));
+        Self { shell, steps: vec![Step { script, clean_up: String::new() }] }
     }
 
     /// The shell for one script, with the variables that earlier steps have put into `lock.env`.
