@@ -216,6 +216,39 @@ fn an_index_that_disagrees_with_the_holders_is_rebuilt() {
     }
 }
 
+/// Holds the script up right after it has read the time, until the clock is set back. From Redis 7.2 on the time stands
+/// still in a script, so the loop needs an end of its own.
+const AWAIT_STEP: &str = "local server = redis
+    local function call(name, ...)
+      local reply = server.call(name, ...)
+      if name == 'TIME' then
+        server.log(server.LOG_WARNING, 'has the time')
+        for _ = 1, 200000 do
+          if server.call('TIME')[1] + 0 < reply[1] + 0 then break end
+        end
+      end
+      return reply
+    end
+    local redis = { call = call, pcall = server.pcall }";
+
+#[test]
+fn a_step_back_of_the_clock_in_the_middle_of_the_script_loses_no_holder() {
+    for limit in [Limit::EXCLUSIVE, Limit::SHARED] {
+        let server = Server::with_own_clock(&[]);
+        let mut connection = server.connect();
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                kit::until("the script has the time", || server.log().contains("has the time"));
+                server.set_clock(-3_600_000);
+            });
+            let source = format!("{AWAIT_STEP}\n{}", script::SOURCE);
+            Call::of(&job(), &acquire_op(FIRST, limit)).command("EVAL", &source).exec(&mut connection).expect("EVAL");
+        });
+        let rival = result_of(&mut connection, &job(), &acquire_op(SECOND, Limit::EXCLUSIVE));
+        expect!(rival, OpResult::Ask(AcquireResult::Waiting { .. }));
+    }
+}
+
 #[test]
 fn the_scripts_sha1_is_current() {
     let server = Server::start();

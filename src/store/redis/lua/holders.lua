@@ -118,9 +118,15 @@ end
 local function save()
   local last = changed and nth(BY_END, count)
   if last then
+    local value = sole and sole.text or MARKER
     -- The value never stands without an expiry, even if the script fails here.
-    redis.call('SET', KEY, sole and sole.text or MARKER, 'PX', int(math.max(last.ends - now, 1)))
-    for _, key in ipairs(sole and { KEY } or { KEY, HOLDERS, INDEX }) do
+    redis.call('SET', KEY, value, 'PX', int(math.max(last.ends - now, 1)))
+    if redis.call('PEXPIREAT', KEY, int(last.ends)) == 0 then
+      -- The clock was set back just now. Before 7.2, PX counts from the new time but is judged by the script's start.
+      redis.call('SET', KEY, value)
+      redis.call('PEXPIREAT', KEY, int(last.ends))
+    end
+    for _, key in ipairs(sole and {} or { HOLDERS, INDEX }) do
       redis.call('PEXPIREAT', key, int(last.ends))
     end
   elseif changed and not foreign then
