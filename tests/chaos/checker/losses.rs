@@ -207,6 +207,11 @@ impl<'a> Checker<'a> {
             // A repeated finish cannot lengthen the first.
             let kept = self.calls_of(&finish.claim).filter(|call| call.op == "finish");
             let ends = kept.map(|call| call.sent + Duration::from_millis(call.amount as u64)).min().unwrap();
+            // If a fault held the finish back until the time was over, the run has released the key since.
+            let run = self.recording.runs.iter().find(|run| run.claims().any(|claim| claim == finish.claim));
+            let over = run.and_then(|run| run.plan.hold_at_least).map_or(ends, |least| held.sent + least);
+            let releases = self.calls_of(&finish.claim).filter(|call| call.op == "drop" && call.sent >= over);
+            let ends = releases.map(|call| call.sent).fold(ends, BootInstant::min);
             let is_during = |call: &&Exchange| finish.latest() < call.sent && call.latest() + CLOCK_ERROR < ends;
             let is_rival = |call: &&Exchange| call.key == held.key && call.amount.min(held.amount) == 1;
             let mut grants = exchanges.iter().filter(is_during).filter(is_rival);
