@@ -267,6 +267,11 @@ impl Keeper {
         self.shared.is_paused()
     }
 
+    /// Whether the keeper has signalled or killed a process that was still alive. Its event may come later.
+    pub(crate) fn has_cut_short(&self) -> bool {
+        self.shared.is_cut_short()
+    }
+
     /// Whether the keeper is known to be dead.
     pub fn is_gone(&self) -> bool {
         self.is_gone

@@ -263,8 +263,16 @@ impl KeeperProcess {
         }
     }
 
+    /// Call it before a signal: rlock may find the tree empty before it reads our event.
+    fn note_cut_short(&self) {
+        if sys::has_live_children() {
+            self.shared.set_cut_short();
+        }
+    }
+
     fn signal_tree(&mut self) {
         self.has_signalled = true;
+        self.note_cut_short();
         let tasks = self.tree.tasks(timing::MOST_TASKS, BootInstant::now() + timing::COUNTING);
         self.time_to_die = timing::time_to_die(tasks);
         let survivors = capped(self.tree.signal(self.spec.signal));
@@ -299,6 +307,7 @@ impl KeeperProcess {
 
     /// One round of killing. `previous` has the survivors of the round before, if there was one.
     fn kill_tree(&mut self, previous: Option<&[Survivor]>) {
+        self.note_cut_short();
         let survivors = self.tree.kill(BootInstant::now() + KILL_ROUND);
         let is_over = survivors.iter().all(|survivor| survivor.why == SurvivalReason::NotPermitted);
         // While any process survives, the key must not pass before the lease expires.

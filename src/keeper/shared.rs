@@ -15,9 +15,10 @@ const LEASE_END: usize = 2;
 const IS_PAUSED: usize = 3;
 const IS_EMPTY: usize = 4;
 const IS_SUSPENDED: usize = 5;
+const IS_CUT_SHORT: usize = 6;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SharedState(&'static [AtomicU64; 6]);
+pub(super) struct SharedState(&'static [AtomicU64; 7]);
 
 impl SharedState {
     pub(super) fn new() -> io::Result<Self> {
@@ -63,6 +64,15 @@ impl SharedState {
 
     pub(super) fn is_suspended(self) -> bool {
         self.0[IS_SUSPENDED].load(Ordering::SeqCst) != 0
+    }
+
+    /// Records that the keeper is about to signal or kill a live process.
+    pub(super) fn set_cut_short(self) {
+        self.0[IS_CUT_SHORT].store(1, Ordering::SeqCst);
+    }
+
+    pub(super) fn is_cut_short(self) -> bool {
+        self.0[IS_CUT_SHORT].load(Ordering::SeqCst) != 0
     }
 
     pub(super) fn clear_reload_pending(self) {

@@ -293,6 +293,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::CountSurvivors | Action::CheckTree => {
                 let count = self.resources.job.count();
                 self.reporter.record_left_running(count);
+                self.notice_cut_short();
                 return Some(Input::Survivors(count));
             }
             Action::SayLost(loss) => self.lost(loss),
@@ -395,12 +396,21 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         Input::Killed { all: survivors.is_empty() }
     }
 
+    /// Call it after finding that processes have ended, which may be the keeper's work. Its event would come too late:
+    /// it follows that of the first process's exit, which leads straight to the release.
+    fn notice_cut_short(&mut self) {
+        if self.context.outcome != ExitKind::Lost && self.keeper().is_some_and(Keeper::has_cut_short) {
+            self.feed(Input::KeeperActed);
+        }
+    }
+
     /// Closes the claim files and releases, unless an adopter runs.
     fn release(&mut self, keep_until: Option<BootInstant>) -> Option<Input> {
         let is_closed = self.context.members.close_files();
         if !is_closed {
             return Some(Input::Adopted);
         }
+        self.notice_cut_short();
         let timeout = self.context.settings.store.timeout;
         let retry_until =
             BootInstant::now() + if self.is_hurried { timeout.min(timing::BRIEF_RELEASE) } else { timeout };

@@ -8,6 +8,7 @@ use rlock::claim::ClaimId;
 use rlock::clock::BootInstant;
 
 use super::Fixture;
+use crate::program;
 use crate::support::suspend::suspend;
 
 struct Tree {
@@ -155,6 +156,39 @@ fn a_timely_exit_is_not_a_loss_even_if_rlock_was_stopped() {
     run.signal(Signal::SIGCONT);
     run.done().code(6);
     assert!(!fixture.is_held("job"));
+}
+
+/// The command exits 0 in time while rlock is stopped, and leaves a process that `starter` runs.
+fn leaves_a_process_to_the_keeper(options: &[&str], starter: &str) {
+    let fixture = Fixture::new();
+    let line = format!(
+        "{starter} sh -c 'echo $$ > left; exec sleep 600' & echo $$ > first; until [ -e go ]; do sleep 0.01; done"
+    );
+    let run = fixture.run("job", &[options, &["--ttl", "6s", "--report", "report", "-c", &line]].concat()).start();
+    let [first, left] = ["first", "left"].map(|name| fixture.written(name));
+    run.signal(Signal::SIGSTOP);
+    fixture.go();
+    dies(&first);
+    dies(&left);
+    fixture.freed("job");
+    run.signal(Signal::SIGCONT);
+    run.done().code(79);
+    assert_eq!(fixture.report()["outcome"], "lost");
+}
+
+#[test]
+fn a_timely_exit_is_a_loss_if_the_keeper_ends_what_hold_tree_waits_for() {
+    leaves_a_process_to_the_keeper(&["--hold-tree"], "");
+}
+
+#[test]
+fn a_timely_exit_is_a_loss_if_the_keeper_kills_a_background_process() {
+    leaves_a_process_to_the_keeper(&["--on-lost", "kill"], "");
+}
+
+#[test]
+fn a_timely_exit_is_a_loss_if_the_keeper_kills_a_nested_run_that_it_cannot_pause() {
+    leaves_a_process_to_the_keeper(&["--on-lost", "pause"], &format!("'{}' run -k inner --", program()));
 }
 
 #[test]
