@@ -97,6 +97,8 @@ pub struct Keys {
     pub state: State,
     pub memory: Memory,
     pub has_token: bool,
+    /// The side key `created`.
+    pub token_created_ms: Option<u64>,
     /// When the marker expires, if its hash is lost.
     pub marker_until_ms: Option<u64>,
     pub awaited: BTreeMap<Awaited, u64>,
@@ -150,7 +152,8 @@ impl Keys {
         let now = conditions.now_us / 1000;
         self.expire(now);
         self.state.traces.retain(|mark| mark.until_ms > now);
-        let mut script = Script { keys: self, conditions, now, op, id: op.id(), reclaim: Reclaim::None };
+        let lacked_token = !self.has_token;
+        let mut script = Script { keys: self, conditions, now, op, id: op.id(), reclaim: Reclaim::None, lacked_token };
         script.restore(witness);
         script.operate()
     }
@@ -164,6 +167,7 @@ struct Script<'a> {
     op: &'a Op,
     id: ClaimId,
     reclaim: Reclaim,
+    lacked_token: bool,
 }
 
 /// Reading and writing the keys.
@@ -457,7 +461,9 @@ impl Script<'_> {
         let number = self.keys.state.number;
         let oldest = &witness.holders[0];
         let has_gone_back = number < oldest.number && number > 0;
-        let has_forgotten = number < oldest.number || !self.keys.has_token;
+        let is_recent = self.now < witness.seen_ms + ms(timing::TOMBSTONE);
+        let is_token_new = is_recent && self.keys.token_created_ms > Some(witness.seen_ms);
+        let has_forgotten = number < oldest.number || !self.keys.has_token || is_token_new;
         if number < oldest.number && self.find(oldest.id).is_some() {
             self.keep_token(oldest.number);
         }
@@ -501,6 +507,7 @@ impl Script<'_> {
         let is_leased = is_renewed && !is_finished || matches!(result, OpResult::Ask(AcquireResult::Granted { .. }));
         let is_waiting = matches!(result, OpResult::Ask(AcquireResult::Waiting { .. }));
         self.keys.has_token |= is_leased || is_waiting;
+        self.note_token_creation(is_waiting);
         self.follow_with_pins(&before, &events, is_leased.then_some(Role::Holds).or(is_finished.then_some(Role::Kept)));
         let has_pins = self.keys.pins.is_some();
         if self.keys.state.holders.is_empty() && self.keys.state.queue.is_empty() {
@@ -523,6 +530,14 @@ impl Script<'_> {
         let own = if is_leased { self.find(self.id) } else { None };
         let envelope = Envelope { put_off_ms, awaited_ms, reclaim: self.reclaim, has_pins, own, unwoken: Vec::new() };
         Outcome { result, detail, envelope, events }
+    }
+
+    fn note_token_creation(&mut self, is_waiting: bool) {
+        if self.lacked_token && self.keys.state.number < self.conditions.now_us && self.keys.has_token {
+            self.keys.token_created_ms = Some(self.now);
+        } else if is_waiting {
+            self.keys.token_created_ms.take_if(|at| *at > self.now);
+        }
     }
 
     /// Runs the plain rule, which grants nothing during a recovery or behind a marker.

@@ -233,6 +233,39 @@ fn holders_that_no_waiter_could_name_are_awaited_too() {
 }
 
 #[test]
+fn a_peer_that_comes_first_does_not_hide_a_flush_from_a_waiter() {
+    for (limit, waiters_limit) in [(0, 1), (2, 2)] {
+        let server = Server::with_own_clock(&[]);
+        let store = &mut *open(&server, Duration::ZERO);
+        let short = AcquireRequest { limit: Limit::of(limit), ttl_ms: 5000, ..acquire_request(1, false) };
+        store.send_acquire(&key(JOB), &short, ample()).unwrap();
+        share(store, 2, limit);
+        expect!(acquire_with(store, 3, waiters_limit, true), AcquireResult::Waiting { count: 2, .. });
+        // The lease that the waiter saw is over, but claim 1 may have renewed it.
+        server.step_clock(5000);
+        run(&server, &["FLUSHALL"]);
+        reclaims(store, 2);
+        store.release(JOB, 2);
+        expect!(acquire_with(store, 3, waiters_limit, true), AcquireResult::Waiting { .. });
+        server.step_clock(10_000);
+        expect!(acquire_with(store, 3, waiters_limit, true), AcquireResult::Granted { .. });
+    }
+}
+
+#[test]
+fn the_first_use_of_a_key_is_no_loss_after_the_clock_is_set_back() {
+    let server = Server::with_own_clock(&[]);
+    let store = &mut *open(&server, Duration::ZERO);
+    server.step_clock(3000);
+    let short = AcquireRequest { limit: Limit::SHARED, ttl_ms: 5000, ..acquire_request(1, false) };
+    store.send_acquire(&key(JOB), &short, ample()).unwrap();
+    server.step_clock(0);
+    store.enqueue(JOB, 2);
+    server.step_clock(5000);
+    expect!(acquire_with(store, 2, 1, true), AcquireResult::Granted { .. });
+}
+
+#[test]
 fn a_shared_holder_reclaims_its_lost_hash_and_the_others_are_awaited() {
     let server = Server::start();
     let store = &mut *open(&server, Duration::ZERO);

@@ -31,7 +31,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "af2620bcfa0377b0948efea61adecca7cce9b35b";
+pub const SHA1: &str = "25dace8abac634f722c0646ae12c48c1fb0bfefe";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

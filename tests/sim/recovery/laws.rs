@@ -91,6 +91,8 @@ pub(super) struct Laws {
     grace: Time,
     is_volatile: bool,
     last_loss: Option<Time>,
+    /// When the server was flushed, if that was the last loss.
+    flushed_at: Option<Time>,
     /// When the last server to replace another came up.
     up_at: Option<Time>,
     /// Since then, a holder that was put back cannot be told from one that has renewed.
@@ -148,6 +150,7 @@ impl Laws {
             self.awaited_evicted_at = Some(self.now);
         }
         self.last_loss = Some(self.now);
+        self.flushed_at = (fault == Fault::Flush).then_some(self.now);
         for claim in &mut self.claims {
             claim.losses.push(self.now);
             claim.is_pinned &= matches!(fault, Fault::Evict(_));
@@ -172,15 +175,16 @@ impl Laws {
         } else if self.last_loss >= Some(arrived) {
             claim.passed_over.push((by, DELAYED));
         }
-        let Some(Witness { kind, holders, .. }) = &message.witness else { return };
+        let Some(Witness { kind, seen_ms, holders, .. }) = &message.witness else { return };
         if *kind == WitnessKind::Own {
             return;
         }
+        let is_flushed = *keys == Keys::default() || self.flushed_at > Some(CLOCK.when_wall_ms(seen_ms + 1));
         for seen in holders {
             let at = server::claim(seen.id);
             let mut until = CLOCK.when_wall_ms(seen.until_ms);
-            // The holder may have renewed since. A loss is evident if the lease that was seen lasts, or all is gone.
-            let is_evident = !is_stored(keys, at) && (self.now < until || *keys == Keys::default());
+            // The holder may have renewed since. A loss is evident if the lease that was seen lasts, or after a flush.
+            let is_evident = !is_stored(keys, at) && (self.now < until || is_flushed);
             if is_evident && seen.process && *kind == WitnessKind::Seen {
                 until = until.max(self.now + self.claims[at].ttl - MS);
             }

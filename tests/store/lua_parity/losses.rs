@@ -27,8 +27,21 @@ const OPERATIONS: u64 = 15_000;
 const ROUND_LENGTH: u64 = 150;
 const CLIENTS: usize = 14;
 /// The side keys that [`readback::READ_STATE`] takes, then the others of the rule.
-const SIDES: [&str; 12] =
-    ["queue", "waiters", "holders", "token", "gone", "log", "index", "awaited", "pins", "slots", "build", "displaced"];
+const SIDES: [&str; 13] = [
+    "queue",
+    "waiters",
+    "holders",
+    "token",
+    "gone",
+    "log",
+    "index",
+    "awaited",
+    "pins",
+    "created",
+    "slots",
+    "build",
+    "displaced",
+];
 
 /// Copies the keys after the first into that one if ARGV[1] is `save`, and back otherwise.
 const SNAPSHOT: &str = r"
@@ -115,8 +128,8 @@ struct Turn {
     keys: Keys,
 }
 
-/// How many replies a turn has: the operation's, the inspection's, and those about `awaited` and `pins`.
-const REPLIES: usize = 6;
+/// How many replies a turn has: the operation's, the inspection's, and those about `awaited`, `pins` and `created`.
+const REPLIES: usize = 7;
 
 impl<'a> Round<'a> {
     fn new(mut random: Random, scripts: &'a [String; 4]) -> Self {
@@ -288,6 +301,7 @@ impl<'a> Round<'a> {
         self.pipe.zrembyscore(self.side("displaced"), "-inf", now_us / 1000).ignore();
         self.pipe.cmd("EVALSHA").arg(&self.scripts[1]).arg(8).arg(&names[..8]);
         self.pipe.zrange_withscores(&names[8], 0, -1).pttl(&names[8]).hgetall(&names[9]).pttl(&names[9]);
+        self.pipe.get(&names[10]);
     }
 }
 
@@ -313,6 +327,7 @@ impl Turn {
             state: rlock::claim::State { number: token, holders, queue, traces: tombstones },
             memory,
             has_token: readback.listed,
+            token_created_ms: redis::from_redis_value(replies[6].clone()).unwrap(),
             marker_until_ms: foreign.then(|| self.keys.marker_until_ms.unwrap_or_default()),
             awaited: awaited(&replies[2]),
             pins: pins(&replies[4]),

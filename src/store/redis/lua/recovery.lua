@@ -5,6 +5,9 @@
 -- AWAITED is a sorted set of holders that others have seen and that have not been heard from since the loss, scored by
 -- the end of their leases. Two kinds of member stand for holders that no witness could name: `count:N`, until N hold
 -- again, and `hash`, for those of a side hash that was lost.
+--
+-- A missing TOKEN shows a waiter that the server has lost data, but any claim creates it again. So CREATED has the time
+-- of that for a minute, unless the new token shows it.
 
 local recovery = {}
 do
@@ -18,6 +21,7 @@ do
   local SHOWN = tonumber(ARGV[13] or 0)
   local reclaim = NONE
   local may_await = AWAITED
+  local lacked_token = AWAITED and last_token == 0 and not redis.call('GET', TOKEN)
 
   local function has_tombstone(claim_id)
     return redis.call('ZSCORE', GONE, claim_id)
@@ -246,10 +250,24 @@ do
     return true
   end
 
+  local function token_created_at()
+    return tonumber(redis.call('GET', CREATED) or '') or 0
+  end
+
+  local function note_token_creation(is_waiting)
+    if lacked_token and last_token < now_us and redis.call('GET', TOKEN) then
+      redis.call('SET', CREATED, int(now), 'PX', TOMBSTONE)
+    elseif is_waiting and token_created_at() > now then
+      -- The clock was set back. The waiter would take the creation for later than this reply.
+      redis.call('DEL', CREATED)
+    end
+  end
+
   local function restore_from_waiter(holders)
     local oldest = holders[1]
     local has_gone_back = last_token < oldest.token and last_token > 0
     local has_forgotten = last_token < oldest.token or not redis.call('GET', TOKEN)
+      or now - SEEN < TOMBSTONE and token_created_at() > SEEN
     -- Or else the expiry of that holder would look like a loss.
     if last_token < oldest.token and find(oldest.id) then
       keep_token(oldest.token)
@@ -323,6 +341,7 @@ do
     if not AWAITED then
       return reply
     end
+    note_token_creation(reply[1] == 'waiting')
     local has_pins = pins.exist()
     if has_pins and count == 0 and redis.call('ZCARD', QUEUE) == 0 then
       pins.delete_if_empty()
