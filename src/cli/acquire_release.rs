@@ -117,4 +117,4 @@ Exit codes:
   79   the lease had ended, and someone else got the key or the store cannot tell
 
 Examples:
-  trap 'rlock release \"$claim\"' EXIT";
+  rlock release \"$claim\"";

@@ -68,6 +68,8 @@ pub enum TaskArgs {
     /// can be repeated. With several keys, it tries all, names those that are left, and the highest exit code wins.
     ///
     /// Every acquired claim in CLAIM is released. RLOCK_CLAIM also names those of a script's caller.
+    ///
+    /// A lone EXIT trap may be skipped after a signal. rlock-steps(7) has the traps that a script needs.
     Release(ReleaseArgs),
     /// Show who holds a key and who is waiting for it.
     ///
