@@ -123,6 +123,7 @@ fn main() -> ExitCode {
         trial("a_needless_loss_and_a_kill_instead_of_a_pause_are_detected", planted::loss),
         trial("an_overlap_after_a_restart_needs_a_holder_out_of_reach", planted::overlap_after_restart),
         trial("an_overlap_after_a_flush_needs_a_run_that_came_first", planted::overlap_after_flush),
+        trial("a_grant_of_a_kept_key_is_detected", planted::kept_key),
         trial("pipelined_calls_get_their_own_replies", traffic::pipelined_calls_get_their_own_replies),
         trial("a_result_that_shows_nothing_does_not_pass", planted::inconclusive),
         ignored("slow: takes 10 s", "a_step_of_the_servers_clock_is_detected", clock_step),

@@ -15,6 +15,7 @@ use crate::plan::{
     Backend, Fault, FaultKind, GRACE, NESTED, NetworkFault, Plan, RunPlan, ServerFault, Sig, Target, WAIT, Wait,
 };
 use crate::stats::Stats;
+use crate::traffic::{Exchange, Response};
 use crate::world::{self, Applied, Recording, World};
 
 const UNEXPLAINED: &str = "no fault explains the exit status";
@@ -305,6 +306,32 @@ pub(crate) fn overlap_after_flush() {
     recording.faults[0].from = recording.faults[0].to;
     recording.exchanges[0].reply.as_mut().unwrap().at = recording.exchanges[0].sent;
     overlaps(&recording);
+}
+
+pub(crate) fn kept_key() {
+    let mut kept = RunPlan { hold_at_least: Some(SECOND * 600), ..RunPlan::plain(0) };
+    kept.job.lasts = Duration::ZERO;
+    let mut recording = record(vec![kept], |world| {
+        world.start_one();
+        await_end(world, 0);
+    });
+    passes(&recording);
+    let granted = recording.exchanges.iter().find(|call| call.got("granted")).unwrap().clone();
+    let ended = recording.runs[0].to;
+    let planted = |op: &str, claim: &str, status, sent| Exchange {
+        op: op.into(),
+        claim: claim.into(),
+        sent,
+        reply: Some(Response { at: sent, status, holders: Vec::new() }),
+        ..granted.clone()
+    };
+    recording.exchanges.push(planted("ask", "rival", "granted", ended + SECOND * 20));
+    overlaps(&recording);
+    // The run's own release frees the key, but only once its time is over.
+    recording.exchanges.push(planted("drop", &granted.claim, "held", ended + SECOND * 10));
+    overlaps(&recording);
+    recording.runs[0].plan.hold_at_least = Some(SECOND * 5);
+    passes(&recording);
 }
 
 pub(crate) fn inconclusive() {
