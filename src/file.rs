@@ -37,12 +37,10 @@ pub(crate) enum LoadError {
 impl LoadError {
     /// The failure to read the file `what`. `advice` is for a fault of the file or its name.
     pub(crate) fn unreadable(what: impl Display, error: &io::Error, advice: &str) -> Self {
-        let limits = match error.raw_os_error() {
-            Some(libc::EMFILE | libc::ENFILE) => "ulimit -n",
-            Some(libc::ENOMEM) => "ulimit -v",
-            _ => return Self::Unusable(format!("cannot read {what}: {error}; {advice}")),
-        };
-        Self::HostExhausted(format!("cannot read {what}: {error} (see {limits})"))
+        match sys::limits_behind(sys::errno_of(error)) {
+            Some(limits) => Self::HostExhausted(format!("cannot read {what}: {error} (see {limits})")),
+            None => Self::Unusable(format!("cannot read {what}: {error}; {advice}")),
+        }
     }
 }
 

@@ -169,6 +169,15 @@ pub fn errno_of(error: &io::Error) -> Errno {
     error.raw_os_error().map_or(Errno::EIO, Errno::from_raw)
 }
 
+/// The limits to look at, if `errno` means that this host has run out of something.
+pub(crate) fn limits_behind(errno: Errno) -> Option<&'static str> {
+    match errno {
+        Errno::EMFILE | Errno::ENFILE => Some("ulimit -n"),
+        Errno::EAGAIN | Errno::ENOMEM => Some("ulimit -u and -v"),
+        _ => None,
+    }
+}
+
 pub(super) fn check(result: c_int) -> io::Result<()> {
     if result == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }

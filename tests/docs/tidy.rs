@@ -15,10 +15,10 @@ const LAYERS: &str = "main lib compat subcommand run report settings cli registr
 
 /// Public items that src does not use, each with the reason to keep it.
 const KEPT_UNUSED: &[&str] = &[
-    "cli/lock: .exclusive",     // names the default; clap only checks it for conflicts
-    "store: .grant_window",     // the suites ask a store what to expect of it
-    "store: .remembers",        // likewise
-    "store: Limits::Exclusive", // part of the port; every present store can do more
+    "cli/lock: .exclusive",                  // names the default; clap only checks it for conflicts
+    "store/capabilities: .grant_window",     // the suites ask a store what to expect of it
+    "store/capabilities: .remembers",        // likewise
+    "store/capabilities: Limits::Exclusive", // part of the port; every present store can do more
 ];
 
 /// The path (relative to the package) and text of every file at or below these paths.
@@ -71,7 +71,8 @@ fn layer(module: &str) -> usize {
 
 /// The store that a module belongs to. No store may use another.
 fn store_of(module: &str) -> Option<&str> {
-    const SHARED: [&str; 8] = ["access", "doctor", "endpoints", "glob", "own_client", "policy", "records", "status"];
+    const SHARED: [&str; 10] =
+        ["access", "capabilities", "doctor", "endpoints", "error", "glob", "own_client", "policy", "records", "status"];
     module.strip_prefix("store/")?.split('/').next().filter(|name| !SHARED.contains(name))
 }
 

@@ -1,0 +1,153 @@
+//! What a store can do, and why it refuses what it cannot.
+
+use std::time::Duration;
+
+use crate::claim::Limit;
+use crate::text::short;
+
+/// What a store can do.
+#[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent capabilities")]
+pub struct Capabilities {
+    /// The shortest lease.
+    pub least_ttl: Duration,
+    /// The longest lease.
+    pub greatest_ttl: Duration,
+    /// The kinds of lock.
+    pub limits: Limits,
+    /// Whether waiters are queued, woken and served in order. If not, they poll at position 0 and a key's status omits
+    /// them.
+    pub ordered: bool,
+    /// Whether a dead waiter delays the next by the grant window at most, rather than until its own lease ends.
+    pub grant_window: bool,
+    /// Whether a claim can be revoked.
+    pub condemn: bool,
+    /// Whether a claim outlives the process that acquired it.
+    pub detached: bool,
+    /// Whether a key's last token outlasts its claims, so that a renewal can restore a claim that has expired.
+    pub remembers: bool,
+    /// Whether `--wait-replicas` works.
+    pub replicas: bool,
+    /// Whether its locks exclude other hosts.
+    pub other_hosts: bool,
+}
+
+/// The kinds of lock that a store supports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Limits {
+    /// One holder only.
+    Exclusive,
+    /// One holder, or any number.
+    ExclusiveAndShared,
+    /// One holder, or a number on which all holders agree.
+    ExclusiveAndPermits,
+    /// Every limit.
+    Any,
+}
+
+/// Which of a claim's options a store acts on. It ignores the others.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OptionSupport {
+    /// Whether holders get slots.
+    pub slots: bool,
+    /// Whether a waiter can displace others.
+    pub supersede: bool,
+    /// Whether a waiter can go to the head of the queue.
+    pub next: bool,
+}
+
+/// What a subcommand needs from a store.
+#[derive(Clone, Copy, Debug)]
+pub enum Requirement {
+    /// To hold a claim.
+    Claim {
+        /// Its limit.
+        limit: Limit,
+        /// Its lease.
+        ttl: Duration,
+        /// Whether it outlives its process.
+        detached: bool,
+        /// How many replicas must have it.
+        replicas: u32,
+    },
+    /// To revoke a claim, which makes its holder stop.
+    Condemn,
+    /// To count the waiters.
+    Queue,
+}
+
+impl Capabilities {
+    /// Why the store cannot meet `requirement`, and what to do instead; `None` if it can.
+    pub fn refusal(&self, requirement: Requirement) -> Option<String> {
+        if matches!(requirement, Requirement::Queue) {
+            return (!self.ordered).then(|| "this store has no queue to count; omit --max-queue".into());
+        }
+        let Requirement::Claim { limit, ttl, detached, replicas } = requirement else {
+            return (!self.condemn)
+                .then(|| "this store cannot stop a holder; wait for the lease to end, or give --now".into());
+        };
+        let keeps_limit = match self.limits {
+            Limits::Any => true,
+            Limits::ExclusiveAndShared => limit.is_exclusive() || limit == Limit::SHARED,
+            Limits::ExclusiveAndPermits => limit != Limit::SHARED,
+            Limits::Exclusive => limit.is_exclusive(),
+        };
+        if !keeps_limit && limit == Limit::SHARED {
+            Some("shared locks are not supported; omit --shared".into())
+        } else if !keeps_limit {
+            Some("permits are not supported; omit --permits".into())
+        } else if ttl < self.least_ttl {
+            Some(format!("leases under {} are not supported; give a longer --ttl", short(self.least_ttl)))
+        } else if ttl > self.greatest_ttl {
+            Some(format!("leases over {} are not supported; give a shorter --ttl", short(self.greatest_ttl)))
+        } else if detached && !self.detached {
+            Some("a claim cannot outlive its process in this store; use `run` without --hold-at-least".into())
+        } else if replicas > 0 && !self.replicas {
+            Some("this store has no replicas to wait for; omit --wait-replicas".into())
+        } else {
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unsupported_request_is_refused_with_the_reason() {
+        let capabilities = Capabilities {
+            least_ttl: Duration::from_secs(10),
+            greatest_ttl: Duration::from_secs(60),
+            limits: Limits::Exclusive,
+            ordered: true,
+            grant_window: true,
+            condemn: false,
+            detached: false,
+            remembers: false,
+            replicas: false,
+            other_hosts: true,
+        };
+        let claim = |limit, secs, detached, replicas| {
+            let ttl = Duration::from_secs(secs);
+            capabilities.refusal(Requirement::Claim { limit, ttl, detached, replicas }).unwrap_or_default()
+        };
+        assert_eq!(claim(Limit::EXCLUSIVE, 30, false, 0), "");
+        for (why, refusal) in [
+            ("--shared", claim(Limit::SHARED, 30, false, 0)),
+            ("--permits", claim(Limit::of(2), 30, false, 0)),
+            ("under 10s", claim(Limit::EXCLUSIVE, 9, false, 0)),
+            ("over 1m", claim(Limit::EXCLUSIVE, 61, false, 0)),
+            ("--hold-at-least", claim(Limit::EXCLUSIVE, 30, true, 0)),
+            ("--wait-replicas", claim(Limit::EXCLUSIVE, 30, false, 1)),
+            ("--now", capabilities.refusal(Requirement::Condemn).unwrap_or_default()),
+        ] {
+            assert!(refusal.contains(why), "{refusal}");
+        }
+        let both = Capabilities { limits: Limits::ExclusiveAndShared, ..capabilities };
+        let ttl = Duration::from_secs(30);
+        let refused = |limit| both.refusal(Requirement::Claim { limit, ttl, detached: false, replicas: 0 }).is_some();
+        assert_eq!([Limit::EXCLUSIVE, Limit::SHARED, Limit::of(2)].map(refused), [false, false, true]);
+    }
+}

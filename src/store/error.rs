@@ -1,0 +1,78 @@
+//! Why a request to a store has no result.
+
+use std::fmt;
+use std::io;
+
+use nix::errno::Errno;
+
+use crate::exit::{Error, ExitKind};
+use crate::sys;
+
+/// Why a request has no result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoreError {
+    /// A timeout or a broken connection: the operation may have happened. A retry is safe.
+    Indeterminate(String),
+    /// The store declined for now and did nothing. A retry may help.
+    Unavailable(String),
+    /// This host is out of descriptors, memory or threads; nothing was done. A retry may help.
+    HostExhausted(String),
+    /// A resource limit of this process prevents the operation, and no retry will help.
+    ProcessLimit(String),
+    /// The operation happened, but reached fewer replicas in time than `--wait-replicas` demands.
+    NotReplicated(String),
+    /// The login failed or a permission is missing; the text says what to add.
+    Refused(String),
+    /// The store cannot do what was requested.
+    Config(String),
+    /// The cancel fired before there was a result.
+    Cancelled,
+}
+
+impl StoreError {
+    /// Whether a retry may succeed.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Indeterminate(_) | Self::Unavailable(_) | Self::HostExhausted(_))
+    }
+
+    /// How rlock ends if this error is final.
+    pub fn code(&self) -> ExitKind {
+        match self {
+            Self::Indeterminate(_) | Self::Unavailable(_) | Self::NotReplicated(_) => ExitKind::Unavailable,
+            Self::HostExhausted(_) | Self::ProcessLimit(_) => ExitKind::Os,
+            Self::Refused(_) => ExitKind::Refused,
+            Self::Config(_) => ExitKind::Config,
+            Self::Cancelled => ExitKind::Interrupted,
+        }
+    }
+
+    /// The error for failing to do `what` on the store `name`, if `errno` means that this host ran out of something.
+    pub(super) fn of_os(name: &impl fmt::Display, what: &str, errno: Errno) -> Option<Self> {
+        let limits = sys::limits_behind(errno)?;
+        Some(Self::HostExhausted(format!("{name}: {what}: {} (see {limits})", io::Error::from(errno))))
+    }
+}
+
+impl From<StoreError> for Error {
+    fn from(error: StoreError) -> Self {
+        error.code().error(error.to_string())
+    }
+}
+
+impl fmt::Display for StoreError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Indeterminate(text)
+            | Self::Unavailable(text)
+            | Self::HostExhausted(text)
+            | Self::ProcessLimit(text)
+            | Self::NotReplicated(text)
+            | Self::Refused(text)
+            | Self::Config(text) => f.write_str(text),
+            Self::Cancelled => f.write_str("interrupted"),
+        }
+    }
+}
+
+/// The result of a request, or why there is none.
+pub type StoreResult<T> = Result<T, StoreError>;
