@@ -107,7 +107,7 @@ Examples:
 const AFTER_RELEASE: &str = "\
 Exit codes:
   0    released now or before, expired with no other holder on record, or CLAIM is empty
-  64   a usage error, the claim of a run or of another key, or an enclosing run has adopted it
+  64   a usage error, a claim of a run or of another key, or a call inside a run that has adopted it
   69   the store is unreachable or failing
   70   an internal error in rlock
   71   the operating system refused something that rlock needs

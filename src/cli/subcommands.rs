@@ -64,12 +64,13 @@ pub enum TaskArgs {
     Renew(RenewArgs),
     /// Release an acquired lock.
     ///
-    /// Waits until every run that has adopted the claim has ended. Releasing twice is harmless, and a release that failed
-    /// can be repeated. With several keys, it tries all, names those that are left, and the highest exit code wins.
+    /// Waits for the runs that have adopted the claim, which they find in RLOCK_CLAIM. Releasing twice is harmless, and a
+    /// release that failed can be repeated. With several keys, it tries all, names those that are left, and the highest
+    /// exit code wins.
     ///
-    /// Every acquired claim in CLAIM is released. RLOCK_CLAIM also names those of a script's caller.
+    /// Every acquired claim in CLAIM is released. So in a script, passing RLOCK_CLAIM releases the caller's locks too.
     ///
-    /// A lone EXIT trap may be skipped after a signal. rlock-steps(7) has the traps that a script needs.
+    /// To release when a script is cancelled, trap the signals as well as EXIT; see rlock-steps(7).
     Release(ReleaseArgs),
     /// Show who holds a key and who is waiting for it.
     ///

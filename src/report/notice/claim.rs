@@ -140,7 +140,7 @@ impl ClaimNotice<'_> {
             Self::Expired(entry) => format!("{}; no conflicting grant is on record", revoked(entry)),
             Self::Untraced => format!(
                 "the claim had ended before this release, and the store no longer shows how; the work may have \
-                 overlapped: {LONGER}"
+                 overlapped: unless the store has lost data, {LONGER}"
             ),
             Self::Overtaken(status, entry) => overtaken(status, entry),
         }

@@ -96,7 +96,7 @@ impl RunNotice<'_> {
             Self::Kept { until_ms } => format!("kept until {}, as --hold-at-least asks", instant(until_ms)),
             Self::WasNotHeld { keep } => {
                 let also = if keep { format!(", and it is {NOT_KEPT}") } else { String::new() };
-                format!("when the command ended the lock was no longer held; another may have run{also} ({hint})")
+                format!("the lock was no longer held at its release; another may have run{also} ({hint})")
             }
             Self::NotReleased { keep, error, left } => {
                 format!("{} the lease expires within {}", not_released(keep, error), rounded_up(left))

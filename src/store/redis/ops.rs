@@ -130,7 +130,8 @@ impl Redis {
         let was_recovering = self.witness(key, op, sent).is_some_and(|it| it.kind == WitnessKind::Recovering);
         if envelope.awaited_ms > 0 && !was_recovering {
             let left = short_ms(envelope.awaited_ms);
-            self.warning = Some(format!("{name} has lost the lock `{key}`; its holders have {left} to reclaim it"));
+            let outlook = format!("runs have {left} to reclaim it, and acquired claims are put back");
+            self.warning = Some(format!("{name} has lost the lock `{key}`; {outlook}"));
         }
         let witnesses = self.witnesses.entry(key.clone()).or_default();
         let result = witnesses.on_reply(op, sent, reply.now_ms, envelope, reply.said);
