@@ -61,6 +61,10 @@ impl PauseDriver {
         }
         // The kill waits for the next step, which reads the deadlines again: after a renewal, running is no fault.
         self.shared.set_paused(false);
+        // rlock forwards a SIGCONT right after a renewal, which may have come during the scan.
+        if self.shared.deadlines().is_some_and(|renewed| renewed.signal_at > Some(BootInstant::now())) {
+            return None;
+        }
         match status {
             FreezeStatus::Moving(Some(blocker)) | FreezeStatus::Unfit(blocker) => Some(PauseEvent::Failed(blocker)),
             FreezeStatus::Moving(None) | FreezeStatus::Halted => None,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kit::{Proxy, Running, Server, Way, dies, env_number, is_alive, send, state, until};
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
-use rlock::clock::wall_ms;
+use rlock::clock::{BootInstant, wall_ms};
 
 use super::Fixture;
 use super::setuid::{BECOME_ROOT, install_setuid, privileged};
@@ -252,6 +252,24 @@ fn without_ptrace_a_pause_works_but_a_stray_sigcont_kills() {
     send(&tree.pids[1], SIGCONT);
     ends(run, 79, "or was continued");
     assert_eq!(fixture.report()["pauses"], 2);
+}
+
+#[test]
+fn a_sigcont_that_follows_a_renewal_is_not_reported_as_a_failed_pause() {
+    let fixture = Fixture::single();
+    let (run, tree, proxy) = cut_off_unpinned(&fixture);
+    tree.outlives_lease();
+    run.signal(SIGCONT);
+    let keeper = run.keeper();
+    proxy.set(Way::Open, Way::Open);
+    // Each wake-up makes the keeper scan the tree, so the renewal is likely to come during a scan.
+    let deadline = BootInstant::now() + Duration::from_secs(20);
+    while state(&tree.pids[0]) == Some('T') && BootInstant::now() < deadline {
+        send(&keeper, SIGCONT);
+    }
+    fixture.write("stop", "");
+    let done = run.done().code(0);
+    assert!(!done.stderr.contains("cannot be paused"), "{done:?}");
 }
 
 #[test]
