@@ -60,6 +60,8 @@ pub enum ClaimNotice<'a> {
     /// The lease of a freeze outlasts the ttl of a renewal.
     NotShortened {
         left_ms: u64,
+        /// Whether the store supports `--next`.
+        has_next: bool,
     },
     OtherStore {
         store: &'a str,
@@ -97,10 +99,10 @@ impl ClaimNotice<'_> {
                 format!("not renewed: the claim has expired or was released in {store}; stop the work ({hint})")
             }
             Self::Condemned(entry) => format!("not renewed: {}; stop the work and release ({hint})", revoked(entry)),
-            Self::NotShortened { left_ms } => format!(
-                "not shortened: the lease has {} left; to end it sooner, queue another acquire with --next, and \
-                 release this claim",
-                short_ms(left_ms)
+            Self::NotShortened { left_ms, has_next } => format!(
+                "not shortened: the lease has {} left; to end it sooner, {}release this claim",
+                short_ms(left_ms),
+                if has_next { "queue another acquire with --next, and " } else { "" }
             ),
             Self::OtherStore { store } => format!("left alone: it was acquired in {store}; give that store as --url"),
             Self::OtherKey => "left alone: the claim is for another key; pass the word as acquire printed it".into(),

@@ -69,6 +69,9 @@ fn acquire_and_renew_take_up_to_thirty_days_where_the_store_does() {
     assert!((DAY * 2..DAY * 4).contains(&fixture.left("job")));
     fixture.rlock(["renew", &claim, "--ttl=30d"]).done().is(0, "");
     assert!(fixture.left("job") > DAY * 29);
+    let advice = fixture.rlock(["renew", &claim, "--ttl=3d"]).done();
+    advice.assert_message(0, &["not shortened", "release this claim"]);
+    assert_eq!(advice.stderr.contains("--next"), fixture.options().next, "{advice:?}");
     fixture.rlock(["release", &claim]).done().is(0, "");
 }
 
