@@ -35,7 +35,7 @@ impl Cluster {
     pub(crate) fn begin(&mut self, how: ServerFault) {
         self.victim = (self.leader() + usize::from(how == ServerFault::FollowerKilled)) % 3;
         match how {
-            ServerFault::Freeze => send(&self.members.pid(self.victim).to_string(), Signal::SIGSTOP),
+            ServerFault::Freeze => kit::freeze_server(&self.members.pid(self.victim).to_string()),
             ServerFault::Restart => (0..3).for_each(|member| self.members.kill(member)),
             ServerFault::LeaderCutOff => self.members.isolate(self.victim, true),
             _ => self.members.kill(self.victim),

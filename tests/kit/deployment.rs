@@ -18,14 +18,14 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(1500);
 /// A [`TestStore`] of any type.
 trait AnyStore {
     fn any_url(&self) -> String;
-    fn signal_any(&self, signal: Signal);
+    fn any_server(&self) -> String;
     fn await_any(&self, key: &str, count: usize);
     fn hold_any(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>>;
 }
 
 impl<P: TestStore> AnyStore for P {
-    fn signal_any(&self, signal: Signal) {
-        crate::send(&self.own_server().expect("Fixture::alone").to_string(), signal);
+    fn any_server(&self) -> String {
+        self.own_server().expect("Fixture::alone").to_string()
     }
 
     fn any_url(&self) -> String {
@@ -200,7 +200,7 @@ impl Fixture<Redis> {
 
     fn signal_other(&self, signal: Signal) {
         if let Deployment::Other(place) = &self.store.deployment {
-            place.signal_any(signal);
+            crate::send(&place.any_server(), signal);
         }
     }
 
@@ -221,7 +221,9 @@ impl Fixture<Redis> {
     /// Freezes every master.
     pub fn freeze(&self) {
         self.store.deployment.masters().iter().for_each(Server::freeze);
-        self.signal_other(Signal::SIGSTOP);
+        if let Deployment::Other(place) = &self.store.deployment {
+            crate::freeze_server(&place.any_server());
+        }
     }
 
     pub fn thaw(&self) {

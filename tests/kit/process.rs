@@ -367,6 +367,16 @@ pub fn send(pid: &str, signal: Signal) {
     kill(Pid::from_raw(pid.parse().unwrap()), signal).unwrap();
 }
 
+/// Sends SIGSTOP and waits until it has reached every thread. Until then, a server may still answer.
+#[track_caller]
+pub fn freeze_server(pid: &str) {
+    send(pid, Signal::SIGSTOP);
+    until(&format!("every thread of {pid} has stopped"), || {
+        let mut threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the server exists").flatten();
+        threads.all(|thread| matches!(state(&thread.file_name().to_string_lossy()), None | Some('T' | 'Z')))
+    });
+}
+
 /// The pids of the direct children of a process.
 pub fn children(pid: &str) -> Vec<String> {
     let Ok(tasks) = fs::read_dir(format!("/proc/{pid}/task")) else { return Vec::new() };

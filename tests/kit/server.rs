@@ -135,7 +135,7 @@ impl Server {
 
     /// Simulates a hung machine: connections stay open, but get no replies.
     pub fn freeze(&self) {
-        kill(self.pid(), Signal::SIGSTOP).expect("SIGSTOP");
+        crate::freeze_server(&self.pid().to_string());
     }
 
     /// Resumes a frozen server.

@@ -75,7 +75,7 @@ fn long_a_command_is_undisturbed_while_a_majority_lives() {
     scenario.await_renewal();
 
     let pid = scenario.cluster.pid(scenario.leader()).to_string();
-    send(&pid, Signal::SIGSTOP);
+    kit::freeze_server(&pid);
     scenario.await_renewal();
     send(&pid, Signal::SIGCONT);
     scenario.await_renewal();

@@ -70,7 +70,7 @@ fn a_frozen_leader_disturbs_nobody() {
     let pid = crowd.fixture.store.pid(crowd.leader).to_string();
     let mut ports = crowd.fixture.store.ports();
     let entry = crowd.fixture.inspect("job").facts.remove(1);
-    send(&pid, Signal::SIGSTOP);
+    kit::freeze_server(&pid);
     crowd.holds_for(TTL);
     ports.rotate_left(crowd.leader);
     let mut store = open(&etcd_url(&ports)).0;

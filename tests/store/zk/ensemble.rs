@@ -6,7 +6,7 @@ use kit::{
     Calls as _, Ensemble as _, Fixture, TestStore, ZkEnsemble, ZkServer, acquire_request, after, ample, id, key, open,
     until,
 };
-use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
+use nix::sys::signal::Signal::SIGCONT;
 use rlock::claim::{AcquireRequest, AcquireResult, RenewResult};
 use rlock::clock::BootInstant;
 
@@ -97,7 +97,7 @@ fn long_a_holder_and_20_waiters_are_undisturbed_while_a_majority_lives() {
         runs.extend((1..=20).map(|place| fixture.waiter("job", place, &[&options[0], &options[1], "-c", &section(0)])));
         let ensemble = &mut fixture.store.ensemble;
         match fault {
-            "leader frozen" => kit::send(&ensemble.pid(victim).to_string(), SIGSTOP),
+            "leader frozen" => kit::freeze_server(&ensemble.pid(victim).to_string()),
             "leader cut off" => ensemble.isolate(victim, true),
             "all restarted" => (0..3).for_each(|member| ensemble.restart(member)),
             _ => ensemble.kill(victim),
@@ -153,7 +153,7 @@ fn a_deposed_leader_that_thaws_ends_no_claim() {
         let [mut holder, mut waiter] = runs(&three.ensemble.url_of(&[proxy.port(), ports[leader]]));
         // The old leader knows the waiter's session but not its node, and nothing of the holder.
         waiter.acquire(&format!("early{round}"), 9);
-        kit::send(&pid, SIGSTOP);
+        kit::freeze_server(&pid);
         for (store, claim) in [(&mut holder, 1), (&mut waiter, 2)] {
             until("a new leader answers", || {
                 store.send_acquire(&key(job), &acquire_request(claim, true), after(1000)).is_ok()
