@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn long_text_is_truncated() {
+    fn text_over_the_limit_is_truncated() {
         assert_eq!(shown("abcdef", 6), "abcdef");
         assert_eq!(shown("abcdefg", 6), "abcdef…");
         assert_eq!(shown("\x1b\x1b\x1b", 2), r"\x1b\x1b…");
