@@ -21,8 +21,8 @@ use crate::text::shown;
 const REQUIRE_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
 /// How servers say that an auth token is missing or has expired. Their codes for that differ between versions.
 const NO_TOKEN: [&str; 3] = ["invalid auth token", "user name is empty", "revision of auth store is old"];
-/// How versions of the gateway say that their own connection to etcd has failed.
-const NO_BACKEND: [&str; 2] = ["connection error", "connection closed"];
+/// How the gateway says that its own connection to etcd has failed. That depends on its version, and on timing.
+const NO_BACKEND: [&str; 4] = ["connection error", "connection closed", "write tcp", "remote error: tls"];
 /// How much of a server's message is shown, in characters.
 const LONGEST_MESSAGE: usize = 200;
 /// Names in one page: about 200 KiB of JSON.
@@ -39,6 +39,10 @@ struct Rejection {
 impl Rejection {
     fn wants_login(&self) -> bool {
         NO_TOKEN.iter().any(|phrase| self.message.contains(phrase))
+    }
+
+    fn has_no_backend(&self) -> bool {
+        NO_BACKEND.iter().any(|phrase| self.message.contains(phrase))
     }
 }
 
@@ -283,7 +287,7 @@ impl Client {
             )),
             _ if mentions("database space exceeded") => Unavailable(format!("{name} is full (NOSPACE); {MAKE_SPACE}")),
             _ if mentions("to an HTTPS server") => Config(format!("{name} wants TLS; write etcds://")),
-            503 if name.tls.is_some() && !self.has_answered && NO_BACKEND.iter().any(|phrase| mentions(phrase)) => {
+            503 if name.tls.is_some() && !self.has_answered && rejection.has_no_backend() => {
                 self.http.next_member();
                 Unavailable(format!(
                     "{name}: its JSON gateway cannot reach etcd ({detail}); with --client-cert-auth, the server's own \
@@ -305,5 +309,23 @@ impl Client {
                 Indeterminate(format!("{name} is temporarily unavailable: {detail}"))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Rejection;
+
+    fn has_no_backend(message: &str) -> bool {
+        Rejection { status: 503, message: message.into() }.has_no_backend()
+    }
+
+    #[test]
+    fn a_gateway_that_etcd_refuses_is_recognised_at_any_step_of_its_connection() {
+        assert!(has_no_backend("connection error: desc = \"error reading server preface: EOF\""));
+        assert!(has_no_backend("write tcp 127.0.0.1:45520->127.0.0.1:2379: write: broken pipe"));
+        assert!(has_no_backend("write tcp 127.0.0.1:45520->127.0.0.1:2379: write: connection reset by peer"));
+        assert!(has_no_backend("remote error: tls: bad certificate"));
+        assert!(!has_no_backend("etcdserver: no leader"));
     }
 }
