@@ -1,7 +1,7 @@
 //! The report of `run`: one line of JSON that states the outcome unambiguously.
 
 use std::fs::{File, OpenOptions, Permissions};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use serde::Serialize;
 
+use super::append::write_line;
 use super::{HolderView, Owner, within};
 use crate::claim::ClaimId;
 use crate::clock::wall_ms;
@@ -158,8 +159,8 @@ impl ReportFile {
         })
     }
 
-    /// Appends the report in one write, giving up after 2 s.
-    pub fn write(mut self, report: &Report) -> io::Result<()> {
+    /// Appends the report as one line, giving up after 2 s.
+    pub fn write(self, report: &Report) -> io::Result<()> {
         let report = Report { ended_at: Some(instant(wall_ms())), ..report.clone() };
         let mut line = safe_json(&serde_json::to_string(&report)?) + "\n";
         // `ExitKind` is released, and cannot gain a variant for an outcome that has no exit code of its own.
@@ -168,7 +169,7 @@ impl ReportFile {
         } else if report.cause == Some(Cause::Superseded) {
             line = line.replacen(r#""outcome":"busy""#, r#""outcome":"superseded""#, 1);
         }
-        within(LIMIT, move || self.0.write_all(line.as_bytes()))
+        within(LIMIT, move || write_line(&self.0, line.as_bytes()))
     }
 }
 
@@ -209,7 +210,7 @@ fn writable(file: File) -> io::Result<File> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read as _;
+    use std::io::{Read as _, Write as _};
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Files and file systems: locks, flags and modes that only Linux has, and where a directory is stored.
 
 use std::ffi::CString;
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::os::unix::fs::PermissionsExt as _;
@@ -47,6 +47,11 @@ pub(crate) fn chmod(fd: &OwnedFd, mode: Mode) -> nix::Result<()> {
 /// Like `fchmod`, for a descriptor of which only the number is known.
 pub(crate) fn chmod_raw(fd: RawFd, mode: u32) -> io::Result<()> {
     fs::set_permissions(format!("/proc/self/fd/{fd}"), Permissions::from_mode(mode))
+}
+
+/// Opens the same file anew, even if it was renamed or `file` is only for writing.
+pub(crate) fn reopen_for_reading(file: &File) -> io::Result<File> {
+    File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }
 
 /// Reserves disk space for the first `length` bytes of `file`.

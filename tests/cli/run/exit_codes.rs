@@ -138,6 +138,19 @@ fn a_report_that_cannot_be_opened_is_73() {
 }
 
 #[test]
+fn a_report_that_was_cut_short_does_not_spoil_the_next() {
+    for target in ["report", "fd:7 7>>report", "- >>report"] {
+        let fixture = Fixture::new();
+        let whole = fixture.run("first", &["--report=-", "true"]).done().code(0).stdout;
+        fixture.write("report", &whole[..100]);
+        fixture.through("sh", &["-c", &format!("exec \"$R\" run -k next --report {target} true")]).done().is(0, "");
+        let lines = fixture.lines("report");
+        assert_eq!(lines.len(), 2, "{target}: {lines:?}");
+        assert_eq!(kit::json_lines(&lines[1])[0]["key"], "next");
+    }
+}
+
+#[test]
 fn the_report_may_go_to_a_descriptor_that_the_command_does_not_see() {
     let fixture = Fixture::new();
     let line = "exec 7>report; exec \"$R\" run -k job --report fd:7 -- sh -c 'ls /proc/self/fd > fds'";

@@ -98,9 +98,11 @@ fn contend(starter: &Starter, clocks: &Clocks, steps: &AtomicU64, periods: u64, 
         let plan = random.pick(&["true", "false", "false"]);
         let script = format!("echo $RLOCK_ONCE $RLOCK_CLAIM >> starts; {plan}");
         let wait = random.pick(&["--skip", "-qq"]);
-        let args = [wait, "--once-per=1m", "--ttl=3s", "--report=reports", "--label", plan, "-c", &script];
+        let is_killed = random.percent(4);
+        let report = if is_killed { "--report=killed" } else { "--report=reports" };
+        let args = [wait, "--once-per=1m", "--ttl=3s", report, "--label", plan, "-c", &script];
         let run = clocks.at(zero_ms + elapsed_ms, starter.run("job", &args)).start();
-        if random.percent(4) {
+        if is_killed {
             thread::sleep(random.ms(0, 40));
             run.signal(Signal::SIGKILL);
         }
@@ -116,6 +118,7 @@ fn each_period_has_one_success<P: TestStore>(periods: u64) {
     let seed = kit::seed();
     fixture.write("starts", "");
     fixture.write("reports", "");
+    fixture.write("killed", "");
     thread::scope(|scope| {
         for contender in 0..CONTENDERS {
             let starter = fixture.starter();
@@ -131,7 +134,9 @@ fn each_period_has_one_success<P: TestStore>(periods: u64) {
         let last = starts.iter().rfind(|line| line.starts_with(id));
         assert_eq!(last, Some(&format!("{id} {claim}@job")), "the success is the last start; seed {seed}");
     }
-    let reports = fixture.reports("reports");
+    let mut reports = fixture.reports("reports");
+    // SIGKILL can end a write at the boundary of a page.
+    reports.extend(fixture.lines("killed").iter().filter_map(|line| serde_json::from_str(line).ok()));
     for report in &reports {
         let success = done.get(report["once"].as_str().unwrap());
         let is_right = match report["result"].as_str().unwrap() {
