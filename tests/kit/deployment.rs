@@ -246,10 +246,16 @@ impl Fixture<Redis> {
     /// Runs a command on every master that serves its key, and returns the first reply. An error fails the test.
     #[track_caller]
     pub fn redis<T: redis::FromRedisValue>(&self, args: &[&str]) -> T {
+        self.redis_on_each(args).remove(0)
+    }
+
+    /// [`Fixture::redis`] with all the replies, of which a quorum has several.
+    #[track_caller]
+    pub fn redis_on_each<T: redis::FromRedisValue>(&self, args: &[&str]) -> Vec<T> {
         let mut connections = self.store.connections.borrow_mut();
         let replies = connections.iter_mut().map(|connection| redis::Cmd::new().arg(args).query(connection));
         let served = replies.filter(|reply| !reply.as_ref().is_err_and(|error| error.code() == Some("MOVED")));
-        served.collect::<Result<Vec<T>, _>>().unwrap().remove(0)
+        served.collect::<Result<_, _>>().unwrap()
     }
 
     /// Waits until `key` has a value, and returns it.

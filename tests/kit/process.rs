@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{PipeReader, PipeWriter, Read, Write as _};
+use std::os::fd::AsFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rlock::clock::BootInstant;
@@ -170,6 +172,16 @@ impl Running {
         children(&self.pid().to_string()).remove(0)
     }
 
+    /// Waits until stderr has text or is closed, and leaves it unread. A store shows a renewal before rlock has read
+    /// the reply, and a run whose command ends in between says nothing about it.
+    #[track_caller]
+    pub fn await_message(&self) {
+        let stderr = self.0.0.stderr.as_ref().expect("stderr is captured").as_fd();
+        until("it prints a message", || {
+            poll(&mut [PollFd::new(stderr, PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1)
+        });
+    }
+
     /// Whether the command has exited.
     pub fn is_over(&mut self) -> bool {
         self.0.0.try_wait().unwrap().is_some()
@@ -207,7 +219,7 @@ pub fn full_pipe() -> (PipeReader, PipeWriter) {
 }
 
 /// Reads a pipe's current content without blocking.
-fn read(pipe: Option<impl Read + std::os::fd::AsFd>) -> String {
+fn read(pipe: Option<impl Read + AsFd>) -> String {
     let Some(mut pipe) = pipe else { return String::new() };
     fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
     let mut bytes = Vec::new();

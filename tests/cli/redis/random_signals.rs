@@ -168,7 +168,9 @@ impl Case {
 /// Text that contains the holder's claim id.
 fn holder(fixture: &Fixture, key: &str) -> Option<String> {
     if fixture.speaks_redis() {
-        return fixture.redis(&["GET", key]);
+        // Only one run uses each key. On a quorum it holds as soon and as long as a majority has its claim.
+        let values: Vec<Option<String>> = fixture.redis_on_each(&["GET", key]);
+        return values.iter().flatten().nth(values.len() / 2).cloned();
     }
     fixture.inspect(key).holders.first().map(|holder| holder.id.to_string())
 }

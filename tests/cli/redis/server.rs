@@ -340,8 +340,7 @@ fn a_step_of_the_servers_clock_causes_a_warning() {
         // Control: a renewal under an unchanged clock causes no warning.
         until("it is renewed", || renewed(&fixture) > first);
         fixture.server().set_clock(ahead_ms);
-        let second = renewed(&fixture);
-        until("it is renewed under the new clock", || renewed(&fixture) != second);
+        run.await_message();
         fixture.write("stop", "");
         run.done().assert_message(0, &["`job`: the clock of ", words, "time service"]);
     }

@@ -248,7 +248,7 @@ fn a_reclaim_after_a_flush_is_reported_everywhere() {
     let fixture = Fixture::single();
     let run = holder(&fixture, &["--report=report", "--metrics=metrics"]);
     fixture.redis::<()>(&["FLUSHALL"]);
-    fixture.value("job");
+    run.await_message();
     reports_unproven(&fixture, run, 1);
 }
 
@@ -424,6 +424,7 @@ fn a_holder_learns_at_once_that_a_waiter_has_put_its_claim_back() {
     until("the waiter puts it back", || is_stored(&fixture, id));
     run.signal(Signal::SIGCONT);
     until("it has reclaimed", || !fixture.redis::<bool>(&["EXISTS", "job:rlock1:awaited:{job}"]));
+    run.await_message();
     fixture.go();
     run.done().assert_message(7, &[UNPROVEN]);
     waiter.done().code(0);
