@@ -210,7 +210,10 @@ fn outcomes(page: &mut String) {
     meanings.insert("ran", vec!["the command ran under the lock and ended by itself; code and signal are its own"]);
     meanings.insert("already_done", vec!["--once found its ID done, so the command was not run"]);
     meanings.insert("superseded", vec!["a later run with --supersede, or a higher build, took its place"]);
-    for (_, outcome, text) in exit::TABLE.iter().filter(|(_, outcome, _)| !matches!(*outcome, "ran" | "stale")) {
+    // The table's text for 75 covers superseded runs too.
+    meanings.insert("busy", vec!["busy (-n, -w, --skip, --max-queue, --attempts), or removed from the queue"]);
+    let others = exit::TABLE.iter().filter(|(_, outcome, _)| !matches!(*outcome, "ran" | "busy" | "stale"));
+    for (_, outcome, text) in others {
         meanings.entry(outcome).or_default().extend(text.split(';').next());
     }
     page.push_str(".PP\nThe outcomes:\n");
