@@ -103,6 +103,8 @@ pub enum Recovery {
     SitOut,
     /// It put back a claim that was lost, and somebody else may have held the key meanwhile.
     UnprovenReclaim,
+    /// An earlier renewal had put the claim back. Its reply, which told whether that was proven, was never read.
+    UnseenReclaim,
 }
 
 /// One operation of a batch.

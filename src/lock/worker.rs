@@ -244,11 +244,11 @@ impl StoreWorker {
         if let Some(warning) = self.store.warning() {
             self.outbox.post(self.claims[at].member, ClaimEvent::Warning(warning));
         }
-        if recovery == Some(Recovery::UnprovenReclaim) {
+        if matches!(recovery, Some(Recovery::UnprovenReclaim | Recovery::UnseenReclaim)) {
             // A later grant may have been forgotten. No command must start with a token that could be the older one.
             if self.claims[at].claimant.has_expired(sent) && !self.outbox.is_in_use.load(Ordering::SeqCst) {
                 response = Ok(Response::Said(OpResult::Renew(RenewResult::Gone)));
-            } else {
+            } else if recovery == Some(Recovery::UnprovenReclaim) {
                 self.report_unproven(at);
             }
         }

@@ -126,6 +126,8 @@ impl Redis {
         }
         if envelope.reclaim == Reclaim::Unproven {
             self.recovery = Some(Recovery::UnprovenReclaim);
+        } else if self.witnesses.get(key).is_some_and(|known| known.has_missed_reclaim(op, envelope, &reply.said)) {
+            self.recovery = Some(Recovery::UnseenReclaim);
         }
         let was_recovering = self.witness(key, op, sent).is_some_and(|it| it.kind == WitnessKind::Recovering);
         if envelope.awaited_ms > 0 && !was_recovering {

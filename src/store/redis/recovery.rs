@@ -151,6 +151,17 @@ impl Witnesses {
         self.0.get(&id).filter(|known| known.ends.is_none_or(|ends| now < ends)).map(|known| &known.witness)
     }
 
+    /// Whether an owner's renewal has found another entry than the last reply showed. A claim that is put back after
+    /// its expiry holds since a new time.
+    pub(super) fn has_missed_reclaim(&self, op: &Op, envelope: &Envelope, result: &OpResult) -> bool {
+        let is_owner = matches!(op, Op::Renew(request) if request.number.is_some());
+        let was_stored = matches!(result, OpResult::Renew(RenewResult::Renewed { restored: false, .. }));
+        let known = self.0.get(&op.id()).filter(|known| known.witness.kind == WitnessKind::Own);
+        let last = known.and_then(|known| known.witness.holders.first());
+        let is_new = last.zip(envelope.own.as_ref()).is_some_and(|(last, own)| last.since_ms != own.since_ms);
+        is_owner && was_stored && is_new
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

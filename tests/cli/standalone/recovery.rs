@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use kit::{Fate, Proxy, Running, Sentinel, Server, Way, until};
+use kit::{Calls as _, Fate, Proxy, Running, Sentinel, Server, Way, until};
 use nix::sys::signal::Signal;
-use rlock::claim::ClaimId;
+use rlock::claim::{ClaimId, RenewRequest};
 use rlock::clock::BootInstant;
 
 type Fixture = kit::Fixture<kit::Redis>;
@@ -432,16 +432,23 @@ fn a_holder_learns_at_once_that_a_waiter_has_put_its_claim_back() {
 
 #[test]
 fn a_command_does_not_start_on_an_expired_lease_that_is_reclaimed_without_proof() {
-    for on_lost in ["terminate", "pause"] {
+    for (on_lost, is_reply_lost) in [("terminate", false), ("pause", false), ("terminate", true), ("pause", true)] {
         let fixture = Fixture::single();
         let claim = fixture.rlock(["acquire", "-k", "z"]).done().code(0).stdout;
         let set = fixture.run("job", &["-q", "-k", "z", "--ttl=2s", "--on-lost", on_lost, "echo", "ran"]).start();
         fixture.waiting("z", 1);
+        let held = fixture.held("job");
         set.signal(Signal::SIGSTOP);
         fixture.freed("job");
         fixture.run("job", &["true"]).done().is(0, "");
         // As eviction does. The set's token for `job` is now lower than one that a command has used.
         fixture.redis::<()>(&["DEL", "job:rlock1:token:{job}"]);
+        if is_reply_lost {
+            // As a renewal does that arrives after the run has given up on it.
+            let late = RenewRequest { id: held.id, number: Some(held.number), ..kit::renew_request(0) };
+            kit::open(&fixture.url()).0.send_renew(&kit::key("job"), &late, kit::ample()).unwrap();
+            assert!(is_stored(&fixture, held.id));
+        }
         fixture.rlock(["release", claim.trim_end()]).done().code(0);
         set.signal(Signal::SIGCONT);
         set.done().assert_only_message(79, "`job`: the lease is lost: the store no longer knows this claim; not run");
