@@ -18,6 +18,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use percent_encoding::percent_decode_str;
 use rlock::clock::BootInstant;
 
+use crate::history::RECORD_START;
 use crate::plan::KEYS;
 
 /// The first argument that makes this program act as the command.
@@ -155,7 +156,7 @@ impl Log {
     }
 
     fn append(&mut self, at: BootInstant, text: &str) {
-        self.file.write_all(format!("{} {text}\n", at.since_boot().as_nanos()).as_bytes()).unwrap();
+        self.file.write_all(format!("{RECORD_START}{} {text}\n", at.since_boot().as_nanos()).as_bytes()).unwrap();
     }
 }
 

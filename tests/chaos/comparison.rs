@@ -93,7 +93,7 @@ fn wrapper(tool: Tool, port: Option<u16>, dir: &Path, job: &Job) -> Command {
 
 fn lives(dir: &Path) -> Vec<history::Life> {
     let text = std::fs::read_to_string(dir.join(HISTORY)).unwrap_or_default();
-    history::read(&text[..text.rfind('\n').map_or(0, |at| at + 1)])
+    history::read(&history::whole_records(&text))
 }
 
 fn observe(tool: Tool, fault: WrapperFault) -> Observation {

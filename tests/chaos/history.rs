@@ -7,6 +7,8 @@ use rlock::clock::BootInstant;
 
 /// The limit of a shared lock.
 pub(crate) const SHARED: usize = usize::MAX;
+/// Begins each record in the file.
+pub(crate) const RECORD_START: char = '>';
 
 /// The time that one command and its child spent under one key.
 #[derive(Clone, Debug)]
@@ -33,6 +35,11 @@ pub(crate) struct Overlap {
     pub(crate) key: usize,
     pub(crate) from: BootInstant,
     pub(crate) to: BootInstant,
+}
+
+/// The records that were written to their end, one a line. SIGKILL can end a write at the boundary of a page.
+pub(crate) fn whole_records(file: &str) -> String {
+    file.split(RECORD_START).filter(|record| record.ends_with('\n')).collect()
 }
 
 /// The lives in order of their start. Panics on a malformed line.
@@ -135,6 +142,10 @@ pub(crate) fn regressions(lives: &[Life]) -> Vec<(&Life, &Life)> {
 
 /// The checks detect planted violations.
 pub(crate) fn self_test() {
+    let record = ">12 beat 5 first\n";
+    for cut in (0..record.len()).map(|length| &record[..length]) {
+        assert_eq!(whole_records(&[record, cut, record, cut].concat()), record[1..].repeat(2));
+    }
     // Run n starts at n and logs until 10.
     let together = |runs: &[&str], more: &str| {
         let lines = |(run, keys)| format!("{run} start:9 {run} first {keys}\n10 end {run} first\n");

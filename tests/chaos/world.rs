@@ -19,6 +19,7 @@ use rlock::store::Options;
 use serde_json::Value;
 
 use crate::command::{CALM, HISTORY, OnTerm, WORLD_DIR};
+use crate::history::whole_records;
 use crate::plan::{Backend, Fault, FaultKind, HOSTS, Jobs, KEYS, NetworkFault, Plan, RunPlan, Sig, Target};
 use crate::stalls::{self, SLOW};
 use crate::store::{TestStore, on_host};
@@ -213,7 +214,7 @@ pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording 
     if matches!(world.plan.backend, Backend::Ensemble(_)) {
         world.faults.extend(cluster_stalls(&samples, &world.faults));
     }
-    let history = std::fs::read_to_string(world.dir.path().join(HISTORY)).unwrap_or_default();
+    let history = whole_records(&std::fs::read_to_string(world.dir.path().join(HISTORY)).unwrap_or_default());
     let World { plan, over, nested_ends, faults, restarts, left_out, wrong, dir, .. } = world;
     let exchanges = traffic.exchanges();
     Recording {
