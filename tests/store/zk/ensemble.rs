@@ -1,5 +1,6 @@
 //! An ensemble of three whose members are killed, frozen and cut off.
 
+use std::fs;
 use std::time::Duration;
 
 use kit::{
@@ -173,4 +174,32 @@ fn a_deposed_leader_that_thaws_ends_no_claim() {
             expect!(both, (RenewResult::Renewed { .. }, AcquireResult::Waiting { position: 1, .. }));
         });
     }
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn claims_go_on_after_the_ensemble_has_lost_their_last_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = ZkServer::as_ensemble(dir.path(), "");
+    let proxy = kit::Proxy::before(server.port);
+    let [mut holder, mut waiter] = runs(&format!("zk://127.0.0.1:{}", proxy.port()));
+    holder.acquire("job", 1);
+    waiter.enqueue("job", 2);
+    let log = dir.path().join("version-2/log.100000001");
+    let earlier = fs::read(&log).unwrap();
+
+    // Each writes to its node, the waiter only on a new connection.
+    holder.try_renew("job", 1).unwrap();
+    proxy.cut();
+    waiter.wait_for(&key("job"), id(2), ample()).unwrap_err();
+    waiter.enqueue("job", 2);
+
+    kit::freeze_server(&server.pid().to_string());
+    fs::write(&log, earlier).unwrap();
+    server.restart();
+    until("ZooKeeper serves", || server.status("Mode"));
+
+    expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));
+    holder.release("job", 1);
+    expect!(waiter.send_acquire(&key("job"), &acquire_request(2, true), ample()), Ok(AcquireResult::Granted { .. }));
 }

@@ -66,8 +66,8 @@ impl Zk {
                     return Ok(RenewResult::Condemned);
                 }
                 None => return Ok(state.renewed(timeout, (began, extended))),
-                // An earlier try has succeeded after all.
-                Some(jute::BAD_VERSION) => {}
+                // An earlier try has succeeded after all, or the ensemble has lost writes and the version is lower.
+                Some(jute::BAD_VERSION) => state.version = node.stat.version,
                 Some(code) => return Err(self.session.error(code, path)),
             }
         }
