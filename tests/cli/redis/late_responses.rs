@@ -75,6 +75,7 @@ fn an_adopter_reclaims_an_acquired_claim_that_the_server_lost() {
         return assert!(!fixture.is_held("job"));
     }
     assert_eq!(fixture.held("job").number.to_string(), token);
+    adopter.await_message();
     inner.exit(5);
     adopter.done().assert_message(5, &["had lost the lock"]);
 }
@@ -98,6 +99,7 @@ fn an_adopter_outlasts_a_loss_while_its_owner_is_stopped() {
     }
     owner.signal(Signal::SIGCONT);
     fixture.held("job");
+    adopter.await_message();
     inner.exit(5);
     outer.exit(6);
     let printed = adopter.done().code(5).stderr;
