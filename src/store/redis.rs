@@ -13,6 +13,7 @@ mod inspect;
 mod layout;
 mod once;
 mod ops;
+mod promotion;
 // Public for the simulator.
 #[doc(hidden)]
 pub mod recovery;
@@ -30,6 +31,7 @@ use self::client::connection::Connection;
 use self::client::connector::Connector;
 use self::client::reads::ReadMode;
 use self::client::round_trips::RoundTrips;
+use self::promotion::Promotion;
 use self::recovery::Witnesses;
 use self::router::topology::Redirect;
 pub(crate) use self::router::url::Deployment;
@@ -65,9 +67,8 @@ pub(crate) struct Redis {
     witnesses: HashMap<Key, Witnesses>,
     /// How long a server that has just started or been promoted grants nothing new.
     grace: Duration,
-    /// When the grace ends that an acquire request has met on the present connection. Further keys need not wait for it
-    /// again.
-    grace_ends: Option<BootInstant>,
+    /// The promotion whose grace this client has declared over.
+    shared_promotion: Option<Promotion>,
     /// When the server was last found loading its data, which its uptime does not tell.
     loading_at: Option<BootInstant>,
     /// What the last operation has shown of a recovery.
@@ -115,7 +116,7 @@ impl Redis {
             tracker: Watch::Unset,
             witnesses: HashMap::new(),
             grace: Duration::ZERO,
-            grace_ends: None,
+            shared_promotion: None,
             loading_at: None,
             recovery: None,
             detail: None,

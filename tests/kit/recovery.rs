@@ -15,6 +15,8 @@ use rlock::timing;
 const BLOCKER: ClaimId = ClaimId::from_bits(u128::MAX);
 /// How many holders a reply shows.
 const MOST_SHOWN: usize = 8;
+/// The same for the first two waiters.
+const MOST_WITNESSED: usize = 100;
 
 /// A member of the side key `awaited`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,6 +78,12 @@ pub enum Flaw {
     AlwaysProven,
     /// A holder is put back although another has its slot.
     SlotIgnored,
+    /// A holder that was put back blocks the places of others too.
+    AwaitedBlocksAll,
+    /// Holders that nobody could name are awaited for a ttl.
+    UnnamedOutlastGrace,
+    /// A claim that was released from another host is put back.
+    RevocationIgnored,
 }
 
 /// The server at the time of a request, and the client's grace.
@@ -99,6 +107,8 @@ pub struct Keys {
     pub has_token: bool,
     /// The side key `created`.
     pub token_created_ms: Option<u64>,
+    /// The side key `cleared`.
+    pub cleared_ms: Option<u64>,
     /// When the marker expires, if its hash is lost.
     pub marker_until_ms: Option<u64>,
     pub awaited: BTreeMap<Awaited, u64>,
@@ -270,8 +280,32 @@ impl Script<'_> {
         self.keys.awaited.values().max().map_or(0, |ends| ends - self.now)
     }
 
+    fn blocked_left(&mut self) -> u64 {
+        self.awaited_left();
+        let holds = |id| self.keys.holder(id).is_some_and(|held| held.until_ms > self.now);
+        let has_entry = |who| matches!(who, Awaited::Claim(id) if holds(id)) && !self.has(Flaw::AwaitedBlocksAll);
+        self.keys
+            .awaited
+            .iter()
+            .filter(|(who, _)| !has_entry(**who))
+            .map(|(_, ends)| ends - self.now)
+            .max()
+            .unwrap_or(0)
+    }
+
+    fn end_of_grace(&self) -> u64 {
+        let least = if self.has(Flaw::UnnamedOutlastGrace) { 30_000 } else { ms(timing::WINDOW) };
+        self.now + self.conditions.grace_ms.max(least)
+    }
+
+    fn replace_lost_hash(&mut self) {
+        if let Some(until) = self.keys.marker_until_ms.take() {
+            self.await_until(Awaited::Hash, until.min(self.end_of_grace()));
+        }
+    }
+
     fn is_on(&mut self) -> bool {
-        self.awaited_left() > 0 || self.grace_left() > 0
+        self.blocked_left() > 0 || self.grace_left() > 0
     }
 }
 
@@ -390,9 +424,7 @@ impl Script<'_> {
         if held.is_some() {
             self.leave(self.id);
         }
-        if let Some(until) = self.keys.marker_until_ms.take() {
-            self.await_until(Awaited::Hash, until);
-        }
+        self.replace_lost_hash();
         if self.make_room(own, true, true) {
             self.put_back(Role::Holds, own.clone());
             self.keys.awaited.remove(&Awaited::Claim(self.id));
@@ -426,11 +458,18 @@ impl Script<'_> {
         self.keys.state.holders.iter().map(|held| held.since_ms).fold(self.now, u64::max)
     }
 
+    fn is_released(&self, seen: &Entry, witness: &Witness) -> bool {
+        let is_revoked = self.keys.state.traces.iter().any(|mark| mark.id == seen.id && mark.condemned);
+        self.has_tombstone(seen.id) && !self.has(Flaw::TombstonesIgnored)
+            || is_revoked && !seen.process && !self.has(Flaw::RevocationIgnored)
+            || self.keys.cleared_ms.is_some_and(|cleared| (witness.seen_ms..=self.now).contains(&cleared))
+    }
+
     fn restore_seen(&mut self, seen: &Entry, witness: &Witness, has_forgotten: bool) -> bool {
-        let is_running = seen.until_ms > self.latest_time() && self.now < witness.seen_ms + ms(timing::TOMBSTONE);
+        let is_recent = self.now < witness.seen_ms + ms(timing::TOMBSTONE);
+        let is_running = seen.until_ms > self.latest_time() && (has_forgotten || is_recent);
         let may_hold = is_running || has_forgotten || self.has(Flaw::ExpiryIsLoss);
-        let has_tombstone = self.has_tombstone(seen.id) && !self.has(Flaw::TombstonesIgnored);
-        if !may_hold || self.is_accounted_for(seen, witness) || has_tombstone {
+        if !may_hold || self.is_accounted_for(seen, witness) || self.is_released(seen, witness) {
             return false;
         }
         let is_first = witness.kind != WitnessKind::Recovering || self.has(Flaw::AlwaysExtended);
@@ -445,13 +484,18 @@ impl Script<'_> {
             return true;
         }
         let may_be_behind = has_forgotten || self.began() == 0 || self.began() > witness.seen_ms;
+        if is_running {
+            self.replace_lost_hash();
+        }
         if is_running && let Some(held) = self.find(seen.id) {
             self.put(Role::Holds, Entry { until_ms, ttl_ms: seen.ttl_ms, process: seen.process, ..held });
         } else if is_running && self.make_room(seen, false, may_be_behind) {
             self.put_back(Role::Holds, Entry { until_ms, ..seen.clone() });
+        } else if is_running && self.slot_holder(&seen.record).is_some() {
+            return true;
         }
         if is_running && !seen.process && self.find(seen.id).is_some() {
-            until_ms = until_ms.min(self.now + self.conditions.grace_ms.max(ms(timing::WINDOW)));
+            until_ms = until_ms.min(self.end_of_grace());
         }
         self.await_until(Awaited::Claim(seen.id), until_ms);
         true
@@ -481,9 +525,8 @@ impl Script<'_> {
         for seen in &witness.holders {
             is_loss |= self.restore_seen(seen, witness, has_forgotten);
         }
-        if is_loss && witness.count > witness.holders.len() && witness.kind != WitnessKind::Recovering {
-            let longest = witness.holders.iter().map(|seen| seen.ttl_ms).max().unwrap();
-            self.await_until(Awaited::Count(witness.count), self.now + longest);
+        if is_loss && witness.count > witness.holders.len() {
+            self.await_until(Awaited::Count(witness.count), self.end_of_grace());
         }
     }
 }
@@ -522,7 +565,11 @@ impl Script<'_> {
                 if !is_renewed && !was_marked && self.find(self.id).is_none() && self.fits(renew.limit) =>
             {
                 let is_latest = renew.number.is_none_or(|number| number >= self.keys.state.number);
-                if is_latest && self.may_take_back(&renew.record) { self.grace_left().max(left) } else { 0 }
+                if is_latest && self.may_take_back(&renew.record) {
+                    self.grace_left().max(self.blocked_left())
+                } else {
+                    0
+                }
             }
             _ => 0,
         };
@@ -563,16 +610,21 @@ impl Script<'_> {
             step.serve();
             applied.events.extend(step.events);
         }
+        let is_witness = matches!(applied.result, OpResult::Ask(AcquireResult::Waiting { position: 1 | 2, .. }));
         if let OpResult::Ask(AcquireResult::Busy { count, holders } | AcquireResult::Waiting { count, holders, .. }) =
             &mut applied.result
         {
             holders.retain(|held| held.id != BLOCKER);
             *count = holders.len();
             holders.sort_by_key(|held| (held.since_ms, held.id));
-            holders.truncate(MOST_SHOWN);
+            holders.truncate(if is_witness { MOST_WITNESSED } else { MOST_SHOWN });
         }
-        if let OpResult::Ask(AcquireResult::Waiting { lapse_ms, count: 0, .. }) = &mut applied.result {
-            *lapse_ms = marker.map(|until| until - self.now);
+        if let OpResult::Ask(AcquireResult::Waiting { lapse_ms, count, .. }) = &mut applied.result {
+            match self.blocked_left() {
+                0 if *count == 0 => *lapse_ms = marker.map(|until| until - self.now),
+                0 => {}
+                blocked => *lapse_ms = Some(blocked),
+            }
         }
         applied
     }

@@ -14,6 +14,7 @@
 mod client;
 mod laws;
 mod plan;
+mod progress;
 mod world;
 
 use kit::env_number;
@@ -91,6 +92,9 @@ fn every_bug_of_a_recovery_is_caught() {
         (Bug::Server(Flaw::AlwaysExtended), "long after its lease"),
         (Bug::Server(Flaw::AlwaysProven), "in silence"),
         (Bug::Server(Flaw::SlotIgnored), "has the slot"),
+        (Bug::Server(Flaw::AwaitedBlocksAll), "not served"),
+        (Bug::Server(Flaw::UnnamedOutlastGrace), "not served"),
+        (Bug::Server(Flaw::RevocationIgnored), "not served"),
         (Bug::NoCheck, "overlaps"),
         (Bug::NeverGivesUp, "take turns"),
     ] {

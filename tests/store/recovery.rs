@@ -182,8 +182,15 @@ fn a_promotion_starts_a_grace() {
     is_deferred(store.try_acquire(JOB, 2));
     server.step_clock(2 * HOUR_MS + HOUR_MS / 2);
     is_deferred(store.try_acquire(JOB, 2));
-    server.step_clock(3 * HOUR_MS + HOUR_MS / 2);
+    is_deferred(open(&server, HOUR).try_acquire("early", 3));
+    server.step_clock(3 * HOUR_MS + HOUR_MS / 4);
     store.acquire(JOB, 2);
+    // It has passed for all keys, but not for a longer grace, or for the next promotion.
+    open(&server, HOUR).acquire("early", 3);
+    open(&server, HOUR).acquire("late", 4);
+    is_deferred(open(&server, 2 * HOUR).try_acquire("longer", 5));
+    promote(&server);
+    is_deferred(open(&server, HOUR).try_acquire("next", 6));
 }
 
 #[test]
@@ -212,7 +219,7 @@ fn without_the_right_to_info_there_is_no_grace_and_no_pin() {
 }
 
 #[test]
-fn holders_that_no_waiter_could_name_are_awaited_too() {
+fn the_first_waiter_puts_back_more_than_eight_holders() {
     for (returning, is_free) in [(9, false), (10, true)] {
         let server = Server::start();
         let store = &mut *open(&server, Duration::ZERO);
@@ -221,7 +228,7 @@ fn holders_that_no_waiter_could_name_are_awaited_too() {
         }
         store.enqueue(JOB, 11);
         run(&server, &["FLUSHALL"]);
-        expect!(acquire_with(store, 11, 1, true), AcquireResult::Waiting { count: 8, .. });
+        expect!(acquire_with(store, 11, 1, true), AcquireResult::Waiting { count: 10, .. });
         for claim in 1..=returning {
             reclaims(store, claim);
         }
@@ -230,6 +237,26 @@ fn holders_that_no_waiter_could_name_are_awaited_too() {
         }
         assert_eq!(matches!(acquire_with(store, 11, 1, true), AcquireResult::Granted { .. }), is_free, "{returning}");
     }
+}
+
+#[test]
+fn holders_that_no_waiter_could_name_get_one_grace() {
+    let server = Server::with_own_clock(&[]);
+    server.step_clock(2 * HOUR_MS);
+    let store = &mut *open(&server, HOUR);
+    for claim in 1..=101 {
+        let request = AcquireRequest { limit: Limit::SHARED, ttl_ms: 86_400_000, ..acquire_request(claim, false) };
+        store.send_acquire(&key(JOB), &request, ample()).unwrap();
+    }
+    store.enqueue(JOB, 200);
+    run(&server, &["FLUSHALL"]);
+    expect!(acquire_with(store, 200, 1, true), AcquireResult::Waiting { count: 100, .. });
+    for claim in 1..=100 {
+        store.release(JOB, claim);
+    }
+    expect!(acquire_with(store, 200, 1, true), AcquireResult::Waiting { count: 0, .. });
+    server.step_clock(3 * HOUR_MS);
+    store.acquire(JOB, 200);
 }
 
 #[test]

@@ -48,7 +48,6 @@ impl Redis {
         if let Some(connection) = self.connection.take().filter(|connection| !connection.is_stale()) {
             return self.request_on(connection, what, deadline, &mut send);
         }
-        self.grace_ends = None;
         let may_be_sentinel = !self.connector.has_answered && what.0 != Purpose::FindMaster;
         let tried = self
             .connector

@@ -5,8 +5,8 @@
 //! ids and the hash `waiters` their entries. The sorted set `gone` has marks scored by expiry: a plain id is a
 //! tombstone, and one prefixed with `c:` is a revocation mark. The sorted set `index` orders the entries of `holders`;
 //! only the script reads it, and rebuilds it if it is lost. `recovery.lua`, `pins.lua` and `server.lua` describe
-//! the side keys `awaited`, `created`, `pins` and `promoted`, `log.lua` those of the log, `options.lua` `slots`,
-//! `build` and `displaced`, and `once.lua` the side key `once`.
+//! the side keys `awaited`, `cleared`, `created`, `pins` and `promoted`, `log.lua` those of the log, `options.lua`
+//! `slots`, `build` and `displaced`, and `once.lua` the side key `once`.
 
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::key::Key;
@@ -18,7 +18,7 @@ pub const LONGEST_VALUE: usize = 4096;
 /// The largest integer that both Lua and Rust represent exactly.
 const GREATEST: u64 = (1 << 53) - 1;
 /// The side keys that only a call which takes part in recovery names.
-pub(super) const RECOVERY_KEYS: [&str; 4] = ["awaited", "pins", "promoted", "created"];
+pub(super) const RECOVERY_KEYS: [&str; 5] = ["awaited", "pins", "promoted", "created", "cleared"];
 
 /// The side keys of a log. Each may outlive the others.
 pub(super) const LOG_KEYS: [&str; 4] = ["log-open", "log-totals", "log", "log-minor"];

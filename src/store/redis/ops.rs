@@ -6,7 +6,7 @@ mod vote;
 
 use std::time::Duration;
 
-use redis::{Value, cmd};
+use redis::{Cmd, Value, cmd};
 
 use super::Redis;
 use super::acl::rights::Purpose;
@@ -14,6 +14,7 @@ use super::claim_state::ClaimState;
 use super::client::Membership;
 use super::doctor::probe;
 use super::layout::wake_key;
+use super::promotion::Promotion;
 use super::recovery::{Envelope, Reclaim, Witness, WitnessKind};
 use super::script::{self, Call, ScriptReply};
 use super::wait::watch::Watch;
@@ -39,7 +40,7 @@ impl Redis {
     ) -> StoreResult<OpResult> {
         let sent = BootInstant::now();
         let call = self.prepare(key, op, note, sent);
-        let reply = self.call(key, op, &call, deadline);
+        let reply = self.call_with_shared_grace(key, op, &call, deadline).and_then(|value| self.decode(op, &value));
         let envelope = envelope_of(&reply);
         let result = self.conclude(key, op, &call, sent, reply);
         self.wake_missed(key, &envelope, deadline);
@@ -55,7 +56,7 @@ impl Redis {
     fn prepare(&self, key: &Key, op: &Op, note: Option<&LogEntry>, sent: BootInstant) -> Call {
         let least_left = self.loading_at.map_or(Duration::ZERO, |at| (at + self.grace).since(sent));
         let call = Call::of(key, op).logging(self.retention, note);
-        call.recovering(key, self.grace_for(op, sent), least_left, self.witness(key, op, sent))
+        call.recovering(key, self.grace, least_left, self.witness(key, op, sent))
     }
 
     /// Records what `reply` says of the claim, and returns the result.
@@ -82,11 +83,15 @@ impl Redis {
             [cmd("RPUSH").arg(&list).arg("granted").clone(), cmd("PEXPIRE").arg(&list).arg(ms(timing::WINDOW)).clone()]
         };
         let commands: Vec<_> = envelope.unwoken.iter().flat_map(wake).collect();
+        self.follow_up(key, &commands, deadline);
+    }
+
+    /// Sends `commands` behind an operation, and returns their replies; none after an error.
+    pub(super) fn follow_up(&mut self, key: &Key, commands: &[Cmd], deadline: BootInstant) -> Vec<Value> {
         // WAIT needs the connection of the write, so no other may take its place.
-        if let Some(connection) = self.connection.take_if(|_| !commands.is_empty()) {
-            let what = (Purpose::Watch, Some(key));
-            let _ = self.request_on(connection, what, deadline, &mut |connection| connection.pipeline(&commands));
-        }
+        let Some(connection) = self.connection.take_if(|_| !commands.is_empty()) else { return Vec::new() };
+        let what = (Purpose::Watch, Some(key));
+        self.request_on(connection, what, deadline, &mut |connection| connection.pipeline(commands)).unwrap_or_default()
     }
 
     /// Releases a grant for which the server cannot be asked about its replicas. The caller takes such an `error` to
@@ -96,13 +101,6 @@ impl Redis {
             let deadline = deadline.max(BootInstant::now() + timing::FINAL_RELEASE_TIMEOUT);
             let _ = self.operate(key, &Op::Drop { id: request.id, ttl_ms: request.ttl_ms }, None, deadline);
         }
-    }
-
-    /// A promoted server times its grace for each key, so the keys of one run would wait one after the other. A new
-    /// connection may lead to another server.
-    fn grace_for(&self, op: &Op, now: BootInstant) -> Duration {
-        let is_over = matches!(op, Op::Ask(_)) && self.line().is_up && self.grace_ends.is_some_and(|ends| now >= ends);
-        if is_over { Duration::ZERO } else { self.grace }
     }
 
     fn take_reply(
@@ -116,9 +114,6 @@ impl Redis {
         let name = self.name();
         if envelope.put_off_ms > 0 {
             self.recovery = Some(Recovery::Grace);
-            if matches!(op, Op::Ask(_)) {
-                self.grace_ends = Some(BootInstant::now() + Duration::from_millis(envelope.put_off_ms));
-            }
             let left = short_ms(envelope.put_off_ms);
             let why = "has just started, been promoted or lost data, so holders get to reclaim their locks first";
             let hint = "--recovery-grace, which must fit in --store-timeout";
@@ -147,18 +142,29 @@ impl Redis {
         self.witnesses.get(key)?.of(op.id(), sent)
     }
 
+    /// Runs the script, and again if it was put off for a grace that another key has already waited out.
+    fn call_with_shared_grace(&mut self, key: &Key, op: &Op, call: &Call, deadline: BootInstant) -> StoreResult<Value> {
+        let value = self.call(key, op, call, deadline)?;
+        let Some(promotion) = Promotion::in_reply(&value) else { return Ok(value) };
+        self.share_end_of_grace(key, &promotion, deadline);
+        if Envelope::open(&value).0.put_off_ms == 0 {
+            return Ok(value);
+        }
+        let has_ended = self.end_grace_early(key, &promotion, deadline);
+        if has_ended { self.call(key, op, call, deadline) } else { Ok(value) }
+    }
+
     /// Runs the script.
-    fn call(&mut self, key: &Key, op: &Op, call: &Call, deadline: BootInstant) -> Reply {
+    fn call(&mut self, key: &Key, op: &Op, call: &Call, deadline: BootInstant) -> StoreResult<Value> {
         self.await_overdue_pop(op, deadline)?;
         let first = if self.membership == Membership::Importing { call.for_importing() } else { call.by_name() };
-        let value = self.request((Purpose::Change, Some(key)), deadline, |connection| {
+        self.request((Purpose::Change, Some(key)), deadline, |connection| {
             let reply = match first.query(connection) {
                 Err(err) if err.code() == Some("NOSCRIPT") => call.by_text().query(connection),
                 cached => cached,
             };
             reply.map_err(|err| probe::name_missing(connection, key, err))
-        })?;
-        self.decode(op, &value)
+        })
     }
 
     fn decode(&mut self, op: &Op, value: &Value) -> Reply {

@@ -5,10 +5,10 @@
 //!
 //! * A holder's witness is its own entry, for as long as its lease lasts by its own clock. It comes before the queue,
 //!   and displaces holders that were granted earlier. A later grant beats it.
-//! * A waiter's witness is the holders in its way. Those that are put back are *awaited*: nothing new is granted until
-//!   they have been heard from, or their ttl has passed.
+//! * A waiter's witness is the holders in its way. One that is put back keeps its own place, like any holder. One that
+//!   cannot be put back blocks the key until it is heard from, or its ttl has passed.
 //! * A server that has just started or been promoted grants nothing new for a *grace*, which protects holders that
-//!   nobody waits behind.
+//!   nobody waits behind. Holders that no witness can name get the same time.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -22,6 +22,8 @@ use crate::claim::{AcquireResult, ClaimId, Entry, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 
+/// How many holders every waiter is shown. The first two are shown more.
+pub(super) const SEEN_BY_ALL: usize = 8;
 /// The most arguments of an operation, its name included.
 const MOST_ARGS: usize = 7;
 /// A claim that has to be reclaimed without proof this many times in a row is given up: two holders may be taking
@@ -107,7 +109,7 @@ pub struct Envelope {
 impl Envelope {
     /// Splits a reply into its envelope and the operation's reply. Any other value is passed on as it is.
     pub fn open(reply: &Value) -> (Self, &Value) {
-        let [inner, tag, Value::Int(put_off), Value::Int(awaited), Value::Int(reclaim), pins, own, unwoken] =
+        let [inner, tag, Value::Int(put_off), Value::Int(awaited), Value::Int(reclaim), pins, own, unwoken, ..] =
             items(reply)
         else {
             return (Self::default(), reply);

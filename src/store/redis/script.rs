@@ -31,7 +31,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "25dace8abac634f722c0646ae12c48c1fb0bfefe";
+pub const SHA1: &str = "09e9b618977874691041306208f94523b696a926";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
@@ -283,7 +283,7 @@ mod tests {
             ("SECOND", 1000),
             ("MANY_TOMBSTONES", crate::claim::MANY_TRACES as u64),
             ("LONGEST_VALUE", LONGEST_VALUE as u64),
-            ("MOST_SHOWN", 8),
+            ("MOST_SHOWN", crate::store::redis::recovery::SEEN_BY_ALL as u64),
             ("MOST_MINOR", crate::history::MOST_MINOR_ENTRIES as u64),
             ("FAILURE_AGE", ms(crate::history::FAILURE_KEPT_FOR)),
         ] {

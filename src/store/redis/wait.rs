@@ -14,6 +14,7 @@ use super::client::connection::Connection;
 use super::client::errors;
 use super::client::reply::text;
 use super::layout::wake_key;
+use super::recovery::SEEN_BY_ALL;
 use crate::claim::{AcquireResult, ClaimId, Limit, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::key::Key;
@@ -162,7 +163,9 @@ impl Redis {
         let answered = BootInstant::now();
         // If only waiters are in the way, they may be dead, and nothing tells of that.
         let limit = holders.iter().map(|held| held.limit).fold(request.limit, Limit::stricter);
-        let is_idle = !is_recovering && (position == 1 || !limit.allows(count + 1));
+        let is_behind_holders = position == 1 || !limit.allows(count + 1);
+        // One that knows more holders than the others must report their loss within the grace.
+        let is_idle = is_behind_holders && !is_recovering && holders.len() <= SEEN_BY_ALL;
         let kept = before.filter(|before| is_idle && position <= before.position);
         let idle_since = kept.map_or(answered, |before| before.idle_since);
         self.waiter = Some(QueuedClaim { id: request.id, position, answered, idle_since });

@@ -53,7 +53,7 @@ fn evict(fixture: &Fixture) {
 }
 
 /// Stops rlock, but not its command.
-fn suspend(run: &Running) {
+pub(super) fn suspend(run: &Running) {
     run.signal(Signal::SIGSTOP);
     until("it has stopped or ended", || matches!(kit::state(&run.pid().to_string()), Some('T' | 'Z')));
 }
@@ -377,8 +377,8 @@ fn a_free_lock_on_a_healthy_server_takes_one_round_trip() {
 }
 
 /// A server that was promoted just now, and has written too little to show how long ago.
-fn promoted() -> Fixture {
-    let fixture = Fixture::single();
+pub(super) fn promoted() -> Fixture {
+    let fixture = Fixture::on(Server::with_own_clock(&[]));
     let master = Server::with(&["repl-diskless-sync-delay 0"]);
     fixture.redis::<()>(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]);
     until("it replicates", || fixture.redis::<String>(&["INFO", "replication"]).contains("master_link_status:up"));
@@ -391,15 +391,22 @@ fn has_own_grace(fixture: &Fixture, key: &str) -> bool {
 }
 
 #[test]
-fn the_keys_of_one_run_share_the_grace_of_a_promotion() {
+fn all_keys_share_the_grace_of_a_promotion() {
     let fixture = promoted();
-    fixture.fifo("go");
-    let run =
-        fixture.run("a", &[&["-q", "-kb", "-kc", "--ttl=1h", "--recovery-grace=1s"][..], &UNTIL_GO].concat()).start();
-    fixture.written("in");
-    assert_eq!(["a", "b", "c"].map(|key| has_own_grace(&fixture, key)), [true, false, false]);
-    fixture.go();
-    run.done().code(7);
+    // This user can store nothing outside its own keys.
+    fixture.redis::<()>(&["ACL", "SETUSER", "default", "resetkeys", "~job*"]);
+    let run = |keys: &[&str], timeout| {
+        let options = ["run", "-q", "--ttl=1h", "--recovery-grace=10m", timeout];
+        fixture.rlock([&options[..], keys, &["true"]].concat()).done()
+    };
+    fixture.server().step_clock(3_600_000);
+    until("the grace has begun", || {
+        run(&["-kjob:a"], "--store-timeout=1s").code(69);
+        has_own_grace(&fixture, "job:a")
+    });
+    fixture.server().step_clock(7_200_000);
+    run(&["-kjob:a", "-kjob:b", "-kjob:c"], "--store-timeout=10s").is(0, "");
+    run(&["-kjob:other"], "--store-timeout=10s").is(0, "");
 }
 
 #[test]

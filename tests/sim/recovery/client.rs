@@ -252,7 +252,10 @@ impl World {
             (Command::Paused, _) => self.at(self.now + 5 * S, SimEvent::WorkDone(client)),
             (Command::Runs, Role::Acquires) => {
                 self.end_command(client, false);
-                let op = Some(Op::Drop { id: server::id(client), ttl_ms: 0 });
+                let id = server::id(client);
+                // On another host, `release` has no claim file, and revokes.
+                let is_same_host = client.is_multiple_of(2);
+                let op = Some(if is_same_host { Op::Drop { id, ttl_ms: 0 } } else { Op::Condemn { id, ttl_ms: 0 } });
                 self.send(Message { client, turn: 0, op, witness: None, sent: self.now, epoch: self.epoch });
             }
             (Command::Runs, role) => {

@@ -8,6 +8,7 @@
 //! - The server never has two holders with one slot.
 //! - Until something is lost, nothing looks like a loss.
 //! - A recovery ends, and no dead holder is put back for ever.
+//! - Once faults end and all holders have released, a waiter is served within the grace. `progress.rs` has that one.
 //!
 //! The first two exempt a holder that was *passed over*: the server granted its place to another while it was missing.
 //! That must never happen during a grace, to a pinned holder, or after a witness has named the holder. Otherwise it
@@ -25,6 +26,7 @@ use rlock::claim::{AcquireResult, ClaimOptions, Detail, Entry, EventKind, Op, Op
 use rlock::store::redis::recovery::{Reclaim, Witness, WitnessKind};
 
 use super::plan::{Fault, Plan, Role};
+use super::progress::Progress;
 use super::world::{CLOCK, Message};
 use crate::clock::{MS, S, Time, seconds};
 use crate::server;
@@ -99,6 +101,7 @@ pub(super) struct Laws {
     awaited_evicted_at: Option<Time>,
     last_token: u64,
     overlap_since: Option<Time>,
+    progress: Progress,
 }
 
 impl Laws {
@@ -150,6 +153,7 @@ impl Laws {
             self.awaited_evicted_at = Some(self.now);
         }
         self.last_loss = Some(self.now);
+        self.progress.on_loss();
         self.flushed_at = (fault == Fault::Flush).then_some(self.now);
         for claim in &mut self.claims {
             claim.losses.push(self.now);
@@ -228,6 +232,10 @@ impl Laws {
         let mut slots = keys.state.holders.iter().filter_map(|held| ClaimOptions::of(&held.record).slot);
         self.require(slots.all(|slot| taken.insert(slot)), format_args!("a holder has the slot of another"));
         self.check_end(keys, is_recovering);
+        let now_ms = CLOCK.wall_us(self.now) / 1000;
+        let waited = self.progress.needless_wait_ms(now_ms, keys, op, message.witness.as_ref(), result) * MS;
+        // The uptime has whole seconds.
+        self.require(waited <= self.grace + S, format_args!("{by} is not served within the grace"));
     }
 
     /// The server has made this grant. Marks the holders that it passes over, if they have an excuse.

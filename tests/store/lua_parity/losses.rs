@@ -27,7 +27,7 @@ const OPERATIONS: u64 = 15_000;
 const ROUND_LENGTH: u64 = 150;
 const CLIENTS: usize = 14;
 /// The side keys that [`readback::READ_STATE`] takes, then the others of the rule.
-const SIDES: [&str; 13] = [
+const SIDES: [&str; 14] = [
     "queue",
     "waiters",
     "holders",
@@ -41,6 +41,7 @@ const SIDES: [&str; 13] = [
     "slots",
     "build",
     "displaced",
+    "cleared",
 ];
 
 /// Copies the keys after the first into that one if ARGV[1] is `save`, and back otherwise.
@@ -232,6 +233,13 @@ impl<'a> Round<'a> {
                 self.pipe.del(name).ignore();
                 return what;
             }
+            28 => {
+                self.keys.cleared_ms = Some(self.conditions.now_us / 1000);
+                self.keys.awaited.clear();
+                let [awaited, cleared] = ["awaited", "cleared"].map(|name| self.side(name));
+                self.pipe.del(awaited).ignore().set(cleared, self.conditions.now_us / 1000).ignore();
+                return "force-release --now".to_owned();
+            }
             _ => return String::new(),
         };
         self.pipe.add_command(command).ignore();
@@ -328,6 +336,8 @@ impl Turn {
             memory,
             has_token: readback.listed,
             token_created_ms: redis::from_redis_value(replies[6].clone()).unwrap(),
+            // The script only reads it.
+            cleared_ms: self.keys.cleared_ms,
             marker_until_ms: foreign.then(|| self.keys.marker_until_ms.unwrap_or_default()),
             awaited: awaited(&replies[2]),
             pins: pins(&replies[4]),

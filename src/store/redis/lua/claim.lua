@@ -96,16 +96,21 @@ local function remove()
   return reply
 end
 
-local function with_holders(reply)
+local function with_holders(reply, most)
   reply[#reply + 1] = count
-  for at = 1, math.min(count, MOST_SHOWN) do
+  for at = 1, math.min(count, most or MOST_SHOWN) do
     local held = nth(BY_AGE, at)
     reply[#reply + 1] = held and held.text
   end
   return reply
 end
 
+-- The time until a waiter may be served without any further request.
 local function lapse()
+  local blocked = recovery.blocked_left()
+  if blocked > 0 then
+    return blocked
+  end
   local first = nth(BY_END, 1)
   return first and math.max(first.ends - now, 0) or foreign and math.max(redis.call('PTTL', KEY), -1) or -1
 end
@@ -129,8 +134,10 @@ local function enqueue(e, is_next)
   refresh_waiter(e)
 end
 
+-- The first waiter and its successor witness many holders. The cost of that does not grow with the queue.
 local function waiting()
-  return with_holders({ 'waiting', now, redis.call('ZRANK', QUEUE, id) + 1, lapse() })
+  local position = redis.call('ZRANK', QUEUE, id) + 1
+  return with_holders({ 'waiting', now, position, lapse() }, AWAITED and position <= 2 and MOST_WITNESSED)
 end
 
 local function confirm(held)

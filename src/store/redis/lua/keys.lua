@@ -1,8 +1,8 @@
 -- What every operation reads first, and access to the keys of one lock. script.rs describes the keys and their formats.
 --
 -- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, the wake list of the claim in ARGV[2],
--- three for log.lua, and three for options.lua. A call that takes part in recovery adds awaited, pins, promoted and
--- created.
+-- three for log.lua, and three for options.lua. A call that takes part in recovery adds awaited, pins, promoted, created
+-- and cleared.
 -- ARGV: the operation, the claim, its ttl_ms; then
 --   ask (acquire): limit, process (0 or 1), record, wait (0 or 1)
 --   renew: limit, process, record, token (empty: none)
@@ -16,11 +16,11 @@
 -- clean up after an abandoned lock.
 
 local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, _, INDEX, WAKE = unpack(KEYS)
-local AWAITED, PINS, PROMOTED, CREATED
+local AWAITED, PINS, PROMOTED, CREATED, CLEARED
 local GRACE = 0
 local LEAST_GRACE_LEFT = 0
-if #KEYS == 19 then
-  AWAITED, PINS, PROMOTED, CREATED = unpack(KEYS, 16)
+if #KEYS == 20 then
+  AWAITED, PINS, PROMOTED, CREATED, CLEARED = unpack(KEYS, 16)
   GRACE = tonumber(ARGV[8])
   LEAST_GRACE_LEFT = tonumber(ARGV[9])
 end
@@ -35,6 +35,7 @@ local MANY_TOMBSTONES = 64
 local MARKER = '{"rlock":1,"holders":"aside"}'
 local LONGEST_VALUE = 4096
 local MOST_SHOWN = 8
+local MOST_WITNESSED = 100
 local GREATEST = 9007199254740991
 local ENTRY = '^{"rlock":1,"id":"(%x+)","limit":(%d+),"process":([01]),"token":(%d+),'
   .. '"since_ms":(%d+),"until_ms":(%d+),"ttl_ms":(%d+)(.*)}$'

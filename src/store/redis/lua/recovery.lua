@@ -3,8 +3,10 @@
 -- how.
 --
 -- AWAITED is a sorted set of holders that others have seen and that have not been heard from since the loss, scored by
--- the end of their leases. Two kinds of member stand for holders that no witness could name: `count:N`, until N hold
--- again, and `hash`, for those of a side hash that was lost.
+-- the end of their leases. One that is put back keeps its own place, like any holder. Only a member without an entry
+-- blocks the whole key. `count:N` and `hash` stand for holders that nobody could name, and last for one grace.
+--
+-- CLEARED has the time of the last `force-release --now`. What a waiter saw before then is not put back.
 --
 -- A missing TOKEN shows a waiter that the server has lost data, but any claim creates it again. So CREATED has the time
 -- of that for a minute, unless the new token shows it.
@@ -43,10 +45,23 @@ do
     expire_with_last(AWAITED)
   end
 
-  -- Removes those that are no longer awaited. Returns how much longer the others are, at most.
+  local function end_of_grace()
+    return now + math.max(GRACE, WINDOW)
+  end
+
+  -- Lets a witness put holders back under a marker that has none.
+  local function replace_lost_hash()
+    if has_lost_hash() then
+      foreign = false
+      await('hash', math.min(now + redis.call('PTTL', KEY), end_of_grace()))
+    end
+  end
+
+  -- Removes those that are no longer awaited. Returns how much longer the others are, and those without an entry.
   local function awaited_left()
     local all = may_await and redis.call('ZRANGE', AWAITED, '0', '-1', 'WITHSCORES') or {}
     local left = 0
+    local blocked = 0
     for at = 1, #all, 2 do
       local claim_id = all[at]
       local ends = tonumber(all[at + 1])
@@ -55,15 +70,23 @@ do
         redis.call('ZREM', AWAITED, claim_id)
       else
         left = math.max(left, ends - now)
+        if ends - now > blocked and not find(claim_id) then
+          blocked = ends - now
+        end
       end
     end
     may_await = left > 0
-    return left
+    return left, blocked
+  end
+
+  -- How much longer missing holders block the whole key.
+  function recovery.blocked_left()
+    return select(2, awaited_left())
   end
 
   -- Whether nothing new is granted.
   function recovery.is_on()
-    return AWAITED and (server.grace_left() > 0 or awaited_left() > 0)
+    return AWAITED and (server.grace_left() > 0 or recovery.blocked_left() > 0)
   end
 
   -- Only the key's last token can show it, and not if it dates from before this server, which may have missed a later
@@ -167,10 +190,7 @@ do
     elseif held then
       remove_holder(held)
     end
-    if has_lost_hash() then
-      foreign = false
-      await('hash', now + redis.call('PTTL', KEY))
-    end
+    replace_lost_hash()
     if make_room(e, true, true) then
       put_back(e)
       redis.call('ZREM', AWAITED, id)
@@ -212,10 +232,20 @@ do
     return math.max(now, newest and newest.since or 0)
   end
 
+  -- Whether the holder `e` was released or force-released after the client saw it. Revoking a claim without a process
+  -- releases it.
+  local function is_released(e)
+    if has_tombstone(e.id) or not e.process and redis.call('ZSCORE', GONE, 'c:' .. e.id) then
+      return true
+    end
+    local cleared = tonumber(redis.call('GET', CLEARED) or '')
+    return cleared and SEEN <= cleared and cleared <= now
+  end
+
   -- Awaits a holder that the client saw, if it is missing for no ordinary reason. Returns whether it is.
   local function restore_seen(e, has_forgotten)
-    local is_running = e.ends > latest_time() and now - SEEN < TOMBSTONE
-    if not (is_running or has_forgotten) or is_accounted_for(e) or has_tombstone(e.id) then
+    local is_running = e.ends > latest_time() and (has_forgotten or now - SEEN < TOMBSTONE)
+    if not (is_running or has_forgotten) or is_accounted_for(e) or is_released(e) then
       return false
     end
     -- The holder may have renewed just before the loss. That is allowed for only once, or a dead one could stay for
@@ -232,6 +262,9 @@ do
     local held = find(e.id)
     local ends = e.ends
     local may_be_behind = has_forgotten or server.began() == 0 or server.began() > SEEN
+    if is_running then
+      replace_lost_hash()
+    end
     if is_running and held then
       held.ends = e.ends
       held.ttl = e.ttl
@@ -241,10 +274,13 @@ do
       put_back(e)
       -- The holder's own check would find nothing amiss.
       wake(e.id, 'restored')
+    elseif is_running and options.slot_holder(options.of(e.tail).slot) then
+      -- A later grant has its slot, so it has no place left to keep.
+      return true
     end
     -- Without a process nobody will answer. The entry is enough, once the other holders have had time to displace it.
     if is_running and not e.process and find(e.id) then
-      ends = math.min(ends, now + math.max(GRACE, WINDOW))
+      ends = math.min(ends, end_of_grace())
     end
     await(e.id, ends)
     return true
@@ -278,13 +314,11 @@ do
     end
     -- Any later, the client may have lost its place by missing a grant.
     local is_loss = now - SEEN < math.min(ttl, WINDOW) and not (own_mark or find(id) or redis.call('ZSCORE', QUEUE, id))
-    local longest = 0
     for _, e in ipairs(holders) do
       is_loss = restore_seen(e, has_forgotten) or is_loss
-      longest = math.max(longest, e.ttl)
     end
-    if is_loss and TOTAL > #holders and KIND ~= 'recovering' then
-      await('count:' .. TOTAL, now + longest)
+    if is_loss and TOTAL > #holders then
+      await('count:' .. TOTAL, end_of_grace())
     end
   end
 
@@ -331,7 +365,7 @@ do
     local may_be_restored = name == 'renew' and status == 'gone' and not own_mark and not find(id)
       and options.may_take_back(options.of(new_entry().tail).slot)
     if may_be_restored and (tonumber(ARGV[7]) or last_token) >= last_token and fits(tonumber(ARGV[4])) then
-      return math.max(server.grace_left(), awaited_left())
+      return math.max(server.grace_left(), recovery.blocked_left())
     end
     return 0
   end
@@ -351,6 +385,9 @@ do
     -- With the nested reply first, Redis 6.2 sends all of it in one write. A second write fails if the client has left,
     -- and the server then discards the release that the client sent last.
     local own = leased and leased.text or ''
-    return { reply, 'recovery', put_off, awaited, reclaim, has_pins and 1 or 0, own, table.concat(unwoken, ' ') }
+    return {
+      reply, 'recovery', put_off, awaited, reclaim, has_pins and 1 or 0, own, table.concat(unwoken, ' '),
+      server.recent_promotion(),
+    }
   end
 end

@@ -8,6 +8,7 @@ do
   local RATE_MARGIN = 4
   local sections = {}
   local began = nil
+  local recent_promotion = {}
 
   local function info(section, name)
     sections[section] = sections[section] or redis.pcall('INFO', section)
@@ -23,24 +24,31 @@ do
   end
 
   -- A server does not tell when it was promoted, only how much was written since. Unless that rules out a recent
-  -- promotion, it counts from this key's first request.
+  -- promotion, it counts from this key's first request. promotion.rs tells the other keys when that grace is over.
   local function promoted()
     local offset = tonumber(info('replication', 'second_repl_offset') or -1)
     if offset < 0 then
       return 0
     end
     local history = info('replication', 'master_replid')
-    local seen, at = string.match(redis.call('GET', PROMOTED) or '', '^(%x+) (%d+)$')
-    if seen == history and tonumber(at) <= now then
-      return tonumber(at)
-    end
     local written = tonumber(info('replication', 'master_repl_offset') or 0) - offset
     local rate = tonumber(info('stats', 'instantaneous_input_kbps') or 0) * 1024
-    if written > math.max(rate * RATE_MARGIN, LEAST_RATE) * GRACE / SECOND then
-      return 0
+    local may_be_recent = written <= math.max(rate * RATE_MARGIN, LEAST_RATE) * GRACE / SECOND
+    local seen, at = string.match(redis.call('GET', PROMOTED) or '', '^(%x+) (%d+)$')
+    at = seen == history and tonumber(at) <= now and tonumber(at)
+    if not may_be_recent then
+      return at or 0
+    elseif not at then
+      at = now
+      redis.call('SET', PROMOTED, history .. ' ' .. int(now), 'PX', WEEK)
     end
-    redis.call('SET', PROMOTED, history .. ' ' .. int(now), 'PX', WEEK)
-    return now
+    recent_promotion = { history, math.max(at + GRACE - now, 0) }
+    return at
+  end
+
+  -- While another key would get a grace for the promotion: its replication id, and what is left of this key's grace.
+  function server.recent_promotion()
+    return unpack(recent_promotion)
   end
 
   -- When this server became the master; 0 if that is unknown or long ago.

@@ -55,7 +55,8 @@ impl Redis {
         deadline: BootInstant,
     ) -> StoreResult<OpResult> {
         let call = Call::of_ballot(key, op, ballot).logging(self.retention, ballot.note.as_ref());
-        let result = self.call(key, op, &call, deadline).map(|(_, reply)| reply.said);
+        let reply = self.call(key, op, &call, deadline).and_then(|value| self.decode(op, &value));
+        let result = reply.map(|(_, reply)| reply.said);
         self.record_result(key, op, &call, &result);
         self.thin_unanswered(key);
         result

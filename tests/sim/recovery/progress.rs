@@ -1,0 +1,72 @@
+//! The law of progress: once faults end and all holders have released, the first waiter is served within the grace.
+//!
+//! It holds for each place too. A waiter that fits beside the holders is served, unless the server lacks one of them.
+//!
+//! A claim has *released* if the server has got its release and has lost nothing since. After a loss, one that had
+//! released looks just like one that is cut off, so it counts as a holder for as long as anybody says that it may hold.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kit::recovery::Keys;
+use rlock::claim::{AcquireResult, ClaimId, Limit, Op, OpResult};
+use rlock::store::redis::recovery::Witness;
+
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The latest end that each claim's lease can have, by what the server has stored or been told.
+    may_hold_until_ms: BTreeMap<ClaimId, u64>,
+    released: BTreeSet<ClaimId>,
+    /// The clients that have reached the server since the last loss. The first request of each may bring news of it.
+    heard: BTreeSet<ClaimId>,
+    /// Since when the first waiter has been refused with no holder in its way.
+    refused_since_ms: Option<u64>,
+}
+
+impl Progress {
+    pub(super) fn on_loss(&mut self) {
+        self.released.clear();
+        self.heard.clear();
+    }
+
+    /// `op` has run, and left `keys`. Returns for how long the first waiter has been refused with nobody in its way.
+    pub(super) fn needless_wait_ms(
+        &mut self,
+        now_ms: u64,
+        keys: &Keys,
+        op: &Op,
+        witness: Option<&Witness>,
+        result: &OpResult,
+    ) -> u64 {
+        for held in keys.state.holders.iter().chain(witness.iter().flat_map(|witness| &witness.holders)) {
+            let renewed_until_ms = if held.process { now_ms + held.ttl_ms } else { 0 };
+            let until_ms = self.may_hold_until_ms.entry(held.id).or_default();
+            *until_ms = held.until_ms.max(renewed_until_ms).max(*until_ms);
+        }
+        let is_first_request = self.heard.insert(op.id());
+        if is_first_request {
+            self.refused_since_ms = None;
+        }
+        match (op, result) {
+            (Op::Ask(request), OpResult::Ask(AcquireResult::Waiting { position: 1, .. }))
+                if self.has_room(now_ms, keys, request.limit) =>
+            {
+                return now_ms - *self.refused_since_ms.get_or_insert(now_ms);
+            }
+            (_, OpResult::Ask(AcquireResult::Waiting { position: 1, .. } | AcquireResult::Granted { .. })) => {
+                self.refused_since_ms = None;
+            }
+            (Op::Drop { id, .. } | Op::Condemn { id, .. }, _) => {
+                self.released.insert(*id);
+            }
+            _ => {}
+        }
+        0
+    }
+
+    fn has_room(&self, now_ms: u64, keys: &Keys, limit: Limit) -> bool {
+        let may_hold = |(id, until_ms): &(&ClaimId, &u64)| **until_ms > now_ms && !self.released.contains(id);
+        let stored: Option<Vec<_>> =
+            self.may_hold_until_ms.iter().filter(may_hold).map(|(id, _)| keys.holder(*id)).collect();
+        stored.is_some_and(|all| all.iter().map(|held| held.limit).fold(limit, Limit::stricter).allows(all.len() + 1))
+    }
+}
