@@ -1,8 +1,18 @@
 //! The public paths of earlier releases, as re-exports of the present items. `tests/compat.rs` uses them all.
 //!
 //! Each `in_x` holds the old names of module `x`, which re-exports them with one hidden line. No other code uses them.
+//! The files below have the released `Store` trait, and the adapters between it and the stores.
 
 #![allow(missing_docs, reason = "each item is documented under its present name")]
+
+mod from_store;
+mod functions;
+mod store;
+mod store_url;
+mod to_store;
+
+#[cfg(test)]
+pub(crate) use self::from_store::FromStore;
 
 pub(crate) mod in_root {
     pub use crate::{history as log, registry as stores, subcommand as command};
@@ -83,7 +93,13 @@ pub(crate) mod in_report {
     };
 }
 
+pub(crate) mod in_registry {
+    pub use crate::compat::functions::{check, check_detached, first_level, refusal_of_run};
+}
+
 pub(crate) mod in_run {
+    pub use crate::compat::functions::run_on;
+
     pub mod hold {
         pub use crate::lock::message::Release;
     }
@@ -103,9 +119,11 @@ pub(crate) mod in_events {
 }
 
 pub(crate) mod in_store {
+    pub use crate::compat::store::{BatchResult, Listed, Operation, SearchEvent, SearchEvent as Find, Store};
+    pub use crate::compat::store_url::{StoreUrl, StoreUrl as Site};
     pub use crate::store::{
         Capabilities as Can, ClaimOutcome as Aftermath, ConnectionState as Line, KeyStatus as Look,
-        Requirement as Wanted, SearchEvent as Find, StoreResult as Reply, StoreUrl as Site,
+        Requirement as Wanted, StoreResult as Reply,
     };
 
     pub mod exam {

@@ -1,6 +1,5 @@
 //! The list of stores: which scheme names which, and how each is opened.
 
-use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +7,10 @@ use crate::claim::{ClaimOptions, Limit};
 use crate::exit::{Error, ExitKind};
 use crate::store::etcd::EtcdUrl;
 use crate::store::redis::Deployment;
-use crate::store::{Access, Requirement, Store, StoreUrl, consul, local, quorum, redis, zk};
+use crate::store::{Access, Backend, BackendUrl, LogKind, Requirement, consul, local, quorum, redis, zk};
+
+#[doc(hidden)]
+pub use crate::compat::in_registry::*;
 
 /// Parses the rest of a URL after its prefix.
 type Parse = fn(&str) -> Result<Url, String>;
@@ -44,10 +46,10 @@ const FORMS: &str = "write local:, redis://host:6379, unix:///path, etcd://host,
 
 /// The URL of any store.
 #[derive(Clone, Debug)]
-pub struct Url(Arc<dyn StoreUrl>);
+pub struct Url(Arc<dyn BackendUrl>);
 
 impl Url {
-    fn new(url: impl StoreUrl + 'static) -> Self {
+    fn new(url: impl BackendUrl + 'static) -> Self {
         Self(Arc::new(url))
     }
 
@@ -93,22 +95,19 @@ impl Url {
         Err(format!("has no known scheme; {FORMS}"))
     }
 
-    /// See [`StoreUrl::with_access`].
+    /// See [`BackendUrl::with_access`].
     pub(crate) fn or_access(self, defaults: &Access) -> Self {
         self.0.with_access(defaults).map_or(self, Self)
+    }
+
+    /// What the URL can say, whatever its store.
+    pub(crate) fn backend(&self) -> &Arc<dyn BackendUrl> {
+        &self.0
     }
 
     /// The store's name for messages, without user and password.
     pub fn name(&self) -> String {
         self.0.to_string()
-    }
-}
-
-impl Deref for Url {
-    type Target = dyn StoreUrl;
-
-    fn deref(&self) -> &Self::Target {
-        self.0.as_ref()
     }
 }
 
@@ -151,53 +150,60 @@ pub fn joined(urls: &[&str]) -> Option<String> {
 }
 
 /// Refuses, before anything is sent, what the store cannot do.
-pub fn check(store: &dyn Store, requirement: Requirement) -> Result<(), Error> {
-    let refusal = store.refusal(requirement);
-    refusal.map_or(Ok(()), |why| Err(ExitKind::Config.error(format!("{}: {why}", store.name()))))
+pub(crate) fn require(store: &dyn Backend, requirement: Requirement) -> Result<(), Error> {
+    refuse(&store.name(), store.features().refusal(requirement))
+}
+
+/// Fails if the store with this `name` has given a `refusal`.
+pub(crate) fn refuse(name: &str, refusal: Option<String>) -> Result<(), Error> {
+    refusal.map_or(Ok(()), |why| Err(ExitKind::Config.error(format!("{name}: {why}"))))
 }
 
 /// Refuses `renew` and `release` on a store in which `acquire` cannot have made a claim.
-pub fn check_detached(store: &dyn Store) -> Result<(), Error> {
-    let capabilities = store.can();
+pub(crate) fn require_detached(store: &dyn Backend) -> Result<(), Error> {
+    let capabilities = store.features().locks;
     let claim =
         Requirement::Claim { limit: Limit::EXCLUSIVE, ttl: capabilities.least_ttl, detached: true, replicas: 0 };
-    if capabilities.detached { Ok(()) } else { check(store, claim) }
+    if capabilities.detached { Ok(()) } else { require(store, claim) }
 }
 
 /// Refuses a `renew --ttl` that `acquire` would refuse. One that is too short is harmless: no lease is ever shortened.
-pub(crate) fn check_renewal(store: &dyn Store, ttl: Duration) -> Result<(), Error> {
-    let ttl = ttl.max(store.can().least_ttl);
-    check(store, Requirement::Claim { limit: Limit::EXCLUSIVE, ttl, detached: true, replicas: 0 })
+pub(crate) fn check_renewal(store: &dyn Backend, ttl: Duration) -> Result<(), Error> {
+    let ttl = ttl.max(store.features().locks.least_ttl);
+    require(store, Requirement::Claim { limit: Limit::EXCLUSIVE, ttl, detached: true, replicas: 0 })
 }
 
 /// Refuses `--once` on a store that could not remember a success.
-pub(crate) fn check_once(store: &dyn Store) -> Result<(), Error> {
+pub(crate) fn check_once(store: &dyn Backend) -> Result<(), Error> {
     let why = "--once and --once-per are not supported; use Redis or a local store";
-    if store.keeps_records() { Ok(()) } else { Err(ExitKind::Config.error(format!("{}: {why}", store.name()))) }
+    refuse(&store.name(), (store.features().log == LogKind::None).then(|| why.into()))
 }
 
 /// The options of a claim as far as the store acts on them. Permits work without slots; the others are refused.
-pub(crate) fn check_options(store: &dyn Store, options: ClaimOptions) -> Result<ClaimOptions, Error> {
-    let support = store.option_support();
+pub(crate) fn check_options(store: &dyn Backend, options: ClaimOptions) -> Result<ClaimOptions, Error> {
+    let support = store.features().options;
     let (option, others) = match options {
         ClaimOptions { supersede: true, .. } if !support.supersede => ("--supersede", "etcd, ZooKeeper, "),
         ClaimOptions { next: true, .. } if !support.next => ("--next", ""),
         _ => return Ok(ClaimOptions { wants_slot: options.wants_slot && support.slots, ..options }),
     };
-    let why =
-        if store.can().ordered { "orders waiters by their arrival alone" } else { "keeps no order among waiters" };
+    let why = if store.features().locks.ordered {
+        "orders waiters by their arrival alone"
+    } else {
+        "keeps no order among waiters"
+    };
     let advice = format!("omit {option}, or use a local store, {others}one Redis server, Sentinel or Cluster");
     Err(ExitKind::Config.error(format!("{}: this store {why}; {advice}", store.name())))
 }
 
 /// Why the store would refuse an exclusive run with this lease and `--wait-replicas`, and what to do instead.
-pub fn refusal_of_run(store: &dyn Store, ttl: Duration, replicas: u32) -> Option<String> {
-    store.refusal(Requirement::Claim { limit: Limit::EXCLUSIVE, ttl, detached: false, replicas })
+pub(crate) fn run_refusal(store: &dyn Backend, ttl: Duration, replicas: u32) -> Option<String> {
+    store.features().refusal(Requirement::Claim { limit: Limit::EXCLUSIVE, ttl, detached: false, replicas })
 }
 
 /// The store that `--local-first` puts in front of `store`; `None` if that serves only this host anyway.
-pub fn first_level(store: &dyn Store) -> Option<Url> {
-    store.can().other_hosts.then(|| Url::local().0)
+pub(crate) fn local_level(store: &dyn Backend) -> Option<Url> {
+    store.features().locks.other_hosts.then(|| Url::local().0)
 }
 
 #[cfg(test)]

@@ -20,11 +20,11 @@ mod setup;
 pub mod events;
 pub mod supervisor;
 
-use crate::exit::{Exit, ExitKind};
+use crate::exit::{Error, Exit, ExitKind};
 use crate::net::cancel::Cancel;
 use crate::report::{self, ReportFile};
 use crate::settings::{RunSettings, Settings};
-use crate::store::Store;
+use crate::store::{Backend, Requirement};
 
 pub use acquire::acquire;
 use context::RunContext;
@@ -36,14 +36,14 @@ pub use crate::compat::in_run::*;
 
 /// Runs the command under the lock. An error means that rlock could not request the lock or supervise the command.
 pub fn run(settings: &Settings, run: &RunSettings) -> anyhow::Result<Exit> {
-    run_on(settings, run, |cancel| settings.store.open(cancel))
+    run_in(settings, run, |cancel, requirements| setup::open(&settings.store, cancel, requirements))
 }
 
-/// Like [`run`], on the store that `open` returns.
-pub fn run_on(
+/// Like [`run`], on the store that `open` returns if it meets the requirements.
+pub(crate) fn run_in(
     settings: &Settings,
     run: &RunSettings,
-    open: impl FnOnce(&Cancel) -> Box<dyn Store>,
+    open: impl FnOnce(&Cancel, &[Requirement]) -> Result<Box<dyn Backend>, Error>,
 ) -> anyhow::Result<Exit> {
     // Take over `--report fd:N` before rlock opens a descriptor that could get that number.
     let file = run.report.as_ref().map(ReportFile::open).transpose();

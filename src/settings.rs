@@ -29,7 +29,7 @@ use crate::lock::lease::OnLost;
 use crate::net::cancel::Cancel;
 use crate::once::Once;
 use crate::registry::Url;
-use crate::store::{Options, Store};
+use crate::store::{Backend, Options};
 use file::File;
 pub use file::{DEFAULT_PATH, file_keys};
 pub use monitoring::{Monitor, Selection, Thresholds};
@@ -71,9 +71,11 @@ pub struct StoreSettings {
 
 impl StoreSettings {
     /// Opens the store. It connects on the first request.
-    pub fn open(&self, cancel: &Cancel) -> Box<dyn Store> {
-        let mut store = self.url.open(&self.options, cancel);
-        store.set_recovery_grace(self.recovery_grace);
+    pub(crate) fn open_backend(&self, cancel: &Cancel) -> Box<dyn Backend> {
+        let mut store = self.url.backend().open(&self.options, cancel);
+        if let Some(store) = store.recovers() {
+            store.set_grace(self.recovery_grace);
+        }
         store
     }
 }

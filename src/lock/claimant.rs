@@ -245,13 +245,13 @@ impl Claimant {
         }
     }
 
-    /// Takes [`Store::recovery`](crate::store::Store::recovery). Call it just before [`Claimant::on_response`].
+    /// Takes an outcome's recovery. Call it just before [`Claimant::on_response`].
     #[doc(hidden)]
     pub fn recovering(&mut self, recovery: Option<Recovery>) {
         self.recovery = recovery;
     }
 
-    /// Takes [`Store::detail`](crate::store::Store::detail). Call it just before [`Claimant::on_response`].
+    /// Takes an outcome's detail. Call it just before [`Claimant::on_response`].
     #[doc(hidden)]
     pub fn note_detail(&mut self, detail: Option<Detail>) {
         // A command keeps the slot that it was started with.
@@ -274,7 +274,7 @@ impl Claimant {
         }
     }
 
-    /// Takes the response to the request sent at `sent`. `rest` is [`Store::rest`](crate::store::Store::rest).
+    /// Takes the response to the request sent at `sent`. `rest` is the store's refresh interval.
     pub fn on_response(
         &mut self,
         (sent, now): (BootInstant, BootInstant),

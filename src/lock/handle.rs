@@ -2,26 +2,24 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 
 use super::lock_set::{LockSet, LockSetAction};
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
-use super::worker::{Outbox, StoreWorker, WorkerClaim, WorkerCommand};
+use super::worker::{MemberCommand, Outbox, StoreWorker, WorkerClaim, WorkerCommand, WorkerMessage};
 use crate::claim::Detail;
 use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::net::cancel::Cancel;
 use crate::once::OnceRecord;
-use crate::store::{Store, StoreResult};
+use crate::store::{Backend, StoreResult};
 
 /// What one worker is started with.
 pub(crate) struct WorkerSpec {
-    pub(crate) store: Box<dyn Store>,
+    pub(crate) store: Box<dyn Backend>,
     /// The cancel that the store was opened with.
     pub(crate) cancel: Cancel,
     /// The claims to make in that store.
@@ -32,14 +30,13 @@ pub(crate) struct WorkerSpec {
 pub(crate) struct LockHandle {
     lock_set: LockSet,
     workers: Vec<WorkerHandle>,
-    inbox: Receiver<Option<(MemberId, ClaimEvent)>>,
-    once_responses: Receiver<StoreResult<OnceRecord>>,
+    inbox: Receiver<WorkerMessage>,
     notifier: Cancel,
-    log_entry: Arc<OnceLock<LogEntry>>,
-    unproven_reclaims: Arc<AtomicU64>,
-    removal: Arc<OnceLock<LogEntry>>,
-    details: Arc<Mutex<BTreeMap<MemberId, Detail>>>,
-    is_in_use: Arc<AtomicBool>,
+    /// What the messages that were read have said besides their events.
+    once_response: Option<StoreResult<OnceRecord>>,
+    unproven_reclaims: u64,
+    removal: Option<Box<LogEntry>>,
+    details: BTreeMap<MemberId, Detail>,
     /// The lock set's unread events.
     unread: VecDeque<(MemberId, ClaimEvent)>,
     is_over: bool,
@@ -48,9 +45,16 @@ pub(crate) struct LockHandle {
 /// The link to one worker's thread.
 struct WorkerHandle {
     members: Vec<MemberId>,
-    commands: Sender<(MemberId, WorkerCommand)>,
+    commands: Sender<WorkerCommand>,
     /// Makes the worker read its commands.
     cancel: Cancel,
+}
+
+impl WorkerHandle {
+    fn send(&self, command: WorkerCommand) {
+        // A worker that is gone has finished, or has reported its panic.
+        let _ = self.commands.send(command);
+    }
 }
 
 /// A worker has panicked.
@@ -60,27 +64,12 @@ pub(crate) struct ThreadGone;
 impl LockHandle {
     /// Starts one worker for each spec; their claims are the members of `lock_set`. `notifier` fires on an event.
     pub(crate) fn start(lock_set: LockSet, specs: Vec<WorkerSpec>, notifier: Cancel) -> io::Result<Self> {
-        let (events, inbox) = channel();
-        let (once_sender, once_responses) = channel();
-        let log_entry = Arc::default();
-        let unproven_reclaims = Arc::default();
-        let removal = Arc::default();
-        let details = Arc::default();
-        let is_in_use = Arc::default();
+        let (messages, inbox) = channel();
         let mut workers = Vec::new();
         // The first level starts last, so that a thread that fails does so before its first request.
         for WorkerSpec { store, cancel, claims } in specs.into_iter().rev() {
             let members = claims.iter().map(|claim| claim.member).collect();
-            let outbox = Outbox {
-                events: events.clone(),
-                once_responses: once_sender.clone(),
-                notifier: notifier.clone(),
-                log_entry: Arc::clone(&log_entry),
-                unproven_reclaims: Arc::clone(&unproven_reclaims),
-                removal: Arc::clone(&removal),
-                details: Arc::clone(&details),
-                is_in_use: Arc::clone(&is_in_use),
-            };
+            let outbox = Outbox { messages: messages.clone(), notifier: notifier.clone() };
             let (worker, commands) = StoreWorker::new(store, claims, cancel.clone(), outbox);
             thread::Builder::new().name("renewal".into()).spawn(move || worker.run())?;
             workers.push(WorkerHandle { members, commands, cancel });
@@ -89,44 +78,41 @@ impl LockHandle {
             lock_set,
             workers,
             inbox,
-            once_responses,
             notifier,
-            log_entry,
-            unproven_reclaims,
-            removal,
-            details,
-            is_in_use,
+            once_response: None,
+            unproven_reclaims: 0,
+            removal: None,
+            details: BTreeMap::new(),
             unread: VecDeque::new(),
             is_over: false,
         })
     }
 
     /// Sets the log entry that the members' final requests carry. The first one stands.
-    pub(crate) fn set_log_entry(&self, log_entry: LogEntry) {
-        self.log_entry.get_or_init(|| log_entry);
+    pub(crate) fn set_log_entry(&self, log_entry: &LogEntry) {
+        self.workers.iter().for_each(|worker| worker.send(WorkerCommand::Ended(Box::new(log_entry.clone()))));
     }
 
     /// How often a claim was reclaimed although somebody else may have held its key meanwhile.
     pub(crate) fn unproven_reclaims(&self) -> u64 {
-        self.unproven_reclaims.load(Ordering::SeqCst)
+        self.unproven_reclaims
     }
 
     /// The log entry that says who removed a member from its queue, if the store has one.
     pub(crate) fn removal(&self) -> Option<&LogEntry> {
-        self.removal.get()
+        self.removal.as_deref()
     }
 
     /// The slot of a member that holds, or the successor of one that was superseded.
     pub(crate) fn detail(&self, member: MemberId) -> Option<Detail> {
-        self.details.lock().unwrap_or_else(PoisonError::into_inner).get(&member).cloned()
+        self.details.get(&member).cloned()
     }
 
     /// Has every member renewed now, for the longer `ttl`.
     pub(crate) fn extend(&self, ttl: Duration) {
         for worker in &self.workers {
             for member in &worker.members {
-                // A worker that is gone has reported its panic.
-                let _ = worker.commands.send((*member, WorkerCommand::Extend(ttl)));
+                worker.send(WorkerCommand::Member(*member, MemberCommand::Extend(ttl)));
             }
             worker.cancel.fire();
         }
@@ -139,7 +125,7 @@ impl LockHandle {
 
     /// Notes that the command starts. From then on, an expired lease is worth reclaiming even without proof.
     pub(crate) fn mark_in_use(&self) {
-        self.is_in_use.store(true, Ordering::SeqCst);
+        self.workers.iter().for_each(|worker| worker.send(WorkerCommand::InUse));
     }
 
     /// At the grant, each member's fencing token, in the order of their ids.
@@ -166,15 +152,14 @@ impl LockHandle {
     /// Has a record of `--once` offered for the key of `member`, which holds.
     pub(crate) fn offer_once(&self, member: MemberId, record: OnceRecord) {
         if let Some(worker) = self.workers.iter().find(|worker| worker.members.contains(&member)) {
-            // A worker that is gone has reported its panic.
-            let _ = worker.commands.send((member, WorkerCommand::Offer(record)));
+            worker.send(WorkerCommand::Member(member, MemberCommand::Offer(record)));
             worker.cancel.fire();
         }
     }
 
-    /// The response to the offer, if it has arrived.
-    pub(crate) fn take_once_response(&self) -> Option<StoreResult<OnceRecord>> {
-        self.once_responses.try_recv().ok()
+    /// The response to the offer, if [`Self::next`] has read it.
+    pub(crate) fn take_once_response(&mut self) -> Option<StoreResult<OnceRecord>> {
+        self.once_response.take()
     }
 
     /// Tells every member to leave the queue or release, and waits for that until `deadline`.
@@ -198,12 +183,20 @@ impl LockHandle {
                 Ok(received) => received,
                 Err(_) => self.inbox.recv_timeout(deadline?.left()).ok()?,
             };
-            let Some((member, event)) = received else {
-                self.is_over = true;
-                return Some(Err(ThreadGone));
-            };
-            let actions = self.lock_set.on_event(member.index(), event, BootInstant::now());
-            self.perform(actions);
+            match received {
+                WorkerMessage::Event { member, event, detail } => {
+                    self.details.extend(detail.map(|detail| (member, detail)));
+                    let actions = self.lock_set.on_event(member.index(), event, BootInstant::now());
+                    self.perform(actions);
+                }
+                WorkerMessage::Removed(entry) => self.removal = self.removal.take().or(Some(entry)),
+                WorkerMessage::UnprovenReclaim => self.unproven_reclaims += 1,
+                WorkerMessage::Offered(response) => self.once_response = Some(response),
+                WorkerMessage::Panicked => {
+                    self.is_over = true;
+                    return Some(Err(ThreadGone));
+                }
+            }
         }
         None
     }
@@ -220,8 +213,7 @@ impl LockHandle {
                         continue;
                     };
                     let worker = &self.workers[at];
-                    // A worker that is gone has finished, or has reported its panic.
-                    let _ = worker.commands.send((member, WorkerCommand::Claim(command)));
+                    worker.send(WorkerCommand::Member(member, MemberCommand::Claim(command)));
                     to_wake.push(at);
                 }
             }

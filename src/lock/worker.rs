@@ -2,12 +2,9 @@
 
 mod batch;
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::thread;
 use std::time::Duration;
+use std::{mem, thread};
 
 use super::claimant::{ClaimAction, Claimant, Request, Response};
 use super::member::MemberId;
@@ -19,7 +16,7 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::once::OnceRecord;
-use crate::store::{ConnectionState, KeyStatus, Recovery, Store, StoreError, StoreResult};
+use crate::store::{Backend, KeyStatus, OpRequest, Outcome, Recovery, StoreError, StoreResult};
 use crate::suggestion;
 
 /// How many of the latest log entries are searched for who revoked a claim.
@@ -32,8 +29,18 @@ pub(crate) struct WorkerClaim {
     pub(crate) claimant: Claimant,
 }
 
-/// What the main thread wants of a member.
+/// All that the main thread tells a worker.
 pub(super) enum WorkerCommand {
+    /// The worker acts on it when its cancel fires.
+    Member(MemberId, MemberCommand),
+    /// The command starts.
+    InUse,
+    /// How the run ended, for the members' final requests. The first one stands.
+    Ended(Box<LogEntry>),
+}
+
+/// What the main thread wants of a member.
+pub(super) enum MemberCommand {
     Claim(ClaimCommand),
     /// Offer this record of `--once` for its key, in one try.
     Offer(OnceRecord),
@@ -57,44 +64,56 @@ enum WorkerAction {
 
 /// A store and its claimants.
 pub(super) struct StoreWorker {
-    store: Box<dyn Store>,
+    store: Box<dyn Backend>,
     claims: Vec<WorkerClaim>,
     /// The index of the claim that sent last.
     last: usize,
     /// The last request worked. After a failure, claims send alone, so that each learns its own error.
     may_batch: bool,
     cancel: Cancel,
-    commands: Receiver<(MemberId, WorkerCommand)>,
+    commands: Receiver<WorkerCommand>,
+    /// Those that were read before the cancel fired.
+    undelivered: Vec<(MemberId, MemberCommand)>,
+    is_in_use: bool,
+    summary: Option<Box<LogEntry>>,
     /// The offer to make next, and the index of its claim.
     offer: Option<(usize, OnceRecord)>,
     outbox: Outbox,
 }
 
-/// The channel to the main thread. `None` reports a panic.
+/// All that a worker tells the main thread.
+pub(super) enum WorkerMessage {
+    Event {
+        member: MemberId,
+        event: ClaimEvent,
+        /// With the event that ends the member's wait: its slot or its successor.
+        detail: Option<Detail>,
+    },
+    /// The entry that says who removed a member from its queue.
+    Removed(Box<LogEntry>),
+    /// A claim was reclaimed although somebody else may have held its key meanwhile.
+    UnprovenReclaim,
+    /// The response to [`MemberCommand::Offer`].
+    Offered(StoreResult<OnceRecord>),
+    Panicked,
+}
+
+/// The channel to the main thread.
 pub(super) struct Outbox {
-    pub(super) events: Sender<Option<(MemberId, ClaimEvent)>>,
-    pub(super) once_responses: Sender<StoreResult<OnceRecord>>,
+    pub(super) messages: Sender<WorkerMessage>,
     pub(super) notifier: Cancel,
-    /// How the run ended. The main thread sets it before its final command.
-    pub(super) log_entry: Arc<OnceLock<LogEntry>>,
-    /// How often a claim was reclaimed although somebody else may have held its key meanwhile.
-    pub(super) unproven_reclaims: Arc<AtomicU64>,
-    /// The entry that says who removed a claim from its queue. It is set before the event of that removal.
-    pub(super) removal: Arc<OnceLock<LogEntry>>,
-    /// Each member's slot or successor. It is set before the event that ends the member's wait.
-    pub(super) details: Arc<Mutex<BTreeMap<MemberId, Detail>>>,
-    /// The main thread has started the command.
-    pub(super) is_in_use: Arc<AtomicBool>,
 }
 
 impl Outbox {
-    fn post(&self, member: MemberId, event: ClaimEvent) {
-        self.send(Some((member, event)));
+    fn warn(&self, member: MemberId, warning: Option<String>) {
+        if let Some(warning) = warning {
+            self.send(WorkerMessage::Event { member, event: ClaimEvent::Warning(warning), detail: None });
+        }
     }
 
-    fn send(&self, message: Option<(MemberId, ClaimEvent)>) {
+    fn send(&self, message: WorkerMessage) {
         // A main thread that no longer listens is about to end.
-        let _ = self.events.send(message);
+        let _ = self.messages.send(message);
         self.notifier.fire();
     }
 }
@@ -102,7 +121,7 @@ impl Outbox {
 impl Drop for Outbox {
     fn drop(&mut self) {
         if thread::panicking() {
-            self.send(None);
+            self.send(WorkerMessage::Panicked);
         }
     }
 }
@@ -110,13 +129,26 @@ impl Drop for Outbox {
 impl StoreWorker {
     /// Also returns the channel for its commands, which it reads when the store's `cancel` fires.
     pub(super) fn new(
-        store: Box<dyn Store>,
+        store: Box<dyn Backend>,
         claims: Vec<WorkerClaim>,
         cancel: Cancel,
         outbox: Outbox,
-    ) -> (Self, Sender<(MemberId, WorkerCommand)>) {
+    ) -> (Self, Sender<WorkerCommand>) {
         let (sender, commands) = channel();
-        (Self { store, claims, last: 0, may_batch: true, cancel, commands, offer: None, outbox }, sender)
+        let worker = Self {
+            store,
+            claims,
+            last: 0,
+            may_batch: true,
+            cancel,
+            commands,
+            undelivered: Vec::new(),
+            is_in_use: false,
+            summary: None,
+            offer: None,
+            outbox,
+        };
+        (worker, sender)
     }
 
     /// Serves the claims until all are finished.
@@ -132,7 +164,7 @@ impl StoreWorker {
             return Some(WorkerAction::Offer(at, record));
         }
         let now = BootInstant::now();
-        let connection = self.store.line();
+        let connection = self.store.connection();
         let is_batching = self.prepare_batch(now, &connection);
         let mut sends = Vec::new();
         let mut listen = Vec::new();
@@ -174,7 +206,7 @@ impl StoreWorker {
         match action {
             WorkerAction::Offer(at, record) => self.offer_once(at, &record),
             WorkerAction::Send(at, request, deadline) => self.send(at, &request, deadline),
-            WorkerAction::SendTogether(ops, deadline) => self.send_together(ops, deadline),
+            WorkerAction::SendTogether(ops, deadline) => self.send_together(&ops, deadline),
             WorkerAction::Listen(listeners, until) => self.listen(&listeners, until),
             WorkerAction::Rest(until) => {
                 let woken = poll::wait(&[], &self.cancel, until);
@@ -190,96 +222,83 @@ impl StoreWorker {
     fn send(&mut self, at: usize, request: &Request, deadline: BootInstant) {
         self.last = at;
         let WorkerClaim { key, claimant, .. } = &self.claims[at];
+        let store = self.store.as_mut();
         let sent = BootInstant::now();
-        let response = match request {
-            Request::Op(op) => {
-                let entry = claimant.note(self.outbox.log_entry.get(), sent);
-                self.store.obey_noted(key, op, entry.as_ref(), deadline).map(Response::Said)
-            }
-            Request::Look if claimant.is_lost() => self.store.look(key, deadline).map(|status| {
-                Response::Look(KeyStatus {
-                    revocation: revocation(self.store.as_mut(), key, claimant.id(), deadline),
-                    ..status
-                })
-            }),
-            Request::Look => self.store.look(key, deadline).map(Response::Look),
+        let outcome = if let Request::Op(op) = request {
+            let note = claimant.note(self.summary.as_deref(), sent);
+            store.apply(OpRequest::of_owner(key, op, note.as_ref()), deadline).map(Response::Said)
+        } else {
+            let status = store.inspect(key, deadline).map(|inspection| KeyStatus {
+                revocation: if claimant.is_lost() { revocation(store, key, claimant.id(), deadline) } else { None },
+                ..inspection.status
+            });
+            Outcome::of(status, store).map(Response::Look)
         };
         let received = BootInstant::now();
-        let connection = self.store.line();
-        let timeout = response.as_ref().err().filter(|error| matches!(error, StoreError::Indeterminate(_))).cloned();
-        let is_interrupted = matches!(response, Err(StoreError::Cancelled));
-        self.may_batch = response.is_ok() || is_interrupted && self.may_batch;
-        let detail = self.store.detail();
-        if matches!(response, Ok(Response::Said(OpResult::Ask(AcquireResult::Gone))))
-            && detail.is_none()
-            && let Some(entry) = revocation(self.store.as_mut(), key, claimant.id(), deadline)
+        let connection = outcome.connection;
+        let error = outcome.result.as_ref().err().cloned();
+        self.may_batch = error.is_none() || error == Some(StoreError::Cancelled) && self.may_batch;
+        if matches!(outcome.result, Ok(Response::Said(OpResult::Ask(AcquireResult::Gone))))
+            && outcome.detail.is_none()
+            && let Some(entry) = revocation(store, key, claimant.id(), deadline)
         {
-            self.outbox.removal.get_or_init(|| *entry);
+            self.outbox.send(WorkerMessage::Removed(entry));
         }
-        let recovery = self.store.recovery();
-        self.claims[at].claimant.note_detail(detail);
-        self.deliver_response(at, (sent, received), &connection, response, recovery);
-        if let Some(error) = timeout {
-            for other in (0..self.claims.len()).filter(|other| *other != at) {
-                let due = self.claims[other].claimant.next(received, &connection);
-                if matches!(due, ClaimAction::Send(Request::Op(Op::Ask(_) | Op::Renew(_)), _)) {
-                    self.deliver_response(other, (sent, received), &connection, Err(error.clone()), None);
+        self.deliver_outcome(at, (sent, received), outcome);
+        match error {
+            Some(error @ StoreError::Indeterminate(_)) => {
+                for other in (0..self.claims.len()).filter(|other| *other != at) {
+                    let due = self.claims[other].claimant.next(received, &connection);
+                    if matches!(due, ClaimAction::Send(Request::Op(Op::Ask(_) | Op::Renew(_)), _)) {
+                        self.deliver_outcome(other, (sent, received), Outcome::new(Err(error.clone()), connection));
+                    }
                 }
             }
-        }
-        if is_interrupted {
-            self.interrupted();
+            Some(StoreError::Cancelled) => self.interrupted(),
+            _ => {}
         }
     }
 
-    /// Gives the claim at this index the response to its request.
-    fn deliver_response(
-        &mut self,
-        at: usize,
-        (sent, received): (BootInstant, BootInstant),
-        connection: &ConnectionState,
-        mut response: StoreResult<Response>,
-        recovery: Option<Recovery>,
-    ) {
-        if let Some(warning) = self.store.warning() {
-            self.outbox.post(self.claims[at].member, ClaimEvent::Warning(warning));
-        }
+    /// Gives the claim at this index the outcome of its request.
+    fn deliver_outcome(&mut self, at: usize, (sent, received): (BootInstant, BootInstant), outcome: Outcome<Response>) {
+        let Outcome { mut result, connection, detail, recovery, warning } = outcome;
+        self.outbox.warn(self.claims[at].member, warning);
         if matches!(recovery, Some(Recovery::UnprovenReclaim | Recovery::UnseenReclaim)) {
+            self.read_commands();
             // A later grant may have been forgotten. No command must start with a token that could be the older one.
-            if self.claims[at].claimant.has_expired(sent) && !self.outbox.is_in_use.load(Ordering::SeqCst) {
-                response = Ok(Response::Said(OpResult::Renew(RenewResult::Gone)));
+            if self.claims[at].claimant.has_expired(sent) && !self.is_in_use {
+                result = Ok(Response::Said(OpResult::Renew(RenewResult::Gone)));
             } else if recovery == Some(Recovery::UnprovenReclaim) {
                 self.report_unproven(at);
             }
         }
-        self.claims[at].claimant.recovering(recovery);
-        let rest = |position, expiry| self.store.rest(position, expiry);
-        self.claims[at].claimant.on_response((sent, received), connection, rest, response);
+        let claimant = &mut self.claims[at].claimant;
+        claimant.note_detail(detail);
+        claimant.recovering(recovery);
+        let rest = |position, expiry| self.store.refresh_interval(position, expiry);
+        claimant.on_response((sent, received), &connection, rest, result);
     }
 
     /// A try takes no longer than one to renew, which it may delay.
     fn offer_once(&mut self, at: usize, record: &OnceRecord) {
         let WorkerClaim { member, key, claimant } = &self.claims[at];
-        let deadline = BootInstant::now() + claimant.try_limit(&self.store.line());
+        let deadline = BootInstant::now() + claimant.try_limit(&self.store.connection());
         let response = self.store.offer_once(key, record, deadline);
         let is_interrupted = response == Err(StoreError::Cancelled);
-        if let Some(warning) = self.store.warning() {
-            self.outbox.post(*member, ClaimEvent::Warning(warning));
-        }
-        let _ = self.outbox.once_responses.send(response);
-        self.outbox.notifier.fire();
+        self.outbox.warn(*member, self.store.take_warning());
+        self.outbox.send(WorkerMessage::Offered(response));
         if is_interrupted {
             self.interrupted();
         }
     }
 
     fn report_unproven(&self, at: usize) {
-        self.outbox.unproven_reclaims.fetch_add(1, Ordering::SeqCst);
+        self.outbox.send(WorkerMessage::UnprovenReclaim);
         let what =
             format!("`{}`: {} had lost the lock, and it was taken again", self.claims[at].key, self.store.name());
         let doctor = suggestion::command("doctor", &[]);
         let warning = format!("{what}; another run may have held it meanwhile (see: {doctor})");
-        self.outbox.post(self.claims[at].member, ClaimEvent::Warning(warning));
+        self.outbox.warn(self.claims[at].member, Some(warning));
     }
 
     /// Waits for a wake-up for any of these claims. A store finds out here whether it can deliver wake-ups.
@@ -287,9 +306,7 @@ impl StoreWorker {
         let listening: Vec<(&Key, ClaimId)> =
             listeners.iter().map(|at| (&self.claims[*at].key, self.claims[*at].claimant.id())).collect();
         let woken = self.store.wait(&listening, until);
-        if let Some(warning) = self.store.warning() {
-            self.outbox.post(self.claims[listeners[0]].member, ClaimEvent::Warning(warning));
-        }
+        self.outbox.warn(self.claims[listeners[0]].member, self.store.take_warning());
         let now = BootInstant::now();
         let is_interrupted = matches!(woken, Err(StoreError::Cancelled));
         for at in listeners {
@@ -301,33 +318,43 @@ impl StoreWorker {
         }
     }
 
+    /// Empties the channel, and returns whether the main thread is gone.
+    fn read_commands(&mut self) -> bool {
+        loop {
+            match self.commands.try_recv() {
+                Ok(WorkerCommand::Member(member, command)) => self.undelivered.push((member, command)),
+                Ok(WorkerCommand::InUse) => self.is_in_use = true,
+                Ok(WorkerCommand::Ended(summary)) => self.summary = self.summary.take().or(Some(summary)),
+                Err(error) => return error == TryRecvError::Disconnected,
+            }
+        }
+    }
+
     /// Clears the cancel and delivers the pending commands. If the main thread is gone, all claims stop.
     fn interrupted(&mut self) {
         self.cancel.clear();
         let now = BootInstant::now();
-        let mut received = self.commands.try_recv();
-        if received.is_err() {
-            let command = matches!(received, Err(TryRecvError::Disconnected)).then_some(ClaimCommand::Leave);
+        let is_gone = self.read_commands();
+        if self.undelivered.is_empty() {
             for claim in &mut self.claims {
-                claim.claimant.interrupted(command, now);
+                claim.claimant.interrupted(is_gone.then_some(ClaimCommand::Leave), now);
             }
         }
-        while let Ok((member, command)) = received {
+        for (member, command) in mem::take(&mut self.undelivered) {
             if let Some(at) = self.claims.iter().position(|claim| claim.member == member) {
                 self.deliver(at, command, now);
             }
             // Restart the round, so that claims are released in reverse.
             self.last = 0;
-            received = self.commands.try_recv();
         }
         self.post_events();
     }
 
-    fn deliver(&mut self, at: usize, command: WorkerCommand, now: BootInstant) {
+    fn deliver(&mut self, at: usize, command: MemberCommand, now: BootInstant) {
         match command {
-            WorkerCommand::Offer(record) => self.offer = Some((at, record)),
-            WorkerCommand::Extend(ttl) => self.claims[at].claimant.extend(ttl, now),
-            WorkerCommand::Claim(command) => {
+            MemberCommand::Offer(record) => self.offer = Some((at, record)),
+            MemberCommand::Extend(ttl) => self.claims[at].claimant.extend(ttl, now),
+            MemberCommand::Claim(command) => {
                 // A run that is ending must not use up an attempt.
                 if matches!(command, ClaimCommand::Release { .. } | ClaimCommand::Leave) {
                     self.offer = None;
@@ -340,30 +367,28 @@ impl StoreWorker {
     fn post_events(&mut self) {
         for claim in &mut self.claims {
             for event in claim.claimant.take_events() {
-                if matches!(event, ClaimEvent::Granted { .. } | ClaimEvent::NotObtained(_))
-                    && let Some(detail) = claim.claimant.detail()
-                {
-                    let mut details = self.outbox.details.lock().unwrap_or_else(PoisonError::into_inner);
-                    details.insert(claim.member, detail.clone());
-                }
-                self.outbox.post(claim.member, event);
+                let ends_wait = matches!(event, ClaimEvent::Granted { .. } | ClaimEvent::NotObtained(_));
+                let detail = if ends_wait { claim.claimant.detail().cloned() } else { None };
+                self.outbox.send(WorkerMessage::Event { member: claim.member, event, detail });
             }
         }
     }
 }
 
 /// The entry that says who revoked claim `id`, if the log can be read in the time that the last request has left.
-fn revocation(store: &mut dyn Store, key: &Key, id: ClaimId, deadline: BootInstant) -> Option<Box<LogEntry>> {
+fn revocation(store: &mut dyn Backend, key: &Key, id: ClaimId, deadline: BootInstant) -> Option<Box<LogEntry>> {
     let log = store.history(std::slice::from_ref(key), RECENT_ENTRIES, deadline).ok()?.pop()?;
     log.revocation(id).cloned().map(Box::new)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Arc, Mutex, PoisonError};
+
     use super::*;
     use crate::claim::{AcquireRequest, Limit, OpResult};
     use crate::lock::claimant::ClaimConfig;
-    use crate::store::{Capabilities, Foreign, SearchEvent};
+    use crate::store::{Capabilities, ConnectionState, Foreign, SearchEvent, Store};
 
     /// A store that fails every request with one error, and records which claims sent one.
     struct FailingStore(StoreError, Arc<Mutex<Vec<ClaimId>>>);
@@ -420,37 +445,21 @@ mod tests {
             let claimant = Claimant::new(config, BootInstant::now());
             WorkerClaim { member: MemberId::from_index(at.into()), key: Key::parse("job").unwrap(), claimant }
         };
-        let (_commands, commands) = channel();
-        let (events, inbox) = channel();
-        let outbox = Outbox {
-            events,
-            once_responses: channel().0,
-            notifier: Cancel::new().unwrap(),
-            log_entry: Arc::default(),
-            unproven_reclaims: Arc::default(),
-            removal: Arc::default(),
-            details: Arc::default(),
-            is_in_use: Arc::default(),
-        };
-        let store = Box::new(FailingStore(error, Arc::clone(&sent)));
-        let claims = (0..3).map(claim).collect();
-        let mut worker = StoreWorker {
-            store,
-            claims,
-            last: 1,
-            may_batch: true,
-            cancel: Cancel::new().unwrap(),
-            commands,
-            offer: None,
-            outbox,
-        };
+        let (messages, inbox) = channel();
+        let outbox = Outbox { messages, notifier: Cancel::new().unwrap() };
+        let store = Box::new(FromStore(Box::new(FailingStore(error, Arc::clone(&sent)))));
+        let (mut worker, _commands) =
+            StoreWorker::new(store, (0..3).map(claim).collect(), Cancel::new().unwrap(), outbox);
+        worker.last = 1;
         for _ in 0..turns {
             let action = worker.next_action().unwrap();
             worker.perform(action);
         }
         let mut silences = [0; 3];
-        for (member, event) in inbox.try_iter().flatten() {
-            silences[member.index()] += usize::from(matches!(event, ClaimEvent::Silent { .. }));
+        for message in inbox.try_iter() {
+            if let WorkerMessage::Event { member, event: ClaimEvent::Silent { .. }, .. } = message {
+                silences[member.index()] += 1;
+            }
         }
         (sent.lock().unwrap().clone(), silences)
     }

@@ -11,7 +11,7 @@ use super::servers::ServerView;
 use super::{OnceView, Owner, PausedView};
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
-use crate::store::{Foreign, KeyStatus};
+use crate::store::{Foreign, Inspection};
 use crate::text::{escape, instant, short_ms, shown, shown_bytes};
 use crate::timing;
 
@@ -254,7 +254,7 @@ impl ForeignView {
 
 impl KeyView {
     /// The view of `key` with this `status`.
-    pub fn new(key: &str, store: &str, status: &KeyStatus) -> Self {
+    pub(crate) fn of(key: &str, store: &str, status: &Inspection) -> Self {
         let holders = status
             .holders
             .iter()
@@ -287,7 +287,7 @@ impl KeyView {
             left_ms: status.left().map(ms),
             holders: holders.collect(),
             queue: queue.collect(),
-            waiters: if is_listed { Some(listed) } else { status.unlisted_waiters() },
+            waiters: if is_listed { Some(listed) } else { status.unlisted_waiters },
             paused: Vec::new(),
             done: None,
             started: None,

@@ -70,7 +70,7 @@ fn obtain(context: &mut RunContext<'_>, reporter: &mut Reporter, format: Format)
         context.ttl = timing::PROVISIONAL_TTL;
     }
     let store = &context.settings.store;
-    let (stores, _) = setup::create_members(context, |cancel| store.open(cancel))?;
+    let (stores, _) = setup::create_members(context, |cancel, requirements| setup::open(store, cancel, requirements))?;
     let timer = setup::timer()?;
     let lock = setup::start_workers(context, reporter, stores)?;
     let mut acquisition = Acquisition { lock, signals, timer, parent };

@@ -474,7 +474,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             once.abandon();
         }
         let entry = self.reporter.log_entry(self.context, self.context.outcome, self.supervisor.exit());
-        self.resources.lock.set_log_entry(entry);
+        self.resources.lock.set_log_entry(&entry);
         self.resources.lock.send_to_all(command);
     }
 

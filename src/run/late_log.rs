@@ -14,6 +14,7 @@ use crate::exit::ExitKind;
 use crate::history::LogEntry;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::store::{LogKind, OpRequest};
 
 /// How long this may delay the exit.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,15 +26,16 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
         return;
     }
     let Ok(cancel) = Cancel::new() else { return };
-    let mut store = context.settings.store.open(&cancel);
-    if !store.keeps_records() {
+    let mut store = context.settings.store.open_backend(&cancel);
+    if store.features().log == LogKind::None {
         return;
     }
     let deadline = BootInstant::now() + TIMEOUT;
     let record = context.record(Level::Configured);
     for (key, id) in claims {
         let note = LogEntry { id: Some(id), limit: Some(context.run.limit), record: record.clone(), ..summary.clone() };
-        let Ok(_) = store.obey_noted(key, &Op::Drop { id, ttl_ms: 0 }, Some(&note), deadline) else { return };
+        let release = Op::Drop { id, ttl_ms: 0 };
+        let Ok(_) = store.apply(OpRequest::of_owner(key, &release, Some(&note)), deadline).result else { return };
     }
 }
 

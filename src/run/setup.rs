@@ -24,9 +24,9 @@ use crate::lock::handle::{LockHandle, WorkerSpec};
 use crate::lock::member::MemberId;
 use crate::lock::worker::WorkerClaim;
 use crate::net::cancel::Cancel;
-use crate::settings::Command;
+use crate::settings::{Command, StoreSettings};
 use crate::signal::Signals;
-use crate::store::{Options, Requirement, Store};
+use crate::store::{Backend, Options, Requirement};
 use crate::sys::events::Timer;
 use crate::{registry, sys, timing};
 
@@ -36,21 +36,21 @@ const SETUP_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 /// A store that is ready for its worker.
 pub(super) struct OpenStore {
     level: Level,
-    store: Box<dyn Store>,
+    store: Box<dyn Backend>,
     /// Interrupts the store's requests.
     cancel: Cancel,
 }
 
 impl OpenStore {
-    fn new(level: Level, open: impl FnOnce(&Cancel) -> Box<dyn Store>) -> anyhow::Result<Self> {
+    fn new(level: Level, open: impl FnOnce(&Cancel) -> Result<Box<dyn Backend>, Error>) -> anyhow::Result<Self> {
         let cancel = new_cancel()?;
-        Ok(Self { level, store: open(&cancel), cancel })
+        Ok(Self { level, store: open(&cancel)?, cancel })
     }
 
     /// A new claim on `key`. Adds the descriptor that shows the store that its process lives, if any, to `keep`.
     fn new_member(&mut self, key: &Key, keep: &mut Vec<RawFd>) -> Result<Member, Error> {
         let claim = new_claim_id()?;
-        keep.extend(self.store.enrol(claim).map(|fd| fd.as_raw_fd()));
+        keep.extend(self.store.liveness().and_then(|store| store.register(claim)).map(|fd| fd.as_raw_fd()));
         Ok(Member {
             key: key.clone(),
             level: self.level,
@@ -63,11 +63,22 @@ impl OpenStore {
     }
 }
 
+/// Opens the configured store, and refuses what it cannot do.
+pub(super) fn open(
+    settings: &StoreSettings,
+    cancel: &Cancel,
+    requirements: &[Requirement],
+) -> Result<Box<dyn Backend>, Error> {
+    let store = settings.open_backend(cancel);
+    requirements.iter().try_for_each(|requirement| registry::require(store.as_ref(), *requirement))?;
+    Ok(store)
+}
+
 /// Finds the command, forks the keeper and starts the workers, which acquire the keys.
 pub(super) fn start(
     context: &mut RunContext<'_>,
     reporter: &mut Reporter,
-    open: impl FnOnce(&Cancel) -> Box<dyn Store>,
+    open: impl FnOnce(&Cancel, &[Requirement]) -> Result<Box<dyn Backend>, Error>,
 ) -> anyhow::Result<Resources> {
     let run = context.run;
     let program = match run.command.clone().context("a run needs a command")? {
@@ -100,17 +111,15 @@ pub(super) fn timer() -> anyhow::Result<Timer> {
 /// the keeper must keep open.
 pub(super) fn create_members(
     context: &mut RunContext<'_>,
-    open: impl FnOnce(&Cancel) -> Box<dyn Store>,
+    open: impl FnOnce(&Cancel, &[Requirement]) -> Result<Box<dyn Backend>, Error>,
 ) -> anyhow::Result<(Vec<OpenStore>, Vec<RawFd>)> {
     let run = context.run;
     let options = &context.settings.store.options;
-    let mut configured = OpenStore::new(Level::Configured, open)?;
     let detached = run.hold_at_least.is_some() || run.command.is_none();
-    let requirement = Requirement::Claim { limit: run.limit, ttl: run.ttl, detached, replicas: options.replicas };
-    registry::check(configured.store.as_ref(), requirement)?;
-    if run.max_queue.is_some() {
-        registry::check(configured.store.as_ref(), Requirement::Queue)?;
-    }
+    let mut requirements =
+        vec![Requirement::Claim { limit: run.limit, ttl: run.ttl, detached, replicas: options.replicas }];
+    requirements.extend(run.max_queue.map(|_| Requirement::Queue));
+    let mut configured = OpenStore::new(Level::Configured, |cancel| open(cancel, &requirements))?;
     if run.once.is_some() {
         registry::check_once(configured.store.as_ref())?;
     }
@@ -123,7 +132,8 @@ pub(super) fn create_members(
             member.outer = context.enclosing.enter(key, &configured.store.name());
         }
         if let Some(outer) = &member.outer {
-            keep.extend(configured.store.join(outer.id).map(|fd| fd.as_raw_fd()));
+            let fd = configured.store.liveness().and_then(|store| store.register_adopter(outer.id));
+            keep.extend(fd.map(|fd| fd.as_raw_fd()));
         }
         member.claim_file = ClaimFile::create(member.claim);
         // An adopter skips the host's queue, which may be waiting for the very claim that it adopts. So does a run
@@ -135,10 +145,10 @@ pub(super) fn create_members(
     }
     let mut stores = Vec::new();
     if !local_keys.is_empty()
-        && let Some(url) = registry::first_level(configured.store.as_ref())
+        && let Some(url) = registry::local_level(configured.store.as_ref())
     {
         let options = Options { log: options.log, ..Options::default() };
-        let mut local = OpenStore::new(Level::LocalFirst, |cancel| url.open(&options, cancel))?;
+        let mut local = OpenStore::new(Level::LocalFirst, |cancel| Ok(url.backend().open(&options, cancel)))?;
         for key in local_keys {
             context.members.add(local.new_member(key, &mut keep)?);
         }

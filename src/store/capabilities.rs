@@ -77,37 +77,54 @@ pub enum Requirement {
     Queue,
 }
 
+/// The part of a [`Requirement`] that a store cannot meet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lack {
+    Queue,
+    Revocation,
+    Shared,
+    Permits,
+    ShortTtl,
+    LongTtl,
+    Detached,
+    Replicas,
+}
+
 impl Capabilities {
     /// Why the store cannot meet `requirement`, and what to do instead; `None` if it can.
     pub fn refusal(&self, requirement: Requirement) -> Option<String> {
-        if matches!(requirement, Requirement::Queue) {
-            return (!self.ordered).then(|| "this store has no queue to count; omit --max-queue".into());
-        }
-        let Requirement::Claim { limit, ttl, detached, replicas } = requirement else {
-            return (!self.condemn)
-                .then(|| "this store cannot stop a holder; wait for the lease to end, or give --now".into());
+        Some(match self.lacks(requirement).first()? {
+            Lack::Queue => "this store has no queue to count; omit --max-queue".into(),
+            Lack::Revocation => "this store cannot stop a holder; wait for the lease to end, or give --now".into(),
+            Lack::Shared => "shared locks are not supported; omit --shared".into(),
+            Lack::Permits => "permits are not supported; omit --permits".into(),
+            Lack::ShortTtl => format!("leases under {} are not supported; give a longer --ttl", short(self.least_ttl)),
+            Lack::LongTtl => {
+                format!("leases over {} are not supported; give a shorter --ttl", short(self.greatest_ttl))
+            }
+            Lack::Detached => {
+                "a claim cannot outlive its process in this store; use `run` without --hold-at-least".into()
+            }
+            Lack::Replicas => "this store has no replicas to wait for; omit --wait-replicas".into(),
+        })
+    }
+
+    pub(super) fn lacks(&self, requirement: Requirement) -> Vec<Lack> {
+        let has_shared = matches!(self.limits, Limits::Any | Limits::ExclusiveAndShared);
+        let has_permits = matches!(self.limits, Limits::Any | Limits::ExclusiveAndPermits);
+        let checks = match requirement {
+            Requirement::Queue => vec![(Lack::Queue, !self.ordered)],
+            Requirement::Condemn => vec![(Lack::Revocation, !self.condemn)],
+            Requirement::Claim { limit, ttl, detached, replicas } => vec![
+                (Lack::Shared, limit == Limit::SHARED && !has_shared),
+                (Lack::Permits, u32::from(limit) > 1 && !has_permits),
+                (Lack::ShortTtl, ttl < self.least_ttl),
+                (Lack::LongTtl, ttl > self.greatest_ttl),
+                (Lack::Detached, detached && !self.detached),
+                (Lack::Replicas, replicas > 0 && !self.replicas),
+            ],
         };
-        let keeps_limit = match self.limits {
-            Limits::Any => true,
-            Limits::ExclusiveAndShared => limit.is_exclusive() || limit == Limit::SHARED,
-            Limits::ExclusiveAndPermits => limit != Limit::SHARED,
-            Limits::Exclusive => limit.is_exclusive(),
-        };
-        if !keeps_limit && limit == Limit::SHARED {
-            Some("shared locks are not supported; omit --shared".into())
-        } else if !keeps_limit {
-            Some("permits are not supported; omit --permits".into())
-        } else if ttl < self.least_ttl {
-            Some(format!("leases under {} are not supported; give a longer --ttl", short(self.least_ttl)))
-        } else if ttl > self.greatest_ttl {
-            Some(format!("leases over {} are not supported; give a shorter --ttl", short(self.greatest_ttl)))
-        } else if detached && !self.detached {
-            Some("a claim cannot outlive its process in this store; use `run` without --hold-at-least".into())
-        } else if replicas > 0 && !self.replicas {
-            Some("this store has no replicas to wait for; omit --wait-replicas".into())
-        } else {
-            None
-        }
+        checks.into_iter().filter_map(|(lack, applies)| applies.then_some(lack)).collect()
     }
 }
 

@@ -24,12 +24,11 @@ use self::wait::BlockingQuery;
 use self::wait::queue::{POLL_INTERVAL, QueuePlace};
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Capabilities, ClaimOutcome, ConnectionState, Foreign, KeyStatus, Limits, Options, Requirement, SearchEvent, Store,
+    Capabilities, ConnectionState, Features, Foreign, Inspection, Lack, Limits, Locking, OpRequest, Options, Outcome,
     StoreResult,
 };
-use crate::claim::{AcquireResult, ClaimId, Limit, Op, OpResult};
+use crate::claim::{AcquireResult, ClaimId, Limit};
 use crate::clock::{BootInstant, wall_ms};
-use crate::history::{LogEntry, RunResult};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::timing;
@@ -44,6 +43,8 @@ struct Consul {
     /// How long the last acquire went unanswered. An acquire takes several requests, and a crowd that retries a slow
     /// server with the same timeout never gets through.
     unanswered: Duration,
+    /// How long the last waiter may sleep.
+    poll_interval: Duration,
 }
 
 /// What this process remembers of a claim between operations.
@@ -70,7 +71,12 @@ struct ClaimState {
 
 impl Consul {
     fn new(url: &ConsulUrl, options: &Options, cancel: &Cancel) -> Self {
-        Self { client: Client::new(url.clone(), options, cancel), claims: HashMap::new(), unanswered: Duration::ZERO }
+        Self {
+            client: Client::new(url.clone(), options, cancel),
+            claims: HashMap::new(),
+            unanswered: Duration::ZERO,
+            poll_interval: POLL_INTERVAL,
+        }
     }
 
     fn is_holding(&self) -> bool {
@@ -83,15 +89,16 @@ impl Consul {
     }
 }
 
-impl Store for Consul {
+impl Locking for Consul {
     fn name(&self) -> String {
         self.client.url.to_string()
     }
 
-    fn can(&self) -> Capabilities {
-        Capabilities {
+    fn features(&self) -> Features {
+        let is_limited = self.client.url.limits_ttl();
+        let locks = Capabilities {
             least_ttl: self.client.url.least_ttl,
-            greatest_ttl: timing::GREATEST_TTL,
+            greatest_ttl: if is_limited { url::LONGEST_DELAY } else { timing::GREATEST_TTL },
             limits: Limits::ExclusiveAndPermits,
             ordered: false,
             grant_window: true,
@@ -100,75 +107,47 @@ impl Store for Consul {
             remembers: false,
             replicas: false,
             other_hosts: true,
-        }
+        };
+        let why = "leases over 1m are not supported, since the key passes 1m after the holder's agent leaves; give a \
+                   shorter --ttl, or ?node= (see: man rlock-consul)";
+        Features { reasons: Vec::from_iter(is_limited.then(|| (Lack::LongTtl, why.into()))), ..Features::of(locks) }
     }
 
-    fn refusal(&self, requirement: Requirement) -> Option<String> {
-        let refusal =
-            if let Requirement::Claim { ttl, .. } = requirement { self.client.url.ttl_refusal(ttl) } else { None };
-        refusal.or_else(|| self.can().refusal(requirement))
-    }
-
-    fn line(&self) -> ConnectionState {
+    fn connection(&self) -> ConnectionState {
         let http = &self.client.http;
         // A try on a new connection gets eight round trips, so this doubles it.
         let round_trip = http.round_trip().map(|measured| measured.max(self.unanswered / 4));
         ConnectionState { round_trip, is_up: http.is_up(), now_ms: wall_ms(), ..ConnectionState::default() }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
-        self.apply(key, op, false, deadline)
-    }
-
-    fn obey_noted(
-        &mut self,
-        key: &Key,
-        op: &Op,
-        note: Option<&LogEntry>,
-        deadline: BootInstant,
-    ) -> StoreResult<OpResult> {
-        self.apply(key, op, note.is_some_and(|note| note.result == Some(RunResult::Released)), deadline)
+    fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
+        Outcome::of(self.operate(request, deadline), self)
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         self.wait_for_wake_up(claims, until)
     }
 
-    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
         if self.is_throttled() && self.claims.iter().any(|((other, _), state)| other == key && !state.is_granted) {
             return Err(self.client.over_limit());
         }
         inspect::key_status(&mut self.client, key, deadline)
     }
 
-    fn search(
-        &mut self,
-        pattern: Option<&str>,
-        request_timeout: Duration,
-        on_event: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        inspect::find_keys(&mut self.client, pattern, request_timeout, on_event)
-    }
-
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
         inspect::delete_foreign(&mut self.client, key, shown, deadline)
     }
 
-    fn retrace(
-        &mut self,
-        key: &Key,
-        id: ClaimId,
-        grant: Option<(Limit, u64)>,
-        deadline: BootInstant,
-    ) -> StoreResult<Option<ClaimOutcome>> {
-        history::outcome(&mut self.client, key, id, grant, deadline)
+    fn take_warning(&mut self) -> Option<String> {
+        None
     }
 
-    fn rest(&self, _position: usize, next_expiry: Option<Duration>) -> Duration {
-        next_expiry.unwrap_or(POLL_INTERVAL)
+    fn refresh_interval(&self, _position: usize, next_expiry: Option<Duration>) -> Duration {
+        next_expiry.map_or(self.poll_interval, |expiry| expiry.min(self.poll_interval))
     }
 
-    fn examine(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+    fn diagnose(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
         doctor::diagnose(self, request, request_timeout)
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::thread::{Builder, scope};
 use std::time::Duration;
 
-use super::{Store, StoreError, StoreResult};
-use crate::claim::{AcquireRequest, ClaimId, Limit, Op};
+use super::{Locking, OpRequest, StoreError, StoreResult};
+use crate::claim::{AcquireRequest, ClaimId, Limit, Op, OpResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 use crate::text::{short, short_ms};
@@ -208,34 +208,34 @@ pub(super) fn in_parallel<N: Sync, T: Send>(nodes: &[N], diagnose: impl Fn(&N) -
     results
 }
 
-/// Diagnoses any store by taking the scratch key and releasing it.
+/// Diagnoses any store by taking the scratch key, with a claim that a `process` backs or not, and releasing it.
 pub(super) fn trial(
-    store: &mut (impl Store + ?Sized),
-    request: &DoctorRequest,
-    request_timeout: Duration,
-) -> StoreResult<DoctorReport> {
-    trial_as(store, request, false, request_timeout)
-}
-
-/// Like [`trial`], with a claim that a `process` backs or not.
-pub(super) fn trial_as(
-    store: &mut (impl Store + ?Sized),
+    store: &mut impl Locking,
     request: &DoctorRequest,
     process: bool,
     request_timeout: Duration,
 ) -> StoreResult<DoctorReport> {
+    trial_by(store.name(), request, process, request_timeout, |op, deadline| {
+        store.apply(OpRequest::new(&request.scratch, op), deadline).result
+    })
+}
+
+/// [`trial`] of the store `name`, which `apply` sends operations to.
+pub(crate) fn trial_by(
+    name: String,
+    request: &DoctorRequest,
+    process: bool,
+    request_timeout: Duration,
+    mut apply: impl FnMut(&Op, BootInstant) -> StoreResult<OpResult>,
+) -> StoreResult<DoctorReport> {
     let id = request.id;
     let ttl_ms = ms(request.ttl);
     let acquire = AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process, wait: false, record: String::new() };
-    store.obey(&request.scratch, &Op::Ask(acquire), BootInstant::now() + request_timeout)?;
+    apply(&Op::Ask(acquire), BootInstant::now() + request_timeout)?;
     // The acquire also had to connect.
     let start = BootInstant::now();
-    store.obey(&request.scratch, &Op::Drop { id, ttl_ms }, start + request_timeout)?;
-    let node = ServerReport {
-        name: store.name(),
-        round_trip: Some(BootInstant::now().since(start)),
-        ..ServerReport::default()
-    };
+    apply(&Op::Drop { id, ttl_ms }, start + request_timeout)?;
+    let node = ServerReport { name, round_trip: Some(BootInstant::now().since(start)), ..ServerReport::default() };
     Ok(DoctorReport { nodes: vec![node], ..DoctorReport::default() })
 }
 

@@ -102,12 +102,12 @@ impl Endpoints {
         PasswordSource::new(self.password.as_deref(), options, &self.access, cancel)
     }
 
-    /// See [`StoreUrl::tls_access`](super::StoreUrl::tls_access).
+    /// See [`BackendUrl::tls_access`](super::BackendUrl::tls_access).
     pub(super) fn tls_access(&self) -> Vec<Access> {
         self.tls.iter().map(|_| self.access.clone()).collect()
     }
 
-    /// See [`StoreUrl::with_access`](super::StoreUrl::with_access).
+    /// See [`BackendUrl::with_access`](super::BackendUrl::with_access).
     pub(super) fn with_access(&self, defaults: &Access) -> Self {
         let mut access = self.access.or(defaults);
         let user = self.user.clone().or(access.fallback.user.clone());

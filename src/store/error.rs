@@ -46,6 +46,10 @@ impl StoreError {
         }
     }
 
+    pub(crate) fn no_voter(name: &str) -> Self {
+        Self::Config(format!("{name} cannot be one of a quorum; give its URL alone"))
+    }
+
     /// The error for failing to do `what` on the store `name`, if `errno` means that this host ran out of something.
     pub(super) fn of_os(name: &impl fmt::Display, what: &str, errno: Errno) -> Option<Self> {
         let limits = sys::limits_behind(errno)?;

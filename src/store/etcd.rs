@@ -26,11 +26,11 @@ use self::wait::Watcher;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::endpoints::Endpoints;
 use super::{
-    Capabilities, ClaimOutcome, ConnectionState, Foreign, KeyStatus, Limits, Options, SearchEvent, Store, StoreResult,
+    Capabilities, ConnectionState, Features, Foreign, Inspection, Limits, Locking, OpRequest, Options, Outcome,
+    StoreResult,
 };
-use crate::claim::{ClaimId, Limit, Op, OpResult};
+use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
-use crate::history::LogEntry;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::timing;
@@ -92,13 +92,13 @@ impl Etcd {
     }
 }
 
-impl Store for Etcd {
+impl Locking for Etcd {
     fn name(&self) -> String {
         self.client.endpoints.to_string()
     }
 
-    fn can(&self) -> Capabilities {
-        Capabilities {
+    fn features(&self) -> Features {
+        Features::of(Capabilities {
             least_ttl: timing::LEAST_TTL,
             greatest_ttl: timing::GREATEST_ACQUIRED_TTL,
             limits: Limits::Any,
@@ -109,10 +109,10 @@ impl Store for Etcd {
             remembers: false,
             replicas: false,
             other_hosts: true,
-        }
+        })
     }
 
-    fn line(&self) -> ConnectionState {
+    fn connection(&self) -> ConnectionState {
         // A retry gets 8 round trips, so this doubles its time. Otherwise waiters that give up on a long list too soon
         // would keep a busy server from ever catching up.
         let round_trip =
@@ -121,56 +121,31 @@ impl Store for Etcd {
         ConnectionState { round_trip, is_up, clock: None, now_ms: clock::wall_ms(), ttl: self.ttl }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
-        self.apply(key, op, deadline)
-    }
-
-    fn obey_noted(
-        &mut self,
-        key: &Key,
-        op: &Op,
-        note: Option<&LogEntry>,
-        deadline: BootInstant,
-    ) -> StoreResult<OpResult> {
-        self.apply_noted(key, op, note, deadline)
+    fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
+        Outcome::of(self.operate(request, deadline), self)
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         self.wait_for_wake_up(claims, until)
     }
 
-    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
-        self.key_status(key, deadline)
-    }
-
-    fn search(
-        &mut self,
-        pattern: Option<&str>,
-        request_timeout: Duration,
-        on_event: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        self.find_keys(pattern, request_timeout, on_event)
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+        self.key_status(key, deadline).map(Inspection::from)
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
         self.delete_foreign(key, shown, deadline)
     }
 
-    fn retrace(
-        &mut self,
-        key: &Key,
-        id: ClaimId,
-        grant: Option<(Limit, u64)>,
-        deadline: BootInstant,
-    ) -> StoreResult<Option<ClaimOutcome>> {
-        self.outcome(key, id, grant, deadline)
+    fn diagnose(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+        self.diagnosis(request, request_timeout)
     }
 
-    fn examine(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
-        self.diagnose(request, request_timeout)
+    fn take_warning(&mut self) -> Option<String> {
+        None
     }
 
-    fn rest(&self, position: usize, _next_expiry: Option<Duration>) -> Duration {
+    fn refresh_interval(&self, position: usize, _next_expiry: Option<Duration>) -> Duration {
         self.poll_interval(position)
     }
 }

@@ -36,11 +36,13 @@ use self::client::root::Root;
 pub(crate) use self::url::LocalUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Capabilities, ConnectionState, Foreign, KeyStatus, Limits, OptionSupport, SearchEvent, Store, StoreResult,
+    Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Limits, Liveness,
+    Locking, LogKind, OpRequest, OptionSupport, Outcome, PastClaim, Query, Records, Recovers, Scope, StoreResult,
+    Visit, Voter,
 };
-use crate::claim::{ClaimId, Detail, Op, OpResult};
+use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
-use crate::history::{History, LogEntry, Retention};
+use crate::history::{History, Retention};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::once::OnceRecord;
@@ -61,12 +63,10 @@ pub(crate) struct Local {
     root: Option<Arc<Root>>,
     /// The claims that this store has enrolled or run an operation for.
     claims: Vec<(ClaimId, ClaimState)>,
-    /// Wake-ups that [`Store::wait`], which returns one at a time, has yet to report.
+    /// Wake-ups that [`Locking::wait`], which returns one at a time, has yet to report.
     pending: VecDeque<ClaimId>,
     /// The last operation failed because its key's directory had no record at all.
     found_empty: bool,
-    /// What the result of the last operation has left unsaid.
-    detail: Option<Detail>,
     /// A warning not yet passed on to the user.
     warning: Option<String>,
 }
@@ -82,15 +82,14 @@ impl Local {
             claims: Vec::new(),
             pending: VecDeque::new(),
             found_empty: false,
-            detail: None,
             warning: None,
         }
     }
 }
 
-impl Store for Local {
-    fn can(&self) -> Capabilities {
-        Capabilities {
+impl Locking for Local {
+    fn features(&self) -> Features {
+        let locks = Capabilities {
             least_ttl: timing::LEAST_TTL,
             greatest_ttl: timing::GREATEST_ACQUIRED_TTL,
             limits: Limits::Any,
@@ -101,83 +100,32 @@ impl Store for Local {
             remembers: true,
             replicas: false,
             other_hosts: false,
-        }
-    }
-
-    fn option_support(&self) -> OptionSupport {
-        OptionSupport { slots: true, supersede: true, next: true }
-    }
-
-    fn enrol(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {
-        self.create_fifo(id)
-    }
-
-    fn join(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {
-        self.join_fifo(id)
+        };
+        let options = OptionSupport { slots: true, supersede: true, next: true };
+        Features { locks, options, log: LogKind::WithLocks, reasons: Vec::new() }
     }
 
     fn name(&self) -> String {
         self.url.to_string()
     }
 
-    fn line(&self) -> ConnectionState {
+    fn connection(&self) -> ConnectionState {
         ConnectionState { round_trip: None, is_up: true, clock: None, now_ms: clock::wall_ms(), ttl: None }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
-        self.obey_noted(key, op, None, deadline)
+    fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
+        match self.operate(request, deadline) {
+            Ok((result, detail)) => Outcome { detail, ..Outcome::of(Ok(result), self) },
+            Err(error) => Outcome::of(Err(error), self),
+        }
     }
 
-    fn obey_noted(
-        &mut self,
-        key: &Key,
-        op: &Op,
-        note: Option<&LogEntry>,
-        deadline: BootInstant,
-    ) -> StoreResult<OpResult> {
-        self.operate(key, op, note, deadline)
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+        self.key_status(key, deadline).map(Inspection::from)
     }
 
-    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
-        self.inspect(key, deadline)
-    }
-
-    fn search(
-        &mut self,
-        pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        self.search_keys(pattern, step, each)
-    }
-
-    fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
-        keys.iter().map(|key| self.read_log(key, newest, deadline)).collect()
-    }
-
-    fn search_logs(
-        &mut self,
-        pattern: Option<&str>,
-        _: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        history::search(&self.url, pattern, each)
-    }
-
-    fn keeps_records(&self) -> bool {
-        true
-    }
-
-    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
-        self.retry_if_full(key, deadline, |store| store.offer(key, offer, deadline))
-    }
-
-    fn once_records(&mut self, key: &Key, _: BootInstant) -> StoreResult<Vec<OnceRecord>> {
-        self.read_once_records(key)
-    }
-
-    fn examine(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        self.diagnose(request, step)
+    fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        self.diagnosis(request, step)
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
@@ -188,15 +136,68 @@ impl Store for Local {
         self.await_wake_up(claims, until)
     }
 
-    fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
+    fn refresh_interval(&self, position: usize, lapse: Option<Duration>) -> Duration {
         wait::refresh_interval(position, lapse)
     }
 
-    fn detail(&mut self) -> Option<Detail> {
-        self.detail.take()
+    fn take_warning(&mut self) -> Option<String> {
+        self.warning.take()
+    }
+}
+
+impl Records for Local {
+    fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
+        keys.iter().map(|key| self.read_log(key, newest, deadline)).collect()
     }
 
-    fn warning(&mut self) -> Option<String> {
-        self.warning.take()
+    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
+        self.retry_if_full(key, deadline, |store| store.offer(key, offer, deadline))
+    }
+
+    fn once_records(&mut self, key: &Key, _: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+        self.read_once_records(key)
+    }
+
+    fn trace(&mut self, _: PastClaim<'_>, _: BootInstant) -> StoreResult<Option<ClaimOutcome>> {
+        Ok(None)
+    }
+}
+
+impl Backend for Local {
+    fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+        if query.scope != Scope::InUse {
+            history::search(&self.url, query.pattern, visit)?;
+        }
+        if query.scope == Scope::Logged {
+            Ok(())
+        } else {
+            self.search_keys(query.pattern, query.request_timeout, visit)
+        }
+    }
+
+    fn batches(&mut self) -> Option<&mut dyn Batches> {
+        None
+    }
+
+    fn liveness(&mut self) -> Option<&mut dyn Liveness> {
+        Some(self)
+    }
+
+    fn recovers(&mut self) -> Option<&mut dyn Recovers> {
+        None
+    }
+
+    fn voter(&mut self) -> Option<&mut dyn Voter> {
+        None
+    }
+}
+
+impl Liveness for Local {
+    fn register(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {
+        self.create_fifo(id)
+    }
+
+    fn register_adopter(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {
+        self.join_fifo(id)
     }
 }

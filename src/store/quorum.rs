@@ -36,12 +36,12 @@ use self::pool::{STRAGGLER, WorkerPool};
 pub(crate) use self::url::QuorumUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Capabilities, ConnectionState, Foreign, KeyStatus, Limits, Options, Recovery, Requirement, SearchEvent, Store,
-    StoreResult,
+    Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Limits, Liveness,
+    Locking, LogKind, OpRequest, Options, Outcome, PastClaim, Query, Records, Recovers, StoreResult, Visit, Voter,
 };
-use crate::claim::{ClaimId, Op, OpResult};
+use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
-use crate::history::{History, LogEntry};
+use crate::history::History;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::once::OnceRecord;
@@ -61,8 +61,6 @@ struct Quorum {
     /// When each holder was last sent to renew because it could not listen.
     renewal_due_from: HashMap<ClaimId, BootInstant>,
     woken: HashSet<ClaimId>,
-    /// Why the last acquire request failed, if only because servers sit out.
-    recovery: Option<Recovery>,
 }
 
 impl Quorum {
@@ -77,18 +75,17 @@ impl Quorum {
             pause: Duration::ZERO,
             renewal_due_from: HashMap::new(),
             woken: HashSet::new(),
-            recovery: None,
         }
     }
 }
 
-impl Store for Quorum {
+impl Locking for Quorum {
     fn name(&self) -> String {
         self.url.to_string()
     }
 
-    fn can(&self) -> Capabilities {
-        Capabilities {
+    fn features(&self) -> Features {
+        let locks = Capabilities {
             least_ttl: timing::LEAST_TTL,
             greatest_ttl: self.url.max_ttl.unwrap_or(timing::GREATEST_ACQUIRED_TTL),
             limits: Limits::ExclusiveAndShared,
@@ -99,16 +96,11 @@ impl Store for Quorum {
             remembers: true,
             replicas: false,
             other_hosts: true,
-        }
+        };
+        Features { log: LogKind::WithLocks, reasons: self.reasons(), ..Features::of(locks) }
     }
 
-    fn refusal(&self, wanted: Requirement) -> Option<String> {
-        let unsupported_reason =
-            if let Requirement::Claim { limit, ttl, .. } = wanted { self.unsupported_reason(limit, ttl) } else { None };
-        unsupported_reason.or_else(|| self.can().refusal(wanted))
-    }
-
-    fn line(&self) -> ConnectionState {
+    fn connection(&self) -> ConnectionState {
         let up = self.pool.iter().flat_map(|pool| &pool.workers).filter(|worker| worker.state().connection.is_up);
         ConnectionState {
             ttl: None,
@@ -119,73 +111,22 @@ impl Store for Quorum {
         }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
-        self.obey_noted(key, op, None, deadline)
-    }
-
-    fn obey_noted(
-        &mut self,
-        key: &Key,
-        op: &Op,
-        note: Option<&LogEntry>,
-        deadline: BootInstant,
-    ) -> StoreResult<OpResult> {
-        self.operate(key, op, note, deadline)
+    fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
+        let mut recovery = None;
+        let result = self.operate(request, &mut recovery, deadline);
+        Outcome { recovery, ..Outcome::of(result, self) }
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         self.await_wake_up(claims, until)
     }
 
-    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
-        self.pool()?.inspect(key, deadline)
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+        self.pool()?.inspect(key, deadline).map(Inspection::from)
     }
 
-    fn search(
-        &mut self,
-        pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        self.search_keys(pattern, step, each)
-    }
-
-    fn search_logs(
-        &mut self,
-        pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        self.search_all(|store, pattern, step, each| store.search_logs(pattern, step, each), pattern, step, each)
-    }
-
-    fn search_known(
-        &mut self,
-        pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        self.search_all(|store, pattern, step, each| store.search_known(pattern, step, each), pattern, step, each)
-    }
-
-    fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
-        self.read_logs(keys, newest, deadline)
-    }
-
-    fn keeps_records(&self) -> bool {
-        true
-    }
-
-    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
-        self.offer(key, offer, deadline)
-    }
-
-    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
-        self.read_once_records(key, deadline)
-    }
-
-    fn examine(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        self.diagnose(request, step)
+    fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        self.diagnosis(request, step)
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
@@ -196,15 +137,51 @@ impl Store for Quorum {
         Ok(servers.iter().any(|(_, removed)| *removed == Ok(true)))
     }
 
-    fn rest(&self, _: usize, lapse: Option<Duration>) -> Duration {
+    fn refresh_interval(&self, _: usize, lapse: Option<Duration>) -> Duration {
         lapse.map_or(self.pause, |lapse| lapse.min(self.pause))
     }
 
-    fn warning(&mut self) -> Option<String> {
+    fn take_warning(&mut self) -> Option<String> {
         self.pool.as_ref()?.take_warning()
     }
+}
 
-    fn recovery(&mut self) -> Option<Recovery> {
-        self.recovery.take()
+impl Records for Quorum {
+    fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
+        self.read_logs(keys, newest, deadline)
+    }
+
+    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
+        self.offer(key, offer, deadline)
+    }
+
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+        self.read_once_records(key, deadline)
+    }
+
+    fn trace(&mut self, _: PastClaim<'_>, _: BootInstant) -> StoreResult<Option<ClaimOutcome>> {
+        Ok(None)
+    }
+}
+
+impl Backend for Quorum {
+    fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+        self.search_all(query, visit)
+    }
+
+    fn batches(&mut self) -> Option<&mut dyn Batches> {
+        None
+    }
+
+    fn liveness(&mut self) -> Option<&mut dyn Liveness> {
+        None
+    }
+
+    fn recovers(&mut self) -> Option<&mut dyn Recovers> {
+        None
+    }
+
+    fn voter(&mut self) -> Option<&mut dyn Voter> {
+        None
     }
 }

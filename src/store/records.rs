@@ -15,7 +15,7 @@ mod writer;
 
 pub(super) use self::name::RecordName;
 pub(super) use self::recorded::Recorded;
-use super::{Store, StoreResult};
+use super::{ClaimOutcome, Locking, PastClaim, Query, StoreResult, Visit};
 use crate::clock::BootInstant;
 use crate::key::Key;
 
@@ -33,7 +33,7 @@ pub(crate) struct Record {
 }
 
 /// A store that has records.
-pub(crate) trait RecordStore: Store {
+pub(crate) trait RecordStore: Locking {
     /// Reads the latest version, which may be [`ABSENT`].
     fn read_record(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<Record>;
 
@@ -55,10 +55,16 @@ pub(crate) trait RecordStore: Store {
         self.swap_record(name, NO_VERSION, Some(b""), deadline).map(drop)
     }
 
+    /// [`Backend::search`](super::Backend::search) for the keys that are in use.
+    fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()>;
+
+    /// See [`Records::trace`](super::Records::trace).
+    fn trace(&mut self, claim: PastClaim<'_>, deadline: BootInstant) -> StoreResult<Option<ClaimOutcome>>;
+
     /// The record's name in the store, for messages.
     fn record_path(&self, name: &RecordName) -> String;
 
-    /// As [`StoreUrl::canonical`](super::StoreUrl::canonical).
+    /// As [`BackendUrl::canonical`](super::BackendUrl::canonical).
     fn canonical(&self, _key: &Key) -> Option<Key> {
         None
     }

@@ -1,4 +1,4 @@
-//! The Redis store. `router` implements [`Store`](super::Store), and sends each request to the `Redis` that has its
+//! The Redis store. `router` implements [`Backend`](super::Backend), and sends each request to the `Redis` that has its
 //! key: one server, reached directly or through a proxy, or a master under Sentinel or in a cluster.
 //!
 //! An operation takes one round trip, or two if the server has not cached the script. After a timeout the next request
@@ -37,8 +37,8 @@ use self::router::topology::Redirect;
 pub(crate) use self::router::url::Deployment;
 pub(crate) use self::url::RedisUrl;
 use self::wait::watch::Watch;
-use super::{ConnectionState, Options, Recovery};
-use crate::claim::{ClaimId, Detail, Entry};
+use super::{ConnectionState, Options};
+use crate::claim::{ClaimId, Entry};
 use crate::clock::{self, BootInstant, ms};
 use crate::history::Retention;
 use crate::key::Key;
@@ -71,10 +71,6 @@ pub(crate) struct Redis {
     shared_promotion: Option<Promotion>,
     /// When the server was last found loading its data, which its uptime does not tell.
     loading_at: Option<BootInstant>,
-    /// What the last operation has shown of a recovery.
-    recovery: Option<Recovery>,
-    /// What its result has left unsaid.
-    detail: Option<Detail>,
     fallback: wait::Fallback,
     /// Connections that owe a reply, newest first, each with its request's key. The server may still execute those
     /// requests, so a release is sent behind them.
@@ -118,8 +114,6 @@ impl Redis {
             grace: Duration::ZERO,
             shared_promotion: None,
             loading_at: None,
-            recovery: None,
-            detail: None,
             fallback: wait::Fallback::default(),
             unanswered: Vec::new(),
             mode: ReadMode::default(),
@@ -141,7 +135,7 @@ impl Redis {
         self.connector.url.to_string()
     }
 
-    fn line(&self) -> ConnectionState {
+    fn connection(&self) -> ConnectionState {
         let advanced =
             |(then_ms, received): (u64, BootInstant)| then_ms.saturating_add(ms(BootInstant::now().since(received)));
         ConnectionState {
@@ -153,8 +147,7 @@ impl Redis {
         }
     }
 
-    /// See [`Store::rest`](super::Store::rest).
-    fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
+    fn refresh_interval(&self, position: usize, lapse: Option<Duration>) -> Duration {
         if self.is_old || self.fallback.is_on(BootInstant::now()) {
             timing::rest(position, lapse)
         } else if self.is_in_long_wait() {

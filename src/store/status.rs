@@ -1,13 +1,33 @@
 //! The state of a key, as a store reports it.
 
+use std::ops::Deref;
 use std::time::Duration;
 
 use super::{StoreResult, policy};
 use crate::claim::{ClaimId, Entry};
 use crate::history::LogEntry;
 
-/// The name of a fact.
-const WAITERS: &str = "waiters";
+/// A [`KeyStatus`], with what that released type has no field for.
+#[derive(Clone, Default)]
+pub(crate) struct Inspection {
+    pub(crate) status: KeyStatus,
+    /// How many wait, in a store that can count but not list them.
+    pub(crate) unlisted_waiters: Option<usize>,
+}
+
+impl From<KeyStatus> for Inspection {
+    fn from(status: KeyStatus) -> Self {
+        Self { status, unlisted_waiters: None }
+    }
+}
+
+impl Deref for Inspection {
+    type Target = KeyStatus;
+
+    fn deref(&self) -> &KeyStatus {
+        &self.status
+    }
+}
 
 /// Who holds a key and who waits for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,16 +76,6 @@ impl KeyStatus {
         let last =
             self.holders.iter().map(|held| Duration::from_millis(held.until_ms.saturating_sub(self.now_ms))).max();
         self.foreign.as_ref().map_or(last, |foreign| foreign.left.and(foreign.left.max(last)))
-    }
-
-    /// Notes how many wait in a store that cannot list them.
-    pub(super) fn set_unlisted_waiters(&mut self, count: usize) {
-        self.facts.push((WAITERS.into(), count.to_string()));
-    }
-
-    /// That number, if it is known.
-    pub(crate) fn unlisted_waiters(&self) -> Option<usize> {
-        self.facts.iter().find(|(name, _)| name == WAITERS)?.1.parse().ok()
     }
 
     /// Whether nobody holds the key.

@@ -24,9 +24,10 @@ use self::ops::NOT_DETACHED;
 pub use self::url::ZkUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Capabilities, ConnectionState, Foreign, KeyStatus, Limits, Options, Requirement, SearchEvent, Store, StoreResult,
+    Capabilities, ConnectionState, Features, Foreign, Inspection, Lack, Limits, Locking, OpRequest, Options, Outcome,
+    StoreResult,
 };
-use crate::claim::{ClaimId, Op, OpResult};
+use crate::claim::ClaimId;
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
@@ -80,13 +81,13 @@ impl Zk {
     }
 }
 
-impl Store for Zk {
+impl Locking for Zk {
     fn name(&self) -> String {
         self.session.url.to_string()
     }
 
-    fn can(&self) -> Capabilities {
-        Capabilities {
+    fn features(&self) -> Features {
+        let locks = Capabilities {
             least_ttl: timing::LEAST_TTL,
             greatest_ttl: timing::GREATEST_TTL,
             limits: Limits::Any,
@@ -97,20 +98,13 @@ impl Store for Zk {
             remembers: false,
             replicas: false,
             other_hosts: true,
-        }
+        };
+        let no_replicas = "a majority has every grant anyway; omit --wait-replicas";
+        let reasons = vec![(Lack::Detached, NOT_DETACHED.into()), (Lack::Replicas, no_replicas.into())];
+        Features { reasons, ..Features::of(locks) }
     }
 
-    fn refusal(&self, requirement: Requirement) -> Option<String> {
-        match requirement {
-            Requirement::Claim { detached: true, .. } => Some(NOT_DETACHED.into()),
-            Requirement::Claim { replicas: 1.., .. } => {
-                Some("a majority has every grant anyway; omit --wait-replicas".into())
-            }
-            _ => self.can().refusal(requirement),
-        }
-    }
-
-    fn line(&self) -> ConnectionState {
+    fn connection(&self) -> ConnectionState {
         ConnectionState {
             round_trip: self.session.slowest_step(),
             is_up: self.session.connection.is_some(),
@@ -121,40 +115,31 @@ impl Store for Zk {
         }
     }
 
-    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
-        self.apply(key, op, deadline)
+    fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
+        Outcome::of(self.operate(request.key, request.op, deadline), self)
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         self.wait_for_wake_up(claims, until)
     }
 
-    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
-        self.key_status(key, deadline)
-    }
-
-    fn search(
-        &mut self,
-        pattern: Option<&str>,
-        request_timeout: Duration,
-        on_event: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        self.find_keys(pattern, request_timeout, on_event)
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+        self.key_status(key, deadline).map(Inspection::from)
     }
 
     fn remove_foreign(&mut self, _: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
         self.delete_foreign(shown, deadline)
     }
 
-    fn examine(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
-        self.diagnose(request, request_timeout)
+    fn diagnose(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+        self.diagnosis(request, request_timeout)
     }
 
-    fn rest(&self, position: usize, _: Option<Duration>) -> Duration {
+    fn refresh_interval(&self, position: usize, _: Option<Duration>) -> Duration {
         self.poll_interval(position)
     }
 
-    fn warning(&mut self) -> Option<String> {
+    fn take_warning(&mut self) -> Option<String> {
         if self.has_warned {
             return None;
         }

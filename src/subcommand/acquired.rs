@@ -34,7 +34,7 @@ impl<'a> Acquired<'a> {
         let mut acquired = Vec::new();
         let mut worst = ExitKind::Ok.number();
         for &(id, ref key) in &claims.0 {
-            registry::check_detached(client.store.as_ref())?;
+            registry::require_detached(client.store.as_ref())?;
             let claim = Self { id, key, file: ClaimFile::find(id) };
             let info = claim.info();
             if info.as_ref().is_some_and(|info| !info.acquired) {

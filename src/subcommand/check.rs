@@ -93,7 +93,7 @@ impl CheckView<'_> {
         let view = client.view(key, &state);
         // Consul has no queue, but counts its waiters.
         if most.queue.is_some() && !(state.is_unordered && view.waiters.is_some()) {
-            registry::check(client.store.as_ref(), Requirement::Queue)?;
+            registry::require(client.store.as_ref(), Requirement::Queue)?;
         }
         self.judge_state(&state, &view, most);
         Ok(())

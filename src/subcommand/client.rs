@@ -14,7 +14,7 @@ use crate::net::poll::{self, Woken};
 use crate::report::{self, ClaimNotice, KeyView, Logger, Notice, Screen};
 use crate::settings::{Settings, StoreSettings};
 use crate::store::StoreError::Cancelled;
-use crate::store::{KeyStatus, Store, StoreResult};
+use crate::store::{Backend, Inspection, Intent, OpRequest, StoreResult};
 use crate::text::safe_json;
 use crate::{sys, timing};
 
@@ -34,12 +34,14 @@ pub(super) fn looks_like_a_glob(key: &str) -> bool {
 
 /// A store whose requests are retried until it replies or `--store-timeout` expires.
 pub(super) struct Client<'a> {
-    pub(super) store: Box<dyn Store>,
+    pub(super) store: Box<dyn Backend>,
     pub(super) settings: &'a StoreSettings,
     pub(super) cancel: Cancel,
     pub(super) logger: Logger,
     /// `--store-timeout`, until [`Client::failed`] shortens it.
     timeout: Duration,
+    /// What the store has warned of in [`Client::apply_forced`].
+    pub(super) warning: Option<String>,
 }
 
 impl<'a> Client<'a> {
@@ -52,13 +54,13 @@ impl<'a> Client<'a> {
         for warning in settings.warnings() {
             logger.log(&Notice::Warning(warning));
         }
-        let store = settings.store.open(&cancel);
-        Ok(Self { store, settings: &settings.store, cancel, logger, timeout: settings.store.timeout })
+        let store = settings.store.open_backend(&cancel);
+        Ok(Self { store, settings: &settings.store, cancel, logger, timeout: settings.store.timeout, warning: None })
     }
 
     pub(super) fn request<T>(
         &mut self,
-        send: impl FnMut(&mut dyn Store, BootInstant) -> StoreResult<T>,
+        send: impl FnMut(&mut dyn Backend, BootInstant) -> StoreResult<T>,
     ) -> anyhow::Result<T> {
         self.request_within(self.timeout, send)
     }
@@ -81,7 +83,7 @@ impl<'a> Client<'a> {
     pub(super) fn request_within<T>(
         &mut self,
         timeout: Duration,
-        mut send: impl FnMut(&mut dyn Store, BootInstant) -> StoreResult<T>,
+        mut send: impl FnMut(&mut dyn Backend, BootInstant) -> StoreResult<T>,
     ) -> anyhow::Result<T> {
         let start = BootInstant::now();
         let end = start + timeout;
@@ -118,11 +120,18 @@ impl<'a> Client<'a> {
     }
 
     pub(super) fn apply(&mut self, key: &Key, op: &Op) -> anyhow::Result<OpResult> {
-        self.request(|store, deadline| store.obey(key, op, deadline))
+        self.request(|store, deadline| store.apply(OpRequest::new(key, op), deadline).result)
     }
 
-    pub(super) fn apply_logged(&mut self, key: &Key, op: &Op, entry: &LogEntry) -> anyhow::Result<OpResult> {
-        self.request(|store, deadline| store.obey_noted(key, op, Some(entry), deadline))
+    /// Ends another's claim, and logs who did.
+    pub(super) fn apply_forced(&mut self, key: &Key, op: &Op, entry: &LogEntry) -> anyhow::Result<OpResult> {
+        let request = OpRequest { key, op, note: Some(entry), intent: Intent::ForceRelease };
+        let (result, warning) = self.request(|store, deadline| {
+            let outcome = store.apply(request, deadline);
+            Ok((outcome.result?, outcome.warning))
+        })?;
+        self.warning = warning.or(self.warning.take());
+        Ok(result)
     }
 
     pub(super) fn history(&mut self, key: &Key, newest: usize) -> anyhow::Result<History> {
@@ -132,12 +141,12 @@ impl<'a> Client<'a> {
             .unwrap_or_default())
     }
 
-    pub(super) fn inspect(&mut self, key: &Key) -> anyhow::Result<KeyStatus> {
-        self.request(|store, deadline| store.look(key, deadline))
+    pub(super) fn inspect(&mut self, key: &Key) -> anyhow::Result<Inspection> {
+        self.request(|store, deadline| store.inspect(key, deadline))
     }
 
-    pub(super) fn view(&self, key: &Key, status: &KeyStatus) -> KeyView {
-        KeyView::new(key.as_str(), &self.store.name(), status)
+    pub(super) fn view(&self, key: &Key, status: &Inspection) -> KeyView {
+        KeyView::of(key.as_str(), &self.store.name(), status)
     }
 
     pub(super) fn views(&mut self, keys: &[Key]) -> anyhow::Result<Vec<KeyView>> {

@@ -33,9 +33,8 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
     let id = ClaimId::from_bits(random.into());
     let request =
         DoctorRequest { key: doctor.key.clone(), scratch, id, ttl: doctor.ttl, grace: doctor.grace, sit_out: None };
-    let mut diagnosis = client.request(|store, deadline| store.examine(&request, deadline.left()))?;
-    if let Some(refusal) = registry::refusal_of_run(client.store.as_ref(), doctor.ttl, settings.store.options.replicas)
-    {
+    let mut diagnosis = client.request(|store, deadline| store.diagnose(&request, deadline.left()))?;
+    if let Some(refusal) = registry::run_refusal(client.store.as_ref(), doctor.ttl, settings.store.options.replicas) {
         let what = "the store cannot provide these settings";
         diagnosis.findings.push(Finding::problem("settings", what, "every run exits 78", refusal));
     }

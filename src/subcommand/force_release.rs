@@ -93,7 +93,7 @@ struct ReleaseView<'a> {
 pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     if !force.now {
-        registry::check(client.store.as_ref(), Requirement::Condemn)?;
+        registry::require(client.store.as_ref(), Requirement::Condemn)?;
     }
     if force.reason.is_some() && client.settings.options.log.entries == 0 {
         client.logger.log(&Notice::Warning("the holder is not told the --reason, since --log-entries is 0"));
@@ -120,7 +120,7 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
                 continue;
             }
         };
-        if let Some(warning) = client.store.warning().filter(|_| force.reason.is_some()) {
+        if let Some(warning) = client.warning.take().filter(|_| force.reason.is_some()) {
             client.logger.log(&Notice::Warning(&warning));
         }
         let code = match outcome {
@@ -171,7 +171,7 @@ impl<'a> Removal<'a> {
     ) -> anyhow::Result<Self> {
         let mut status = client.inspect(key)?;
         let paused = paused::paused(client.store.as_mut(), key, &status);
-        paused::add_paused(&mut status, &paused);
+        paused::add_paused(&mut status.status, &paused);
         let view = client.view(key, &status);
         let name = shown(key.as_str(), 120);
         client.note_servers(&view);
@@ -246,7 +246,7 @@ impl<'a> Removal<'a> {
             Target::Another => (Verdict::LeftAlone, ForceReleaseNotice::OtherClaim { is }),
             Target::Foreign(found) => self.remove_foreign(client, found)?,
             &Target::Waiter(ref waiter @ Entry { id, ttl_ms, .. }) => {
-                client.apply_logged(self.key, &Op::Drop { id, ttl_ms }, &self.log_entry(waiter))?;
+                client.apply_forced(self.key, &Op::Drop { id, ttl_ms }, &self.log_entry(waiter))?;
                 (Verdict::WaiterRemoved, ForceReleaseNotice::WaiterRemoved(id))
             }
             Target::Holders(targets) if self.force.now => {
@@ -262,11 +262,11 @@ impl<'a> Removal<'a> {
         let release = Op::Drop { id, ttl_ms };
         let entry = self.log_entry(held);
         // Revoking wakes the holder immediately; it would notice a release only at its next renewal.
-        if registry::check(client.store.as_ref(), Requirement::Condemn).is_ok() {
-            match client.apply_logged(self.key, &Op::Condemn { id, ttl_ms }, &entry) {
+        if registry::require(client.store.as_ref(), Requirement::Condemn).is_ok() {
+            match client.apply_forced(self.key, &Op::Condemn { id, ttl_ms }, &entry) {
                 // ZooKeeper may let a user delete a node that only its owner may change.
                 Err(error) if ExitKind::of(&error) == ExitKind::Refused => {
-                    return client.apply_logged(self.key, &release, &entry).map(drop);
+                    return client.apply_forced(self.key, &release, &entry).map(drop);
                 }
                 revoked => revoked?,
             };

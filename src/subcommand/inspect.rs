@@ -10,7 +10,7 @@ use crate::key::Key;
 use crate::report::table::wrapped;
 use crate::report::{KeyView, Owner, Screen};
 use crate::settings::Settings;
-use crate::store::Store;
+use crate::store::Backend;
 use crate::timing;
 
 /// Puts the rest of a wrapped line below its value.
@@ -37,7 +37,7 @@ pub(super) fn blocks(views: &[KeyView], width: Option<usize>) -> String {
 }
 
 /// Adds who has told a holder to stop, and why, if the log can be read.
-pub(super) fn add_revocations(store: &mut dyn Store, key: &Key, view: &mut KeyView) {
+pub(super) fn add_revocations(store: &mut dyn Backend, key: &Key, view: &mut KeyView) {
     if !view.holders.iter().any(|holder| holder.condemned) {
         return;
     }

@@ -8,14 +8,15 @@ use super::search::search;
 use crate::exit::{Exit, ExitKind};
 use crate::report::{self, Notice, metrics};
 use crate::settings::Settings;
+use crate::store::LogKind;
 
 /// Prints the metrics, or replaces `output` with them (73 if that fails). After any error the old file stays.
 pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let mut totals = BTreeMap::new();
-    let keeps_log = client.store.keeps_records();
+    let keeps_log = client.store.features().log != LogKind::None;
     // The permissions that were enough for the present state of keys must stay enough.
-    let is_optional = client.store.has_separate_log();
+    let is_optional = client.store.features().log == LogKind::Separate;
     let (found, has_log) = search(&mut client, pattern, |search| {
         let found = search.known()?;
         let keys: Vec<_> = found.keys().cloned().collect();

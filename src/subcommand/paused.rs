@@ -9,11 +9,11 @@ use crate::clock::{BootInstant, ms};
 use crate::history::Retention;
 use crate::key::Key;
 use crate::report::{KeyView, Notice, OnceView, Owner, PauseNotice, PausedView, RunNotice};
-use crate::store::{KeyStatus, Store};
+use crate::store::{Backend, KeyStatus};
 use crate::timing;
 
 /// The paused runs of this host and, as far as the log of a free key can be read, of others.
-pub(super) fn paused(store: &mut dyn Store, key: &Key, status: &KeyStatus) -> Vec<PausedView> {
+pub(super) fn paused(store: &mut dyn Backend, key: &Key, status: &KeyStatus) -> Vec<PausedView> {
     let mut runs = PausedView::here(key.as_str(), &store.name());
     if status.is_free() {
         let logs =
@@ -64,7 +64,7 @@ impl Client<'_> {
             Err(error) => self.logger.log(&Notice::StoreFailed(&error)),
         }
         if self.logger.output().verbose {
-            view.facts = status.facts;
+            view.facts = status.status.facts;
         }
         Ok(view)
     }

@@ -18,7 +18,7 @@ use crate::lock::claim_file::ClaimFile;
 use crate::lock::inherited::{self, ClaimList};
 use crate::report::{ClaimNotice, Notice, Owner};
 use crate::settings::Settings;
-use crate::store::{ClaimOutcome, KeyStatus, StoreError};
+use crate::store::{ClaimOutcome, Intent, KeyStatus, OpRequest, PastClaim, StoreError};
 use crate::timing;
 
 /// Releases in reverse order. Exits with the highest code of any claim: 79 if another got the key after it expired.
@@ -119,7 +119,8 @@ impl Acquired<'_> {
         let mut can_reopen = was_open && status.servers.is_empty();
         let response = op.map(|op| {
             client.request(|store, deadline| {
-                let reply = store.obey_noted(self.key, &op, Some(&log_entry), deadline);
+                let request = OpRequest { key: self.key, op: &op, note: Some(&log_entry), intent: Intent::Release };
+                let reply = store.apply(request, deadline).result;
                 can_reopen &= !reply.as_ref().is_err_and(may_arrive);
                 reply
             })
@@ -158,7 +159,8 @@ impl Acquired<'_> {
         }
         let has_newer_token = info.as_ref().is_some_and(|info| status.number > info.number);
         let grant = info.as_ref().map(|info| (info.limit, info.number));
-        let retraced = client.request(|store, deadline| store.retrace(self.key, self.id, grant, deadline))?;
+        let retraced =
+            client.request(|store, deadline| store.trace(PastClaim { key: self.key, id: self.id, grant }, deadline))?;
         // After an unanswered release only the store knows whether it took effect. If it cannot tell, warn.
         let unreleased = if was_open || retraced.is_some() { grant.map(|(limit, _)| limit) } else { None };
         let was_overtaken = match (retraced, expiry_of(&log, self.id, unreleased)) {
@@ -201,7 +203,9 @@ impl Acquired<'_> {
         let log_entry =
             LogEntry { id, limit, token, held_ms, record, ..LogEntry::finished(ExitKind::Lost, code.number()) };
         let op = Op::Drop { id: self.id, ttl_ms: ms(timing::LEAST_TTL) };
-        let _ = client.store.obey_noted(self.key, &op, Some(&log_entry), BootInstant::now() + timing::LONGEST_TRY);
+        client
+            .store
+            .apply(OpRequest::of_owner(self.key, &op, Some(&log_entry)), BootInstant::now() + timing::LONGEST_TRY);
     }
 
     /// Only an acquire request reveals a tombstone. This one does not queue, and leaves a tombstone of its own.

@@ -10,13 +10,13 @@ use crate::history::History;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::report::{KeyView, Logger, Notice};
-use crate::store::{KeyStatus, SearchEvent, Store, StoreResult};
+use crate::store::{Found, Inspection, LogKind, Query, Scope};
 use crate::sys;
 
 /// A search that finishes sooner shows no progress line.
 const PROGRESS_AFTER: Duration = Duration::from_millis(500);
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
-/// How many logs one request reads: the most that [`Store::history`] takes.
+/// How many logs one request reads: the most that a store takes.
 const LOGS: usize = 16;
 
 /// The progress line.
@@ -68,7 +68,7 @@ pub(super) fn search<'a, 'b, T>(
             .map_err(|e| ExitKind::Os.error(format!("cannot reset SIGINT: {e}")))?;
         anyhow::ensure!(!search.progress.cancel.is_fired(), ExitKind::Interrupted.error("interrupted"));
     }
-    if let Some(warning) = search.client.store.warning() {
+    if let Some(warning) = search.client.store.take_warning() {
         search.client.logger.log(&Notice::Warning(&warning));
     }
     done
@@ -77,22 +77,19 @@ pub(super) fn search<'a, 'b, T>(
 impl KeySearch<'_, '_> {
     /// A `summary` of each key that has a holder or a waiter.
     pub(super) fn held_as<T>(&mut self, summary: impl Fn(KeyView) -> T) -> anyhow::Result<BTreeMap<Key, T>> {
-        let pattern = self.pattern;
         let name = self.client.store.name();
-        let keep = |key: &Key, status| summary(KeyView::new(key.as_str(), &name, &status));
-        self.find(|store, step, each| store.search(pattern, step, each), keep)
+        let keep = |key: &Key, status| summary(KeyView::of(key.as_str(), &name, &status));
+        self.find(Scope::InUse, keep)
     }
 
     /// The keys that have a holder, a waiter or a log.
-    pub(super) fn known(&mut self) -> anyhow::Result<BTreeMap<Key, KeyStatus>> {
-        let pattern = self.pattern;
-        self.find(|store, step, each| store.search_known(pattern, step, each), |_, status| status)
+    pub(super) fn known(&mut self) -> anyhow::Result<BTreeMap<Key, Inspection>> {
+        self.find(Scope::Either, |_, status| status)
     }
 
     /// [`Self::read_logs`] for all keys that have a log, in their order.
     pub(super) fn logs(&mut self, newest: usize, each: impl FnMut(&Key, History)) -> anyhow::Result<()> {
-        let pattern = self.pattern;
-        let found = self.find(|store, step, each| store.search_logs(pattern, step, each), |_, _| ())?;
+        let found = self.find(Scope::Logged, |_, _| ())?;
         self.read_logs(&found.into_keys().collect::<Vec<_>>(), newest, each)
     }
 
@@ -107,7 +104,7 @@ impl KeySearch<'_, '_> {
         let mut batches = keys.chunks(LOGS).rev().collect::<Vec<_>>();
         let mut read = 0;
         let mut skipped = Vec::new();
-        let has_separate_log = self.client.store.has_separate_log();
+        let has_separate_log = self.client.store.features().log == LogKind::Separate;
         let is_damage = |error: &anyhow::Error| has_separate_log && ExitKind::of(error) == ExitKind::Config;
         while let Some(batch) = batches.pop() {
             let goes_on = self.progress.show(&Notice::ReadingLogs { read, all: keys.len() });
@@ -133,24 +130,22 @@ impl KeySearch<'_, '_> {
         Ok(())
     }
 
-    fn find<T>(
-        &mut self,
-        send: impl Fn(&mut dyn Store, Duration, &mut dyn FnMut(SearchEvent) -> bool) -> StoreResult<()>,
-        keep: impl Fn(&Key, KeyStatus) -> T,
-    ) -> anyhow::Result<BTreeMap<Key, T>> {
+    fn find<T>(&mut self, scope: Scope, keep: impl Fn(&Key, Inspection) -> T) -> anyhow::Result<BTreeMap<Key, T>> {
         // A map, because a store may return a key twice and a failed search starts over.
         let mut found = BTreeMap::new();
         let mut visit = |event| match event {
-            SearchEvent::Key(listed) => {
-                let kept = keep(&listed.key, listed.look);
-                found.insert(listed.key, kept);
+            Found::Key(key, status) => {
+                let kept = keep(&key, status);
+                found.insert(key, kept);
                 true
             }
-            SearchEvent::Searched(searched, all) => {
+            Found::Progress(searched, all) => {
                 self.progress.show(&Notice::Searching { searched, all, found: found.len() })
             }
         };
-        self.client.request(|store, deadline| send(store, deadline.left(), &mut visit))?;
+        self.client.request(|store, deadline| {
+            store.search(Query { scope, pattern: self.pattern, request_timeout: deadline.left() }, &mut visit)
+        })?;
         Ok(found)
     }
 }

@@ -24,7 +24,7 @@ use crate::net::poll::{self, Woken};
 use crate::report::{KeyView, Keyboard, Notice, OnceView, Screen, and_more};
 use crate::settings::{Settings, Watched};
 use crate::signal::{self, Signals};
-use crate::store::{KeyStatus, SearchEvent, Store, StoreResult};
+use crate::store::{Backend, Found, Inspection, Query, Scope, StoreResult};
 use crate::text::{escape, instant, local_time, local_zone, shown};
 use crate::timing;
 
@@ -66,7 +66,7 @@ impl Feed {
         let (sender, readings) = sync_channel(1);
         let notifier = Cancel::new()?;
         let feed = Self { readings, notifier: notifier.clone() };
-        let mut store = client.settings.open(&client.cancel);
+        let mut store = client.settings.open_backend(&client.cancel);
         let timeout = client.settings.timeout;
         let mut step = timing::LONGEST_TRY;
         thread::Builder::new().name("watch".into()).spawn(move || {
@@ -94,14 +94,14 @@ impl Feed {
     }
 }
 
-fn read(store: &mut dyn Store, watched: &Watched, step: Duration) -> StoreResult<KeyViews> {
+fn read(store: &mut dyn Backend, watched: &Watched, step: Duration) -> StoreResult<KeyViews> {
     let mut views = KeyViews::new();
     let name = store.name();
     match watched {
         Watched::Keys(keys) => {
             for key in keys {
-                let status = store.look(key, BootInstant::now() + step)?;
-                let mut view = KeyView::new(key.as_str(), &name, &status);
+                let status = store.inspect(key, BootInstant::now() + step)?;
+                let mut view = KeyView::of(key.as_str(), &name, &status);
                 view.paused = paused(store, key, &status);
                 add_revocations(store, key, &mut view);
                 let records = store.once_records(key, BootInstant::now() + step).unwrap_or_default();
@@ -109,12 +109,15 @@ fn read(store: &mut dyn Store, watched: &Watched, step: Duration) -> StoreResult
                 views.insert(key.clone(), view);
             }
         }
-        Watched::Matching(pattern) => store.search(pattern.as_deref(), step, &mut |event| {
-            if let SearchEvent::Key(listed) = event {
-                views.insert(listed.key.clone(), KeyView::new(listed.key.as_str(), &name, &listed.look));
-            }
-            true
-        })?,
+        Watched::Matching(pattern) => store.search(
+            Query { scope: Scope::InUse, pattern: pattern.as_deref(), request_timeout: step },
+            &mut |event| {
+                if let Found::Key(key, status) = event {
+                    views.insert(key.clone(), KeyView::of(key.as_str(), &name, &status));
+                }
+                true
+            },
+        )?,
     }
     Ok(views)
 }
@@ -180,7 +183,7 @@ fn print_changes(client: &Client<'_>, feed: &Feed) -> anyhow::Result<Exit> {
             client.logger.log(&reading.as_ref().err().map_or(Notice::WatchResumed, Notice::WatchStale));
         }
         let Ok(latest) = reading else { continue };
-        let free = KeyStatus::default();
+        let free = Inspection::default();
         let now_ms = wall_ms();
         let gone = known.keys().filter(|key| !latest.contains_key(key)).map(|key| client.view(key, &free));
         let changed =

@@ -4,7 +4,7 @@ use super::{StoreWorker, WorkerAction};
 use crate::claim::Op;
 use crate::clock::BootInstant;
 use crate::lock::claimant::{Request, Response};
-use crate::store::{ConnectionState, Operation, StoreError};
+use crate::store::{ConnectionState, OpRequest, Outcome, StoreError};
 
 /// The batch of the renewals and releases among the due `sends`, if there are several.
 pub(super) fn of(sends: &[(usize, Request, BootInstant)], now: BootInstant) -> Option<WorkerAction> {
@@ -24,31 +24,31 @@ pub(super) fn of(sends: &[(usize, Request, BootInstant)], now: BootInstant) -> O
 impl StoreWorker {
     /// Returns whether the next requests may go together. If so, renewals that are nearly due join one that is.
     pub(super) fn prepare_batch(&mut self, now: BootInstant, connection: &ConnectionState) -> bool {
-        let is_batching = self.claims.len() > 1 && self.may_batch && connection.is_up && self.store.batches();
+        let is_batching = self.claims.len() > 1 && self.may_batch && connection.is_up && self.store.batches().is_some();
         if is_batching && self.claims.iter().any(|claim| claim.claimant.is_renewal_due(now)) {
             self.claims.iter_mut().for_each(|claim| claim.claimant.renew_early(now));
         }
         is_batching
     }
 
-    pub(super) fn send_together(&mut self, ops: Vec<(usize, Op)>, deadline: BootInstant) {
+    pub(super) fn send_together(&mut self, ops: &[(usize, Op)], deadline: BootInstant) {
         let sent = BootInstant::now();
-        let indices: Vec<_> = ops.iter().map(|(at, _)| *at).collect();
-        let operation = |(at, op): (usize, Op)| {
-            let claim = &self.claims[at];
-            Operation { key: &claim.key, op, note: claim.claimant.note(self.outbox.log_entry.get(), sent) }
-        };
-        let batch: Vec<_> = ops.into_iter().map(operation).collect();
-        let results = self.store.obey_together(&batch, deadline);
+        let notes: Vec<_> =
+            ops.iter().map(|(at, _)| self.claims[*at].claimant.note(self.summary.as_deref(), sent)).collect();
+        let requests = ops
+            .iter()
+            .zip(&notes)
+            .map(|((at, op), note)| OpRequest::of_owner(&self.claims[*at].key, op, note.as_ref()));
+        let Some(store) = self.store.batches() else { return };
+        let outcomes = store.apply_all(&requests.collect::<Vec<_>>(), deadline);
         let received = BootInstant::now();
-        let connection = self.store.line();
-        let is_interrupted = matches!(results, Err(StoreError::Cancelled));
-        let results = results.unwrap_or_else(|error| vec![Some((Err(error), None, None)); indices.len()]);
-        self.may_batch = is_interrupted || results.iter().all(|result| matches!(result, Some((Ok(_), ..))));
-        for (at, result) in indices.into_iter().zip(results) {
-            if let Some((result, recovery, detail)) = result {
-                self.claims[at].claimant.note_detail(detail);
-                self.deliver_response(at, (sent, received), &connection, result.map(Response::Said), recovery);
+        let is_interrupted = matches!(outcomes, Err(StoreError::Cancelled));
+        let outcomes =
+            outcomes.unwrap_or_else(|error| vec![Some(Outcome::new(Err(error), self.store.connection())); ops.len()]);
+        self.may_batch = is_interrupted || outcomes.iter().all(|it| matches!(it, Some(Outcome { result: Ok(_), .. })));
+        for ((at, _), outcome) in ops.iter().zip(outcomes) {
+            if let Some(outcome) = outcome {
+                self.deliver_outcome(*at, (sent, received), outcome.map(Response::Said));
             }
         }
         if is_interrupted {

@@ -24,7 +24,7 @@ pub(super) fn diagnose(
     // The permission that a key needs covers what is below it.
     let scratch = request.key.as_ref().map_or(SCRATCH.into(), |key| format!("{}/{SCRATCH}", key.as_str()));
     let scratch = Key::parse(&scratch).unwrap_or_else(|_| request.scratch.clone());
-    trial(store, &DoctorRequest { scratch, ..request.clone() }, request_timeout)?;
+    trial(store, &DoctorRequest { scratch, ..request.clone() }, false, request_timeout)?;
     let client = &mut store.client;
     let mut report = DoctorReport { findings: servers(client, request_timeout)?, ..DoctorReport::default() };
     report.findings.push(lock_delay(&client.url, request.ttl));

@@ -10,7 +10,7 @@ use super::url::LONGEST_DELAY;
 use super::wait::queue;
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{Foreign, KeyStatus, Listed, SearchEvent, StoreError, StoreResult, glob};
+use crate::store::{Foreign, Found, Inspection, KeyStatus, StoreError, StoreResult, Visit, glob};
 use crate::text::{short, short_ms, shown};
 
 /// How much of a key's name is shown, in characters.
@@ -27,7 +27,7 @@ struct SessionInfo {
     lock_delay: u64,
 }
 
-pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
     let tree = client.read(&client.url.dir(key)?, None, deadline)?;
     client.confirm(&tree, deadline)?;
     let mut status = KeyStatus { now_ms: wall_ms(), is_unordered: true, ..KeyStatus::default() };
@@ -65,13 +65,15 @@ pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) 
         _ if status.holders.is_empty() => lock_delay(client, &tree, deadline)?,
         _ => None,
     };
+    let mut unlisted_waiters = None;
     if !status.is_free() {
         match queue::count_waiters(client, &tree.dir, deadline) {
             Err(StoreError::Refused(_)) => {}
-            count => status.set_unlisted_waiters(count?),
+            count => unlisted_waiters = Some(count?),
         }
     }
-    Ok(status)
+    status.facts.extend(unlisted_waiters.map(|count| ("waiters".into(), count.to_string())));
+    Ok(Inspection { status, unlisted_waiters })
 }
 
 /// Describes another program's session, beside which `more` hold. `info` is missing if the ACL token may not read it.
@@ -153,7 +155,7 @@ pub(super) fn find_keys(
     client: &mut Client,
     pattern: Option<&str>,
     request_timeout: Duration,
-    on_event: &mut dyn FnMut(SearchEvent) -> bool,
+    on_event: Visit<'_>,
 ) -> StoreResult<()> {
     let prefix = client.url.prefix.clone();
     let pattern = pattern.map(|pattern| pattern.trim_start_matches('/'));
@@ -164,8 +166,8 @@ pub(super) fn find_keys(
         let key = key.filter(|key| glob::selects(pattern, key)).and_then(|key| Key::parse(key).ok());
         let Some(key) = key.filter(|key| client.url.dir(key).is_ok_and(|dir| dir + LOCK == *name)) else { continue };
         let status = key_status(client, &key, BootInstant::now() + request_timeout)?;
-        let goes_on = status.is_free() || on_event(SearchEvent::Key(Box::new(Listed { key, look: status })));
-        if !goes_on || !on_event(SearchEvent::Searched(done, Some(names.len() as u64))) {
+        let goes_on = status.is_free() || on_event(Found::Key(key, status));
+        if !goes_on || !on_event(Found::Progress(done, Some(names.len() as u64))) {
             break;
         }
     }

@@ -11,8 +11,7 @@ use super::layout::{HolderRecord, KvOp, Subtree};
 use super::{ClaimState, Consul};
 use crate::claim::{AcquireResult, ClaimId, Op, OpResult};
 use crate::clock::{BootInstant, wall_ms};
-use crate::key::Key;
-use crate::store::{StoreError, StoreResult};
+use crate::store::{Intent, OpRequest, StoreError, StoreResult};
 
 impl ClaimState {
     pub(super) fn observe(&mut self, tree: &Subtree) {
@@ -23,21 +22,23 @@ impl ClaimState {
 }
 
 impl Consul {
-    /// `is_release`: the operation is that of `rlock release`, which a script may repeat.
-    pub(super) fn apply(
-        &mut self,
-        key: &Key,
-        op: &Op,
-        is_release: bool,
-        deadline: BootInstant,
-    ) -> StoreResult<OpResult> {
+    pub(super) fn operate(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> StoreResult<OpResult> {
+        let OpRequest { key, op, intent, .. } = request;
         let dir = self.client.url.dir(key)?;
         let id = op.id();
         let is_acquire = matches!(op, Op::Ask(_));
         self.client.is_urgent = matches!(op, Op::Renew(_)) || !is_acquire && self.is_holding();
         let state = self.claims.entry((key.clone(), id)).or_default();
-        let mut operation =
-            Operation { client: &mut self.client, state, dir, id, is_release, began: BootInstant::now(), deadline };
+        let mut operation = Operation {
+            client: &mut self.client,
+            state,
+            dir,
+            id,
+            is_release: intent == Intent::Release,
+            poll_interval: &mut self.poll_interval,
+            began: BootInstant::now(),
+            deadline,
+        };
         let result = match op {
             Op::Ask(request) => operation.acquire_unless_throttled(request).map(OpResult::Ask),
             Op::Renew(request) => operation.renew(request.ttl_ms, request.process).map(OpResult::Renew),
@@ -71,6 +72,7 @@ struct Operation<'a> {
     dir: String,
     id: ClaimId,
     is_release: bool,
+    poll_interval: &'a mut Duration,
     began: BootInstant,
     deadline: BootInstant,
 }

@@ -6,7 +6,7 @@ use super::layout::{KvOp, KvPair};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::records::{Record, RecordName, RecordStore};
-use crate::store::{StoreError, StoreResult, StoreUrl as _};
+use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, Query, StoreError, StoreResult, Visit};
 
 /// A lock on a key below this has `.lock` in its name, which no record has.
 const ROOT: &str = ".rlock1/";
@@ -55,6 +55,14 @@ impl RecordStore for Consul {
             self.read_record(start, deadline)?;
         }
         Ok(names.iter().filter_map(|name| name.get(prefix.len() - start.leaf.len()..)).map(Into::into).collect())
+    }
+
+    fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+        super::inspect::find_keys(&mut self.client, query.pattern, query.request_timeout, visit)
+    }
+
+    fn trace(&mut self, claim: PastClaim<'_>, deadline: BootInstant) -> StoreResult<Option<ClaimOutcome>> {
+        super::history::outcome(&mut self.client, claim.key, claim.id, claim.grant, deadline)
     }
 
     fn record_path(&self, name: &RecordName) -> String {

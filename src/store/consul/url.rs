@@ -15,7 +15,7 @@ use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
 use crate::store::endpoints::Endpoints;
 use crate::store::records::Recorded;
-use crate::store::{Access, ClientSettings, Options, Store, StoreError, StoreResult, StoreUrl};
+use crate::store::{Access, Backend, BackendUrl, ClientSettings, Options, StoreError, StoreResult};
 use crate::text::{decode, short, shown};
 use crate::timing;
 
@@ -90,11 +90,9 @@ impl ConsulUrl {
         named.filter_map(|(name, value)| Some(parameter(name, value.as_ref()?))).collect()
     }
 
-    /// Why a lease of `ttl` would be unsafe, unless the URL has chosen a lock delay and with it that risk.
-    pub(super) fn ttl_refusal(&self, ttl: Duration) -> Option<String> {
-        let why = "leases over 1m are not supported, since the key passes 1m after the holder's agent leaves; give a \
-                   shorter --ttl, or ?node= (see: man rlock-consul)";
-        (ttl > LONGEST_DELAY && self.node.is_none() && self.lock_delay.is_none()).then(|| why.into())
+    /// Whether a lease over [`LONGEST_DELAY`] would be unsafe. A URL that chooses a lock delay accepts that risk.
+    pub(super) fn limits_ttl(&self) -> bool {
+        self.node.is_none() && self.lock_delay.is_none()
     }
 
     /// The lock delay for a lease of `ttl`. Consul ends a session at once when its agent leaves the cluster. The holder
@@ -145,8 +143,8 @@ impl fmt::Display for ConsulUrl {
     }
 }
 
-impl StoreUrl for ConsulUrl {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+impl BackendUrl for ConsulUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
         Box::new(Recorded::new(Consul::new(self, options, cancel), options, cancel))
     }
 
@@ -175,7 +173,7 @@ impl StoreUrl for ConsulUrl {
         self.endpoints.tls_access()
     }
 
-    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn StoreUrl>> {
+    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
         Some(Arc::new(Self { endpoints: self.endpoints.with_access(defaults), ..self.clone() }))
     }
 

@@ -12,7 +12,7 @@ use super::url::SCHEME_AND_PORT;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::url::parse_host;
-use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, trial_as};
+use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, trial};
 use crate::store::{StoreError, StoreResult};
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -52,7 +52,11 @@ fn query_member(member: &mut Client, request_timeout: Duration) -> StoreResult<(
 }
 
 impl Etcd {
-    pub(super) fn diagnose(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+    pub(super) fn diagnosis(
+        &mut self,
+        request: &DoctorRequest,
+        request_timeout: Duration,
+    ) -> StoreResult<DoctorReport> {
         let list: Value = self.client.call("cluster/member/list", &json!({}), BootInstant::now() + request_timeout)?;
         let voters: Vec<_> = items(&list["members"]).filter(|member| member["isLearner"] != true).collect();
         let mut report = self.check_members(&voters, request_timeout);
@@ -118,7 +122,7 @@ impl Etcd {
         let below = request.key.as_ref().and_then(|key| Key::parse(&format!("{key}/{}", request.scratch)).ok());
         let request = DoctorRequest { scratch: below.unwrap_or_else(|| request.scratch.clone()), ..request.clone() };
         // As a run, it leaves no tombstone for `etcdctl lock` to wait for.
-        match trial_as(self, &request, true, request_timeout) {
+        match trial(self, &request, true, request_timeout) {
             Err(StoreError::Refused(refusal)) if self.client.endpoints.user.is_some() => {
                 let what = match &request.key {
                     Some(key) => format!("`{key}` cannot be locked"),

@@ -26,7 +26,7 @@ impl Etcd {
         Ok(limits.any(|limit| limit.stricter(ticket.claim.limit).is_exclusive()))
     }
 
-    /// See [`Store::retrace`](crate::store::Store::retrace).
+    /// See [`Records::trace`](crate::store::Records::trace).
     pub(super) fn outcome(
         &mut self,
         key: &Key,

@@ -9,7 +9,7 @@ use super::client::api::{self, KeyValue};
 use super::layout::{self, Ticket, TicketState};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{Foreign, KeyStatus, Listed, SearchEvent, StoreResult, glob};
+use crate::store::{Foreign, Found, KeyStatus, StoreResult, Visit, glob};
 use crate::text::shown;
 
 /// For how many holders the remaining lease is read, at one request each. The others are shown with their whole ttl.
@@ -80,7 +80,7 @@ impl Etcd {
         &mut self,
         pattern: Option<&str>,
         request_timeout: Duration,
-        on_event: &mut dyn FnMut(SearchEvent) -> bool,
+        on_event: Visit<'_>,
     ) -> StoreResult<()> {
         // A role on `KEY/` alone may not read the names that begin with `KEY`.
         let literal = pattern.and_then(glob::literal).map_or(glob::literal_prefix(pattern).into(), |key| key + "/");
@@ -93,14 +93,14 @@ impl Etcd {
                 if glob::selects(pattern, key.as_str()) && !seen.contains(&key) {
                     seen.insert(key.clone());
                     let status = self.key_status(&key, BootInstant::now() + request_timeout)?;
-                    if !status.is_unknown() && !on_event(SearchEvent::Key(Box::new(Listed { key, look: status }))) {
+                    if !status.is_unknown() && !on_event(Found::Key(key, status.into())) {
                         return Ok(());
                     }
                 }
             }
             count += PAGE;
             let Some(last) = page.kvs.last() else { return Ok(()) };
-            if !page.more || !on_event(SearchEvent::Searched(count, None)) {
+            if !page.more || !on_event(Found::Progress(count, None)) {
                 return Ok(());
             }
             request["key"] = api::just_after(&last.key);

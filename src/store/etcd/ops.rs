@@ -13,13 +13,17 @@ use super::client::api;
 use super::layout::{self, Ticket, TicketState};
 use crate::claim::{AcquireResult, ClaimId, Op, OpResult};
 use crate::clock::BootInstant;
-use crate::history::{LogEntry, LogEvent};
 use crate::key::Key;
-use crate::store::StoreResult;
+use crate::store::{Intent, OpRequest, StoreResult};
 use crate::timing;
 
 impl Etcd {
-    pub(super) fn apply(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
+    pub(super) fn operate(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> StoreResult<OpResult> {
+        let OpRequest { key, op, intent, .. } = request;
+        if !matches!(op, Op::Ask(_) | Op::Renew(_)) {
+            let is_release = matches!(intent, Intent::EndOfRun | Intent::Release);
+            self.claim_state(key, op.id()).tombstone_value = is_release.then_some(layout::RELEASED);
+        }
         let began = BootInstant::now();
         let result = match op {
             Op::Ask(request) => {
@@ -39,19 +43,6 @@ impl Etcd {
             self.close_watches();
         }
         result
-    }
-
-    pub(super) fn apply_noted(
-        &mut self,
-        key: &Key,
-        op: &Op,
-        note: Option<&LogEntry>,
-        deadline: BootInstant,
-    ) -> StoreResult<OpResult> {
-        // `release` and `force-release` send the same operations. Only the note tells them apart.
-        let is_release = note.is_some_and(|note| note.event == LogEvent::Finished);
-        self.claim_state(key, op.id()).tombstone_value = is_release.then_some(layout::RELEASED);
-        self.apply(key, op, deadline)
     }
 
     /// Renewals wait while a request is under way, and an expired claim is not restored. So beside a held claim,

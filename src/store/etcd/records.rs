@@ -5,7 +5,7 @@ use super::client::api;
 use super::layout::ROOT;
 use crate::clock::BootInstant;
 use crate::store::records::{Record, RecordName, RecordStore};
-use crate::store::{Store as _, StoreError, StoreResult};
+use crate::store::{ClaimOutcome, Locking as _, PastClaim, Query, StoreError, StoreResult, Visit};
 
 impl Etcd {
     fn explain_refusal(&self, error: StoreError) -> StoreError {
@@ -46,6 +46,14 @@ impl RecordStore for Etcd {
         let found = self.client.names(api::prefixed(&prefix), deadline).map_err(|error| self.explain_refusal(error))?;
         let leaves = found.kvs.iter().filter_map(|kv| kv.key.get(prefix.len() - start.leaf.len()..));
         Ok(leaves.map(|leaf| String::from_utf8_lossy(leaf).into()).collect())
+    }
+
+    fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+        self.find_keys(query.pattern, query.request_timeout, visit)
+    }
+
+    fn trace(&mut self, claim: PastClaim<'_>, deadline: BootInstant) -> StoreResult<Option<ClaimOutcome>> {
+        self.outcome(claim.key, claim.id, claim.grant, deadline)
     }
 
     fn record_path(&self, name: &RecordName) -> String {

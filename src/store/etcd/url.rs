@@ -11,7 +11,7 @@ use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
 use crate::store::endpoints::Endpoints;
 use crate::store::records::Recorded;
-use crate::store::{Access, ClientSettings, Options, Store, StoreError, StoreUrl};
+use crate::store::{Access, Backend, BackendUrl, ClientSettings, Options, StoreError};
 
 pub(super) const SCHEME_AND_PORT: (&str, u16) = ("etcd", 2379);
 
@@ -44,8 +44,8 @@ impl fmt::Display for EtcdUrl {
     }
 }
 
-impl StoreUrl for EtcdUrl {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+impl BackendUrl for EtcdUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
         Box::new(Recorded::new(Etcd::new(self.0.clone(), options, cancel), options, cancel))
     }
 
@@ -70,7 +70,7 @@ impl StoreUrl for EtcdUrl {
         self.0.tls_access()
     }
 
-    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn StoreUrl>> {
+    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
         Some(Arc::new(Self(self.0.with_access(defaults))))
     }
 

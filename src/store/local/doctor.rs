@@ -15,8 +15,8 @@ use crate::text::size;
 const LEAST_FREE: u64 = 4 << 20;
 
 impl Local {
-    pub(super) fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        let mut report = trial(self, request, step)?;
+    pub(super) fn diagnosis(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        let mut report = trial(self, request, false, step)?;
         let disk = statvfs(&self.url.path).map_err(self.url.cannot("stat the file system"))?;
         let free = u128::from(disk.blocks_available()) * u128::from(disk.fragment_size());
         // A file system without a size limit reports no blocks at all.

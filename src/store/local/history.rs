@@ -31,7 +31,7 @@ use crate::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Limit, Op, O
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::history::{History, LogEntry, LogEvent, MOST_MINOR_ENTRIES, Retention, RunResult, Totals, keep_newest};
 use crate::key::Key;
-use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob, policy};
+use crate::store::{Found, Inspection, StoreResult, Visit, glob, policy};
 use crate::{sys, timing};
 
 /// The subdirectory with one log per key.
@@ -286,11 +286,7 @@ fn vanished(grant: LogEntry, at_ms: u64) -> LogEntry {
     LogEntry { at_ms, event: LogEvent::Lost, result: Some(RunResult::Lost), waited_ms: None, ..grant }
 }
 
-pub(super) fn search(
-    url: &LocalUrl,
-    pattern: Option<&str>,
-    each: &mut dyn FnMut(SearchEvent) -> bool,
-) -> StoreResult<()> {
+pub(super) fn search(url: &LocalUrl, pattern: Option<&str>, each: Visit<'_>) -> StoreResult<()> {
     let names = match url.open(false)?.map(|root| names_in(&root.dir(LOGS)?, ".")) {
         None | Some(Err(Errno::ENOENT)) => return Ok(()),
         Some(names) => names.map_err(url.cannot("list the logs"))?,
@@ -299,13 +295,11 @@ pub(super) fn search(
         let key = key_in(name).map_or_else(|| read(url, name).map(|log| log.key), Ok)?;
         if glob::selects(pattern, &key)
             && let Ok(key) = Key::parse(&key)
+            && !each(Found::Key(key, Inspection::default()))
         {
-            let listed = Listed { key, look: KeyStatus::default() };
-            if !each(SearchEvent::Key(Box::new(listed))) {
-                break;
-            }
+            break;
         }
-        if !each(SearchEvent::Searched(searched, Some(names.len() as u64))) {
+        if !each(Found::Progress(searched, Some(names.len() as u64))) {
             break;
         }
     }

@@ -9,11 +9,11 @@ use super::layout::{Decoded, queue};
 use crate::claim::{Entry, State};
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
-use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob};
+use crate::store::{Found, KeyStatus, StoreResult, Visit, glob};
 use crate::text;
 
 impl Local {
-    pub(super) fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+    pub(super) fn key_status(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         self.root = None;
         let found = self.retry_if_empty(deadline, |store| store.inspect_dir(&name_of(key), Some(key), deadline))?;
         let status =
@@ -21,19 +21,14 @@ impl Local {
         Ok(KeyStatus { whose: Some(self.url.whose()), ..status })
     }
 
-    pub(super) fn search_keys(
-        &mut self,
-        pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
+    pub(super) fn search_keys(&mut self, pattern: Option<&str>, step: Duration, each: Visit<'_>) -> StoreResult<()> {
         self.root = None;
         let mut names = KeyDir::names(self.root(false)?.as_deref(), &self.url)?;
         // A damaged or stuck key must not fail a search for others.
         names.retain(|name| key_in(name).is_none_or(|key| glob::selects(pattern, &key)));
         let all = names.len() as u64;
         for (name, searched) in names.into_iter().zip(0..) {
-            if !each(SearchEvent::Searched(searched, Some(all))) {
+            if !each(Found::Progress(searched, Some(all))) {
                 break;
             }
             let deadline = BootInstant::now() + step;
@@ -43,7 +38,7 @@ impl Local {
                 continue;
             }
             let Ok(key) = Key::parse(&key) else { continue };
-            if !each(SearchEvent::Key(Box::new(Listed { key, look: status }))) {
+            if !each(Found::Key(key, status.into())) {
                 break;
             }
         }

@@ -14,12 +14,12 @@ use super::layout::{Decoded, queue};
 use super::sweep::Sweep;
 use super::wait::fifo::Fifos;
 use crate::claim::{
-    AcquireResult, Applied, ClaimId, Entry, Event, EventKind, Op, OpResult, ReleaseResult, RenewResult, State,
+    AcquireResult, Applied, ClaimId, Detail, Entry, Event, EventKind, Op, OpResult, ReleaseResult, RenewResult, State,
 };
 use crate::clock::{self, BootInstant};
 use crate::history::{LogEntry, RunResult};
 use crate::key::Key;
-use crate::store::{Foreign, StoreResult};
+use crate::store::{Foreign, OpRequest, StoreResult};
 
 /// One release in this many, chosen by its random claim id, also cleans up the store.
 const SWEEP_EVERY: u128 = 256;
@@ -30,11 +30,10 @@ impl Local {
     /// Runs `op`, and now and then cleans up the store after a release.
     pub(super) fn operate(
         &mut self,
-        key: &Key,
-        op: &Op,
-        note: Option<&LogEntry>,
+        request: OpRequest<'_>,
         deadline: BootInstant,
-    ) -> StoreResult<OpResult> {
+    ) -> StoreResult<(OpResult, Option<Detail>)> {
+        let OpRequest { key, op, note, .. } = request;
         if matches!(op, Op::Renew(_)) {
             self.root = None;
         }
@@ -57,7 +56,7 @@ impl Local {
         op: &Op,
         note: Option<&LogEntry>,
         claim: &mut ClaimState,
-    ) -> StoreResult<OpResult> {
+    ) -> StoreResult<(OpResult, Option<Detail>)> {
         let id = op.id();
         let is_enrolled = claim.fifo.is_some();
         let host = self.host()?;
@@ -74,7 +73,7 @@ impl Local {
             Decoded::Known(saved) => saved,
             Decoded::Foreign(newer) => {
                 drop(record);
-                return Ok(self.meet_newer(&newer, (&key_dir, &fifos), key, op, note, claim));
+                return Ok((self.meet_newer(&newer, (&key_dir, &fifos), key, op, note, claim), None));
             }
         };
         if matches!(op, Op::Ask(_)) && saved.state == State::default() && claim.yields_to_holder() {
@@ -113,9 +112,8 @@ impl Local {
         self.compact(key, full, deadline);
         complete(&mut result, claim, position, &saved, is_rebuilt);
         to_wall_clock(entries_of(&mut result), saved.now_us(&host) / 1000, clock::wall_ms());
-        self.detail = detail;
         claim.backup = if is_enrolled { saved.into_backup(id) } else { None };
-        Ok(result)
+        Ok((result, detail))
     }
 
     /// The result of `op` on a key that a newer rlock holds.

@@ -11,7 +11,7 @@ use nix::unistd::{Gid, Group, Uid, User, geteuid};
 
 use super::Local;
 use crate::net::cancel::Cancel;
-use crate::store::{Options, Store, StoreError, StoreUrl};
+use crate::store::{Backend, BackendUrl, Options, StoreError};
 use crate::sys;
 use crate::text::{decode_path, quoted};
 
@@ -168,8 +168,8 @@ fn home(user: Uid) -> Result<PathBuf, String> {
     Ok(home)
 }
 
-impl StoreUrl for LocalUrl {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+impl BackendUrl for LocalUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
         Box::new(Local::new(self.clone(), options.log, cancel.clone()))
     }
 }

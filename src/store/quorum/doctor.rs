@@ -9,12 +9,12 @@ use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, i
 
 impl Quorum {
     /// Fails unless a majority answers. Unlike a lock, it waits for the slowest server.
-    pub(super) fn diagnose(&self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+    pub(super) fn diagnosis(&self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         let request = DoctorRequest { sit_out: Some(self.url.max_ttl.unwrap_or_default()), ..request.clone() };
         let servers = &self.url.servers;
         let options = &self.options;
         let cancel = &self.cancel;
-        let replies = in_parallel(servers, |url| url.open(options, cancel).examine(&request, step));
+        let replies = in_parallel(servers, |url| url.open(options, cancel).diagnose(&request, step));
         let replies: Vec<_> = replies.into_iter().map(Some).collect();
         let names: Vec<_> = servers.iter().map(ToString::to_string).collect();
         if !tally::has_majority(&replies) {

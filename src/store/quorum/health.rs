@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::tally;
 use crate::clock::BootInstant;
 use crate::store::StoreError;
 
@@ -33,7 +32,7 @@ struct FailureStreak {
 impl ServerHealth {
     /// Records the result of a request that had this `deadline`.
     pub(super) fn record(&mut self, error: Option<StoreError>, deadline: BootInstant, now: BootInstant) {
-        let Some(error) = error.filter(|error| !tally::sits_out(error)) else {
+        let Some(error) = error else {
             self.forget();
             return;
         };

@@ -11,51 +11,31 @@ use super::worker::JobKind;
 use super::{Quorum, tally};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::{KeyStatus, Listed, SearchEvent, Store, StoreResult};
+use crate::store::{Backend, Found, KeyStatus, Query, Scope, StoreResult, Visit};
 
 /// How often a search reports its progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(50);
 
-/// [`Store::search`] or [`Store::search_logs`].
-type MemberSearch = fn(&mut dyn Store, Option<&str>, Duration, &mut dyn FnMut(SearchEvent) -> bool) -> StoreResult<()>;
-
 impl WorkerPool {
     pub(super) fn inspect(&self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         let key = key.clone();
-        self.query_all(deadline, move |store, deadline| store.look(&key, deadline)).map(merge::status)
+        self.query_all(deadline, move |store, deadline| Ok(store.inspect(&key, deadline)?.status)).map(merge::status)
     }
 }
 
 impl Quorum {
-    /// Finds the keys that are held on a majority.
-    pub(super) fn search_keys(
-        &mut self,
-        pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        self.search_all(|store, pattern, step, each| store.search(pattern, step, each), pattern, step, &mut |event| {
-            matches!(&event, SearchEvent::Key(listed) if listed.look.is_free()) || each(event)
-        })
-    }
-
     /// Searches all servers, and merges what they find.
-    pub(super) fn search_all(
-        &mut self,
-        one: MemberSearch,
-        pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
+    pub(super) fn search_all(&mut self, query: Query<'_>, each: Visit<'_>) -> StoreResult<()> {
+        let Query { scope, pattern, request_timeout } = query;
         let pool = self.pool()?;
         let pattern = pattern.map(str::to_owned);
         let (progress, reports) = channel();
-        let search = move |store: &mut dyn Store, _| {
+        let search = move |store: &mut dyn Backend, _| {
             let mut found = BTreeMap::new();
-            one(store, pattern.as_deref(), step, &mut |event| match event {
-                SearchEvent::Searched(searched, all) => progress.send((searched, all)).is_ok(),
-                SearchEvent::Key(listed) => {
-                    found.insert(listed.key, listed.look);
+            store.search(Query { scope, pattern: pattern.as_deref(), request_timeout }, &mut |event| match event {
+                Found::Progress(searched, all) => progress.send((searched, all)).is_ok(),
+                Found::Key(key, inspection) => {
+                    found.insert(key, inspection.status);
                     true
                 }
             })?;
@@ -71,7 +51,7 @@ impl Quorum {
                 break;
             }
             furthest = reports.try_iter().fold(furthest, Ord::max);
-            if !each(SearchEvent::Searched(furthest.0, furthest.1)) {
+            if !each(Found::Progress(furthest.0, furthest.1)) {
                 return Ok(());
             }
         }
@@ -86,9 +66,12 @@ impl Quorum {
             let mut status = merge::status(views.collect());
             // The key may have changed between the searches, and a search misses a value that is only foreign.
             if !status.is_free() && status.servers.iter().flat_map(|(_, view)| view).any(KeyStatus::is_free) {
-                status = pool.inspect(key, BootInstant::now() + step)?;
+                status = pool.inspect(key, BootInstant::now() + request_timeout)?;
             }
-            if !each(SearchEvent::Key(Box::new(Listed { key: key.clone(), look: status }))) {
+            if scope == Scope::InUse && status.is_free() {
+                continue;
+            }
+            if !each(Found::Key(key.clone(), status.into())) {
                 break;
             }
         }

@@ -7,31 +7,33 @@ use std::time::Duration;
 use super::Quorum;
 use super::contender::Contender;
 use super::pool::WorkerPool;
-use crate::claim::{AcquireRequest, AcquireResult, ClaimId, Limit, Op, OpResult, RenewRequest};
+use crate::claim::{AcquireRequest, AcquireResult, ClaimId, Op, OpResult, RenewRequest};
 use crate::clock::{self, BootInstant};
 use crate::history::LogEntry;
 use crate::key::Key;
-use crate::store::{Ballot, StoreError, StoreResult};
+use crate::store::{Ballot, Lack, Locking as _, OpRequest, Recovery, Requirement, StoreError, StoreResult};
 use crate::text::short;
+use crate::timing;
 
 impl Quorum {
-    /// Runs `op` on a majority.
+    /// Runs the operation on a majority. Sets `recovery` if it fails only because servers sit out.
     pub(super) fn operate(
         &mut self,
-        key: &Key,
-        op: &Op,
-        note: Option<&LogEntry>,
+        OpRequest { key, op, note, .. }: OpRequest<'_>,
+        recovery: &mut Option<Recovery>,
         deadline: BootInstant,
     ) -> StoreResult<OpResult> {
-        if let Op::Ask(AcquireRequest { limit, ttl_ms, .. }) | Op::Renew(RenewRequest { limit, ttl_ms, .. }) = op
-            && let Some(why) = self.unsupported_reason(*limit, Duration::from_millis(*ttl_ms))
-        {
-            return Err(StoreError::Config(format!("{}: {why}", self.url)));
+        if let Op::Ask(AcquireRequest { limit, ttl_ms, .. }) | Op::Renew(RenewRequest { limit, ttl_ms, .. }) = *op {
+            let ttl = Duration::from_millis(ttl_ms).max(timing::LEAST_TTL);
+            if let Some(why) = self.features().refusal(Requirement::Claim { limit, ttl, detached: false, replicas: 0 })
+            {
+                return Err(StoreError::Config(format!("{}: {why}", self.url)));
+            }
         }
         let pool = self.pool()?;
         let id = op.id();
         let result = match op {
-            Op::Ask(request) => self.acquire(&pool, key, request, note, deadline).map(OpResult::Ask),
+            Op::Ask(request) => self.acquire(&pool, key, request, note, recovery, deadline).map(OpResult::Ask),
             Op::Renew(renew) => {
                 let was_woken = self.woken.remove(&id);
                 pool.renew(key, renew, self.contender(key, id), was_woken, deadline).map(OpResult::Renew)
@@ -54,12 +56,11 @@ impl Quorum {
         key: &Key,
         request: &AcquireRequest,
         note: Option<&LogEntry>,
+        recovery: &mut Option<Recovery>,
         deadline: BootInstant,
     ) -> StoreResult<AcquireResult> {
         self.waiting.remove(&request.id);
-        let mut recovery = None;
-        let result = pool.acquire(key, request, self.contender(key, request.id), &mut recovery, deadline);
-        self.recovery = recovery;
+        let result = pool.acquire(key, request, self.contender(key, request.id), recovery, deadline);
         let contender = self.contender(key, request.id);
         Ok(match result? {
             AcquireResult::Busy { count, holders } if request.wait => {
@@ -86,18 +87,16 @@ impl Quorum {
         self.contenders.entry((key.clone(), id)).or_insert_with(|| Contender::new(sit_out, BootInstant::now()))
     }
 
-    /// Why a quorum could not keep its promise for such a claim.
-    pub(super) fn unsupported_reason(&self, limit: Limit, ttl: Duration) -> Option<String> {
-        if !limit.is_exclusive() && limit != Limit::SHARED {
-            let why = "different majorities would together admit too many holders";
-            return Some(format!(
-                "permits are not supported on a quorum, since {why}; omit --permits, or use one server"
-            ));
+    /// Why a quorum could not keep its promise for permits, or for longer leases.
+    pub(super) fn reasons(&self) -> Vec<(Lack, String)> {
+        let permits = "permits are not supported on a quorum, since different majorities would together admit too many \
+                       holders; omit --permits, or use one server";
+        let mut reasons = vec![(Lack::Permits, permits.into())];
+        if let Some(most) = self.url.max_ttl.map(short) {
+            let why = format!("leases over {most} are not supported, since a restarted server sits out only that long");
+            let advice = "give a shorter --ttl, or raise ?quorum-max-ttl= in the URL on every host";
+            reasons.push((Lack::LongTtl, format!("{why}; {advice}")));
         }
-        let most = short(self.url.max_ttl.filter(|most| ttl > *most)?);
-        Some(format!(
-            "leases over {most} are not supported, since a restarted server sits out only that long; give a shorter \
-             --ttl, or raise ?quorum-max-ttl= in the URL on every host"
-        ))
+        reasons
     }
 }

@@ -13,7 +13,7 @@ use super::{Quorum, health};
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::store::{Options, Store, StoreError, StoreResult, StoreUrl};
+use crate::store::{Backend, BackendUrl, Options, Outcome, Recovery, StoreError, StoreResult};
 
 /// Bytes: ample for a server's two connections and a few copies of the script.
 const HEAP_PER_SERVER: usize = 256 * 1024;
@@ -34,14 +34,16 @@ pub(super) struct WorkerPool {
 /// One request, and the replies so far.
 pub(super) struct Round<'a, T> {
     pool: &'a WorkerPool,
-    inbox: Receiver<(usize, StoreResult<T>)>,
+    inbox: Receiver<(usize, StoreResult<T>, Option<Recovery>)>,
     pub(super) sent: BootInstant,
     deadline: BootInstant,
     pub(super) replies: Vec<Option<StoreResult<T>>>,
+    /// How many servers have declined because they have just started.
+    pub(super) sitting_out: usize,
 }
 
 impl WorkerPool {
-    pub(super) fn start(servers: &[Arc<dyn StoreUrl>], options: &Options, cancel: Cancel) -> io::Result<Self> {
+    pub(super) fn start(servers: &[Arc<dyn BackendUrl>], options: &Options, cancel: Cancel) -> io::Result<Self> {
         let names = servers.iter().map(ToString::to_string).collect();
         let mut pool = Self { workers: Vec::new(), names, reply_ready: Cancel::new()?, cancel };
         for url in servers {
@@ -60,7 +62,17 @@ impl WorkerPool {
         kind: JobKind,
         deadline: BootInstant,
         chosen: impl Fn(usize) -> bool,
-        request: impl FnOnce(&mut dyn Store, BootInstant) -> StoreResult<T> + Clone + Send + 'static,
+        request: impl FnOnce(&mut dyn Backend, BootInstant) -> StoreResult<T> + Clone + Send + 'static,
+    ) -> Round<'_, T> {
+        self.send_for_outcomes(kind, deadline, chosen, |store, deadline| Outcome::of(request(store, deadline), store))
+    }
+
+    pub(super) fn send_for_outcomes<T: Send + 'static>(
+        &self,
+        kind: JobKind,
+        deadline: BootInstant,
+        chosen: impl Fn(usize) -> bool,
+        request: impl FnOnce(&mut dyn Backend, BootInstant) -> Outcome<T> + Clone + Send + 'static,
     ) -> Round<'_, T> {
         let (outbox, inbox) = channel();
         let sent = BootInstant::now();
@@ -68,25 +80,32 @@ impl WorkerPool {
             let request = request.clone();
             let outbox = outbox.clone();
             let reply_ready = self.reply_ready.clone();
-            let work = move |store: &mut dyn Store, deadline| -> (Option<StoreError>, Delivery) {
-                let reply = request(store, deadline);
-                let error = reply.as_ref().err().cloned();
+            let work = move |store: &mut dyn Backend, deadline| -> (Outcome<()>, Delivery) {
+                let Outcome { result, connection, detail, recovery, warning } = request(store, deadline);
+                let success = result.as_ref().map(|_| ()).map_err(Clone::clone);
                 let deliver = move || {
-                    let Ok(()) = outbox.send((at, reply)) else { return };
+                    let Ok(()) = outbox.send((at, result, recovery)) else { return };
                     reply_ready.fire();
                 };
-                (error, Box::new(deliver))
+                (Outcome { result: success, connection, detail, recovery, warning }, Box::new(deliver))
             };
             worker.push(WorkerJob { kind, deadline, work: Box::new(work) });
         }
-        Round { pool: self, inbox, sent, deadline, replies: self.workers.iter().map(|_| None).collect() }
+        Round {
+            pool: self,
+            inbox,
+            sent,
+            deadline,
+            replies: self.workers.iter().map(|_| None).collect(),
+            sitting_out: 0,
+        }
     }
 
     /// The replies of all servers that are not [`STRAGGLER`]s, with their names. Fails without a majority.
     pub(super) fn query_all<T: Send + 'static>(
         &self,
         deadline: BootInstant,
-        request: impl FnOnce(&mut dyn Store, BootInstant) -> StoreResult<T> + Clone + Send + 'static,
+        request: impl FnOnce(&mut dyn Backend, BootInstant) -> StoreResult<T> + Clone + Send + 'static,
     ) -> StoreResult<Vec<(String, StoreResult<T>)>> {
         self.send(JobKind::Other, deadline, |_| true, request).into_replies()
     }
@@ -132,7 +151,8 @@ impl<T> Round<'_, T> {
     pub(super) fn gather(&mut self, until: BootInstant, enough: impl Fn(&Replies<T>) -> bool) -> StoreResult<bool> {
         loop {
             self.pool.reply_ready.clear();
-            for (at, reply) in self.inbox.try_iter() {
+            for (at, reply, recovery) in self.inbox.try_iter() {
+                self.sitting_out += usize::from(recovery == Some(Recovery::SitOut));
                 self.replies[at] = Some(reply);
             }
             if enough(&self.replies) || self.replies.iter().all(Option::is_some) {

@@ -42,14 +42,8 @@ pub(super) fn has_majority_failed<T>(replies: &Replies<T>) -> bool {
     errors(replies).count() >= majority(replies)
 }
 
-/// Whether a server has declined because it has just started. The wording is that of `redis/ops/vote.rs`.
-pub(super) fn sits_out(error: &StoreError) -> bool {
-    matches!(error, StoreError::Unavailable(text) if text.contains("so it has no vote for another"))
-}
-
 /// Whether a majority is missing only until the servers that sit out have their votes back.
-pub(super) fn is_short_by_sit_out<T>(replies: &Replies<T>) -> bool {
-    let sitting_out = errors(replies).filter(|error| sits_out(error)).count();
+pub(super) fn is_short_by_sit_out<T>(replies: &Replies<T>, sitting_out: usize) -> bool {
     !has_majority(replies) && successes(replies).count() + sitting_out >= majority(replies)
 }
 
@@ -207,7 +201,8 @@ mod tests {
 
     #[test]
     fn a_sit_out_is_the_cause_only_if_its_end_brings_a_majority() {
-        let blamed = ["yyy", "yyx", "1yx", "yxx", "1xx", "11y", "yy!xx"].map(|all| is_short_by_sit_out(&replies(all)));
+        let blamed = ["yyy", "yyx", "1yx", "yxx", "1xx", "11y", "yy!xx"]
+            .map(|all| is_short_by_sit_out(&replies(all), all.matches('y').count()));
         assert_eq!(blamed, [true, true, true, false, false, false, false]);
     }
 

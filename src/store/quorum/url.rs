@@ -10,7 +10,7 @@ use crate::exit::Error;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
-use crate::store::{Access, Options, Store, StoreError, StoreUrl};
+use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
 use crate::timing;
 
 /// Ten times the default ttl, and still a bearable pause between the restarts of two servers.
@@ -20,7 +20,7 @@ const DEFAULT_MAX_TTL: Duration = Duration::from_secs(300);
 #[derive(Clone, Debug)]
 pub(crate) struct QuorumUrl {
     /// Sorted by name, so that the order of the URLs does not matter.
-    pub(super) servers: Vec<Arc<dyn StoreUrl>>,
+    pub(super) servers: Vec<Arc<dyn BackendUrl>>,
     /// The longest lease, and how long a restarted server sits out. `None` if the servers keep their data.
     pub(super) max_ttl: Option<Duration>,
 }
@@ -29,9 +29,9 @@ impl QuorumUrl {
     /// Parses each of `urls` with `parse`. The error completes the sentence "the URL …".
     pub(crate) fn parse(
         urls: &[&str],
-        parse: impl Fn(&str) -> Result<Arc<dyn StoreUrl>, String>,
+        parse: impl Fn(&str) -> Result<Arc<dyn BackendUrl>, String>,
     ) -> Result<Self, String> {
-        let mut servers = Vec::<Arc<dyn StoreUrl>>::new();
+        let mut servers = Vec::<Arc<dyn BackendUrl>>::new();
         let mut limits = Vec::new();
         for (text, at) in urls.iter().zip(1..) {
             let url = take_max_ttl(text, &mut limits).and_then(|text| parse(&text));
@@ -84,8 +84,8 @@ impl fmt::Display for QuorumUrl {
     }
 }
 
-impl StoreUrl for QuorumUrl {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+impl BackendUrl for QuorumUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
         Box::new(Quorum::new(self.clone(), options.clone(), cancel.clone()))
     }
 
@@ -105,7 +105,7 @@ impl StoreUrl for QuorumUrl {
         self.servers.iter().flat_map(|url| url.tls_access()).collect()
     }
 
-    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn StoreUrl>> {
+    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
         let servers = self.servers.iter().map(|url| url.with_access(defaults)).collect::<Option<_>>()?;
         Some(Arc::new(Self { servers, ..self.clone() }))
     }

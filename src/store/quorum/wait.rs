@@ -5,7 +5,7 @@ use super::{Quorum, tally};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::{Store, StoreResult};
+use crate::store::{Backend, StoreResult};
 use crate::timing;
 
 impl Quorum {
@@ -20,7 +20,7 @@ impl Quorum {
             return pool.sleep(until).map(|()| self.holder_due_to_renew(claims));
         }
         let claims: Vec<_> = claims.iter().map(|(key, id)| ((*key).clone(), *id)).collect();
-        let listen = move |store: &mut dyn Store, until| {
+        let listen = move |store: &mut dyn Backend, until| {
             store.wait(&claims.iter().map(|(key, id)| (key, *id)).collect::<Vec<_>>(), until)
         };
         let mut round = pool.send(JobKind::Listen, until, |_| true, listen);

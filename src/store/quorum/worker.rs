@@ -8,7 +8,7 @@ use super::health::ServerHealth;
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
-use crate::store::{ConnectionState, Options, Store, StoreError, StoreUrl};
+use crate::store::{Backend, BackendUrl, ConnectionState, Options, Outcome, Recovery};
 
 /// What a job does, as far as the queue cares.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,8 +28,8 @@ pub(super) enum JobKind {
 
 /// Hands a reply over. It runs once the worker's status is up to date.
 pub(super) type Delivery = Box<dyn FnOnce()>;
-/// Makes a request with a deadline. Returns its error, if any.
-type Work = Box<dyn FnOnce(&mut dyn Store, BootInstant) -> (Option<StoreError>, Delivery) + Send>;
+/// Makes a request with a deadline. Returns how it went.
+type Work = Box<dyn FnOnce(&mut dyn Backend, BootInstant) -> (Outcome<()>, Delivery) + Send>;
 
 /// A request that is not worth starting after `deadline`.
 pub(super) struct WorkerJob {
@@ -65,7 +65,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn start(url: &dyn StoreUrl, options: &Options) -> io::Result<Arc<Self>> {
+    pub(super) fn start(url: &dyn BackendUrl, options: &Options) -> io::Result<Arc<Self>> {
         let worker = Arc::new(Self { state: Mutex::default(), has_work: Condvar::new(), cancel: Cancel::new()? });
         let own = Arc::clone(&worker);
         let mut store = url.open(options, &worker.cancel);
@@ -119,17 +119,17 @@ impl Worker {
         self.has_work.notify_one();
     }
 
-    fn serve(&self, store: &mut dyn Store) {
+    fn serve(&self, store: &mut dyn Backend) {
         while let Some(WorkerJob { kind, deadline, work }) = self.next() {
-            let (error, deliver) = work(store, deadline);
-            let is_answered = error.is_none();
-            let connection = store.line();
+            let (Outcome { result, connection, recovery, warning, .. }, deliver) = work(store, deadline);
+            let is_answered = result.is_ok();
             let mut state = self.state();
             state.connection = connection;
             state.current = None;
-            state.warning = store.warning().or(state.warning.take());
+            state.warning = warning.or(state.warning.take());
             if matches!(kind, JobKind::Vote(_) | JobKind::Lease(_)) {
-                state.health.record(error, deadline, BootInstant::now());
+                let failure = if recovery == Some(Recovery::SitOut) { None } else { result.err() };
+                state.health.record(failure, deadline, BootInstant::now());
             }
             if kind != JobKind::Listen {
                 state.has_failed = !is_answered;

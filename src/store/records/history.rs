@@ -10,7 +10,7 @@ use super::{ABSENT, RecordStore, envelope};
 use crate::clock::{BootInstant, wall_ms};
 use crate::history::History;
 use crate::key::Key;
-use crate::store::{KeyStatus, Listed, SearchEvent, StoreError, StoreResult, glob};
+use crate::store::{Found, Inspection, StoreError, StoreResult, Visit, glob};
 
 /// The text under which the records of `key` are kept, whichever of its spellings it is.
 pub(super) fn spelling(store: &impl RecordStore, key: &Key) -> String {
@@ -32,7 +32,7 @@ pub(super) fn read<T: DeserializeOwned + Default>(
     Ok((record.version, content))
 }
 
-/// See [`Store::history`](crate::store::Store::history).
+/// See [`Records::history`](crate::store::Records::history).
 pub(super) fn history(
     store: &mut impl RecordStore,
     key: &Key,
@@ -41,7 +41,7 @@ pub(super) fn history(
 ) -> StoreResult<History> {
     let name = RecordName::log(&spelling(store, key));
     let (_, mut log): (_, Log) = read(store, &name, deadline)?;
-    let status = if log.has_open_runs() { Some(store.look(key, deadline)?) } else { None };
+    let status = if log.has_open_runs() { Some(store.inspect(key, deadline)?) } else { None };
     let missing = status.map(|status| log.missing_from(&status.holders)).unwrap_or_default();
     if !missing.is_empty() {
         // A run may have ended between the two reads.
@@ -50,19 +50,19 @@ pub(super) fn history(
     Ok(log.into_history(newest, &missing, wall_ms()))
 }
 
-/// See [`Store::search_logs`](crate::store::Store::search_logs).
+/// Finds the keys that have a log.
 pub(super) fn search(
     store: &mut impl RecordStore,
     pattern: Option<&str>,
     request_timeout: Duration,
-    on_event: &mut dyn FnMut(SearchEvent) -> bool,
+    on_event: Visit<'_>,
 ) -> StoreResult<()> {
     let pattern = pattern.map(|pattern| store.canonical_pattern(pattern));
     let start = RecordName::log(glob::literal_prefix(pattern));
     let leaves = store.list_records(&start, BootInstant::now() + request_timeout)?;
     let keys = leaves.iter().filter_map(|leaf| name::key_of(leaf));
     for key in keys.filter(|key| glob::selects(pattern, key.as_str())) {
-        if !on_event(SearchEvent::Key(Box::new(Listed { key, look: KeyStatus::default() }))) {
+        if !on_event(Found::Key(key, Inspection::default())) {
             break;
         }
     }

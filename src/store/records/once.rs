@@ -16,7 +16,7 @@ fn part_of(id: &str) -> u64 {
     policy::fnv1a(id.bytes().map(u64::from)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - PARTS.ilog2())
 }
 
-/// See [`Store::offer_once`](crate::store::Store::offer_once).
+/// See [`Records::offer_once`](crate::store::Records::offer_once).
 pub(super) fn offer(
     store: &mut impl RecordStore,
     key: &Key,

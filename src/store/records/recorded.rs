@@ -22,8 +22,9 @@ use crate::net::cancel::Cancel;
 use crate::once::OnceRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::{
-    Capabilities, ClaimOutcome, ConnectionState, Foreign, KeyStatus, OptionSupport, Options, Requirement, SearchEvent,
-    Store, StoreError, StoreResult,
+    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Intent, Liveness, Locking, LogKind,
+    OpRequest, OptionSupport, Options, Outcome, PastClaim, Query, Records, Recovers, Scope, StoreError, StoreResult,
+    Visit, Voter,
 };
 use crate::timing;
 
@@ -74,50 +75,42 @@ pub(crate) struct Recorded<S> {
     claims: HashMap<(Key, ClaimId), ClaimLog>,
     /// The superseding claims that have been the last of their key.
     entered: HashSet<ClaimId>,
-    detail: Option<Detail>,
-    warning: Option<String>,
 }
 
 impl<S: RecordStore> Recorded<S> {
     pub(crate) fn new(store: S, options: &Options, cancel: &Cancel) -> Self {
-        Self {
-            store,
-            retention: options.log,
-            cancel: cancel.clone(),
-            claims: HashMap::new(),
-            entered: HashSet::new(),
-            detail: None,
-            warning: None,
-        }
+        Self { store, retention: options.log, cancel: cancel.clone(), claims: HashMap::new(), entered: HashSet::new() }
     }
 
     /// Sends an acquire request, and ends it as gone if the claim is superseded. Its owner then releases it.
-    fn request(&mut self, key: &Key, request: &AcquireRequest, deadline: BootInstant) -> StoreResult<OpResult> {
-        let result = self.store.obey(key, &Op::Ask(request.clone()), deadline)?;
-        let is_granted = matches!(result, OpResult::Ask(AcquireResult::Granted { .. }));
-        let is_stored = is_granted || matches!(result, OpResult::Ask(AcquireResult::Waiting { .. }));
-        if !is_stored || !ClaimOptions::of(&request.record).supersede {
-            return Ok(result);
+    fn contend(&mut self, request: OpRequest<'_>, acquire: &AcquireRequest, deadline: BootInstant) -> Outcome {
+        let mut outcome = self.store.apply(request, deadline);
+        let is_granted = matches!(outcome.result, Ok(OpResult::Ask(AcquireResult::Granted { .. })));
+        let is_stored = is_granted || matches!(outcome.result, Ok(OpResult::Ask(AcquireResult::Waiting { .. })));
+        if !is_stored || !ClaimOptions::of(&acquire.record).supersede {
+            return outcome;
         }
-        let progress = Progress { has_entered: self.entered.contains(&request.id), is_granted };
-        match supersede::contend(&mut self.store, key, request, progress, deadline) {
+        let progress = Progress { has_entered: self.entered.contains(&acquire.id), is_granted };
+        outcome.result = match supersede::contend(&mut self.store, request.key, acquire, progress, deadline) {
             Ok(None) => {
-                self.entered.insert(request.id);
-                Ok(result)
+                self.entered.insert(acquire.id);
+                outcome.result
             }
             Ok(Some(successor)) => {
-                self.detail = Some(Detail::Superseded(successor));
+                outcome.detail = Some(Detail::Superseded(successor));
                 Ok(OpResult::Ask(AcquireResult::Gone))
             }
             // The caller takes these to mean that nothing was done.
             Err(error @ (StoreError::Refused(_) | StoreError::Config(_) | StoreError::ProcessLimit(_))) => {
-                let release = Op::Drop { id: request.id, ttl_ms: 0 };
-                let _ = self.store.obey(key, &release, BootInstant::now() + timing::FINAL_RELEASE_TIMEOUT);
+                let release = Op::Drop { id: acquire.id, ttl_ms: 0 };
+                let deadline = BootInstant::now() + timing::FINAL_RELEASE_TIMEOUT;
+                self.store.apply(OpRequest::new(request.key, &release), deadline);
                 Err(error)
             }
             Err(StoreError::Cancelled) => Err(StoreError::Cancelled),
             Err(error) => Err(StoreError::Indeterminate(error.to_string())),
-        }
+        };
+        outcome
     }
 
     fn take_claim(&mut self, key: &Key, id: ClaimId) -> ClaimLog {
@@ -142,22 +135,17 @@ impl<S: RecordStore> Recorded<S> {
         claim.writer.flush(&mut self.store, deadline);
     }
 
-    fn acquire(
-        &mut self,
-        key: &Key,
-        request: &AcquireRequest,
-        note: Option<&LogEntry>,
-        deadline: BootInstant,
-    ) -> StoreResult<OpResult> {
-        let mut claim = self.take_claim(key, request.id);
-        let result = self.request(key, request, deadline);
-        match result {
+    fn acquire(&mut self, request: OpRequest<'_>, acquire: &AcquireRequest, deadline: BootInstant) -> Outcome {
+        let OpRequest { key, note, .. } = request;
+        let mut claim = self.take_claim(key, acquire.id);
+        let outcome = self.contend(request, acquire, deadline);
+        match outcome.result {
             Ok(OpResult::Ask(AcquireResult::Granted { number: token, left_ms })) if !claim.is_granted => {
                 let waited_ms = Some(if claim.has_waited { ms(BootInstant::now().since(claim.began)) } else { 0 });
-                let entry = entry(LogEvent::Acquired, request.id, request.limit, Some(token), &request.record);
+                let entry = entry(LogEvent::Acquired, acquire.id, acquire.limit, Some(token), &acquire.record);
                 claim.grant(LogEntry { waited_ms, ..entry }, left_ms);
-                if !claim.has_waited || !request.process {
-                    let limit = timing::LONGEST_TRY.min(Duration::from_millis(request.ttl_ms) / GRANT_SHARE);
+                if !claim.has_waited || !acquire.process {
+                    let limit = timing::LONGEST_TRY.min(Duration::from_millis(acquire.ttl_ms) / GRANT_SHARE);
                     self.flush_patiently(&mut claim, deadline, BootInstant::now() + limit);
                 }
             }
@@ -165,28 +153,29 @@ impl<S: RecordStore> Recorded<S> {
             Ok(OpResult::Ask(AcquireResult::Busy { .. })) => {
                 claim.note(note);
                 self.flush_patiently(&mut claim, deadline, BootInstant::now() + timing::LONGEST_TRY);
-                return result;
+                return outcome;
             }
             _ => {}
         }
-        self.claims.insert((key.clone(), request.id), claim);
-        result
+        self.claims.insert((key.clone(), acquire.id), claim);
+        outcome
     }
 
-    fn renew(&mut self, key: &Key, request: &RenewRequest, deadline: BootInstant) -> StoreResult<OpResult> {
-        let result = self.store.obey(key, &Op::Renew(request.clone()), deadline)?;
-        if let OpResult::Renew(RenewResult::Renewed { left_ms, restored: true }) = result {
-            let mut claim = self.take_claim(key, request.id);
-            claim.grant(entry(LogEvent::Restored, request.id, request.limit, request.number, &request.record), left_ms);
-            self.claims.insert((key.clone(), request.id), claim);
+    fn renew(&mut self, request: OpRequest<'_>, renew: &RenewRequest, deadline: BootInstant) -> Outcome {
+        let outcome = self.store.apply(request, deadline);
+        if let Ok(OpResult::Renew(RenewResult::Renewed { left_ms, restored: true })) = outcome.result {
+            let mut claim = self.take_claim(request.key, renew.id);
+            claim.grant(entry(LogEvent::Restored, renew.id, renew.limit, renew.number, &renew.record), left_ms);
+            self.claims.insert((request.key.clone(), renew.id), claim);
         }
-        Ok(result)
+        outcome
     }
 
     /// Releases, finishes or revokes a claim.
-    fn end(&mut self, key: &Key, op: &Op, note: Option<&LogEntry>, deadline: BootInstant) -> StoreResult<OpResult> {
+    fn end(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
+        let OpRequest { key, op, note, intent } = request;
         let mut claim = self.take_claim(key, op.id());
-        let is_revocation = note.is_some_and(|note| note.event == LogEvent::Condemned);
+        let is_revocation = intent == Intent::ForceRelease;
         let has_held = claim.is_granted || note.is_some_and(|note| note.held_ms.is_some());
         if !claim.is_ending {
             claim.is_ending = true;
@@ -198,12 +187,13 @@ impl<S: RecordStore> Recorded<S> {
         if has_held || is_revocation {
             claim.flush_ahead(&mut self.store, BootInstant::now() + deadline.left() / 2);
         }
-        let result = self.store.obey_noted(key, op, note, deadline);
-        match &result {
+        let mut outcome = self.store.apply(request, deadline);
+        match &outcome.result {
             Ok(_) => {
                 self.flush_patiently(&mut claim, deadline, BootInstant::now() + timing::LONGEST_TRY);
                 if let Some(error) = claim.writer.failure.filter(|_| note.is_some_and(|note| note.reason.is_some())) {
-                    self.warning = Some(format!("the holder is not told the --reason, which needs the log: {error}"));
+                    outcome.warning =
+                        Some(format!("the holder is not told the --reason, which needs the log: {error}"));
                 }
                 if note.is_some() && !is_revocation && !self.is_holding() {
                     sweep::sweep_if_due(&mut self.store, op.id());
@@ -214,7 +204,7 @@ impl<S: RecordStore> Recorded<S> {
                 self.claims.insert((key.clone(), op.id()), claim);
             }
         }
-        result
+        outcome
     }
 }
 
@@ -222,44 +212,28 @@ fn entry(event: LogEvent, id: ClaimId, limit: Limit, token: Option<u64>, record:
     LogEntry { event, id: Some(id), limit: Some(limit), token, record: record.into(), ..LogEntry::default() }
 }
 
-impl<S: RecordStore> Store for Recorded<S> {
+impl<S: RecordStore> Locking for Recorded<S> {
     fn name(&self) -> String {
         self.store.name()
     }
 
-    fn can(&self) -> Capabilities {
-        self.store.can()
+    fn features(&self) -> Features {
+        let features = self.store.features();
+        let options = OptionSupport { supersede: features.locks.ordered, ..features.options };
+        Features { options, log: LogKind::Separate, ..features }
     }
 
-    fn refusal(&self, requirement: Requirement) -> Option<String> {
-        self.store.refusal(requirement)
+    fn connection(&self) -> ConnectionState {
+        self.store.connection()
     }
 
-    fn option_support(&self) -> OptionSupport {
-        OptionSupport { supersede: self.can().ordered, ..OptionSupport::default() }
-    }
-
-    fn line(&self) -> ConnectionState {
-        self.store.line()
-    }
-
-    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
-        self.obey_noted(key, op, None, deadline)
-    }
-
-    fn obey_noted(
-        &mut self,
-        key: &Key,
-        op: &Op,
-        note: Option<&LogEntry>,
-        deadline: BootInstant,
-    ) -> StoreResult<OpResult> {
-        match op {
-            Op::Ask(request) if self.retention.entries == 0 => self.request(key, request, deadline),
-            _ if self.retention.entries == 0 => self.store.obey_noted(key, op, note, deadline),
-            Op::Ask(request) => self.acquire(key, request, note, deadline),
-            Op::Renew(request) => self.renew(key, request, deadline),
-            Op::Drop { .. } | Op::Finish { .. } | Op::Condemn { .. } => self.end(key, op, note, deadline),
+    fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
+        match request.op {
+            Op::Ask(acquire) if self.retention.entries == 0 => self.contend(request, acquire, deadline),
+            _ if self.retention.entries == 0 => self.store.apply(request, deadline),
+            Op::Ask(acquire) => self.acquire(request, acquire, deadline),
+            Op::Renew(renew) => self.renew(request, renew, deadline),
+            Op::Drop { .. } | Op::Finish { .. } | Op::Condemn { .. } => self.end(request, deadline),
         }
     }
 
@@ -270,29 +244,40 @@ impl<S: RecordStore> Store for Recorded<S> {
         self.store.wait(claims, until)
     }
 
-    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
-        self.store.look(key, deadline)
-    }
-
-    fn search(
-        &mut self,
-        pattern: Option<&str>,
-        request_timeout: Duration,
-        on_event: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        self.store.search(pattern, request_timeout, on_event)
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+        self.store.inspect(key, deadline)
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
         self.store.remove_foreign(key, shown, deadline)
     }
 
-    fn keeps_records(&self) -> bool {
-        true
+    fn diagnose(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+        let mut report = self.store.diagnose(request, request_timeout)?;
+        let key = request.key.as_ref().unwrap_or(&request.scratch);
+        let name = RecordName::log(&history::spelling(&self.store, key));
+        if let Err(StoreError::Refused(refusal)) = self.store.check_record(&name, BootInstant::now() + request_timeout)
+        {
+            let why = "locks work, but runs are not logged, and --once exits 77";
+            report.findings.push(Finding::note("permissions", "this login cannot keep the log", why, refusal));
+        }
+        Ok(report)
     }
 
-    fn has_separate_log(&self) -> bool {
-        true
+    fn refresh_interval(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
+        let rest = self.store.refresh_interval(position, next_expiry);
+        // Nothing wakes a waiter that was displaced.
+        if self.entered.is_empty() { rest } else { rest.min(timing::REFRESH) }
+    }
+
+    fn take_warning(&mut self) -> Option<String> {
+        self.store.take_warning()
+    }
+}
+
+impl<S: RecordStore> Records for Recorded<S> {
+    fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
+        keys.iter().map(|key| history::history(&mut self.store, key, newest, deadline)).collect()
     }
 
     fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
@@ -307,64 +292,35 @@ impl<S: RecordStore> Store for Recorded<S> {
         }
     }
 
-    fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
-        keys.iter().map(|key| history::history(&mut self.store, key, newest, deadline)).collect()
+    fn trace(&mut self, claim: PastClaim<'_>, deadline: BootInstant) -> StoreResult<Option<ClaimOutcome>> {
+        self.store.trace(claim, deadline)
     }
+}
 
-    fn search_logs(
-        &mut self,
-        pattern: Option<&str>,
-        request_timeout: Duration,
-        on_event: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        history::search(&mut self.store, pattern, request_timeout, on_event)
-    }
-
-    fn search_known(
-        &mut self,
-        pattern: Option<&str>,
-        request_timeout: Duration,
-        on_event: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        match self.search_logs(pattern, request_timeout, on_event) {
-            Ok(()) | Err(StoreError::Refused(_)) => self.search(pattern, request_timeout, on_event),
-            Err(error) => Err(error),
+impl<S: RecordStore> Backend for Recorded<S> {
+    fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+        if query.scope != Scope::InUse {
+            match history::search(&mut self.store, query.pattern, query.request_timeout, visit) {
+                Ok(()) | Err(StoreError::Refused(_)) if query.scope == Scope::Either => {}
+                result => return result,
+            }
         }
+        self.store.search_keys(query, visit)
     }
 
-    fn retrace(
-        &mut self,
-        key: &Key,
-        id: ClaimId,
-        grant: Option<(Limit, u64)>,
-        deadline: BootInstant,
-    ) -> StoreResult<Option<ClaimOutcome>> {
-        self.store.retrace(key, id, grant, deadline)
+    fn batches(&mut self) -> Option<&mut dyn Batches> {
+        None
     }
 
-    fn examine(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
-        let mut report = self.store.examine(request, request_timeout)?;
-        let key = request.key.as_ref().unwrap_or(&request.scratch);
-        let name = RecordName::log(&history::spelling(&self.store, key));
-        if let Err(StoreError::Refused(refusal)) = self.store.check_record(&name, BootInstant::now() + request_timeout)
-        {
-            let why = "locks work, but runs are not logged, and --once exits 77";
-            report.findings.push(Finding::note("permissions", "this login cannot keep the log", why, refusal));
-        }
-        Ok(report)
+    fn liveness(&mut self) -> Option<&mut dyn Liveness> {
+        None
     }
 
-    fn rest(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
-        let rest = self.store.rest(position, next_expiry);
-        // Nothing wakes a waiter that was displaced.
-        if self.entered.is_empty() { rest } else { rest.min(timing::REFRESH) }
+    fn recovers(&mut self) -> Option<&mut dyn Recovers> {
+        None
     }
 
-    fn detail(&mut self) -> Option<Detail> {
-        self.detail.take()
-    }
-
-    fn warning(&mut self) -> Option<String> {
-        self.warning.take().or_else(|| self.store.warning())
+    fn voter(&mut self) -> Option<&mut dyn Voter> {
+        None
     }
 }

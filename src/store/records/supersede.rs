@@ -75,7 +75,7 @@ fn is_rival(
     options: ClaimOptions,
     deadline: BootInstant,
 ) -> StoreResult<bool> {
-    let status = store.look(key, deadline)?;
+    let status = store.inspect(key, deadline)?;
     let holders = status.holders.iter().filter(|_| options.earlier_builds.count());
     Ok(status.queue.iter().chain(holders).any(|entry| entry.id == id))
 }

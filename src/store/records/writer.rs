@@ -69,7 +69,7 @@ impl LogWriter {
             let mut log = previous.clone();
             log.expire(wall_ms());
             if self.unlogged.grant.as_ref().is_some_and(|grant| log.needs_holders(grant)) {
-                log.settle(&store.look(&self.key, deadline)?.holders, wall_ms());
+                log.settle(&store.inspect(&self.key, deadline)?.holders, wall_ms());
             }
             log.add(self.id, &self.unlogged);
             let value = log.encode(self.retention, wall_ms());

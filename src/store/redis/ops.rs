@@ -18,51 +18,50 @@ use super::promotion::Promotion;
 use super::recovery::{Envelope, Reclaim, Witness, WitnessKind};
 use super::script::{self, Call, ScriptReply};
 use super::wait::watch::Watch;
-use crate::claim::{AcquireResult, ClaimId, Op, OpResult, RenewResult};
+use crate::claim::{AcquireResult, ClaimId, Detail, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
-use crate::history::LogEntry;
 use crate::key::Key;
-use crate::store::{Recovery, StoreError, StoreResult};
+use crate::store::{OpRequest, Outcome, Recovery, StoreError, StoreResult};
 use crate::text::short_ms;
 use crate::timing;
 
 /// What the script has answered.
-type Reply = StoreResult<(Envelope, ScriptReply)>;
+type Reply = StoreResult<(Envelope, ScriptReply, Option<Detail>)>;
 
 impl Redis {
-    /// Acquires, renews, releases or revokes a claim, and adds `note` to the log.
-    pub(super) fn operate(
-        &mut self,
-        key: &Key,
-        op: &Op,
-        note: Option<&LogEntry>,
-        deadline: BootInstant,
-    ) -> StoreResult<OpResult> {
+    /// Acquires, renews, releases or revokes a claim.
+    pub(super) fn operate(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
+        let OpRequest { key, op, .. } = request;
         let sent = BootInstant::now();
-        let call = self.prepare(key, op, note, sent);
+        let call = self.prepare(request, sent);
         let reply = self.call_with_shared_grace(key, op, &call, deadline).and_then(|value| self.decode(op, &value));
         let envelope = envelope_of(&reply);
-        let result = self.conclude(key, op, &call, sent, reply);
+        let mut outcome = self.conclude(key, op, &call, sent, reply);
         self.wake_missed(key, &envelope, deadline);
-        if is_leased(op, &result) {
-            self.replicate(key, deadline).inspect_err(|error| self.give_back(key, op, error, deadline))?;
+        if is_leased(op, &outcome.result)
+            && let Err(error) = self.replicate(key, deadline)
+        {
+            self.give_back(key, op, &error, deadline);
+            outcome.result = Err(error);
         }
         if envelope.has_pins && matches!(op, Op::Drop { .. }) {
             self.sweep_sometimes(op.id(), deadline);
         }
-        result
+        outcome
     }
 
-    fn prepare(&self, key: &Key, op: &Op, note: Option<&LogEntry>, sent: BootInstant) -> Call {
+    fn prepare(&self, OpRequest { key, op, note, .. }: OpRequest<'_>, sent: BootInstant) -> Call {
         let least_left = self.loading_at.map_or(Duration::ZERO, |at| (at + self.grace).since(sent));
         let call = Call::of(key, op).logging(self.retention, note);
         call.recovering(key, self.grace, least_left, self.witness(key, op, sent))
     }
 
     /// Records what `reply` says of the claim, and returns the result.
-    fn conclude(&mut self, key: &Key, op: &Op, call: &Call, sent: BootInstant, reply: Reply) -> StoreResult<OpResult> {
+    fn conclude(&mut self, key: &Key, op: &Op, call: &Call, sent: BootInstant, reply: Reply) -> Outcome {
         let envelope = envelope_of(&reply);
-        let result = reply.and_then(|(_, reply)| self.take_reply(key, op, sent, &envelope, reply));
+        let detail = reply.as_ref().ok().and_then(|(.., detail)| detail.clone());
+        let recovery = reply.as_ref().ok().and_then(|(_, reply, _)| self.recovery_in(key, op, &envelope, &reply.said));
+        let result = reply.and_then(|(_, reply, _)| self.take_reply(key, op, sent, &envelope, reply));
         match envelope.own {
             Some(own) if result.is_ok() => self.renewed.insert(op.id(), own),
             _ => self.renewed.remove(&op.id()),
@@ -73,7 +72,17 @@ impl Redis {
             // A key without holders is not another program's.
             self.claims.remove(&op.id());
         }
-        result
+        Outcome { detail, recovery, ..Outcome::new(result, self.connection()) }
+    }
+
+    fn recovery_in(&self, key: &Key, op: &Op, envelope: &Envelope, result: &OpResult) -> Option<Recovery> {
+        if envelope.put_off_ms > 0 {
+            Some(Recovery::Grace)
+        } else if envelope.reclaim == Reclaim::Unproven {
+            Some(Recovery::UnprovenReclaim)
+        } else {
+            self.witnesses.get(key)?.has_missed_reclaim(op, envelope, result).then_some(Recovery::UnseenReclaim)
+        }
     }
 
     /// Wakes the claims that the script could not, on a server that forbids it undeclared keys. Best effort.
@@ -99,7 +108,7 @@ impl Redis {
     fn give_back(&mut self, key: &Key, op: &Op, error: &StoreError, deadline: BootInstant) {
         if let (Op::Ask(request), StoreError::Refused(_) | StoreError::Config(_)) = (op, error) {
             let deadline = deadline.max(BootInstant::now() + timing::FINAL_RELEASE_TIMEOUT);
-            let _ = self.operate(key, &Op::Drop { id: request.id, ttl_ms: request.ttl_ms }, None, deadline);
+            self.operate(OpRequest::new(key, &Op::Drop { id: request.id, ttl_ms: request.ttl_ms }), deadline);
         }
     }
 
@@ -113,16 +122,10 @@ impl Redis {
     ) -> StoreResult<OpResult> {
         let name = self.name();
         if envelope.put_off_ms > 0 {
-            self.recovery = Some(Recovery::Grace);
             let left = short_ms(envelope.put_off_ms);
             let why = "has just started, been promoted or lost data, so holders get to reclaim their locks first";
             let hint = "--recovery-grace, which must fit in --store-timeout";
             return Err(StoreError::Unavailable(format!("{name} {why}, for another {left} ({hint})")));
-        }
-        if envelope.reclaim == Reclaim::Unproven {
-            self.recovery = Some(Recovery::UnprovenReclaim);
-        } else if self.witnesses.get(key).is_some_and(|known| known.has_missed_reclaim(op, envelope, &reply.said)) {
-            self.recovery = Some(Recovery::UnseenReclaim);
         }
         let was_recovering = self.witness(key, op, sent).is_some_and(|it| it.kind == WitnessKind::Recovering);
         if envelope.awaited_ms > 0 && !was_recovering {
@@ -174,8 +177,7 @@ impl Redis {
         let (envelope, inner) = Envelope::open(value);
         let reply = script::read(op, inner).map_err(|what| StoreError::Config(format!("{}: {what}", self.name())))?;
         self.clock = Some((reply.now_ms, BootInstant::now()));
-        self.detail = script::detail(inner);
-        Ok((envelope, reply))
+        Ok((envelope, reply, script::detail(inner)))
     }
 
     /// Records the claim's state after `result`. A failed release is sent again behind every request still in flight.
@@ -233,7 +235,7 @@ impl Redis {
 }
 
 fn envelope_of(reply: &Reply) -> Envelope {
-    reply.as_ref().map(|(envelope, _)| envelope.clone()).unwrap_or_default()
+    reply.as_ref().map(|(envelope, ..)| envelope.clone()).unwrap_or_default()
 }
 
 /// Whether `result` is a lease that replicas must have. A finish is answered like a renewal, but needs none.

@@ -155,7 +155,7 @@ impl Router {
     fn locate(&mut self, slot: u16, deadline: BootInstant) -> StoreResult<Endpoint> {
         let trust = mem::replace(&mut self.trust, Trust::Usual);
         if let Some(master) = self.topology.master(slot) {
-            let is_lost = |node: &Redis| node.connector.url.endpoint == *master && !node.line().is_up;
+            let is_lost = |node: &Redis| node.connector.url.endpoint == *master && !node.connection().is_up;
             let checked = if trust == Trust::Blind || deadline.left().is_zero() {
                 Ok(())
             } else if trust == Trust::Suspect || self.nodes.iter().any(is_lost) {

@@ -12,7 +12,7 @@ use crate::key::Key;
 use crate::store::doctor::{
     DoctorReport, DoctorRequest, Finding, Offset, ServerReport, UNSYNCHRONISED_MS, in_parallel,
 };
-use crate::store::{Store, StoreError, StoreResult};
+use crate::store::{StoreError, StoreResult};
 use crate::text::short;
 
 /// How much of the answer to `srvr` is read, in bytes; it has about 300.
@@ -20,7 +20,7 @@ const LONGEST_STATUS: u64 = 4096;
 
 impl Zk {
     /// Diagnoses all members at once, each through a store of its own.
-    pub(super) fn diagnose(&self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+    pub(super) fn diagnosis(&self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
         let Session { url, options, cancel, .. } = &self.session;
         let results = in_parallel(&url.endpoints.hosts, |host| {
             let mut alone = url.clone();
@@ -143,9 +143,9 @@ impl Zk {
         let before = wall_ms();
         let acquire =
             AcquireRequest { id, limit: Limit::SHARED, ttl_ms, process: true, wait: false, record: String::new() };
-        self.obey(&request.scratch, &Op::Ask(acquire), deadline)?;
+        self.operate(&request.scratch, &Op::Ask(acquire), deadline)?;
         let error_ms = wall_ms().saturating_sub(before).div_ceil(2);
-        let result = self.obey(&request.scratch, &Op::Drop { id, ttl_ms }, deadline)?;
+        let result = self.operate(&request.scratch, &Op::Drop { id, ttl_ms }, deadline)?;
         let OpResult::Drop(ReleaseResult::Held(held)) = result else { return Ok(None) };
         Ok(Some(Offset { ahead_ms: held.since_ms.wrapping_sub(before + error_ms).cast_signed(), error_ms }))
     }

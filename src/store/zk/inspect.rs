@@ -8,7 +8,7 @@ use super::layout::{LEASES, LOCKS, LockNode, NodeData, Recipe, entry};
 use super::{Zk, records};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{Foreign, KeyStatus, Listed, SearchEvent, StoreResult, glob};
+use crate::store::{Foreign, Found, KeyStatus, StoreResult, Visit, glob};
 use crate::text::shown_bytes;
 
 /// A server's default for `maxSessionTimeout`: 20 ticks of 2 s.
@@ -76,7 +76,7 @@ impl Zk {
         &mut self,
         pattern: Option<&str>,
         request_timeout: Duration,
-        on_event: &mut dyn FnMut(SearchEvent) -> bool,
+        on_event: Visit<'_>,
     ) -> StoreResult<()> {
         let url = self.session.url.clone();
         let pattern = pattern.map(|pattern| pattern.strip_prefix('/').unwrap_or(pattern));
@@ -84,7 +84,7 @@ impl Zk {
         let may_match = |key: String| key.starts_with(start) || start.starts_with(&key);
         let mut pending = vec![url.chroot.clone()];
         let mut searched = 0;
-        while !pending.is_empty() && on_event(SearchEvent::Searched(searched, None)) {
+        while !pending.is_empty() && on_event(Found::Progress(searched, None)) {
             let paths = pending.split_off(pending.len().saturating_sub(PIPELINE));
             let deadline = BootInstant::now() + request_timeout;
             let listed = paths.iter().map(|path| if path.is_empty() { "/" } else { path });
@@ -109,7 +109,7 @@ impl Zk {
                     && glob::selects(pattern, key.as_str())
                 {
                     let status = self.key_status(&key, BootInstant::now() + request_timeout)?;
-                    if !status.is_unknown() && !on_event(SearchEvent::Key(Box::new(Listed { key, look: status }))) {
+                    if !status.is_unknown() && !on_event(Found::Key(key, status.into())) {
                         return Ok(());
                     }
                 }

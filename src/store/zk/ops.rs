@@ -41,7 +41,7 @@ impl ClaimState {
 }
 
 impl Zk {
-    pub(super) fn apply(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
+    pub(super) fn operate(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
         let claim = (key.clone(), op.id());
         if let Op::Ask(AcquireRequest { ttl_ms, .. }) | Op::Renew(RenewRequest { ttl_ms, .. }) = op {
             self.choose_session(&claim, Some(*ttl_ms));

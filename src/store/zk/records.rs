@@ -5,7 +5,7 @@ use super::{Zk, acl, tree};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::records::{ABSENT, Record, RecordName, RecordStore};
-use crate::store::{StoreError, StoreResult, StoreUrl as _};
+use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, Query, StoreError, StoreResult, Visit};
 
 /// No key has a node of this name.
 pub(super) const ROOT: &str = ":rlock1:records";
@@ -102,6 +102,14 @@ impl RecordStore for Zk {
             response
         };
         self.found_record(response.or_else(tree::allowed), path).map(drop)
+    }
+
+    fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+        self.find_keys(query.pattern, query.request_timeout, visit)
+    }
+
+    fn trace(&mut self, _: PastClaim<'_>, _: BootInstant) -> StoreResult<Option<ClaimOutcome>> {
+        Ok(None)
     }
 
     fn record_path(&self, name: &RecordName) -> String {

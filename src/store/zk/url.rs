@@ -15,7 +15,7 @@ use crate::net::tls::TlsFiles;
 use crate::store::access::PasswordSource;
 use crate::store::endpoints::Endpoints;
 use crate::store::records::Recorded;
-use crate::store::{Access, Options, Store, StoreError, StoreResult, StoreUrl};
+use crate::store::{Access, Backend, BackendUrl, Options, StoreError, StoreResult};
 use crate::text::decode;
 
 /// Starts a name that is percent-encoded. No key contains it, so all other names can stay as other clients write them.
@@ -107,8 +107,8 @@ impl fmt::Display for ZkUrl {
     }
 }
 
-impl StoreUrl for ZkUrl {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+impl BackendUrl for ZkUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
         Box::new(Recorded::new(Zk::new(self, options, cancel), options, cancel))
     }
 
@@ -137,7 +137,7 @@ impl StoreUrl for ZkUrl {
         self.endpoints.tls_access()
     }
 
-    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn StoreUrl>> {
+    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
         Some(Arc::new(Self { endpoints: self.endpoints.with_access(defaults), ..self.clone() }))
     }
 

@@ -6,7 +6,7 @@ use crate::exit::{Error, ExitKind};
 use crate::key::Key;
 use crate::report::ticked;
 use crate::settings::ForceReleaseSettings;
-use crate::store::SearchEvent;
+use crate::store::{Found, Query, Scope};
 use crate::subcommand::client::{Client, looks_like_a_glob};
 use crate::suggestion;
 
@@ -32,12 +32,15 @@ pub(super) fn refuse_any(client: &mut Client<'_>, force: &ForceReleaseSettings) 
 fn in_use(client: &mut Client<'_>, pattern: &str) -> anyhow::Result<BTreeSet<Key>> {
     let mut keys = BTreeSet::new();
     let mut visit = |event| {
-        if let SearchEvent::Key(listed) = event {
-            keys.insert(listed.key);
+        if let Found::Key(key, _) = event {
+            keys.insert(key);
         }
         true
     };
-    client.request(|store, deadline| store.search(Some(pattern), deadline.left(), &mut visit))?;
+    client.request(|store, deadline| {
+        store
+            .search(Query { scope: Scope::InUse, pattern: Some(pattern), request_timeout: deadline.left() }, &mut visit)
+    })?;
     Ok(keys)
 }
 

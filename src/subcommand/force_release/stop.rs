@@ -57,7 +57,7 @@ fn wait(
         for held in &unrevoked {
             let (id, ttl_ms) = paused::renewable_for(held);
             let sent = BootInstant::now();
-            let result = client.apply_logged(removal.key, &Op::Condemn { id, ttl_ms }, &removal.log_entry(held))?;
+            let result = client.apply_forced(removal.key, &Op::Condemn { id, ttl_ms }, &removal.log_entry(held))?;
             *told = true;
             if removal.force.wait.is_none()
                 && let OpResult::Condemn(RevokeResult::Marked { left_ms }) = result
@@ -67,7 +67,7 @@ fn wait(
             }
         }
         let timeout = client.settings.timeout.min(end.left().max(Duration::from_secs(1)));
-        let status = client.request_within(timeout, |store, deadline| store.look(removal.key, deadline))?;
+        let status = client.request_within(timeout, |store, deadline| store.inspect(removal.key, deadline))?.status;
         let remaining = status.holders.iter().filter(|held| targets.iter().any(|target| target.id == held.id));
         let Some(first) = remaining.clone().next() else { return Ok(Some(status)) };
         if end.left().is_zero() {

@@ -33,8 +33,8 @@ impl Operation<'_> {
         let Some(AcquireResult::Waiting { position, count, holders, .. }) = self.state.last_wait.clone() else {
             return Err(self.client.over_limit());
         };
-        let lapse_ms = Some(ms(self.client.throttle.left(BootInstant::now())));
-        Ok(AcquireResult::Waiting { position, lapse_ms, count, holders })
+        *self.poll_interval = self.client.throttle.left(BootInstant::now());
+        Ok(AcquireResult::Waiting { position, lapse_ms: None, count, holders })
     }
 
     fn acquire(&mut self, request: &AcquireRequest) -> StoreResult<AcquireResult> {
@@ -163,8 +163,8 @@ impl Operation<'_> {
         let interval =
             if is_delayed { timing::REFRESH } else { self.state.queue.poll_interval(self.client.http.round_trip()) };
         let finished = tree.holders(now_ms).filter(|holder| holder.finished);
-        let interval = interval.min(renewal).max(self.client.throttle.interval());
-        let lapse_ms = finished.map(|holder| holder.claim.until_ms - now_ms).chain([ms(interval)]).min();
+        *self.poll_interval = interval.min(renewal).max(self.client.throttle.interval());
+        let lapse_ms = finished.map(|holder| holder.claim.until_ms - now_ms).min();
         let result = AcquireResult::Waiting { position: 0, lapse_ms, count, holders };
         self.state.last_wait = Some(result.clone());
         self.session(request, WAITER_AGE).map(|_| result)

@@ -9,7 +9,7 @@ use crate::store::quorum::contender::{Broadcast, Contender, try_ends};
 use crate::store::quorum::pool::{Round, STRAGGLER, WorkerPool};
 use crate::store::quorum::tally::{self, Election};
 use crate::store::quorum::worker::{JobKind, WorkerState};
-use crate::store::{Recovery, StoreError, StoreResult};
+use crate::store::{Outcome, Recovery, StoreError, StoreResult};
 use crate::timing;
 
 /// The round trip to assume before one is measured, and the least that threads on a busy host keep to.
@@ -38,7 +38,10 @@ impl WorkerPool {
             _ => JobKind::Release(op.id()),
         };
         let key = key.clone();
-        self.send(kind, deadline, chosen, move |store, deadline| store.vote(&key, &op, &ballot, deadline))
+        self.send_for_outcomes(kind, deadline, chosen, move |store, deadline| match store.voter() {
+            Some(voter) => voter.vote(&key, &op, &ballot, deadline),
+            None => Outcome::of(Err(StoreError::no_voter(&store.name())), store),
+        })
     }
 
     fn round_trip_estimate(&self) -> Duration {
@@ -64,7 +67,8 @@ impl WorkerPool {
             let vote = contender.vote(request, self.round_trip_estimate());
             let mut votes = self.propose(key, vote.clone(), ends, |_| true);
             let election = self.elect(key, &vote, &mut votes, ends);
-            *recovery = (election.is_err() && tally::is_short_by_sit_out(&votes.replies)).then_some(Recovery::SitOut);
+            *recovery = (election.is_err() && tally::is_short_by_sit_out(&votes.replies, votes.sitting_out))
+                .then_some(Recovery::SitOut);
             let result = election.and_then(|election| match election {
                 Some(Election::Won(token)) => self.write_back(key, request, contender, token, votes.sent, ends),
                 Some(Election::Held(at)) => Ok(self.busy(at, &votes)),

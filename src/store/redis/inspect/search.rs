@@ -13,7 +13,7 @@ use crate::store::redis::client::errors::BYPASS_PROXY;
 use crate::store::redis::client::reply::items;
 use crate::store::redis::layout::{LOG_KEYS, key_of};
 use crate::store::redis::{Redis, inspect};
-use crate::store::{KeyStatus, Listed, SearchEvent, StoreError, StoreResult, glob};
+use crate::store::{Found, Inspection, KeyStatus, Scope, StoreError, StoreResult, Visit, glob};
 
 /// Keys per SCAN: a few milliseconds of server time. `cargo bench --bench load` measures it.
 const STEP: u64 = 3000;
@@ -24,19 +24,9 @@ const KEYS_PER_READ: usize = 16;
 /// A peer that closes the connection on this many SCANs in a row does not support SCAN.
 const MOST_CLOSED: u32 = 3;
 
-/// Which keys a search reports.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::store::redis) enum Wanted {
-    /// Those that are held or waited for.
-    InUse,
-    /// Those that have a log.
-    Logged,
-    Either,
-}
-
 /// A search, which goes from one server to the next.
 pub(in crate::store::redis) struct Search<'a> {
-    wanted: Wanted,
+    wanted: Scope,
     pattern: Option<&'a str>,
     /// The timeout of one request.
     step: Duration,
@@ -52,7 +42,7 @@ pub(in crate::store::redis) struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    pub(in crate::store::redis) fn new(wanted: Wanted, pattern: Option<&'a str>, step: Duration) -> Self {
+    pub(in crate::store::redis) fn new(wanted: Scope, pattern: Option<&'a str>, step: Duration) -> Self {
         Self {
             wanted,
             pattern,
@@ -75,15 +65,11 @@ impl<'a> Search<'a> {
     }
 
     /// Searches one server. Returns false if `each` has ended the search.
-    pub(in crate::store::redis) fn scan_node(
-        &mut self,
-        store: &mut Redis,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<bool> {
+    pub(in crate::store::redis) fn scan_node(&mut self, store: &mut Redis, each: Visit<'_>) -> StoreResult<bool> {
         let side = match self.wanted {
-            Wanted::InUse => "token",
-            Wanted::Logged => "log",
-            Wanted::Either => "[tl]o",
+            Scope::InUse => "token",
+            Scope::Logged => "log",
+            Scope::Either => "[tl]o",
         };
         // The prefix has no character that is special in a glob.
         let glob = format!("{}*:rlock1:{side}*", glob::literal_prefix(self.pattern));
@@ -93,7 +79,7 @@ impl<'a> Search<'a> {
             if self.searched == FEW && store.membership == Membership::Alone {
                 total = size(store, self.step)?;
             }
-            if !each(SearchEvent::Searched(self.searched, total)) {
+            if !each(Found::Progress(self.searched, total)) {
                 return Ok(false);
             }
             let (next, names) = scan(store, &cursor, &glob, self.step)?;
@@ -109,25 +95,20 @@ impl<'a> Search<'a> {
     }
 
     /// Reports the keys that have these side keys.
-    fn report(
-        &mut self,
-        store: &mut Redis,
-        names: &[Vec<u8>],
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<bool> {
-        let mut tokens = if self.wanted == Wanted::Logged { Vec::new() } else { self.keys_with(&["token"], names) };
+    fn report(&mut self, store: &mut Redis, names: &[Vec<u8>], each: Visit<'_>) -> StoreResult<bool> {
+        let mut tokens = if self.wanted == Scope::Logged { Vec::new() } else { self.keys_with(&["token"], names) };
         tokens.retain(|key| self.inspected.insert(key.clone()));
         for keys in tokens.chunks(KEYS_PER_READ) {
-            for listed in self.inspect(store, keys)? {
-                self.reported.insert(listed.key.clone());
-                if !each(SearchEvent::Key(Box::new(listed))) {
+            for (key, status) in self.inspect(store, keys)? {
+                self.reported.insert(key.clone());
+                if !each(Found::Key(key, status.into())) {
                     return Ok(false);
                 }
             }
         }
-        let mut logged = if self.wanted == Wanted::InUse { Vec::new() } else { self.keys_with(&LOG_KEYS, names) };
+        let mut logged = if self.wanted == Scope::InUse { Vec::new() } else { self.keys_with(&LOG_KEYS, names) };
         logged.retain(|key| self.reported.insert(key.clone()));
-        Ok(logged.into_iter().all(|key| each(SearchEvent::Key(Box::new(Listed { key, look: KeyStatus::default() })))))
+        Ok(logged.into_iter().all(|key| each(Found::Key(key, Inspection::default()))))
     }
 
     /// The keys that match the pattern, and have one of these `sides` among `names`.
@@ -138,7 +119,7 @@ impl<'a> Search<'a> {
     }
 
     /// Those of `keys` that are in use, and that this user may read.
-    fn inspect(&mut self, store: &mut Redis, keys: &[Key]) -> StoreResult<Vec<Listed>> {
+    fn inspect(&mut self, store: &mut Redis, keys: &[Key]) -> StoreResult<Vec<(Key, KeyStatus)>> {
         let deadline = BootInstant::now() + self.step;
         let statuses = store.read_keys((Purpose::Inspect, keys.first()), deadline, |connection, mode| {
             inspect::statuses(connection, mode, keys)
@@ -154,7 +135,7 @@ impl<'a> Search<'a> {
                 // This user may have no access to other users' keys.
                 Err(error @ StoreError::Refused(_)) => self.refused = Some(error),
                 Ok(status) if status.is_unknown() => {}
-                status => in_use.push(Listed { key: key.clone(), look: status? }),
+                status => in_use.push((key.clone(), status?)),
             }
         }
         Ok(in_use)

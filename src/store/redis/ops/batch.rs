@@ -8,36 +8,36 @@ use crate::clock::BootInstant;
 use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::script::Call;
-use crate::store::{BatchResult, Operation, StoreResult};
+use crate::store::{OpRequest, Outcome, StoreResult};
 
 impl Redis {
-    /// [`Store::obey_together`](crate::store::Store::obey_together). An operation that gets an error reply is left to
+    /// [`Batches::apply_all`](crate::store::Batches::apply_all). An operation that gets an error reply is left to
     /// [`Redis::operate`], which can load the script, follow a redirect and name a missing permission.
     pub(in crate::store::redis) fn operate_together(
         &mut self,
-        batch: &[Operation<'_>],
+        batch: &[OpRequest<'_>],
         deadline: BootInstant,
-    ) -> StoreResult<Vec<BatchResult>> {
+    ) -> StoreResult<Vec<Option<Outcome>>> {
         let sent = BootInstant::now();
-        let calls: Vec<_> = batch.iter().map(|one| self.prepare(one.key, &one.op, one.note.as_ref(), sent)).collect();
+        let calls: Vec<_> = batch.iter().map(|one| self.prepare(*one, sent)).collect();
         let commands: Vec<_> = calls.iter().map(Call::by_name).collect();
         let values = self.request((Purpose::Change, None), deadline, |connection| connection.pipeline(&commands));
         let values = values.inspect_err(|error| {
-            for (Operation { key, op, .. }, call) in batch.iter().zip(&calls) {
-                let _ = self.conclude(key, op, call, sent, Err(error.clone()));
+            for (OpRequest { key, op, .. }, call) in batch.iter().zip(&calls) {
+                self.conclude(key, op, call, sent, Err(error.clone()));
             }
         })?;
         let mut results = Vec::new();
         let mut swept_for = None;
-        for ((Operation { key, op, .. }, call), value) in batch.iter().zip(&calls).zip(&values) {
+        for ((OpRequest { key, op, .. }, call), value) in batch.iter().zip(&calls).zip(&values) {
             if matches!(value, Value::ServerError(_)) {
                 results.push(None);
                 continue;
             }
             let reply = self.decode(op, value);
             let envelope = envelope_of(&reply);
-            let result = self.conclude(key, op, call, sent, reply);
-            results.push(Some((result, self.recovery.take(), self.detail.take())));
+            let outcome = self.conclude(key, op, call, sent, reply);
+            results.push(Some(Outcome { warning: self.warning.take(), ..outcome }));
             self.wake_missed(key, &envelope, deadline);
             if envelope.has_pins && matches!(op, Op::Drop { .. }) {
                 swept_for = Some(op.id());
@@ -51,11 +51,11 @@ impl Redis {
     }
 
     /// One WAIT covers all. If it fails, so do the renewals among `results`.
-    fn replicate_leases(&mut self, batch: &[Operation<'_>], results: &mut [BatchResult], deadline: BootInstant) {
+    fn replicate_leases(&mut self, batch: &[OpRequest<'_>], results: &mut [Option<Outcome>], deadline: BootInstant) {
         let mut outcome = None;
         for (one, result) in batch.iter().zip(results) {
-            if let Some((result, ..)) = result
-                && is_leased(&one.op, result)
+            if let Some(Outcome { result, .. }) = result
+                && is_leased(one.op, result)
                 && let Err(error) = outcome.get_or_insert_with(|| self.replicate(one.key, deadline))
             {
                 *result = Err(error.clone());

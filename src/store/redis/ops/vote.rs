@@ -4,24 +4,25 @@ use std::time::Duration;
 
 use redis::Value;
 
-use crate::claim::{Op, OpResult};
+use crate::claim::Op;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::redis::Redis;
 use crate::store::redis::client::reply::{items, text};
 use crate::store::redis::script::Call;
 use crate::store::redis::url::RedisUrl;
-use crate::store::{Ballot, StoreError, StoreResult};
+use crate::store::{Ballot, Outcome, Recovery, StoreError};
 use crate::text::{quoted, short};
 
+/// The status with which a server declines because it has just started.
+const YOUNG: &str = "young";
 const IF_DURABLE: &str = "for a trial, or with appendfsync always, add ?quorum-max-ttl=0 to a URL";
 
 /// The error for a reply in which the server declines to vote.
 pub(super) fn abstention(url: &RedisUrl, reply: &Value) -> Option<StoreError> {
     let all = items(reply);
     match (&*text(all.first()?)?, all.get(2)) {
-        // The quorum knows this error by its wording.
-        ("young", Some(Value::Int(left_ms))) => Some(StoreError::Unavailable(format!(
+        (YOUNG, Some(Value::Int(left_ms))) => Some(StoreError::Unavailable(format!(
             "{url} has just started and may have forgotten locks, so it has no vote for another {} (wait; or, {IF_DURABLE})",
             short(Duration::from_millis(left_ms.unsigned_abs()))
         ))),
@@ -53,13 +54,14 @@ impl Redis {
         op: &Op,
         ballot: &Ballot,
         deadline: BootInstant,
-    ) -> StoreResult<OpResult> {
+    ) -> Outcome {
         let call = Call::of_ballot(key, op, ballot).logging(self.retention, ballot.note.as_ref());
-        let reply = self.call(key, op, &call, deadline).and_then(|value| self.decode(op, &value));
-        let result = reply.map(|(_, reply)| reply.said);
+        let value = self.call(key, op, &call, deadline);
+        let sits_out = value.as_ref().is_ok_and(|value| items(value).first().and_then(text).as_deref() == Some(YOUNG));
+        let result = value.and_then(|value| self.decode(op, &value)).map(|(_, reply, _)| reply.said);
         self.record_result(key, op, &call, &result);
         self.thin_unanswered(key);
-        result
+        Outcome { recovery: sits_out.then_some(Recovery::SitOut), ..Outcome::new(result, self.connection()) }
     }
 
     /// Keeps only the newest and the oldest unanswered connection about `key`. A run outlasts a frozen member, and

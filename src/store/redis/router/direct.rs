@@ -19,11 +19,11 @@ use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::reply::{items, text};
 use crate::store::redis::{Redis, RedisUrl};
-use crate::store::{Access, Options, Store, StoreError, StoreResult, StoreUrl};
+use crate::store::{Access, Backend, BackendUrl, Options, StoreError, StoreResult};
 use crate::text::quoted;
 
-impl StoreUrl for RedisUrl {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+impl BackendUrl for RedisUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
         Box::new(Router::direct(self.clone(), options.clone(), cancel.clone()))
     }
 
@@ -48,7 +48,7 @@ impl StoreUrl for RedisUrl {
         self.tls.iter().map(|_| self.access.clone()).collect()
     }
 
-    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn StoreUrl>> {
+    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
         Some(Arc::new(Self { access: self.access.or(defaults), ..self.clone() }))
     }
 

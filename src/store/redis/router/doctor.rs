@@ -18,7 +18,7 @@ use crate::store::redis::doctor::survey::Survey;
 use crate::store::redis::url::RedisUrl;
 
 impl Router {
-    pub(super) fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+    pub(super) fn diagnosis(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         let user = self.deployment.data.user.clone();
         let usage = Usage { request, user, replicas: self.options.replicas, recovery_grace: self.grace, routing: None };
         if !self.is_direct {

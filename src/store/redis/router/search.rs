@@ -7,22 +7,22 @@ use super::Router;
 use crate::clock::BootInstant;
 use crate::history::Totals;
 use crate::key::Key;
-use crate::store::redis::inspect::search::{Search, Wanted};
-use crate::store::{KeyStatus, Listed, SearchEvent, Store as _, StoreResult, glob};
+use crate::store::redis::inspect::search::Search;
+use crate::store::{Found, Inspection, Locking as _, Records as _, Scope, StoreResult, Visit, glob};
 
 impl Router {
     /// Calls `each` with the `wanted` keys that match `pattern`, until it returns false.
     pub(super) fn search_for(
         &mut self,
-        wanted: Wanted,
+        wanted: Scope,
         pattern: Option<&str>,
         step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
+        each: Visit<'_>,
     ) -> StoreResult<()> {
         if let Some(literal) = pattern.and_then(glob::literal) {
             let Ok(key) = Key::parse(&literal) else { return Ok(()) };
             if let Some(status) = self.look_up(wanted, &key, step)? {
-                each(SearchEvent::Key(Box::new(Listed { key, look: status })));
+                each(Found::Key(key, status));
             }
             return Ok(());
         }
@@ -31,8 +31,8 @@ impl Router {
             return Ok(());
         }
         for key in mem::take(&mut search.redirected) {
-            let status = self.look(&key, BootInstant::now() + step)?;
-            if !status.is_unknown() && !each(SearchEvent::Key(Box::new(Listed { key, look: status }))) {
+            let status = self.inspect(&key, BootInstant::now() + step)?;
+            if !status.is_unknown() && !each(Found::Key(key, status)) {
                 return Ok(());
             }
         }
@@ -40,28 +40,23 @@ impl Router {
     }
 
     /// The status that a scan would report for `key`, if any.
-    fn look_up(&mut self, wanted: Wanted, key: &Key, step: Duration) -> StoreResult<Option<KeyStatus>> {
-        if wanted != Wanted::Logged {
-            let status = self.look(key, BootInstant::now() + step)?;
+    fn look_up(&mut self, wanted: Scope, key: &Key, step: Duration) -> StoreResult<Option<Inspection>> {
+        if wanted != Scope::Logged {
+            let status = self.inspect(key, BootInstant::now() + step)?;
             let is_only_foreign = status.number == 0 && status.holders.is_empty() && status.queue.is_empty();
             if !status.is_unknown() && !is_only_foreign {
                 return Ok(Some(status));
             }
         }
-        if wanted == Wanted::InUse {
+        if wanted == Scope::InUse {
             return Ok(None);
         }
         let logs = self.history(slice::from_ref(key), 1, BootInstant::now() + step)?;
-        Ok(logs.iter().any(|log| !log.entries.is_empty() || log.totals != Totals::default()).then(KeyStatus::default))
+        Ok(logs.iter().any(|log| !log.entries.is_empty() || log.totals != Totals::default()).then(Inspection::default))
     }
 
     /// Returns false if `each` has ended the search.
-    fn scan_masters(
-        &mut self,
-        search: &mut Search<'_>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<bool> {
+    fn scan_masters(&mut self, search: &mut Search<'_>, step: Duration, each: Visit<'_>) -> StoreResult<bool> {
         // SCAN is never redirected, so nothing else would reveal another master.
         if self.is_direct && self.is_named_node_in_cluster(step)? {
             let warning = self.join_cluster(step)?.err();

@@ -1,31 +1,31 @@
-//! The router as a [`Store`].
+//! The router as a [`Backend`].
 
 use std::mem;
 use std::time::Duration;
 
 use super::{Router, Trust};
-use crate::claim::{ClaimId, Detail, Op, OpResult};
+use crate::claim::{ClaimId, Op};
 use crate::clock::{self, BootInstant};
-use crate::history::{History, LogEntry};
+use crate::history::History;
 use crate::key::Key;
 use crate::once::OnceRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::redis::Redis;
 use crate::store::redis::history::history;
-use crate::store::redis::inspect::search::Wanted;
 use crate::store::{
-    Ballot, BatchResult, Capabilities, ConnectionState, Foreign, KeyStatus, Limits, Operation, OptionSupport, Recovery,
-    SearchEvent, Store, StoreError, StoreResult,
+    Backend, Ballot, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Limits,
+    Liveness, Locking, LogKind, OpRequest, OptionSupport, Outcome, PastClaim, Query, Records, Recovers, Recovery,
+    StoreError, StoreResult, Visit, Voter,
 };
 use crate::timing;
 
-impl Store for Router {
+impl Locking for Router {
     fn name(&self) -> String {
         self.name.clone()
     }
 
-    fn can(&self) -> Capabilities {
-        Capabilities {
+    fn features(&self) -> Features {
+        let locks = Capabilities {
             least_ttl: timing::LEAST_TTL,
             greatest_ttl: timing::GREATEST_ACQUIRED_TTL,
             limits: Limits::Any,
@@ -36,47 +36,32 @@ impl Store for Router {
             remembers: true,
             replicas: true,
             other_hosts: true,
-        }
+        };
+        let options = OptionSupport { slots: true, supersede: true, next: true };
+        Features { locks, options, log: LogKind::WithLocks, reasons: Vec::new() }
     }
 
-    fn option_support(&self) -> OptionSupport {
-        OptionSupport { slots: true, supersede: true, next: true }
+    fn connection(&self) -> ConnectionState {
+        self.nodes.first().map_or_else(
+            || ConnectionState { now_ms: clock::wall_ms(), ..ConnectionState::default() },
+            Redis::connection,
+        )
     }
 
-    fn line(&self) -> ConnectionState {
-        self.nodes
-            .first()
-            .map_or_else(|| ConnectionState { now_ms: clock::wall_ms(), ..ConnectionState::default() }, Redis::line)
-    }
-
-    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
-        self.obey_noted(key, op, None, deadline)
-    }
-
-    fn obey_noted(
-        &mut self,
-        key: &Key,
-        op: &Op,
-        note: Option<&LogEntry>,
-        deadline: BootInstant,
-    ) -> StoreResult<OpResult> {
-        self.queries_all |= matches!(op, Op::Ask(request) if !request.process);
-        let is_acquire = matches!(op, Op::Ask(_));
-        let result = self.route_request(key, is_acquire, deadline, |node| node.operate(key, op, note, deadline));
-        result.map_err(|error| self.transient_after_failover(error))
-    }
-
-    fn batches(&self) -> bool {
-        !self.is_cluster()
-    }
-
-    fn obey_together(&mut self, batch: &[Operation<'_>], deadline: BootInstant) -> StoreResult<Vec<BatchResult>> {
-        let Some(first) = batch.first() else { return Ok(Vec::new()) };
-        self.route(first.key, deadline, |node| node.operate_together(batch, deadline))
-    }
-
-    fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, deadline: BootInstant) -> StoreResult<OpResult> {
-        self.named_node().operate_in_quorum(key, op, ballot, deadline)
+    fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
+        self.queries_all |= matches!(request.op, Op::Ask(acquire) if !acquire.process);
+        let mut detail = None;
+        let mut recovery = None;
+        let result = self.route_request(request.key, matches!(request.op, Op::Ask(_)), deadline, |node| {
+            let outcome = node.operate(request, deadline);
+            detail = outcome.detail;
+            recovery = outcome.recovery.or(recovery);
+            outcome.result
+        });
+        let is_failing_over = mem::take(&mut self.is_failing_over);
+        let recovery = recovery.or(is_failing_over.then_some(Recovery::Grace));
+        let result = result.map_err(|error| self.transient_after_failover(error));
+        Outcome { detail, recovery, ..Outcome::of(result, self) }
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
@@ -95,19 +80,28 @@ impl Store for Router {
         }
     }
 
-    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
-        self.route(key, deadline, |node| node.inspect(key, deadline))
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+        self.route(key, deadline, |node| node.inspect(key, deadline)).map(Inspection::from)
     }
 
-    fn search(
-        &mut self,
-        pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        self.search_for(Wanted::InUse, pattern, step, each)
+    fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
+        self.diagnosis(request, step)
     }
 
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+        self.route(key, deadline, |node| node.remove_if_unchanged(key, shown, deadline))
+    }
+
+    fn refresh_interval(&self, position: usize, lapse: Option<Duration>) -> Duration {
+        self.nodes.first().map_or(timing::REFRESH, |node| node.refresh_interval(position, lapse))
+    }
+
+    fn take_warning(&mut self) -> Option<String> {
+        self.nodes.iter_mut().find_map(|node| node.warning.take())
+    }
+}
+
+impl Records for Router {
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         // A redirect is about one key.
         let together = if self.is_cluster() { 1 } else { usize::MAX };
@@ -116,28 +110,6 @@ impl Store for Router {
             all.extend(self.route(&keys[0], deadline, |node| history(node, keys, newest, deadline))?);
         }
         Ok(all)
-    }
-
-    fn search_logs(
-        &mut self,
-        pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        self.search_for(Wanted::Logged, pattern, step, each)
-    }
-
-    fn search_known(
-        &mut self,
-        pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        self.search_for(Wanted::Either, pattern, step, each)
-    }
-
-    fn keeps_records(&self) -> bool {
-        true
     }
 
     fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
@@ -149,33 +121,48 @@ impl Store for Router {
         self.route(key, deadline, |node| node.read_once_records(key, deadline))
     }
 
-    fn examine(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        self.diagnose(request, step)
+    fn trace(&mut self, _: PastClaim<'_>, _: BootInstant) -> StoreResult<Option<ClaimOutcome>> {
+        Ok(None)
+    }
+}
+
+impl Backend for Router {
+    fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+        self.search_for(query.scope, query.pattern, query.request_timeout, visit)
     }
 
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
-        self.route(key, deadline, |node| node.remove_if_unchanged(key, shown, deadline))
+    fn batches(&mut self) -> Option<&mut dyn Batches> {
+        if self.is_cluster() { None } else { Some(self) }
     }
 
-    fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
-        self.nodes.first().map_or(timing::REFRESH, |node| node.rest(position, lapse))
+    fn liveness(&mut self) -> Option<&mut dyn Liveness> {
+        None
     }
 
-    fn warning(&mut self) -> Option<String> {
-        self.nodes.iter_mut().find_map(|node| node.warning.take())
+    fn recovers(&mut self) -> Option<&mut dyn Recovers> {
+        Some(self)
     }
 
-    fn set_recovery_grace(&mut self, grace: Duration) {
+    fn voter(&mut self) -> Option<&mut dyn Voter> {
+        Some(self)
+    }
+}
+
+impl Batches for Router {
+    fn apply_all(&mut self, batch: &[OpRequest<'_>], deadline: BootInstant) -> StoreResult<Vec<Option<Outcome>>> {
+        let Some(first) = batch.first() else { return Ok(Vec::new()) };
+        self.route(first.key, deadline, |node| node.operate_together(batch, deadline))
+    }
+}
+
+impl Recovers for Router {
+    fn set_grace(&mut self, grace: Duration) {
         self.grace = grace;
     }
+}
 
-    fn detail(&mut self) -> Option<Detail> {
-        self.nodes.iter_mut().find_map(|node| node.detail.take())
-    }
-
-    fn recovery(&mut self) -> Option<Recovery> {
-        let of_nodes = self.nodes.iter_mut().find_map(|node| node.recovery.take());
-        let is_failing_over = mem::take(&mut self.is_failing_over);
-        of_nodes.or(is_failing_over.then_some(Recovery::Grace))
+impl Voter for Router {
+    fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, deadline: BootInstant) -> Outcome {
+        self.named_node().operate_in_quorum(key, op, ballot, deadline)
     }
 }

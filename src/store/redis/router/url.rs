@@ -13,7 +13,7 @@ use crate::net::tls::{TlsChecks, TlsFiles};
 use crate::net::url::{UrlParts, parse_host};
 use crate::store::redis::acl::rights::{CLUSTER, ROLE};
 use crate::store::redis::url::RedisUrl;
-use crate::store::{Access, Options, Store, StoreError, StoreUrl};
+use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
 use crate::text::{decode, decode_path, quoted};
 
 const SENTINEL_PORT: u16 = 26_379;
@@ -176,8 +176,8 @@ impl fmt::Display for Deployment {
     }
 }
 
-impl StoreUrl for Deployment {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+impl BackendUrl for Deployment {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
         Box::new(Router::new(self.clone(), options.clone(), cancel.clone()))
     }
 
@@ -197,7 +197,7 @@ impl StoreUrl for Deployment {
         [self.data.tls_access(), self.seeds[0].tls_access()].concat()
     }
 
-    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn StoreUrl>> {
+    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
         let with = |url: &RedisUrl, defaults| RedisUrl { access: url.access.or(defaults), ..url.clone() };
         // Sentinels have their own login.
         let for_sentinels = Access { password_command: None, ..defaults.clone() };

@@ -23,7 +23,7 @@ const POLL: Duration = Duration::from_millis(500);
 const MIGRATING: Duration = Duration::from_millis(200);
 
 impl Router {
-    /// [`Store::wait`](crate::store::Store::wait). A master that the sentinels have replaced goes on answering for
+    /// [`Locking::wait`](crate::store::Locking::wait). A master that the sentinels have replaced goes on answering for
     /// seconds, so holders ask them every second, and renew at once on its successor.
     pub(super) fn listen_and_follow(
         &mut self,

@@ -1,0 +1,66 @@
+//! The released functions that take or return a [`Store`], or what it reports.
+
+use std::time::Duration;
+
+use super::from_store::FromStore;
+use super::store::Store;
+use super::to_store::ToStore;
+use crate::claim::Limit;
+use crate::exit::{Error, Exit};
+use crate::net::cancel::Cancel;
+use crate::registry::{self, Url};
+use crate::report::KeyView;
+use crate::run::run_in;
+use crate::settings::{RunSettings, Settings, StoreSettings};
+use crate::store::{Inspection, KeyStatus, Requirement};
+
+impl StoreSettings {
+    /// Opens the store. It connects on the first request.
+    pub fn open(&self, cancel: &Cancel) -> Box<dyn Store> {
+        ToStore::boxed(self.open_backend(cancel))
+    }
+}
+
+impl KeyView {
+    /// The view of `key` with this `status`.
+    pub fn new(key: &str, store: &str, status: &KeyStatus) -> Self {
+        // The released type has no other place for it.
+        let count = status.facts.iter().find(|(name, _)| name == "waiters");
+        let unlisted_waiters = count.and_then(|(_, count)| count.parse().ok());
+        Self::of(key, store, &Inspection { status: status.clone(), unlisted_waiters })
+    }
+}
+
+/// Like [`run`](crate::run::run), on the store that `open` returns.
+pub fn run_on(
+    settings: &Settings,
+    run: &RunSettings,
+    open: impl FnOnce(&Cancel) -> Box<dyn Store>,
+) -> anyhow::Result<Exit> {
+    run_in(settings, run, |cancel, requirements| {
+        let store = open(cancel);
+        requirements.iter().try_for_each(|requirement| check(store.as_ref(), *requirement))?;
+        Ok(Box::new(FromStore(store)))
+    })
+}
+
+/// Refuses, before anything is sent, what the store cannot do.
+pub fn check(store: &dyn Store, requirement: Requirement) -> Result<(), Error> {
+    registry::refuse(&store.name(), store.refusal(requirement))
+}
+
+/// Refuses `renew` and `release` on a store in which `acquire` cannot have made a claim.
+pub fn check_detached(store: &dyn Store) -> Result<(), Error> {
+    let claim = Requirement::Claim { limit: Limit::EXCLUSIVE, ttl: store.can().least_ttl, detached: true, replicas: 0 };
+    if store.can().detached { Ok(()) } else { check(store, claim) }
+}
+
+/// Why the store would refuse an exclusive run with this lease and `--wait-replicas`, and what to do instead.
+pub fn refusal_of_run(store: &dyn Store, ttl: Duration, replicas: u32) -> Option<String> {
+    store.refusal(Requirement::Claim { limit: Limit::EXCLUSIVE, ttl, detached: false, replicas })
+}
+
+/// The store that `--local-first` puts in front of `store`; `None` if that serves only this host anyway.
+pub fn first_level(store: &dyn Store) -> Option<Url> {
+    store.can().other_hosts.then(|| Url::local().0)
+}

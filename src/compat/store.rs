@@ -1,0 +1,245 @@
+//! The released [`Store`] trait, which never grows. The program itself uses [`Backend`](crate::store::Backend).
+
+use std::os::fd::BorrowedFd;
+use std::time::Duration;
+
+use crate::claim::{ClaimId, Detail, Limit, Op, OpResult};
+use crate::clock::BootInstant;
+use crate::history::{History, LogEntry};
+use crate::key::Key;
+use crate::once::OnceRecord;
+use crate::store::doctor::{self, DoctorReport, DoctorRequest};
+use crate::store::{
+    Ballot, Capabilities, ClaimOutcome, ConnectionState, Foreign, KeyStatus, OptionSupport, Recovery, Requirement,
+    StoreError, StoreResult,
+};
+use crate::timing;
+
+/// One key of a list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// The key.
+    pub key: Key,
+    /// Its status.
+    pub look: KeyStatus,
+}
+
+/// One result of a search.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SearchEvent {
+    /// A key that somebody holds or waits for.
+    Key(Box<Listed>),
+    /// Progress: roughly how many keys were scanned, and the total if known.
+    Searched(u64, Option<u64>),
+}
+
+/// One operation of a batch.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Operation<'a> {
+    pub(super) key: &'a Key,
+    pub(super) op: Op,
+    /// As in [`Store::obey_noted`].
+    pub(super) note: Option<LogEntry>,
+}
+
+/// Its result, with [`Store::recovery`] and [`Store::detail`]; `None` if it was not carried out, and must be sent alone.
+#[doc(hidden)]
+pub type BatchResult = Option<(StoreResult<OpResult>, Option<Recovery>, Option<Detail>)>;
+
+/// A lock backend. It keeps the claims on each key: those that hold it under a lease, and those that wait for it.
+///
+/// [`Self::obey`] changes a claim, [`Self::wait`] sleeps until a claim may have changed, and [`Self::look`] reads a
+/// key. Methods with a default are optional.
+///
+/// A request returns by its `deadline`, or sooner with [`StoreError::Cancelled`]. Each thread opens its own store.
+pub trait Store: Send {
+    /// The name for messages and reports, without secrets.
+    fn name(&self) -> String;
+
+    /// The store's capabilities.
+    fn can(&self) -> Capabilities;
+
+    /// Why the store cannot meet `requirement`; `None` if it can. By default, [`Capabilities::refusal`].
+    fn refusal(&self, requirement: Requirement) -> Option<String> {
+        self.can().refusal(requirement)
+    }
+
+    /// Which of a claim's options it acts on.
+    #[doc(hidden)]
+    fn option_support(&self) -> OptionSupport {
+        OptionSupport::default()
+    }
+
+    /// The state of the connection: whether it is up, its round trip, and the store's clock.
+    fn line(&self) -> ConnectionState;
+
+    /// Applies one operation to a claim on `key`: acquire, renew, release, finish or revoke.
+    ///
+    /// An unanswered release is also sent on every connection that has an unanswered request for the key, so that the
+    /// server sees the release last.
+    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult>;
+
+    /// Blocks until one of these claims is woken, and returns its id; `None` at `until`.
+    ///
+    /// A wake-up is only a hint to acquire or renew again. After an error, wake-ups may have been missed.
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>>;
+
+    /// Inspects `key`: reads its holders and waiters. Changes nothing and needs no write permission.
+    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus>;
+
+    /// Lists the keys that are held or waited for and match the glob `pattern`, in any order.
+    ///
+    /// Calls `on_event` with each key and with progress, until it returns false. Fails if one request takes longer than
+    /// `request_timeout`.
+    fn search(
+        &mut self,
+        pattern: Option<&str>,
+        request_timeout: Duration,
+        on_event: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()>;
+
+    /// Removes another program's lock if it still equals `shown`. Returns false if it has changed.
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool>;
+
+    /// Like [`Self::obey`], and adds the entry `note`, which has a result, to the key's log in the same request.
+    ///
+    /// For an acquire it is added only if the key is busy. Best effort: a log that cannot be written is no error.
+    fn obey_noted(
+        &mut self,
+        key: &Key,
+        op: &Op,
+        _note: Option<&LogEntry>,
+        deadline: BootInstant,
+    ) -> StoreResult<OpResult> {
+        self.obey(key, op, deadline)
+    }
+
+    /// Whether [`Self::obey_together`] works.
+    #[doc(hidden)]
+    fn batches(&self) -> bool {
+        false
+    }
+
+    /// Sends renewals and releases in one round trip, in this order. An error applies to all of them.
+    #[doc(hidden)]
+    fn obey_together(&mut self, batch: &[Operation<'_>], _deadline: BootInstant) -> StoreResult<Vec<BatchResult>> {
+        Ok(vec![None; batch.len()])
+    }
+
+    /// Whether the store keeps logs, and the records of `--once`.
+    fn keeps_records(&self) -> bool {
+        false
+    }
+
+    /// Whether the permissions to lock and to list keys leave out their logs.
+    #[doc(hidden)]
+    fn has_separate_log(&self) -> bool {
+        false
+    }
+
+    /// Stores `offer` unless the key has a higher record for its ID, and returns the one that it has now. Unlike the
+    /// log, this is never best effort.
+    fn offer_once(&mut self, _key: &Key, _offer: &OnceRecord, _deadline: BootInstant) -> StoreResult<OnceRecord> {
+        Err(StoreError::Config(format!("{} keeps no records of --once; use Redis or a local store", self.name())))
+    }
+
+    /// The key's records of `--once`, in any order. Needs no write permission.
+    fn once_records(&mut self, _key: &Key, _deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+        Ok(Vec::new())
+    }
+
+    /// For each of at most 16 keys, the totals and the `newest` entries of its log, and as many minor ones. A run whose
+    /// lease has expired counts as lost, even if no operation has noticed that yet. Needs no write permission.
+    fn history(&mut self, _keys: &[Key], _newest: usize, _deadline: BootInstant) -> StoreResult<Vec<History>> {
+        Err(StoreError::Config(format!("{} keeps no log; give your runs --report or --metrics", self.name())))
+    }
+
+    /// Like [`Self::search`], for the keys that have a log. Their statuses are empty.
+    fn search_logs(
+        &mut self,
+        _pattern: Option<&str>,
+        request_timeout: Duration,
+        _on_event: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
+        self.history(&[], 0, BootInstant::now() + request_timeout).map(drop)
+    }
+
+    /// [`Self::search`] and [`Self::search_logs`] in one. If a key comes twice, the later status counts.
+    #[doc(hidden)]
+    fn search_known(
+        &mut self,
+        pattern: Option<&str>,
+        request_timeout: Duration,
+        on_event: &mut dyn FnMut(SearchEvent) -> bool,
+    ) -> StoreResult<()> {
+        if self.keeps_records() {
+            self.search_logs(pattern, request_timeout, on_event)?;
+        }
+        self.search(pattern, request_timeout, on_event)
+    }
+
+    /// For a store whose log may lack a grant: what became of claim `id`, which no longer holds; `None` if it has
+    /// nothing to add to the key's status. `grant` is the claim's limit and token, if this host acquired it and has not
+    /// released it.
+    fn retrace(
+        &mut self,
+        _key: &Key,
+        _id: ClaimId,
+        _grant: Option<(Limit, u64)>,
+        _deadline: BootInstant,
+    ) -> StoreResult<Option<ClaimOutcome>> {
+        Ok(None)
+    }
+
+    /// Like [`Self::obey`], as one server of a quorum.
+    fn vote(&mut self, _key: &Key, _op: &Op, _ballot: &Ballot, _deadline: BootInstant) -> StoreResult<OpResult> {
+        Err(StoreError::no_voter(&self.name()))
+    }
+
+    /// Diagnoses the store for `rlock doctor`: finds out what puts locks at risk. Fails if the store as a whole cannot
+    /// be reached. Each request may take `request_timeout`.
+    fn examine(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+        doctor::trial_by(self.name(), request, false, request_timeout, |op, deadline| {
+            self.obey(&request.scratch, op, deadline)
+        })
+    }
+
+    /// Registers a claim before the keeper is forked. A store that learns from the kernel when a claim's processes are
+    /// dead returns a descriptor: each of them keeps a copy, and the claim ends when the last copy closes. Otherwise
+    /// only the lease counts.
+    fn enrol(&mut self, _id: ClaimId) -> Option<BorrowedFd<'_>> {
+        None
+    }
+
+    /// Like [`Self::enrol`], for an adopter of a claim that another process has enrolled.
+    fn join(&mut self, _id: ClaimId) -> Option<BorrowedFd<'_>> {
+        None
+    }
+
+    /// The longest that a waiter at `position` sleeps between acquire requests; `next_expiry` is the time until the
+    /// next lease expires.
+    fn rest(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
+        timing::rest(position, next_expiry)
+    }
+
+    /// Returns a pending warning, once: that the store works, but less well than it could.
+    fn warning(&mut self) -> Option<String> {
+        None
+    }
+
+    /// Sets how long a server that has just started or been promoted grants nothing new. Until then it is zero.
+    fn set_recovery_grace(&mut self, _grace: Duration) {}
+
+    /// Returns, once, what the result of the last operation has left unsaid.
+    #[doc(hidden)]
+    fn detail(&mut self) -> Option<Detail> {
+        None
+    }
+
+    /// Returns, once, what the last operation has shown of a recovery.
+    #[doc(hidden)]
+    fn recovery(&mut self) -> Option<Recovery> {
+        None
+    }
+}

@@ -1,0 +1,83 @@
+//! What the URL of any store can say without asking a server.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Access, Backend, ClientSettings, Options, StoreError};
+use crate::claim::ClaimId;
+use crate::exit::{Error, ExitKind};
+use crate::key::Key;
+use crate::net::cancel::Cancel;
+use crate::net::tls::TlsFiles;
+
+/// A parsed URL of one kind of store. `Display` names the store for messages; neither it nor `Debug` shows a secret.
+pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
+    /// Opens the store, which connects at its first request. `cancel` ends its requests and waits.
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend>;
+
+    /// The canonical form of `key`, if the store accepts several for the same lock.
+    fn canonical(&self, _key: &Key) -> Option<Key> {
+        None
+    }
+
+    /// Identifies the server and the user that a password would go to; `None` if the store has no login.
+    fn login(&self) -> Option<String> {
+        None
+    }
+
+    /// Identifies the server, whatever the database and login; `None` if it cannot be one of a quorum.
+    fn voter(&self) -> Option<String> {
+        None
+    }
+
+    /// Whether the URL contains a password.
+    fn has_password(&self) -> bool {
+        false
+    }
+
+    /// The files that the URL names, for each server or group of servers that is reached over TLS.
+    fn tls(&self) -> Vec<TlsFiles> {
+        Vec::new()
+    }
+
+    /// Likewise, its other settings for each server or group of servers that is reached over TLS.
+    fn tls_access(&self) -> Vec<Access> {
+        Vec::new()
+    }
+
+    /// The same URL, with `defaults` where it has no setting of its own; `None` if the store has no server.
+    fn with_access(&self, _defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
+        None
+    }
+
+    /// What the variables of the store's own client say. The error is a sentence about one of them.
+    fn client_settings(&self) -> Result<ClientSettings, String> {
+        Ok(ClientSettings::default())
+    }
+
+    /// The variables that such a client gives a command that runs under these claims, each with its token.
+    fn command_variables(&self, _claims: &[(&Key, ClaimId, u64)]) -> Vec<(String, String)> {
+        Vec::new()
+    }
+
+    /// What to check once retries have ended in `error`, unless the error's text says so.
+    fn advice(&self, _error: &StoreError) -> Option<&'static str> {
+        None
+    }
+
+    /// If an outage restarts the store's leases: how long one of `ttl` can block its key once the store has recovered.
+    fn blocks_after_outage(&self, _ttl: Duration) -> Option<Duration> {
+        None
+    }
+
+    /// The server's command that grants what `subcommands` (all, if empty) need on the keys that match the glob.
+    fn acl(&self, _pattern: &str, _subcommands: &[String], _options: &Options) -> Result<String, Error> {
+        Err(ExitKind::Config.error(format!("{self} has no ACL that rlock prints; name a Redis server with --url")))
+    }
+
+    /// A shell command that deletes a foreign key which rlock will not remove.
+    fn removal_command(&self, _key: &Key, _options: &Options) -> Option<String> {
+        None
+    }
+}
