@@ -3,6 +3,7 @@
 //! Text that did not originate in rlock is escaped and cut, and each line is escaped again as a whole when written.
 
 mod append;
+pub(crate) mod blocks;
 mod doctor;
 mod keyboard;
 pub mod metrics;

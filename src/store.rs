@@ -45,8 +45,8 @@ pub use self::error::{StoreError, StoreResult};
 pub(crate) use self::features::{Features, LogKind};
 #[doc(hidden)]
 pub use self::own_client::ClientSettings;
-pub(crate) use self::status::Inspection;
 pub use self::status::{ClaimOutcome, Foreign, KeyStatus};
+pub(crate) use self::status::{Inspection, Obstacle};
 pub(crate) use self::url::BackendUrl;
 use crate::clock::BootInstant;
 use crate::history::{LogEntry, Retention};

@@ -94,7 +94,7 @@ fn affects(id: &str, subcommand: &str) -> bool {
         _ if subcommand == "fence" => false,
         "verbose" => matches!(subcommand, "run" | "acquire" | "inspect" | "ttl" | "force-release"),
         "json" => !matches!(subcommand, "run" | "metrics"),
-        "recovery_grace" => changes_claims || subcommand == "doctor",
+        "recovery_grace" => changes_claims || matches!(subcommand, "doctor" | "inspect"),
         // `check --max-age` needs to know how long a success is remembered.
         "log_entries" | "log_max_age" => changes_claims || subcommand == "check",
         _ => true,

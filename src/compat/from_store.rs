@@ -12,7 +12,7 @@ use crate::once::OnceRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Found, Inspection, Liveness, Locking, LogKind,
-    OpRequest, Outcome, PastClaim, Query, Records, Recovers, Scope, StoreResult, Visit, Voter,
+    Obstacle, OpRequest, Outcome, PastClaim, Query, Records, Recovers, Scope, StoreResult, Visit, Voter,
 };
 
 pub(crate) struct FromStore(pub(crate) Box<dyn Store>);
@@ -94,6 +94,10 @@ impl Backend for FromStore {
             SearchEvent::Key(listed) => visit(Found::Key(listed.key, listed.look.into())),
             SearchEvent::Searched(searched, all) => visit(Found::Progress(searched, all)),
         })
+    }
+
+    fn obstacles(&mut self, _: &Key, _: BootInstant) -> StoreResult<Vec<Obstacle>> {
+        Ok(Vec::new())
     }
 
     fn batches(&mut self) -> Option<&mut dyn Batches> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::blocks::BlockView;
 use super::phrases::{self, MOST_SHOWN, and_more, kind, kind_name};
 use super::servers::ServerView;
 use super::{OnceView, Owner, PausedView};
@@ -46,7 +47,7 @@ pub struct KeyView {
     pub done: Option<OnceView>,
     /// From `inspect`: likewise a later ID that was started and has no success.
     pub started: Option<OnceView>,
-    /// Another program's lock on the key.
+    /// Another program's lock on the key, or a wait that the store imposes: the `kind` is then delay or recovery.
     pub foreign: Option<ForeignView>,
     /// Other programs' waiters, each with its `position` and `what` it is.
     pub foreign_queue: Vec<ForeignWaiterView>,
@@ -54,6 +55,9 @@ pub struct KeyView {
     pub facts: Vec<(String, String)>,
     /// What each server of a quorum says; empty for any other store.
     pub servers: Vec<ServerView>,
+    /// From `inspect`: what makes runs wait or refuses them. Each has its `kind` (holder, foreign, waiter, grace,
+    /// `sit_out`, build, done or attempts), `reason`, `left_ms`, `until_at`, and the `command` that clears it.
+    pub(crate) blocks: Vec<BlockView>,
     /// Whose keys these are, if the store keeps them per user.
     #[serde(skip)]
     whose: Option<String>,
@@ -295,6 +299,7 @@ impl KeyView {
             foreign_queue: foreign_queue.collect(),
             facts: Vec::new(),
             servers: status.servers.iter().map(ServerView::new).collect(),
+            blocks: Vec::new(),
             whose: status.whose.clone(),
             is_unordered: status.is_unordered,
         }
@@ -339,6 +344,7 @@ impl KeyView {
         self.started.iter().for_each(|once| line("started", &once.line()));
         self.facts.iter().for_each(|(name, text)| line(name, &escape(text)));
         self.servers.iter().for_each(|server| line("server", &server.line));
+        self.blocks.iter().for_each(|block| block.lines(&mut line));
         out.lines().map(|line| line.trim_end().to_owned() + "\n").collect()
     }
 

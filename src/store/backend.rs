@@ -7,7 +7,7 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use super::doctor::{DoctorReport, DoctorRequest};
-use super::{Ballot, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Recovery, StoreResult};
+use super::{Ballot, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Obstacle, Recovery, StoreResult};
 use crate::claim::{ClaimId, Detail, Limit, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::history::{History, LogEntry};
@@ -72,6 +72,9 @@ pub(crate) trait Backend: Locking + Records {
     /// Calls `visit` with each key in any order, and with progress. If a key comes twice, the later status counts.
     fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()>;
 
+    /// What delays or refuses runs on `key`, beyond its status and its records of `--once`.
+    fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>>;
+
     fn batches(&mut self) -> Option<&mut dyn Batches>;
 
     fn liveness(&mut self) -> Option<&mut dyn Liveness>;
@@ -101,12 +104,18 @@ pub(crate) trait Liveness {
 pub(crate) trait Recovers {
     /// Sets how long a server that has just started or been promoted grants nothing new. Until then it is zero.
     fn set_grace(&mut self, grace: Duration);
+
+    /// Stops waiting for the lost holders of `key`, and keeps waiters from putting back any that they have seen so far.
+    fn forget_lost(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()>;
 }
 
 /// Can be one server of a quorum.
 pub(crate) trait Voter {
     /// Like [`Locking::apply`]. A server that has no vote yet fails with [`Recovery::SitOut`].
     fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, deadline: BootInstant) -> Outcome;
+
+    /// The least time for which the server of `key` has been up; `None` if it does not tell.
+    fn uptime(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Duration>>;
 }
 
 /// One operation on a claim.

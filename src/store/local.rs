@@ -37,8 +37,8 @@ pub(crate) use self::url::LocalUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Limits, Liveness,
-    Locking, LogKind, OpRequest, OptionSupport, Outcome, PastClaim, Query, Records, Recovers, Scope, StoreResult,
-    Visit, Voter,
+    Locking, LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Query, Records, Recovers, Scope,
+    StoreResult, Visit, Voter,
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
@@ -173,6 +173,10 @@ impl Backend for Local {
         } else {
             self.search_keys(query.pattern, query.request_timeout, visit)
         }
+    }
+
+    fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
+        self.retry_if_empty(deadline, |store| store.highest_build(key, deadline)).map(Vec::from_iter)
     }
 
     fn batches(&mut self) -> Option<&mut dyn Batches> {

@@ -37,7 +37,8 @@ pub(crate) use self::url::QuorumUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Limits, Liveness,
-    Locking, LogKind, OpRequest, Options, Outcome, PastClaim, Query, Records, Recovers, StoreResult, Visit, Voter,
+    Locking, LogKind, Obstacle, OpRequest, Options, Outcome, PastClaim, Query, Records, Recovers, StoreResult, Visit,
+    Voter,
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
@@ -167,6 +168,10 @@ impl Records for Quorum {
 impl Backend for Quorum {
     fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
         self.search_all(query, visit)
+    }
+
+    fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
+        self.sit_out(key, deadline).map(Vec::from_iter)
     }
 
     fn batches(&mut self) -> Option<&mut dyn Batches> {

@@ -78,6 +78,11 @@ impl KeyStatus {
         self.foreign.as_ref().map_or(last, |foreign| foreign.left.and(foreign.left.max(last)))
     }
 
+    /// Takes out a wait for lost holders, which blocks the key but shows no other holder.
+    pub(crate) fn take_recovery(&mut self) -> Option<Foreign> {
+        self.foreign.take_if(|found| found.kind == Foreign::RECOVERY)
+    }
+
     /// Whether nobody holds the key.
     pub fn is_free(&self) -> bool {
         self.holders.is_empty() && self.foreign.is_none()
@@ -95,6 +100,18 @@ impl KeyStatus {
     pub fn is_unknown(&self) -> bool {
         self.is_free() && self.queue.is_empty()
     }
+}
+
+/// What delays or refuses runs on a key, although it is no lock.
+pub(crate) enum Obstacle {
+    /// The server has just started or been promoted, and grants nothing new for this much longer.
+    Grace(Duration),
+    /// The same, counted from the next request.
+    PendingGrace(Duration),
+    /// Too few servers of a quorum have a vote, for this much longer.
+    SitOut(Duration),
+    /// The record of the highest build that has held the key, and how much longer it is kept; `None` for ever.
+    Build(String, Option<Duration>),
 }
 
 /// What became of a claim that no longer holds.
@@ -129,4 +146,6 @@ pub struct Foreign {
 impl Foreign {
     /// The kind of a wait that the store itself imposes, and nobody can renew.
     pub const DELAY: &str = "delay";
+    /// The kind of a wait for holders that the store has lost.
+    pub(crate) const RECOVERY: &str = "recovery";
 }

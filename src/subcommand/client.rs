@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::claim::{Op, OpResult};
-use crate::clock::BootInstant;
+use crate::claim::{ClaimId, Op, OpResult};
+use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::history::{History, LogEntry};
 use crate::key::Key;
@@ -132,6 +132,18 @@ impl<'a> Client<'a> {
         })?;
         self.warning = warning.or(self.warning.take());
         Ok(result)
+    }
+
+    /// Ends a claim that the store does not show. It may have lost it, and a waiter would then put it back.
+    ///
+    /// Unless it is known to be `unused`, the claim is only revoked, so that a command that runs under it stops first.
+    pub(super) fn end_if_lost(&mut self, key: &Key, id: ClaimId, unused: bool) -> anyhow::Result<()> {
+        if self.store.recovers().is_none() {
+            return Ok(());
+        }
+        // The mark must outlast a waiter that is cut off.
+        let ttl_ms = ms(timing::GREATEST_TTL);
+        self.apply(key, &if unused { Op::Drop { id, ttl_ms } } else { Op::Condemn { id, ttl_ms } }).map(drop)
     }
 
     pub(super) fn history(&mut self, key: &Key, newest: usize) -> anyhow::Result<History> {

@@ -40,6 +40,8 @@ enum Target {
     Waiter(Entry),
     /// Another program holds the key.
     Foreign(Foreign),
+    /// The store waits for holders that it has lost.
+    Recovery,
 }
 
 /// The result for one key.
@@ -54,7 +56,7 @@ enum Verdict {
     NotHeld,
     /// The given claim was only waiting, and was removed from the queue.
     WaiterRemoved,
-    /// Another program's lock was removed.
+    /// Another program's lock, or the wait for lost holders, was removed.
     ForeignRemoved,
     /// Nothing was done: another claim holds the key, the user declined, or another program's lock needs `--now`.
     LeftAlone,
@@ -150,6 +152,8 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
 struct Removal<'a> {
     key: &'a Key,
     force: &'a ForceReleaseSettings,
+    /// The claim given with `--claim`.
+    claim: Option<ClaimId>,
     target: Target,
     view: KeyView,
     seen: BootInstant,
@@ -170,8 +174,12 @@ impl<'a> Removal<'a> {
         claim: Option<ClaimId>,
     ) -> anyhow::Result<Self> {
         let mut status = client.inspect(key)?;
+        let recovery = status.status.take_recovery();
         let paused = paused::paused(client.store.as_mut(), key, &status);
         paused::add_paused(&mut status.status, &paused);
+        if status.is_free() {
+            status.status.foreign = recovery;
+        }
         let view = client.view(key, &status);
         let name = shown(key.as_str(), 120);
         client.note_servers(&view);
@@ -189,6 +197,7 @@ impl<'a> Removal<'a> {
         let mut removal = Self {
             key,
             force,
+            claim,
             target: target(&status, claim),
             view,
             seen: BootInstant::now(),
@@ -210,8 +219,9 @@ impl<'a> Removal<'a> {
             Target::Holders(targets) if !may_run(targets) => "Free the key?",
             Target::Holders(_) if self.force.now => "Pass the key on at once, while the command may still run?",
             Target::Holders(_) => "Stop the command and free the key?",
+            Target::Recovery if self.force.now => "Pass the key on at once, while their commands may still run?",
             Target::Foreign(found) if self.force.now && !found.seen.is_empty() => "Remove it, whatever it protects?",
-            Target::Foreign(_) | Target::Nothing | Target::Another => return Ok(true),
+            Target::Foreign(_) | Target::Recovery | Target::Nothing | Target::Another => return Ok(true),
         };
         let state = match &self.target {
             Target::Waiter(waiter) => format!("claim {} waits for `{}`", waiter.id, self.name),
@@ -240,10 +250,15 @@ impl<'a> Removal<'a> {
 
     fn perform(&self, client: &mut Client<'_>) -> anyhow::Result<Explained<'_>> {
         let Self { is, was, .. } = self;
+        if self.is_declined {
+            return Ok((Verdict::LeftAlone, ForceReleaseNotice::Declined));
+        }
+        self.end_lost(client)?;
         Ok(match &self.target {
-            _ if self.is_declined => (Verdict::LeftAlone, ForceReleaseNotice::Declined),
             Target::Nothing => (Verdict::NotHeld, ForceReleaseNotice::NotHeld),
             Target::Another => (Verdict::LeftAlone, ForceReleaseNotice::OtherClaim { is }),
+            Target::Recovery if self.force.now => (Verdict::ForeignRemoved, ForceReleaseNotice::ForeignRemoved { was }),
+            Target::Recovery => (Verdict::LeftAlone, ForceReleaseNotice::Foreign { is, is_removable: true }),
             Target::Foreign(found) => self.remove_foreign(client, found)?,
             &Target::Waiter(ref waiter @ Entry { id, ttl_ms, .. }) => {
                 client.apply_forced(self.key, &Op::Drop { id, ttl_ms }, &self.log_entry(waiter))?;
@@ -255,6 +270,22 @@ impl<'a> Removal<'a> {
             }
             Target::Holders(targets) => stop::stop_and_wait(client, self, targets)?,
         })
+    }
+
+    /// Ends what the store has lost of the target, which a waiter would otherwise put back.
+    fn end_lost(&self, client: &mut Client<'_>) -> anyhow::Result<()> {
+        let ended = match (self.claim, &self.target) {
+            (Some(id), Target::Nothing) => client.end_if_lost(self.key, id, self.force.now),
+            (None, _) if self.force.now => client.request(|store, deadline| {
+                store.recovers().map_or(Ok(()), |store| store.forget_lost(self.key, deadline))
+            }),
+            _ => Ok(()),
+        };
+        match ended {
+            // The permissions that are enough for what was shown must stay enough.
+            Err(error) if ExitKind::of(&error) == ExitKind::Refused && self.target != Target::Recovery => Ok(()),
+            ended => ended,
+        }
     }
 
     fn release_now(&self, client: &mut Client<'_>, held: &Entry) -> anyhow::Result<()> {
@@ -292,7 +323,13 @@ impl<'a> Removal<'a> {
             reply
         })?;
         if removed || is_unsure && client.inspect(key)?.foreign.is_none() {
-            return Ok((Verdict::ForeignRemoved, ForceReleaseNotice::ForeignRemoved { was }));
+            let has_more = !self.view.holders.is_empty() || client.inspect(key).is_ok_and(|now| now.foreign.is_some());
+            let notice = if has_more {
+                ForceReleaseNotice::ForeignRemovedFirst { was }
+            } else {
+                ForceReleaseNotice::ForeignRemoved { was }
+            };
+            return Ok((Verdict::ForeignRemoved, notice));
         }
         Ok((Verdict::LeftAlone, ForceReleaseNotice::Changed))
     }
@@ -310,6 +347,7 @@ fn target(status: &KeyStatus, claim: Option<ClaimId>) -> Target {
         (_, Some(waiter), _) => Target::Waiter(waiter),
         _ if status.is_free() => Target::Nothing,
         _ if claim.is_some() => Target::Another,
+        (.., Some(foreign)) if foreign.kind == Foreign::RECOVERY => Target::Recovery,
         (.., Some(foreign)) => Target::Foreign(foreign.clone()),
         (.., None) => Target::Holders(status.holders.clone()),
     }

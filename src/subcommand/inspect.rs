@@ -3,14 +3,16 @@
 use std::slice;
 
 use super::client::Client;
+use super::paused::paused;
 use crate::clock::BootInstant;
 use crate::exit::Exit;
 use crate::history::MOST_ENTRIES;
 use crate::key::Key;
+use crate::report::blocks::Blocks;
 use crate::report::table::wrapped;
-use crate::report::{KeyView, Owner, Screen};
-use crate::settings::Settings;
-use crate::store::Backend;
+use crate::report::{KeyView, Notice, OnceView, Owner, PauseNotice, PausedView, RunNotice, Screen};
+use crate::settings::{Settings, StoreSettings};
+use crate::store::{Backend, Inspection, StoreError};
 use crate::timing;
 
 /// Puts the rest of a wrapped line below its value.
@@ -21,23 +23,65 @@ pub fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let mut views = Vec::new();
     for key in keys {
-        let mut view = client.view_with_paused(key)?;
-        add_revocations(client.store.as_mut(), key, &mut view);
-        views.push(view);
+        views.push(read(&mut client, key)?);
     }
     client.print(&views, || blocks(&views, Screen::width()))?;
     Ok(client.explain_free(&views))
+}
+
+/// The paused runs of this host are named even if the store does not answer, since that is why they are paused.
+fn read(client: &mut Client<'_>, key: &Key) -> anyhow::Result<KeyView> {
+    let inspection = client.inspect(key).inspect_err(|_| {
+        for run in &PausedView::here(key.as_str(), &client.store.name()) {
+            client.logger.log(&Notice::Run(key.as_str(), RunNotice::Pause(PauseNotice::Found(run))));
+        }
+        client.flush();
+    })?;
+    let warn = |error: &StoreError| client.logger.log(&Notice::StoreFailed(error));
+    let mut view = full_view(client.store.as_mut(), client.settings, key, &inspection, warn);
+    if client.logger.output().verbose {
+        view.facts = inspection.status.facts;
+    }
+    Ok(view)
+}
+
+/// The view of `key`, with all that takes further requests. What cannot be read is left out, and passed to `warn`.
+pub(super) fn full_view(
+    store: &mut dyn Backend,
+    settings: &StoreSettings,
+    key: &Key,
+    status: &Inspection,
+    warn: impl Fn(&StoreError),
+) -> KeyView {
+    let mut view = KeyView::of(key.as_str(), &store.name(), status);
+    view.paused = paused(store, key, status);
+    add_revocations(store, key, &mut view);
+    let deadline = || BootInstant::now() + timing::LONGEST_TRY;
+    let records = store.once_records(key, deadline()).inspect_err(&warn).unwrap_or_default();
+    let obstacles = store.obstacles(key, deadline()).inspect_err(&warn).unwrap_or_default();
+    (view.done, view.started) = OnceView::latest(&records);
+    let blocks = Blocks { key: key.as_str(), status };
+    view.blocks.extend(blocks.lock(settings.url.backend().removal_command(key, &settings.options)));
+    view.blocks.extend(obstacles.iter().map(|obstacle| blocks.obstacle(obstacle)));
+    view.blocks.extend([true, false].into_iter().filter_map(|done| blocks.once(&records, done)));
+    view
 }
 
 /// The text for a terminal of `width` columns, or for a pipe.
 pub(super) fn blocks(views: &[KeyView], width: Option<usize>) -> String {
     let text = views.iter().map(KeyView::block).collect::<Vec<_>>().join("\n");
     let Some(width) = width else { return text };
-    text.lines().map(|line| wrapped(line, width, CONTINUATION)).collect()
+    // A command is left to the terminal to wrap, so that it can be pasted.
+    let commands: Vec<_> =
+        views.iter().flat_map(|view| &view.blocks).filter_map(|block| block.command.as_ref()).collect();
+    let has_command = |line: &str| commands.iter().any(|command| line.ends_with(*command));
+    text.lines()
+        .map(|line| if has_command(line) { format!("{line}\n") } else { wrapped(line, width, CONTINUATION) })
+        .collect()
 }
 
 /// Adds who has told a holder to stop, and why, if the log can be read.
-pub(super) fn add_revocations(store: &mut dyn Backend, key: &Key, view: &mut KeyView) {
+fn add_revocations(store: &mut dyn Backend, key: &Key, view: &mut KeyView) {
     if !view.holders.iter().any(|holder| holder.condemned) {
         return;
     }

@@ -3,12 +3,11 @@
 
 use std::slice;
 
-use super::client::Client;
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::{BootInstant, ms};
 use crate::history::Retention;
 use crate::key::Key;
-use crate::report::{KeyView, Notice, OnceView, Owner, PauseNotice, PausedView, RunNotice};
+use crate::report::{Owner, PausedView};
 use crate::store::{Backend, KeyStatus};
 use crate::timing;
 
@@ -44,28 +43,5 @@ pub(super) fn add_paused(status: &mut KeyStatus, paused: &[PausedView]) {
             ttl_ms: 0,
             record: run.who.to_members(),
         }));
-    }
-}
-
-impl Client<'_> {
-    /// The state of `key` with its records of `--once` and its paused runs. Those of this host are named even if the
-    /// store does not answer, since that is why they are paused.
-    pub(super) fn view_with_paused(&mut self, key: &Key) -> anyhow::Result<KeyView> {
-        let status = self.inspect(key).inspect_err(|_| {
-            for run in &PausedView::here(key.as_str(), &self.store.name()) {
-                self.logger.log(&Notice::Run(key.as_str(), RunNotice::Pause(PauseNotice::Found(run))));
-            }
-            self.flush();
-        })?;
-        let mut view = self.view(key, &status);
-        view.paused = paused(self.store.as_mut(), key, &status);
-        match self.store.once_records(key, BootInstant::now() + timing::LONGEST_TRY) {
-            Ok(records) => (view.done, view.started) = OnceView::latest(&records),
-            Err(error) => self.logger.log(&Notice::StoreFailed(&error)),
-        }
-        if self.logger.output().verbose {
-            view.facts = status.status.facts;
-        }
-        Ok(view)
     }
 }

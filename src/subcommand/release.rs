@@ -81,7 +81,8 @@ fn has_room(status: &KeyStatus, limit: Limit) -> bool {
 
 impl Acquired<'_> {
     fn release(&self, client: &mut Client<'_>) -> anyhow::Result<ClaimResult> {
-        let status = client.inspect(self.key)?;
+        let mut status = client.inspect(self.key)?.status;
+        status.take_recovery();
         // Otherwise an earlier release has sent its request, which may have arrived or may yet arrive.
         let was_open = self.file.as_ref().and_then(ClaimFile::info).is_some();
         if let Some(file) = &self.file {
@@ -89,9 +90,12 @@ impl Acquired<'_> {
                 ExitKind::Os.error(format!("cannot close the claim's file in /dev/shm or /tmp: {error}"))
             })?;
         }
-        let result = match self.entry(&status) {
-            Some(held) => self.release_held(client, &status, held, was_open)?,
-            None => self.explain_not_held(client, &status, was_open)?,
+        let result = if let Some(held) = self.entry(&status) {
+            self.release_held(client, &status, held, was_open)?
+        } else {
+            let result = self.explain_not_held(client, &status, was_open)?;
+            client.end_if_lost(self.key, self.id, self.file.is_some())?;
+            result
         };
         self.file.iter().for_each(ClaimFile::finish_closing);
         Ok(result)

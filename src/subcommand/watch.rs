@@ -13,16 +13,15 @@ use nix::poll::PollFlags;
 use serde::Serialize;
 
 use super::client::Client;
-use super::inspect::{add_revocations, blocks};
+use super::inspect::{blocks, full_view};
 use super::list::{Row, nothing_in_use, table};
-use super::paused::paused;
 use crate::clock::{BootInstant, wall_ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::report::{KeyView, Keyboard, Notice, OnceView, Screen, and_more};
-use crate::settings::{Settings, Watched};
+use crate::report::{KeyView, Keyboard, Notice, Screen, and_more};
+use crate::settings::{Settings, StoreSettings, Watched};
 use crate::signal::{self, Signals};
 use crate::store::{Backend, Found, Inspection, Query, Scope, StoreResult};
 use crate::text::{escape, instant, local_time, local_zone, shown};
@@ -67,12 +66,13 @@ impl Feed {
         let notifier = Cancel::new()?;
         let feed = Self { readings, notifier: notifier.clone() };
         let mut store = client.settings.open_backend(&client.cancel);
-        let timeout = client.settings.timeout;
+        let settings = client.settings.clone();
+        let timeout = settings.timeout;
         let mut step = timing::LONGEST_TRY;
         thread::Builder::new().name("watch".into()).spawn(move || {
             loop {
                 let began = BootInstant::now();
-                let reading = read(store.as_mut(), &watched, step.min(timeout));
+                let reading = read(store.as_mut(), &settings, &watched, step.min(timeout));
                 step = if reading.is_ok() { timing::LONGEST_TRY } else { timing::backoff(step, timeout) };
                 // A long search takes at most half of the server's time.
                 let took = if reading.is_ok() { BootInstant::now().since(began) } else { Duration::ZERO };
@@ -94,19 +94,14 @@ impl Feed {
     }
 }
 
-fn read(store: &mut dyn Backend, watched: &Watched, step: Duration) -> StoreResult<KeyViews> {
+fn read(store: &mut dyn Backend, settings: &StoreSettings, watched: &Watched, step: Duration) -> StoreResult<KeyViews> {
     let mut views = KeyViews::new();
     let name = store.name();
     match watched {
         Watched::Keys(keys) => {
             for key in keys {
                 let status = store.inspect(key, BootInstant::now() + step)?;
-                let mut view = KeyView::of(key.as_str(), &name, &status);
-                view.paused = paused(store, key, &status);
-                add_revocations(store, key, &mut view);
-                let records = store.once_records(key, BootInstant::now() + step).unwrap_or_default();
-                (view.done, view.started) = OnceView::latest(&records);
-                views.insert(key.clone(), view);
+                views.insert(key.clone(), full_view(store, settings, key, &status, |_| {}));
             }
         }
         Watched::Matching(pattern) => store.search(

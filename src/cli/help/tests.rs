@@ -10,7 +10,7 @@ const SUBCOMMANDS: &[(&str, &str, &str)] = &[
     ("acquire -k k", "quiet verbose json WRITING", "0 64 69 70 71 75 77 78 79"),
     ("renew c", "json WRITING", "0 64 69 70 71 77 78 79"),
     ("release c", "json quiet WRITING", "0 64 69 70 71 75 77 78 79"),
-    ("inspect k", "json verbose", "0 1 64 69 70 71 77 78"),
+    ("inspect k", "json verbose recovery_grace", "0 1 64 69 70 71 77 78"),
     ("list", "json quiet", "0 64 69 70 71 77 78"),
     ("ttl k", "json verbose", "0 1 64 69 70 71 77 78"),
     ("force-release k", "json quiet verbose WRITING", "0 1 64 69 70 71 75 77 78"),

@@ -50,7 +50,13 @@ pub(super) fn queued(key: &str, held: &KeyStatus, position: usize, waited: Durat
 /// `` `key` is held by …``, and for a foreign holder what would free the key.
 fn is_held(key: &str, held: &KeyStatus) -> String {
     let end = match held.foreign.as_ref().map(|foreign| foreign.left) {
-        _ if held.foreign.as_ref().is_some_and(|foreign| foreign.kind == Foreign::DELAY) => " at most".into(),
+        _ if held
+            .foreign
+            .as_ref()
+            .is_some_and(|foreign| matches!(&*foreign.kind, Foreign::DELAY | Foreign::RECOVERY)) =>
+        {
+            " at most".into()
+        }
         Some(Some(_)) => " unless its program renews it".into(),
         Some(None) => {
             let command = suggestion::command("force-release --now", &[key]);

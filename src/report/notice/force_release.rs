@@ -55,6 +55,10 @@ pub enum ForceReleaseNotice<'a> {
     NotPassed {
         was: &'a str,
     },
+    /// Another program's lock was one of several.
+    ForeignRemovedFirst {
+        was: &'a str,
+    },
 }
 
 impl ForceReleaseNotice<'_> {
@@ -74,6 +78,9 @@ impl ForceReleaseNotice<'_> {
                 format!("{key} is held by {is}, which rlock does not remove; left alone{by_hand}")
             }
             Self::ForeignRemoved { was } => format!("{key} was held by {was}; removed"),
+            Self::ForeignRemovedFirst { was } => {
+                format!("{key} was held by {was}; one lock is removed, but others hold it; repeat this to remove them")
+            }
             Self::Changed => format!("{key} has changed since it was shown; left alone ({hint})"),
             Self::WaiterRemoved(id) => format!("claim {id} waited for {key}; removed"),
             Self::Condemned { left_ms } => format!("told to stop; its lease has {} left", short_ms(left_ms)),

@@ -9,8 +9,8 @@ use super::layout::{Decoded, queue};
 use crate::claim::{Entry, State};
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
-use crate::store::{Found, KeyStatus, StoreResult, Visit, glob};
-use crate::text;
+use crate::store::{Found, KeyStatus, Obstacle, StoreResult, Visit, glob};
+use crate::{text, timing};
 
 impl Local {
     pub(super) fn key_status(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
@@ -57,6 +57,18 @@ impl Local {
         let mut holders = saved.state.holders;
         to_wall_clock(&mut holders, store_ms, clock::wall_ms());
         Ok(holders.iter().map(|held| (held.clone(), held.process && fifos.is_dead(held.id))).collect())
+    }
+
+    pub(super) fn highest_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Obstacle>> {
+        let host = self.host()?;
+        let Some(key_dir) = self.lock(&name_of(key), Access::Read, deadline)? else { return Ok(None) };
+        let (record, fifos) = self.read(&key_dir, Access::Read)?;
+        let Decoded::Known(saved) = self.decode(&key_dir, &record, Some(key), &fifos)? else { return Ok(None) };
+        let store_ms = saved.now_us(&host) / 1000;
+        Ok(saved.memory.highest.map(|highest| {
+            let age = Duration::from_millis(store_ms.saturating_sub(highest.at_ms));
+            Obstacle::Build(highest.record, Some(timing::BUILD_KEPT_FOR.saturating_sub(age)))
+        }))
     }
 
     /// The key stored in directory `name` and its state; `None` if there is no such directory.

@@ -11,7 +11,7 @@ use super::worker::JobKind;
 use super::{Quorum, tally};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::{Backend, Found, KeyStatus, Query, Scope, StoreResult, Visit};
+use crate::store::{Backend, Found, KeyStatus, Obstacle, Query, Scope, StoreResult, Visit};
 
 /// How often a search reports its progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(50);
@@ -24,6 +24,19 @@ impl WorkerPool {
 }
 
 impl Quorum {
+    /// How much longer restarted servers keep a majority from voting.
+    pub(super) fn sit_out(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Obstacle>> {
+        let Some(sit_out) = self.url.max_ttl else { return Ok(None) };
+        let key = key.clone();
+        let servers = self.pool()?.query_all(deadline, move |store, deadline| {
+            store.voter().map_or(Ok(None), |voter| voter.uptime(&key, deadline))
+        })?;
+        let uptimes = servers.iter().flat_map(|(_, uptime)| uptime).flatten();
+        let mut waits: Vec<_> = uptimes.map(|uptime| sit_out.saturating_sub(*uptime)).collect();
+        waits.sort();
+        Ok(waits.get(tally::majority(&servers) - 1).copied().filter(|left| !left.is_zero()).map(Obstacle::SitOut))
+    }
+
     /// Searches all servers, and merges what they find.
     pub(super) fn search_all(&mut self, query: Query<'_>, each: Visit<'_>) -> StoreResult<()> {
         let Query { scope, pattern, request_timeout } = query;

@@ -56,7 +56,11 @@ pub(super) fn decode<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
 
 /// False for anything that this version has not written.
 pub(super) fn has_expired(value: &[u8], now_ms: u64) -> bool {
-    parse(value).is_some_and(|envelope| envelope.expires_ms <= now_ms)
+    expires_ms(value).is_some_and(|expires_ms| expires_ms <= now_ms)
+}
+
+pub(super) fn expires_ms(value: &[u8]) -> Option<u64> {
+    Some(parse(value)?.expires_ms)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 
 use super::log::Log;
 use super::name::{self, RecordName};
-use super::{ABSENT, RecordStore, envelope};
+use super::{ABSENT, Record, RecordStore, envelope};
 use crate::clock::{BootInstant, wall_ms};
 use crate::history::History;
 use crate::key::Key;
@@ -24,12 +24,19 @@ pub(super) fn read<T: DeserializeOwned + Default>(
     deadline: BootInstant,
 ) -> StoreResult<(u64, T)> {
     let record = store.read_record(name, deadline)?;
+    Ok((record.version, content(store, name, &record)?))
+}
+
+pub(super) fn content<T: DeserializeOwned + Default>(
+    store: &impl RecordStore,
+    name: &RecordName,
+    record: &Record,
+) -> StoreResult<T> {
     let content = if record.version == ABSENT { Some(T::default()) } else { envelope::decode(&record.value) };
-    let content = content.ok_or_else(|| {
+    content.ok_or_else(|| {
         let path = store.record_path(name);
         StoreError::Config(format!("{}: {path} is damaged, or a newer rlock's; upgrade, or delete it", store.name()))
-    })?;
-    Ok((record.version, content))
+    })
 }
 
 /// See [`Records::history`](crate::store::Records::history).

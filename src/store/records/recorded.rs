@@ -23,8 +23,8 @@ use crate::once::OnceRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Intent, Liveness, Locking, LogKind,
-    OpRequest, OptionSupport, Options, Outcome, PastClaim, Query, Records, Recovers, Scope, StoreError, StoreResult,
-    Visit, Voter,
+    Obstacle, OpRequest, OptionSupport, Options, Outcome, PastClaim, Query, Records, Recovers, Scope, StoreError,
+    StoreResult, Visit, Voter,
 };
 use crate::timing;
 
@@ -306,6 +306,13 @@ impl<S: RecordStore> Backend for Recorded<S> {
             }
         }
         self.store.search_keys(query, visit)
+    }
+
+    fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
+        if !self.features().options.supersede {
+            return Ok(Vec::new());
+        }
+        supersede::highest_build(&mut self.store, key, deadline).map(Vec::from_iter)
     }
 
     fn batches(&mut self) -> Option<&mut dyn Batches> {

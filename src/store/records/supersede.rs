@@ -4,14 +4,16 @@
 //! the record after it has joined the queue, and reads it after each further acquire request. So a single swap both
 //! displaces a waiter and decides whether that waiter was granted the key first.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
-use super::history::{read, spelling};
+use super::history::{content, read, spelling};
 use super::{RecordName, RecordStore, envelope};
 use crate::claim::{AcquireRequest, ClaimId, ClaimOptions};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
-use crate::store::StoreResult;
+use crate::store::{Obstacle, StoreError, StoreResult};
 use crate::timing;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -65,6 +67,22 @@ pub(super) fn contend(
             return Ok(None);
         }
     }
+}
+
+/// A login that may only lock has none to show.
+pub(super) fn highest_build(
+    store: &mut impl RecordStore,
+    key: &Key,
+    deadline: BootInstant,
+) -> StoreResult<Option<Obstacle>> {
+    let name = RecordName::succession(&spelling(store, key));
+    let record = match store.read_record(&name, deadline) {
+        Err(StoreError::Refused(_)) => return Ok(None),
+        record => record?,
+    };
+    let Succession { highest, .. } = content(store, &name, &record)?;
+    let left = envelope::expires_ms(&record.value).map(|end| Duration::from_millis(end.saturating_sub(wall_ms())));
+    Ok(highest.map(|highest| Obstacle::Build(highest, left)))
 }
 
 /// Whether claim `id` still waits, or holds and counts for a claim with these options.

@@ -45,14 +45,15 @@ const NEEDS: &Rights = &[
     ("doctor", &[INFO]),
 ];
 
-/// The commands that protect locks against a loss of data, or that make the log more recent. Each subcommand works
-/// without them.
+/// The commands that protect locks against a loss of data, that show a grace, or that make the log more recent. Each
+/// subcommand works without them.
 const PROTECTIONS: &Rights = &[
     ("run", &[INFO, TRACKING, SWEEP]),
     ("acquire", &[INFO, TRACKING, SWEEP]),
     ("renew", &[INFO]),
     ("release", &[INFO, SWEEP]),
     ("force-release", &[INFO, SWEEP]),
+    ("inspect", &[INFO]),
     ("history", &[LOSSES]),
     ("stats", &[LOSSES]),
 ];

@@ -1,6 +1,8 @@
 //! Inspects keys with plain reads, several keys per exchange. A foreign value is read only if it is small.
 
+mod awaited;
 pub(super) mod foreign;
+mod obstacles;
 pub(super) mod search;
 
 use std::collections::HashMap;
@@ -56,7 +58,7 @@ pub(super) fn statuses(
 }
 
 /// The reads of one key.
-fn reads(key: &Key) -> [Cmd; 10] {
+fn reads(key: &Key) -> [Cmd; 11] {
     let side = |name| side_key(key, name);
     [
         cmd("TIME"),
@@ -70,6 +72,7 @@ fn reads(key: &Key) -> [Cmd; 10] {
         cmd("ZRANGE").arg(side("queue")).arg(0).arg(-1).clone(),
         cmd("HVALS").arg(side("waiters")).clone(),
         cmd("HVALS").arg(side("pins")).clone(),
+        cmd("ZRANGE").arg(side("awaited")).arg(0).arg(-1).arg("WITHSCORES").clone(),
     ]
 }
 
@@ -117,7 +120,7 @@ fn decode_multi(replies: &[Value]) -> RedisResult<KeyStatus> {
 }
 
 fn decode(values: &[Value]) -> RedisResult<KeyStatus> {
-    let [time, kind, pttl, length, value, token, holders, queue, waiters, pins] = values else {
+    let [time, kind, pttl, length, value, token, holders, queue, waiters, pins, awaited] = values else {
         return Err(malformed());
     };
     let now_ms = now(time).ok_or_else(malformed)?;
@@ -134,8 +137,9 @@ fn decode(values: &[Value]) -> RedisResult<KeyStatus> {
     let mut waiting: HashMap<_, _> = entries(waiters).flatten().map(|entry| (entry.id, entry)).collect();
     let places = items(queue).iter().filter_map(|id| text(id).and_then(|id| ClaimId::parse(&id)));
     status.queue = places.filter_map(|id| waiting.remove(&id)).filter(|entry| entry.until_ms > now_ms).collect();
+    let pinned = pinned(pins, &status);
     match (&*kind, value, length) {
-        ("none", ..) => status.holders = pinned(pins, status.number),
+        ("none", ..) => status.holders = pinned,
         ("string", Value::BulkString(_), &Value::Int(length))
             if !usize::try_from(length).is_ok_and(|n| n <= LONGEST_VALUE) =>
         {
@@ -147,9 +151,9 @@ fn decode(values: &[Value]) -> RedisResult<KeyStatus> {
                 Stored::Holder(entry) => status.holders.push(*entry),
                 Stored::Aside => match entries(holders).collect::<Option<Vec<_>>>() {
                     Some(all) if !all.is_empty() => status.holders = all,
-                    Some(_) if !items(pins).is_empty() => status.holders = pinned(pins, status.number),
-                    Some(_) => status.foreign = Some(foreign("the marker of an rlock lock whose holders were lost")),
-                    None => status.foreign = Some(foreign("an rlock lock with a holder that cannot be read")),
+                    Some(_) if !pinned.is_empty() => status.holders = pinned,
+                    Some(_) => status.foreign = Some(removable("the marker of an rlock lock whose holders were lost")),
+                    None => status.foreign = Some(removable("an rlock lock with a holder that cannot be read")),
                 },
                 Stored::Newer => status.foreign = Some(removable("the lock of a newer rlock")),
                 Stored::Foreign => status.foreign = Some(removable(foreign::guess(value))),
@@ -159,6 +163,9 @@ fn decode(values: &[Value]) -> RedisResult<KeyStatus> {
     }
     status.holders.retain(|entry| entry.until_ms > now_ms);
     status.holders.sort_by_key(|entry| (entry.since_ms, entry.id));
+    if status.foreign.is_none() {
+        status.foreign = awaited::blocker(awaited, &status);
+    }
     Ok(status)
 }
 
@@ -193,9 +200,13 @@ fn add_details(
 }
 
 /// The holders that `pins.lua` has kept of a key that was evicted.
-fn pinned(pins: &Value, last_token: u64) -> Vec<Entry> {
+fn pinned(pins: &Value, status: &KeyStatus) -> Vec<Entry> {
     let holder = |pin: &Value| layout::parse_entry(text(pin)?.strip_prefix(['h', 'k'])?);
-    items(pins).iter().filter_map(holder).filter(|entry| entry.number >= last_token).collect()
+    // As in `recovery.lua`.
+    let is_overtaken = |held: &Entry| {
+        held.number < status.number && (held.limit.is_exclusive() || held.since_ms * 1000 <= status.number)
+    };
+    items(pins).iter().filter_map(holder).filter(|held| held.until_ms > status.now_ms && !is_overtaken(held)).collect()
 }
 
 fn entries(value: &Value) -> impl Iterator<Item = Option<Entry>> {

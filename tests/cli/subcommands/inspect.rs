@@ -43,3 +43,36 @@ fn escape_sequences_never_reach_the_terminal() {
     let busy = fixture.run("job", &["-n", "--", "true"]).done().code(75);
     assert!(!busy.stderr.contains('\u{1b}'), "{busy:?}");
 }
+
+/// Runs the command that `inspect` gives for the one thing that blocks `job`, with `filled_in` placeholders.
+#[track_caller]
+fn clear(fixture: &Fixture, kind: &str, filled_in: impl Fn(&str) -> String) -> String {
+    let blocks = fixture.rlock(["inspect", "--json", "job"]).done().json().remove(0)["blocks"].clone();
+    let Some([block]) = blocks.as_array().map(Vec::as_slice) else { panic!("{blocks}") };
+    assert!(block["kind"] == kind && block["left_ms"].as_u64() > Some(0) && block["until_at"].is_string(), "{block}");
+    let command = block["command"].as_str().unwrap();
+    assert!(fixture.rlock(["inspect", "job"]).done().stdout.contains(&format!("  clear   {command}\n")));
+    let line = filled_in(command).replace("COMMAND", "echo ran").replacen("rlock ", "\"$R\" ", 1);
+    fixture.through("sh", &["-c", &line]).done().code(0).stdout
+}
+
+#[test]
+fn inspect_gives_the_command_that_clears_a_holder_or_an_id() {
+    let fixture = Fixture::new();
+    let holder = fixture.holder("job", &["sleep", "100"]);
+    clear(&fixture, "holder", |command| format!("{command} --yes"));
+    holder.done().code(79);
+    fixture.run("job", &["--once=it's v1", "--attempts=1", "false"]).done().code(1);
+    assert_eq!(clear(&fixture, "attempts", str::to_owned), "ran\n");
+    assert_eq!(clear(&fixture, "done", str::to_owned), "ran\n");
+}
+
+#[test]
+fn inspect_shows_the_build_that_refuses_lower_ones() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.options().supersede);
+    fixture.run("job", &["--supersede=42", "true"]).done().code(0);
+    assert!(fixture.rlock(["inspect", "job"]).done().code(1).stdout.contains("--supersede below build 42 of "));
+    assert_eq!(clear(&fixture, "build", |command| command.replace("=N ", "=7 ")), "ran\n");
+    fixture.run("job", &["--supersede=8", "true"]).done().code(0);
+}

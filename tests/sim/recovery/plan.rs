@@ -98,6 +98,9 @@ impl Plan {
         }
         plan.lose_data(random);
         plan.has_slots = random.one_in(2);
+        if random.one_in(8) {
+            plan.flush_before_releases();
+        }
         plan
     }
 
@@ -117,6 +120,12 @@ impl Plan {
             self.clients.push(Spec { role: Role::Adopts(at), ..spec });
             self.births.push(random.below(spec.work));
         }
+    }
+
+    /// So that `release` finds nothing, while a waiter still knows the claim.
+    fn flush_before_releases(&mut self) {
+        let acquirers = self.clients.iter().zip(&self.births).filter(|(spec, _)| spec.role == Role::Acquires);
+        self.faults.extend(acquirers.map(|(spec, born)| (born + spec.work, Fault::Flush)));
     }
 
     fn lose_data(&mut self, random: &mut Random) {

@@ -33,7 +33,7 @@ pub(in crate::store::local) struct Saved {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::store::local) keep_until_us: Option<u64>,
     #[serde(default, skip_serializing_if = "Memory::is_empty")]
-    memory: Memory,
+    pub(in crate::store::local) memory: Memory,
 }
 
 impl Saved {

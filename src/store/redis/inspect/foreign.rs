@@ -9,7 +9,7 @@ use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::reads::{ReadMode, read};
 use crate::store::redis::client::reply::{items, text};
-use crate::store::redis::layout::{LONGEST_VALUE, side_key};
+use crate::store::redis::layout::{LONGEST_VALUE, MARKER, side_key};
 use crate::store::{Foreign, StoreError, StoreResult};
 
 /// Deletes the key if it is unchanged. KEYS: the key, its queue. ARGV: the type, then the string, or the hash's fields
@@ -47,6 +47,12 @@ impl Redis {
         if shown.seen.is_empty() {
             let what = format!("{}: rlock does not remove a {}; remove it with redis-cli", self.name(), shown.kind);
             return Err(StoreError::Config(what));
+        }
+        // The marker stays the same when its holders come back.
+        if shown.value == MARKER.as_bytes()
+            && self.inspect(key, deadline)?.foreign.is_none_or(|now| now.seen != shown.seen)
+        {
+            return Ok(false);
         }
         self.request((Purpose::Remove, Some(key)), deadline, |connection| remove(connection, key, shown))
     }

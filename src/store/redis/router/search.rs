@@ -8,7 +8,7 @@ use crate::clock::BootInstant;
 use crate::history::Totals;
 use crate::key::Key;
 use crate::store::redis::inspect::search::Search;
-use crate::store::{Found, Inspection, Locking as _, Records as _, Scope, StoreResult, Visit, glob};
+use crate::store::{Foreign, Found, Inspection, Locking as _, Records as _, Scope, StoreResult, Visit, glob};
 
 impl Router {
     /// Calls `each` with the `wanted` keys that match `pattern`, until it returns false.
@@ -43,7 +43,9 @@ impl Router {
     fn look_up(&mut self, wanted: Scope, key: &Key, step: Duration) -> StoreResult<Option<Inspection>> {
         if wanted != Scope::Logged {
             let status = self.inspect(key, BootInstant::now() + step)?;
-            let is_only_foreign = status.number == 0 && status.holders.is_empty() && status.queue.is_empty();
+            let is_recovering = status.foreign.as_ref().is_some_and(|found| found.kind == Foreign::RECOVERY);
+            let is_only_foreign =
+                !is_recovering && status.number == 0 && status.holders.is_empty() && status.queue.is_empty();
             if !status.is_unknown() && !is_only_foreign {
                 return Ok(Some(status));
             }

@@ -14,8 +14,8 @@ use crate::store::redis::Redis;
 use crate::store::redis::history::history;
 use crate::store::{
     Backend, Ballot, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Limits,
-    Liveness, Locking, LogKind, OpRequest, OptionSupport, Outcome, PastClaim, Query, Records, Recovers, Recovery,
-    StoreError, StoreResult, Visit, Voter,
+    Liveness, Locking, LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Query, Records, Recovers,
+    Recovery, StoreError, StoreResult, Visit, Voter,
 };
 use crate::timing;
 
@@ -131,6 +131,10 @@ impl Backend for Router {
         self.search_for(query.scope, query.pattern, query.request_timeout, visit)
     }
 
+    fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
+        self.route(key, deadline, |node| node.obstacles(key, deadline))
+    }
+
     fn batches(&mut self) -> Option<&mut dyn Batches> {
         if self.is_cluster() { None } else { Some(self) }
     }
@@ -159,10 +163,18 @@ impl Recovers for Router {
     fn set_grace(&mut self, grace: Duration) {
         self.grace = grace;
     }
+
+    fn forget_lost(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
+        self.route(key, deadline, |node| node.forget_lost(key, deadline))
+    }
 }
 
 impl Voter for Router {
     fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, deadline: BootInstant) -> Outcome {
         self.named_node().operate_in_quorum(key, op, ballot, deadline)
+    }
+
+    fn uptime(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Duration>> {
+        self.named_node().uptime(key, deadline)
     }
 }

@@ -1,0 +1,132 @@
+//! What makes runs on a key wait, or refuses them: the reason, the end, and the command that clears it.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::Owner;
+use super::phrases::{MOST_SHOWN, and_more, held_by};
+use crate::clock::ms;
+use crate::once::{self, LONGEST_ID, OnceRecord};
+use crate::store::{Foreign, KeyStatus, Obstacle};
+use crate::suggestion;
+use crate::text::{escape, instant, quoted, short_ms, shown};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum BlockKind {
+    Holder,
+    Foreign,
+    Waiter,
+    Grace,
+    SitOut,
+    Build,
+    Done,
+    Attempts,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct BlockView {
+    kind: BlockKind,
+    reason: String,
+    left_ms: Option<u64>,
+    until_at: Option<String>,
+    pub(crate) command: Option<String>,
+}
+
+impl BlockView {
+    /// The lines of `inspect`, each as a name and a text. A lock's own lines have its reason and its end.
+    pub(super) fn lines(&self, line: &mut impl FnMut(&str, &str)) {
+        if !matches!(self.kind, BlockKind::Holder | BlockKind::Foreign) {
+            line("blocks", &escape(&self.reason));
+            line(
+                "until",
+                &match (&self.until_at, self.left_ms) {
+                    (Some(at), Some(left)) => format!("{at} ({} left)", short_ms(left)),
+                    (None, Some(left)) => format!("{} after the next request, at most", short_ms(left)),
+                    (_, None) => "it is cleared".into(),
+                },
+            );
+        }
+        line("clear", &escape(self.command.as_deref().unwrap_or("no command of rlock's ends this")));
+    }
+}
+
+/// Describes what blocks one key.
+pub(crate) struct Blocks<'a> {
+    pub(crate) key: &'a str,
+    pub(crate) status: &'a KeyStatus,
+}
+
+impl Blocks<'_> {
+    fn view(&self, kind: BlockKind, reason: String, left: Option<Duration>, command: Option<String>) -> BlockView {
+        let left_ms = left.map(ms);
+        let until_at = left_ms.map(|left| instant(self.status.now_ms.saturating_add(left)));
+        BlockView { kind, reason, left_ms, until_at, command }
+    }
+
+    fn left_until(&self, until_ms: u64) -> Duration {
+        Duration::from_millis(until_ms.saturating_sub(self.status.now_ms))
+    }
+
+    fn run_with(&self, options: &str) -> String {
+        suggestion::command(&format!("run --key={} {options}", quoted(self.key)), &[]) + " -- COMMAND"
+    }
+
+    /// Whoever has the key or gets it next. `by_hand` removes another program's value that rlock does not.
+    pub(crate) fn lock(&self, by_hand: Option<String>) -> Option<BlockView> {
+        let status = self.status;
+        let force = |options: &str| Some(suggestion::command(&format!("force-release{options}"), &[self.key]));
+        if let Some(found) = &status.foreign {
+            let command =
+                if found.kind == Foreign::RECOVERY || !found.seen.is_empty() { force(" --now") } else { by_hand };
+            return Some(self.view(BlockKind::Foreign, shown(&found.what, MOST_SHOWN), status.left(), command));
+        }
+        if !status.is_free() {
+            return Some(self.view(BlockKind::Holder, held_by(status), status.left(), force("")));
+        }
+        let first = status.queue.first()?;
+        let reason = "later runs: the first waiter keeps its place while it responds".into();
+        Some(self.view(
+            BlockKind::Waiter,
+            reason,
+            Some(self.left_until(first.until_ms)),
+            force(&format!(" --claim {}", first.id)),
+        ))
+    }
+
+    pub(crate) fn obstacle(&self, obstacle: &Obstacle) -> BlockView {
+        let grace = |left| {
+            let reason = "new runs: the server has just started or been promoted, so holders reclaim first".into();
+            self.view(BlockKind::Grace, reason, Some(left), Some(self.run_with("--recovery-grace=0")))
+        };
+        match obstacle {
+            Obstacle::Grace(left) => grace(*left),
+            Obstacle::PendingGrace(left) => BlockView { until_at: None, ..grace(*left) },
+            Obstacle::SitOut(left) => {
+                let reason = "new runs: servers that have just started have no vote for ?quorum-max-ttl=".into();
+                self.view(BlockKind::SitOut, reason, Some(*left), None)
+            }
+            Obstacle::Build(record, left) => {
+                let owner = Owner::from_members(record);
+                let reason = format!("--supersede below build {} of {}", owner.build.unwrap_or(0), owner.shown());
+                self.view(BlockKind::Build, reason, *left, Some(self.run_with("--supersede=N --again")))
+            }
+        }
+    }
+
+    /// The IDs of `--once` that are `done`, or else those that have used attempts without a success.
+    pub(crate) fn once(&self, records: &[OnceRecord], done: bool) -> Option<BlockView> {
+        let alike = records.iter().filter(|record| record.done == done);
+        let last = alike.clone().max_by_key(|record| record.at_ms)?;
+        let ids = shown(&last.id, LONGEST_ID) + &and_more(alike.count() - 1);
+        let (kind, reason) = if done {
+            (BlockKind::Done, format!("--once with an ID that is done: {ids}"))
+        } else {
+            (BlockKind::Attempts, format!("--attempts, if an ID without a success has used them up: {ids}"))
+        };
+        let changed_ms = records.iter().map(|record| record.at_ms).max()?;
+        let left = self.left_until(changed_ms.saturating_add(ms(once::KEPT_FOR)));
+        Some(self.view(kind, reason, Some(left), Some(self.run_with(&format!("--once={} --again", quoted(&last.id))))))
+    }
+}

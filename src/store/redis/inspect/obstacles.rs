@@ -1,0 +1,139 @@
+//! Reads the grace of `server.lua` and the highest build of `options.lua`, without starting or changing either.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use redis::{Value, cmd};
+
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::redis::Redis;
+use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::client::reads::{malformed, read};
+use crate::store::redis::client::reply::text;
+use crate::store::redis::layout::side_key;
+use crate::store::redis::promotion::Promotion;
+use crate::store::{Obstacle, StoreResult};
+
+/// As in `server.lua`.
+const LEAST_RATE: f64 = 100_000.0;
+const RATE_MARGIN: f64 = 4.0;
+
+/// A reply to INFO. It has no fields if that was refused.
+struct Info(String);
+
+impl Info {
+    fn field<T: FromStr>(&self, name: &str) -> Option<T> {
+        self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
+    }
+
+    /// When the server started, at the latest.
+    fn started_ms(&self, now_ms: u64) -> Option<u64> {
+        Some((now_ms / 1000 + 1).saturating_sub(self.field("uptime_in_seconds")?).saturating_mul(1000))
+    }
+
+    /// When a key's grace began, by its side key `promoted`.
+    fn promoted_ms(&self, stored: &str) -> Option<u64> {
+        stored.strip_prefix(&self.field::<String>("master_replid")?)?.trim().parse().ok()
+    }
+
+    fn recent_promotion(&self, grace: Duration) -> Option<Promotion> {
+        let offset = self.field::<f64>("second_repl_offset").filter(|offset| *offset >= 0.0)?;
+        let written = self.field::<f64>("master_repl_offset")? - offset;
+        let rate = self.field::<f64>("instantaneous_input_kbps")? * 1024.0;
+        let may_be_recent = written <= LEAST_RATE.max(rate * RATE_MARGIN) * grace.as_secs_f64();
+        if may_be_recent { Promotion::new(&self.field::<String>("master_replid")?, false) } else { None }
+    }
+}
+
+impl Redis {
+    pub(in crate::store::redis) fn obstacles(
+        &mut self,
+        key: &Key,
+        deadline: BootInstant,
+    ) -> StoreResult<Vec<Obstacle>> {
+        let side = |command, name| cmd(command).arg(side_key(key, name)).clone();
+        let reads = [side("GET", "build"), side("PTTL", "build"), side("GET", "promoted"), cmd("TIME")];
+        let [build, pttl, promoted, time] = self.read_each(key, &reads, deadline)?;
+        let left =
+            redis::from_redis_value::<i64>(pttl).ok().and_then(|ms| ms.try_into().ok()).map(Duration::from_millis);
+        let build = text(&build).map(|tail| Obstacle::Build(tail.trim_start_matches(',').into(), left));
+        let grace = match super::now(&time) {
+            Some(now_ms) if !self.grace.is_zero() => {
+                self.grace_of(key, &text(&promoted).unwrap_or_default(), now_ms, deadline)?
+            }
+            _ => None,
+        };
+        Ok(grace.into_iter().chain(build).collect())
+    }
+
+    /// The uptime is a difference of whole seconds, so it may be up to one too large.
+    pub(in crate::store::redis) fn uptime(
+        &mut self,
+        key: &Key,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<Duration>> {
+        let seconds = self.info(key, deadline)?.field::<i64>("uptime_in_seconds");
+        Ok(seconds.map(|seconds| Duration::from_secs(seconds.max(1).unsigned_abs() - 1)))
+    }
+
+    fn grace_of(
+        &mut self,
+        key: &Key,
+        promoted: &str,
+        now_ms: u64,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<Obstacle>> {
+        let info = self.info(key, deadline)?;
+        let mut promoted_ms = info.promoted_ms(promoted).filter(|at| *at <= now_ms);
+        if let Some(promotion) = info.recent_promotion(self.grace) {
+            let replies = self.follow_up(key, &[promotion.lookup(self.grace, &[key.as_str()])], deadline);
+            if replies == [Value::Int(1)] {
+                promoted_ms = None;
+            } else if promoted_ms.is_none() {
+                return Ok(Some(Obstacle::PendingGrace(self.grace)));
+            }
+        }
+        let began = Duration::from_millis(promoted_ms.max(info.started_ms(now_ms)).unwrap_or(0));
+        Ok((began + self.grace).checked_sub(Duration::from_millis(now_ms)).map(Obstacle::Grace))
+    }
+
+    fn info(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Info> {
+        let [reply] = self.read_each(key, &[cmd("INFO")], deadline)?;
+        Ok(Info(text(&reply).unwrap_or_default().into()))
+    }
+
+    /// The replies of the server that has `key`, error replies as values.
+    fn read_each<const N: usize>(
+        &mut self,
+        key: &Key,
+        reads: &[redis::Cmd; N],
+        deadline: BootInstant,
+    ) -> StoreResult<[Value; N]> {
+        self.read_keys((Purpose::Inspect, Some(key)), deadline, |connection, mode| {
+            read(connection, *mode, &[(key, reads.to_vec())])?.try_into().map_err(|_| malformed())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::store::redis::script::SOURCE;
+
+    #[test]
+    fn the_script_assumes_the_same_rates() {
+        assert!(SOURCE.contains(&format!("local LEAST_RATE = {LEAST_RATE}\n  local RATE_MARGIN = {RATE_MARGIN}\n")));
+    }
+
+    proptest! {
+        #[test]
+        fn a_promotion_counts_only_with_its_replication_id(id in "[0-9a-f]{40}", other in "[0-9a-f]{40}", at: u64) {
+            let info = Info(format!("master_replid2:{other}\r\nmaster_replid:{id}\r\n"));
+            prop_assert_eq!(info.promoted_ms(&format!("{id} {at}")), Some(at));
+            prop_assert_eq!(info.promoted_ms(&format!("{other} {at}")), (id == other).then_some(at));
+        }
+    }
+}
