@@ -24,13 +24,26 @@ pub(in crate::store::redis) struct Connection {
     pub(super) is_asking: bool,
     /// The number of replies due for a request that was written in full, until their first byte arrives.
     owed: Option<usize>,
+    /// A push arrived among the replies to the last request.
+    pub(in crate::store::redis) has_skipped_push: bool,
+    /// When the last replies were awaited.
+    pub(in crate::store::redis) used_at: BootInstant,
     /// How long the last answered request took.
     pub(in crate::store::redis) round_trip: Option<Duration>,
 }
 
 impl Connection {
     pub(in crate::store::redis) fn new(stream: Stream) -> Self {
-        Self { stream, parser: Parser::new(), is_open: true, is_asking: false, owed: None, round_trip: None }
+        Self {
+            stream,
+            parser: Parser::new(),
+            is_open: true,
+            is_asking: false,
+            owed: None,
+            has_skipped_push: false,
+            used_at: BootInstant::now(),
+            round_trip: None,
+        }
     }
 
     /// Sets the deadline for later requests.
@@ -96,11 +109,13 @@ impl Connection {
     fn read_replies(&mut self, count: usize) -> RedisResult<Vec<Value>> {
         let mut reader = BoundedReader { stream: &mut self.stream, bytes: 0, lines: 0 };
         let mut replies = Vec::new();
+        self.has_skipped_push = false;
+        self.used_at = BootInstant::now();
         while replies.len() < count {
             let reply = self.parser.parse_value(&mut reader);
             self.owed = (reader.bytes == 0).then_some(count);
             match reply? {
-                Value::Push { .. } => {}
+                Value::Push { .. } => self.has_skipped_push = true,
                 reply => replies.push(reply),
             }
         }

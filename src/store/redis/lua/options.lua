@@ -9,7 +9,7 @@ local options = {}
 do
   local SLOTS, BUILD, DISPLACED = unpack(KEYS, 13, 15)
   local BUILD_AGE = 34560000000
-  -- The holder of each slot. Grants keep it current, since one operation may serve many waiters.
+  -- The entry that has each slot. Grants keep it current, since one operation may serve many waiters.
   local taken = nil
   local taken_at = nil
 
@@ -35,17 +35,22 @@ do
     return sole and { sole.text } or count > 0 and redis.call('HVALS', HOLDERS) or {}
   end
 
-  -- The id of the holder that has `slot`, if any.
-  function options.slot_holder(slot)
-    if slot and taken_at ~= revision then
+  local function taken_slots()
+    if taken_at ~= revision then
       taken = {}
       taken_at = revision
       for _, text in ipairs(holder_texts()) do
-        local claim_id, number = string.match(text, '^{"rlock":1,"id":"(%x+)".-"ttl_ms":%d+,"slot":(%d+)')
-        taken[tonumber(number or 0)] = claim_id
+        -- A plain search is several times faster than a pattern for the whole entry.
+        local at = string.find(text, 'ttl_ms":', 1, true)
+        taken[tonumber(string.match(text, '^ttl_ms":%d+,"slot":(%d+)', at) or 0)] = text
       end
     end
-    return slot and taken[slot]
+    return taken
+  end
+
+  -- The id of the holder that has `slot`, if any.
+  function options.slot_holder(slot)
+    return slot and taken_slots()[slot] and string.match(taken[slot], '"id":"(%x+)"')
   end
 
   -- Gives `e` a slot if it wants one and has none. The caller stores it as a holder.
@@ -55,10 +60,10 @@ do
       return
     end
     local lowest = 1
-    while options.slot_holder(lowest) do
+    while taken_slots()[lowest] do
       lowest = lowest + 1
     end
-    taken[lowest] = e.id
+    taken[lowest] = encode(e)
     e.tail = string.gsub(e.tail, '^,"slot":%d+', ',"slot":' .. lowest)
   end
 

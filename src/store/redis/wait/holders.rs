@@ -29,6 +29,9 @@ use crate::timing::HOLDER_CHECK;
 /// of the others' renewals.
 const AFTER_OTHERS_CHANGES: Duration = Duration::from_millis(500);
 
+/// A connection is read at every second check, so that it is not closed as idle.
+const LONGEST_IDLE: Duration = Duration::from_millis(1500);
+
 /// A read that shows whether a claim is still stored.
 struct PresenceRead {
     id: ClaimId,
@@ -71,9 +74,10 @@ impl Redis {
         until: BootInstant,
     ) -> StoreResult<Option<ClaimId>> {
         let mut was_notified = false;
+        let mut is_tracked = false;
         let mut rests_until = BootInstant::now();
         while self.has_time(until) {
-            if let Some(id) = self.read_tracked(claims, until)? {
+            if let Some(id) = self.check_holders(claims, is_tracked, until)? {
                 return Ok(Some(id));
             }
             if was_notified {
@@ -82,12 +86,6 @@ impl Redis {
                 if is_repeated {
                     sleep(&self.cancel, until.min(rests_until))?;
                 }
-            } else {
-                // Read on the first connection too, or it may be closed as idle.
-                let missing = self.missing_holder(claims, until)?;
-                if missing.is_some() {
-                    return Ok(missing);
-                }
             }
             let Watch::Tracking(connection, _) = &mut self.tracker else { return Ok(None) };
             was_notified = match connection.await_push(until.min(BootInstant::now() + HOLDER_CHECK)) {
@@ -95,8 +93,22 @@ impl Redis {
                 Err(Abort::Late) => false,
                 Err(Abort::Cancelled) => return Err(StoreError::Cancelled),
             };
+            is_tracked = !was_notified;
         }
         sleep(&self.cancel, until).map(|()| None)
+    }
+
+    /// While the server tracks the keys, one read is enough, and the two connections take turns.
+    fn check_holders(
+        &mut self,
+        claims: &[(&Key, ClaimId)],
+        is_tracked: bool,
+        until: BootInstant,
+    ) -> StoreResult<Option<ClaimId>> {
+        let is_first_idle =
+            self.connection.as_ref().is_none_or(|first| BootInstant::now().since(first.used_at) > LONGEST_IDLE);
+        let found = if is_tracked && is_first_idle { None } else { self.read_tracked(claims, !is_tracked, until)? };
+        if found.is_none() && is_first_idle { self.missing_holder(claims, until) } else { Ok(found) }
     }
 
     /// The first of the holders among `claims` that is not stored any more.
@@ -162,14 +174,24 @@ impl Redis {
         reads
     }
 
-    /// Reads the entries and the wake lists, which makes the server report their next change. Returns a claim that
-    /// was woken or is missing.
-    fn read_tracked(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
+    /// Reads the entries and perhaps the wake lists, which makes the server report their next change. Returns a claim
+    /// that was woken or is missing.
+    fn read_tracked(
+        &mut self,
+        claims: &[(&Key, ClaimId)],
+        with_wakes: bool,
+        until: BootInstant,
+    ) -> StoreResult<Option<ClaimId>> {
         let deadline = until.min(self.check_ends());
         let reads = self.presence_reads(claims);
         let Watch::Tracking(connection, _) = &mut self.tracker else { return Ok(None) };
-        let wakes: Vec<_> = claims.iter().map(|(key, id)| cmd("PTTL").arg(wake_key(key, *id)).clone()).collect();
+        // Something must be read, to show that the server answers.
+        let woken = if with_wakes || reads.is_empty() { claims } else { &[] };
+        let wakes: Vec<_> = woken.iter().map(|(key, id)| cmd("PTTL").arg(wake_key(key, *id)).clone()).collect();
         let replies = connection.until(deadline).pipeline(reads.iter().map(|read| &read.command).chain(&wakes));
+        if replies.is_ok() && connection.has_skipped_push && !with_wakes {
+            return self.read_tracked(claims, true, until);
+        }
         let aborted = connection.aborted();
         let replies = replies.map_err(|err| self.tracker_failed(claims[0].0, &err, aborted))?;
         let (entries, wakes) = replies.split_at(reads.len());
