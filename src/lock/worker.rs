@@ -387,6 +387,7 @@ mod tests {
 
     use super::*;
     use crate::claim::{AcquireRequest, Limit, OpResult};
+    use crate::compat::FromStore;
     use crate::lock::claimant::ClaimConfig;
     use crate::store::{Capabilities, ConnectionState, Foreign, SearchEvent, Store};
 

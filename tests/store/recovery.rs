@@ -174,7 +174,8 @@ fn a_server_that_has_just_started_only_lets_holders_reclaim() {
 
 #[test]
 fn a_promotion_starts_a_grace() {
-    let server = Server::with_own_clock(&[]);
+    // With its backlog, it would forget the promotion after a step of its clock.
+    let server = Server::with_own_clock(&["repl-backlog-ttl 0"]);
     server.step_clock(2 * HOUR_MS);
     let store = &mut *open(&server, HOUR);
     store.acquire("before", 1);

@@ -378,7 +378,8 @@ fn a_free_lock_on_a_healthy_server_takes_one_round_trip() {
 
 /// A server that was promoted just now, and has written too little to show how long ago.
 pub(super) fn promoted() -> Fixture {
-    let fixture = Fixture::on(Server::with_own_clock(&[]));
+    // With its backlog, it would forget the promotion after a step of its clock.
+    let fixture = Fixture::on(Server::with_own_clock(&["repl-backlog-ttl 0"]));
     let master = Server::with(&["repl-diskless-sync-delay 0"]);
     fixture.redis::<()>(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]);
     until("it replicates", || fixture.redis::<String>(&["INFO", "replication"]).contains("master_link_status:up"));
