@@ -1,11 +1,12 @@
 //! Tests of the documentation: its commands work, its links resolve, and the generated files are up to date.
-//! `RLOCK_BLESS=1 cargo test --test docs current` rewrites the man pages, the completions and the table of exit codes.
+//! `RLOCK_BLESS=1 cargo test --test docs current` rewrites the man pages, the completions and the generated tables.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod acl;
 mod commands;
 mod completions;
+mod features;
 mod fencing;
 mod fields;
 mod fleet;

@@ -27,7 +27,7 @@ fn inspect_shows_who_holds_and_who_waits() {
     assert_eq!(lines[6], "  claim   00000000000000000000000000000001");
     assert!(lines[7].starts_with("  queue   1. app@db2 pid 7 (sh) waiting "), "{shown:?}");
     assert!(lines[8].starts_with("          2. somebody waiting "), "{shown:?}");
-    assert_eq!(lines.len(), 9);
+    assert_eq!(lines[9..], [format!("  clear   rlock force-release --url {} job:a", server.url())]);
 }
 
 #[test]

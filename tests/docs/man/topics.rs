@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::see_also;
+use crate::features::{STORES_PAGE, stores_page};
 use crate::help::{EXIT_CODES_PAGE, exit_codes_page};
 use crate::markdown::{cells, links, sections};
 use crate::{files_in, read};
@@ -50,8 +51,12 @@ impl Topic {
     pub(super) fn man_page(&self) -> String {
         let name = self.man_name();
         let source = self.source();
-        // That page is itself generated, and may be rewritten in the same run.
-        let page = if source == EXIT_CODES_PAGE { exit_codes_page() } else { read(&source) };
+        // These pages are themselves generated, and may be rewritten in the same run.
+        let page = match source.as_str() {
+            EXIT_CODES_PAGE => exit_codes_page(),
+            STORES_PAGE => stores_page(),
+            _ => read(&source),
+        };
         let markdown = format!("## NAME\n\n{name} - {}\n\n{}", self.summary, adapt_markdown(&page));
         let body = adapt_roff(&mandown::convert(&markdown, &name, 7));
         let linked: BTreeSet<String> = links(&page).iter().filter_map(|link| man_name_of(link.target)).collect();

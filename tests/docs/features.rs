@@ -1,0 +1,62 @@
+//! The manual's table of features, from what each store says of itself.
+
+use rlock::store::{Limits, Store};
+use rlock::text::short;
+
+use crate::{assert_current, read};
+
+pub(crate) const STORES_PAGE: &str = "docs/stores.md";
+
+/// Opening a store makes no connection.
+const STORES: [(&str, &str); 6] = [
+    ("local", "local:/unused"),
+    ("Redis", "redis://a"),
+    ("quorum", "redis://a redis://b redis://c"),
+    ("etcd", "etcd://a"),
+    ("ZooKeeper", "zk://a"),
+    ("Consul", "consul://a"),
+];
+
+fn column(store: &dyn Store) -> [(&'static str, String); 9] {
+    let locks = store.can();
+    let options = store.option_support();
+    let word = |has| String::from(if has { "yes" } else { "no" });
+    [
+        ("first come, first served", word(locks.ordered)),
+        ("shared locks", word(matches!(locks.limits, Limits::Any | Limits::ExclusiveAndShared))),
+        ("permits", word(matches!(locks.limits, Limits::Any | Limits::ExclusiveAndPermits))),
+        ("slots", word(options.slots)),
+        ("`acquire`, `--hold-at-least`", word(locks.detached)),
+        ("`--supersede`", word(options.supersede)),
+        ("`--next`", word(options.next)),
+        ("least ttl", short(locks.least_ttl)),
+        ("greatest ttl", short(locks.greatest_ttl)),
+    ]
+}
+
+/// The page, with a fresh table between its two markers.
+pub(crate) fn stores_page() -> String {
+    let begin = "<!-- features -->\n";
+    let end = "<!-- end of features -->\n";
+    let page = read(STORES_PAGE);
+    let (before, rest) = page.split_once(begin).expect(begin);
+    let (_, after) = rest.split_once(end).expect(end);
+    let columns = STORES.map(|(_, url)| column(kit::open(url).0.as_ref()));
+    let row = |name: &str, cells: [&str; 6]| format!("| {name} | {} |\n", cells.join(" | "));
+    let mut table = row("feature", STORES.map(|(name, _)| name)) + &"|---".repeat(STORES.len() + 1) + "|\n";
+    for (at, (name, _)) in columns[0].iter().enumerate() {
+        table += &row(name, columns.each_ref().map(|column| column[at].1.as_str()));
+    }
+    format!("{before}{begin}{table}{end}{after}")
+}
+
+#[test]
+fn the_table_of_features_is_current() {
+    assert_current(STORES_PAGE, &stores_page());
+}
+
+#[test]
+fn sentinel_and_cluster_have_the_column_of_redis() {
+    let of = |url| column(kit::open(url).0.as_ref());
+    assert_eq!(["redis+sentinel://a/x", "redis+cluster://a"].map(of), ["redis://a"; 2].map(of));
+}
