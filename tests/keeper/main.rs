@@ -12,6 +12,7 @@ macro_rules! named {
     };
 }
 
+mod adapters;
 mod command;
 mod death;
 mod large_trees;
@@ -57,7 +58,11 @@ fn main() -> ExitCode {
     if args.get(1).is_some_and(|word| word == panics::ROLE) {
         return panics::main(&args[2..]);
     }
-    let tests = [command::TESTS, death::TESTS, panics::TESTS, trees::TESTS, large_trees::TESTS].concat();
+    if args.get(1).is_some_and(|word| word == adapters::ROLE) {
+        return adapters::main(&args[1..]);
+    }
+    let tests =
+        [adapters::TESTS, command::TESTS, death::TESTS, panics::TESTS, trees::TESTS, large_trees::TESTS].concat();
     let timed = [death::TESTS, large_trees::TESTS].concat();
     let trials = tests.into_iter().map(trial).chain(timed.into_iter().map(long_form));
     let mut arguments = Arguments::from_args();

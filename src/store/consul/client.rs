@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use self::throttle::Throttle;
-use super::layout::{ESCAPED, KvOp, KvPair, LOCK, MOST_OPS, Subtree};
+use super::layout::{ESCAPED, KvOp, KvPair, LOCK, MOST_OPS, ROOT, Subtree};
 use super::url::ConsulUrl;
 use crate::clock::{BootInstant, ms};
 use crate::net::cancel::Cancel;
@@ -68,6 +68,8 @@ pub(super) struct Client {
     token: Option<String>,
     token_source: PasswordSource,
     has_answered: bool,
+    /// The requests are about records, which need a permission of their own.
+    pub(super) is_for_records: bool,
     pub(super) throttle: Throttle,
     /// The requests serve a claim that holds, so they do not back off.
     pub(super) is_urgent: bool,
@@ -85,6 +87,7 @@ impl Client {
             token: None,
             token_source,
             has_answered: false,
+            is_for_records: false,
             throttle: Throttle::default(),
             is_urgent: false,
         }
@@ -177,6 +180,11 @@ impl Client {
             403 if self.has_answered && text.contains("ACL not found") => {
                 Unavailable(format!("{name} says: {detail}; check {}", self.token_source.name()))
             }
+            _ if self.is_for_records && text.contains("Permission denied") => Refused(format!(
+                "{name} denies this ACL token the log and the records of --once; add to its policy: key_prefix \
+                 \"{}{ROOT}\" {{ policy = \"write\" }}",
+                name.prefix
+            )),
             _ if matches!(status, 401 | 403) || text.contains("Permission denied") => {
                 let hint = if self.token.is_none() { self.options.login_hint.as_ref() } else { None };
                 let (verb, source) = match self.token_source {

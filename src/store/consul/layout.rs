@@ -17,6 +17,8 @@ use crate::claim::{ClaimId, Entry, Limit};
 /// What is escaped in a request.
 pub(super) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
 pub(super) const LOCK: &str = ".lock";
+/// Where records are kept. A lock on a key below this has `.lock` in its name, which no record has.
+pub(super) const ROOT: &str = ".rlock1/";
 /// The flags by which Consul's client library tells its two recipes from other data.
 const LOCK_FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
 const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;

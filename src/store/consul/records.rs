@@ -1,34 +1,27 @@
 //! Records on Consul: keys under `PREFIX/.rlock1/`, whose version is their `ModifyIndex`.
 
 use super::Consul;
-use super::client::Commit;
-use super::layout::{KvOp, KvPair};
+use super::client::{Client, Commit};
+use super::layout::{KvOp, KvPair, ROOT};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::records::{Record, RecordName, RecordStore};
-use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, Query, StoreError, StoreResult, Visit};
-
-/// A lock on a key below this has `.lock` in its name, which no record has.
-const ROOT: &str = ".rlock1/";
+use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, Query, StoreResult, Visit};
 
 impl Consul {
-    fn explain_refusal(&self, error: StoreError) -> StoreError {
-        let url = &self.client.url;
-        match error {
-            StoreError::Refused(text) if text.contains("Permission denied") => StoreError::Refused(format!(
-                "{url} denies this ACL token the log and the records of --once; add to its policy: key_prefix \
-                 \"{}{ROOT}\" {{ policy = \"write\" }}",
-                url.prefix
-            )),
-            error => error,
-        }
+    fn for_records<T>(&mut self, request: impl FnOnce(&mut Client) -> StoreResult<T>) -> StoreResult<T> {
+        self.client.is_for_records = true;
+        let result = request(&mut self.client);
+        self.client.is_for_records = false;
+        result
     }
 }
 
 impl RecordStore for Consul {
     fn read_record(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<Record> {
-        let found = self.client.get::<[KvPair; 1]>(&format!("kv/{}", self.record_path(name)), "consistent", deadline);
-        let found = found.map_err(|error| self.explain_refusal(error))?;
+        let path = self.record_path(name);
+        let found =
+            self.for_records(|client| client.get::<[KvPair; 1]>(&format!("kv/{path}"), "consistent", deadline))?;
         Ok(found.map(|[pair]| Record { version: pair.modify_index, value: pair.bytes() }).unwrap_or_default())
     }
 
@@ -40,7 +33,7 @@ impl RecordStore for Consul {
         deadline: BootInstant,
     ) -> StoreResult<Option<u64>> {
         let op = KvOp::swap(&self.record_path(name), version, value);
-        Ok(match self.client.write_one(op, deadline).map_err(|error| self.explain_refusal(error))? {
+        Ok(match self.for_records(|client| client.write_one(op, deadline))? {
             Commit::Done(index) => Some(index),
             _ => None,
         })
@@ -48,8 +41,9 @@ impl RecordStore for Consul {
 
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {
         let prefix = self.record_path(start);
-        let names = self.client.get::<Vec<String>>(&format!("kv/{prefix}"), "keys&consistent", deadline);
-        let names = names.map_err(|error| self.explain_refusal(error))?.unwrap_or_default();
+        let names =
+            self.for_records(|client| client.get::<Vec<String>>(&format!("kv/{prefix}"), "keys&consistent", deadline));
+        let names = names?.unwrap_or_default();
         if names.is_empty() {
             // Consul filters a listing without saying so.
             self.read_record(start, deadline)?;

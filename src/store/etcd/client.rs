@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use self::api::{LeaseResponse, RangeResponse, TxnResponse, lease_ms};
+use super::layout::ROOT;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
@@ -72,6 +73,8 @@ pub(super) struct Client {
     /// How long the last login took. Hashing the password makes it the slowest request by far.
     login_time: Option<Duration>,
     has_answered: bool,
+    /// The requests are about records, which need a permission of their own.
+    pub(super) is_for_records: bool,
 }
 
 impl Client {
@@ -90,6 +93,7 @@ impl Client {
             auth_token: None,
             login_time: None,
             has_answered: false,
+            is_for_records: false,
         }
     }
 
@@ -281,6 +285,10 @@ impl Client {
                      and ETCDCTL_PASSWORD{hint}"
                 ))
             }
+            _ if mentions("permission denied") && self.is_for_records => Refused(format!(
+                "{name} denies this user the log and the records of --once; grant them with: etcdctl role \
+                 grant-permission ROLE --prefix readwrite {ROOT}"
+            )),
             _ if mentions("permission denied") => Refused(format!(
                 "{name} denies permission to user {user}; grant it with: etcdctl role grant-permission ROLE --prefix \
                  readwrite KEY (list needs a pattern that begins with such a prefix)"
