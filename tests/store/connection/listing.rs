@@ -8,7 +8,7 @@ use rlock::store::redis::script::{Call, entry_text};
 use crate::support::StoreExt as _;
 
 #[test]
-fn a_marker_whose_holders_were_evicted_is_foreign_and_cannot_be_removed() {
+fn a_marker_whose_holders_were_evicted_is_foreign_and_can_be_removed_until_one_returns() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());
     for bits in [5, 6] {
@@ -17,7 +17,11 @@ fn a_marker_whose_holders_were_evicted_is_foreign_and_cannot_be_removed() {
     }
     redis::cmd("DEL").arg("s:rlock1:holders:{s}").exec(&mut server.connect()).unwrap();
     let lost = store.inspect("s").foreign.unwrap();
-    assert!(lost.what.contains("lost") && lost.seen.is_empty() && lost.left.is_some());
+    assert!(lost.what.contains("lost") && lost.left.is_some());
+    store.try_renew("s", 5).unwrap();
+    assert_eq!(store.remove_foreign(&key("s"), &lost, ample()), Ok(false));
+    redis::cmd("DEL").arg("s:rlock1:holders:{s}").exec(&mut server.connect()).unwrap();
+    assert_eq!(store.remove_foreign(&key("s"), &lost, ample()), Ok(true));
 }
 
 #[test]
