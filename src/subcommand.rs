@@ -8,6 +8,7 @@ pub mod check;
 mod claim_result;
 mod client;
 pub mod completions;
+mod damage;
 pub mod doctor;
 pub mod fence;
 pub mod force_release;

@@ -91,7 +91,7 @@ Exit codes:
   70   an internal error in rlock
   71   the operating system refused something that rlock needs
   77   refused by the store: login or permission
-  78   bad configuration, or a server that keeps no log
+  78   bad configuration, a server that keeps no log, or a damaged log
 
 Examples:
   rlock history job:backup
@@ -105,7 +105,7 @@ Exit codes:
   70   an internal error in rlock
   71   the operating system refused something that rlock needs
   77   refused by the store: login or permission
-  78   bad configuration, or a server that keeps no log
+  78   bad configuration, a server that keeps no log, or a damaged log
 
 Examples:
   rlock stats
@@ -120,7 +120,7 @@ Exit codes:
   71   the operating system refused something that rlock needs
   73   the file of --output cannot be written
   77   refused by the store: login or permission
-  78   bad configuration
+  78   bad configuration, or a key is damaged and only the others are shown
 
 Examples:
   rlock metrics 'job:*'

@@ -161,7 +161,7 @@ Exit codes:
   70   an internal error in rlock
   71   the operating system refused something that rlock needs
   77   refused by the store: login or permission
-  78   bad configuration
+  78   bad configuration, or a key is damaged and only the others are shown
 
 Examples:
   rlock inspect job:backup
@@ -175,7 +175,7 @@ Exit codes:
   70   an internal error in rlock
   71   the operating system refused something that rlock needs
   77   refused by the store: login or permission
-  78   bad configuration
+  78   bad configuration, or a key is damaged and only the others are shown
 
 Examples:
   rlock list
@@ -190,7 +190,7 @@ Exit codes:
   70   an internal error in rlock
   71   the operating system refused something that rlock needs
   77   refused by the store: login or permission
-  78   bad configuration
+  78   bad configuration, or a key is damaged and only the others are shown
 
 Examples:
   rlock ttl job:backup

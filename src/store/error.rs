@@ -30,6 +30,9 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// Is in the text of an error about a command that the server lacks.
+    pub(crate) const LACKS_COMMAND: &str = "have it enabled under its own name";
+
     /// Whether a retry may succeed.
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::Indeterminate(_) | Self::Unavailable(_) | Self::HostExhausted(_))

@@ -19,6 +19,7 @@ mod doctor;
 mod history;
 mod inspect;
 mod layout;
+mod listed;
 mod once;
 mod ops;
 mod sweep;

@@ -8,6 +8,8 @@ use crate::history::LogEntry;
 
 /// The name of a fact.
 const WAITERS: &str = "waiters";
+/// The kind of a foreign value that stands for a record which cannot be read.
+const DAMAGED: &str = "damaged";
 
 /// Who holds a key and who waits for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,6 +68,17 @@ impl KeyStatus {
     /// That number, if it is known.
     pub(crate) fn unlisted_waiters(&self) -> Option<usize> {
         self.facts.iter().find(|(name, _)| name == WAITERS)?.1.parse().ok()
+    }
+
+    /// What a search reports for a key that it cannot read, so that it can go on. The key counts as held.
+    pub(super) fn damaged(why: String) -> Self {
+        let foreign = Foreign { kind: DAMAGED.into(), what: why, value: Vec::new(), left: None, seen: Vec::new() };
+        Self { foreign: Some(foreign), ..Self::default() }
+    }
+
+    /// Why the search could not read the key, if so.
+    pub(crate) fn damage(&self) -> Option<&str> {
+        self.foreign.as_ref().filter(|foreign| foreign.kind == DAMAGED).map(|foreign| foreign.what.as_str())
     }
 
     /// Whether nobody holds the key.

@@ -140,10 +140,6 @@ impl<'a> Client<'a> {
         KeyView::new(key.as_str(), &self.store.name(), status)
     }
 
-    pub(super) fn views(&mut self, keys: &[Key]) -> anyhow::Result<Vec<KeyView>> {
-        keys.iter().map(|key| self.inspect(key).map(|status| self.view(key, &status))).collect()
-    }
-
     /// Prints one line per item of `json` with `--json`, otherwise `text`. Pending notices go out first.
     pub(super) fn print(
         &self,

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use self::table::{table, token};
 use super::client::Client;
+use super::damage::{Damage, why_damaged};
 use crate::claim::ClaimId;
 use crate::clock::ms;
 use crate::exit::{Exit, ExitKind};
@@ -62,9 +63,8 @@ struct EntryView<'a> {
 /// Prints the selected entries of all keys, oldest first.
 pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let mut all = Vec::new();
     let mut has_log = false;
-    for key in BTreeSet::from_iter(keys) {
+    let (entries, damage) = Damage::read_each(BTreeSet::from_iter(keys), why_damaged, |key| {
         let log = client.history(key, MOST_ENTRIES)?;
         has_log |= !log.entries.is_empty();
         let span = log.span(selection.since.map_or(0, |since| log.now_ms.saturating_sub(ms(since))));
@@ -79,8 +79,9 @@ pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyho
         } else if (cut_runs > 0 || cut_skips > 0) && !is_enough {
             client.logger.log(&Notice::LogCut(key.as_str(), cut_runs, cut_skips));
         }
-        all.extend(entries.into_iter().map(|entry| (key.as_str(), entry)));
-    }
+        Ok(entries.into_iter().map(|entry| (key.as_str(), entry)))
+    })?;
+    let mut all: Vec<_> = entries.into_iter().flatten().collect();
     all.sort_by_key(|(_, entry)| entry.at_ms);
     let all = &all[selection.lines.map_or(0, |lines| all.len().saturating_sub(lines))..];
     if !all.is_empty() {
@@ -88,7 +89,7 @@ pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyho
     } else if has_log {
         client.note_nothing_found("no entry matches the options");
     }
-    Ok(ExitKind::Ok.exit())
+    Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
 }
 
 fn select(Span { mut entries, .. }: Span, only_failed: bool) -> Vec<LogEntry> {

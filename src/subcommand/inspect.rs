@@ -3,6 +3,7 @@
 use std::slice;
 
 use super::client::Client;
+use super::damage::{Damage, why_damaged};
 use crate::clock::BootInstant;
 use crate::exit::Exit;
 use crate::history::MOST_ENTRIES;
@@ -19,14 +20,13 @@ const CONTINUATION: &str = "          ";
 /// Prints the state of each key. Exits 1 if any of them is free.
 pub fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let mut views = Vec::new();
-    for key in keys {
+    let (views, damage) = Damage::read_each(keys, why_damaged, |key| {
         let mut view = client.view_with_paused(key)?;
         add_revocations(client.store.as_mut(), key, &mut view);
-        views.push(view);
-    }
+        Ok(view)
+    })?;
     client.print(&views, || blocks(&views, Screen::width()))?;
-    Ok(client.explain_free(&views))
+    Ok(damage.report(&client.logger, client.explain_free(&views)))
 }
 
 /// The text for a terminal of `width` columns, or for a pipe.

@@ -3,6 +3,7 @@
 use serde_json::value::to_raw_value;
 
 use super::client::Client;
+use super::damage::Damage;
 use super::search::search;
 use crate::exit::{Exit, ExitKind};
 use crate::report::table::{Shrink, aligned, aligned_within, fits};
@@ -36,34 +37,34 @@ impl Row {
 /// Prints a line for each key that matches `pattern`, sorted by key.
 pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let is_empty =
+    let (is_empty, damage) =
         if settings.output.json { print_json(&mut client, pattern)? } else { print_table(&mut client, pattern)? };
-    if is_empty {
+    if is_empty && damage.is_empty() {
         client.note_default_store();
         client.note_nothing_found(&nothing_in_use(pattern));
     }
-    Ok(ExitKind::Ok.exit())
+    Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
 }
 
-/// Returns whether no key was found.
-fn print_table(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result<bool> {
-    let rows = search(client, pattern, |search| search.held_as(Row::of))?;
+/// Returns whether no key was printed, and those that could not be.
+fn print_table(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result<(bool, Damage)> {
+    let (rows, damage) = search(client, pattern, |search| search.held_as(Row::of))?;
     let is_empty = rows.is_empty();
     if !is_empty {
         client.flush();
         report::print(&table(rows.into_values().collect(), Screen::width()))?;
     }
-    Ok(is_empty)
+    Ok((is_empty, damage))
 }
 
-/// Returns whether no key was found.
-fn print_json(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result<bool> {
-    let lines = search(client, pattern, |search| search.held_as(|view| to_raw_value(&view)))?;
+/// Returns whether no key was printed, and those that could not be.
+fn print_json(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result<(bool, Damage)> {
+    let (lines, damage) = search(client, pattern, |search| search.held_as(|view| to_raw_value(&view)))?;
     let lines: Vec<_> = lines.into_values().collect::<Result<_, _>>()?;
     for part in lines.chunks(LINES_AT_ONCE) {
         client.print(part, String::new)?;
     }
-    Ok(lines.is_empty())
+    Ok((lines.is_empty(), damage))
 }
 
 /// What an empty list means.

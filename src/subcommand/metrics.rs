@@ -9,14 +9,14 @@ use crate::exit::{Exit, ExitKind};
 use crate::report::{self, Notice, metrics};
 use crate::settings::Settings;
 
-/// Prints the metrics, or replaces `output` with them (73 if that fails). After any error the old file stays.
+/// Prints the metrics, or replaces `output` with them (73 if that fails). If the store fails, the old file stays.
 pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let mut totals = BTreeMap::new();
     let keeps_log = client.store.keeps_records();
     // The permissions that were enough for the present state of keys must stay enough.
     let is_optional = client.store.has_separate_log();
-    let (found, has_log) = search(&mut client, pattern, |search| {
+    let ((mut found, has_log), damage) = search(&mut client, pattern, |search| {
         let found = search.known()?;
         let keys: Vec<_> = found.keys().cloned().collect();
         match search.read_logs(&keys, 0, |key, log| totals.extend([(key.clone(), log.totals)])) {
@@ -26,6 +26,8 @@ pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>
             read => read.map(|()| (found, keeps_log)),
         }
     })?;
+    // Zeros would say that the key is free, or that it never ran.
+    found.retain(|key, _| !damage.has(key));
     let with_totals = |(key, status)| (client.view(&key, &status), totals.remove(&key).unwrap_or_default());
     let keys: Vec<_> = found.into_iter().map(with_totals).collect();
     if keys.is_empty() {
@@ -37,5 +39,5 @@ pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>
             .map_err(|error| ExitKind::CannotCreate.error(Notice::MetricsNotWritten(path, &error).to_string()))?,
         None => report::print(&text)?,
     }
-    Ok(ExitKind::Ok.exit())
+    Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
 }

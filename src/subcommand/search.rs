@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::client::{Client, catch_sigint};
+use super::damage::{Damage, why_damaged};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
 use crate::history::History;
@@ -48,18 +49,19 @@ pub(super) struct KeySearch<'a, 'b> {
     client: &'a mut Client<'b>,
     pattern: Option<&'a str>,
     progress: ProgressLine,
+    damage: Damage,
 }
 
-/// Runs `work`, then removes the progress line.
+/// Runs `work`, then removes the progress line. Also returns the keys that were left out as damaged.
 pub(super) fn search<'a, 'b, T>(
     client: &'a mut Client<'b>,
     pattern: Option<&'a str>,
     work: impl FnOnce(&mut KeySearch<'a, 'b>) -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
+) -> anyhow::Result<(T, Damage)> {
     let logger = client.logger.clone();
     let cancel = client.cancel.clone();
     let progress = ProgressLine { logger, cancel, redraw_at: BootInstant::now() + PROGRESS_AFTER, is_drawn: false };
-    let mut search = KeySearch { client, pattern, progress };
+    let mut search = KeySearch { client, pattern, progress, damage: Damage::default() };
     let done = work(&mut search);
     if search.progress.is_drawn {
         search.progress.logger.finish(PROGRESS_AFTER);
@@ -71,7 +73,7 @@ pub(super) fn search<'a, 'b, T>(
     if let Some(warning) = search.client.store.warning() {
         search.client.logger.log(&Notice::Warning(&warning));
     }
-    done
+    Ok((done?, search.damage))
 }
 
 impl KeySearch<'_, '_> {
@@ -96,8 +98,8 @@ impl KeySearch<'_, '_> {
         self.read_logs(&found.into_keys().collect::<Vec<_>>(), newest, each)
     }
 
-    /// Calls `each` with the `newest` entries of each key's log. Skips those that this user may not read, and with a
-    /// warning those that are damaged, unless that is all of them.
+    /// Calls `each` with the `newest` entries of each key's log. Skips those that are damaged. Skips those that this
+    /// user may not read too, unless none was read.
     pub(super) fn read_logs(
         &mut self,
         keys: &[Key],
@@ -106,9 +108,7 @@ impl KeySearch<'_, '_> {
     ) -> anyhow::Result<()> {
         let mut batches = keys.chunks(LOGS).rev().collect::<Vec<_>>();
         let mut read = 0;
-        let mut skipped = Vec::new();
-        let has_separate_log = self.client.store.has_separate_log();
-        let is_damage = |error: &anyhow::Error| has_separate_log && ExitKind::of(error) == ExitKind::Config;
+        let mut refusal = None;
         while let Some(batch) = batches.pop() {
             let goes_on = self.progress.show(&Notice::ReadingLogs { read, all: keys.len() });
             if !goes_on {
@@ -119,18 +119,17 @@ impl KeySearch<'_, '_> {
                     read += batch.len();
                     batch.iter().zip(logs).for_each(|(key, log)| each(key, log));
                 }
-                Err(error) if ExitKind::of(&error) != ExitKind::Refused && !is_damage(&error) => return Err(error),
+                Err(error) if ExitKind::of(&error) != ExitKind::Refused && why_damaged(&error).is_none() => {
+                    return Err(error);
+                }
                 Err(_) if batch.len() > 1 => batches.extend(batch.chunks(1).rev()),
-                Err(error) => skipped.push(error),
+                Err(error) => match why_damaged(&error) {
+                    Some(why) => self.damage.add(&batch[0], why),
+                    None => refusal = Some(error),
+                },
             }
         }
-        if read == 0 {
-            return skipped.pop().map_or(Ok(()), Err);
-        }
-        for error in skipped.into_iter().filter(is_damage) {
-            self.client.logger.log(&Notice::Warning(&error.to_string()));
-        }
-        Ok(())
+        refusal.filter(|_| read == 0).map_or(Ok(()), Err)
     }
 
     fn find<T>(
@@ -142,8 +141,10 @@ impl KeySearch<'_, '_> {
         let mut found = BTreeMap::new();
         let mut visit = |event| match event {
             SearchEvent::Key(listed) => {
-                let kept = keep(&listed.key, listed.look);
-                found.insert(listed.key, kept);
+                if let Some(listed) = self.damage.intact(*listed) {
+                    let kept = keep(&listed.key, listed.look);
+                    found.insert(listed.key, kept);
+                }
                 true
             }
             SearchEvent::Searched(searched, all) => {

@@ -85,17 +85,17 @@ struct SpreadView {
 pub fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let mut views = Vec::new();
-    search(&mut client, pattern, |search| {
+    let ((), damage) = search(&mut client, pattern, |search| {
         search.logs(MOST_ENTRIES, |key, log| views.push(StatsView::new(key.as_str(), &log, since)))
     })?;
-    if views.is_empty() {
+    if !views.is_empty() {
+        client.print(&views, || table(&views, Screen::width()))?;
+    } else if damage.is_empty() {
         client.note_default_store();
         let which = pattern.map(|pattern| format!(" that matches {}", ticked(pattern))).unwrap_or_default();
         client.note_nothing_found(&format!("no key{which} has a log"));
-    } else {
-        client.print(&views, || table(&views, Screen::width()))?;
     }
-    Ok(ExitKind::Ok.exit())
+    Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
 }
 
 /// On a terminal of `width` columns there is a bar, and a table that would wrap is split into three.

@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::client::Client;
+use super::damage::{Damage, why_damaged};
 use crate::exit::Exit;
 use crate::key::Key;
 use crate::report::table::{Shrink, aligned_within};
@@ -30,7 +31,8 @@ struct TtlView<'a> {
 /// Prints the time left, one line per key, labelled if there are several. Exits 1 if any key is free.
 pub fn ttl(settings: &Settings, keys: &[Key], ms: bool) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let views = client.views(keys)?;
+    let (views, damage) =
+        Damage::read_each(keys, why_damaged, |key| client.inspect(key).map(|status| client.view(key, &status)))?;
     for view in &views {
         client.note_servers(view);
     }
@@ -42,12 +44,13 @@ pub fn ttl(settings: &Settings, keys: &[Key], ms: bool) -> anyhow::Result<Exit> 
         left_ms: k.left_ms,
         servers: &k.servers,
     });
-    client.print(json, || text(&views, ms))?;
-    Ok(client.explain_free(&views))
+    client.print(json, || text(&views, keys.len(), ms))?;
+    Ok(damage.report(&client.logger, client.explain_free(&views)))
 }
 
-fn text(views: &[KeyView], as_ms: bool) -> String {
-    if let [view] = views {
+/// The form depends on how many keys were `asked` for, not on how many could be read.
+fn text(views: &[KeyView], asked: usize, as_ms: bool) -> String {
+    if let ([view], 1) = (views, asked) {
         return left(view, as_ms) + "\n";
     }
     let rows = views.iter().map(|view| vec![shown(&view.key, 120), left(view, as_ms)]).collect();

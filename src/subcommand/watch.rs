@@ -13,6 +13,7 @@ use nix::poll::PollFlags;
 use serde::Serialize;
 
 use super::client::Client;
+use super::damage::Damage;
 use super::inspect::{add_revocations, blocks};
 use super::list::{Row, nothing_in_use, table};
 use super::paused::paused;
@@ -21,16 +22,17 @@ use crate::exit::{Error, Exit, ExitKind};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::report::{KeyView, Keyboard, Notice, OnceView, Screen, and_more};
+use crate::report::{self, KeyView, Keyboard, Notice, OnceView, Screen, and_more};
 use crate::settings::{Settings, Watched};
 use crate::signal::{self, Signals};
-use crate::store::{KeyStatus, SearchEvent, Store, StoreResult};
+use crate::store::{KeyStatus, SearchEvent, Store, StoreError, StoreResult};
 use crate::text::{escape, instant, local_time, local_zone, shown};
 use crate::timing;
 
 const EVERY: Duration = Duration::from_secs(1);
 
 type KeyViews = BTreeMap<Key, KeyView>;
+type Reading = StoreResult<(KeyViews, Damage)>;
 
 #[derive(Serialize)]
 struct ChangeView<'a> {
@@ -39,7 +41,7 @@ struct ChangeView<'a> {
     seen_at: String,
 }
 
-/// Runs until `q`, a signal, a closed pipe, or an error that no retry can cure.
+/// Runs until `q`, a signal, a closed pipe, a damaged key, or an error that no retry can cure.
 pub fn watch(settings: &Settings, watched: &Watched) -> anyhow::Result<Exit> {
     // Before any thread starts, so that all inherit the mask.
     let signals = (Screen::is_available() && !settings.output.json).then(Signals::block_all).transpose()?;
@@ -56,7 +58,7 @@ pub fn watch(settings: &Settings, watched: &Watched) -> anyhow::Result<Exit> {
 
 /// The readings of the store, and the descriptor that announces one.
 struct Feed {
-    readings: Receiver<StoreResult<KeyViews>>,
+    readings: Receiver<Reading>,
     notifier: Cancel,
 }
 
@@ -85,7 +87,7 @@ impl Feed {
     }
 
     /// The latest reading, if there is a new one.
-    fn take(&self) -> Result<Option<StoreResult<KeyViews>>, Error> {
+    fn take(&self) -> Result<Option<Reading>, Error> {
         self.notifier.clear();
         match self.readings.try_iter().last() {
             Some(Err(error)) if !error.is_transient() => Err(error.into()),
@@ -94,29 +96,39 @@ impl Feed {
     }
 }
 
-fn read(store: &mut dyn Store, watched: &Watched, step: Duration) -> StoreResult<KeyViews> {
-    let mut views = KeyViews::new();
-    let name = store.name();
+fn read(store: &mut dyn Store, watched: &Watched, step: Duration) -> Reading {
     match watched {
-        Watched::Keys(keys) => {
-            for key in keys {
-                let status = store.look(key, BootInstant::now() + step)?;
-                let mut view = KeyView::new(key.as_str(), &name, &status);
-                view.paused = paused(store, key, &status);
-                add_revocations(store, key, &mut view);
-                let records = store.once_records(key, BootInstant::now() + step).unwrap_or_default();
-                (view.done, view.started) = OnceView::latest(&records);
-                views.insert(key.clone(), view);
-            }
-        }
-        Watched::Matching(pattern) => store.search(pattern.as_deref(), step, &mut |event| {
-            if let SearchEvent::Key(listed) = event {
-                views.insert(listed.key.clone(), KeyView::new(listed.key.as_str(), &name, &listed.look));
-            }
-            true
-        })?,
+        Watched::Keys(keys) => read_keys(store, keys, step),
+        Watched::Matching(pattern) => read_matching(store, pattern.as_deref(), step),
     }
-    Ok(views)
+}
+
+fn read_keys(store: &mut dyn Store, keys: &[Key], step: Duration) -> Reading {
+    let why_damaged = |error: &StoreError| matches!(error, StoreError::Config(_)).then(|| error.to_string());
+    let (views, damage) = Damage::read_each(keys, why_damaged, |key| {
+        let status = store.look(key, BootInstant::now() + step)?;
+        let mut view = KeyView::new(key.as_str(), &store.name(), &status);
+        view.paused = paused(store, key, &status);
+        add_revocations(store, key, &mut view);
+        let records = store.once_records(key, BootInstant::now() + step).unwrap_or_default();
+        (view.done, view.started) = OnceView::latest(&records);
+        Ok((key.clone(), view))
+    })?;
+    Ok((views.into_iter().collect(), damage))
+}
+
+fn read_matching(store: &mut dyn Store, pattern: Option<&str>, step: Duration) -> Reading {
+    let mut views = KeyViews::new();
+    let mut damage = Damage::default();
+    let name = store.name();
+    store.search(pattern, step, &mut |event| {
+        let SearchEvent::Key(listed) = event else { return true };
+        if let Some(listed) = damage.intact(*listed) {
+            views.insert(listed.key.clone(), KeyView::new(listed.key.as_str(), &name, &listed.look));
+        }
+        true
+    })?;
+    Ok((views, damage))
 }
 
 fn redraw(client: &Client<'_>, feed: &Feed, signals: &Signals, watched: &Watched) -> anyhow::Result<Exit> {
@@ -129,8 +141,8 @@ fn redraw(client: &Client<'_>, feed: &Feed, signals: &Signals, watched: &Watched
     loop {
         let mut inputs: Vec<(&dyn AsFd, _)> = vec![(signals, PollFlags::POLLIN)];
         inputs.extend(keyboard.listen().map(|terminal| (terminal as &dyn AsFd, PollFlags::POLLIN)));
-        let body = views.as_ref().map(|views| body(views, watched, Screen::size().0)).unwrap_or_default();
-        screen.draw(&format!("{title}\n{}\n{body}", trouble.as_deref().unwrap_or("q quits")))?;
+        let text = views.as_ref().map(|views| body(views, watched, Screen::size().0)).unwrap_or_default();
+        screen.draw(&format!("{title}\n{}\n{text}", trouble.as_deref().unwrap_or("q quits")))?;
         poll::wait(&inputs, &feed.notifier, BootInstant::now() + EVERY);
         while let Some(received) = signals.read() {
             if signal::is_job_control(received.signal) {
@@ -146,7 +158,16 @@ fn redraw(client: &Client<'_>, feed: &Feed, signals: &Signals, watched: &Watched
             return Ok(ExitKind::Ok.exit());
         }
         match feed.take()? {
-            Some(Ok(latest)) => {
+            Some(Ok((latest, damage))) if !damage.is_empty() => {
+                // What is drawn on the screen vanishes with it.
+                drop((screen, keyboard));
+                if !latest.is_empty() {
+                    let others: Vec<_> = latest.into_values().collect();
+                    report::print(&body(&others, watched, Screen::size().0))?;
+                }
+                return Ok(damage.report(&client.logger, ExitKind::Ok.exit()));
+            }
+            Some(Ok((latest, _))) => {
                 let held = latest.values().filter(|view| !view.free).count();
                 let now_ms = wall_ms();
                 title = format!("{} {}  {held} held in {store}", local_time(now_ms), local_zone([now_ms]));
@@ -179,15 +200,19 @@ fn print_changes(client: &Client<'_>, feed: &Feed) -> anyhow::Result<Exit> {
             is_stale = reading.is_err();
             client.logger.log(&reading.as_ref().err().map_or(Notice::WatchResumed, Notice::WatchStale));
         }
-        let Ok(latest) = reading else { continue };
+        let Ok((latest, damage)) = reading else { continue };
         let free = KeyStatus::default();
         let now_ms = wall_ms();
-        let gone = known.keys().filter(|key| !latest.contains_key(key)).map(|key| client.view(key, &free));
+        let gone =
+            known.keys().filter(|key| !latest.contains_key(key) && !damage.has(key)).map(|key| client.view(key, &free));
         let changed =
             latest.iter().filter(|(key, view)| known.get(key).map(change_signature) != Some(change_signature(view)));
         let views: Vec<_> = gone.chain(changed.map(|(_, view)| view.clone())).collect();
         let json = views.iter().map(|key| ChangeView { key, seen_at: instant(now_ms) });
         client.print(json, || views.iter().map(|view| line(view, now_ms)).collect())?;
+        if !damage.is_empty() {
+            return Ok(damage.report(&client.logger, ExitKind::Ok.exit()));
+        }
         known = latest;
     }
     Ok(ExitKind::Ok.exit())

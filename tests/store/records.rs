@@ -100,8 +100,13 @@ fn a_record_that_cannot_be_read_is_kept_and_stops_no_lock<P: OtherClient>(fixtur
         .assert_only_message(78, "once/job.6 is damaged, or a newer");
     fixture.rlock(["history", "job"]).done().assert_only_message(78, "log/job is damaged, or a newer rlock's");
     fixture.run("other", &["true"]).done().is(0, "");
-    let stats = fixture.rlock(["stats"]).done().code(0);
+    let stats = fixture.rlock(["stats"]).done().code(78);
     assert!(stats.stdout.contains("other") && stats.stderr.contains("log/job is damaged"), "{stats:?}");
+    for args in [&["metrics"][..], &["history", "job", "other", "--json"]] {
+        let done = fixture.rlock(args).done();
+        done.assert_message(78, &["log/job is damaged"]);
+        assert!(done.stdout.contains("\"other\""), "{done:?}");
+    }
     let stored = fixture.store.read();
     assert!(items.iter().all(|(path, value, _)| stored[path] == *value));
 }

@@ -26,12 +26,13 @@ use super::Local;
 use super::client::key_dir::{KeyDir, key_in, name_of};
 use super::client::path::{file_id, names_in};
 use super::client::root::Root;
+use super::listed::{of_unknown_key, selected};
 use super::url::LocalUrl;
 use crate::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Limit, Op, OpResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::history::{History, LogEntry, LogEvent, MOST_MINOR_ENTRIES, Retention, RunResult, Totals, keep_newest};
 use crate::key::Key;
-use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob, policy};
+use crate::store::{KeyStatus, SearchEvent, StoreError, StoreResult, policy};
 use crate::{sys, timing};
 
 /// The subdirectory with one log per key.
@@ -286,6 +287,11 @@ fn vanished(grant: LogEntry, at_ms: u64) -> LogEntry {
     LogEntry { at_ms, event: LogEvent::Lost, result: Some(RunResult::Lost), waited_ms: None, ..grant }
 }
 
+/// The key whose files have this name. If the name was cut, only a log tells it; without one it is empty.
+pub(super) fn key_named(url: &LocalUrl, name: &str) -> StoreResult<String> {
+    key_in(name).map_or_else(|| read(url, name).map(|log| log.key), Ok)
+}
+
 pub(super) fn search(
     url: &LocalUrl,
     pattern: Option<&str>,
@@ -296,16 +302,12 @@ pub(super) fn search(
         Some(names) => names.map_err(url.cannot("list the logs"))?,
     };
     for (name, searched) in names.iter().filter(|name| !name.starts_with('.')).zip(0..) {
-        let key = key_in(name).map_or_else(|| read(url, name).map(|log| log.key), Ok)?;
-        if glob::selects(pattern, &key)
-            && let Ok(key) = Key::parse(&key)
-        {
-            let listed = Listed { key, look: KeyStatus::default() };
-            if !each(SearchEvent::Key(Box::new(listed))) {
-                break;
-            }
-        }
-        if !each(SearchEvent::Searched(searched, Some(names.len() as u64))) {
+        let listed = match key_named(url, name) {
+            Err(StoreError::Config(why)) => of_unknown_key(name, why),
+            key => selected(pattern, &key?, KeyStatus::default()),
+        };
+        let goes_on = listed.is_none_or(|listed| each(SearchEvent::Key(Box::new(listed))));
+        if !goes_on || !each(SearchEvent::Searched(searched, Some(names.len() as u64))) {
             break;
         }
     }

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use super::Local;
 use super::client::key_dir::{Access, KeyDir, key_in, name_of};
 use super::layout::newer::NewerRecord;
 use super::layout::{Decoded, queue};
+use super::listed::{of_unknown_key, selected};
+use super::{Local, history};
 use crate::claim::{Entry, State};
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
-use crate::store::{KeyStatus, Listed, SearchEvent, StoreResult, glob};
+use crate::store::{KeyStatus, SearchEvent, StoreError, StoreResult, glob};
 use crate::text;
 
 impl Local {
@@ -37,13 +38,17 @@ impl Local {
                 break;
             }
             let deadline = BootInstant::now() + step;
-            let found = self.retry_if_empty(deadline, |store| store.inspect_dir(&name, None, deadline))?;
-            let Some((key, status)) = found else { continue };
-            if !glob::selects(pattern, &key) || status.is_unknown() {
-                continue;
-            }
-            let Ok(key) = Key::parse(&key) else { continue };
-            if !each(SearchEvent::Key(Box::new(Listed { key, look: status }))) {
+            let listed = match self.retry_if_empty(deadline, |store| store.inspect_dir(&name, None, deadline)) {
+                Ok(Some((key, status))) if !status.is_unknown() => selected(pattern, &key, status),
+                Ok(_) => None,
+                Err(StoreError::Config(why)) => match history::key_named(&self.url, &name) {
+                    Ok(key) if Key::parse(&key).is_ok() => selected(pattern, &key, KeyStatus::damaged(why)),
+                    _ => of_unknown_key(&name, why),
+                },
+                Err(error) => return Err(error),
+            };
+            let Some(listed) = listed else { continue };
+            if !each(SearchEvent::Key(Box::new(listed))) {
                 break;
             }
         }

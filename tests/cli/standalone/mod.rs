@@ -1,5 +1,6 @@
 //! Tests that set up their own servers and directories, whatever the deployment.
 
+mod damaged_keys;
 mod descriptors;
 mod errors;
 mod force_release;

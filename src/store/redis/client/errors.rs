@@ -227,7 +227,7 @@ impl Context<'_> {
         }
         let is_eval = ["eval", "scripting", "scripts"].iter().any(|word| message.to_lowercase().contains(word));
         let what = if is_eval { "Lua scripts (EVAL and EVALSHA), which" } else { "a command that" };
-        let advice = format!("have it enabled under its own name or, {BYPASS_PROXY}");
+        let advice = format!("{} or, {BYPASS_PROXY}", StoreError::LACKS_COMMAND);
         Config(format!("{url} lacks {what} rlock needs: {message}; {advice}"))
     }
 

@@ -1,0 +1,72 @@
+//! Keys whose record or log cannot be read. A subcommand shows the other keys, names these, and then exits 78.
+
+use std::collections::BTreeMap;
+
+use crate::exit::{Exit, ExitKind};
+use crate::key::Key;
+use crate::report::{Logger, Notice, ticked};
+use crate::store::{Listed, StoreError};
+
+/// The damaged keys found so far, each with the store's message.
+#[derive(Default)]
+pub(super) struct Damage(BTreeMap<Key, String>);
+
+impl Damage {
+    /// Reads each of `keys` that can be read. If all fail alike, the fault is the store's, and is returned as an error.
+    /// `why_damaged` gives the message of an error that may be about one key alone.
+    pub(super) fn read_each<'a, T, E>(
+        keys: impl IntoIterator<Item = &'a Key>,
+        why_damaged: impl Fn(&E) -> Option<String>,
+        mut read: impl FnMut(&'a Key) -> Result<T, E>,
+    ) -> Result<(Vec<T>, Self), E> {
+        let mut damage = Self::default();
+        let mut values = Vec::new();
+        let mut last = None;
+        for key in keys {
+            match read(key) {
+                Ok(value) => values.push(value),
+                Err(error) => {
+                    let Some(why) = why_damaged(&error) else { return Err(error) };
+                    damage.add(key, why);
+                    last = Some(error);
+                }
+            }
+        }
+        let all_fail_alike = values.is_empty() && damage.0.values().min() == damage.0.values().max();
+        last.filter(|_| all_fail_alike).map_or(Ok((values, damage)), Err)
+    }
+
+    pub(super) fn add(&mut self, key: &Key, why: String) {
+        self.0.insert(key.clone(), why);
+    }
+
+    /// Returns the result of a search if it is intact, and otherwise notes it.
+    pub(super) fn intact(&mut self, listed: Listed) -> Option<Listed> {
+        let Some(why) = listed.look.damage() else { return Some(listed) };
+        self.add(&listed.key, why.into());
+        None
+    }
+
+    pub(super) fn has(&self, key: &Key) -> bool {
+        self.0.contains_key(key)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Names the damaged keys. Returns exit code 78 if there is one, and else `otherwise`.
+    pub(super) fn report(&self, logger: &Logger, otherwise: Exit) -> Exit {
+        for (key, why) in &self.0 {
+            let error = StoreError::Config(format!("{} is not shown: {why}", ticked(key.as_str())));
+            logger.log(&Notice::StoreFailed(&error));
+        }
+        if self.is_empty() { otherwise } else { ExitKind::Config.exit() }
+    }
+}
+
+/// The message of a request's error, if that may be about its key alone.
+pub(super) fn why_damaged(error: &anyhow::Error) -> Option<String> {
+    let why = format!("{error:#}");
+    (ExitKind::of(error) == ExitKind::Config && !why.contains(StoreError::LACKS_COMMAND)).then_some(why)
+}

@@ -1,0 +1,103 @@
+//! A subcommand over many keys shows the others, names a damaged one, and exits 78.
+
+use std::fs;
+use std::path::Path;
+
+use kit::{Directory, Fixture, Quorum, Redis, Server, TestStore};
+
+use crate::support::tmux::Terminal;
+
+fn holding<P: TestStore>(fixture: Fixture<P>, bad: &str) -> Fixture<P> {
+    fixture.rlock(["acquire", "--ttl=1h", "-k", "ant", "-k", bad, "-k", "zebra"]).done().code(0);
+    fixture
+}
+
+/// Applies `damage` to the entry of the bad key in a `folder` of the store.
+fn damaged(bad: &str, folder: &str, damage: fn(&Path)) -> Fixture<Directory> {
+    let fixture = holding(Fixture::<Directory>::new(), bad);
+    let mut entries = fs::read_dir(fixture.store.path().join(folder)).unwrap().flatten();
+    damage(&entries.find(|entry| entry.file_name().to_string_lossy().starts_with("bad")).unwrap().path());
+    fixture
+}
+
+fn overwrite(directory: &Path) {
+    for copy in ["a", "b"] {
+        fs::write(directory.join(copy), "junk").unwrap();
+    }
+}
+
+fn replace_by_directory(file: &Path) {
+    fs::remove_file(file).unwrap();
+    fs::create_dir(file).unwrap();
+}
+
+/// A short key, and one that is too long for a file name.
+fn bad_keys() -> [String; 2] {
+    ["bad".into(), "bad".repeat(100)]
+}
+
+#[track_caller]
+fn shows_the_others<P: TestStore>(fixture: &Fixture<P>, bad: &str, lines: &[&str]) {
+    for line in lines {
+        for json in [None, (*line != "metrics").then_some("--json")] {
+            let done = fixture.rlock(line.replace("bad", bad).split(' ').chain(json)).done();
+            assert!(done.stdout.contains("ant") && done.stdout.contains("zebra"), "{line}: {done:?}");
+            assert!(![r#""key":"bad"#, r#"key="bad"#].iter().any(|key| done.stdout.contains(key)), "{line}: {done:?}");
+            done.assert_message(78, &["`bad", "is not shown"]);
+        }
+    }
+}
+
+#[test]
+fn a_damaged_record_hides_no_other_key() {
+    for bad in bad_keys() {
+        let fixture = damaged(&bad, "keys", overwrite);
+        shows_the_others(&fixture, &bad, &["list", "list -qq", "list --watch", "metrics", "ttl bad zebra ant free"]);
+        shows_the_others(&fixture, &bad, &["inspect ant bad zebra", "inspect --watch ant bad zebra"]);
+        let rlock = |line: &str| fixture.rlock(line.replace("bad", &bad).split(' ')).done();
+        assert!(rlock("ttl bad ant").stdout.starts_with("ant "));
+        assert!(rlock("list z*").code(0).stdout.contains("zebra"));
+        assert!(rlock("check bad zebra --max-held=1h").code(78).stdout.contains("OK - zebra"));
+        rlock("metrics --output=out.prom").code(78);
+        assert!(fixture.written("out.prom").contains("zebra"));
+        rlock("force-release --yes --now *").assert_message(64, &["ant", "zebra"]);
+        rlock("force-release --yes --now bad zebra").code(78);
+        assert!(!fixture.is_held("zebra"));
+    }
+}
+
+#[test]
+#[ignore = "needs tmux"]
+fn a_watch_leaves_the_others_on_the_terminal() {
+    let fixture = damaged("bad", "keys", overwrite);
+    let terminal = Terminal::open(&fixture);
+    terminal.line("$R list --watch; echo code $?");
+    terminal.shows("code 78");
+    let screen = terminal.screen();
+    assert!(screen.contains("zebra") && screen.contains("`bad` is not shown"), "{screen}");
+}
+
+#[test]
+fn an_unreadable_local_log_hides_no_other() {
+    for bad in bad_keys() {
+        let fixture = damaged(&bad, "logs", replace_by_directory);
+        shows_the_others(&fixture, &bad, &["stats", "history bad zebra ant"]);
+        let metrics = fixture.rlock(["metrics"]).done().code(78).stdout;
+        assert!(metrics.contains("rlock_runs_total{key=\"zebra\"") && !metrics.contains("bad"), "{metrics}");
+    }
+}
+
+#[test]
+fn a_damaged_log_on_redis_hides_no_other() {
+    fn on(fixture: &Fixture<impl TestStore>, servers: &[Server]) {
+        for server in servers {
+            server.query::<()>(&["SET", "bad:rlock1:log:{bad}", "junk"]);
+        }
+        shows_the_others(fixture, "bad", &["stats", "metrics", "history bad zebra ant"]);
+        fixture.rlock(["metrics", "bad"]).done().assert_message(78, &["`bad` is not shown"]);
+    }
+    let single = holding(Fixture::<Redis>::on(Server::start()), "bad");
+    on(&single, std::slice::from_ref(single.server()));
+    let quorum = holding(Fixture::<Quorum<3>>::new(), "bad");
+    on(&quorum, quorum.store.servers());
+}
