@@ -6,6 +6,7 @@ pub mod http;
 pub(crate) mod password_command;
 pub mod poll;
 pub(crate) mod reread;
+pub(crate) mod servers;
 pub(crate) mod stream;
 pub mod tls;
 pub(crate) mod url;

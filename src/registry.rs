@@ -8,16 +8,16 @@ use crate::claim::{ClaimOptions, Limit};
 use crate::exit::{Error, ExitKind};
 use crate::store::etcd::EtcdUrl;
 use crate::store::redis::Deployment;
-use crate::store::{Access, Requirement, Store, StoreUrl, consul, local, quorum, redis, zk};
+use crate::store::{Access, NamesServers, Requirement, Server, Store, StoreUrl, consul, local, quorum, redis, zk};
 
 /// Parses the rest of a URL after its prefix.
 type Parse = fn(&str) -> Result<Url, String>;
 
 /// One line for each form of URL; the first prefix that matches, in either case, wins.
 const STORES: &[(&[&str], Parse)] = &[
-    (&["local:///"], |rest| local::LocalUrl::parse(&format!("/{rest}")).map(Url::new)),
+    (&["local:///"], |rest| local::LocalUrl::parse(&format!("/{rest}")).map(Url::of_directory)),
     (&["local://"], |_| Err("names a host, but the local store has none; write local: or local:/path".into())),
-    (&["local:"], |rest| local::LocalUrl::parse(rest).map(Url::new)),
+    (&["local:"], |rest| local::LocalUrl::parse(rest).map(Url::of_directory)),
     (&["zk://"], |rest| zk::ZkUrl::parse(rest, false).map(Url::new)),
     (&["zks://"], |rest| zk::ZkUrl::parse(rest, true).map(Url::new)),
     (&["consul://"], |rest| consul::ConsulUrl::parse(rest, false).map(Url::new)),
@@ -44,18 +44,35 @@ const FORMS: &str = "write local:, redis://host:6379, unix:///path, etcd://host,
 
 /// The URL of any store.
 #[derive(Clone, Debug)]
-pub struct Url(Arc<dyn StoreUrl>);
+pub struct Url {
+    store: Arc<dyn StoreUrl>,
+    servers: Vec<Server>,
+}
 
 impl Url {
-    fn new(url: impl StoreUrl + 'static) -> Self {
-        Self(Arc::new(url))
+    fn new(url: impl StoreUrl + NamesServers + 'static) -> Self {
+        Self { servers: url.servers(), store: Arc::new(url) }
+    }
+
+    fn of_directory(url: local::LocalUrl) -> Self {
+        Self { store: Arc::new(url), servers: Vec::new() }
+    }
+
+    fn parse_quorum(urls: &[&str]) -> Result<Self, String> {
+        let mut servers = Vec::new();
+        let quorum = quorum::QuorumUrl::parse(urls, |text| {
+            let one = Self::parse(text)?;
+            servers.extend(one.servers);
+            Ok(one.store)
+        })?;
+        Ok(Self { store: Arc::new(quorum), servers })
     }
 
     /// This user's default local store, and whether it can exist: a user without a home has none.
     pub fn local() -> (Self, bool) {
         let own = local::LocalUrl::own();
         let exists = own.no_home.is_none();
-        (Self::new(own), exists)
+        (Self::of_directory(own), exists)
     }
 
     /// Stands for a server that is not configured yet.
@@ -83,7 +100,7 @@ impl Url {
         // A blank alone does not make a list: it may be part of a path.
         let urls: Vec<_> = text.split(' ').filter(|url| !url.is_empty()).collect();
         if urls.iter().skip(1).any(|url| has_scheme(url)) {
-            return quorum::QuorumUrl::parse(&urls, |one| Self::parse(one).map(|url| url.0)).map(Self::new);
+            return Self::parse_quorum(&urls);
         }
         for (prefixes, parse) in STORES {
             if let Some(rest) = prefixes.iter().find_map(|prefix| after_scheme(text, prefix)) {
@@ -95,12 +112,17 @@ impl Url {
 
     /// See [`StoreUrl::with_access`].
     pub(crate) fn or_access(self, defaults: &Access) -> Self {
-        self.0.with_access(defaults).map_or(self, Self)
+        Self { store: self.store.with_access(defaults).unwrap_or(self.store), ..self }
+    }
+
+    /// Whether `other` names every server of this URL.
+    pub(crate) fn is_within(&self, other: &Self) -> bool {
+        self.servers.iter().all(|server| server.is_among(&other.servers))
     }
 
     /// The store's name for messages, without user and password.
     pub fn name(&self) -> String {
-        self.0.to_string()
+        self.store.to_string()
     }
 }
 
@@ -108,7 +130,7 @@ impl Deref for Url {
     type Target = dyn StoreUrl;
 
     fn deref(&self) -> &Self::Target {
-        self.0.as_ref()
+        self.store.as_ref()
     }
 }
 

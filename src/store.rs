@@ -47,6 +47,7 @@ use crate::exit::{Error, ExitKind};
 use crate::history::{History, LogEntry, Retention};
 pub use crate::key::Key;
 pub use crate::net::cancel::Cancel;
+pub(crate) use crate::net::servers::{NamesServers, Server};
 use crate::net::tls::TlsFiles;
 use crate::once::OnceRecord;
 use crate::timing;

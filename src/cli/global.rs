@@ -26,7 +26,7 @@ pub struct Global {
     /// etcd is etcd[s]://HOST,HOST,HOST, ZooKeeper is zk[s]://HOST,HOST,HOST[/CHROOT], and Consul is consul[s]://HOST;
     /// see rlock-etcd(7), rlock-zookeeper(7) and rlock-consul(7). In every scheme, the s means TLS. A bare etcd: or
     /// consul: takes the address from ETCDCTL_ENDPOINTS or CONSUL_HTTP_ADDR. The variables that etcdctl and consul have
-    /// for logins and TLS serve where rlock has no setting of its own.
+    /// for logins and TLS serve where rlock has no setting of its own, unless that address is another store's.
     ///
     /// local: is a per-user directory on this host: /run/rlock for root, ~/.local/state/rlock for everyone else. If no
     /// store is configured, rlock uses it and prints a notice; RLOCK_URL=local: silences the notice. A local:/PATH

@@ -140,7 +140,7 @@ impl TlsClient {
         let connection = config(provider, verifier, loaded.identity)
             .and_then(|config| ClientConnection::new(Arc::new(config), name))
             .map_err(|err| unusable(format!("cannot set up TLS: {err}")))?;
-        Ok(TlsSession::new(connection, self.files.clone()))
+        Ok(TlsSession::new(connection, self.files.clone(), self.checks.left_out.clone()))
     }
 }
 

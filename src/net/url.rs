@@ -82,7 +82,9 @@ pub(crate) fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
 
 /// Quotes a query key only if it looks like one.
 pub(crate) fn unknown(name: &str) -> String {
-    let plain =
-        !name.is_empty() && name.len() <= 20 && name.bytes().all(|b| b.is_ascii_lowercase() || b"_-".contains(&b));
-    if plain { format!("has the unknown parameter `?{name}=`") } else { format!("has an unknown `?` query; {ENCODE}") }
+    let is_plain =
+        (1..=40).contains(&name.len()) && name.bytes().all(|b| b.is_ascii_alphabetic() || b"_-.".contains(&b));
+    let which =
+        if is_plain { &format!("the unknown parameter `?{name}=`") } else { "an unknown parameter after its `?`" };
+    format!("has {which}; correct or remove it")
 }

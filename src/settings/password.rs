@@ -63,7 +63,7 @@ pub(super) fn resolve(
 }
 
 /// Whether both URLs have the same servers and user.
-pub(super) fn has_same_login(one: &Url, other: &Url) -> bool {
+fn has_same_login(one: &Url, other: &Url) -> bool {
     one.login().is_some() && one.login() == other.login()
 }
 

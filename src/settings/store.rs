@@ -13,7 +13,7 @@ use super::{StoreSettings, monitoring, tls};
 use crate::cli::{Cli, Global, TaskArgs};
 use crate::exit::{Error, ExitKind};
 use crate::net::password_command::PasswordCommand;
-use crate::net::tls::{TlsChecks, TlsFiles};
+use crate::net::tls::TlsFiles;
 use crate::registry::{self, Url};
 use crate::store::{Access, ClientSettings, Options};
 use crate::suggestion::{StoreChoice, UrlVariable};
@@ -37,8 +37,9 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<
     let url = given.as_ref().map(|given| url(given, global.url_from_environment)).transpose()?;
     // A user without a lock directory gets an error instead of the notice about locking locally.
     let (url, unconfigured) = url.map_or_else(Url::local, |url| (url, false));
-    let mut options = Options { tls: tls::files(global, &url, sources)?, ..Options::default() };
-    let mut access = Access { tls: tls::checks(global, &url, sources)?, ..Access::default() };
+    let (files, checks) = tls::resolve(global, &url, sources)?;
+    let mut options = Options { tls: files, ..Options::default() };
+    let mut access = Access { tls: checks, ..Access::default() };
     let fallback = url.client_settings().map_err(|why| ExitKind::Config.error(why))?;
     match password::resolve(global, &url, given.as_ref(), sources)? {
         Password::File(path) => options.password_file = Some(path),
@@ -46,7 +47,10 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<
         Password::NotApplied { hint } => options.login_hint = Some(hint),
         Password::None => {}
     }
+    let left_out = joined([access.tls.left_out.take(), fallback.left_out.clone()]);
     fall_back(&fallback, &url, &mut options, &mut access);
+    options.login_hint = joined([options.login_hint, left_out.clone()]);
+    access.tls.left_out = left_out;
     let url = url.or_access(&access);
     tls::check_ca_is_used(global, &url)?;
     options.log = monitoring::retention(global, sources)?;
@@ -62,6 +66,10 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<
     Ok(StoreSettings { url, unconfigured, options, timeout, recovery_grace: recovery_grace(global, sources)? })
 }
 
+fn joined(hints: [Option<String>; 2]) -> Option<String> {
+    hints.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
+}
+
 /// Takes the settings of the store's own client where rlock has none.
 fn fall_back(client: &ClientSettings, url: &Url, options: &mut Options, access: &mut Access) {
     if !url.has_password() && options.password_file.is_none() && access.password_command.is_none() {
@@ -69,10 +77,9 @@ fn fall_back(client: &ClientSettings, url: &Url, options: &mut Options, access: 
     }
     access.fallback = client.login.clone();
     let Some(own) = url.tls().first().map(|in_url| in_url.or(&options.tls)) else { return };
-    // Whoever names a CA wants it checked, and a key belongs to its certificate.
-    let is_insecure = client.checks.is_insecure.filter(|_| own.ca.is_none());
+    // A key belongs to its certificate.
     let key = client.files.key.clone().filter(|_| own.cert.is_none());
-    access.tls = access.tls.or(&TlsChecks { is_insecure, ..client.checks.clone() });
+    access.tls = access.tls.or(&client.checks);
     options.tls = options.tls.or(&TlsFiles { key, ..client.files.clone() });
 }
 

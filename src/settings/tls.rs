@@ -1,15 +1,35 @@
 //! Resolves the options for TLS. The store reads the files when it connects.
 
-use super::password::has_same_login;
+use super::file::{File, file_keys};
 use super::sources::{Setting, Sources};
 use crate::cli::Global;
 use crate::exit::{Error, ExitKind};
 use crate::net::tls::{TlsChecks, TlsFiles, is_server_name};
 use crate::registry::Url;
 
+/// The settings to use where `url` has none. If the config file has a `url`, its own are only for the servers in that.
+pub(super) fn resolve(global: &Global, url: &Url, sources: Sources<'_>) -> Result<(TlsFiles, TlsChecks), Error> {
+    let is_file_for_url = sources.file.get("url").is_none() || sources.own_url().is_some_and(|own| url.is_within(&own));
+    let left_out = if is_file_for_url || url.tls().is_empty() { None } else { left_out(sources.file) };
+    let no_file = File::default();
+    let sources = if is_file_for_url { sources } else { Sources { file: &no_file } };
+    let files = files(global, url, sources)?;
+    let mut checks = TlsChecks { left_out, ..checks(global, url, sources)? };
+    checks.verify_if_ca(&files);
+    Ok((files, checks))
+}
+
+fn left_out(file: &File) -> Option<String> {
+    let (_, url) = file.get("url")?;
+    let set: Vec<_> =
+        file_keys().map(|(name, _)| name).filter(|name| name.starts_with("tls-") && file.get(name).is_some()).collect();
+    let why = format!("{url} names other servers: name these there, or give the options");
+    (!set.is_empty()).then(|| format!("rlock left out the config file's {}, since {why}", set.join(", ")))
+}
+
 /// The files to use where `url` names none. An option that would have no effect is refused (64): whoever types it
 /// believes that it protects the connection.
-pub(super) fn files(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsFiles, Error> {
+fn files(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsFiles, Error> {
     let mut in_url = url.tls();
     let mut file = |name, on_cli| {
         let Some(given) = sources.get(name, on_cli) else { return Ok(None) };
@@ -28,24 +48,24 @@ pub(super) fn files(global: &Global, url: &Url, sources: Sources<'_>) -> Result<
     })
 }
 
-/// The checks to make where `url` has no setting. Those of the config file are not for a store other than its own.
-pub(super) fn checks(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsChecks, Error> {
+/// The checks to make where `url` has no setting.
+fn checks(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsChecks, Error> {
     let in_url = url.tls_access();
-    let is_file_for_url =
-        sources.file.get("url").is_none() || sources.own_url().is_some_and(|own| has_same_login(&own, url));
     let mut checks = TlsChecks::default();
     if let Some(given) = sources.get("tls-server-name", global.tls_server_name.as_ref()) {
         check_use(&given, "tls-server-name", url, in_url.iter().all(|access| access.tls.server_name.is_some()))?;
-        if given.is_from_cli() || is_file_for_url && !in_url.is_empty() {
+        if !in_url.is_empty() {
             let why = "is no DNS name or IP address; give the name in the server's certificate, without a port";
             checks.server_name = Some(given.parse(|name| is_server_name(name).then(|| name.into()), why)?);
         }
     }
     if global.tls_insecure {
         let is_overridden = in_url.iter().all(|access| access.tls.is_insecure.is_some());
-        check_use(&Setting::from_cli("--tls-insecure", &""), "tls-insecure", url, is_overridden)?;
+        let name = if url.tls().iter().any(|files| files.ca.is_some()) { "tls-ca" } else { "tls-insecure" };
+        check_use(&Setting::from_cli("--tls-insecure", &""), name, url, is_overridden)?;
     }
-    checks.is_insecure = (global.tls_insecure || is_file_for_url && sources.file.is_on("tls-insecure")).then_some(true);
+    let is_insecure_by_file = sources.file.is_on("tls-insecure") && global.tls_ca.is_none();
+    checks.is_insecure = (global.tls_insecure || is_insecure_by_file).then_some(true);
     Ok(checks)
 }
 

@@ -8,9 +8,10 @@ use nix::errno::Errno;
 
 use super::StoreError::{self, Cancelled, Config, Indeterminate};
 use super::access::PasswordSource;
-use super::{Access, Options, StoreResult, policy};
+use super::{Access, Options, Server, StoreResult, own_client, policy};
 use crate::file::read_password;
 use crate::net::cancel::Cancel;
+use crate::net::dial::Endpoint;
 use crate::net::http::{HttpClient, HttpError, authority};
 use crate::net::stream::Abort;
 use crate::net::tls::{TlsClient, TlsFailure, TlsFiles};
@@ -83,7 +84,28 @@ impl Endpoints {
                 return Err(unknown(name));
             }
         }
+        access.tls.verify_if_ca(&tls);
         Ok(Self { scheme, hosts, user, password, tls: is_tls.then_some(tls), path: path.into(), socket: None, access })
+    }
+
+    pub(super) fn servers(&self) -> Vec<Server> {
+        let server = |endpoint| Server { endpoint, is_tls: self.tls.is_some(), service: None };
+        match &self.socket {
+            Some(path) => vec![server(Endpoint::Unix(path.clone()))],
+            None => self.hosts.iter().cloned().map(|(host, port)| server(Endpoint::Tcp { host, port })).collect(),
+        }
+    }
+
+    /// Checks that a client's variables are for this cluster: its address `variable` is unset, or the addresses `named`
+    /// in it include a member. The error says why not, and what to do.
+    pub(super) fn check_named(&self, variable: &str, named: &[Self]) -> Result<(), String> {
+        let servers: Vec<_> = named.iter().flat_map(Self::servers).collect();
+        if own_client::path(variable).is_none() || self.servers().iter().any(|server| server.is_among(&servers)) {
+            return Ok(());
+        }
+        let urls: Vec<_> = named.iter().map(ToString::to_string).collect();
+        let what = if urls.is_empty() { "an address that rlock cannot read".into() } else { urls.join(", ") };
+        Err(format!("{variable} names {what}: name this server there, or unset it"))
     }
 
     /// A client for these members.

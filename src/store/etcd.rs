@@ -35,6 +35,8 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::timing;
 
+const SCHEME_AND_PORT: (&str, u16) = ("etcd", 2379);
+
 /// What this process remembers of a claim. It saves requests; any process can renew or release a claim without it.
 #[derive(Default)]
 struct ClaimState {

@@ -13,6 +13,17 @@ pub struct ClientSettings {
     pub(crate) password_file: Option<PathBuf>,
     pub(crate) files: TlsFiles,
     pub(crate) checks: TlsChecks,
+    /// For the message about a failed login: which variables are for another store.
+    pub(crate) left_out: Option<String>,
+}
+
+impl ClientSettings {
+    /// No settings, since the `variables` are for another store.
+    pub(super) fn without(variables: &[&str], why: &str) -> Self {
+        let set: Vec<_> = variables.iter().copied().filter(|name| path(name).is_some()).collect();
+        let left_out = (!set.is_empty()).then(|| format!("rlock left out {}, since {why}", set.join(", ")));
+        Self { left_out, ..Self::default() }
+    }
 }
 
 /// A user, a password or both. `Debug` shows neither.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
+use super::Options;
 use super::PAUSE_MEMBER;
 use super::StoreError::{self, Cancelled, Config, HostExhausted, Refused, Unavailable};
 use crate::claim::Entry;
@@ -52,6 +53,11 @@ pub(super) fn file_error(error: &io::Error, has_answered: bool) -> StoreError {
     } else {
         Unavailable(error.to_string())
     }
+}
+
+/// For the end of the message about a missing login: which settings were left out.
+pub(super) fn login_hint(options: &Options) -> String {
+    options.login_hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default()
 }
 
 /// For the end of the message about a refused login: what the user may have overlooked in the password.

@@ -12,6 +12,7 @@ mod doctor;
 mod hosted;
 mod input;
 mod local;
+mod logins;
 mod redis;
 mod standalone;
 mod support;

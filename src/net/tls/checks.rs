@@ -2,6 +2,7 @@
 
 use rustls::pki_types::ServerName;
 
+use super::TlsFiles;
 use crate::text::decode;
 
 /// How a server's certificate is checked. By default it must be for the host that is dialled.
@@ -13,6 +14,8 @@ pub(crate) struct TlsChecks {
     pub(crate) is_insecure: Option<bool>,
     /// Further names to accept: for a server that another has announced, those in the URL.
     pub(crate) aliases: Vec<String>,
+    /// For the message if either side refuses the other: which settings were left out, and why.
+    pub(crate) left_out: Option<String>,
 }
 
 impl TlsChecks {
@@ -32,12 +35,21 @@ impl TlsChecks {
         if is_repeated { Err(format!("has `{name}` twice; remove one")) } else { Ok(true) }
     }
 
+    /// Whoever names a CA wants it checked, so no default may then turn verification off. `files` must have the same
+    /// source as these settings.
+    pub(crate) fn verify_if_ca(&mut self, files: &TlsFiles) {
+        if files.ca.is_some() {
+            self.is_insecure.get_or_insert(false);
+        }
+    }
+
     /// These settings, and those of `defaults` where there is none.
     pub(crate) fn or(&self, defaults: &Self) -> Self {
         Self {
             server_name: self.server_name.clone().or(defaults.server_name.clone()),
             is_insecure: self.is_insecure.or(defaults.is_insecure),
             aliases: self.aliases.clone(),
+            left_out: defaults.left_out.clone(),
         }
     }
 

@@ -14,13 +14,14 @@ pub(crate) struct TlsSession {
     connection: ClientConnection,
     /// For error messages.
     files: TlsFiles,
+    left_out: Option<String>,
     /// Why the session has ended, if a retry would end alike.
     pub(crate) failure: Option<TlsFailure>,
 }
 
 impl TlsSession {
-    pub(super) fn new(connection: ClientConnection, files: TlsFiles) -> Self {
-        Self { connection, files, failure: None }
+    pub(super) fn new(connection: ClientConnection, files: TlsFiles, left_out: Option<String>) -> Self {
+        Self { connection, files, left_out, failure: None }
     }
 
     pub(crate) fn is_handshaking(&self) -> bool {
@@ -54,6 +55,11 @@ impl TlsSession {
             }
             _ => TlsFailure::explain(&err, &self.files, self.is_handshaking()),
         };
+        if let (Some(TlsFailure::Untrusted(text) | TlsFailure::Refused(text)), Some(left_out)) =
+            (&mut self.failure, &self.left_out)
+        {
+            text.extend(["; ", left_out]);
+        }
         Err(self.failure.clone().map_or_else(|| io::Error::other(err), io::Error::other))
     }
 

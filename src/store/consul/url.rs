@@ -15,7 +15,7 @@ use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
 use crate::store::endpoints::Endpoints;
 use crate::store::records::Recorded;
-use crate::store::{Access, ClientSettings, Options, Store, StoreError, StoreResult, StoreUrl};
+use crate::store::{Access, ClientSettings, NamesServers, Options, Server, Store, StoreError, StoreResult, StoreUrl};
 use crate::text::{decode, short, shown};
 use crate::timing;
 
@@ -77,7 +77,7 @@ impl ConsulUrl {
 
     /// Likewise, the part after a bare `consul:` or `consuls:`.
     pub(crate) fn parse_bare(query: &str, is_tls: bool) -> Result<Self, String> {
-        let (address, wants_tls) = variables::address()?;
+        let (address, wants_tls) = variables::address(is_tls)?;
         let is_tls = is_tls || wants_tls;
         Self::parse(&address, is_tls).map_err(|why| variables::unusable(&why))?;
         let url = Self::parse(&(address + query), is_tls)?;
@@ -145,6 +145,12 @@ impl fmt::Display for ConsulUrl {
     }
 }
 
+impl NamesServers for ConsulUrl {
+    fn servers(&self) -> Vec<Server> {
+        self.endpoints.servers()
+    }
+}
+
 impl StoreUrl for ConsulUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
         Box::new(Recorded::new(Consul::new(self, options, cancel), options, cancel))
@@ -180,7 +186,7 @@ impl StoreUrl for ConsulUrl {
     }
 
     fn client_settings(&self) -> Result<ClientSettings, String> {
-        variables::client_settings(self.endpoints.tls.is_some())
+        variables::client_settings(&self.endpoints)
     }
 
     fn command_variables(&self, _claims: &[(&Key, ClaimId, u64)]) -> Vec<(String, String)> {

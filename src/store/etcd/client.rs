@@ -275,7 +275,7 @@ impl Client {
                 Refused(format!("{name} refuses the login of user {user}; check the user and {}", self.password.name()))
             }
             _ if rejection.wants_login() && self.auth_token.as_deref() == Some("") => {
-                let hint = self.options.login_hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default();
+                let hint = policy::login_hint(&self.options);
                 Refused(format!(
                     "{name} wants a login; give a --password-file and a user as etcd://user@host, or set ETCDCTL_USER \
                      and ETCDCTL_PASSWORD{hint}"

@@ -5,10 +5,9 @@ use std::time::Duration;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::Etcd;
 use super::client::api::{ResponseHeader, as_number};
 use super::client::{Client, MAKE_SPACE};
-use super::url::SCHEME_AND_PORT;
+use super::{Etcd, SCHEME_AND_PORT};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::url::parse_host;

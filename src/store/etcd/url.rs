@@ -4,16 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Etcd, layout, variables};
+use super::{Etcd, SCHEME_AND_PORT, layout, variables};
 use crate::claim::ClaimId;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
 use crate::store::endpoints::Endpoints;
 use crate::store::records::Recorded;
-use crate::store::{Access, ClientSettings, Options, Store, StoreError, StoreUrl};
-
-pub(super) const SCHEME_AND_PORT: (&str, u16) = ("etcd", 2379);
+use crate::store::{Access, ClientSettings, NamesServers, Options, Server, Store, StoreError, StoreUrl};
 
 /// The URL of an etcd cluster.
 #[derive(Debug)]
@@ -41,6 +39,12 @@ impl EtcdUrl {
 impl fmt::Display for EtcdUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
+    }
+}
+
+impl NamesServers for EtcdUrl {
+    fn servers(&self) -> Vec<Server> {
+        self.0.servers()
     }
 }
 
@@ -75,7 +79,7 @@ impl StoreUrl for EtcdUrl {
     }
 
     fn client_settings(&self) -> Result<ClientSettings, String> {
-        variables::client_settings(self.0.tls.is_some())
+        variables::client_settings(&self.0)
     }
 
     /// `etcdctl lock` has only one key, and a command would take several names for one.

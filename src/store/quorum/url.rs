@@ -29,7 +29,7 @@ impl QuorumUrl {
     /// Parses each of `urls` with `parse`. The error completes the sentence "the URL …".
     pub(crate) fn parse(
         urls: &[&str],
-        parse: impl Fn(&str) -> Result<Arc<dyn StoreUrl>, String>,
+        mut parse: impl FnMut(&str) -> Result<Arc<dyn StoreUrl>, String>,
     ) -> Result<Self, String> {
         let mut servers = Vec::<Arc<dyn StoreUrl>>::new();
         let mut limits = Vec::new();

@@ -1,12 +1,15 @@
 //! Parses Redis URLs. No error repeats a password, or any part of the URL that could be a badly encoded one.
 
+mod other_clients;
+
 use std::fmt;
 
+use self::other_clients::check_ignorable;
 use super::acl;
 use crate::exit::Error;
 use crate::net::dial::Endpoint;
 use crate::net::tls::TlsFiles;
-use crate::net::url::{UrlParts, credential, digits, pairs, parse_host, unknown};
+use crate::net::url::{UrlParts, credential, digits, pairs, parse_host};
 use crate::store::{Access, Options};
 use crate::text::{decode_path, quoted};
 
@@ -25,7 +28,7 @@ pub(crate) struct RedisUrl {
 
 const PORT: u16 = 6379;
 /// The parameter is not named, since it may be the rest of the password.
-const AFTER_PASSWORD: &str = "has an unusable parameter after `password`; in a password, write `&` as `%26`";
+pub(super) const AFTER_PASSWORD: &str = "has an unusable parameter after `password`; in a password, write `&` as `%26`";
 /// The kernel's 108 bytes, less the terminating NUL.
 const LONGEST_SOCKET: usize = 107;
 
@@ -72,10 +75,13 @@ impl RedisUrl {
             has_db |= name == "db";
             follows_password |= name == "password";
         }
+        if let Some(files) = &url.tls {
+            url.access.tls.verify_if_ca(files);
+        }
         Ok(url)
     }
 
-    /// Takes a parameter for TLS, or refuses an unknown one.
+    /// Takes a parameter for TLS, or checks that any other can be ignored.
     fn set_tls(&mut self, name: &str, value: &str) -> Result<(), String> {
         let is_known = if name == "ssl_cert_reqs" {
             self.access.tls.set("", "tls-insecure", insecure_by_cert_reqs(value)?)?
@@ -84,7 +90,7 @@ impl RedisUrl {
             is_file || self.access.tls.set("", name, value)?
         };
         if !is_known {
-            return Err(unknown(name));
+            return check_ignorable(name, value);
         }
         if self.tls.is_none() { Err(format!("has `{name}` but is not encrypted; write rediss://")) } else { Ok(()) }
     }
@@ -111,7 +117,8 @@ impl RedisUrl {
                 "user" => url.user = credential(value)?,
                 "pass" | "password" => url.password = credential(value)?,
                 "protocol" => check_protocol(value)?,
-                _ => return Err(unknown(name)),
+                _ if url.password.is_some() => check_ignorable(name, value).map_err(|_| AFTER_PASSWORD)?,
+                _ => check_ignorable(name, value)?,
             }
         }
         Ok(url)
@@ -310,7 +317,7 @@ mod tests {
         assert_eq!(read.endpoint, Endpoint::Unix("/run/a b.sock".into()));
         assert_eq!((read.db, read.user.as_deref(), read.password.as_deref()), (2, Some("bob"), Some("p&w")));
         assert_eq!(read.to_string(), "unix:///run/a b.sock?db=2");
-        for text in ["", "/", "run/x", "host/run/x", "/x?db=x", "/x?timeout=3", "/x#y", "/x?pass=hunter2%z"] {
+        for text in ["", "/", "run/x", "host/run/x", "/x?db=x", "/x?database=3", "/x#y", "/x?pass=hunter2%z"] {
             let error = RedisUrl::parse_unix(text).expect_err(text);
             assert!(!error.contains("hunter2"), "{error}");
         }

@@ -137,7 +137,7 @@ impl Session {
             }
         }
         // The password file may be in the middle of being replaced.
-        let login = self.url.credentials(&mut self.password, deadline);
+        let login = self.url.credentials(&mut self.password, &policy::login_hint(&self.options), deadline);
         self.login = login.or_else(|error| self.login.clone().map(Some).ok_or(error))?;
         let mut untried = self.members.len();
         while let Err(cause) = self.open_session(self.ticket, deadline) {
@@ -267,14 +267,15 @@ impl Session {
     /// The error for an error code.
     pub(super) fn error(&mut self, code: i32, path: &str) -> StoreError {
         let url = &self.url;
+        let hint = policy::login_hint(&self.options);
         match code {
             jute::NO_AUTH => Refused(format!(
                 "{url} denies access to {path}; check the user (zk://user@host) and --password-file, or grant \
-                 cdrw on it and its parent with setAcl{}",
+                 cdrw on it and its parent with setAcl{hint}{}",
                 policy::password_hint(self.login.as_deref().and_then(|login| Some(login.split_once(':')?.1)))
             )),
             jute::AUTH_FAILED | jute::NEEDS_SASL => Refused(format!(
-                "{url} refuses the login; rlock has digest (zk://user@host) and TLS certificates, but no SASL"
+                "{url} refuses the login; rlock has digest (zk://user@host) and TLS certificates, but no SASL{hint}"
             )),
             jute::UNIMPLEMENTED => Config(format!("{url} lacks an operation; use ZooKeeper 3.5 or newer")),
             jute::LOCAL_SESSION => Config(format!(

@@ -15,7 +15,7 @@ use crate::net::tls::TlsFiles;
 use crate::store::access::PasswordSource;
 use crate::store::endpoints::Endpoints;
 use crate::store::records::Recorded;
-use crate::store::{Access, Options, Store, StoreError, StoreResult, StoreUrl};
+use crate::store::{Access, NamesServers, Options, Server, Store, StoreError, StoreResult, StoreUrl};
 use crate::text::decode;
 
 /// Starts a name that is percent-encoded. No key contains it, so all other names can stay as other clients write them.
@@ -54,10 +54,11 @@ impl ZkUrl {
         Ok(Self { endpoints, chroot, recipe: recipe.unwrap_or(Recipe::Mutex) })
     }
 
-    /// `user:password`, if there is a login.
+    /// `user:password`, if there is a login. `hint` ends the message about half a login.
     pub(super) fn credentials(
         &self,
         source: &mut PasswordSource,
+        hint: &str,
         deadline: BootInstant,
     ) -> StoreResult<Option<String>> {
         let password = source.read(false, deadline)?;
@@ -65,7 +66,7 @@ impl ZkUrl {
             (None, None) => Ok(None),
             (Some(user), Some(password)) => Ok(Some(format!("{user}:{password}"))),
             _ => Err(StoreError::Config(format!(
-                "{self}: a login needs both a user (zk://user@host) and a password (--password-file)"
+                "{self}: a login needs both a user (zk://user@host) and a password (--password-file){hint}"
             ))),
         }
     }
@@ -104,6 +105,12 @@ impl fmt::Display for ZkUrl {
         write!(f, "{}{}", self.endpoints, self.endpoints.path.trim_end_matches('/'))?;
         // The other layouts share their queue, so they are one store.
         if self.recipe == Recipe::Semaphore { write!(f, "?layout={}", self.recipe.name()) } else { Ok(()) }
+    }
+}
+
+impl NamesServers for ZkUrl {
+    fn servers(&self) -> Vec<Server> {
+        self.endpoints.servers()
     }
 }
 

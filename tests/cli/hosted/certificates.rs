@@ -60,13 +60,15 @@ fn verification_is_off_only_when_asked_and_doctor_says_so() {
     let path = |name| tls.certificates.path(name);
     fs::write(path("any"), "tls-insecure = true").unwrap();
     fs::write(path("other"), "url = 'rediss://other'\ntls-insecure = true").unwrap();
-    for (query, options) in
-        [("", "--tls-insecure"), ("", "--config any"), ("#insecure", ""), ("?ssl_cert_reqs=none", "")]
-    {
+    for (query, options) in [("", "--tls-insecure"), ("#insecure", ""), ("?ssl_cert_reqs=none", "")] {
         run(&tls, query, options).done().is(0, "ran\n");
         run(&tls, query, &format!("--tls-ca own.pem {options}")).done().assert_message(64, &["would not be used"]);
     }
-    for (query, options) in [("", ""), ("", "--config other"), ("?ssl_cert_reqs=required", "--config any")] {
+    run(&tls, "", "--config any").done().is(0, "ran\n");
+    run(&tls, "", "--tls-ca own.pem --config any").done().is(0, "ran\n");
+    for (query, options) in
+        [("", ""), ("", "--config any"), ("", "--config other"), ("?ssl_cert_reqs=required", "--config any")]
+    {
         run(&tls, query, &format!("--tls-ca ca.pem {options}")).done().assert_message(78, &["has a certificate"]);
     }
     let plain = tls.servers()[0].url();

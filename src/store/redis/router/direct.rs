@@ -19,8 +19,14 @@ use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::reply::{items, text};
 use crate::store::redis::{Redis, RedisUrl};
-use crate::store::{Access, Options, Store, StoreError, StoreResult, StoreUrl};
+use crate::store::{Access, NamesServers, Options, Server, Store, StoreError, StoreResult, StoreUrl};
 use crate::text::quoted;
+
+impl NamesServers for RedisUrl {
+    fn servers(&self) -> Vec<Server> {
+        vec![Server { endpoint: self.endpoint.clone(), is_tls: self.tls.is_some(), service: None }]
+    }
+}
 
 impl StoreUrl for RedisUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {

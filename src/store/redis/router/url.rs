@@ -12,8 +12,8 @@ use crate::net::dial::Endpoint;
 use crate::net::tls::{TlsChecks, TlsFiles};
 use crate::net::url::{UrlParts, parse_host};
 use crate::store::redis::acl::rights::{CLUSTER, ROLE};
-use crate::store::redis::url::RedisUrl;
-use crate::store::{Access, Options, Store, StoreError, StoreUrl};
+use crate::store::redis::url::{AFTER_PASSWORD, RedisUrl};
+use crate::store::{Access, NamesServers, Options, Server, Store, StoreError, StoreUrl};
 use crate::text::{decode, decode_path, quoted};
 
 const SENTINEL_PORT: u16 = 26_379;
@@ -70,6 +70,9 @@ impl SentinelQuery {
                     let is_tls_file = own.files.set("sentinel-", name, value)?;
                     let is_tls_check = own.checks.set("sentinel-", name, value)?;
                     if !is_tls_file && !is_tls_check {
+                        if own.password.is_some() && RedisUrl::parse_tls(&format!("master?{pair}")).is_err() {
+                            return Err(AFTER_PASSWORD.into());
+                        }
                         rest.push(pair);
                     }
                 }
@@ -78,6 +81,7 @@ impl SentinelQuery {
         if own.password.is_some() && own.password_file.is_some() {
             return Err("has both `sentinel-password` and `sentinel-password-file`; keep one".into());
         }
+        own.checks.verify_if_ca(&own.files);
         Ok((own, rest.join("&")))
     }
 
@@ -176,6 +180,13 @@ impl fmt::Display for Deployment {
     }
 }
 
+impl NamesServers for Deployment {
+    fn servers(&self) -> Vec<Server> {
+        let seeds = self.seeds.iter().flat_map(RedisUrl::servers);
+        seeds.map(|seed| Server { service: self.service.clone(), ..seed }).collect()
+    }
+}
+
 impl StoreUrl for Deployment {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
         Box::new(Router::new(self.clone(), options.clone(), cancel.clone()))
@@ -262,6 +273,7 @@ mod tests {
             ("a/main?sentinel-password=hunter2%", "%25"),
             ("a/main?sentinel-password=hunter2&sentinel-password-file=f", "keep one"),
             ("a/main&sentinel-password=hunter2", "begin with `?`"),
+            ("a/main?sentinel-password=hun&ter", "%26"),
             ("a/main?sentinel-tls=1", "yes nor no"),
             ("a/main?sentinel-tls-ca=f", "not encrypted"),
         ] {

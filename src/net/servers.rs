@@ -1,0 +1,41 @@
+//! Whether a login or a setting for TLS that was given for one address may be used at another.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use super::dial::Endpoint;
+
+/// A server as an address names it.
+#[derive(Clone, Debug)]
+pub(crate) struct Server {
+    pub(crate) endpoint: Endpoint,
+    pub(crate) is_tls: bool,
+    /// For a sentinel, the master that it is asked for.
+    pub(crate) service: Option<String>,
+}
+
+/// A URL that names servers.
+pub(crate) trait NamesServers {
+    fn servers(&self) -> Vec<Server>;
+}
+
+impl Server {
+    /// Whether this is one of the `named` servers, and is encrypted if that one is.
+    pub(crate) fn is_among(&self, named: &[Self]) -> bool {
+        named.iter().any(|named| {
+            canonical(&named.endpoint) == canonical(&self.endpoint)
+                && named.service == self.service
+                && (self.is_tls || !named.is_tls)
+        })
+    }
+}
+
+/// No name is looked up: DNS must not decide who gets a password.
+fn canonical(endpoint: &Endpoint) -> Endpoint {
+    let Endpoint::Tcp { host, port } = endpoint else { return endpoint.clone() };
+    let host = match host.parse::<IpAddr>() {
+        Ok(address) if address == Ipv4Addr::LOCALHOST || address == Ipv6Addr::LOCALHOST => "localhost".into(),
+        Ok(address) => address.to_string(),
+        Err(_) => host.to_ascii_lowercase(),
+    };
+    Endpoint::Tcp { host, port: *port }
+}

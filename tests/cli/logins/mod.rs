@@ -1,0 +1,5 @@
+//! A login, and the trust in a certificate, go only to the server that they are for.
+
+mod addresses;
+mod recorder;
+mod sources;
