@@ -13,11 +13,6 @@ pub(crate) struct Server {
     pub(crate) service: Option<String>,
 }
 
-/// A URL that names servers.
-pub(crate) trait NamesServers {
-    fn servers(&self) -> Vec<Server>;
-}
-
 impl Server {
     /// Whether this is one of the `named` servers, and is encrypted if that one is.
     pub(crate) fn is_among(&self, named: &[Self]) -> bool {

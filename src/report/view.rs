@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::blocks::BlockView;
 use super::phrases::{self, MOST_SHOWN, and_more, kind, kind_name};
 use super::servers::ServerView;
 use super::{OnceView, Owner, PausedView};
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
-use crate::store::{Foreign, KeyStatus};
+use crate::store::{Foreign, Inspection};
 use crate::text::{escape, instant, short_ms, shown, shown_bytes};
 use crate::timing;
 
@@ -46,7 +47,7 @@ pub struct KeyView {
     pub done: Option<OnceView>,
     /// From `inspect`: likewise a later ID that was started and has no success.
     pub started: Option<OnceView>,
-    /// Another program's lock on the key.
+    /// Another program's lock on the key, or a wait that the store imposes: the `kind` is then delay or recovery.
     pub foreign: Option<ForeignView>,
     /// Other programs' waiters, each with its `position` and `what` it is.
     pub foreign_queue: Vec<ForeignWaiterView>,
@@ -54,6 +55,9 @@ pub struct KeyView {
     pub facts: Vec<(String, String)>,
     /// What each server of a quorum says; empty for any other store.
     pub servers: Vec<ServerView>,
+    /// From `inspect`: what makes runs wait or refuses them. Each has its `kind` (holder, foreign, waiter, grace,
+    /// `sit_out`, build, done or attempts), `reason`, `left_ms`, `until_at`, and the `command` that clears it.
+    pub(crate) blocks: Vec<BlockView>,
     /// Whose keys these are, if the store keeps them per user.
     #[serde(skip)]
     whose: Option<String>,
@@ -254,7 +258,7 @@ impl ForeignView {
 
 impl KeyView {
     /// The view of `key` with this `status`.
-    pub fn new(key: &str, store: &str, status: &KeyStatus) -> Self {
+    pub(crate) fn of(key: &str, store: &str, status: &Inspection) -> Self {
         let holders = status
             .holders
             .iter()
@@ -287,7 +291,7 @@ impl KeyView {
             left_ms: status.left().map(ms),
             holders: holders.collect(),
             queue: queue.collect(),
-            waiters: if is_listed { Some(listed) } else { status.unlisted_waiters() },
+            waiters: if is_listed { Some(listed) } else { status.unlisted_waiters },
             paused: Vec::new(),
             done: None,
             started: None,
@@ -295,6 +299,7 @@ impl KeyView {
             foreign_queue: foreign_queue.collect(),
             facts: Vec::new(),
             servers: status.servers.iter().map(ServerView::new).collect(),
+            blocks: Vec::new(),
             whose: status.whose.clone(),
             is_unordered: status.is_unordered,
         }
@@ -339,6 +344,7 @@ impl KeyView {
         self.started.iter().for_each(|once| line("started", &once.line()));
         self.facts.iter().for_each(|(name, text)| line(name, &escape(text)));
         self.servers.iter().for_each(|server| line("server", &server.line));
+        self.blocks.iter().for_each(|block| block.lines(&mut line));
         out.lines().map(|line| line.trim_end().to_owned() + "\n").collect()
     }
 

@@ -8,11 +8,12 @@ use nix::errno::Errno;
 
 use super::StoreError::{self, Cancelled, Config, Indeterminate};
 use super::access::PasswordSource;
-use super::{Access, Options, Server, StoreResult, own_client, policy};
+use super::{Access, Options, StoreResult, own_client, policy};
 use crate::file::read_password;
 use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
 use crate::net::http::{HttpClient, HttpError, authority};
+use crate::net::servers::Server;
 use crate::net::stream::Abort;
 use crate::net::tls::{TlsClient, TlsFailure, TlsFiles};
 use crate::net::url::{UrlParts, pairs, parse_host, unknown};
@@ -124,12 +125,12 @@ impl Endpoints {
         PasswordSource::new(self.password.as_deref(), options, &self.access, cancel)
     }
 
-    /// See [`StoreUrl::tls_access`](super::StoreUrl::tls_access).
+    /// See [`BackendUrl::tls_access`](super::BackendUrl::tls_access).
     pub(super) fn tls_access(&self) -> Vec<Access> {
         self.tls.iter().map(|_| self.access.clone()).collect()
     }
 
-    /// See [`StoreUrl::with_access`](super::StoreUrl::with_access).
+    /// See [`BackendUrl::with_access`](super::BackendUrl::with_access).
     pub(super) fn with_access(&self, defaults: &Access) -> Self {
         let mut access = self.access.or(defaults);
         let user = self.user.clone().or(access.fallback.user.clone());

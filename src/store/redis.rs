@@ -1,4 +1,4 @@
-//! The Redis store. `router` implements [`Store`](super::Store), and sends each request to the `Redis` that has its
+//! The Redis store. `router` implements [`Backend`](super::Backend), and sends each request to the `Redis` that has its
 //! key: one server, reached directly or through a proxy, or a master under Sentinel or in a cluster.
 //!
 //! An operation takes one round trip, or two if the server has not cached the script. After a timeout the next request
@@ -13,6 +13,7 @@ mod inspect;
 mod layout;
 mod once;
 mod ops;
+mod promotion;
 // Public for the simulator.
 #[doc(hidden)]
 pub mod recovery;
@@ -30,13 +31,14 @@ use self::client::connection::Connection;
 use self::client::connector::Connector;
 use self::client::reads::ReadMode;
 use self::client::round_trips::RoundTrips;
+use self::promotion::Promotion;
 use self::recovery::Witnesses;
 use self::router::topology::Redirect;
 pub(crate) use self::router::url::Deployment;
 pub(crate) use self::url::RedisUrl;
 use self::wait::watch::Watch;
-use super::{ConnectionState, Options, Recovery};
-use crate::claim::{ClaimId, Detail, Entry};
+use super::{ConnectionState, Options};
+use crate::claim::{ClaimId, Entry};
 use crate::clock::{self, BootInstant, ms};
 use crate::history::Retention;
 use crate::key::Key;
@@ -65,15 +67,10 @@ pub(crate) struct Redis {
     witnesses: HashMap<Key, Witnesses>,
     /// How long a server that has just started or been promoted grants nothing new.
     grace: Duration,
-    /// When the grace ends that an acquire request has met on the present connection. Further keys need not wait for it
-    /// again.
-    grace_ends: Option<BootInstant>,
+    /// The promotion whose grace this client has declared over.
+    shared_promotion: Option<Promotion>,
     /// When the server was last found loading its data, which its uptime does not tell.
     loading_at: Option<BootInstant>,
-    /// What the last operation has shown of a recovery.
-    recovery: Option<Recovery>,
-    /// What its result has left unsaid.
-    detail: Option<Detail>,
     fallback: wait::Fallback,
     /// Connections that owe a reply, newest first, each with its request's key. The server may still execute those
     /// requests, so a release is sent behind them.
@@ -115,10 +112,8 @@ impl Redis {
             tracker: Watch::Unset,
             witnesses: HashMap::new(),
             grace: Duration::ZERO,
-            grace_ends: None,
+            shared_promotion: None,
             loading_at: None,
-            recovery: None,
-            detail: None,
             fallback: wait::Fallback::default(),
             unanswered: Vec::new(),
             mode: ReadMode::default(),
@@ -140,7 +135,7 @@ impl Redis {
         self.connector.url.to_string()
     }
 
-    fn line(&self) -> ConnectionState {
+    fn connection(&self) -> ConnectionState {
         let advanced =
             |(then_ms, received): (u64, BootInstant)| then_ms.saturating_add(ms(BootInstant::now().since(received)));
         ConnectionState {
@@ -152,8 +147,7 @@ impl Redis {
         }
     }
 
-    /// See [`Store::rest`](super::Store::rest).
-    fn rest(&self, position: usize, lapse: Option<Duration>) -> Duration {
+    fn refresh_interval(&self, position: usize, lapse: Option<Duration>) -> Duration {
         if self.is_old || self.fallback.is_on(BootInstant::now()) {
             timing::rest(position, lapse)
         } else if self.is_in_long_wait() {

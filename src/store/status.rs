@@ -1,15 +1,33 @@
 //! The state of a key, as a store reports it.
 
+use std::ops::Deref;
 use std::time::Duration;
 
 use super::{StoreResult, policy};
 use crate::claim::{ClaimId, Entry};
 use crate::history::LogEntry;
 
-/// The name of a fact.
-const WAITERS: &str = "waiters";
-/// The kind of a foreign value that stands for a record which cannot be read.
-const DAMAGED: &str = "damaged";
+/// A [`KeyStatus`], with what that released type has no field for.
+#[derive(Clone, Default)]
+pub(crate) struct Inspection {
+    pub(crate) status: KeyStatus,
+    /// How many wait, in a store that can count but not list them.
+    pub(crate) unlisted_waiters: Option<usize>,
+}
+
+impl From<KeyStatus> for Inspection {
+    fn from(status: KeyStatus) -> Self {
+        Self { status, unlisted_waiters: None }
+    }
+}
+
+impl Deref for Inspection {
+    type Target = KeyStatus;
+
+    fn deref(&self) -> &KeyStatus {
+        &self.status
+    }
+}
 
 /// Who holds a key and who waits for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,25 +78,9 @@ impl KeyStatus {
         self.foreign.as_ref().map_or(last, |foreign| foreign.left.and(foreign.left.max(last)))
     }
 
-    /// Notes how many wait in a store that cannot list them.
-    pub(super) fn set_unlisted_waiters(&mut self, count: usize) {
-        self.facts.push((WAITERS.into(), count.to_string()));
-    }
-
-    /// That number, if it is known.
-    pub(crate) fn unlisted_waiters(&self) -> Option<usize> {
-        self.facts.iter().find(|(name, _)| name == WAITERS)?.1.parse().ok()
-    }
-
-    /// What a search reports for a key that it cannot read, so that it can go on. The key counts as held.
-    pub(super) fn damaged(why: String) -> Self {
-        let foreign = Foreign { kind: DAMAGED.into(), what: why, value: Vec::new(), left: None, seen: Vec::new() };
-        Self { foreign: Some(foreign), ..Self::default() }
-    }
-
-    /// Why the search could not read the key, if so.
-    pub(crate) fn damage(&self) -> Option<&str> {
-        self.foreign.as_ref().filter(|foreign| foreign.kind == DAMAGED).map(|foreign| foreign.what.as_str())
+    /// Takes out a wait for lost holders, which blocks the key but shows no other holder.
+    pub(crate) fn take_recovery(&mut self) -> Option<Foreign> {
+        self.foreign.take_if(|found| found.kind == Foreign::RECOVERY)
     }
 
     /// Whether nobody holds the key.
@@ -98,6 +100,18 @@ impl KeyStatus {
     pub fn is_unknown(&self) -> bool {
         self.is_free() && self.queue.is_empty()
     }
+}
+
+/// What delays or refuses runs on a key, although it is no lock.
+pub(crate) enum Obstacle {
+    /// The server has just started or been promoted, and grants nothing new for this much longer.
+    Grace(Duration),
+    /// The same, counted from the next request.
+    PendingGrace(Duration),
+    /// Too few servers of a quorum have a vote, for this much longer.
+    SitOut(Duration),
+    /// The record of the highest build that has held the key, and how much longer it is kept; `None` for ever.
+    Build(String, Option<Duration>),
 }
 
 /// What became of a claim that no longer holds.
@@ -132,4 +146,6 @@ pub struct Foreign {
 impl Foreign {
     /// The kind of a wait that the store itself imposes, and nobody can renew.
     pub const DELAY: &str = "delay";
+    /// The kind of a wait for holders that the store has lost.
+    pub(crate) const RECOVERY: &str = "recovery";
 }

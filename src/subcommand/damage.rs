@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::exit::{Exit, ExitKind};
 use crate::key::Key;
 use crate::report::{Logger, Notice, ticked};
-use crate::store::{Listed, StoreError};
+use crate::store::StoreError;
 
 /// The damaged keys found so far, each with the store's message.
 #[derive(Default)]
@@ -38,13 +38,6 @@ impl Damage {
 
     pub(super) fn add(&mut self, key: &Key, why: String) {
         self.0.insert(key.clone(), why);
-    }
-
-    /// Returns the result of a search if it is intact, and otherwise notes it.
-    pub(super) fn intact(&mut self, listed: Listed) -> Option<Listed> {
-        let Some(why) = listed.look.damage() else { return Some(listed) };
-        self.add(&listed.key, why.into());
-        None
     }
 
     pub(super) fn has(&self, key: &Key) -> bool {

@@ -14,18 +14,17 @@ use serde::Serialize;
 
 use super::client::Client;
 use super::damage::Damage;
-use super::inspect::{add_revocations, blocks};
+use super::inspect::{blocks, full_view};
 use super::list::{Row, nothing_in_use, table};
-use super::paused::paused;
 use crate::clock::{BootInstant, wall_ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::report::{self, KeyView, Keyboard, Notice, OnceView, Screen, and_more};
-use crate::settings::{Settings, Watched};
+use crate::report::{self, KeyView, Keyboard, Notice, Screen, and_more};
+use crate::settings::{Settings, StoreSettings, Watched};
 use crate::signal::{self, Signals};
-use crate::store::{KeyStatus, SearchEvent, Store, StoreError, StoreResult};
+use crate::store::{Backend, Found, Inspection, Query, Scope, StoreError, StoreResult};
 use crate::text::{escape, instant, local_time, local_zone, shown};
 use crate::timing;
 
@@ -68,13 +67,14 @@ impl Feed {
         let (sender, readings) = sync_channel(1);
         let notifier = Cancel::new()?;
         let feed = Self { readings, notifier: notifier.clone() };
-        let mut store = client.settings.open(&client.cancel);
-        let timeout = client.settings.timeout;
+        let mut store = client.settings.open_backend(&client.cancel);
+        let settings = client.settings.clone();
+        let timeout = settings.timeout;
         let mut step = timing::LONGEST_TRY;
         thread::Builder::new().name("watch".into()).spawn(move || {
             loop {
                 let began = BootInstant::now();
-                let reading = read(store.as_mut(), &watched, step.min(timeout));
+                let reading = read(store.as_mut(), &settings, &watched, step.min(timeout));
                 step = if reading.is_ok() { timing::LONGEST_TRY } else { timing::backoff(step, timeout) };
                 // A long search takes at most half of the server's time.
                 let took = if reading.is_ok() { BootInstant::now().since(began) } else { Duration::ZERO };
@@ -96,35 +96,31 @@ impl Feed {
     }
 }
 
-fn read(store: &mut dyn Store, watched: &Watched, step: Duration) -> Reading {
+fn read(store: &mut dyn Backend, settings: &StoreSettings, watched: &Watched, step: Duration) -> Reading {
     match watched {
-        Watched::Keys(keys) => read_keys(store, keys, step),
+        Watched::Keys(keys) => read_keys(store, settings, keys, step),
         Watched::Matching(pattern) => read_matching(store, pattern.as_deref(), step),
     }
 }
 
-fn read_keys(store: &mut dyn Store, keys: &[Key], step: Duration) -> Reading {
+fn read_keys(store: &mut dyn Backend, settings: &StoreSettings, keys: &[Key], step: Duration) -> Reading {
     let why_damaged = |error: &StoreError| matches!(error, StoreError::Config(_)).then(|| error.to_string());
     let (views, damage) = Damage::read_each(keys, why_damaged, |key| {
-        let status = store.look(key, BootInstant::now() + step)?;
-        let mut view = KeyView::new(key.as_str(), &store.name(), &status);
-        view.paused = paused(store, key, &status);
-        add_revocations(store, key, &mut view);
-        let records = store.once_records(key, BootInstant::now() + step).unwrap_or_default();
-        (view.done, view.started) = OnceView::latest(&records);
-        Ok((key.clone(), view))
+        let status = store.inspect(key, BootInstant::now() + step)?;
+        Ok((key.clone(), full_view(store, settings, key, &status, |_| {})))
     })?;
     Ok((views.into_iter().collect(), damage))
 }
 
-fn read_matching(store: &mut dyn Store, pattern: Option<&str>, step: Duration) -> Reading {
+fn read_matching(store: &mut dyn Backend, pattern: Option<&str>, step: Duration) -> Reading {
     let mut views = KeyViews::new();
     let mut damage = Damage::default();
     let name = store.name();
-    store.search(pattern, step, &mut |event| {
-        let SearchEvent::Key(listed) = event else { return true };
-        if let Some(listed) = damage.intact(*listed) {
-            views.insert(listed.key.clone(), KeyView::new(listed.key.as_str(), &name, &listed.look));
+    store.search(Query { scope: Scope::InUse, pattern, request_timeout: step }, &mut |found| {
+        match found {
+            Found::Key(key, status) => _ = views.insert(key.clone(), KeyView::of(key.as_str(), &name, &status)),
+            Found::Damaged(key, why) => damage.add(&key, why),
+            Found::Progress(..) => {}
         }
         true
     })?;
@@ -201,7 +197,7 @@ fn print_changes(client: &Client<'_>, feed: &Feed) -> anyhow::Result<Exit> {
             client.logger.log(&reading.as_ref().err().map_or(Notice::WatchResumed, Notice::WatchStale));
         }
         let Ok((latest, damage)) = reading else { continue };
-        let free = KeyStatus::default();
+        let free = Inspection::default();
         let now_ms = wall_ms();
         let gone =
             known.keys().filter(|key| !latest.contains_key(key) && !damage.has(key)).map(|key| client.view(key, &free));

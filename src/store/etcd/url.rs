@@ -8,10 +8,11 @@ use super::{Etcd, SCHEME_AND_PORT, layout, variables};
 use crate::claim::ClaimId;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
 use crate::store::endpoints::Endpoints;
 use crate::store::records::Recorded;
-use crate::store::{Access, ClientSettings, NamesServers, Options, Server, Store, StoreError, StoreUrl};
+use crate::store::{Access, Backend, BackendUrl, ClientSettings, Options, StoreError};
 
 /// The URL of an etcd cluster.
 #[derive(Debug)]
@@ -42,20 +43,18 @@ impl fmt::Display for EtcdUrl {
     }
 }
 
-impl NamesServers for EtcdUrl {
-    fn servers(&self) -> Vec<Server> {
-        self.0.servers()
-    }
-}
-
-impl StoreUrl for EtcdUrl {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+impl BackendUrl for EtcdUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
         Box::new(Recorded::new(Etcd::new(self.0.clone(), options, cancel), options, cancel))
     }
 
     /// A new leader adds its election timeout, 1 s by default, and looks for expired leases twice a second.
     fn blocks_after_outage(&self, ttl: Duration) -> Option<Duration> {
         Some(ttl + Duration::from_secs(2))
+    }
+
+    fn servers(&self) -> Vec<Server> {
+        self.0.servers()
     }
 
     fn login(&self) -> Option<String> {
@@ -74,7 +73,7 @@ impl StoreUrl for EtcdUrl {
         self.0.tls_access()
     }
 
-    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn StoreUrl>> {
+    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
         Some(Arc::new(Self(self.0.with_access(defaults))))
     }
 

@@ -26,13 +26,12 @@ use super::Local;
 use super::client::key_dir::{KeyDir, key_in, name_of};
 use super::client::path::{file_id, names_in};
 use super::client::root::Root;
-use super::listed::{of_unknown_key, selected};
 use super::url::LocalUrl;
 use crate::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Limit, Op, OpResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::history::{History, LogEntry, LogEvent, MOST_MINOR_ENTRIES, Retention, RunResult, Totals, keep_newest};
 use crate::key::Key;
-use crate::store::{KeyStatus, SearchEvent, StoreError, StoreResult, policy};
+use crate::store::{Found, Inspection, StoreError, StoreResult, Visit, glob, policy};
 use crate::{sys, timing};
 
 /// The subdirectory with one log per key.
@@ -288,26 +287,33 @@ fn vanished(grant: LogEntry, at_ms: u64) -> LogEntry {
 }
 
 /// The key whose files have this name. If the name was cut, only a log tells it; without one it is empty.
-pub(super) fn key_named(url: &LocalUrl, name: &str) -> StoreResult<String> {
+fn key_named(url: &LocalUrl, name: &str) -> StoreResult<String> {
     key_in(name).map_or_else(|| read(url, name).map(|log| log.key), Ok)
 }
 
-pub(super) fn search(
-    url: &LocalUrl,
-    pattern: Option<&str>,
-    each: &mut dyn FnMut(SearchEvent) -> bool,
-) -> StoreResult<()> {
+/// The result of a search for the damaged record or log `name`. One whose key is unknown may match any pattern.
+pub(super) fn damaged(url: &LocalUrl, name: &str, pattern: Option<&str>, why: String) -> Option<Found> {
+    match Key::parse(&key_named(url, name).unwrap_or_default()) {
+        Ok(key) => glob::selects(pattern, key.as_str()).then_some(Found::Damaged(key, why)),
+        Err(_) => Some(Found::Damaged(Key::parse(name).ok()?, why)),
+    }
+}
+
+pub(super) fn search(url: &LocalUrl, pattern: Option<&str>, each: Visit<'_>) -> StoreResult<()> {
     let names = match url.open(false)?.map(|root| names_in(&root.dir(LOGS)?, ".")) {
         None | Some(Err(Errno::ENOENT)) => return Ok(()),
         Some(names) => names.map_err(url.cannot("list the logs"))?,
     };
     for (name, searched) in names.iter().filter(|name| !name.starts_with('.')).zip(0..) {
-        let listed = match key_named(url, name) {
-            Err(StoreError::Config(why)) => of_unknown_key(name, why),
-            key => selected(pattern, &key?, KeyStatus::default()),
+        let found = match key_named(url, name) {
+            Err(StoreError::Config(why)) => damaged(url, name, pattern, why),
+            key => Key::parse(&key?)
+                .ok()
+                .filter(|key| glob::selects(pattern, key.as_str()))
+                .map(|key| Found::Key(key, Inspection::default())),
         };
-        let goes_on = listed.is_none_or(|listed| each(SearchEvent::Key(Box::new(listed))));
-        if !goes_on || !each(SearchEvent::Searched(searched, Some(names.len() as u64))) {
+        let goes_on = found.is_none_or(&mut *each);
+        if !goes_on || !each(Found::Progress(searched, Some(names.len() as u64))) {
             break;
         }
     }

@@ -5,16 +5,15 @@ use std::time::Duration;
 use super::client::key_dir::{Access, KeyDir, key_in, name_of};
 use super::layout::newer::NewerRecord;
 use super::layout::{Decoded, queue};
-use super::listed::{of_unknown_key, selected};
 use super::{Local, history};
 use crate::claim::{Entry, State};
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
-use crate::store::{KeyStatus, SearchEvent, StoreError, StoreResult, glob};
-use crate::text;
+use crate::store::{Found, KeyStatus, Obstacle, StoreError, StoreResult, Visit, glob};
+use crate::{text, timing};
 
 impl Local {
-    pub(super) fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+    pub(super) fn key_status(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         self.root = None;
         let found = self.retry_if_empty(deadline, |store| store.inspect_dir(&name_of(key), Some(key), deadline))?;
         let status =
@@ -22,33 +21,27 @@ impl Local {
         Ok(KeyStatus { whose: Some(self.url.whose()), ..status })
     }
 
-    pub(super) fn search_keys(
-        &mut self,
-        pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
+    pub(super) fn search_keys(&mut self, pattern: Option<&str>, step: Duration, each: Visit<'_>) -> StoreResult<()> {
         self.root = None;
         let mut names = KeyDir::names(self.root(false)?.as_deref(), &self.url)?;
         // A damaged or stuck key must not fail a search for others.
         names.retain(|name| key_in(name).is_none_or(|key| glob::selects(pattern, &key)));
         let all = names.len() as u64;
         for (name, searched) in names.into_iter().zip(0..) {
-            if !each(SearchEvent::Searched(searched, Some(all))) {
+            if !each(Found::Progress(searched, Some(all))) {
                 break;
             }
             let deadline = BootInstant::now() + step;
-            let listed = match self.retry_if_empty(deadline, |store| store.inspect_dir(&name, None, deadline)) {
-                Ok(Some((key, status))) if !status.is_unknown() => selected(pattern, &key, status),
+            let found = match self.retry_if_empty(deadline, |store| store.inspect_dir(&name, None, deadline)) {
+                Ok(Some((key, status))) if !status.is_unknown() && glob::selects(pattern, &key) => {
+                    Key::parse(&key).ok().map(|key| Found::Key(key, status.into()))
+                }
                 Ok(_) => None,
-                Err(StoreError::Config(why)) => match history::key_named(&self.url, &name) {
-                    Ok(key) if Key::parse(&key).is_ok() => selected(pattern, &key, KeyStatus::damaged(why)),
-                    _ => of_unknown_key(&name, why),
-                },
+                Err(StoreError::Config(why)) => history::damaged(&self.url, &name, pattern, why),
                 Err(error) => return Err(error),
             };
-            let Some(listed) = listed else { continue };
-            if !each(SearchEvent::Key(Box::new(listed))) {
+            let Some(found) = found else { continue };
+            if !each(found) {
                 break;
             }
         }
@@ -67,6 +60,18 @@ impl Local {
         let mut holders = saved.state.holders;
         to_wall_clock(&mut holders, store_ms, clock::wall_ms());
         Ok(holders.iter().map(|held| (held.clone(), held.process && fifos.is_dead(held.id))).collect())
+    }
+
+    pub(super) fn highest_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Obstacle>> {
+        let host = self.host()?;
+        let Some(key_dir) = self.lock(&name_of(key), Access::Read, deadline)? else { return Ok(None) };
+        let (record, fifos) = self.read(&key_dir, Access::Read)?;
+        let Decoded::Known(saved) = self.decode(&key_dir, &record, Some(key), &fifos)? else { return Ok(None) };
+        let store_ms = saved.now_us(&host) / 1000;
+        Ok(saved.memory.highest.map(|highest| {
+            let age = Duration::from_millis(store_ms.saturating_sub(highest.at_ms));
+            Obstacle::Build(highest.record, Some(timing::BUILD_KEPT_FOR.saturating_sub(age)))
+        }))
     }
 
     /// The key stored in directory `name` and its state; `None` if there is no such directory.

@@ -11,11 +11,12 @@ use super::layout::{self, Recipe};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
 use crate::store::access::PasswordSource;
 use crate::store::endpoints::Endpoints;
 use crate::store::records::Recorded;
-use crate::store::{Access, NamesServers, Options, Server, Store, StoreError, StoreResult, StoreUrl};
+use crate::store::{Access, Backend, BackendUrl, Options, StoreError, StoreResult};
 use crate::text::decode;
 
 /// Starts a name that is percent-encoded. No key contains it, so all other names can stay as other clients write them.
@@ -108,14 +109,8 @@ impl fmt::Display for ZkUrl {
     }
 }
 
-impl NamesServers for ZkUrl {
-    fn servers(&self) -> Vec<Server> {
-        self.endpoints.servers()
-    }
-}
-
-impl StoreUrl for ZkUrl {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
+impl BackendUrl for ZkUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
         Box::new(Recorded::new(Zk::new(self, options, cancel), options, cancel))
     }
 
@@ -126,6 +121,10 @@ impl StoreUrl for ZkUrl {
     /// Sessions expire on a tick, which is 2 s by default.
     fn blocks_after_outage(&self, ttl: Duration) -> Option<Duration> {
         Some(ttl + Duration::from_secs(2))
+    }
+
+    fn servers(&self) -> Vec<Server> {
+        self.endpoints.servers()
     }
 
     fn login(&self) -> Option<String> {
@@ -144,7 +143,7 @@ impl StoreUrl for ZkUrl {
         self.endpoints.tls_access()
     }
 
-    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn StoreUrl>> {
+    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
         Some(Arc::new(Self { endpoints: self.endpoints.with_access(defaults), ..self.clone() }))
     }
 

@@ -14,23 +14,22 @@ use crate::clock::BootInstant;
 use crate::exit::Error;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::reply::{items, text};
 use crate::store::redis::{Redis, RedisUrl};
-use crate::store::{Access, NamesServers, Options, Server, Store, StoreError, StoreResult, StoreUrl};
+use crate::store::{Access, Backend, BackendUrl, Options, StoreError, StoreResult};
 use crate::text::quoted;
 
-impl NamesServers for RedisUrl {
+impl BackendUrl for RedisUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
+        Box::new(Router::direct(self.clone(), options.clone(), cancel.clone()))
+    }
+
     fn servers(&self) -> Vec<Server> {
         vec![Server { endpoint: self.endpoint.clone(), is_tls: self.tls.is_some(), service: None }]
-    }
-}
-
-impl StoreUrl for RedisUrl {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
-        Box::new(Router::direct(self.clone(), options.clone(), cancel.clone()))
     }
 
     fn login(&self) -> Option<String> {
@@ -54,7 +53,7 @@ impl StoreUrl for RedisUrl {
         self.tls.iter().map(|_| self.access.clone()).collect()
     }
 
-    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn StoreUrl>> {
+    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
         Some(Arc::new(Self { access: self.access.or(defaults), ..self.clone() }))
     }
 

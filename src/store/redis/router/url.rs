@@ -9,11 +9,12 @@ use crate::exit::Error;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
+use crate::net::servers::Server;
 use crate::net::tls::{TlsChecks, TlsFiles};
 use crate::net::url::{UrlParts, parse_host};
 use crate::store::redis::acl::rights::{CLUSTER, ROLE};
 use crate::store::redis::url::{AFTER_PASSWORD, RedisUrl};
-use crate::store::{Access, NamesServers, Options, Server, Store, StoreError, StoreUrl};
+use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
 use crate::text::{decode, decode_path, quoted};
 
 const SENTINEL_PORT: u16 = 26_379;
@@ -180,16 +181,14 @@ impl fmt::Display for Deployment {
     }
 }
 
-impl NamesServers for Deployment {
+impl BackendUrl for Deployment {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
+        Box::new(Router::new(self.clone(), options.clone(), cancel.clone()))
+    }
+
     fn servers(&self) -> Vec<Server> {
         let seeds = self.seeds.iter().flat_map(RedisUrl::servers);
         seeds.map(|seed| Server { service: self.service.clone(), ..seed }).collect()
-    }
-}
-
-impl StoreUrl for Deployment {
-    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Store> {
-        Box::new(Router::new(self.clone(), options.clone(), cancel.clone()))
     }
 
     fn login(&self) -> Option<String> {
@@ -208,7 +207,7 @@ impl StoreUrl for Deployment {
         [self.data.tls_access(), self.seeds[0].tls_access()].concat()
     }
 
-    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn StoreUrl>> {
+    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
         let with = |url: &RedisUrl, defaults| RedisUrl { access: url.access.or(defaults), ..url.clone() };
         // Sentinels have their own login.
         let for_sentinels = Access { password_command: None, ..defaults.clone() };
