@@ -100,6 +100,12 @@ impl Url {
         self.0.with_access(defaults).map_or(self, Self)
     }
 
+    /// Whether `other` names every server of this URL.
+    pub(crate) fn is_within(&self, other: &Self) -> bool {
+        let named = other.0.servers();
+        self.0.servers().iter().all(|server| server.is_among(&named))
+    }
+
     /// What the URL can say, whatever its store.
     pub(crate) fn backend(&self) -> &Arc<dyn BackendUrl> {
         &self.0

@@ -40,10 +40,16 @@ impl ToStore {
     }
 
     fn search_in(&mut self, query: Query<'_>, on_event: &mut dyn FnMut(SearchEvent) -> bool) -> StoreResult<()> {
+        let mut result = Ok(());
         self.backend.search(query, &mut |found| match found {
+            Found::Damaged(_, why) => {
+                result = Err(StoreError::Config(why));
+                true
+            }
             Found::Key(key, found) => on_event(SearchEvent::Key(Box::new(Listed { key, look: found.status }))),
             Found::Progress(searched, all) => on_event(SearchEvent::Searched(searched, all)),
-        })
+        })?;
+        result
     }
 }
 

@@ -208,6 +208,8 @@ pub(crate) enum Scope {
 #[expect(clippy::large_enum_variant, reason = "passed on once, never stored")]
 pub(crate) enum Found {
     Key(Key, Inspection),
+    /// A key that cannot be read, and why. It may be held.
+    Damaged(Key, String),
     /// Roughly how many keys were scanned, and the total if known.
     Progress(u64, Option<u64>),
 }

@@ -9,6 +9,7 @@ use crate::claim::ClaimId;
 use crate::exit::{Error, ExitKind};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
 
 /// A parsed URL of one kind of store. `Display` names the store for messages; neither it nor `Debug` shows a secret.
@@ -29,6 +30,11 @@ pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
     /// Identifies the server, whatever the database and login; `None` if it cannot be one of a quorum.
     fn voter(&self) -> Option<String> {
         None
+    }
+
+    /// The servers that the URL names.
+    fn servers(&self) -> Vec<Server> {
+        Vec::new()
     }
 
     /// Whether the URL contains a password.

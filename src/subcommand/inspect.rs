@@ -3,6 +3,7 @@
 use std::slice;
 
 use super::client::Client;
+use super::damage::{Damage, why_damaged};
 use super::paused::paused;
 use crate::clock::BootInstant;
 use crate::exit::Exit;
@@ -21,12 +22,9 @@ const CONTINUATION: &str = "          ";
 /// Prints the state of each key. Exits 1 if any of them is free.
 pub fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let mut views = Vec::new();
-    for key in keys {
-        views.push(read(&mut client, key)?);
-    }
+    let (views, damage) = Damage::read_each(keys, why_damaged, |key| read(&mut client, key))?;
     client.print(&views, || blocks(&views, Screen::width()))?;
-    Ok(client.explain_free(&views))
+    Ok(damage.report(&client.logger, client.explain_free(&views)))
 }
 
 /// The paused runs of this host are named even if the store does not answer, since that is why they are paused.

@@ -12,6 +12,7 @@ use super::{Consul, variables};
 use crate::claim::ClaimId;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
 use crate::store::endpoints::Endpoints;
 use crate::store::records::Recorded;
@@ -77,7 +78,7 @@ impl ConsulUrl {
 
     /// Likewise, the part after a bare `consul:` or `consuls:`.
     pub(crate) fn parse_bare(query: &str, is_tls: bool) -> Result<Self, String> {
-        let (address, wants_tls) = variables::address()?;
+        let (address, wants_tls) = variables::address(is_tls)?;
         let is_tls = is_tls || wants_tls;
         Self::parse(&address, is_tls).map_err(|why| variables::unusable(&why))?;
         let url = Self::parse(&(address + query), is_tls)?;
@@ -157,6 +158,10 @@ impl BackendUrl for ConsulUrl {
         Some(ttl * 2 + self.lock_delay(ttl))
     }
 
+    fn servers(&self) -> Vec<Server> {
+        self.endpoints.servers()
+    }
+
     fn login(&self) -> Option<String> {
         Some(self.endpoints.to_string())
     }
@@ -178,7 +183,7 @@ impl BackendUrl for ConsulUrl {
     }
 
     fn client_settings(&self) -> Result<ClientSettings, String> {
-        variables::client_settings(self.endpoints.tls.is_some())
+        variables::client_settings(&self.endpoints)
     }
 
     fn command_variables(&self, _claims: &[(&Key, ClaimId, u64)]) -> Vec<(String, String)> {

@@ -4,16 +4,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Etcd, layout, variables};
+use super::{Etcd, SCHEME_AND_PORT, layout, variables};
 use crate::claim::ClaimId;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
 use crate::store::endpoints::Endpoints;
 use crate::store::records::Recorded;
 use crate::store::{Access, Backend, BackendUrl, ClientSettings, Options, StoreError};
-
-pub(super) const SCHEME_AND_PORT: (&str, u16) = ("etcd", 2379);
 
 /// The URL of an etcd cluster.
 #[derive(Debug)]
@@ -54,6 +53,10 @@ impl BackendUrl for EtcdUrl {
         Some(ttl + Duration::from_secs(2))
     }
 
+    fn servers(&self) -> Vec<Server> {
+        self.0.servers()
+    }
+
     fn login(&self) -> Option<String> {
         Some(format!("{self} {:?}", self.0.user))
     }
@@ -75,7 +78,7 @@ impl BackendUrl for EtcdUrl {
     }
 
     fn client_settings(&self) -> Result<ClientSettings, String> {
-        variables::client_settings(self.0.tls.is_some())
+        variables::client_settings(&self.0)
     }
 
     /// `etcdctl lock` has only one key, and a command would take several names for one.

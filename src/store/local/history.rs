@@ -31,7 +31,7 @@ use crate::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Limit, Op, O
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::history::{History, LogEntry, LogEvent, MOST_MINOR_ENTRIES, Retention, RunResult, Totals, keep_newest};
 use crate::key::Key;
-use crate::store::{Found, Inspection, StoreResult, Visit, glob, policy};
+use crate::store::{Found, Inspection, StoreError, StoreResult, Visit, glob, policy};
 use crate::{sys, timing};
 
 /// The subdirectory with one log per key.
@@ -286,20 +286,34 @@ fn vanished(grant: LogEntry, at_ms: u64) -> LogEntry {
     LogEntry { at_ms, event: LogEvent::Lost, result: Some(RunResult::Lost), waited_ms: None, ..grant }
 }
 
+/// The key whose files have this name. If the name was cut, only a log tells it; without one it is empty.
+fn key_named(url: &LocalUrl, name: &str) -> StoreResult<String> {
+    key_in(name).map_or_else(|| read(url, name).map(|log| log.key), Ok)
+}
+
+/// The result of a search for the damaged record or log `name`. One whose key is unknown may match any pattern.
+pub(super) fn damaged(url: &LocalUrl, name: &str, pattern: Option<&str>, why: String) -> Option<Found> {
+    match Key::parse(&key_named(url, name).unwrap_or_default()) {
+        Ok(key) => glob::selects(pattern, key.as_str()).then_some(Found::Damaged(key, why)),
+        Err(_) => Some(Found::Damaged(Key::parse(name).ok()?, why)),
+    }
+}
+
 pub(super) fn search(url: &LocalUrl, pattern: Option<&str>, each: Visit<'_>) -> StoreResult<()> {
     let names = match url.open(false)?.map(|root| names_in(&root.dir(LOGS)?, ".")) {
         None | Some(Err(Errno::ENOENT)) => return Ok(()),
         Some(names) => names.map_err(url.cannot("list the logs"))?,
     };
     for (name, searched) in names.iter().filter(|name| !name.starts_with('.')).zip(0..) {
-        let key = key_in(name).map_or_else(|| read(url, name).map(|log| log.key), Ok)?;
-        if glob::selects(pattern, &key)
-            && let Ok(key) = Key::parse(&key)
-            && !each(Found::Key(key, Inspection::default()))
-        {
-            break;
-        }
-        if !each(Found::Progress(searched, Some(names.len() as u64))) {
+        let found = match key_named(url, name) {
+            Err(StoreError::Config(why)) => damaged(url, name, pattern, why),
+            key => Key::parse(&key?)
+                .ok()
+                .filter(|key| glob::selects(pattern, key.as_str()))
+                .map(|key| Found::Key(key, Inspection::default())),
+        };
+        let goes_on = found.is_none_or(&mut *each);
+        if !goes_on || !each(Found::Progress(searched, Some(names.len() as u64))) {
             break;
         }
     }

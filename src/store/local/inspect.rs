@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::Local;
 use super::client::key_dir::{Access, KeyDir, key_in, name_of};
 use super::layout::newer::NewerRecord;
 use super::layout::{Decoded, queue};
+use super::{Local, history};
 use crate::claim::{Entry, State};
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
-use crate::store::{Found, KeyStatus, Obstacle, StoreResult, Visit, glob};
+use crate::store::{Found, KeyStatus, Obstacle, StoreError, StoreResult, Visit, glob};
 use crate::{text, timing};
 
 impl Local {
@@ -32,13 +32,16 @@ impl Local {
                 break;
             }
             let deadline = BootInstant::now() + step;
-            let found = self.retry_if_empty(deadline, |store| store.inspect_dir(&name, None, deadline))?;
-            let Some((key, status)) = found else { continue };
-            if !glob::selects(pattern, &key) || status.is_unknown() {
-                continue;
-            }
-            let Ok(key) = Key::parse(&key) else { continue };
-            if !each(Found::Key(key, status.into())) {
+            let found = match self.retry_if_empty(deadline, |store| store.inspect_dir(&name, None, deadline)) {
+                Ok(Some((key, status))) if !status.is_unknown() && glob::selects(pattern, &key) => {
+                    Key::parse(&key).ok().map(|key| Found::Key(key, status.into()))
+                }
+                Ok(_) => None,
+                Err(StoreError::Config(why)) => history::damaged(&self.url, &name, pattern, why),
+                Err(error) => return Err(error),
+            };
+            let Some(found) = found else { continue };
+            if !each(found) {
                 break;
             }
         }

@@ -47,6 +47,8 @@ impl Quorum {
             let mut found = BTreeMap::new();
             store.search(Query { scope, pattern: pattern.as_deref(), request_timeout }, &mut |event| match event {
                 Found::Progress(searched, all) => progress.send((searched, all)).is_ok(),
+                // Redis reports what it cannot read as a foreign value.
+                Found::Damaged(..) => true,
                 Found::Key(key, inspection) => {
                     found.insert(key, inspection.status);
                     true

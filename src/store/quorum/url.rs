@@ -9,6 +9,7 @@ use super::Quorum;
 use crate::exit::Error;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
 use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
 use crate::timing;
@@ -87,6 +88,10 @@ impl fmt::Display for QuorumUrl {
 impl BackendUrl for QuorumUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
         Box::new(Quorum::new(self.clone(), options.clone(), cancel.clone()))
+    }
+
+    fn servers(&self) -> Vec<Server> {
+        self.servers.iter().flat_map(|url| url.servers()).collect()
     }
 
     fn login(&self) -> Option<String> {

@@ -11,6 +11,7 @@ use super::layout::{self, Recipe};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
 use crate::store::access::PasswordSource;
 use crate::store::endpoints::Endpoints;
@@ -54,10 +55,11 @@ impl ZkUrl {
         Ok(Self { endpoints, chroot, recipe: recipe.unwrap_or(Recipe::Mutex) })
     }
 
-    /// `user:password`, if there is a login.
+    /// `user:password`, if there is a login. `hint` ends the message about half a login.
     pub(super) fn credentials(
         &self,
         source: &mut PasswordSource,
+        hint: &str,
         deadline: BootInstant,
     ) -> StoreResult<Option<String>> {
         let password = source.read(false, deadline)?;
@@ -65,7 +67,7 @@ impl ZkUrl {
             (None, None) => Ok(None),
             (Some(user), Some(password)) => Ok(Some(format!("{user}:{password}"))),
             _ => Err(StoreError::Config(format!(
-                "{self}: a login needs both a user (zk://user@host) and a password (--password-file)"
+                "{self}: a login needs both a user (zk://user@host) and a password (--password-file){hint}"
             ))),
         }
     }
@@ -119,6 +121,10 @@ impl BackendUrl for ZkUrl {
     /// Sessions expire on a tick, which is 2 s by default.
     fn blocks_after_outage(&self, ttl: Duration) -> Option<Duration> {
         Some(ttl + Duration::from_secs(2))
+    }
+
+    fn servers(&self) -> Vec<Server> {
+        self.endpoints.servers()
     }
 
     fn login(&self) -> Option<String> {

@@ -32,7 +32,7 @@ pub(super) fn refuse_any(client: &mut Client<'_>, force: &ForceReleaseSettings) 
 fn in_use(client: &mut Client<'_>, pattern: &str) -> anyhow::Result<BTreeSet<Key>> {
     let mut keys = BTreeSet::new();
     let mut visit = |event| {
-        if let Found::Key(key, _) = event {
+        if let Found::Key(key, _) | Found::Damaged(key, _) = event {
             keys.insert(key);
         }
         true

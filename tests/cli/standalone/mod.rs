@@ -1,6 +1,7 @@
 //! Tests that set up their own servers and directories, whatever the deployment.
 
 mod blocked_keys;
+mod damaged_keys;
 mod descriptors;
 mod errors;
 mod force_release;

@@ -14,6 +14,7 @@ use crate::clock::BootInstant;
 use crate::exit::Error;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::connection::Connection;
@@ -25,6 +26,10 @@ use crate::text::quoted;
 impl BackendUrl for RedisUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
         Box::new(Router::direct(self.clone(), options.clone(), cancel.clone()))
+    }
+
+    fn servers(&self) -> Vec<Server> {
+        vec![Server { endpoint: self.endpoint.clone(), is_tls: self.tls.is_some(), service: None }]
     }
 
     fn login(&self) -> Option<String> {
