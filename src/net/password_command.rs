@@ -26,6 +26,8 @@ const SEPARATOR: u8 = 0o36;
 const LONGEST_EXIT_CODE: usize = 5;
 /// For this long, a password that came too late for one login serves the next.
 const FRESH: Duration = Duration::from_secs(10);
+/// Begins the errors of a command that fails or is slow. The released `StoreError` has no other place for their source.
+pub(crate) const SUBJECT: &str = "the password command";
 const BY_HAND: &str = "run it by hand to see why";
 
 /// A shell line that prints a password.
@@ -92,9 +94,7 @@ impl PasswordFetcher {
                 return Ok(password);
             }
             Woken::Cancelled => Abort::Cancelled.into(),
-            Woken::Late => {
-                io::Error::new(ErrorKind::TimedOut, format!("the password command has not finished; {BY_HAND}"))
-            }
+            Woken::Late => io::Error::new(ErrorKind::TimedOut, format!("{SUBJECT} has not finished; {BY_HAND}")),
         };
         self.pending = Some(run);
         Err(error)
@@ -112,7 +112,7 @@ impl PasswordCommand {
         let password = child.stdout.take().map_or(Err("has no output".into()), |out| self.read(out, &never));
         // This closes its stdin. It fails if the main thread has reaped the child first.
         let _ = child.wait();
-        password.map_err(|what| format!("the password command {what}; {BY_HAND}").into())
+        password.map_err(|what| format!("{SUBJECT} {what}; {BY_HAND}").into())
     }
 
     fn read(&self, mut stdout: ChildStdout, cancel: &Cancel) -> Result<String, String> {

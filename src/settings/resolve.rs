@@ -81,7 +81,7 @@ pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Sett
     let store = store::store(cli, Sources { file })?;
     // Under two spellings of a key a run would wait for itself, or take its keys in another order than others do.
     if let Task::Run(run) | Task::Acquire(run, _) = &mut task {
-        run.keys = run.keys.drain(..).map(|key| store.url.canonical(&key).unwrap_or(key)).collect();
+        run.keys = run.keys.drain(..).map(|key| store.url.backend().canonical(&key).unwrap_or(key)).collect();
         run.keys.sort();
         run.keys.dedup();
     }

@@ -40,7 +40,7 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<
     let (files, checks) = tls::resolve(global, &url, sources)?;
     let mut options = Options { tls: files, ..Options::default() };
     let mut access = Access { tls: checks, ..Access::default() };
-    let fallback = url.client_settings().map_err(|why| ExitKind::Config.error(why))?;
+    let fallback = url.backend().client_settings().map_err(|why| ExitKind::Config.error(why))?;
     match password::resolve(global, &url, given.as_ref(), sources)? {
         Password::File(path) => options.password_file = Some(path),
         Password::Command(line) => access.password_command = Some(PasswordCommand { line, limit: timeout }),
@@ -72,11 +72,11 @@ fn joined(hints: [Option<String>; 2]) -> Option<String> {
 
 /// Takes the settings of the store's own client where rlock has none.
 fn fall_back(client: &ClientSettings, url: &Url, options: &mut Options, access: &mut Access) {
-    if !url.has_password() && options.password_file.is_none() && access.password_command.is_none() {
+    if !url.backend().has_password() && options.password_file.is_none() && access.password_command.is_none() {
         options.password_file.clone_from(&client.password_file);
     }
     access.fallback = client.login.clone();
-    let Some(own) = url.tls().first().map(|in_url| in_url.or(&options.tls)) else { return };
+    let Some(own) = url.backend().tls().first().map(|in_url| in_url.or(&options.tls)) else { return };
     // A key belongs to its certificate.
     let key = client.files.key.clone().filter(|_| own.cert.is_none());
     access.tls = access.tls.or(&client.checks);
@@ -105,7 +105,7 @@ fn url(given: &Setting<'_>, from_environment: bool) -> Result<Url, Error> {
         let why = stray(text).map_or(why, |what| format!("{what}; remove it"));
         given.code.error(format!("{}: the URL {why}", given.name))
     })?;
-    if url.has_password() && given.is_from_cli() {
+    if url.backend().has_password() && given.is_from_cli() {
         let advice = "put the URL in RLOCK_URL or the file, or the password in a --password-file";
         return Err(given.error(&format!("with a password would show it to every user of this host; {advice}")));
     }

@@ -10,7 +10,7 @@ use crate::registry::Url;
 /// The settings to use where `url` has none. If the config file has a `url`, its own are only for the servers in that.
 pub(super) fn resolve(global: &Global, url: &Url, sources: Sources<'_>) -> Result<(TlsFiles, TlsChecks), Error> {
     let is_file_for_url = sources.file.get("url").is_none() || sources.own_url().is_some_and(|own| url.is_within(&own));
-    let left_out = if is_file_for_url || url.tls().is_empty() { None } else { left_out(sources.file) };
+    let left_out = if is_file_for_url || url.backend().tls().is_empty() { None } else { left_out(sources.file) };
     let no_file = File::default();
     let sources = if is_file_for_url { sources } else { Sources { file: &no_file } };
     let files = files(global, url, sources)?;
@@ -30,7 +30,7 @@ fn left_out(file: &File) -> Option<String> {
 /// The files to use where `url` names none. An option that would have no effect is refused (64): whoever types it
 /// believes that it protects the connection.
 fn files(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsFiles, Error> {
-    let mut in_url = url.tls();
+    let mut in_url = url.backend().tls();
     let mut file = |name, on_cli| {
         let Some(given) = sources.get(name, on_cli) else { return Ok(None) };
         let is_overridden = in_url.iter_mut().all(|files| files.named(name).is_some_and(|file| file.is_some()));
@@ -50,7 +50,7 @@ fn files(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsFiles, E
 
 /// The checks to make where `url` has no setting.
 fn checks(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsChecks, Error> {
-    let in_url = url.tls_access();
+    let in_url = url.backend().tls_access();
     let mut checks = TlsChecks::default();
     if let Some(given) = sources.get("tls-server-name", global.tls_server_name.as_ref()) {
         check_use(&given, "tls-server-name", url, in_url.iter().all(|access| access.tls.server_name.is_some()))?;
@@ -61,7 +61,7 @@ fn checks(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsChecks,
     }
     if global.tls_insecure {
         let is_overridden = in_url.iter().all(|access| access.tls.is_insecure.is_some());
-        let name = if url.tls().iter().any(|files| files.ca.is_some()) { "tls-ca" } else { "tls-insecure" };
+        let name = if url.backend().tls().iter().any(|files| files.ca.is_some()) { "tls-ca" } else { "tls-insecure" };
         check_use(&Setting::from_cli("--tls-insecure", &""), name, url, is_overridden)?;
     }
     let is_insecure_by_file = sources.file.is_on("tls-insecure") && global.tls_ca.is_none();
@@ -71,7 +71,7 @@ fn checks(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsChecks,
 
 /// Refuses `--tls-ca` if `url`, with all its settings, verifies no server.
 pub(super) fn check_ca_is_used(global: &Global, url: &Url) -> Result<(), Error> {
-    if global.tls_ca.is_some() && url.tls_access().iter().all(|access| access.tls.is_insecure == Some(true)) {
+    if global.tls_ca.is_some() && url.backend().tls_access().iter().all(|access| access.tls.is_insecure == Some(true)) {
         return Err(
             ExitKind::Usage.error("--tls-ca would not be used: verification is turned off; remove tls-insecure")
         );
@@ -81,7 +81,7 @@ pub(super) fn check_ca_is_used(global: &Global, url: &Url) -> Result<(), Error> 
 
 /// Refuses the option `name` on the command line if `url` is not encrypted, or overrides it for every server.
 fn check_use(given: &Setting<'_>, name: &str, url: &Url, is_overridden: bool) -> Result<(), Error> {
-    let why = if url.tls().is_empty() {
+    let why = if url.backend().tls().is_empty() {
         format!("{} is not encrypted; use a URL with TLS, such as rediss://host", url.name())
     } else {
         format!("the URL has its own `{name}`; remove one of them")

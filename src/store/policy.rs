@@ -15,9 +15,6 @@ use crate::net::stream::Abort;
 use crate::net::tls::TlsFailure;
 use crate::text;
 
-/// How a [`password_hint`] begins.
-pub(super) const PASSWORD_HINT: &str = "; the password ";
-
 /// Turns an error that looks like misconfiguration into a `transient` one if the store `has_answered`: the settings
 /// have worked, so a certificate or a file is probably being replaced, and a holder must keep trying.
 pub(super) fn transient_once_answered(
@@ -31,14 +28,12 @@ pub(super) fn transient_once_answered(
     }
 }
 
-/// The error for a TLS failure with the server `name`. `scheme` is the store's scheme without TLS.
-pub(super) fn tls_error(name: &impl Display, failure: &TlsFailure, scheme: &str) -> StoreError {
+/// The error for a TLS failure with the server `name`. `without_tls` says how to turn TLS off.
+pub(super) fn tls_error(name: &impl Display, failure: &TlsFailure, without_tls: &str) -> StoreError {
     match failure {
         TlsFailure::Refused(_) => Refused(format!("{name} {failure}")),
         TlsFailure::Untrusted(_) => Config(format!("{name} {failure}")),
-        TlsFailure::NotTls => {
-            Config(format!("{name} {failure}; name its TLS port, or write {scheme}:// for plain text"))
-        }
+        TlsFailure::NotTls => Config(format!("{name} {failure}; name its TLS port, or {without_tls} for plain text")),
     }
 }
 
@@ -62,7 +57,7 @@ pub(super) fn login_hint(options: &Options) -> String {
 
 /// For the end of the message about a refused login: what the user may have overlooked in the password.
 pub(super) fn password_hint(password: Option<&str>) -> String {
-    password.and_then(text::stray).map(|what| format!("{PASSWORD_HINT}{what}")).unwrap_or_default()
+    password.and_then(text::stray).map(|what| format!("; the password {what}")).unwrap_or_default()
 }
 
 /// Whether the owner of the claim with this record may pause, and so may come back after its lease has expired.

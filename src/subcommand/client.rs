@@ -102,8 +102,11 @@ impl<'a> Client<'a> {
             }
             self.sleep(pause.min(end.left()))?;
             if end.left().is_zero() {
-                let notice =
-                    Notice::NotDone { last: &error, within: timeout, advice: self.settings.url.advice(&error) };
+                let notice = Notice::NotDone {
+                    last: &error,
+                    within: timeout,
+                    advice: self.settings.url.backend().advice(&error),
+                };
                 return Err(error.code().error(notice.to_string()).into());
             }
             pause = timing::backoff(pause, timing::LONGEST_BACKOFF);

@@ -312,7 +312,7 @@ impl<'a> Removal<'a> {
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Foreign { is, is_removable }));
         }
         if !is_removable {
-            let by_hand = client.settings.url.removal_command(key, &client.settings.options);
+            let by_hand = client.settings.url.backend().removal_command(key, &client.settings.options);
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Unremovable { is, by_hand }));
         }
         // An unanswered attempt may have removed the lock, in which case the retry finds nothing.

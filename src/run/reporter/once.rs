@@ -22,7 +22,7 @@ impl Reporter {
     /// The store has not said, `after` this long, whether the ID is done.
     pub(in crate::run) fn undecided(&mut self, context: &RunContext<'_>, last: &StoreError, after: Duration) {
         self.progress.end();
-        let advice = context.settings.store.url.advice(last);
+        let advice = context.settings.store.url.backend().advice(last);
         let notice =
             if last.is_transient() { Notice::StoreTimedOut { last, after, advice } } else { Notice::StoreFailed(last) };
         self.explain_with(&notice);

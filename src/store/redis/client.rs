@@ -3,6 +3,7 @@
 pub(super) mod connection;
 pub(super) mod connector;
 pub(super) mod errors;
+pub(super) mod peer;
 pub(super) mod reads;
 pub(super) mod reply;
 pub(super) mod round_trips;
@@ -83,8 +84,8 @@ impl Redis {
         match error {
             StoreError::Indeterminate(_) => {
                 let wants_tls = self.connector.wants_tls(deadline);
-                let what = "wants TLS; write rediss:// instead of redis://";
-                wants_tls.then(|| StoreError::Config(format!("{} {what}", self.name())))
+                let advice = self.connector.peer.switch_tls(true);
+                wants_tls.then(|| StoreError::Config(format!("{} wants TLS; {advice}", self.name())))
             }
             StoreError::Config(_) if may_be_sentinel => self.is_sentinel(deadline).then(|| self.sentinel_error()),
             _ => None,

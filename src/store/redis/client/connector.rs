@@ -8,6 +8,7 @@ use redis::{Cmd, RedisError, Value, cmd};
 
 use super::connection::Connection;
 use super::errors::{self, Context, Obstacle};
+use super::peer::Peer;
 use super::reply::{items, text};
 use crate::clock::BootInstant;
 use crate::key::Key;
@@ -37,6 +38,7 @@ pub(in crate::store::redis) struct Connector {
     pub(in crate::store::redis) has_answered: bool,
     /// Each login checks the role, since a sentinel may name a server that has been demoted.
     pub(in crate::store::redis) must_be_master: bool,
+    pub(in crate::store::redis) peer: Peer,
     options: Options,
     dialer: Dialer,
     tls: Option<TlsClient>,
@@ -58,6 +60,7 @@ impl Connector {
             url,
             has_answered: false,
             must_be_master: false,
+            peer: Peer::Data,
             options,
             dialer,
             tls,
@@ -73,7 +76,16 @@ impl Connector {
         let password = self.password.as_deref();
         let hint = self.options.login_hint.as_deref();
         let password_source = self.password_source.name();
-        Context { url: &self.url, key, purpose, password, password_source, hint, has_answered: self.has_answered }
+        Context {
+            url: &self.url,
+            peer: self.peer,
+            key,
+            purpose,
+            password,
+            password_source,
+            hint,
+            has_answered: self.has_answered,
+        }
     }
 
     /// Prefers the host's next address from now on: the current one is silent, or is a replica.
@@ -226,7 +238,7 @@ impl Connector {
             }
             (_, None) => StoreError::Indeterminate(format!("{name} broke the connection in the TLS handshake: {err}")),
             (_, Some(failure)) => {
-                let error = policy::tls_error(name, failure, "redis");
+                let error = policy::tls_error(name, failure, self.peer.switch_tls(false));
                 policy::transient_once_answered(error, self.has_answered, StoreError::Unavailable)
             }
         }

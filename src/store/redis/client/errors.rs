@@ -2,6 +2,7 @@
 
 use redis::{ErrorKind, RedisError};
 
+use super::peer::Peer;
 use crate::key::Key;
 use crate::net::stream::Abort;
 use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
@@ -124,6 +125,7 @@ pub(in crate::store::redis) fn stops_every_command(err: &RedisError) -> bool {
 /// The circumstances of a failed request.
 pub(in crate::store::redis) struct Context<'a> {
     pub(in crate::store::redis) url: &'a RedisUrl,
+    pub(in crate::store::redis) peer: Peer,
     pub(in crate::store::redis) key: Option<&'a Key>,
     pub(in crate::store::redis) purpose: Purpose,
     /// The password sent at the last login.
@@ -165,12 +167,9 @@ impl Context<'_> {
         let user = self.url.user.as_deref().unwrap_or("default");
         let meaning = meaning(code, detail, self.purpose == Purpose::List);
         let message = self.quote(code, detail, meaning);
-        let hint = self.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
         let config = |what: &str| Config(format!("{url} {what}: {message}"));
         let refused = |what: &str, advice: &str| Refused(format!("{url} {what}: {message}; {advice}"));
         let grant = |user| format!("grant it with: {}", rights::rule(user, self.key, self.purpose));
-        let bad_login = |advice: &str| refused(&format!("refuses the login of user {user}"), advice);
-        let log_in = format!("give a --password-file, and a user as redis://user@host{hint}");
         match meaning {
             Meaning::Reconnect if code == "MOVED" => {
                 Unavailable(format!("{url} is a cluster node, and redirects: {message}"))
@@ -188,22 +187,7 @@ impl Context<'_> {
             Meaning::NoLogin if self.password.is_some() && self.purpose != Purpose::Login => {
                 Unavailable(format!("{url} wants a new login: {message}"))
             }
-            // The protocol error's text would only mislead.
-            Meaning::NoLogin if code == "ERR" => Refused(format!("{url} wants a login; {log_in}")),
-            Meaning::NoLogin => refused("wants a login", &log_in),
-            Meaning::BadLogin if self.password.is_some() => {
-                let advice =
-                    format!("check the user and {}{}", self.password_source, policy::password_hint(self.password));
-                policy::transient_once_answered(bad_login(&advice), self.has_answered, Unavailable)
-            }
-            Meaning::BadLogin if url.user.is_none() => {
-                bad_login(&format!("no password was given: give it in a --password-file or in RLOCK_URL{hint}"))
-            }
-            // The user name is left out: it may really be a password.
-            Meaning::BadLogin => Refused(format!(
-                "{url} refuses the login: {message}; the URL names a user and no password: give it in a --password-file, \
-                 or in RLOCK_URL as redis://USER:PASSWORD@HOST, or redis://:PASSWORD@HOST without a user{hint}"
-            )),
+            Meaning::NoLogin | Meaning::BadLogin => self.login_refused(code, meaning, &message),
             Meaning::Denied => Refused(format!("{url} refuses connections: {message}")),
             Meaning::InTheWay => {
                 let keys = self.key.map_or(String::new(), |key| format!(" ({key}:rlock1:*)"));
@@ -218,6 +202,39 @@ impl Context<'_> {
             Meaning::NoScan => Config(format!("{url} rejects SCAN, which list needs: {message}; {BYPASS_PROXY}")),
             Meaning::NoDatabase => config("has no such database"),
         }
+    }
+
+    fn login_refused(&self, code: &str, meaning: Meaning, message: &str) -> StoreError {
+        let url = self.url;
+        let hint = self.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+        let stray = policy::password_hint(self.password);
+        let log_in = format!("give a --password-file, and a user as redis://user@host{hint}");
+        let of_user = format!("refuses the login of user {}: {message}", url.user.as_deref().unwrap_or("default"));
+        let (what, advice) = match meaning {
+            // The protocol error's text would only mislead.
+            Meaning::NoLogin if code == "ERR" => ("wants a login".into(), log_in),
+            Meaning::NoLogin => (format!("wants a login: {message}"), log_in),
+            _ if self.password.is_some() => (of_user, format!("check the user and {}{stray}", self.password_source)),
+            _ if url.user.is_none() => {
+                (of_user, format!("no password was given: give it in a --password-file or in RLOCK_URL{hint}"))
+            }
+            // The user name is left out: it may really be a password.
+            _ => (
+                format!("refuses the login: {message}"),
+                format!(
+                    "the URL names a user and no password: give it in a --password-file, or in RLOCK_URL as \
+                     redis://USER:PASSWORD@HOST, or redis://:PASSWORD@HOST without a user{hint}"
+                ),
+            ),
+        };
+        let text = if self.peer == Peer::Sentinel {
+            let advice = "sentinels have their own login: ?sentinel-user=NAME&sentinel-password-file=FILE in the URL";
+            format!("the sentinel {url} {what}; {advice}{stray}")
+        } else {
+            format!("{url} {what}; {advice}")
+        };
+        let may_be_rotated = meaning == Meaning::BadLogin && self.password.is_some();
+        policy::transient_once_answered(Refused(text), self.has_answered && may_be_rotated, Unavailable)
     }
 
     fn missing_command(&self, message: &str) -> StoreError {
@@ -319,6 +336,7 @@ mod tests {
         let url = &RedisUrl::parse_tcp("app:hunter2@db1").unwrap();
         let key = Key::parse("job:b").unwrap();
         let context = Context {
+            peer: Peer::Data,
             url,
             key: Some(&key),
             purpose,

@@ -14,6 +14,7 @@ use crate::clock::BootInstant;
 use crate::exit::Error;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::password_command;
 use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
 use crate::store::redis::acl::rights::Purpose;
@@ -61,7 +62,7 @@ impl BackendUrl for RedisUrl {
         match error {
             StoreError::HostExhausted(_) => None,
             // The text has its own advice, and the server is not at fault.
-            StoreError::Unavailable(text) if text.contains("the password command") => None,
+            StoreError::Unavailable(text) if text.contains(password_command::SUBJECT) => None,
             StoreError::Unavailable(_) => Some("check the server"),
             _ => Some("check that the server is up and reachable"),
         }

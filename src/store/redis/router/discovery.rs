@@ -16,8 +16,9 @@ use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::errors::{self, Obstacle};
+use crate::store::redis::client::peer::Peer;
 use crate::store::redis::client::reads::malformed;
-use crate::store::{Options, StoreError, StoreResult, policy};
+use crate::store::{Options, StoreError, StoreResult};
 
 /// How long to wait for an answer before one more server is asked. It doubles each time, so that on a slow link not
 /// every node of a large cluster is asked.
@@ -172,6 +173,7 @@ fn query_topology(peer: &mut Redis, service: Option<&str>, deadline: BootInstant
     let sender = peer.connector.url.endpoint.clone();
     let mut detail = String::new();
     let purpose = if service.is_some() { Purpose::FindMaster } else { Purpose::FindSlots };
+    peer.connector.peer = if service.is_some() { Peer::Sentinel } else { Peer::ClusterNode };
     let view = peer.request((purpose, None), deadline, |connection| {
         let view = match service {
             Some(service) => query_sentinel(connection, service),
@@ -193,33 +195,17 @@ fn query_topology(peer: &mut Redis, service: Option<&str>, deadline: BootInstant
         (Err(_), None) if detail.contains("unknown command") || detail.contains("support disabled") => {
             config("is not a cluster node; leave out `+cluster`")
         }
-        // The usual advice is about the data servers' login.
-        (Err(StoreError::Refused(text)), Some(_)) if text.contains(" login") => {
-            let what = text.split("; ").next().unwrap_or_default();
-            let advice = "sentinels have their own login: ?sentinel-user=NAME&sentinel-password-file=FILE in the URL";
-            let hint = text.rfind(policy::PASSWORD_HINT).map_or("", |at| &text[at..]);
-            Err(StoreError::Refused(format!("the sentinel {what}; {advice}{hint}")))
-        }
         (Err(StoreError::Refused(text)), Some(_)) => Err(StoreError::Refused(for_sentinels(&text))),
         (Err(StoreError::Config(text)), Some(_)) => Err(StoreError::Config(for_sentinels(&text))),
-        (Err(StoreError::Config(text)), None) => Err(StoreError::Config(for_clusters(&text))),
         (view, _) => view?
             .filter(|view| !view.masters().is_empty())
             .ok_or_else(|| StoreError::Unavailable(format!("{name} knows no master with a usable address"))),
     }
 }
 
-/// Rewords advice about TLS files, which would change those of the data servers too.
+/// Renames the options for TLS, which would change the settings of the data servers too.
 fn for_sentinels(text: &str) -> String {
-    let text = text.replace("--tls-", "the URL's sentinel-tls-");
-    text.replace("write rediss:// instead of redis://", "add ?sentinel-tls=yes")
-        .replace("write redis://", "add ?sentinel-tls=no")
-}
-
-/// Rewords advice about the scheme, which would drop `+cluster`.
-fn for_clusters(text: &str) -> String {
-    text.replace("write rediss:// instead of redis://", "write rediss+cluster://")
-        .replace("write redis://", "write redis+cluster://")
+    text.replace("--tls-", "the URL's sentinel-tls-")
 }
 
 fn query_sentinel(connection: &mut Connection, service: &str) -> RedisResult<Option<Topology>> {
