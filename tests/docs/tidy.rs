@@ -2,7 +2,10 @@
 
 mod items;
 mod linux;
+mod listing;
+mod names;
 mod paths;
+mod released;
 
 use std::fs;
 use std::path::Path;

@@ -2,7 +2,7 @@
 
 use kit::{Cluster, Cmd, Fixture, Quorum, Redis, Sentinel, Server, TestStore, pasted, until};
 
-use crate::facts::{Facts, recorded};
+use crate::facts::{FULLY_RECORDED, Facts, recorded};
 use crate::{output, started, typed};
 
 const SUBCOMMANDS: &str = "run acquire renew release force-release inspect ttl list history stats check metrics doctor";
@@ -75,6 +75,7 @@ impl<'a, P: TestStore> Limited<'a, P> {
             self.works("run -k job:a --permits 2 true");
             self.works("run -k job:a --supersede=1 --next true");
         }
+        assert_eq!([(); 2].map(|()| self.works("run -k job:o --once a echo ran")), ["ran\n", ""]);
         self.works("run -k job:c --hold-at-least 1h true");
         assert!(self.0.is_held("job:c"));
     }
@@ -135,31 +136,42 @@ fn the_rule_in_the_first_readme_suffices() {
 }
 
 #[test]
-fn the_rule_in_the_second_readme_suffices() {
-    suffices_on_one_server(&Fixture::single(), "2b857de", Some("readme")).satisfies_doctor();
+fn the_rule_in_each_later_manual_suffices() {
+    for release in FULLY_RECORDED {
+        suffices_on_one_server(&Fixture::single(), release, Some("readme")).satisfies_doctor();
+    }
 }
 
 #[test]
 fn doctors_rule_suffices() {
-    for name in ["all", "no-star"] {
-        suffices_on_one_server(&Fixture::single(), "2b857de", Some(name)).satisfies_doctor();
+    for release in FULLY_RECORDED {
+        for name in ["all", "no-star"] {
+            suffices_on_one_server(&Fixture::single(), release, Some(name)).satisfies_doctor();
+        }
     }
 }
 
 #[test]
 fn doctors_rule_for_each_subcommand_suffices() {
-    let fixture = Fixture::single();
-    let limited = suffices_on_one_server(&fixture, "2b857de", None);
-    assert_eq!(limited.rlock("doctor --json").done().json()[0]["nodes"][0]["facts"]["role"], "master");
-    let holder = started(&fixture, limited.rlock("run -k job:r --ttl 20s"));
-    let first = fixture.held("job:r").until_ms;
-    until("the lease is renewed", || fixture.held("job:r").until_ms > first);
-    fixture.go();
-    holder.done().code(0);
+    for release in FULLY_RECORDED {
+        let fixture = Fixture::single();
+        let limited = suffices_on_one_server(&fixture, release, None);
+        assert_eq!(limited.rlock("doctor --json").done().json()[0]["nodes"][0]["facts"]["role"], "master");
+        let holder = started(&fixture, limited.rlock("run -k job:r --ttl 20s"));
+        let first = fixture.held("job:r").until_ms;
+        until("the lease is renewed", || fixture.held("job:r").until_ms > first);
+        fixture.go();
+        holder.done().code(0);
+    }
 }
 
-fn suffices<'a, P: TestStore>(fixture: &'a Fixture<P>, servers: &[Server], name: &str) -> Limited<'a, P> {
-    let limited = Limited::new(fixture, servers, "2b857de", Some(name));
+fn suffices<'a, P: TestStore>(
+    fixture: &'a Fixture<P>,
+    servers: &[Server],
+    release: &str,
+    name: &str,
+) -> Limited<'a, P> {
+    let limited = Limited::new(fixture, servers, release, Some(name));
     limited.locks_and_inspects();
     limited.satisfies_doctor();
     limited
@@ -181,25 +193,33 @@ impl TestStore for ThirdDatabase {
 
 #[test]
 fn doctors_rule_suffices_in_another_database() {
-    let fixture = Fixture::<ThirdDatabase>::new();
-    suffices(&fixture, std::slice::from_ref(&fixture.store.0), "database");
+    for release in FULLY_RECORDED {
+        let fixture = Fixture::<ThirdDatabase>::new();
+        suffices(&fixture, std::slice::from_ref(&fixture.store.0), release, "database");
+    }
 }
 
 #[test]
 fn doctors_rule_suffices_under_sentinel() {
-    let fixture = Fixture::<Sentinel>::new();
-    fixture.store.servers()[0].await_replicas(2);
-    suffices(&fixture, fixture.store.servers(), "sentinel").works("run -k job:w --wait-replicas 1 true");
+    for release in FULLY_RECORDED {
+        let fixture = Fixture::<Sentinel>::new();
+        fixture.store.servers()[0].await_replicas(2);
+        suffices(&fixture, fixture.store.servers(), release, "sentinel").works("run -k job:w --wait-replicas 1 true");
+    }
 }
 
 #[test]
 fn doctors_rule_suffices_in_a_cluster() {
-    let fixture = Fixture::<Cluster>::new();
-    suffices(&fixture, fixture.store.servers(), "cluster");
+    for release in FULLY_RECORDED {
+        let fixture = Fixture::<Cluster>::new();
+        suffices(&fixture, fixture.store.servers(), release, "cluster");
+    }
 }
 
 #[test]
 fn doctors_rule_suffices_on_a_quorum() {
-    let fixture = Fixture::<Quorum<3>>::new();
-    suffices(&fixture, fixture.store.servers(), "quorum");
+    for release in FULLY_RECORDED {
+        let fixture = Fixture::<Quorum<3>>::new();
+        suffices(&fixture, fixture.store.servers(), release, "quorum");
+    }
 }

@@ -6,10 +6,10 @@ use std::fs;
 use std::path::PathBuf;
 
 /// Oldest first.
-pub(crate) const RELEASES: &[&str] = &["3073d74", "2b857de"];
+pub(crate) const RELEASES: &[&str] = &["3073d74", "2b857de", "4c7f1f7"];
 
 /// Of the first release, only the version and the ACL are recorded.
-const FULLY_RECORDED: &[&str] = RELEASES.split_at(1).1;
+pub(crate) const FULLY_RECORDED: &[&str] = RELEASES.split_at(1).1;
 
 const WIDTH: usize = 120;
 

@@ -8,7 +8,7 @@ use crate::facts::Facts;
 use crate::{output, started, typed};
 
 /// Fields whose values are a fixed set, which scripts compare with.
-const ENUMERATED: [&str; 7] = ["v", "outcome", "event", "result", "status", "kind", "state"];
+const ENUMERATED: [&str; 8] = ["v", "cause", "outcome", "event", "result", "status", "kind", "state"];
 
 /// Adds `PATH:TYPE`, and `PATH=VALUE` if the field is enumerated. A field that was null must be able to be null again.
 fn describe(path: &str, value: &Value, words: &mut Vec<String>) {
@@ -83,6 +83,32 @@ fn a_holder_and_a_waiter<P: TestStore>(fixture: &Fixture<P>, facts: &mut Facts) 
     holder.done().code(79);
 }
 
+/// `--once`, the queue options, and the subcommands that take a claim.
+fn options_and_steps<P: TestStore>(fixture: &Fixture<P>, facts: &mut Facts) {
+    for (rest, code) in [("a true", 0), ("a true", 0), ("b false", 1), ("b --attempts 1 true", 75)] {
+        typed(fixture, &format!("run -k once --report report --once {rest}")).done().code(code);
+    }
+    for line in ["inspect once", "history once", "stats once", "check once --max-age 1h"] {
+        facts.add_output(fixture, line);
+    }
+    if fixture.options().slots {
+        output(fixture, "run -k pool --permits 2 --report report true");
+    }
+    if fixture.options().supersede {
+        let _holder = started(fixture, typed(fixture, "run -k deploy --supersede=2 --ttl 1h"));
+        typed(fixture, "run -k deploy --supersede=1 --report report true").done().code(75);
+        let _waiter = fixture.waiter("deploy", 1, &["--supersede=3", "true"]);
+        facts.add_output(fixture, "inspect deploy");
+    }
+    if fixture.capabilities().detached {
+        let claim = output(fixture, "acquire -k step --ttl 1h");
+        for subcommand in ["renew", "release", "release", "renew"] {
+            facts.add_output(fixture, &format!("{subcommand} {claim}"));
+        }
+    }
+    facts.add_json("--report", &fixture.reports("report"));
+}
+
 fn json_of<P: TestStore>(fixture: &Fixture<P>) -> Facts {
     let mut facts = Facts::default();
     a_holder_and_a_waiter(fixture, &mut facts);
@@ -95,7 +121,7 @@ fn json_of<P: TestStore>(fixture: &Fixture<P>) -> Facts {
         facts.add_output(fixture, line);
     }
     facts.add_doctor(fixture);
-    facts.add_json("--report", &fixture.reports("report"));
+    options_and_steps(fixture, &mut facts);
     facts
 }
 
@@ -141,25 +167,28 @@ fn the_fields_of_etcd_remain() {
     let _waiter = fixture.store.client(&["lock", "job"]).start();
     until("etcdctl waits", || fixture.inspect("job").foreign_queue.len() == 1);
     facts.add_output(&fixture, "inspect -v job");
+    options_and_steps(&fixture, &mut facts);
     facts.include("json-etcd.txt");
 }
 
-fn doctor_of<P: TestStore>() -> Facts {
+fn doctor_and_records_of<P: TestStore>() -> Facts {
     let mut facts = Facts::default();
-    facts.add_doctor(&Fixture::<P>::new());
+    let fixture = Fixture::<P>::new();
+    facts.add_doctor(&fixture);
+    options_and_steps(&fixture, &mut facts);
     facts
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn the_fields_of_zookeeper_remain() {
-    doctor_of::<ZooKeeper>().include("json-zk.txt");
+    doctor_and_records_of::<ZooKeeper>().include("json-zk.txt");
 }
 
 #[test]
 #[ignore = "needs Consul"]
 fn the_fields_of_consul_remain() {
-    doctor_of::<ConsulPrefix>().include("json-consul.txt");
+    doctor_and_records_of::<ConsulPrefix>().include("json-consul.txt");
 }
 
 #[test]

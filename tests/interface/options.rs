@@ -136,8 +136,17 @@ fn variables_are_set_as_before() {
         let done = fixture.rlock(line.split(' ').chain(["-c", print])).done().code(0);
         facts.add(line, assignments(&done.stdout));
     }
-    for line in ["acquire -k c --format env", "acquire -k d --format sh", "acquire -k e -k f --format env"] {
+    for line in [
+        "acquire -k c --format env",
+        "acquire -k d --format sh",
+        "acquire -k e -k f --format env",
+        "acquire -k g --permits 2 --format env",
+    ] {
         facts.add(line, assignments(&output(&fixture, line)));
+    }
+    for line in ["run -k a --permits 2", "run -k a --once id"] {
+        let done = fixture.rlock(line.split(' ').chain(["-c", "env | grep -E '^RLOCK_(SLOT|ONCE)='"])).done().code(0);
+        facts.add(line, assignments(&done.stdout));
     }
     facts.include("variables.txt");
 }

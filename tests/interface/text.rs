@@ -5,9 +5,16 @@ use kit::{Fixture, Quorum};
 use crate::facts::Facts;
 use crate::{output, typed};
 
-/// The cells of a table's first line.
+/// The cells of a table's first line, without the note on the time zone that follows the last column.
 fn cells(table: &str) -> Vec<&str> {
-    table.lines().next().unwrap().split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect()
+    table
+        .lines()
+        .next()
+        .unwrap()
+        .split("  ")
+        .map(str::trim)
+        .filter(|cell| !cell.is_empty() && !cell.starts_with('('))
+        .collect()
 }
 
 #[test]

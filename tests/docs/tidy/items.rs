@@ -18,7 +18,7 @@ pub(crate) struct Items {
     in_pattern: bool,
 }
 
-fn has(attributes: &[Attribute], name: &str, words: &[&str]) -> bool {
+pub(crate) fn has(attributes: &[Attribute], name: &str, words: &[&str]) -> bool {
     let mut lists = attributes.iter().filter_map(|attribute| attribute.meta.require_list().ok());
     lists.any(|list| list.path.is_ident(name) && words.iter().any(|word| list.tokens.to_string().contains(word)))
 }
