@@ -29,6 +29,8 @@ impl Transaction<'_> {
         for waiter in waiters {
             let until_ms = self.now_ms() + waiter.ttl_ms + TOMBSTONE_MS;
             self.mark(waiter.id, until_ms, false);
+            // A waiter whose tombstone was lost can be displaced again. Its entry then ends with the new tombstone.
+            self.memory.displaced.retain(|old| old.claim != waiter.id || old.successor != successor.record);
             self.memory.displaced.push(Displaced { claim: waiter.id, until_ms, successor: successor.record.clone() });
             self.displaced.push(waiter.id);
         }

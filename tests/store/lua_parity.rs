@@ -23,6 +23,7 @@ use rlock::store::redis::script::{self, Call};
 use crate::support::with_expiry;
 use generator::{KeyModel, Step};
 
+const FEW_OPERATIONS: u64 = 6_000;
 /// Enough for every kind of reply to occur.
 const OPERATIONS: u64 = 100_000;
 /// The kinds of reply: 4 to an acquire request, 4 to a renewal (with "restored"), 3 to a release, 3 to a revocation,
@@ -42,19 +43,23 @@ const LIMITS: [&[u32]; 7] = [&[1], &[1, 0], &[1, 2, 3, 0], &[2, 3], &[0], &[1, 1
 
 #[test]
 fn the_locking_rule_and_the_script_agree() {
-    compare(6_000);
+    compare(kit::seed(), FEW_OPERATIONS);
+}
+
+#[test]
+fn they_agree_with_the_seed_that_once_failed() {
+    compare(1_798_464_536_976, FEW_OPERATIONS);
 }
 
 #[test]
 #[ignore = "slow: takes 60 s"]
 fn the_locking_rule_and_the_script_agree_at_length() {
-    compare(OPERATIONS);
+    compare(kit::seed(), OPERATIONS);
 }
 
 /// `RLOCK_OPS` overrides the number of operations.
 #[expect(clippy::print_stdout, reason = "the seed and the counts")]
-fn compare(operations: u64) {
-    let seed = kit::seed();
+fn compare(seed: u64, operations: u64) {
     let operations = kit::env_number("RLOCK_OPS").unwrap_or(operations);
     println!("RLOCK_SEED={seed}");
     let server = Server::start();

@@ -139,10 +139,7 @@ fn memory((slots, build, displaced, slots_end, displaced_end): MemoryReply) -> R
 /// The memory in the order of the script's, and without the time that the script keeps as a TTL.
 pub(crate) fn canonical(mut memory: Memory) -> Memory {
     memory.highest.iter_mut().for_each(|highest| highest.at_ms = 0);
-    // A sorted set has each member once, with its last score.
-    let displaced = std::mem::take(&mut memory.displaced).into_iter();
-    let members: BTreeMap<_, _> = displaced.map(|it| ((it.claim, it.successor.clone()), it)).collect();
-    memory.displaced.extend(members.into_values());
+    memory.displaced.sort_by_key(|it| (it.claim, it.successor.clone()));
     memory
 }
 
