@@ -68,7 +68,7 @@ fn members(item: &Item) -> Vec<String> {
                     lines.extend(fields(&variant.fields).map(|field| format!("variant {name}.{field}")));
                 } else {
                     let types = variant.fields.iter().map(|field| format!(" ({})", text(&field.ty)));
-                    lines.push(format!("variant {name}{}", String::from_iter(types)));
+                    lines.push(format!("variant {name}{}", types.collect::<String>()));
                 }
             }
             lines
@@ -121,8 +121,8 @@ fn is_visible(names: &Names<'_>, module: &str, block: &syn::ItemImpl) -> bool {
     }
     let mut paths = Paths(Vec::new());
     paths.visit_item_impl(block);
-    let mut named = paths.0.iter().flat_map(|path| names.resolve(module, path));
-    named.all(|binding| declared(names.items[binding.item].1).unwrap().1)
+    let mut found = paths.0.iter().flat_map(|path| names.resolve(module, path));
+    found.all(|binding| declared(names.items[binding.item].1).unwrap().1)
 }
 
 fn implemented(block: &syn::ItemImpl) -> Vec<String> {
@@ -144,7 +144,7 @@ fn signature(signature: &Signature) -> String {
         FnArg::Receiver(receiver) => text(receiver).trim_start_matches("mut ").into(),
     });
     let head = text(&quote!(#constness #asyncness #safety fn #ident));
-    format!("{head}{}({}) {}", bounds(generics), Vec::from_iter(types).join(", "), text(output)).trim_end().into()
+    format!("{head}{}({}) {}", bounds(generics), types.collect::<Vec<_>>().join(", "), text(output)).trim_end().into()
 }
 
 fn bounds(generics: &Generics) -> String {
