@@ -3,9 +3,9 @@
 #
 #   tests/upgrades.sh                 all stores, a few minutes
 #   tests/upgrades.sh local etcd      those named
-#   tests/upgrades.sh --capture       replaces tests/upgrade/fixtures by what the releases store
+#   tests/upgrades.sh --capture       adds what the latest release stores to tests/upgrade/fixtures; needs root
 #
-# RLOCK_RELEASE_3073D74 and RLOCK_RELEASE_2B857DE may name binaries that are already built, by absolute path.
+# A variable such as RLOCK_RELEASE_4C7F1F7 may name a binary that is already built, by absolute path.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # Each test runs ten workers.
@@ -13,8 +13,11 @@ export RUST_TEST_THREADS=${RUST_TEST_THREADS:-2}
 # shellcheck source=tests/common.sh
 source tests/common.sh
 
+commits=(3073d74 2b857de 4c7f1f7)
+[[ ${1-} != --capture ]] || commits=("${commits[-1]}")
+
 releases=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases")
-for commit in 3073d74 2b857de; do
+for commit in "${commits[@]}"; do
     variable=RLOCK_RELEASE_${commit^^}
     [[ -z ${!variable-} ]] || continue
     source=$releases/$commit
@@ -34,8 +37,9 @@ for commit in 3073d74 2b857de; do
 done
 
 if [[ ${1-} == --capture ]]; then
-    filters=(::capture_)
-else
-    filters=("${@/#/contend::}")
+    # Claims record their host, and no fixture may have the name of this one.
+    export -f cargo_test
+    exec unshare --uts bash -c 'hostname localhost && cargo_test upgrade --ignored ::capture_'
 fi
+filters=("${@/#/contend::}")
 cargo_test upgrade --ignored --show-output "${filters[@]:-contend::}"

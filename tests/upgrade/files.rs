@@ -4,25 +4,29 @@ use std::fs;
 
 use kit::{Directory, Fixture};
 
-use crate::Build::{self, First, Present, Second};
+use crate::Build::{self, Present};
+use crate::LATEST;
 use crate::snapshot::Snapshot;
 
 const FIRST: &str = include_str!("fixtures/3073d74-files.txt");
 const SECOND: &str = include_str!("fixtures/2b857de-files.txt");
+const THIRD: &str = include_str!("fixtures/4c7f1f7-files.txt");
 
 #[test]
-fn the_fence_state_of_the_second_release_keeps_its_token() {
-    let snapshot = Snapshot::parse(SECOND);
-    let section = snapshot.get(&["fence"]);
-    let fixture = Fixture::<Directory>::new();
-    fixture.secret("state", &section.text);
-    let fence = |token: u64| Present.on(&fixture, &format!("fence --state state --token {token} true")).done();
-    fence(section.number(1) - 1).assert_message(76, &[&section.words[1]]);
-    fence(section.number(1)).is(0, "");
-    // The release must still be able to read it.
-    assert_eq!(fs::read_to_string(fixture.path("state")).unwrap(), section.text);
-    fence(section.number(1) + 1).is(0, "");
-    fence(section.number(1)).code(76);
+fn the_fence_state_of_each_release_keeps_its_token() {
+    for text in [SECOND, THIRD] {
+        let snapshot = Snapshot::parse(text);
+        let section = snapshot.get(&["fence"]);
+        let fixture = Fixture::<Directory>::new();
+        fixture.secret("state", &section.text);
+        let fence = |token: u64| Present.on(&fixture, &format!("fence --state state --token {token} true")).done();
+        fence(section.number(1) - 1).assert_message(76, &[&section.words[1]]);
+        fence(section.number(1)).is(0, "");
+        // The release must still be able to read it.
+        assert_eq!(fs::read_to_string(fixture.path("state")).unwrap(), section.text);
+        fence(section.number(1) + 1).is(0, "");
+        fence(section.number(1)).code(76);
+    }
 }
 
 /// Each setting is tried alone, since some contradict each other.
@@ -35,7 +39,7 @@ fn accepts(build: Build, fixture: &Fixture<Directory>, setting: &str) -> bool {
 #[test]
 fn every_setting_of_each_release_is_accepted() {
     let fixture = Fixture::<Directory>::new();
-    for text in [FIRST, SECOND] {
+    for text in [FIRST, SECOND, THIRD] {
         for setting in Snapshot::parse(text).get(&["config"]).text.lines() {
             assert!(accepts(Present, &fixture, setting), "{setting}");
         }
@@ -45,7 +49,7 @@ fn every_setting_of_each_release_is_accepted() {
 
 #[test]
 fn the_settings_of_each_release_take_effect() {
-    for text in [FIRST, SECOND] {
+    for text in [FIRST, SECOND, THIRD] {
         let snapshot = Snapshot::parse(text);
         let is_chosen = |line: &&str| ["label ", "ttl ", "nonblock "].iter().any(|name| line.starts_with(name));
         let settings: Vec<_> = snapshot.get(&["config"]).text.lines().filter(is_chosen).collect();
@@ -61,20 +65,16 @@ fn the_settings_of_each_release_take_effect() {
 }
 
 #[test]
-#[ignore = "replaces the fixtures: tests/upgrades.sh --capture"]
+#[ignore = "writes fixtures: tests/upgrades.sh --capture"]
 fn capture_files() {
-    for release in [First, Second] {
-        let fixture = Fixture::<Directory>::new();
-        let mut snapshot = Snapshot::default();
-        let settings = rlock::settings::file_keys().map(|(name, example)| format!("{name} = {example}"));
-        let settings = settings.map(|setting| setting.replace("/etc/rlock/", ""));
-        let settings: Vec<_> = settings.filter(|setting| accepts(release, &fixture, setting)).collect();
-        snapshot.add("config", &settings.join("\n"));
-        if release == Second {
-            let token = release.token(&fixture, "job");
-            release.on(&fixture, &format!("fence --state state --token {token} true")).done().is(0, "");
-            snapshot.add(&format!("fence {token}"), &fs::read_to_string(fixture.path("state")).unwrap());
-        }
-        snapshot.save(release, "files");
-    }
+    let fixture = Fixture::<Directory>::new();
+    let mut snapshot = Snapshot::default();
+    let settings = rlock::settings::file_keys().map(|(name, example)| format!("{name} = {example}"));
+    let settings = settings.map(|setting| setting.replace("/etc/rlock/", ""));
+    let settings: Vec<_> = settings.filter(|setting| accepts(LATEST, &fixture, setting)).collect();
+    snapshot.add("config", &settings.join("\n"));
+    let token = LATEST.token(&fixture, "job");
+    LATEST.on(&fixture, &format!("fence --state state --token {token} true")).done().is(0, "");
+    snapshot.add(&format!("fence {token}"), &fs::read_to_string(fixture.path("state")).unwrap());
+    snapshot.save("files");
 }

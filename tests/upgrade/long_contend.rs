@@ -3,8 +3,9 @@
 use std::thread;
 
 use kit::{Cluster, ConsulPrefix, Directory, Etcd, Fixture, Quorum, Redis, Sentinel, TestStore, ZooKeeper};
+use nix::sys::signal::Signal;
 
-use crate::Build::{self, First, Present, Second};
+use crate::Build::{self, First, Present, Second, Third};
 
 const ROUNDS: usize = 10;
 /// Together more than a local record has room for, so that the queue file is used.
@@ -23,6 +24,10 @@ fn refuses<P: TestStore>(build: Build) -> bool {
     build == First && P::DETECTS_DEATH
 }
 
+fn keeps_log(build: Build, fixture: &Fixture<impl TestStore>) -> bool {
+    build != Second || !["etcd:", "zk:", "consul:"].iter().any(|scheme| fixture.url().starts_with(scheme))
+}
+
 fn upgrade<P: TestStore>(release: Build, store: &str) {
     let fixture = Fixture::<P>::new();
     fixture.fifo("go");
@@ -35,8 +40,14 @@ fn upgrade<P: TestStore>(release: Build, store: &str) {
         if release != First && fixture.capabilities().detached {
             steps(&fixture, one, other);
         }
+        if release == Third {
+            once(&fixture, one, other);
+        }
+        if release == Third && fixture.options().supersede {
+            shared_options(&fixture, one, other);
+        }
     }
-    if release != First && fixture.options().next {
+    if release == Second && fixture.options().next {
         queue_options(&fixture, release);
         slots(&fixture, release);
     }
@@ -60,9 +71,14 @@ fn contend<P: TestStore>(fixture: &Fixture<P>, release: Build, store: &str) {
         let writers = both.repeat(WORKERS).into_iter().map(|build| worker(build, "-x", WRITER));
         let readers = both.into_iter().filter(|build| *build != First && fixture.takes("-s"));
         let workers = writers.chain(readers.map(|build| worker(build, "-s", READER)));
-        let threads: Vec<_> = workers
-            .map(|(build, runs)| (build, thread::spawn(|| runs.into_iter().map(kit::Cmd::done).collect::<Vec<_>>())))
-            .collect();
+        let mut threads = Vec::new();
+        for (build, runs) in workers {
+            threads.push((build, thread::spawn(|| runs.into_iter().map(kit::Cmd::done).collect::<Vec<_>>())));
+            // If the present build won every race, such a release would never hold the key.
+            if refuses::<P>(build) && round % 4 == 1 {
+                fixture.written(&key);
+            }
+        }
         for (build, thread) in threads {
             for done in thread.join().unwrap().into_iter().filter(|done| !done.status.success()) {
                 assert!(refuses::<P>(build), "{build:?}: {done:?}");
@@ -117,8 +133,10 @@ fn hand_over<P: TestStore>(fixture: &Fixture<P>, one: Build, other: Build) {
 
 /// `other` ends a run of `one`, politely and at once.
 fn force_release(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
-    for option in ["--yes", "--now"] {
-        let key = format!("forced-{}{option}", one.name());
+    // On etcd, the tombstone of a key with a slash has two possible places.
+    std::fs::create_dir_all(fixture.path("a")).unwrap();
+    for (folder, option) in [("", "--yes"), ("", "--now"), ("a/", "--now")] {
+        let key = format!("{folder}forced-{}{option}", one.name());
         let holder = one.run(fixture, &format!("-k {key} --ttl 6s"), HOLDER).start();
         let token: u64 = fixture.written(&key).parse().unwrap();
         let options = if option == "--now" { "--yes --now" } else { option };
@@ -149,7 +167,7 @@ fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     assert!(second > first);
     other.on(fixture, &format!("force-release --yes --now {key}")).done().code(0);
     one.with(fixture, &["renew", &claim]).done().code(79);
-    if crate::second_keeps_log(fixture) {
+    if [one, other].into_iter().all(|build| keeps_log(build, fixture)) {
         let [own, mut others] = [one, other].map(|build| {
             let entries = build.on(fixture, &format!("history --json {key}")).done().code(0).json();
             entries.iter().map(|entry| format!("{} {}", entry["event"], entry["token"])).collect::<Vec<_>>()
@@ -157,8 +175,8 @@ fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
         let skip = "\"finished\" null".to_owned();
         let present = if one == Present { &own } else { &others };
         assert!(present.contains(&skip), "no skip in {present:?}");
-        // On Redis the present build keeps its skips in a stream of their own, which a release does not read.
-        if other == Present && !own.contains(&skip) {
+        // On Redis the present build keeps its skips in a stream of their own, which the second release does not read.
+        if one == Second && !own.contains(&skip) {
             others.retain(|entry| *entry != skip);
         }
         assert_eq!(own, others);
@@ -166,6 +184,48 @@ fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
             assert!(others.contains(&format!("\"{event}\" {token}")), "no {event} {token} in {others:?}");
         }
     }
+}
+
+/// `other` counts the attempt of `one`, and `one` sees the success of `other`.
+fn once(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
+    let options = format!("-k once --once by-{}", one.name());
+    one.run(fixture, &options, "false").done().code(1);
+    other.run(fixture, &format!("{options} --attempts 1"), "true").done().code(75);
+    assert_eq!(other.run(fixture, &options, "echo ran").done().code(0).stdout, "ran\n");
+    assert_eq!(one.run(fixture, &options, "echo ran").done().code(0).stdout, "");
+}
+
+/// Both builds know the queue options, and each obeys those of the other, as far as the store has them.
+fn shared_options(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
+    let key = format!("options-{}", one.name());
+    let order = format!("{key}-order");
+    let run = |build: Build, option: &str| {
+        build.run(fixture, &format!("-k {key} {option}"), &format!("echo {option} $RLOCK_SLOT >> {order}"))
+    };
+    let kind = if fixture.options().slots { "--permits=2" } else { "-x" };
+    let mut runs = vec![one.run(fixture, &format!("-k {key} {kind}"), HOLDER).start()];
+    fixture.written(&key);
+    let mut expected = Vec::new();
+    if fixture.options().slots {
+        run(other, kind).done().code(0);
+        expected.push("--permits=2 2");
+    }
+    let displaced = run(one, "--supersede=1").start();
+    fixture.waiting(&key, 1);
+    runs.push(run(other, "--supersede=2").start());
+    assert!(displaced.done().code(75).stderr.contains("by build 2"));
+    if fixture.options().next {
+        runs.push(run(one, "--next").start());
+        fixture.waiting(&key, 2);
+        expected.push("--next");
+    }
+    fixture.go();
+    for run in runs {
+        run.done().code(0);
+    }
+    expected.push("--supersede=2");
+    assert_eq!(fixture.lines(&order), expected);
+    run(one, "--supersede=1").done().assert_message(75, &["by build 2"]);
 }
 
 /// The release holds and waits, and knows neither option.
@@ -221,19 +281,19 @@ macro_rules! on {
 }
 
 on! {
-    local: Directory, [First, Second];
-    redis: Redis, [First, Second];
-    sentinel: Sentinel, [Second];
-    cluster: Cluster, [Second];
-    quorum: Quorum<3>, [Second];
-    etcd: Etcd, [Second];
-    zookeeper: ZooKeeper, [Second];
-    consul: ConsulPrefix, [Second];
+    local: Directory, [First, Second, Third];
+    redis: Redis, [First, Second, Third];
+    sentinel: Sentinel, [Second, Third];
+    cluster: Cluster, [Second, Third];
+    quorum: Quorum<3>, [Second, Third];
+    etcd: Etcd, [Second, Third];
+    zookeeper: ZooKeeper, [Second, Third];
+    consul: ConsulPrefix, [Second, Third];
 }
 
 #[test]
 #[ignore = "long: runs the releases, which tests/upgrades.sh builds"]
-fn all_three_builds_take_turns_in_one_directory() {
+fn all_builds_take_turns_in_one_directory() {
     let fixture = Fixture::<Directory>::new();
     fixture.fifo("go");
     // The first release overwrites only one copy of the second's record.
@@ -251,9 +311,32 @@ fn all_three_builds_take_turns_in_one_directory() {
     fixture.go();
     holder.done().is(0, "");
     tokens.extend(waiters.into_iter().map(|waiter| waiter.done().code(0).stdout.trim().parse::<u64>().unwrap()));
-    tokens.extend([Second, Present].map(|build| build.token(&fixture, "job")));
+    tokens.extend([Second, Third, Present].map(|build| build.token(&fixture, "job")));
     First.on(&fixture, "run -k job true").done().assert_message(78, &[REFUSAL]);
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+}
+
+#[test]
+#[ignore = "long: runs the releases, which tests/upgrades.sh builds"]
+fn redis_is_flushed_and_a_waiter_of_one_build_protects_a_holder_of_the_other() {
+    for (one, other) in [(Third, Present), (Present, Third)] {
+        let fixture = Fixture::single();
+        fixture.fifo("go");
+        let holder = one.run(&fixture, "-k job --ttl 1h", HOLDER).start();
+        let token: u64 = fixture.written("job").parse().unwrap();
+        let waiter = other.run(&fixture, "-q -k job", "echo $RLOCK_TOKEN; touch ran").start();
+        fixture.waiting("job", 1);
+        holder.signal(Signal::SIGSTOP);
+        kit::until("the holder is stopped", || kit::state(&holder.pid().to_string()) == Some('T'));
+        fixture.redis::<()>(&["FLUSHALL"]);
+        fixture.waiting("job", 1);
+        one.on(&fixture, "run -n -k job true").done().code(75);
+        holder.signal(Signal::SIGCONT);
+        assert!(!fixture.path("ran").exists());
+        fixture.go();
+        holder.done().code(0);
+        assert!(waiter.done().code(0).stdout.trim().parse::<u64>().unwrap() > token);
+    }
 }
 
 /// Nothing can keep the first release from running beside a record that the second wrote last.

@@ -22,14 +22,19 @@ use kit::{Cmd, Fixture, TestStore};
 enum Build {
     First,
     Second,
+    Third,
     Present,
 }
+
+/// The release whose fixtures `tests/upgrades.sh --capture` writes.
+const LATEST: Build = Build::Third;
 
 impl Build {
     fn name(self) -> &'static str {
         match self {
             Self::First => "3073d74",
             Self::Second => "2b857de",
+            Self::Third => "4c7f1f7",
             Self::Present => "present",
         }
     }
@@ -61,9 +66,4 @@ impl Build {
         let done = self.run(fixture, &format!("-k {key}"), "echo $RLOCK_TOKEN").done().code(0);
         done.stdout.trim().parse().unwrap()
     }
-}
-
-/// Whether the second release had a log on this store.
-fn second_keeps_log(fixture: &kit::Fixture<impl kit::TestStore>) -> bool {
-    !["etcd:", "zk:", "consul:"].iter().any(|scheme| fixture.url().starts_with(scheme))
 }

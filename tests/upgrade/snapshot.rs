@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::fs;
 
-use crate::Build;
+use crate::LATEST;
 
 pub(crate) struct Section {
     pub(crate) words: Vec<String>,
@@ -52,13 +52,14 @@ impl Snapshot {
         self.get(&["at_ms"]).number(1)
     }
 
-    pub(crate) fn save(&self, release: Build, name: &str) {
+    pub(crate) fn save(&self, name: &str) {
         let mut all = String::new();
         for Section { words, text } in &self.0 {
             let separator = if text.is_empty() { "" } else { "\n" };
             writeln!(all, "=== {}{separator}{text}", words.join(" ")).unwrap();
         }
-        let path = format!("{}/tests/upgrade/fixtures/{}-{name}.txt", env!("CARGO_MANIFEST_DIR"), release.name());
+        let path = format!("{}/tests/upgrade/fixtures/{}-{name}.txt", env!("CARGO_MANIFEST_DIR"), LATEST.name());
+        assert!(!fs::exists(&path).unwrap(), "{path} is captured already");
         fs::write(path, all).unwrap();
     }
 }

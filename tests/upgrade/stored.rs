@@ -6,16 +6,21 @@
 mod consul;
 mod etcd;
 pub(crate) mod local;
+mod options;
+mod records;
+mod recovery;
 mod redis;
 mod zk;
 
 use std::collections::BTreeMap;
 
 use kit::{ConsulPrefix, Directory, Etcd, Fixture, Running, TestStore, ZooKeeper, until};
+use rlock::claim::Entry;
 use serde_json::Value;
 
 use self::redis::Servers;
-use crate::Build::{self, First, Present, Second};
+use crate::Build::{self, Present};
+use crate::LATEST;
 use crate::snapshot::Snapshot;
 
 /// A store's clock is set this far before the capture, so no heartbeat expires and the clock yields no greater token.
@@ -23,7 +28,8 @@ const EARLIER_MS: u64 = 600_000;
 /// A key that is free again, and needs escaping.
 const PAST: &str = "past:a/ü";
 /// The members of a report that depend on when and where it was made.
-const VARYING: &str = "store left_ms held_ms waiting_ms waited_ms since_at logged_at not_renewed_ms facts servers";
+const VARYING: &str =
+    "store left_ms held_ms waiting_ms waited_ms since_at until_at logged_at recorded_at not_renewed_ms facts servers";
 
 /// The tokens that a store has renumbered on loading, because they are its own revisions.
 type Tokens = BTreeMap<u64, u64>;
@@ -37,54 +43,56 @@ pub(crate) trait Stored: TestStore {
     fn load(&self, snapshot: &Snapshot) -> Tokens;
 }
 
+/// Starts a run of the latest release, and waits until its command runs.
+fn start(fixture: &Fixture<impl TestStore>, options: &str) -> Running {
+    fixture.write("started", "");
+    let run = LATEST.run(fixture, &format!("{options} --ttl 1h"), "echo yes > started; exec sleep 1000").start();
+    fixture.written("started");
+    run
+}
+
 /// Runs the jobs. Returns their keys, and the runs that still hold or wait.
-fn run_jobs<P: Stored>(release: Build, fixture: &Fixture<P>) -> (Vec<&'static str>, Vec<Running>) {
-    let start = |options: &str| release.run(fixture, &format!("{options} --ttl 1h"), "exec sleep 1000").start();
-    let mut keys = vec![PAST, "job"];
-    release.on(fixture, &format!("run -k {PAST} true")).done().code(0);
-    release.on(fixture, &format!("run -k {PAST} false")).done().code(1);
-    let mut runs = vec![start("-k job --label nightly")];
-    fixture.held("job");
+fn run_jobs<P: Stored>(fixture: &Fixture<P>) -> (Vec<&'static str>, Vec<Running>) {
+    let mut keys = vec![PAST, "job", "a/b", "pool"];
+    LATEST.on(fixture, &format!("run -k {PAST} true")).done().code(0);
+    LATEST.on(fixture, &format!("run -k {PAST} false")).done().code(1);
+    let pool = if fixture.has_permits() { "-k pool --permits 2" } else { "-k pool -s" };
+    let mut runs = Vec::from(["-k job --label nightly", "-k a/b", pool, pool].map(|options| start(fixture, options)));
+    LATEST.on(fixture, "run -k job --skip true").done().code(0);
     let waiters = if fixture.capabilities().ordered { P::WAITERS } else { 0 };
     for position in 1..=waiters {
-        runs.push(start(if release == Second && position == 2 { "-k job -s" } else { "-k job" }));
+        let kind = if position == 2 { "-s" } else { "-x" };
+        runs.push(LATEST.on(fixture, &format!("run -k job --ttl 1h {kind} true")).start());
         fixture.waiting("job", position);
     }
     if fixture.capabilities().detached {
-        release.on(fixture, "run -k kept --hold-at-least 1h true").done().code(0);
-        keys.push("kept");
-    }
-    if release == First {
-        return (keys, runs);
-    }
-    for holders in 1..=2 {
-        runs.push(start(if fixture.has_permits() { "-k pool --permits 2" } else { "-k pool -s" }));
-        until("it holds", || fixture.inspect("pool").holders.len() == holders);
-    }
-    keys.push("pool");
-    if fixture.capabilities().detached {
+        LATEST.on(fixture, "run -k kept --hold-at-least 1h true").done().code(0);
         // The first claim leaves a tombstone.
-        let claim = release.on(fixture, "acquire -k step").done().code(0).stdout;
-        release.with(fixture, &["release", claim.trim()]).done().code(0);
-        release.on(fixture, "acquire -k step --ttl 1h").done().code(0);
-        keys.push("step");
+        let claim = LATEST.on(fixture, "acquire -k step").done().code(0).stdout;
+        LATEST.with(fixture, &["release", claim.trim()]).done().code(0);
+        LATEST.on(fixture, "acquire -k step --ttl 1h").done().code(0);
+        keys.extend(["kept", "step"]);
     }
+    keys.extend(options::run_jobs(fixture, &mut runs));
     (keys, runs)
 }
 
-fn capture<P: Stored>(release: Build, name: &str) {
+fn capture<P: Stored>(name: &str) {
     let fixture = Fixture::<P>::new();
-    let (keys, _runs) = run_jobs(release, &fixture);
+    let (keys, _runs) = run_jobs(&fixture);
+    for key in &keys {
+        // Some stores log a grant only after the command has started.
+        let is_logged = |held: &Entry| report(LATEST, &fixture, "history", key).contains(&held.id.to_string());
+        until("the grants are logged", || fixture.inspect(key).holders.iter().all(is_logged));
+    }
     let mut snapshot = Snapshot::default();
     fixture.store.dump(&mut snapshot);
     for key in keys {
-        snapshot.add(&format!("inspect {key}"), &report(release, &fixture, "inspect", key));
-        if release == Second && crate::second_keeps_log(&fixture) {
-            snapshot.add(&format!("history {key}"), &report(release, &fixture, "history", key));
-            snapshot.add(&format!("metrics {key}"), &totals(release, &fixture, key));
-        }
+        snapshot.add(&format!("inspect {key}"), &report(LATEST, &fixture, "inspect", key));
+        snapshot.add(&format!("history {key}"), &report(LATEST, &fixture, "history", key));
+        snapshot.add(&format!("metrics {key}"), &totals(LATEST, &fixture, key));
     }
-    snapshot.save(release, name);
+    snapshot.save(name);
 }
 
 /// The JSON lines of a subcommand, without the members that vary or are empty.
@@ -136,32 +144,38 @@ fn check<P: Stored>(text: &str) -> Fixture<P> {
     for section in snapshot.all("inspect").chain(snapshot.all("history")) {
         let now = report(Present, &fixture, &section.words[0], &section.words[1]);
         let lines = |text| Value::from(kit::json_lines(text));
-        assert!(covers(&lines(&now), &lines(&section.text), &tokens), "now:\n{now}\nthen:\n{}", section.text);
+        // A log keeps the tokens that it was written with.
+        let tokens = if section.words[0] == "history" { &Tokens::new() } else { &tokens };
+        assert!(covers(&lines(&now), &lines(&section.text), tokens), "now:\n{now}\nthen:\n{}", section.text);
     }
     for section in snapshot.all("metrics") {
         let now = totals(Present, &fixture, &section.words[1]);
         assert!(section.text.lines().all(|then| now.lines().any(|line| line == then)), "{now}\n{}", section.text);
+    }
+    if snapshot.all("inspect").any(|section| section.words[1] == "once") {
+        options::check(&fixture);
     }
     let listed = fixture.keys();
     for section in snapshot.all("inspect") {
         let key = &section.words[1];
         let then: Value = serde_json::from_str(&section.text).unwrap();
         let status = fixture.inspect(key);
-        if key != PAST {
+        let is_held = !then["free"].as_bool().unwrap();
+        if is_held {
             assert!(listed.contains(key), "{key}: {listed:?}");
             Present.with(&fixture, &["run", "-n", "-k", key, "true"]).done().code(75);
         }
-        if key == "job" && fixture.capabilities().ordered {
+        if ["job", "deploy"].contains(&key.as_str()) && fixture.capabilities().ordered {
             // Its waiters would get it next.
             assert_eq!(status.queue.len(), then["queue"].as_array().unwrap().len());
-            assert!(status.queue.len() >= 2);
+            assert!(status.queue.len() >= if key == "job" { 2 } else { 1 });
             continue;
         }
         if key == "step" {
             let claim = format!("{}@step", then["holders"][0]["claim"].as_str().unwrap());
             Present.with(&fixture, &["renew", &claim]).done().code(0);
             Present.with(&fixture, &["release", &claim]).done().code(0);
-        } else if key != PAST {
+        } else if is_held {
             Present.with(&fixture, &["force-release", "--now", "--yes", key]).done().code(0);
         }
         let last = then["token"].as_u64().map_or(0, |token| *tokens.get(&token).unwrap_or(&token));
@@ -223,14 +237,45 @@ fn the_consul_keys_of_the_second_release_are_read_whole() {
 }
 
 #[test]
-#[ignore = "replaces the fixtures: tests/upgrades.sh --capture"]
+fn the_directory_of_the_third_release_is_read_whole() {
+    check::<Directory>(local::THIRD);
+}
+
+#[test]
+fn the_redis_keys_of_the_third_release_are_read_whole() {
+    check::<Servers<1>>(include_str!("fixtures/4c7f1f7-redis.txt"));
+}
+
+#[test]
+fn the_quorum_of_the_third_release_is_read_whole() {
+    check::<Servers<3>>(include_str!("fixtures/4c7f1f7-quorum.txt"));
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn the_etcd_keys_of_the_third_release_are_read_whole() {
+    check::<Etcd>(include_str!("fixtures/4c7f1f7-etcd.txt"));
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn the_zookeeper_nodes_of_the_third_release_are_read_whole() {
+    check::<ZooKeeper>(include_str!("fixtures/4c7f1f7-zk.txt"));
+}
+
+#[test]
+#[ignore = "needs Consul"]
+fn the_consul_keys_of_the_third_release_are_read_whole() {
+    check::<ConsulPrefix>(include_str!("fixtures/4c7f1f7-consul.txt"));
+}
+
+#[test]
+#[ignore = "writes fixtures: tests/upgrades.sh --capture"]
 fn capture_stores() {
-    for release in [First, Second] {
-        capture::<Directory>(release, "local");
-        capture::<Servers<1>>(release, "redis");
-    }
-    capture::<Servers<3>>(Second, "quorum");
-    capture::<Etcd>(Second, "etcd");
-    capture::<ZooKeeper>(Second, "zk");
-    capture::<ConsulPrefix>(Second, "consul");
+    capture::<Directory>("local");
+    capture::<Servers<1>>("redis");
+    capture::<Servers<3>>("quorum");
+    capture::<Etcd>("etcd");
+    capture::<ZooKeeper>("zk");
+    capture::<ConsulPrefix>("consul");
 }

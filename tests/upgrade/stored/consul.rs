@@ -7,6 +7,7 @@ use kit::ConsulPrefix;
 use rlock::clock::wall_ms;
 use serde_json::json;
 
+use super::records::refreshed;
 use super::{Stored, Tokens};
 use crate::snapshot::{Snapshot, renumbered};
 
@@ -18,7 +19,8 @@ impl Stored for ConsulPrefix {
             let terms: serde_json::Value = terms.into_iter().map(|(name, value)| (name, value.clone())).collect();
             snapshot.add(&format!("session {}", session["ID"].as_str().unwrap()), &terms.to_string());
         }
-        let mut pairs = self.stored().as_array().unwrap().clone();
+        let all = self.agent.call("GET", &format!("kv/{}/?recurse", self.prefix), "");
+        let mut pairs = all.as_array().unwrap().clone();
         pairs.sort_by_key(|pair| pair["CreateIndex"].as_u64());
         for pair in pairs {
             let text = |name: &str| pair[name].as_str().unwrap_or_default();
@@ -54,7 +56,7 @@ impl Stored for ConsulPrefix {
                     "Key": self.prefix.clone() + &renewed(&section.words[1]),
                     "Flags": section.number(2),
                     "Session": session,
-                    "Value": STANDARD.encode(renewed(&section.text)),
+                    "Value": STANDARD.encode(renewed(&refreshed(snapshot, &section.text))),
                 }})
             });
             let done = self.agent.call("PUT", "txn", &writes.collect::<serde_json::Value>().to_string());

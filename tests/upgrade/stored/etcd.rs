@@ -6,13 +6,16 @@ use std::net::TcpStream;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kit::Etcd;
+use rlock::clock::wall_ms;
 use serde_json::{Value, json};
 
+use super::records::refreshed;
 use super::{EARLIER_MS, Stored, Tokens};
 use crate::snapshot::Snapshot;
 
 impl Stored for Etcd {
     fn dump(&self, snapshot: &mut Snapshot) {
+        snapshot.add(&format!("at_ms {}", wall_ms()), "");
         let all = post(self, "kv/range", &json!({"key": "AA==", "range_end": "AA==", "sort_target": "CREATE"}));
         let text = |value: &Value| String::from_utf8(STANDARD.decode(value.as_str().unwrap()).unwrap()).unwrap();
         for pair in all["kvs"].as_array().unwrap() {
@@ -25,10 +28,13 @@ impl Stored for Etcd {
     fn load(&self, snapshot: &Snapshot) -> Tokens {
         let mut tokens = Tokens::new();
         for section in snapshot.all("etcd") {
-            let [key, value] = [&section.words[1], &section.text].map(|text| STANDARD.encode(text));
+            let [key, value] =
+                [&section.words[1], &refreshed(snapshot, &section.text)].map(|text| STANDARD.encode(text));
             // A waiter's lease is only seconds long.
             let ttl = section.number(3).max(EARLIER_MS / 1000);
-            post(self, "lease/grant", &json!({"ID": section.words[2], "TTL": ttl}));
+            if section.number(2) != 0 {
+                post(self, "lease/grant", &json!({"ID": section.words[2], "TTL": ttl}));
+            }
             let put = post(self, "kv/put", &json!({"key": key, "value": value, "lease": section.words[2]}));
             // Any other number is the token itself.
             if section.text.contains(r#""number":0,"#) {
@@ -44,8 +50,9 @@ impl Stored for Etcd {
     }
 }
 
+/// etcd leaves out a zero, such as the lease of a record.
 fn number(value: &Value) -> u64 {
-    value.as_str().unwrap().parse().unwrap()
+    value.as_str().unwrap_or("0").parse().unwrap()
 }
 
 /// `etcdctl` cannot choose the id of a lease.

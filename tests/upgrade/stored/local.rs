@@ -14,6 +14,7 @@ use crate::snapshot::{Snapshot, renumbered};
 
 pub(crate) const FIRST: &str = include_str!("../fixtures/3073d74-local.txt");
 pub(crate) const SECOND: &str = include_str!("../fixtures/2b857de-local.txt");
+pub(crate) const THIRD: &str = include_str!("../fixtures/4c7f1f7-local.txt");
 
 /// The size of a slot in the queue file.
 const SLOT: usize = 4096;
@@ -39,19 +40,19 @@ impl Stored for Directory {
             let _locked = Flock::lock(File::open(&folder).unwrap(), FlockArg::LockShared).unwrap();
             entries(&folder).into_iter().for_each(&mut add);
         }
-        entries(&self.path().join("logs")).into_iter().for_each(add);
+        ["logs", "once"].iter().flat_map(|name| entries(&self.path().join(name))).for_each(add);
         for held in kit::record::state(&self.path().join("keys/step")).holders {
             let text = fs::read_to_string(claim_file(&held.id.to_string())).unwrap();
             snapshot.add(&format!("gate {}", held.id), &text.replace(&self.url(), STORE));
         }
     }
 
-    /// A record gets this boot's id and clock, and a log present times. No other byte changes.
+    /// A record gets this boot's id and clock, and a log or an ID present times. No other byte changes.
     fn load(&self, snapshot: &Snapshot) -> Tokens {
         let now_ms = wall_ms();
         let origin_us = (snapshot.at_ms() - EARLIER_MS) * 1000 - us(BootInstant::now().since_boot());
         write_files(self, snapshot, |name, text| {
-            if name.starts_with("logs/") {
+            if name.starts_with("logs/") || name.starts_with("once/") {
                 renumbered(text, "at_ms", |ms| ms + now_ms - snapshot.at_ms())
             } else if name.ends_with("/queue") || text.is_empty() {
                 text.to_owned()
@@ -134,8 +135,13 @@ fn claim_file(claim: &str) -> String {
 }
 
 #[test]
-fn the_claim_file_of_the_second_release_admits_a_step() {
-    let snapshot = Snapshot::parse(SECOND);
+fn the_claim_file_of_each_release_admits_a_step() {
+    admits_a_step(SECOND);
+    admits_a_step(THIRD);
+}
+
+fn admits_a_step(text: &str) {
+    let snapshot = Snapshot::parse(text);
     let fixture = Fixture::<Directory>::new();
     fixture.store.load(&snapshot);
     // The name of a claim file is the same for the whole host, so it needs a claim that no other test has.

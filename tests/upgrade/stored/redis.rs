@@ -10,7 +10,7 @@ use crate::snapshot::Snapshot;
 const AGE_MS: u64 = 1000 * 24 * 3_600_000;
 
 /// One server or a quorum, with clocks that can be set.
-pub(super) struct Servers<const N: usize>([Server; N]);
+pub(super) struct Servers<const N: usize>(pub(super) [Server; N]);
 
 impl<const N: usize> Servers<N> {
     fn set_clocks(&self, now_ms: u64) {
@@ -72,6 +72,10 @@ fn commands(server: &Server, key: &str) -> Vec<Vec<String>> {
         "zset" => {
             let pairs: Vec<(String, String)> = server.query(&["ZRANGE", key, "0", "-1", "WITHSCORES"]);
             pairs.into_iter().map(|(member, score)| command("ZADD", vec![score, member])).collect()
+        }
+        "list" => {
+            let items: Vec<String> = server.query(&["LRANGE", key, "0", "-1"]);
+            items.into_iter().map(|item| command("RPUSH", vec![item])).collect()
         }
         "stream" => {
             let entries: Vec<redis::Value> = server.query(&["XRANGE", key, "-", "+"]);

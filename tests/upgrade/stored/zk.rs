@@ -1,28 +1,32 @@
-//! ZooKeeper: `zk PATH CZXID` has the data of an ephemeral node. The nodes are in the order of their creation.
+//! ZooKeeper: `zk PATH CZXID` has the data of an ephemeral node or a record, in the order of their creation.
 
 use std::process::Command;
 
 use kit::{Cmd, ZooKeeper};
+use rlock::clock::wall_ms;
 use serde_json::{Value, json};
 
+use super::records::refreshed;
 use super::{Stored, Tokens};
 use crate::snapshot::Snapshot;
 
 const DUMP: &str = "
 def walk(path):
     data, stat = zk.get(path)
-    if stat.ephemeralOwner:
+    if stat.ephemeralOwner or data:
         yield stat.czxid, path, data.decode()
     for name in zk.get_children(path):
         yield from walk(path.rstrip('/') + '/' + name)
 result = sorted(walk('/'))";
 
 const LOAD: &str = "
-paths = [zk.create(path, data.encode(), ephemeral=True, makepath=True) for path, data in given]
+paths = [zk.create(path, data.encode(), ephemeral=':rlock1:records' not in path, makepath=True)
+    for path, data in given]
 result = [zk.exists(path).czxid for path in paths]";
 
 impl Stored for ZooKeeper {
     fn dump(&self, snapshot: &mut Snapshot) {
+        snapshot.add(&format!("at_ms {}", wall_ms()), "");
         let nodes: Vec<(u64, String, String)> = serde_json::from_value(kazoo(self, DUMP, &Value::Null)).unwrap();
         for (czxid, path, data) in nodes {
             snapshot.add(&format!("zk {path} {czxid}"), &data);
@@ -30,7 +34,8 @@ impl Stored for ZooKeeper {
     }
 
     fn load(&self, snapshot: &Snapshot) -> Tokens {
-        let nodes = snapshot.all("zk").map(|section| json!([section.words[1], section.text])).collect();
+        let nodes =
+            snapshot.all("zk").map(|section| json!([section.words[1], refreshed(snapshot, &section.text)])).collect();
         let created: Vec<u64> = serde_json::from_value(kazoo(self, LOAD, &nodes)).unwrap();
         snapshot.all("zk").map(|section| section.number(2)).zip(created).collect()
     }

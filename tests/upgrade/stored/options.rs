@@ -1,0 +1,55 @@
+//! What `--once`, slots and the queue options have stored, which a later run must obey.
+
+use kit::{Fixture, Running, TestStore};
+
+use super::start;
+use crate::Build::Present;
+use crate::LATEST;
+
+/// Returns the keys of the jobs, and adds the runs that still hold or wait.
+pub(super) fn run_jobs(fixture: &Fixture<impl TestStore>, runs: &mut Vec<Running>) -> Vec<&'static str> {
+    let mut keys = vec!["once"];
+    LATEST.on(fixture, "run -k once --once done true").done().code(0);
+    LATEST.on(fixture, "run -k once --once failed false").done().code(1);
+    if fixture.options().slots {
+        runs.push(start(fixture, "-k slots --permits 2"));
+        keys.push("slots");
+    }
+    if fixture.options().supersede {
+        LATEST.on(fixture, "run -k built --supersede=7 true").done().code(0);
+        runs.push(start(fixture, "-k deploy"));
+        let displaced = LATEST.on(fixture, "run -k deploy --supersede=1 true").start();
+        fixture.waiting("deploy", 1);
+        runs.push(LATEST.on(fixture, "run -k deploy --supersede=2 true").start());
+        displaced.done().code(75);
+        keys.extend(["built", "deploy"]);
+    }
+    if fixture.options().next {
+        runs.push(LATEST.on(fixture, "run -k deploy --next true").start());
+        fixture.waiting("deploy", 2);
+    }
+    keys
+}
+
+/// Leaves the holders and the waiters as they were.
+pub(super) fn check(fixture: &Fixture<impl TestStore>) {
+    let run = |options| Present.run(fixture, options, "echo ran $RLOCK_SLOT").done();
+    assert_eq!(run("-k once --once done").code(0).stdout, "");
+    run("-k once --once failed --attempts 1").code(75);
+    assert_eq!(run("-k once --once failed --attempts 2").code(0).stdout, "ran\n");
+    if fixture.options().slots {
+        run("-n -k slots --permits 2").is(0, "ran 2\n");
+    }
+    if fixture.options().supersede {
+        run("-k built --supersede=6").assert_message(75, &["by build 7"]);
+        run("-k deploy --supersede=1").assert_message(75, &["by build 2"]);
+    }
+    if fixture.options().next {
+        let before = fixture.inspect("deploy").queue;
+        let next = fixture.waiter("deploy", 3, &["--next", "true"]);
+        let after = fixture.inspect("deploy").queue;
+        assert_eq!([after[0].id, after[2].id], [before[0].id, before[1].id]);
+        next.signal(nix::sys::signal::Signal::SIGTERM);
+        next.ended();
+    }
+}
