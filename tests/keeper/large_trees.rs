@@ -1,5 +1,5 @@
-//! Large trees die when their lease cannot be renewed. Only the long forms assert that they are dead before it ends: on
-//! a busy machine nothing kills thousands of processes in time. `RLOCK_TREES=20` repeats each case.
+//! Large trees die when their lease cannot be renewed. The long forms assert that they are dead before it ends. On a busy
+//! machine nothing kills thousands of processes in time, so the others allow a delay. `RLOCK_TREES=20` repeats each case.
 
 #![allow(clippy::print_stdout, reason = "what was measured")]
 
@@ -104,6 +104,15 @@ fn before_the_end(fixture: &Fixture, tree: &[&str; 3]) -> i64 {
     spare
 }
 
+/// A busy machine may delay the kill, and then the exits. `group`, the time that a plain `killpg` took on the same tree,
+/// measures the latter; it counts twice because the load varies.
+#[track_caller]
+fn assert_in_time(tree: &[&str; 3], spare_ms: i64, group: Duration) {
+    let late = Duration::from_millis(spare_ms.min(0).unsigned_abs());
+    let most = if kit::is_timed() { Duration::ZERO } else { kit::allowed(2 * group) };
+    assert!(late <= most, "{tree:?} was dead {late:?} after its lease had ended; at most {most:?} is allowed");
+}
+
 fn fixture_with_tree() -> Fixture {
     let fixture = Fixture::new();
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/keeper/tree.c");
@@ -121,7 +130,7 @@ fn large_trees_die_with_their_lease() {
             let keeper = time_to_die(&fixture, run(&fixture, tree), kill);
             let spare = before_the_end(&fixture, tree);
             println!("{tree:?}: killpg {group:?}, the keeper {keeper:?}, {spare} ms before the end of the lease");
-            assert!(!kit::is_timed() || spare >= 0, "{tree:?} was dead {} ms after its lease had ended", -spare);
+            assert_in_time(tree, spare, group);
         }
     }
 }
@@ -150,9 +159,10 @@ fn so_do_trees_that_grew_after_the_last_renewal() {
     let fixture = fixture_with_tree();
     for tree in TREES {
         for _ in 0..kit::env_number("RLOCK_TREES").unwrap_or(1) {
+            let group = time_to_die(&fixture, without_rlock(&fixture, tree), killpg);
             let spare = grown_in_an_outage(&fixture, tree);
-            println!("{tree:?}: {spare} ms before the end of the lease");
-            assert!(!kit::is_timed() || spare >= 0, "{tree:?} was dead {} ms after its lease had ended", -spare);
+            println!("{tree:?}: killpg {group:?}, {spare} ms before the end of the lease");
+            assert_in_time(tree, spare, group);
         }
     }
 }
