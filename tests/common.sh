@@ -15,6 +15,13 @@ die() {
     exit 1
 }
 
+# The tests have fixed seeds. A long form calls this to try new ones, unless its caller has chosen them.
+draw_seed() {
+    export RLOCK_FIRST=${RLOCK_FIRST:-$((RANDOM << 30 | RANDOM << 15 | RANDOM))}
+    export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$RLOCK_FIRST}
+    echo "tests/${0##*/}: the seeds are RLOCK_FIRST=$RLOCK_FIRST PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
+}
+
 # cargo_test TARGET [ARGUMENT...]: the arguments go to the test program. TARGET is `lib` for the unit tests.
 cargo_test() {
     local selection=(--test "$1")
@@ -46,6 +53,7 @@ run_matching() {
 # its requests grow with its time, so those tests run alone.
 run_store_tests() {
     local status=0
+    draw_seed
     run_matching store "$1" ^crowds:: --include-ignored || status=1
     run_matching store "^crowds::.*$1" '^$' --include-ignored --test-threads=1 || status=1
     return $status

@@ -52,6 +52,8 @@ core=
 if [[ ${1-} == --short ]]; then
     shift
     core=$(core_pattern)
+else
+    draw_seed
 fi
 
 # The members of the group must be able to run rlock, wherever the project is.

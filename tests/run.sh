@@ -103,13 +103,16 @@ run_target() {
 
 # The tests that a variable makes longer, and the scripts.
 run_long_scripts() {
-    local random='::(random_signals|syscall_errors|races)::|::jobs_outlive_an_outage|::stats_history_metrics'
+    local random='::(random_signals|syscall_errors|races|once_periods)::|::jobs_outlive_an_outage|::stats_history_metrics'
     RLOCK_KILLS=1000 RLOCK_ERRORS=1000 RLOCK_EVERY_CALL=1 RLOCK_OUTAGE=90 RLOCK_RUNS=1000 \
         step "cli random" run_matching cli "$random" "$LONG" --include-ignored
     RLOCK_SECTIONS=200 step "store zk" run_matching store ^zk::clients:: "$LONG" --include-ignored
     RLOCK_GAMES=500 step "store local" run_matching store ^local::parity:: "$LONG" --include-ignored
+    RLOCK_SEED=$RLOCK_FIRST RLOCK_OPS=150000 step "store losses" cargo_test store lua_parity::losses::
     RLOCK_ROUNDS=50 step "faults loss" run_matching faults ^recovery:: "$LONG" --include-ignored
     RLOCK_SEEDS=100000 step "sim seeds" cargo_test sim --include-ignored the_laws
+    step "sim others" cargo_test sim
+    PROPTEST_CASES=10000 step "lib cases" cargo_test lib
     PROPTEST_CASES=100000 step "fuzz cases" cargo_test fuzz
     RLOCK_SECONDS=900 step "chaos redis" cargo_test chaos --include-ignored whatever
     for store in etcd zk consul; do
@@ -158,6 +161,7 @@ install_missing
 ((${#targets[@]} > 0)) || cargo test --locked --no-run --lib --tests
 mkdir -p "$logs"
 summary=()
+[[ $mode != --long ]] || draw_seed
 status=0
 SECONDS=0
 for target in "${targets[@]:-${all_targets[@]}}"; do
@@ -169,6 +173,7 @@ fi
 
 printf '\nSummary\n'
 printf '  %s\n' "${summary[@]}"
+[[ $mode != --long ]] || echo "  RLOCK_FIRST=$RLOCK_FIRST repeats the seeds"
 if ((status != 0)); then
     echo "tests/run.sh: FAILED after $SECONDS s; the logs are in $logs"
 elif [[ -z $mode ]]; then

@@ -77,6 +77,8 @@ if [[ ${1-} == --short ]]; then
     export RLOCK_OPS=2000 RLOCK_SEEDS=25 RLOCK_HAND_OVERS=200
     # With those, each of these tests repeats its quicker relative.
     repeated='|_at_length$'
+else
+    draw_seed
 fi
 
 (($# > 0)) || set -- "${known[@]}"

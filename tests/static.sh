@@ -40,6 +40,7 @@ if [[ ${1-} == --short ]]; then
     tests/deployments.sh --short tcp local
     run_matching cli "$C_LIBRARY" "$LONG" --include-ignored --quiet
 else
+    draw_seed
     # The tests of periods set rlock's clock with LD_PRELOAD.
     run_matching cli . "$LONG|^standalone::once_periods::" --include-ignored
 fi

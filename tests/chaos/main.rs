@@ -19,7 +19,7 @@
 //! whether the faults explain the rest, `planted.rs` tests the checker, and `comparison.rs` compares other wrappers.
 //!
 //! ```sh
-//! cargo test --test chaos                                         # the tests of the checker, and two worlds
+//! cargo test --test chaos                                         # the tests of the checker, and six worlds
 //! cargo test --test chaos -- --include-ignored                    # what CI does, as root
 //! RLOCK_SECONDS=1800 RLOCK_LANES=6 cargo test --test chaos whatever -- --ignored   # six worlds at a time
 //! RLOCK_SEED=7 RLOCK_WORLD=3 cargo test --test chaos whatever -- --ignored         # one world's schedule again
@@ -132,6 +132,8 @@ fn main() -> ExitCode {
         ignored("needs root", "paused_commands_resume_or_die_without_overlap", pauses),
         ignored("needs etcd", "side_by_side_with_other_wrappers", comparison::side_by_side),
         trial("a_few_random_worlds_break_no_promise", || worlds(0, 2, false)),
+        trial("the_worlds_that_once_failed_on_redis_pass", once_failed_on_redis),
+        ignored("needs etcd, ZooKeeper and Consul", "those_that_once_failed_on_clusters_pass", once_failed_on_clusters),
         ignored("needs root", "whatever_fails_no_limit_is_exceeded", || worlds(SECONDS, LANES, true)),
     ];
     let mut arguments = Arguments::from_args();
@@ -164,7 +166,7 @@ fn worlds(seconds: u64, lanes: u64, may_mount: bool) {
             scope.spawn(|| {
                 loop {
                     let world = next.fetch_add(1, Ordering::Relaxed);
-                    let stats = play(seed, world, may_mount);
+                    let stats = play(seed, world, ENSEMBLE.as_deref(), may_mount);
                     let mut sum = sum.lock().unwrap();
                     sum.add(stats);
                     if seconds > 10 * SECONDS && world % 50 == 49 {
@@ -186,9 +188,35 @@ fn worlds(seconds: u64, lanes: u64, may_mount: bool) {
     assert!(sum.left_out.is_empty() || !may_mount, "some faults were not injected");
 }
 
-fn play(seed: u64, world: u64, may_mount: bool) -> Stats {
+/// Plays these worlds again, each a seed and a number. They have the same schedule, but not the same timing.
+fn replay(ensemble: Option<&'static str>, worlds: &[(u64, u64)]) {
+    let mut sum = Stats::default();
+    // A cluster of three needs much of a small machine.
+    for batch in worlds.chunks(if ensemble.is_some() { 1 } else { 2 }) {
+        thread::scope(|scope| {
+            let start = |&(seed, world)| scope.spawn(move || play(seed, world, ensemble, false));
+            let playing: Vec<_> = batch.iter().map(start).collect();
+            for world in playing {
+                sum.add(world.join().unwrap());
+            }
+        });
+    }
+    assert!(sum.is_clean() && sum.grants > 0, "{sum}");
+}
+
+fn once_failed_on_redis() {
+    replay(None, &[(611_856, 20), (611_856, 119), (1_798_347_843_591, 27), (1_798_352_342_708, 2)]);
+}
+
+fn once_failed_on_clusters() {
+    replay(Some("etcd"), &[3, 17, 18].map(|world| (1_798_171_359_361, world)));
+    replay(Some("zk"), &[5, 6].map(|world| (1_798_171_359_815, world)));
+    replay(Some("consul"), &[(1_798_171_360_166, 12)]);
+}
+
+fn play(seed: u64, world: u64, ensemble: Option<&'static str>, may_mount: bool) -> Stats {
     let backend = BACKENDS[usize::try_from(world).unwrap() % BACKENDS.len()];
-    let backend = ENSEMBLE.as_deref().map_or(backend, Backend::Ensemble);
+    let backend = ensemble.map_or(backend, Backend::Ensemble);
     let plan = Plan { may_mount, ..Plan::new(seed, world, backend, LASTS) };
     if kit::env_number("RLOCK_WORLD").is_some() {
         println!("{:#?}", plan.faults.iter().map(|fault| format!("{fault:?}")).collect::<Vec<_>>());

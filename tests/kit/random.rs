@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-/// `RLOCK_SEED`, or a fresh seed.
+/// `RLOCK_SEED`, or the seed that a long form has drawn (`RLOCK_FIRST`), or else always the same.
 pub fn seed() -> u64 {
-    env_number("RLOCK_SEED").unwrap_or_else(|| u64::from(std::process::id()) ^ rlock::clock::wall_ms())
+    env_number("RLOCK_SEED").or_else(|| env_number("RLOCK_FIRST")).unwrap_or(1)
 }
 
 /// The number in an environment variable, if it is set.

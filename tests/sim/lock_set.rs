@@ -470,8 +470,9 @@ impl World {
 #[test]
 fn all_keys_or_none_are_held_over_several_stores() {
     let seeds = kit::env_number("RLOCK_SEEDS").unwrap_or(600);
+    let first = kit::env_number("RLOCK_FIRST").unwrap_or(0);
     let mut started = Counts::new();
-    for seed in 0..seeds {
+    for seed in first..first + seeds {
         for (kind, count) in play(seed, None).unwrap_or_else(|law| panic!("seed {seed}: {law}")) {
             *started.entry(kind).or_default() += count;
         }

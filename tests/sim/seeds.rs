@@ -85,6 +85,13 @@ fn the_laws_hold_in_every_world() {
     assert!(counts.slots > seeds / 2 && counts.superseded > seeds / 4, "{counts:?}");
 }
 
+#[test]
+fn the_laws_hold_with_the_seeds_that_once_failed() {
+    for seed in [82_287, 266_163, 266_705] {
+        assert_eq!(world::play(Plan::of(seed), seed, None, false).1, None, "RLOCK_SEED={seed}");
+    }
+}
+
 /// Random plans rarely come near the 14 s bound. This one does: a heartbeat of 20 s breaks it in every seed.
 #[test]
 fn the_next_waiter_gets_the_key_in_time_however_many_died() {

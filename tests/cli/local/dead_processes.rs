@@ -138,7 +138,7 @@ fn a_holder_stopped_during_a_renewal_is_resumed_by_the_next_acquire() {
 
 /// A victim's command: logs whether a kernel lock shows it to be alone, then lingers briefly.
 const INSIDE: &str = "exec 9>>judge; if flock -n 9; then s=alone; else s=OTHER; fi; echo $RLOCK_TOKEN $s >> log; \
-                      read -t 0.00$((RANDOM % 10)) x <> never; exit 0";
+                      read -t 0.00$((SEED % 10)) x <> never; exit 0";
 
 fn kill_all<'a>(pids: impl IntoIterator<Item = &'a String>, signal: Signal) {
     for pid in pids {
@@ -178,7 +178,7 @@ fn a_thousand_killed_trees_leave_neither_two_holders_nor_a_wedged_key() {
         kills < KILLS || kills < 10 * KILLS && fs::read_to_string(&log).unwrap_or_default().lines().count() <= 100
     };
     let victim = |command: Cmd, seed: u64| {
-        let run = command.start();
+        let run = command.env("SEED", seed.to_string()).start();
         let rlock = run.pid().to_string();
         sleep(Random::new(seed).ms(0, 200));
         let keepers = children(&rlock);

@@ -181,7 +181,15 @@ fn is_keeper(pid: &str) -> bool {
 
 #[test]
 fn after_any_signal_at_any_time_the_tree_is_dead_before_the_key_passes() {
-    let seed = kit::seed();
+    play_cases(kit::seed());
+}
+
+#[test]
+fn so_it_is_with_the_seed_that_once_failed() {
+    play_cases(1_796_077_081_500);
+}
+
+fn play_cases(seed: u64) {
     let count = kit::env_number("RLOCK_KILLS").map_or(FEW, |count| usize::try_from(count).unwrap());
     println!("RLOCK_SEED={seed} RLOCK_KILLS={count}");
     std::thread::scope(|scope| {
