@@ -190,6 +190,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-ca -d 'For T
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l watch -d 'Redraw every second until q; if not on a terminal or with --json, print a line per change'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l json -d 'Print one JSON object per key'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s v -l verbose -d 'Also show what only this kind of store has'

@@ -158,7 +158,7 @@ impl Endpoints {
             (Some(Abort::Cancelled), ..) => Cancelled,
             (Some(Abort::Late), ..) if *is_sent => Indeterminate(format!("{name} did not answer in time")),
             (Some(Abort::Late), ..) => Indeterminate(format!("{name} cannot be reached: no connection in time")),
-            (_, Some(failure), _) => policy::tls_error(&name, failure, &format!("write {}://", scheme)),
+            (_, Some(failure), _) => policy::tls_error(&name, failure, &format!("write {scheme}://")),
             (.., ErrorKind::InvalidInput) => Config(format!("{self}: {cause}")),
             (.., ErrorKind::QuotaExceeded) if !*is_sent => StoreError::HostExhausted(format!("{self}: {cause}")),
             (.., ErrorKind::InvalidData) => {

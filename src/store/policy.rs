@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_tls_failure_says_which_side_objects() {
-        let error = |failure| tls_error(&"zks://a", &failure, "zk");
+        let error = |failure| tls_error(&"zks://a", &failure, "write zk://");
         assert_eq!(error(TlsFailure::Refused("objects".into())), Refused("zks://a objects".into()));
         assert_eq!(error(TlsFailure::Untrusted("is unknown".into())), Config("zks://a is unknown".into()));
         assert!(matches!(error(TlsFailure::NotTls), Config(text) if text.contains("write zk://")));

@@ -1,5 +1,6 @@
 //! The house rules: which file may use which, and what must not appear in the source.
 
+mod edge;
 mod items;
 mod linux;
 mod listing;
@@ -74,8 +75,21 @@ fn layer(module: &str) -> usize {
 
 /// The store that a module belongs to. No store may use another.
 fn store_of(module: &str) -> Option<&str> {
-    const SHARED: [&str; 10] =
-        ["access", "capabilities", "doctor", "endpoints", "error", "glob", "own_client", "policy", "records", "status"];
+    const SHARED: [&str; 13] = [
+        "access",
+        "backend",
+        "capabilities",
+        "doctor",
+        "endpoints",
+        "error",
+        "features",
+        "glob",
+        "own_client",
+        "policy",
+        "records",
+        "status",
+        "url",
+    ];
     module.strip_prefix("store/")?.split('/').next().filter(|name| !SHARED.contains(name))
 }
 
@@ -102,13 +116,15 @@ fn dependencies_point_down() {
 #[test]
 fn dependencies_have_no_cycles() {
     let mut modules = modules();
-    modules.retain(|(module, _)| module != "compat");
+    modules.retain(|(module, _)| !is_within(module, "compat"));
     assert_none(paths::cycles(&paths::dependencies(&modules)));
 }
 
 #[test]
 fn src_uses_all_its_public_items() {
     let mut unused = Items::of(&modules()).unused();
+    // `edge.rs` forbids the use of these.
+    unused.retain(|item| !item.starts_with("compat/"));
     unused.sort();
     assert_eq!(unused, KEPT_UNUSED);
 }

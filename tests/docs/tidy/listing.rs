@@ -21,6 +21,7 @@ pub(crate) fn of(files: &[(String, syn::File)]) -> BTreeSet<String> {
     for (module, item) in &names.items {
         match (item, declared(item)) {
             (Item::Impl(block), _) if is_visible(&names, module, block) => lines.extend(implemented(block)),
+            (Item::Impl(block), _) => lines.extend(implied(&names, module, block)),
             (Item::Macro(item), _) if is_marked(&item.attrs, "macro_export") => {
                 lines.push(format!("macro {}", text(&item.ident)));
             }
@@ -123,6 +124,23 @@ fn is_visible(names: &Names<'_>, module: &str, block: &syn::ItemImpl) -> bool {
     paths.visit_item_impl(block);
     let mut found = paths.0.iter().flat_map(|path| names.resolve(module, path));
     found.all(|binding| declared(names.items[binding.item].1).unwrap().1)
+}
+
+/// The public traits that a public type gets from a private one, through `impl<T: Private> Public for T`.
+fn implied(names: &Names<'_>, module: &str, block: &syn::ItemImpl) -> Vec<String> {
+    let Some((private, _)) = &block.trait_ else { return Vec::new() };
+    let is_public = |name: &str| {
+        let mut bindings = names.resolve(module, &[name.into()]).into_iter();
+        bindings.any(|binding| declared(names.items[binding.item].1).unwrap().1)
+    };
+    let blankets = names.items.iter().filter_map(|(_, item)| match item {
+        Item::Impl(other) if bounds(&other.generics) == format!("<{}: {}>", text(&other.self_ty), text(private)) => {
+            Some(text(&other.trait_.as_ref()?.0))
+        }
+        _ => None,
+    });
+    let owner = text(&block.self_ty);
+    blankets.filter(|name| is_public(&owner) && is_public(name)).map(|name| format!("{owner} impl {name}")).collect()
 }
 
 fn implemented(block: &syn::ItemImpl) -> Vec<String> {
