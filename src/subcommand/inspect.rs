@@ -14,6 +14,7 @@ use crate::report::table::wrapped;
 use crate::report::{KeyView, Notice, OnceView, Owner, PauseNotice, PausedView, RunNotice, Screen};
 use crate::settings::{Settings, StoreSettings};
 use crate::store::{Backend, Inspection, StoreError};
+use crate::text::columns;
 use crate::timing;
 
 /// Puts the rest of a wrapped line below its value.
@@ -69,13 +70,27 @@ pub(super) fn full_view(
 pub(super) fn blocks(views: &[KeyView], width: Option<usize>) -> String {
     let text = views.iter().map(KeyView::block).collect::<Vec<_>>().join("\n");
     let Some(width) = width else { return text };
-    // A command is left to the terminal to wrap, so that it can be pasted.
     let commands: Vec<_> =
         views.iter().flat_map(|view| &view.blocks).filter_map(|block| block.command.as_ref()).collect();
-    let has_command = |line: &str| commands.iter().any(|command| line.ends_with(*command));
+    let has_command =
+        |line: &str| commands.iter().any(|command| line.get(CONTINUATION.len()..) == Some(command.as_str()));
     text.lines()
-        .map(|line| if has_command(line) { format!("{line}\n") } else { wrapped(line, width, CONTINUATION) })
+        .map(|line| if has_command(line) { wrapped_command(line, width) } else { wrapped(line, width, CONTINUATION) })
         .collect()
+}
+
+/// Continues a command with backslashes, so that it can still be pasted. All from its first quoted word stays together.
+fn wrapped_command(line: &str, width: usize) -> String {
+    let (name, command) = line.split_at(CONTINUATION.len());
+    let blanks = command.chars().take_while(|c| *c != '\'').filter(|c| *c == ' ').count();
+    let mut words = command.splitn(blanks + 1, ' ');
+    let mut text = format!("{name}{}", words.next().unwrap_or_default());
+    for word in words {
+        let last = text.lines().next_back().unwrap_or_default();
+        let fits = columns(&format!("{last} {word} \\")) <= width;
+        text.extend(if fits { [" ", "", word] } else { [" \\\n", CONTINUATION, word] });
+    }
+    text + "\n"
 }
 
 /// Adds who has told a holder to stop, and why, if the log can be read.
@@ -89,5 +104,17 @@ fn add_revocations(store: &mut dyn Backend, key: &Key, view: &mut KeyView) {
             holder.revoked_by = entry.by.as_deref().map(Owner::from_members);
             holder.reason.clone_from(&entry.reason);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_is_never_broken_inside_quotes() {
+        let wrapped = wrapped_command("  clear   rlock force-release --now 'a very long key of words'", 32);
+        let lines: Vec<_> = wrapped.lines().map(str::trim_start).collect();
+        assert_eq!(lines, ["clear   rlock force-release \\", "--now \\", "'a very long key of words'"]);
     }
 }

@@ -40,7 +40,7 @@ do
       taken = {}
       taken_at = revision
       for _, text in ipairs(holder_texts()) do
-        -- A plain search is several times faster than a pattern for the whole entry.
+        -- A plain search is faster than a pattern for the whole entry.
         local at = string.find(text, 'ttl_ms":', 1, true)
         taken[tonumber(string.match(text, '^ttl_ms":%d+,"slot":(%d+)', at) or 0)] = text
       end
