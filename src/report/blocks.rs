@@ -48,7 +48,9 @@ impl BlockView {
                 },
             );
         }
-        line("clear", &escape(self.command.as_deref().unwrap_or("no command of rlock's ends this")));
+        // These let one run through, and go on blocking the others.
+        let name = if matches!(self.kind, BlockKind::Grace | BlockKind::Done) { "bypass" } else { "clear" };
+        line(name, &escape(self.command.as_deref().unwrap_or("no command of rlock's ends this")));
     }
 }
 
@@ -97,7 +99,8 @@ impl Blocks<'_> {
 
     pub(crate) fn obstacle(&self, obstacle: &Obstacle) -> BlockView {
         let grace = |left| {
-            let reason = "new runs: the server has just started or been promoted, so holders reclaim first".into();
+            let reason =
+                "new runs: the server has just started or been promoted, and lost holders may still run".into();
             self.view(BlockKind::Grace, reason, Some(left), Some(self.run_with("--recovery-grace=0")))
         };
         match obstacle {

@@ -56,7 +56,7 @@ enum Verdict {
     NotHeld,
     /// The given claim was only waiting, and was removed from the queue.
     WaiterRemoved,
-    /// Another program's lock, or the wait for lost holders, was removed.
+    /// Another program's lock was removed.
     ForeignRemoved,
     /// Nothing was done: another claim holds the key, the user declined, or another program's lock needs `--now`.
     LeftAlone,
@@ -253,11 +253,16 @@ impl<'a> Removal<'a> {
         if self.is_declined {
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Declined));
         }
-        self.end_lost(client)?;
+        // Nobody was asked about a key that shows no lock of rlock's.
+        if self.force.yes || matches!(self.target, Target::Holders(_) | Target::Recovery) {
+            self.end_lost(client)?;
+        }
         Ok(match &self.target {
             Target::Nothing => (Verdict::NotHeld, ForceReleaseNotice::NotHeld),
             Target::Another => (Verdict::LeftAlone, ForceReleaseNotice::OtherClaim { is }),
-            Target::Recovery if self.force.now => (Verdict::ForeignRemoved, ForceReleaseNotice::ForeignRemoved { was }),
+            Target::Recovery if self.force.now => {
+                (Verdict::PassedAtOnce, ForceReleaseNotice::PassedAtOnce { was, may_run: true })
+            }
             Target::Recovery => (Verdict::LeftAlone, ForceReleaseNotice::Foreign { is, is_removable: true }),
             Target::Foreign(found) => self.remove_foreign(client, found)?,
             &Target::Waiter(ref waiter @ Entry { id, ttl_ms, .. }) => {

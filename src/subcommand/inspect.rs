@@ -6,7 +6,7 @@ use super::client::Client;
 use super::damage::{Damage, why_damaged};
 use super::paused::paused;
 use crate::clock::BootInstant;
-use crate::exit::Exit;
+use crate::exit::{Exit, ExitKind};
 use crate::history::MOST_ENTRIES;
 use crate::key::Key;
 use crate::report::blocks::Blocks;
@@ -23,20 +23,25 @@ const CONTINUATION: &str = "          ";
 /// Prints the state of each key. Exits 1 if any of them is free.
 pub fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let (views, damage) = Damage::read_each(keys, why_damaged, |key| read(&mut client, key))?;
+    let mut is_partly_damaged = false;
+    let (views, damage) = Damage::read_each(keys, why_damaged, |key| read(&mut client, key, &mut is_partly_damaged))?;
     client.print(&views, || blocks(&views, Screen::width()))?;
-    Ok(damage.report(&client.logger, client.explain_free(&views)))
+    let exit = damage.report(&client.logger, client.explain_free(&views));
+    Ok(if is_partly_damaged { ExitKind::Config.exit() } else { exit })
 }
 
 /// The paused runs of this host are named even if the store does not answer, since that is why they are paused.
-fn read(client: &mut Client<'_>, key: &Key) -> anyhow::Result<KeyView> {
+fn read(client: &mut Client<'_>, key: &Key, is_partly_damaged: &mut bool) -> anyhow::Result<KeyView> {
     let inspection = client.inspect(key).inspect_err(|_| {
         for run in &PausedView::here(key.as_str(), &client.store.name()) {
             client.logger.log(&Notice::Run(key.as_str(), RunNotice::Pause(PauseNotice::Found(run))));
         }
         client.flush();
     })?;
-    let warn = |error: &StoreError| client.logger.log(&Notice::StoreFailed(error));
+    let warn = |error: &StoreError| {
+        *is_partly_damaged |= matches!(error, StoreError::Config(_));
+        client.logger.log(&Notice::StoreFailed(error));
+    };
     let mut view = full_view(client.store.as_mut(), client.settings, key, &inspection, warn);
     if client.logger.output().verbose {
         view.facts = inspection.status.facts;
@@ -50,14 +55,14 @@ pub(super) fn full_view(
     settings: &StoreSettings,
     key: &Key,
     status: &Inspection,
-    warn: impl Fn(&StoreError),
+    mut warn: impl FnMut(&StoreError),
 ) -> KeyView {
     let mut view = KeyView::of(key.as_str(), &store.name(), status);
     view.paused = paused(store, key, status);
     add_revocations(store, key, &mut view);
     let deadline = || BootInstant::now() + timing::LONGEST_TRY;
-    let records = store.once_records(key, deadline()).inspect_err(&warn).unwrap_or_default();
-    let obstacles = store.obstacles(key, deadline()).inspect_err(&warn).unwrap_or_default();
+    let records = store.once_records(key, deadline()).inspect_err(&mut warn).unwrap_or_default();
+    let obstacles = store.obstacles(key, deadline()).inspect_err(&mut warn).unwrap_or_default();
     (view.done, view.started) = OnceView::latest(&records);
     let blocks = Blocks { key: key.as_str(), status };
     view.blocks.extend(blocks.lock(settings.url.backend().removal_command(key, &settings.options)));

@@ -22,9 +22,9 @@ const MOST_WITNESSED: usize = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Awaited {
     Claim(ClaimId),
-    /// Until this many hold again.
+    /// Until this many hold again or have left a tombstone.
     Count(usize),
-    /// The holders of a lost side hash.
+    /// Holders that nobody could name.
     Hash,
 }
 
@@ -273,7 +273,7 @@ impl Script<'_> {
         awaited.retain(|who, ends| match who {
             _ if *ends <= self.now => false,
             Awaited::Claim(id) => !self.has_tombstone(*id) || self.has(Flaw::TombstonesIgnored),
-            Awaited::Count(total) => self.keys.state.holders.len() < *total,
+            Awaited::Count(total) => self.keys.state.holders.len() + self.keys.state.traces.len() < *total,
             Awaited::Hash => true,
         });
         self.keys.awaited = awaited;
@@ -462,7 +462,11 @@ impl Script<'_> {
         let is_revoked = self.keys.state.traces.iter().any(|mark| mark.id == seen.id && mark.condemned);
         self.has_tombstone(seen.id) && !self.has(Flaw::TombstonesIgnored)
             || is_revoked && !seen.process && !self.has(Flaw::RevocationIgnored)
-            || self.keys.cleared_ms.is_some_and(|cleared| (witness.seen_ms..=self.now).contains(&cleared))
+            || self.was_cleared(witness)
+    }
+
+    fn was_cleared(&self, witness: &Witness) -> bool {
+        self.keys.cleared_ms.is_some_and(|cleared| (witness.seen_ms..=self.now).contains(&cleared))
     }
 
     fn restore_seen(&mut self, seen: &Entry, witness: &Witness, has_forgotten: bool) -> bool {
@@ -525,8 +529,14 @@ impl Script<'_> {
         for seen in &witness.holders {
             is_loss |= self.restore_seen(seen, witness, has_forgotten);
         }
-        if is_loss && witness.count > witness.holders.len() {
-            self.await_until(Awaited::Count(witness.count), self.end_of_grace());
+        if is_loss
+            && witness.count > witness.holders.len()
+            && witness.kind != WitnessKind::Recovering
+            && !self.was_cleared(witness)
+        {
+            let longest = witness.holders.iter().map(|seen| seen.ttl_ms).max().unwrap();
+            self.await_until(Awaited::Hash, self.end_of_grace());
+            self.await_until(Awaited::Count(witness.count), self.now + longest);
         }
     }
 }

@@ -241,7 +241,7 @@ fn the_first_waiter_puts_back_more_than_eight_holders() {
 }
 
 #[test]
-fn holders_that_no_waiter_could_name_get_one_grace() {
+fn holders_that_no_waiter_could_name_are_awaited_until_they_have_released() {
     let server = Server::with_own_clock(&[]);
     server.step_clock(2 * HOUR_MS);
     let store = &mut *open(&server, HOUR);
@@ -255,8 +255,9 @@ fn holders_that_no_waiter_could_name_get_one_grace() {
     for claim in 1..=100 {
         store.release(JOB, claim);
     }
-    expect!(acquire_with(store, 200, 1, true), AcquireResult::Waiting { count: 0, .. });
     server.step_clock(3 * HOUR_MS);
+    expect!(acquire_with(store, 200, 1, true), AcquireResult::Waiting { count: 0, .. });
+    store.release(JOB, 101);
     store.acquire(JOB, 200);
 }
 

@@ -137,7 +137,9 @@ impl ClaimNotice<'_> {
             ),
             Self::Failed { subcommand, why } => format!("{subcommand} failed: {why}"),
             Self::Expired(None) => {
-                format!("the claim had expired or was force-released, but no conflicting grant is on record; {LONGER}")
+                format!(
+                    "the claim had expired, or was force-released or lost by the store, but no conflicting grant is on record; {LONGER}"
+                )
             }
             Self::Expired(entry) => format!("{}; no conflicting grant is on record", revoked(entry)),
             Self::Untraced => format!(

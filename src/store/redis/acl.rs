@@ -53,7 +53,7 @@ const PROTECTIONS: &Rights = &[
     ("renew", &[INFO]),
     ("release", &[INFO, SWEEP]),
     ("force-release", &[INFO, SWEEP]),
-    ("inspect", &[INFO]),
+    ("inspect", &[INFO, "evalsha"]),
     ("history", &[LOSSES]),
     ("stats", &[LOSSES]),
 ];

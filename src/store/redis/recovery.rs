@@ -8,7 +8,7 @@
 //! * A waiter's witness is the holders in its way. One that is put back keeps its own place, like any holder. One that
 //!   cannot be put back blocks the key until it is heard from, or its ttl has passed.
 //! * A server that has just started or been promoted grants nothing new for a *grace*, which protects holders that
-//!   nobody waits behind. Holders that no witness can name get the same time.
+//!   nobody waits behind. Holders that no witness can name get at least that time.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -31,7 +31,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "dedd3b615f84b0433521b5a6786d69e5cbbbb1d0";
+pub const SHA1: &str = "faadb655dc7b1e511fec8557933acc532bef7c4f";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

@@ -100,6 +100,17 @@ fn a_waiter_does_not_put_back_a_claim_that_was_ended_while_it_was_lost() {
 }
 
 #[test]
+fn an_unconfirmed_force_release_ends_no_lost_claim() {
+    let fixture = Fixture::single();
+    let claim = acquire(&fixture, "-x");
+    let waiter = witness(&fixture, "-x");
+    fixture.redis::<()>(&["FLUSHALL"]);
+    fixture.rlock(["force-release", "--now", "job"]).done().assert_message(0, &["was not held"]);
+    waiter.signal(Signal::SIGCONT);
+    assert_eq!(fixture.held("job").id.to_string(), claim[..32]);
+}
+
+#[test]
 fn the_wait_for_a_holder_that_cannot_be_put_back_is_shown_and_cleared() {
     let fixture = Fixture::on(Server::with_own_clock(&[]));
     let holder = fixture.holder_until_go(&["--ttl=1h"]);

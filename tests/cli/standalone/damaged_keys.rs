@@ -101,3 +101,12 @@ fn a_damaged_log_on_redis_hides_no_other() {
     let quorum = holding(Fixture::<Quorum<3>>::new(), "bad");
     on(&quorum, quorum.store.servers());
 }
+
+#[test]
+fn inspect_shows_a_key_whose_ids_are_damaged_and_exits_78() {
+    let fixture = kit::Fixture::<kit::Directory>::new();
+    fixture.run("job", &["--once=v1", "true"]).done().code(0);
+    std::fs::write(fixture.store.path().join("once/job"), "garbage\n").unwrap();
+    let done = fixture.rlock(["inspect", "job"]).done().code(78);
+    assert!(done.stdout.contains("free") && done.stderr.contains("once/job"), "{done:?}");
+}

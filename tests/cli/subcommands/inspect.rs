@@ -51,7 +51,8 @@ fn clear(fixture: &Fixture, kind: &str, filled_in: impl Fn(&str) -> String) -> S
     let Some([block]) = blocks.as_array().map(Vec::as_slice) else { panic!("{blocks}") };
     assert!(block["kind"] == kind && block["left_ms"].as_u64() > Some(0) && block["until_at"].is_string(), "{block}");
     let command = block["command"].as_str().unwrap();
-    assert!(fixture.rlock(["inspect", "job"]).done().stdout.contains(&format!("  clear   {command}\n")));
+    let name = if kind == "done" { "bypass" } else { "clear" };
+    assert!(fixture.rlock(["inspect", "job"]).done().stdout.contains(&format!("  {name:8}{command}\n")));
     let line = filled_in(command).replace("COMMAND", "echo ran").replacen("rlock ", "\"$R\" ", 1);
     fixture.through("sh", &["-c", &line]).done().code(0).stdout
 }

@@ -15,6 +15,8 @@ use rlock::store::redis::recovery::Witness;
 pub(super) struct Progress {
     /// The latest end that each claim's lease can have, by what the server has stored or been told.
     may_hold_until_ms: BTreeMap<ClaimId, u64>,
+    /// When the server last had each as a holder.
+    stored_at_ms: BTreeMap<ClaimId, u64>,
     released: BTreeSet<ClaimId>,
     /// The clients that have reached the server since the last loss. The first request of each may bring news of it.
     heard: BTreeSet<ClaimId>,
@@ -42,6 +44,10 @@ impl Progress {
             let until_ms = self.may_hold_until_ms.entry(held.id).or_default();
             *until_ms = held.until_ms.max(renewed_until_ms).max(*until_ms);
         }
+        self.stored_at_ms.extend(keys.state.holders.iter().map(|held| (held.id, now_ms)));
+        if let Some(witness) = witness.filter(|witness| witness.count > witness.holders.len()) {
+            self.note_counted(now_ms, witness);
+        }
         let is_first_request = self.heard.insert(op.id());
         if is_first_request {
             self.refused_since_ms = None;
@@ -61,6 +67,16 @@ impl Progress {
             _ => {}
         }
         0
+    }
+
+    /// A witness that gives only the number of some holders speaks for all that held at its time.
+    fn note_counted(&mut self, now_ms: u64, witness: &Witness) {
+        let longest_ms = witness.holders.iter().map(|seen| seen.ttl_ms).max().unwrap_or_default();
+        for (id, until_ms) in &mut self.may_hold_until_ms {
+            if self.stored_at_ms.get(id) >= Some(&witness.seen_ms) {
+                *until_ms = (now_ms + longest_ms).max(*until_ms);
+            }
+        }
     }
 
     fn has_room(&self, now_ms: u64, keys: &Keys, limit: Limit) -> bool {

@@ -4,7 +4,8 @@
 --
 -- AWAITED is a sorted set of holders that others have seen and that have not been heard from since the loss, scored by
 -- the end of their leases. One that is put back keeps its own place, like any holder. Only a member without an entry
--- blocks the whole key. `count:N` and `hash` stand for holders that nobody could name, and last for one grace.
+-- blocks the whole key. `hash` stands for holders that nobody could name, and lasts for one grace. If a waiter has
+-- counted them, `count:N` also lasts until N hold again or have left a tombstone.
 --
 -- CLEARED has the time of the last `force-release --now`. What a waiter saw before then is not put back.
 --
@@ -66,7 +67,7 @@ do
       local claim_id = all[at]
       local ends = tonumber(all[at + 1])
       local total = tonumber(string.match(claim_id, '^count:(%d+)$') or '')
-      if ends <= now or has_tombstone(claim_id) or total and count >= total then
+      if ends <= now or has_tombstone(claim_id) or total and count + redis.call('ZCARD', GONE) >= total then
         redis.call('ZREM', AWAITED, claim_id)
       else
         left = math.max(left, ends - now)
@@ -232,14 +233,15 @@ do
     return math.max(now, newest and newest.since or 0)
   end
 
+  local function was_cleared()
+    local cleared = tonumber(redis.call('GET', CLEARED) or '')
+    return cleared and SEEN <= cleared and cleared <= now
+  end
+
   -- Whether the holder `e` was released or force-released after the client saw it. Revoking a claim without a process
   -- releases it.
   local function is_released(e)
-    if has_tombstone(e.id) or not e.process and redis.call('ZSCORE', GONE, 'c:' .. e.id) then
-      return true
-    end
-    local cleared = tonumber(redis.call('GET', CLEARED) or '')
-    return cleared and SEEN <= cleared and cleared <= now
+    return has_tombstone(e.id) or not e.process and redis.call('ZSCORE', GONE, 'c:' .. e.id) or was_cleared()
   end
 
   -- Awaits a holder that the client saw, if it is missing for no ordinary reason. Returns whether it is.
@@ -314,11 +316,15 @@ do
     end
     -- Any later, the client may have lost its place by missing a grant.
     local is_loss = now - SEEN < math.min(ttl, WINDOW) and not (own_mark or find(id) or redis.call('ZSCORE', QUEUE, id))
+    local longest = 0
     for _, e in ipairs(holders) do
       is_loss = restore_seen(e, has_forgotten) or is_loss
+      longest = math.max(longest, e.ttl)
     end
-    if is_loss and TOTAL > #holders then
-      await('count:' .. TOTAL, end_of_grace())
+    if is_loss and TOTAL > #holders and KIND ~= 'recovering' and not was_cleared() then
+      -- Other claims leave tombstones too, so the count may end too soon.
+      await('hash', end_of_grace())
+      await('count:' .. TOTAL, now + longest)
     end
   end
 
