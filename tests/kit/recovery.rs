@@ -324,10 +324,16 @@ impl Script<'_> {
         }
         self.awaited_left();
         let is_holder = is_own || matches!(self.op, Op::Renew(_));
-        if (is_holder || matches!(self.op, Op::Ask(_))) && self.find(self.id).is_some() {
+        if (is_holder || matches!(self.op, Op::Ask(_)))
+            && let Some(held) = self.find(self.id)
+        {
             let was_awaited = self.keys.awaited.remove(&Awaited::Claim(self.id)).is_some();
             if was_awaited && is_holder {
                 self.reclaimed();
+            } else if was_awaited && held.limit.is_exclusive() {
+                let number = self.conditions.now_us.max(self.keys.state.number + 1);
+                self.keep_token(number);
+                self.put(Role::Holds, Entry { number, ..held });
             }
         }
     }
@@ -440,7 +446,7 @@ impl Script<'_> {
     }
 
     fn withdraw_grant(&mut self, seen: &Entry) -> bool {
-        let served = if self.has(Flaw::GrantKept) { None } else { self.find(self.id) };
+        let served = if self.has(Flaw::GrantKept) || self.has_tombstone(self.id) { None } else { self.find(self.id) };
         if self.is_overtaken(seen) {
             if !served.as_ref().is_some_and(|it| it.limit.is_exclusive() && it.number == self.keys.state.number) {
                 return false;

@@ -78,6 +78,13 @@ fn the_laws_hold_when_data_is_lost() {
 }
 
 #[test]
+fn the_laws_hold_with_the_seeds_that_once_failed() {
+    for seed in [239_749, 298_673] {
+        assert_eq!(world::play(seed, None, false).1, None, "RLOCK_SEED={seed}");
+    }
+}
+
+#[test]
 fn every_bug_of_a_recovery_is_caught() {
     for (bug, law) in [
         (Bug::Server(Flaw::NoGrace), "overlaps"),

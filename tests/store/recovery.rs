@@ -323,6 +323,18 @@ fn a_grant_that_was_served_past_a_missing_holder_is_withdrawn_for_good() {
 }
 
 #[test]
+fn a_grant_that_is_put_back_before_it_was_confirmed_gets_a_new_token() {
+    let server = Server::start();
+    let store = &mut *open(&server, Duration::ZERO);
+    // Its owner has not read the reply.
+    let old = open(&server, Duration::ZERO).acquire(JOB, 1);
+    store.enqueue(JOB, 2);
+    run(&server, &["FLUSHALL"]);
+    store.enqueue(JOB, 2);
+    assert!(store.acquire(JOB, 1) > old);
+}
+
+#[test]
 fn a_permit_without_a_process_is_put_back_and_leaves_the_others_free() {
     let server = Server::with_own_clock(&[]);
     let store = &mut *open(&server, Duration::ZERO);

@@ -31,7 +31,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "faadb655dc7b1e511fec8557933acc532bef7c4f";
+pub const SHA1: &str = "f3f54c89936892dafd6b0a6d5e7fd7f78783eda7";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

@@ -98,7 +98,7 @@ impl Plan {
         }
         plan.lose_data(random);
         plan.has_slots = random.one_in(2);
-        if random.one_in(8) {
+        if random.one_in(2) {
             plan.flush_before_releases();
         }
         plan

@@ -4,10 +4,12 @@
 //!
 //! A claim has *released* if the server has got its release and has lost nothing since. After a loss, one that had
 //! released looks just like one that is cut off, so it counts as a holder for as long as anybody says that it may hold.
+//! Nor can the server tell that all have released under a marker whose list it has lost, or that no run has adopted a
+//! claim which is revoked while it lacks the entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kit::recovery::Keys;
+use kit::recovery::{Awaited, Keys};
 use rlock::claim::{AcquireResult, ClaimId, Limit, Op, OpResult};
 use rlock::store::redis::recovery::Witness;
 
@@ -54,13 +56,14 @@ impl Progress {
         }
         match (op, result) {
             (Op::Ask(request), OpResult::Ask(AcquireResult::Waiting { position: 1, .. }))
-                if self.has_room(now_ms, keys, request.limit) =>
+                if keys.marker_until_ms.is_none() && self.has_room(now_ms, keys, request.limit) =>
             {
                 return now_ms - *self.refused_since_ms.get_or_insert(now_ms);
             }
             (_, OpResult::Ask(AcquireResult::Waiting { position: 1, .. } | AcquireResult::Granted { .. })) => {
                 self.refused_since_ms = None;
             }
+            (Op::Condemn { id, .. }, _) if keys.awaited.contains_key(&Awaited::Claim(*id)) => {}
             (Op::Drop { id, .. } | Op::Condemn { id, .. }, _) => {
                 self.released.insert(*id);
             }

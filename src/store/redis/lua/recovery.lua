@@ -213,7 +213,8 @@ do
   -- Takes back a grant that was served to the client while `e` was missing. Returns false if another claim overtook
   -- `e`.
   local function withdraw_grant(e)
-    local served = find(id)
+    -- A claim that has ended sends no such request, so this one was delayed.
+    local served = not released_until and find(id)
     if served and served.limit == 1 and served.token == last_token and is_overtaken(e) then
       keep_token(e.token)
     elseif is_overtaken(e) then
@@ -353,8 +354,14 @@ do
     local is_holder = KIND == 'own' or name == 'renew'
     if awaited_left() > 0 and (is_holder or name == 'ask') and redis.call('ZSCORE', AWAITED, id) and find(id) then
       redis.call('ZREM', AWAITED, id)
+      local held = find(id)
       if is_holder then
-        recovery.reclaimed(find(id))
+        recovery.reclaimed(held)
+      elseif held.limit == 1 then
+        -- Its command has not started, and a later token may have been used while the grant was missing.
+        keep_token(math.max(last_token + 1, now_us))
+        held.token = last_token
+        put_holder(held)
       end
     end
   end
