@@ -1,4 +1,4 @@
-//! The Redis store. `router` implements [`Backend`](super::Backend), and sends each request to the `Redis` that has its
+//! The Redis store. `router` implements `Backend`, and sends each request to the `Redis` that has its
 //! key: one server, reached directly or through a proxy, or a master under Sentinel or in a cluster.
 //!
 //! An operation takes one round trip, or two if the server has not cached the script. After a timeout the next request
