@@ -109,8 +109,12 @@ pub struct Envelope {
 impl Envelope {
     /// Splits a reply into its envelope and the operation's reply. Any other value is passed on as it is.
     pub fn open(reply: &Value) -> (Self, &Value) {
-        let [inner, tag, Value::Int(put_off), Value::Int(awaited), Value::Int(reclaim), pins, own, unwoken, ..] =
-            items(reply)
+        // A recent promotion adds two fields.
+        let fields = match items(reply) {
+            [fields @ .., _, _] if fields.len() == 8 => fields,
+            fields => fields,
+        };
+        let [inner, tag, Value::Int(put_off), Value::Int(awaited), Value::Int(reclaim), pins, own, unwoken] = fields
         else {
             return (Self::default(), reply);
         };

@@ -273,7 +273,11 @@ impl<'a> Round<'a> {
         };
         // Another process has no witness.
         let is_known = self.random.percent(92);
-        let witness = if is_known { self.witnesses.of(id, self.boot()).cloned() } else { None };
+        let mut witness = if is_known { self.witnesses.of(id, self.boot()).cloned() } else { None };
+        // As if the others were too many to be shown.
+        if let Some(witness) = witness.as_mut().filter(|_| self.random.one_in(10)) {
+            witness.holders.truncate(1);
+        }
         (op, witness)
     }
 
