@@ -418,10 +418,12 @@ impl Script<'_> {
     fn restore_own(&mut self, own: &Entry) {
         let held = self.find(self.id);
         let has_expired = own.until_ms <= self.now && !self.has(Flaw::ExpiryIsLoss);
-        if has_expired || held.as_ref().is_some_and(|held| held.until_ms >= own.until_ms) {
+        let slot = |entry: &Entry| ClaimOptions::of(&entry.record).slot;
+        let same_grant = held.clone().filter(|held| held.since_ms >= own.since_ms || slot(held) == slot(own));
+        if has_expired || same_grant.as_ref().is_some_and(|held| held.until_ms >= own.until_ms) {
             return;
         }
-        if let Some(held) = held.clone().filter(|held| held.until_ms > self.now) {
+        if let Some(held) = same_grant.filter(|held| held.until_ms > self.now) {
             return self.put(Role::Holds, Entry { until_ms: own.until_ms, ..held });
         }
         if self.is_overtaken(own) || self.has(Flaw::OwnWitnessIgnored) {

@@ -79,7 +79,7 @@ fn the_laws_hold_when_data_is_lost() {
 
 #[test]
 fn the_laws_hold_with_the_seeds_that_once_failed() {
-    for seed in [239_749, 298_673] {
+    for seed in [221_531, 239_749, 250_475, 298_673, 394_403] {
         assert_eq!(world::play(seed, None, false).1, None, "RLOCK_SEED={seed}");
     }
 }

@@ -31,7 +31,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "f3f54c89936892dafd6b0a6d5e7fd7f78783eda7";
+pub const SHA1: &str = "e8e1a41ed70ef7cc6fb4f02fe64830212970d349";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

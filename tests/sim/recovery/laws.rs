@@ -76,6 +76,8 @@ struct Claim {
     disturbed_until: Time,
     /// For whom it was passed over, and why that is excused.
     passed_over: Vec<(usize, &'static str)>,
+    /// How many of those grants came before its last unproven reclaim, which has told it of them.
+    told_of: usize,
     /// Another command has started beside it since that answer.
     has_met_rival: bool,
     /// When the latest of its requests that have arrived was sent, and when it arrived.
@@ -171,6 +173,8 @@ fn is_stored(keys: &Keys, at: usize) -> bool {
 impl Laws {
     /// `op` is about to run on `keys`.
     pub(super) fn on_request(&mut self, keys: &Keys, message: &Message, op: &Op) {
+        // A replica may have a holder that this request displaces.
+        self.progress.note_holders(CLOCK.wall_us(self.now) / 1000, &keys.state.holders);
         let by = server::claim(op.id());
         let claim = &mut self.claims[by];
         let (sent, arrived) = claim.latest;
@@ -324,7 +328,10 @@ impl Laws {
         match reclaim {
             Reclaim::None => {}
             Reclaim::Proven => self.count("proven reclaims"),
-            Reclaim::Unproven => self.count("unproven reclaims"),
+            Reclaim::Unproven => {
+                claim.told_of = claim.passed_over.len();
+                self.count("unproven reclaims");
+            }
         }
     }
 
@@ -392,7 +399,8 @@ impl Laws {
         self.count(excuse.map_or("overlaps", |(_, excuse)| excuse));
         for at in acting {
             let claim = &mut self.claims[at];
-            claim.has_met_rival |= !claim.losses.is_empty() && claim.passed_over.iter().any(|(other, _)| *other == by);
+            let is_untold = claim.passed_over[claim.told_of..].iter().any(|(other, _)| *other == by);
+            claim.has_met_rival |= !claim.losses.is_empty() && is_untold;
         }
     }
 

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kit::recovery::{Awaited, Keys};
-use rlock::claim::{AcquireResult, ClaimId, Limit, Op, OpResult};
+use rlock::claim::{AcquireResult, ClaimId, Entry, Limit, Op, OpResult};
 use rlock::store::redis::recovery::Witness;
 
 #[derive(Default)]
@@ -32,6 +32,15 @@ impl Progress {
         self.heard.clear();
     }
 
+    /// The server has these holders, or has been told of them.
+    pub(super) fn note_holders(&mut self, now_ms: u64, holders: &[Entry]) {
+        for held in holders {
+            let renewed_until_ms = if held.process { now_ms + held.ttl_ms } else { 0 };
+            let until_ms = self.may_hold_until_ms.entry(held.id).or_default();
+            *until_ms = held.until_ms.max(renewed_until_ms).max(*until_ms);
+        }
+    }
+
     /// `op` has run, and left `keys`. Returns for how long the first waiter has been refused with nobody in its way.
     pub(super) fn needless_wait_ms(
         &mut self,
@@ -41,11 +50,8 @@ impl Progress {
         witness: Option<&Witness>,
         result: &OpResult,
     ) -> u64 {
-        for held in keys.state.holders.iter().chain(witness.iter().flat_map(|witness| &witness.holders)) {
-            let renewed_until_ms = if held.process { now_ms + held.ttl_ms } else { 0 };
-            let until_ms = self.may_hold_until_ms.entry(held.id).or_default();
-            *until_ms = held.until_ms.max(renewed_until_ms).max(*until_ms);
-        }
+        self.note_holders(now_ms, &keys.state.holders);
+        self.note_holders(now_ms, witness.map_or(&[], |witness| &witness.holders));
         self.stored_at_ms.extend(keys.state.holders.iter().map(|held| (held.id, now_ms)));
         if let Some(witness) = witness.filter(|witness| witness.count > witness.holders.len()) {
             self.note_counted(now_ms, witness);

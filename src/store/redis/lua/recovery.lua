@@ -180,10 +180,12 @@ do
 
   local function restore_own(e)
     local held = find(id)
+    -- The server may have gone back to an earlier grant to this claim, with another slot.
+    local is_held = held and (held.since >= e.since or options.of(held.tail).slot == options.of(e.tail).slot)
     -- A request that was delayed beyond the lease finds an ordinary expiry.
-    if e.ends <= now or held and held.ends >= e.ends then
+    if e.ends <= now or is_held and held.ends >= e.ends then
       return
-    elseif held and held.ends > now then
+    elseif is_held and held.ends > now then
       held.ends = e.ends
       return put_holder(held)
     elseif is_overtaken(e) then
