@@ -2,6 +2,8 @@
 //! after `--`. The servers are on this host and do not sync to disk, so the ratios show work, not distance. flock(1)
 //! shows what it takes to end one command and start the next with no server at all.
 //!
+//! `growth` shows what runs add to the database of an etcd that is not compacted.
+//!
 //! Curator is a library, so it hands over between the sessions of one warm JVM. `zk-cold` starts a JVM for each command
 //! instead, as a cron entry would; that is slow, and runs only if it is named.
 
@@ -19,6 +21,8 @@ use rlock::clock::BootInstant;
 const RUNS: usize = 15;
 const WAITERS: usize = 20;
 const ROUNDS: usize = 3;
+/// Enough to fill a log of 1,000 entries, and then as many are measured.
+const GROWTH_RUNS: u64 = 640;
 /// A JVM compiles a method after 200 calls.
 const WARM_UP: usize = 300;
 /// Logs its start and its end, in seconds, without starting another process. The first one holds until `go`.
@@ -37,7 +41,7 @@ type Contender<'a> = &'a dyn Fn(&[&str]) -> Join<'a>;
 
 fn main() {
     let named: Vec<_> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
-    let all = ["consul", "etcd", "zk"].map(String::from);
+    let all = ["consul", "etcd", "zk", "growth"].map(String::from);
     println!("| median | flock | own client | rlock | ratio |\n|---|---|---|---|---|");
     for name in if named.is_empty() { &all[..] } else { &named } {
         match name.as_str() {
@@ -53,8 +57,32 @@ fn main() {
                 });
             }
             "zk" | "zk-cold" => curator(name == "zk-cold"),
-            _ => panic!("no store is called {name}; name etcd, zk, zk-cold or consul"),
+            "growth" => growth(),
+            _ => panic!("no part is called {name}; name etcd, zk, zk-cold, consul or growth"),
         }
+    }
+}
+
+fn growth() {
+    println!("\n| log-entries | bytes for a skip | bytes for a run |\n|---|---|---|");
+    for entries in [0, 64, 1000] {
+        let [skip, run] = [true, false].map(|is_held| {
+            let fixture = Fixture::<Etcd>::new();
+            if is_held {
+                fixture.rlock(["acquire", "-k", "job", "--ttl=1h"]).done().code(0);
+            }
+            let option = format!("--log-entries={entries}");
+            let [before, after] = [(); 2].map(|()| {
+                for _ in 0..GROWTH_RUNS {
+                    assert!(fixture.run("job", &[&option, "--skip", "true"]).0.status().unwrap().success());
+                }
+                // The size is that of the last commit, and etcd commits ten times a second.
+                thread::sleep(SETTLING);
+                fixture.store.database_bytes()
+            });
+            (after - before) / GROWTH_RUNS
+        });
+        println!("| {entries} | {skip} | {run} |");
     }
 }
 

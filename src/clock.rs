@@ -2,11 +2,14 @@
 //!
 //! `std::time::Instant` does not, so a lease timed with it could look valid long after the key has passed on.
 
+mod server;
+
 use std::ops::Add;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::poll::PollTimeout;
 
+pub(crate) use self::server::ServerClock;
 use crate::sys;
 
 #[doc(hidden)]

@@ -6,8 +6,11 @@
 //! itself.
 //!
 //! A *skip* is a run that neither started its command nor waited in vain. A frequent schedule makes far more skips than
-//! other runs, so their entries are *minor*, and have a bound of their own.
+//! other runs, so their entries are *minor*, and have a bound of their own. The last failures are kept with the totals.
+//!
+//! A *step* is a run that has adopted the claim of an `acquire`. Its entry has no result: the claim counts, once.
 
+mod join;
 mod span;
 mod totals;
 
@@ -27,13 +30,20 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 pub const MOST_ENTRIES: usize = 10_000;
 /// The most minor entries that a log keeps.
 pub(crate) const MOST_MINOR_ENTRIES: usize = 500;
+/// How many of its last failures a log keeps, however many entries follow them.
+pub(crate) const KEPT_FAILURES: usize = 20;
 /// How long the totals outlive the last run, at least, if a failure is among them that no success has followed.
 pub(crate) const FAILURE_KEPT_FOR: Duration = DAY.saturating_mul(400);
 /// The outcome of a run that found its ID done.
 pub(crate) const ALREADY_DONE: &str = "already_done";
-/// The names of two fields in [`LogEntry::unknown`].
+/// The event of a step.
+const STEP: &str = "step";
+/// The names of rlock's own fields in [`LogEntry::unknown`].
 const CAUSE: &str = "cause";
 const EARLIER: &str = "earlier";
+const RELEASED_BY: &str = "released_by";
+const SIGNAL: &str = "signal";
+const STDERR: &str = "stderr";
 
 /// How much of a log is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -230,22 +240,57 @@ impl LogEntry {
         Self { result: Some(result), outcome: Some(word(outcome)), code: Some(code), ..Self::default() }
     }
 
+    fn field<'a, T: Deserialize<'a>>(&'a self, name: &str) -> Option<T> {
+        T::deserialize(self.unknown.get(name)?).ok()
+    }
+
+    fn with_field(mut self, name: &str, value: Option<impl Serialize>) -> Self {
+        self.unknown.extend(value.map(|value| (name.into(), json!(value))));
+        self
+    }
+
     /// What the outcome and the code leave unsaid.
     pub(crate) fn cause(&self) -> Option<Cause> {
-        Cause::deserialize(self.unknown.get(CAUSE)?).ok()
+        self.field(CAUSE)
     }
 
     pub(crate) fn with_cause(mut self, cause: Option<Cause>) -> Self {
-        self.unknown.extend(cause.map(|cause| (CAUSE.into(), json!(cause))));
         if cause == Some(Cause::Superseded) {
             self.outcome = cause.map(word);
         }
-        self
+        self.with_field(CAUSE, cause)
+    }
+
+    /// The signal that killed the command, or ended the wait.
+    pub(crate) fn signal(&self) -> Option<i32> {
+        self.field(SIGNAL)
+    }
+
+    pub(crate) fn with_signal(self, signal: Option<i32>) -> Self {
+        self.with_field(SIGNAL, signal)
+    }
+
+    /// The record of a `release` on another host than that of the `acquire`.
+    pub(crate) fn released_by(&self) -> Option<&str> {
+        self.field(RELEASED_BY)
+    }
+
+    pub(crate) fn with_released_by(self, record: Option<String>) -> Self {
+        self.with_field(RELEASED_BY, record)
+    }
+
+    /// The end of a failed command's stderr. It is stored only with the kept failures, which bounds its cost.
+    pub(crate) fn stderr(&self) -> Option<&str> {
+        self.field(STDERR)
+    }
+
+    pub(crate) fn with_stderr(self, text: Option<&str>) -> Self {
+        self.with_field(STDERR, text)
     }
 
     /// What came before. The store sets it when it counts a run that was no skip.
     fn earlier(&self) -> Option<Earlier> {
-        Earlier::deserialize(self.unknown.get(EARLIER)?).ok()
+        self.field(EARLIER)
     }
 
     fn set_earlier(&mut self, earlier: Earlier) {
@@ -255,7 +300,27 @@ impl LogEntry {
     /// The fields that only a newer rlock knows.
     pub(crate) fn newer_fields(&self) -> BTreeMap<&str, &serde_json::Value> {
         let fields = self.unknown.iter().map(|(name, value)| (name.as_str(), value));
-        fields.filter(|(name, _)| ![CAUSE, EARLIER].contains(name)).collect()
+        fields.filter(|(name, _)| ![CAUSE, EARLIER, RELEASED_BY, SIGNAL, STDERR].contains(name)).collect()
+    }
+
+    /// The note of a run, as that of a step.
+    pub(crate) fn into_step(self) -> Self {
+        Self { event: LogEvent::Other(STEP.into()), result: None, ..self }
+    }
+
+    pub(crate) fn is_step(&self) -> bool {
+        matches!(&self.event, LogEvent::Other(name) if name == STEP)
+    }
+
+    /// Whether it tells of a command that ran to its end and exited with 0.
+    pub(crate) fn has_run_well(&self) -> bool {
+        self.outcome == Some(word(ExitKind::Ok)) && self.code == Some(0) && self.cause().is_none()
+    }
+
+    /// Whether both tell of the same end of a run. Two servers may have logged it at different times.
+    pub(crate) fn is_same_end(&self, other: &Self) -> bool {
+        (self.id, &self.event, self.result, &self.record) == (other.id, &other.event, other.result, &other.record)
+            && (!self.is_step() || self.held_ms == other.held_ms)
     }
 
     /// What the run counts as, if this entry counts it.
@@ -273,9 +338,13 @@ impl LogEntry {
         self.result == Some(RunResult::Busy) && self.cause() != Some(Cause::TimedOut)
     }
 
-    /// Whether it counts a run that should have done its work, and has not.
+    /// Whether it tells of a run or a step that should have done its work, and has not.
     pub(crate) fn is_failure(&self) -> bool {
-        !self.is_skip() && !matches!(self.result, None | Some(RunResult::Succeeded | RunResult::Released))
+        match self.result {
+            None => self.is_step() && !self.has_run_well(),
+            Some(RunResult::Succeeded | RunResult::Released) => false,
+            Some(_) => !self.is_skip(),
+        }
     }
 
     /// Whether it is a skip, or may belong to one: a run with `--once` or several keys can be skipped after a grant.

@@ -16,6 +16,7 @@ mod once;
 mod parent;
 mod reporter;
 mod setup;
+mod stderr_relay;
 // Public for the simulator.
 pub mod events;
 pub mod supervisor;
@@ -56,6 +57,9 @@ pub(crate) fn run_in(
     let program = resources.as_ref().ok().map(|resources| resources.program.clone());
     let result = resources.and_then(|resources| EventLoop::new(&mut context, &mut reporter, resources).run());
     context.clean_up();
+    if let Some(relay) = context.relay.take() {
+        relay.flush();
+    }
     context.on_end(&result);
     if let (Some(program), Ok(exit), ExitKind::Ok) = (program, &result, context.outcome)
         && let Some(hint) = report::failure_hint(program, *exit)

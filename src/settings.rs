@@ -180,6 +180,8 @@ pub struct RunSettings {
     pub hold_at_least: Option<Duration>,
     /// Whether the lock is held until the command's whole tree has ended.
     pub hold_tree: bool,
+    /// Whether the end of a failed command's stderr goes into the log.
+    pub keep_stderr: bool,
     /// Whether the death of rlock's parent counts as TERM.
     pub die_with_parent: bool,
     /// The longest random delay before the first acquire request.

@@ -45,10 +45,11 @@ pub struct Global {
     /// The config file [default: /etc/rlock/config.toml]
     ///
     /// A TOML file (for example `url = "redis://db1"`) with defaults for these long options: accept,
-    /// conflict-exit-code, die-with-parent, hold-at-least, hold-tree, jitter, json, kill-after, label, local-first,
-    /// log-entries, log-max-age, max-queue, max-runtime, metrics, no-forward, no-reenter, nonblock, on-lost,
-    /// password-command, password-file, pause-at-most, quiet, recovery-grace, report, signal, store-timeout, tls-ca,
-    /// tls-cert, tls-insecure, tls-key, tls-server-name, ttl, url, verbose, wait, wait-log, wait-replicas, warn-held.
+    /// conflict-exit-code, die-with-parent, hold-at-least, hold-tree, jitter, json, keep-stderr, kill-after, label,
+    /// local-first, log-entries, log-max-age, max-queue, max-runtime, metrics, no-forward, no-reenter, nonblock,
+    /// on-lost, password-command, password-file, pause-at-most, quiet, recovery-grace, report, signal, store-timeout,
+    /// tls-ca, tls-cert, tls-insecure, tls-key, tls-server-name, ttl, url, verbose, wait, wait-log, wait-replicas,
+    /// warn-held.
     /// accept is for `doctor`. Options of `run` apply only to `run`, but `acquire` takes label, no-reenter, nonblock,
     /// ttl, wait, wait-log and wait-replicas too. The command line overrides the environment, which overrides the
     /// file. There is no per-user file, so a manual run uses the same store as cron.

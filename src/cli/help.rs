@@ -35,7 +35,7 @@ const LOCKING_SECTIONS: &[Section] = &[
     (Some("Waiting options"), &["give_up_with_parent"]),
     (Some("Command options"), &["max_runtime", "hold_at_least", "hold_tree", "die_with_parent", "no_forward"]),
     (Some("Lost lease options"), &["on_lost", "signal", "kill_after", "pause_at_most"]),
-    (Some("Output options"), &["quiet", "verbose", "json", "report", "metrics"]),
+    (Some("Output options"), &["quiet", "verbose", "json", "report", "metrics", "keep_stderr"]),
     (Some("Store options"), STORE),
     (Some("Store options"), &["wait_replicas"]),
     (Some("Store options"), WRITING),

@@ -108,8 +108,16 @@ pub struct RunArgs {
     #[arg(long, value_name = "FILE|fd:N", value_hint = ValueHint::FilePath)]
     pub report: Option<OsString>,
     /// Replace this file with the run's Prometheus metrics at the end, unless rlock is killed; - is stdout
-    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    ///
+    /// In a directory, each key gets a file of its own. Use that if several jobs share the setting.
+    #[arg(long, value_name = "FILE|DIR", value_hint = ValueHint::FilePath)]
     pub metrics: Option<OsString>,
+    /// If the command fails, store the last 2 KiB of its stderr, for `history`
+    ///
+    /// The command's stderr becomes a pipe, so it is no terminal, and its lines may change places with those of stdout.
+    /// All of it is still passed on. Whoever can read the store can read what is kept.
+    #[arg(long)]
+    pub keep_stderr: bool,
     /// If the lock is busy and has been held for longer than this, say so even with --skip or -qq
     ///
     /// The exit code stays the same. cron mails the line, so a stuck job does not go unnoticed.

@@ -1,12 +1,16 @@
 //! What a log says about the time since some instant, and how much of that it no longer has.
 
+use std::mem;
+
 use super::{History, LogEntry, RunVerdict, Skips};
 
 /// The part of a log since some instant.
 #[derive(Debug)]
 pub(crate) struct Span {
-    /// The entries, oldest first. They include a failure that no success has followed, even if it was cut off.
+    /// The entries, oldest first. They include the last failures, even if they were cut off.
     pub(crate) entries: Vec<LogEntry>,
+    /// The time of the first that was not.
+    pub(crate) first_ms: Option<u64>,
     /// The skips, including those that are counted although their entries were cut off.
     pub(crate) skips: Skips,
     /// How many runs other than skips were cut off, unless all of them ended before the span.
@@ -24,17 +28,28 @@ impl History {
         // Skips from among the runs that were cut off would make that time look free of failures.
         let from_ms = since_ms.max(last_cut_ms.unwrap_or(0));
         let is_within = |entry: &&LogEntry| entry.at_ms >= if entry.is_minor() { from_ms } else { since_ms };
-        let kept: Vec<_> = self.entries.iter().filter(is_within).cloned().collect();
+        let mut kept: Vec<_> = self.entries.iter().filter(is_within).cloned().collect();
         let skips = if from_ms == 0 { self.totals.skips().max(count_skips(&kept)) } else { self.skips_among(&kept) };
 
-        let mut entries = self.totals.failures();
-        entries.retain(|failure| {
-            failure.at_ms >= since_ms && !kept.iter().any(|entry| entry.id == failure.id && entry.is_failure())
-        });
-        let cut_runs = if last_cut_ms >= Some(since_ms) { cut.saturating_sub(entries.len() as u64) } else { 0 };
+        let mut entries: Vec<LogEntry> = Vec::new();
+        for failure in self.totals.kept_failures().iter().cloned().chain(self.totals.failures()) {
+            let has_ended_alike = |entry: &LogEntry| {
+                entry.is_same_end(&failure)
+                    || entry.id == failure.id && is_run(entry) && is_run(&failure) && entry.is_failure()
+            };
+            if let Some(listed) = kept.iter_mut().chain(&mut entries).find(|entry| has_ended_alike(entry)) {
+                *listed = mem::take(listed).with_stderr(failure.stderr());
+            } else if failure.at_ms >= since_ms {
+                entries.push(failure);
+            }
+        }
+        entries.sort_by_key(|failure| failure.at_ms);
+        let found = entries.iter().filter(|entry| is_run(entry)).count() as u64;
+        let cut_runs = if last_cut_ms >= Some(since_ms) { cut.saturating_sub(found) } else { 0 };
+        let first_ms = kept.first().or(entries.first()).map(|entry| entry.at_ms);
         entries.extend(kept);
         let cut_skips = self.most_skips_since(since_ms).saturating_sub(skips.total());
-        Span { entries, skips, cut_runs, cut_skips }
+        Span { entries, first_ms, skips, cut_runs, cut_skips }
     }
 
     /// When the last run that was cut off ended, or a later time if version 0.1 wrote the log.
@@ -78,7 +93,7 @@ fn is_run(entry: &LogEntry) -> bool {
     entry.result.is_some() && !entry.is_skip()
 }
 
-fn count_skips(entries: &[LogEntry]) -> Skips {
+pub(super) fn count_skips(entries: &[LogEntry]) -> Skips {
     let all = entries.iter().filter(|entry| entry.is_skip()).count() as u64;
     let already_done = entries.iter().filter(|entry| entry.verdict() == Some(RunVerdict::AlreadyDone)).count() as u64;
     Skips { busy: all.saturating_sub(already_done), already_done }
@@ -93,7 +108,7 @@ impl Skips {
         Self { busy: how(self.busy, other.busy), already_done: how(self.already_done, other.already_done) }
     }
 
-    fn plus(self, other: Self) -> Self {
+    pub(super) fn plus(self, other: Self) -> Self {
         self.combine(other, u64::saturating_add)
     }
 
@@ -113,7 +128,7 @@ mod tests {
     use super::*;
     use crate::claim::ClaimId;
     use crate::exit::ExitKind;
-    use crate::history::keep_newest;
+    use crate::history::{KEPT_FAILURES, keep_newest};
 
     /// A log with one entry each millisecond from 1: `s` succeeds, `f` fails and `b` is skipped.
     fn log(letters: &str, most: usize) -> History {
@@ -144,9 +159,8 @@ mod tests {
             let listed = span.entries.iter().filter(|entry| is_run(entry)).count() as u64;
             prop_assert!((listed..=listed + span.cut_runs).contains(&runs));
             prop_assert!((span.skips.busy..=span.skips.busy + span.cut_skips).contains(&skips));
-            if within.trim_end_matches('b').ends_with('f') {
-                prop_assert!(span.entries.iter().any(LogEntry::is_failure));
-            }
+            let failures = span.entries.iter().filter(|entry| entry.is_failure()).count();
+            prop_assert!(failures >= within.matches('f').count().min(KEPT_FAILURES));
         }
     }
 }

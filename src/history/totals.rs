@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, Earlier, LogEntry, LogEvent, RunResult, RunVerdict, Skips, is_default};
+use super::{Cause, Earlier, KEPT_FAILURES, LogEntry, LogEvent, RunResult, RunVerdict, STDERR, Skips, is_default};
 use crate::claim::{ClaimId, Limit};
 
 /// The upper bounds of a [`Histogram`]'s buckets: 0.1 s, 1 s, 10 s, 1, 5 and 15 minutes, 1, 4 and 24 hours.
@@ -32,6 +32,14 @@ impl Histogram {
         }
         self.count = self.count.saturating_add(1);
         self.sum_ms = self.sum_ms.saturating_add(ms);
+    }
+
+    fn add_all(&mut self, other: &Self) {
+        for (count, more) in self.buckets.iter_mut().zip(other.buckets) {
+            *count = count.saturating_add(more);
+        }
+        self.count = self.count.saturating_add(other.count);
+        self.sum_ms = self.sum_ms.saturating_add(other.sum_ms);
     }
 }
 
@@ -71,12 +79,38 @@ pub struct Totals {
     finished: String,
     /// The latest claims that expired or were revoked, and have not finished since.
     lost: String,
+    /// The last failures, oldest first. Redis has them in a stream of their own.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    failed: Vec<LogEntry>,
 }
 
 impl Totals {
-    /// Takes an entry that has a result. `is_open`: the claim was granted, and this is the first report of its end.
-    /// Returns the entry as it is to be logged, or `None` for a repeated note.
+    /// Takes an entry that has a result, or a step. `is_open`: the claim was granted, and this is the first report of its
+    /// end. Returns the entry as it is to be logged, or `None` for a repeated note.
     pub fn add(&mut self, mut entry: LogEntry, is_open: bool) -> Option<LogEntry> {
+        let stderr = entry.unknown.remove(STDERR);
+        let entry = if entry.is_step() { self.add_step(entry) } else { self.add_run(entry, is_open)? };
+        if entry.is_failure() {
+            self.failed.push(entry.clone().with_field(STDERR, stderr));
+            self.failed.drain(..self.failed.len().saturating_sub(KEPT_FAILURES));
+        }
+        Some(entry)
+    }
+
+    /// A step may be only a part of its job, so its success ends nothing but the failure of an earlier job's step.
+    fn add_step(&mut self, step: LogEntry) -> LogEntry {
+        if step.is_failure() {
+            self.keep_failure(&step);
+        } else {
+            let is_mended = |text: &mut String| {
+                serde_json::from_str(text).is_ok_and(|failure: LogEntry| failure.is_step() && failure.id != step.id)
+            };
+            self.failure_like(&step).take_if(is_mended);
+        }
+        step
+    }
+
+    fn add_run(&mut self, mut entry: LogEntry, is_open: bool) -> Option<LogEntry> {
         let id = entry.id?;
         let result = entry.result?;
         let tag = tag(id);
@@ -111,7 +145,7 @@ impl Totals {
 
     fn count_run(&mut self, entry: &mut LogEntry, result: RunResult) {
         if !entry.is_skip() {
-            entry.set_earlier(Earlier { skips: self.skips(), run_ms: self.last_run_ms.unwrap_or(0) });
+            entry.set_earlier(self.earlier());
             self.last_run_ms = Some(entry.at_ms);
         }
         let is_done = entry.verdict() == Some(RunVerdict::AlreadyDone);
@@ -120,6 +154,11 @@ impl Totals {
         self.timeouts = self.timeouts.saturating_add((entry.cause() == Some(Cause::TimedOut)).into());
         self.held.add(entry.held_ms);
         self.waited.add(entry.waited_ms);
+    }
+
+    /// What comes before the next run.
+    pub(super) fn earlier(&self) -> Earlier {
+        Earlier { skips: self.skips(), run_ms: self.last_run_ms.unwrap_or(0) }
     }
 
     fn track_health(&mut self, entry: &LogEntry, result: RunResult) {
@@ -145,10 +184,60 @@ impl Totals {
         }
     }
 
+    fn failure_like(&mut self, entry: &LogEntry) -> &mut Option<String> {
+        if entry.limit == Some(Limit::SHARED) { &mut self.reader_failure } else { &mut self.writer_failure }
+    }
+
     fn keep_failure(&mut self, entry: &LogEntry) {
-        let is_reader = entry.limit == Some(Limit::SHARED);
-        let slot = if is_reader { &mut self.reader_failure } else { &mut self.writer_failure };
-        *slot = Some(entry.to_json());
+        *self.failure_like(entry) = Some(entry.to_json());
+    }
+
+    /// The last failures, whatever has followed them, oldest first.
+    pub(crate) fn kept_failures(&self) -> &[LogEntry] {
+        &self.failed
+    }
+
+    /// Adds the failures among `entries` to those, unless they are known.
+    pub(crate) fn keep_failures(&mut self, entries: &[LogEntry]) {
+        for failure in entries.iter().rev().filter(|entry| entry.is_failure()).take(KEPT_FAILURES) {
+            if !self.failed.iter().any(|known| known.is_same_end(failure)) {
+                self.failed.insert(0, failure.clone());
+            }
+        }
+        self.failed.sort_by_key(|failure| failure.at_ms);
+        self.failed.drain(..self.failed.len().saturating_sub(KEPT_FAILURES));
+    }
+
+    pub(crate) fn forget_failures_before(&mut self, oldest_ms: u64) {
+        self.failed.retain(|failure| failure.at_ms >= oldest_ms);
+    }
+
+    /// The totals of these runs and of the `other` ones.
+    pub(super) fn joined(mut self, other: Self) -> Self {
+        let mut failures = [self.failures(), other.failures()].concat();
+        let has_writer = self.has_writer || other.has_writer;
+        let success_ms = |side: &Self| side.last_success_ms.filter(|_| side.has_writer == has_writer);
+        self.last_success_ms = success_ms(&self).max(success_ms(&other));
+        self.has_writer = has_writer;
+        self.reader_success_ms = self.reader_success_ms.max(other.reader_success_ms);
+        self.last_run_ms = self.last_run_ms.max(other.last_run_ms);
+        failures
+            .retain(|failure| failure.limit != Some(Limit::SHARED) || Some(failure.at_ms) >= self.reader_success_ms);
+        failures.sort_by_key(|failure| failure.at_ms);
+        self.set_failures(&failures);
+        self.keep_failures(&other.failed);
+        for (result, more) in other.runs {
+            let count = self.runs.entry(result).or_default();
+            *count = count.saturating_add(more);
+        }
+        self.held.add_all(&other.held);
+        self.waited.add_all(&other.waited);
+        self.already_done = self.already_done.saturating_add(other.already_done);
+        self.timeouts = self.timeouts.saturating_add(other.timeouts);
+        self.unproven_reclaims = self.unproven_reclaims.saturating_add(other.unproven_reclaims);
+        self.finished += &other.finished;
+        self.lost += &other.lost;
+        self
     }
 
     /// The failures that no success has followed, oldest first: at most a reader's and a writer's.
@@ -167,7 +256,11 @@ impl Totals {
         let mut failures = self.failures();
         let is_new = |entry: &&LogEntry| Some(entry.at_ms) > self.last_success_ms.max(self.reader_success_ms);
         failures.extend(
-            entries.iter().filter(|entry| entry.is_failure() && entry.earlier().is_none()).filter(is_new).cloned(),
+            entries
+                .iter()
+                .filter(|entry| entry.is_failure() && !entry.is_step() && entry.earlier().is_none())
+                .filter(is_new)
+                .cloned(),
         );
         failures.sort_by_key(|failure| failure.at_ms);
         self.set_failures(&failures);

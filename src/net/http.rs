@@ -8,7 +8,7 @@ mod decoder;
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use nix::poll::PollFlags;
 
@@ -18,7 +18,7 @@ use super::cancel::Cancel;
 use super::dial::{Dialer, Endpoint};
 use super::stream::{Abort, Stream, ready};
 use super::tls::{TlsChecks, TlsClient, TlsFiles};
-use crate::clock::BootInstant;
+use crate::clock::{BootInstant, ServerClock, ms};
 
 /// One request.
 #[derive(Clone, Copy)]
@@ -63,6 +63,8 @@ pub struct HttpClient {
     tls: Option<TlsClient>,
     idle: Option<Stream>,
     round_trip: Option<Duration>,
+    /// From the `Date` of the responses.
+    pub(crate) clock: ServerClock,
 }
 
 impl HttpClient {
@@ -74,14 +76,20 @@ impl HttpClient {
             authority: authority(host, *port),
             dialer: Dialer::new(Endpoint::Tcp { host: host.clone(), port: *port }, cancel.clone()),
         };
-        Self { members: members.iter().map(origin).collect(), tls, idle: None, round_trip: None }
+        Self {
+            members: members.iter().map(origin).collect(),
+            tls,
+            idle: None,
+            round_trip: None,
+            clock: ServerClock::default(),
+        }
     }
 
     /// A client for the server on a unix socket.
     pub(crate) fn on_socket(path: &Path, cancel: &Cancel) -> Self {
         let dialer = Dialer::new(Endpoint::Unix(path.into()), cancel.clone());
         let origin = Origin { host: "localhost".into(), authority: "localhost".into(), dialer };
-        Self { members: vec![origin], tls: None, idle: None, round_trip: None }
+        Self { members: vec![origin], tls: None, idle: None, round_trip: None, clock: ServerClock::default() }
     }
 
     /// The same client with other settings for TLS.
@@ -114,7 +122,11 @@ impl HttpClient {
         let response =
             exchange.response(deadline).and_then(|whole| whole.ok_or_else(|| exchange.error(Abort::Late.into())));
         let response = response.map_err(|error| self.failed(error.cause, true))?;
-        self.round_trip = Some(BootInstant::now().since(sent));
+        let received = BootInstant::now();
+        self.round_trip = Some(received.since(sent));
+        if let Some(date_ms) = date_ms(&response) {
+            self.clock.note(date_ms, Duration::from_secs(1) + received.since(sent), received);
+        }
         self.idle = exchange.decoder.is_reusable().then_some(exchange.stream);
         Ok(response)
     }
@@ -168,6 +180,11 @@ impl HttpClient {
         }
         HttpError { member, is_sent, cause }
     }
+}
+
+/// When the server sent the response, rounded down to a second.
+fn date_ms(response: &HttpResponse) -> Option<u64> {
+    httpdate::parse_http_date(response.header("date")?).ok()?.duration_since(UNIX_EPOCH).ok().map(ms)
 }
 
 fn encode(&HttpRequest { method, path, headers, body }: &HttpRequest<'_>, host: &str) -> io::Result<Vec<u8>> {

@@ -102,6 +102,8 @@ pub enum Notice<'a> {
     NotForwarded(i32, &'a Survivor),
     ReportNotWritten(&'a io::Error),
     MetricsNotWritten(&'a Path, &'a io::Error),
+    /// The file, and the other key whose figures it had.
+    MetricsReplaced(&'a Path, &'a str),
     QueueFull {
         key: &'a str,
         held: &'a KeyStatus,
@@ -206,6 +208,11 @@ impl fmt::Display for Notice<'_> {
             Self::CannotStop(all) => survivors::cannot_stop(all),
             Self::NotForwarded(number, to) => survivors::not_forwarded(number, to),
             Self::FenceLocked(file) => format!("waiting for {file}: another command has it (see: fuser -v {file})"),
+            Self::MetricsReplaced(path, other) => format!(
+                "{} had the metrics of {}, which are now gone; give --metrics its directory, for a file per key",
+                path.display(),
+                ticked(other)
+            ),
             Self::MetricsNotWritten(path, error) => {
                 format!("cannot write the metrics to {}: {error}; give a file in a writable directory", path.display())
             }

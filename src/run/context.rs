@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::enclosing::Enclosing;
 use super::members::{Level, Members};
+use super::stderr_relay::StderrRelay;
 use crate::claim::{ClaimOptions, Detail};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
@@ -51,6 +52,9 @@ pub(super) struct RunContext<'a> {
     pub(super) cause: Option<Cause>,
     /// If `--once` has found its ID done: when that was, by the store's clock.
     pub(super) done_at_ms: Option<u64>,
+    /// With `--keep-stderr`, and what it has kept once the command has failed.
+    pub(super) relay: Option<StderrRelay>,
+    pub(super) stderr: Option<String>,
 }
 
 impl<'a> RunContext<'a> {
@@ -74,6 +78,8 @@ impl<'a> RunContext<'a> {
             outcome: ExitKind::Software,
             cause: None,
             done_at_ms: None,
+            relay: None,
+            stderr: None,
         }
     }
 

@@ -65,6 +65,11 @@ impl Enclosing {
         self.inherited.on(key).any(|id| self.in_reach.get(&id) == Some(&true))
     }
 
+    /// Whether a run around this one uses claim `id`.
+    pub(super) fn is_inside_user_of(&self, id: ClaimId) -> bool {
+        self.runs().iter().any(|run| ClaimFile::is_used_by(id, *run))
+    }
+
     /// Whether any holder could be a claim around this run.
     pub(super) fn is_nested(&self) -> bool {
         !self.inherited.0.is_empty() || !self.runs().is_empty()

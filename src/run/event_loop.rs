@@ -473,7 +473,12 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         if let Some(once) = &mut self.once {
             once.abandon();
         }
-        let entry = self.reporter.log_entry(self.context, self.context.outcome, self.supervisor.exit());
+        let exit = self.supervisor.exit();
+        let has_failed = self.context.is_started && !self.context.has_succeeded(exit);
+        if let Some(relay) = self.context.relay.as_mut().filter(|_| has_failed) {
+            self.context.stderr = relay.tail().or(self.context.stderr.take());
+        }
+        let entry = self.reporter.log_entry(self.context, self.context.outcome, exit);
         self.resources.lock.set_log_entry(&entry);
         self.resources.lock.send_to_all(command);
     }

@@ -1,11 +1,13 @@
 //! Logs a run on the keys whose logs its own requests have not told of its end.
 //!
 //! A run normally logs its end with its last request. It sends none if its command is not found or a signal ends its
-//! `--jitter`, and none for its other keys if one key, or the host's queue of `--local-first`, keeps it out.
+//! `--jitter`, and none for its other keys if one key, or the host's queue of `--local-first`, keeps it out. Nor does
+//! a step, which leaves the release to the owner of its claim.
 
 use std::time::Duration;
 
 use super::context::RunContext;
+use super::enclosing::OuterClaim;
 use super::members::Level;
 use super::setup;
 use crate::claim::{ClaimId, Op};
@@ -21,8 +23,16 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Best effort. A log that has the run already ignores the repeated `summary`.
 pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
-    let claims = unlogged(context, summary);
-    if claims.is_empty() {
+    // These are the store's own failures, or mistakes in what was asked of it.
+    let is_store_unfit = matches!(context.outcome, ExitKind::Unavailable | ExitKind::Refused | ExitKind::Config);
+    if is_store_unfit || context.settings.store.options.log.entries == 0 {
+        return;
+    }
+    let summary = LogEntry { record: context.record(Level::Configured), ..summary.clone() };
+    let own = |id| LogEntry { id: Some(id), limit: Some(context.run.limit), ..summary.clone() };
+    let mut notes: Vec<_> = unlogged(context, &summary).into_iter().map(|(key, id)| (key, id, own(id))).collect();
+    notes.extend(context.run.keys.iter().filter_map(|key| step(context, key, &summary)));
+    if notes.is_empty() {
         return;
     }
     let Ok(cancel) = Cancel::new() else { return };
@@ -31,18 +41,33 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
         return;
     }
     let deadline = BootInstant::now() + TIMEOUT;
-    let record = context.record(Level::Configured);
-    for (key, id) in claims {
-        let note = LogEntry { id: Some(id), limit: Some(context.run.limit), record: record.clone(), ..summary.clone() };
+    for (key, id, note) in notes {
         let release = Op::Drop { id, ttl_ms: 0 };
         let Ok(_) = store.apply(OpRequest::of_owner(key, &release, Some(&note)), deadline).result else { return };
     }
 }
 
+/// If the run is a step on `key`: its note, and an unused claim whose release carries that.
+fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Option<(&'a Key, ClaimId, LogEntry)> {
+    if summary.is_skip() {
+        return None;
+    }
+    let note = |outer: &OuterClaim| {
+        // A run inside a step is part of that step.
+        let is_step = outer.info.acquired && !context.enclosing.is_inside_user_of(outer.id);
+        is_step.then(|| LogEntry { id: Some(outer.id), limit: Some(outer.info.limit), ..summary.clone() }.into_step())
+    };
+    let note = if context.has_workers {
+        let mut members = context.members.ids_at(Level::Configured).map(|id| &context.members[id]);
+        note(members.find(|member| member.key == *key)?.outer.as_ref()?)
+    } else {
+        note(&context.enclosing.enter(key, &context.settings.store.url.name())?)
+    };
+    Some((key, setup::new_claim_id().ok()?, note?))
+}
+
 fn unlogged<'a>(context: &'a RunContext<'_>, summary: &LogEntry) -> Vec<(&'a Key, ClaimId)> {
-    // These are the store's own failures, or mistakes in what was asked of it.
-    let is_store_unfit = matches!(context.outcome, ExitKind::Unavailable | ExitKind::Refused | ExitKind::Config);
-    if context.granted.is_some() || is_store_unfit || context.settings.store.options.log.entries == 0 {
+    if context.granted.is_some() {
         return Vec::new();
     }
     if !context.has_workers {

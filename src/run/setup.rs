@@ -12,6 +12,7 @@ use super::job::Job;
 use super::members::{Level, Member};
 use super::parent::Parent;
 use super::reporter::Reporter;
+use super::stderr_relay::StderrRelay;
 use crate::child::Program;
 use crate::claim::{AcquireRequest, ClaimId};
 use crate::clock::{BootInstant, ms};
@@ -92,7 +93,12 @@ pub(super) fn start(
     let pause =
         run.on_lost.pause_at_most().map(|at_most| PauseSpec { at_most, gates: context.members.own_descriptors() });
     let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: run.signal, keep, pause };
-    let keeper = Keeper::fork(spec)?;
+    let is_kept = run.keep_stderr && context.settings.store.options.log.entries > 0;
+    context.relay = is_kept.then(StderrRelay::fork).transpose()?;
+    let keeper = match &mut context.relay {
+        Some(relay) => relay.lend(|| Keeper::fork(spec))?,
+        None => Keeper::fork(spec)?,
+    };
     let timer = timer()?;
     let mut lock = start_workers(context, reporter, stores)?;
     // The keeper got ready while the first request was in flight.

@@ -43,6 +43,7 @@ const KEYS: &[(&str, Kind, &str)] = &[
     ("hold-tree", Kind::Switch, "true"),
     ("jitter", Kind::Duration, "\"10s\""),
     ("json", Kind::Switch, "true"),
+    ("keep-stderr", Kind::Switch, "true"),
     ("kill-after", Kind::Duration, "\"5s\""),
     ("label", Kind::Text, "\"nightly\""),
     ("local-first", Kind::Switch, "true"),

@@ -85,7 +85,10 @@ pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Sett
         run.keys.sort();
         run.keys.dedup();
     }
-    let input_warnings = warnings::about(cli, Sources { file }, &task);
+    let mut input_warnings = warnings::about(cli, Sources { file }, &task);
+    if matches!(&cli.task, TaskArgs::Run(run) if run.keep_stderr) && store.options.log.entries == 0 {
+        input_warnings.push("--keep-stderr has no effect without a log; raise --log-entries".into());
+    }
     Ok((Settings { store, output, warning: None, input_warnings }, task))
 }
 
@@ -125,6 +128,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: Sources<'_>) -> Res
         max_runtime: None,
         hold_at_least: None,
         hold_tree: false,
+        keep_stderr: false,
         die_with_parent: false,
         jitter: Duration::ZERO,
         report: None,
@@ -177,6 +181,7 @@ fn run(args: &RunArgs, sources: Sources<'_>, started: Duration) -> Result<RunSet
         max_runtime: bound("max-runtime", args.max_runtime.as_ref())?.filter(is_set),
         hold_at_least: sources.duration("hold-at-least", args.hold_at_least.as_ref(), &HOLD)?.filter(is_set),
         hold_tree: args.hold_tree || sources.file.is_on("hold-tree"),
+        keep_stderr: args.keep_stderr || sources.file.is_on("keep-stderr"),
         die_with_parent: args.die_with_parent || sources.file.is_on("die-with-parent"),
         jitter: sources.duration("jitter", args.jitter.as_ref(), &HOLD)?.unwrap_or_default(),
         report: sources.get("report", args.report.as_ref()).as_ref().map(report).transpose()?,

@@ -1,35 +1,59 @@
 //! The log, `--once` and `--supersede` for stores that run no logic of rlock's: etcd, ZooKeeper and Consul.
 //!
-//! Such a store only reads, swaps and lists *records*: small values with a version. They lie under a root of their own,
+//! Such a store only reads, writes and lists *records*: small values with a version. They lie under a root of their own,
 //! where no other client takes them for a lock or for its data. [`Recorded`] wraps the store, and does the rest.
 
+mod compact;
 mod envelope;
 mod history;
 mod log;
 mod name;
 mod once;
+mod read;
 mod recorded;
 mod supersede;
 mod sweep;
+mod time;
 mod writer;
 
 pub(super) use self::name::RecordName;
 pub(super) use self::recorded::Recorded;
 use super::{ClaimOutcome, Locking, PastClaim, Query, StoreResult, Visit};
-use crate::clock::BootInstant;
+use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
 
 /// The version of a record that does not exist.
 pub(super) const ABSENT: u64 = 0;
 /// A version that no record reaches.
 const NO_VERSION: u64 = i64::MAX as u64;
+/// The most records that one request reads or changes, which is Consul's limit for a transaction.
+const MOST_AT_ONCE: usize = 64;
 
 /// A record as it was read.
 #[derive(Default)]
 pub(crate) struct Record {
     /// Changes with every write.
     pub(super) version: u64,
+    /// Is higher for a record that was created later.
+    pub(super) created: u64,
     pub(super) value: Vec<u8>,
+}
+
+/// Stores `value`, or else deletes the record, provided that it is still at `version`.
+pub(crate) struct Change {
+    pub(super) name: RecordName,
+    pub(super) version: u64,
+    pub(super) value: Option<Vec<u8>>,
+}
+
+impl Change {
+    fn put(name: RecordName, version: u64, value: Vec<u8>) -> Self {
+        Self { name, version, value: Some(value) }
+    }
+
+    fn delete(name: RecordName, version: u64) -> Self {
+        Self { name, version, value: None }
+    }
 }
 
 /// A store that has records.
@@ -37,23 +61,33 @@ pub(crate) trait RecordStore: Locking {
     /// Reads the latest version, which may be [`ABSENT`].
     fn read_record(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<Record>;
 
-    /// Stores `value`, or deletes the record, if it is still at `version`. Returns the new version; `None` if not.
-    fn swap_record(
-        &mut self,
-        name: &RecordName,
-        version: u64,
-        value: Option<&[u8]>,
-        deadline: BootInstant,
-    ) -> StoreResult<Option<u64>>;
+    /// Reads up to [`MOST_AT_ONCE`] neighbours of a listing, none before the first. `None` if any is gone.
+    fn read_records(&mut self, names: &[RecordName], deadline: BootInstant) -> StoreResult<Option<Vec<Record>>>;
 
-    /// The leaves in the folder of `start` that begin like its leaf.
+    /// Makes all of up to [`MOST_AT_ONCE`] changes. Returns false, and makes none, if another writer was faster.
+    fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool>;
+
+    /// The leaves in the folder of `start` that begin like its leaf, in order. That of a folder may end in a slash.
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>>;
+
+    /// The leaves that follow that of `after` in its folder, and whether there are more than these.
+    fn list_after(&mut self, after: &RecordName, deadline: BootInstant) -> StoreResult<(Vec<String>, bool)> {
+        let mut leaves = self.list_records(&after.sibling(String::new()), deadline)?;
+        leaves.retain(|leaf| *leaf > after.leaf);
+        Ok((leaves, false))
+    }
 
     /// Fails unless this user may read and write the record. Changes nothing.
     fn check_record(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<()> {
         self.read_record(name, deadline)?;
-        self.swap_record(name, NO_VERSION, Some(b""), deadline).map(drop)
+        self.commit(&[Change::put(name.clone(), NO_VERSION, Vec::new())], deadline).map(drop)
     }
+
+    /// The clock of the server that has answered.
+    fn clock(&self) -> ServerClock;
+
+    /// Whether that server may be an agent on this host, and so have the host's clock.
+    fn may_share_clock(&self) -> bool;
 
     /// [`Backend::search`](super::Backend::search) for the keys that are in use.
     fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()>;

@@ -1,5 +1,6 @@
 //! `rlock history`: the entries of a key's log.
 
+mod fold;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +27,7 @@ struct EntryView<'a> {
     key: &'a str,
     /// When the entry was written, by the store's clock.
     logged_at: String,
-    /// acquired, finished, released, restored, lost or condemned.
+    /// acquired, finished, released, restored, lost, condemned, or step for a run that has adopted an `acquire`.
     event: &'a LogEvent,
     /// What the run counts as, in the one entry that counts it; see rlock-monitoring(7).
     result: Option<RunVerdict>,
@@ -37,6 +38,10 @@ struct EntryView<'a> {
     outcome: Option<&'a str>,
     /// Its exit code.
     code: Option<u8>,
+    /// The number of the signal that killed the command or ended the wait.
+    signal: Option<i32>,
+    /// With --keep-stderr, the end of what a failed command wrote there.
+    stderr: Option<&'a str>,
     /// The claim.
     claim: Option<ClaimId>,
     /// Its fencing token, if it held exclusively.
@@ -53,6 +58,8 @@ struct EntryView<'a> {
     by: Option<Owner>,
     /// The text of their --reason.
     reason: Option<&'a str>,
+    /// Likewise who released it, if that was not where it was acquired.
+    released_by: Option<Owner>,
     /// The fields that a newer rlock has added.
     unknown: BTreeMap<&'a str, &'a serde_json::Value>,
     /// The claim's owner.
@@ -64,28 +71,32 @@ struct EntryView<'a> {
 pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let mut has_log = false;
-    let (entries, damage) = Damage::read_each(BTreeSet::from_iter(keys), why_damaged, |key| {
+    let width = Screen::width();
+    let is_folded = width.is_some() && !settings.output.json;
+    let (lines, damage) = Damage::read_each(BTreeSet::from_iter(keys), why_damaged, |key| {
         let log = client.history(key, MOST_ENTRIES)?;
         has_log |= !log.entries.is_empty();
         let span = log.span(selection.since.map_or(0, |since| log.now_ms.saturating_sub(ms(since))));
         let cut_runs = span.cut_runs;
         let cut_skips = if selection.failed { 0 } else { span.unlisted_skips() };
         let entries = select(span, selection.failed);
-        let is_enough = selection.lines.is_some_and(|lines| lines <= entries.len());
-        if log.entries.is_empty() && entries.is_empty() {
+        let lines =
+            if is_folded { fold::folded(key.as_str(), &entries) } else { fold::unfolded(key.as_str(), entries) };
+        let is_enough = selection.lines.is_some_and(|most| most <= lines.len());
+        if log.entries.is_empty() && lines.is_empty() {
             client.logger.log(&Notice::EmptyLog(key.as_str(), log.totals.last_success_ms));
             client.note_default_store();
             client.hint_at_list(key.as_str());
         } else if (cut_runs > 0 || cut_skips > 0) && !is_enough {
             client.logger.log(&Notice::LogCut(key.as_str(), cut_runs, cut_skips));
         }
-        Ok(entries.into_iter().map(|entry| (key.as_str(), entry)))
+        Ok(lines)
     })?;
-    let mut all: Vec<_> = entries.into_iter().flatten().collect();
-    all.sort_by_key(|(_, entry)| entry.at_ms);
+    let mut all: Vec<_> = lines.into_iter().flatten().collect();
+    all.sort_by_key(|line| line.entry.at_ms);
     let all = &all[selection.lines.map_or(0, |lines| all.len().saturating_sub(lines))..];
     if !all.is_empty() {
-        client.print(all.iter().map(|(key, entry)| view(key, entry)), || table(all, Screen::width()))?;
+        client.print(all.iter().map(|line| view(line.key, &line.entry)), || table(all, width))?;
     } else if has_log {
         client.note_nothing_found("no entry matches the options");
     }
@@ -117,6 +128,8 @@ fn view<'a>(key: &'a str, entry: &'a LogEntry) -> EntryView<'a> {
         cause: entry.cause(),
         outcome: entry.outcome.as_deref(),
         code: entry.code,
+        signal: entry.signal(),
+        stderr: entry.stderr(),
         claim: entry.id,
         token: token(entry),
         limit: entry.limit.map(Into::into),
@@ -125,6 +138,7 @@ fn view<'a>(key: &'a str, entry: &'a LogEntry) -> EntryView<'a> {
         renewals: entry.renewals,
         by: entry.by.as_deref().map(Owner::from_members),
         reason: entry.reason.as_deref(),
+        released_by: entry.released_by().map(Owner::from_members),
         unknown: entry.newer_fields(),
         owner: Owner::from_members(&entry.record),
     }

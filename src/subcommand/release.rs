@@ -117,8 +117,12 @@ impl Acquired<'_> {
         };
         let result = Some(RunResult::Released);
         let held_ms = Some(status.now_ms.saturating_sub(held.since_ms));
+        let here = Owner::this_process(None);
+        let owner = Owner::from_members(&held.record);
+        let is_other = (&here.host, &here.user) != (&owner.host, &owner.user) || self.file.is_none();
         let log_entry =
-            LogEntry { result, held_ms, outcome: Some("released".into()), ..LogEntry::about(LogEvent::Finished, held) };
+            LogEntry { result, held_ms, outcome: Some("released".into()), ..LogEntry::about(LogEvent::Finished, held) }
+                .with_released_by(is_other.then(|| here.to_members()));
         // A quorum's refusal is that of a majority; another of its servers may not have answered.
         let mut can_reopen = was_open && status.servers.is_empty();
         let response = op.map(|op| {
@@ -134,9 +138,8 @@ impl Acquired<'_> {
         }
         Ok(match response.transpose()? {
             None | Some(OpResult::Condemn(RevokeResult::Marked { .. })) => {
-                let who = &Owner::from_members(&held.record);
                 let left_ms = held.until_ms.saturating_sub(status.now_ms);
-                self.report(client, ClaimNotice::AdoptedElsewhere { who, left_ms }, ExitKind::Busy)
+                self.report(client, ClaimNotice::AdoptedElsewhere { who: &owner, left_ms }, ExitKind::Busy)
             }
             Some(_) => ClaimResult::RELEASED,
         })
@@ -200,7 +203,7 @@ impl Acquired<'_> {
 
     /// Lets the next release know of this one, wherever it runs. Best effort.
     fn log_late_release(&self, client: &mut Client<'_>, log: &History, code: ExitKind) {
-        let last = log.entries.iter().rfind(|entry| entry.id == Some(self.id));
+        let last = log.entries.iter().rfind(|entry| entry.id == Some(self.id) && !entry.is_step());
         let LogEntry { limit, token, held_ms, record, .. } = last.cloned().unwrap_or_default();
         let id = Some(self.id);
         let held_ms = held_ms.or(Some(0));

@@ -11,7 +11,7 @@ use crate::history::History;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::report::{KeyView, Logger, Notice};
-use crate::store::{Found, Inspection, Query, Scope};
+use crate::store::{Found, Inspection, LogKind, Query, Scope};
 use crate::sys;
 
 /// A search that finishes sooner shows no progress line.
@@ -103,7 +103,9 @@ impl KeySearch<'_, '_> {
         newest: usize,
         mut each: impl FnMut(&Key, History),
     ) -> anyhow::Result<()> {
-        let mut batches = keys.chunks(LOGS).rev().collect::<Vec<_>>();
+        // Such a store takes several requests for each log, and all of a batch share one timeout.
+        let at_once = if self.client.store.features().log == LogKind::Separate { 1 } else { LOGS };
+        let mut batches = keys.chunks(at_once).rev().collect::<Vec<_>>();
         let mut read = 0;
         let mut refusal = None;
         while let Some(batch) = batches.pop() {

@@ -31,7 +31,7 @@ struct StatsView {
     v: u8,
     /// The key.
     key: String,
-    /// When the data begins.
+    /// When the data begins. The last 20 failures count even if they are older.
     from_at: String,
     /// The time since then.
     span_ms: u64,
@@ -115,7 +115,7 @@ impl StatsView {
         let since_ms = since.map_or(0, |since| log.now_ms.saturating_sub(ms(since)));
         let span = log.span(since_ms);
         let is_covered = log.entries.iter().any(|entry| entry.at_ms < since_ms) && span.cut_runs == 0;
-        let from_ms = if is_covered { since_ms } else { span.entries.first().map_or(log.now_ms, |entry| entry.at_ms) };
+        let from_ms = if is_covered { since_ms } else { span.first_ms.unwrap_or(log.now_ms) };
         let runs: Vec<_> = span.entries.iter().filter(|entry| entry.result.is_some()).collect();
         let count = |is_wanted: &dyn Fn(&LogEntry) -> bool| runs.iter().filter(|run| is_wanted(run)).count() as u64;
         let count_of = |result| count(&|run| run.result == Some(result));

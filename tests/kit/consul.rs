@@ -154,11 +154,11 @@ impl ConsulPrefix {
         all.as_array().unwrap().iter().filter_map(own).collect()
     }
 
-    /// Everything that is stored under the prefix, except the log; null if nothing is.
+    /// Everything that is stored under the prefix, except the records; null if nothing is.
     pub fn stored(&self) -> Value {
         let all = self.agent.call("GET", &format!("kv/{}/?recurse", self.prefix), "");
         let mut pairs = all.as_array().cloned().unwrap_or_default();
-        pairs.retain(|pair| !pair["Key"].as_str().unwrap().starts_with(&format!("{}/.rlock1/log/", self.prefix)));
+        pairs.retain(|pair| !pair["Key"].as_str().unwrap().starts_with(&format!("{}/.rlock1/", self.prefix)));
         if pairs.is_empty() { Value::Null } else { pairs.into() }
     }
 }

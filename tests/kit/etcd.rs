@@ -97,6 +97,12 @@ impl Etcd {
             .sum()
     }
 
+    /// The bytes of its database that are in use. Unlike the file, they grow page by page.
+    pub fn database_bytes(&self) -> u64 {
+        let status: serde_json::Value = serde_json::from_str(&self.etcdctl("endpoint status -wjson")).unwrap();
+        status[0]["Status"]["dbSizeInUse"].as_u64().unwrap()
+    }
+
     /// `etcdctl` with these arguments.
     pub fn client(&self, args: &[&str]) -> Cmd {
         let mut command = Command::new("etcdctl");

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use kit::{ConsulPrefix, Etcd, TestStore, ZooKeeper};
+use rlock::net::http::{HttpClient, HttpRequest};
+use rlock::store::Cancel;
 use serde_json::json;
 
 /// A path, its value, and whether it ends with its writer's lease or session.
@@ -14,6 +16,8 @@ pub(crate) trait OtherClient: TestStore {
     const RECORDS: &str;
 
     fn write(&self, items: &[Item]);
+    /// Creates more paths than `write` could in good time. They are all in one folder.
+    fn create_many(&self, items: &[(String, String)]);
     /// Every path with its value.
     fn read(&self) -> BTreeMap<String, String>;
 }
@@ -30,6 +34,21 @@ impl OtherClient for Etcd {
         for (path, value, is_leased) in items {
             let lease = if *is_leased { granted.split(' ').nth(1).unwrap() } else { "0" };
             self.client(&["put", "--lease", lease, "--", path, value]).done().code(0);
+        }
+    }
+
+    fn create_many(&self, items: &[(String, String)]) {
+        let mut http = HttpClient::new(&[("127.0.0.1".into(), self.port)], None, &Cancel::new().unwrap());
+        // etcd 3.3 has only the second path.
+        let mut post = |body: &str| {
+            let request = |path| HttpRequest { method: "POST", path, headers: &[], body: body.as_bytes() };
+            ["/v3/kv/txn", "/v3beta/kv/txn"]
+                .iter()
+                .any(|path| http.call(&request(path), kit::ample()).unwrap().status == 200)
+        };
+        for chunk in items.chunks(128) {
+            let put = |(path, value): &(String, String)| json!({"request_put": {"key": BASE64_STANDARD.encode(path), "value": BASE64_STANDARD.encode(value)}});
+            assert!(post(&json!({"success": chunk.iter().map(put).collect::<Vec<_>>()}).to_string()));
         }
     }
 
@@ -53,6 +72,21 @@ impl OtherClient for ZooKeeper {
         ));
     }
 
+    fn create_many(&self, items: &[(String, String)]) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, json!(items).to_string()).unwrap();
+        self.kazoo(&format!(
+            "import json
+items = json.load(open({}))
+zk.ensure_path('/' + os.path.dirname(items[0][0]))
+for start in range(0, len(items), 1000):
+    batch = zk.transaction()
+    for path, value in items[start:start + 1000]: batch.create('/' + path, value.encode())
+    assert all(isinstance(result, str) for result in batch.commit())",
+            json!(file.path())
+        ));
+    }
+
     fn read(&self) -> BTreeMap<String, String> {
         let code = "import json
 def walk(path):
@@ -73,6 +107,14 @@ impl OtherClient for ConsulPrefix {
             let query =
                 if *is_leased { format!("?acquire={}", session["ID"].as_str().unwrap()) } else { String::new() };
             assert_eq!(self.agent.call("PUT", &format!("kv/{}/{path}{query}", self.prefix), value), true);
+        }
+    }
+
+    fn create_many(&self, items: &[(String, String)]) {
+        let set = |(path, value): &(String, String)| json!({"KV": {"Verb": "set", "Key": format!("{}/{path}", self.prefix), "Value": BASE64_STANDARD.encode(value)}});
+        for chunk in items.chunks(64) {
+            let done = self.agent.call("PUT", "txn", &json!(chunk.iter().map(set).collect::<Vec<_>>()).to_string());
+            assert!(done["Errors"].is_null(), "{done}");
         }
     }
 

@@ -1,5 +1,9 @@
 //! The log and `--once` on the stores that keep them in records. The command-line suite has their behaviour.
 
+mod growth;
+
+use std::collections::BTreeMap;
+
 use kit::{Fixture, ample, id, key, open, until};
 use rlock::claim::Op;
 use rlock::exit::ExitKind;
@@ -13,16 +17,30 @@ use crate::other_client::OtherClient;
 on_consensus_stores!(
     a_queue_and_a_crowd_of_skips_are_counted_exactly
     a_holder_that_has_waited_is_logged_while_it_runs
-    a_full_log_is_small
     a_reason_without_the_log_gets_a_warning
     a_sweep_deletes_only_what_has_expired
     a_record_that_cannot_be_read_is_kept_and_stops_no_lock
+    a_run_that_cannot_compact_a_damaged_log_says_so
     a_part_keeps_its_latest_ids_and_any_within_its_two_periods
 );
 
 fn counts<P: OtherClient, const N: usize>(fixture: &Fixture<P>, names: [&str; N]) -> Value {
     let stats = fixture.rlock(["stats", "--json", "job"]).done().code(0).json().remove(0);
     json!(names.map(|name| &stats[name])[..])
+}
+
+/// The records of keys, by their names below the root.
+fn records<P: OtherClient>(fixture: &Fixture<P>) -> BTreeMap<String, String> {
+    let all = fixture.store.read().into_iter().filter(|(_, value)| !value.is_empty());
+    let records = all.filter_map(|(path, value)| Some((path.strip_prefix(P::RECORDS)?.to_owned(), value)));
+    records.filter(|(name, _)| !name.starts_with("state/")).collect()
+}
+
+/// Ends a claim on the key `tidy` whose id makes it sweep, for a limited time.
+fn tidy<P: OtherClient>(fixture: &Fixture<P>, turn: u128) {
+    let id = id(32 * turn);
+    let note = LogEntry { id: Some(id), ..LogEntry::finished(ExitKind::Ok, 0) };
+    open(&fixture.url()).0.obey_noted(&key("tidy"), &Op::Drop { id, ttl_ms: 0 }, Some(&note), ample()).unwrap();
 }
 
 fn a_queue_and_a_crowd_of_skips_are_counted_exactly<P: OtherClient>(fixture: &Fixture<P>) {
@@ -50,12 +68,6 @@ fn a_holder_that_has_waited_is_logged_while_it_runs<P: OtherClient>(fixture: &Fi
     assert_eq!(counts(fixture, ["succeeded", "lost"]), json!([2, 1]));
 }
 
-fn a_full_log_is_small<P: OtherClient>(fixture: &Fixture<P>) {
-    (0..25).for_each(|_| fixture.run("job", &["true"]).done().is(0, ""));
-    let size = fixture.store.read()[&format!("{}log/job", P::RECORDS)].len();
-    assert!(counts(fixture, ["cut_off"])[0].as_u64() > Some(0) && size < 4096, "{size}");
-}
-
 fn a_reason_without_the_log_gets_a_warning<P: OtherClient>(fixture: &Fixture<P>) {
     let holder = fixture.holder("job", &["-q", "sleep", "600"]);
     let forced = fixture.rlock(["force-release", "-y", "--reason=stuck", "--log-entries=0", "job"]).done().code(0);
@@ -67,26 +79,32 @@ fn a_sweep_deletes_only_what_has_expired<P: OtherClient>(fixture: &Fixture<P>) {
     for name in ["old", "recent"] {
         fixture.run(name, &["--once=a", "true"]).done().is(0, "");
     }
-    let records =
-        || fixture.store.read().into_iter().filter(|(path, value)| path.starts_with(P::RECORDS) && !value.is_empty());
-    let expired = records().filter(|(path, _)| path.contains("/old")).map(|(path, value)| {
-        let mut value: Value = serde_json::from_str(&value).unwrap();
-        let days = (value["expires_ms"].as_u64().unwrap() - rlock::clock::wall_ms()).div_ceil(86_400_000);
-        assert_eq!(days, if path.contains("log/") { 45 } else { 400 });
-        value["expires_ms"] = 1.into();
-        (path, value.to_string(), false)
-    });
-    let newer = (format!("{}log/newer", P::RECORDS), r#"{"rlock":2,"expires_ms":1}"#.into(), false);
-    fixture.store.write(&expired.chain([newer]).collect::<Vec<_>>());
-    let mut store = open(&fixture.url()).0;
-    // The end of a claim with this id sweeps, for a limited time.
-    let note = LogEntry { id: Some(id(32)), ..LogEntry::finished(ExitKind::Ok, 0) };
+    let days_ago = |days: u64| rlock::clock::wall_ms() - days * 86_400_000;
+    let aged = |name: &str, value: &str, days| {
+        let mut value: Value = serde_json::from_str(value).unwrap();
+        for at_ms in ["/grant/grant/at_ms", "/note/at_ms", "/release/at_ms"] {
+            value.pointer_mut(at_ms).into_iter().for_each(|at_ms| *at_ms = days_ago(days).into());
+        }
+        if let Some(expires_ms) = value.get_mut("expires_ms") {
+            assert_eq!((expires_ms.as_u64().unwrap() - days_ago(0) + 43_200_000) / 86_400_000, 400);
+            *expires_ms = (days_ago(days) + 45 * 86_400_000).into();
+        }
+        (format!("{}{name}", P::RECORDS), value.to_string(), false)
+    };
+    fixture.run("failed", &["false"]).done().is(1, "");
+    let all = records(fixture);
+    let mut items: Vec<_> =
+        all.iter().map(|(name, value)| aged(name, value, if name.contains("/recent") { 44 } else { 46 })).collect();
+    items.push((format!("{}log/newer", P::RECORDS), r#"{"rlock":2,"expires_ms":1}"#.into(), false));
+    fixture.store.write(&items);
+    let mut turns = 1..;
     until("the old records are gone", || {
-        store.obey_noted(&key("job"), &Op::Drop { id: id(32), ttl_ms: 0 }, Some(&note), ample()).unwrap();
-        records().all(|(path, _)| !path.contains("/old"))
+        tidy(fixture, turns.next().unwrap());
+        records(fixture).keys().all(|name| !name.contains("/old"))
     });
-    let left: Vec<_> = records().map(|(path, _)| path[P::RECORDS.len()..].to_owned()).collect();
-    assert_eq!(left, ["log/job", "log/newer", "log/recent", "once/recent.6"]);
+    let left = records(fixture).into_keys().filter(|name| !name.contains("/tidy/"));
+    let kept = all.into_keys().filter(|name| !name.contains("/old"));
+    assert!(left.eq(["log/newer".to_owned()].into_iter().chain(kept)));
 }
 
 fn a_record_that_cannot_be_read_is_kept_and_stops_no_lock<P: OtherClient>(fixture: &Fixture<P>) {
@@ -109,6 +127,13 @@ fn a_record_that_cannot_be_read_is_kept_and_stops_no_lock<P: OtherClient>(fixtur
     }
     let stored = fixture.store.read();
     assert!(items.iter().all(|(path, value, _)| stored[path] == *value));
+}
+
+fn a_run_that_cannot_compact_a_damaged_log_says_so<P: OtherClient>(fixture: &Fixture<P>) {
+    fixture.store.write(&[(format!("{}log2/job/head", P::RECORDS), r#"{"rlock":3}"#.to_owned(), false)]);
+    let mut runs = (0..1000).map(|_| fixture.run("job", &["true"]).done().code(0));
+    let warned = runs.find(|done| !done.stderr.is_empty()).unwrap();
+    warned.assert_message(0, &["the log of `job` is no longer trimmed", "log2/job/head is damaged"]);
 }
 
 fn a_part_keeps_its_latest_ids_and_any_within_its_two_periods<P: OtherClient>(fixture: &Fixture<P>) {

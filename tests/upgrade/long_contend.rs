@@ -24,8 +24,8 @@ fn refuses<P: TestStore>(build: Build) -> bool {
     build == First && P::DETECTS_DEATH
 }
 
-fn keeps_log(build: Build, fixture: &Fixture<impl TestStore>) -> bool {
-    build != Second || !["etcd:", "zk:", "consul:"].iter().any(|scheme| fixture.url().starts_with(scheme))
+fn has_records(fixture: &Fixture<impl TestStore>) -> bool {
+    ["etcd:", "zk:", "consul:"].iter().any(|scheme| fixture.url().starts_with(scheme))
 }
 
 fn upgrade<P: TestStore>(release: Build, store: &str) {
@@ -167,7 +167,16 @@ fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     assert!(second > first);
     other.on(fixture, &format!("force-release --yes --now {key}")).done().code(0);
     one.with(fixture, &["renew", &claim]).done().code(79);
-    if [one, other].into_iter().all(|build| keeps_log(build, fixture)) {
+    if has_records(fixture) && [one, other].contains(&Third) {
+        // Only the present build reads both versions of the log.
+        let entries = Present.on(fixture, &format!("history --json {key}")).done().code(0).json();
+        let shown: Vec<_> = entries.iter().map(|entry| format!("{} {}", entry["event"], entry["token"])).collect();
+        for (event, token) in [("acquired", first), ("finished", first), ("acquired", second), ("condemned", second)] {
+            assert!(shown.contains(&format!("\"{event}\" {token}")), "no {event} {token} in {shown:?}");
+        }
+        let stats = Present.on(fixture, &format!("stats --json {key}")).done().code(0).json().remove(0);
+        assert_eq!([&stats["busy"], &stats["released"]], [1, 1], "{stats}");
+    } else if !has_records(fixture) {
         let [own, mut others] = [one, other].map(|build| {
             let entries = build.on(fixture, &format!("history --json {key}")).done().code(0).json();
             entries.iter().map(|entry| format!("{} {}", entry["event"], entry["token"])).collect::<Vec<_>>()

@@ -1,13 +1,16 @@
-//! The file of `run --metrics`. Each run replaces it, but carries over a failure until a success has followed.
+//! The file of `run --metrics`, or one for each key in its directory. Each run replaces it, but carries over a failure
+//! until a success has followed.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
-use std::thread;
 use std::time::Duration;
+use std::{slice, thread};
 
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use ring::digest::{SHA256, digest};
 
 use super::{Exposition, replace, seconds};
 use crate::clock::ms;
@@ -21,6 +24,9 @@ const LONGEST: u64 = 4 << 20;
 /// How often the directory's lock is tried, and the pause between. Another run needs it for a millisecond.
 const LOCK_TRIES: usize = 100;
 const LOCK_PAUSE: Duration = Duration::from_millis(2);
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':');
+/// The most bytes of a key in a file's name.
+const LONGEST_NAME: usize = 200;
 
 /// What a run knows of its job's health. Times are milliseconds since 1970.
 #[derive(Clone, Copy, Debug)]
@@ -31,16 +37,54 @@ pub(crate) enum Health {
     Unknown,
 }
 
-/// Replaces `path` with the `metrics` of a run on `keys`, and the times of the last shared and other failure.
-pub(crate) fn write(path: &Path, metrics: &str, keys: &[Key], health: Health, is_shared: bool) -> io::Result<()> {
+/// Replaces `path` with the `metrics` of a run on `keys`, and the times of the last shared and other failure. Returns
+/// another key whose figures it had.
+pub(crate) fn write(
+    path: &Path,
+    metrics: impl Fn(&[Key]) -> String,
+    keys: &[Key],
+    health: Health,
+    is_shared: bool,
+) -> io::Result<Option<String>> {
+    let text = |old: &str, keys: &[Key]| metrics(keys) + &failures(old, keys, health, is_shared);
     if path.as_os_str() == STDOUT {
-        return io::stdout().write_all(format!("{metrics}{}", failures("", keys, health, is_shared)).as_bytes());
+        return io::stdout().write_all(text("", keys).as_bytes()).map(|()| None);
     }
+    let is_directory = path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/");
+    let files = if is_directory {
+        keys.iter().map(|key| (path.join(file_name(key)), slice::from_ref(key))).collect()
+    } else {
+        vec![(path.to_owned(), keys)]
+    };
     // Or a skipped run could overwrite a failure that was written after it had read the file.
-    let _lock = lock_directory(path);
-    let mut old = String::new();
-    let _ = open_regular(path).and_then(|file| file.take(LONGEST).read_to_string(&mut old));
-    replace(path, &format!("{metrics}{}", failures(&old, keys, health, is_shared)))
+    let _lock = files.first().and_then(|(file, _)| lock_directory(file));
+    let mut other = None;
+    for (file, keys) in files {
+        let mut old = String::new();
+        let _ = open_regular(&file).and_then(|file| file.take(LONGEST).read_to_string(&mut old));
+        replace(&file, &text(&old, keys))?;
+        other = other.or(other_key(&old, keys));
+    }
+    Ok(other)
+}
+
+/// `rlock-job:backup.prom`. A long key is cut, and ends in its hash.
+fn file_name(key: &Key) -> String {
+    let mut name = utf8_percent_encode(key.as_str(), ESCAPED).to_string();
+    if name.len() > LONGEST_NAME {
+        let hash = digest(&SHA256, key.as_str().as_bytes());
+        let hash = hash.as_ref().iter().take(8).fold(0, |sum: u64, byte| sum << 8 | u64::from(*byte));
+        name = format!("{}~{hash:016x}", &name[..LONGEST_NAME]);
+    }
+    format!("rlock-{name}.prom")
+}
+
+/// A key in the `metrics` of a run that is not among `keys`.
+fn other_key(metrics: &str, keys: &[Key]) -> Option<String> {
+    let labels = metrics.lines().filter_map(|line| line.strip_prefix("rlock_run_exit_code{key=")?.rsplit_once("} "));
+    // A label is escaped as a string in JSON is.
+    let mut found = labels.filter_map(|(label, _)| serde_json::from_str::<String>(label).ok());
+    found.find(|other| keys.iter().all(|key| key.as_str() != other))
 }
 
 /// The gauge that follows the one in `old`. As in the log, a reader's success leaves a writer's failure.
@@ -89,6 +133,23 @@ mod tests {
     use super::*;
 
     proptest! {
+        #[test]
+        fn another_key_is_found_whatever_its_name(name in r#"[a"\\ ü=,]{1,12}"#, junk: String) {
+            let keys = ["own", &name].map(|key| Key::parse(key).unwrap());
+            let mut old = Exposition { name: "run_exit_code", text: junk + "\n" };
+            for key in &keys {
+                old.sample("", key.as_str(), "", 0);
+            }
+            prop_assert_eq!([other_key(&old.text, &keys[..1]), other_key(&old.text, &keys)], [Some(name), None]);
+        }
+
+        #[test]
+        fn each_key_has_a_file_of_its_own(start in "[/ü.]{0,150}", one in "[a/%]{1,3}", other in "[a/%]{1,3}") {
+            let [first, second] = [&one, &other].map(|end| file_name(&Key::parse(&format!("{start}{end}")).unwrap()));
+            prop_assert!(first.len() <= 255 && !first.contains('/'));
+            prop_assert_eq!(first == second, one == other);
+        }
+
         #[test]
         fn a_failure_reads_back_whatever_the_key(key in r#"[a"\\ ü=,]{1,12}"#, at_ms in 1..1_u64 << 44, junk: String) {
             let keys = ["other", &key].map(|key| Key::parse(key).unwrap());

@@ -29,6 +29,8 @@ impl Reporter {
             renewals: Some(self.report.renewals),
             ..LogEntry::finished(outcome, exit.shown()).with_cause(context.cause)
         };
+        let signal = if let Exit::Signal(number) = exit { Some(number) } else { self.report.signal };
+        entry = entry.with_signal(signal).with_stderr(context.stderr.as_deref());
         let is_revoked = self.status_at_loss.as_ref().is_some_and(|status| status.revocation.is_some());
         if outcome == ExitKind::Lost && is_revoked {
             entry.result = Some(RunResult::ForceReleased);
@@ -101,12 +103,17 @@ impl Reporter {
             None => Health::SucceededAt(u64::MAX),
         };
         let keys = context.run.keys.clone();
-        let text = metrics::of_run(&keys, &self.report, summary.result);
+        let report = self.report.clone();
+        let result = summary.result;
         let is_shared = context.run.limit == Limit::SHARED;
         let target = path.clone();
-        let written = within(METRICS_TIMEOUT, move || run_file::write(&target, &text, &keys, health, is_shared));
-        if let Err(error) = written {
-            self.logger.log(&Notice::MetricsNotWritten(path, &error));
+        let written = within(METRICS_TIMEOUT, move || {
+            run_file::write(&target, |keys| metrics::of_run(keys, &report, result), &keys, health, is_shared)
+        });
+        match written {
+            Ok(None) => {}
+            Ok(Some(other)) => self.logger.log(&Notice::MetricsReplaced(path, &other)),
+            Err(error) => self.logger.log(&Notice::MetricsNotWritten(path, &error)),
         }
     }
 }

@@ -299,9 +299,9 @@ impl Client {
         self.transact(ops, None, drop, deadline)
     }
 
-    /// Runs `op`, and returns the index of the key that it has written, or 0.
-    pub(super) fn write_one(&mut self, op: KvOp, deadline: BootInstant) -> StoreResult<Commit<u64>> {
-        self.transact(&[op], None, |pairs| pairs.first().map_or(0, |pair| pair.modify_index), deadline)
+    /// Runs `ops`, and returns the keys that they have read.
+    pub(super) fn fetch(&mut self, ops: &[KvOp], deadline: BootInstant) -> StoreResult<Commit<Vec<KvPair>>> {
+        self.transact(ops, None, |pairs| pairs, deadline)
     }
 
     /// Those of `keys` on which a lock delay runs. No read shows that. An attempt to lock without a session always
@@ -338,7 +338,8 @@ impl Client {
         let with = |part: &'static str| errors.iter().filter(move |error| error.what.contains(part));
         let delayed: Vec<_> =
             with("lock delay").filter_map(|error| Some(ops.get(error.op_index)?.key.clone())).collect();
-        let is_race = |what: &str| what.starts_with("failed ") || what.ends_with(" exists");
+        let is_race =
+            |what: &str| what.starts_with("failed ") || what.ends_with(" exists") || what.ends_with("n't exist");
         Ok(match (results, errors.first()) {
             (Some(results), None) => Commit::Done(take(results.into_iter().map(|result| result.pair).collect())),
             _ if !delayed.is_empty() => Commit::Delayed(delayed),

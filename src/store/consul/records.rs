@@ -3,9 +3,9 @@
 use super::Consul;
 use super::client::{Client, Commit};
 use super::layout::{KvOp, KvPair, ROOT};
-use crate::clock::BootInstant;
+use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
-use crate::store::records::{Record, RecordName, RecordStore};
+use crate::store::records::{Change, Record, RecordName, RecordStore};
 use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, Query, StoreResult, Visit};
 
 impl Consul {
@@ -17,38 +17,50 @@ impl Consul {
     }
 }
 
+fn record(pair: &KvPair) -> Record {
+    Record { version: pair.modify_index, created: pair.create_index, value: pair.bytes() }
+}
+
 impl RecordStore for Consul {
     fn read_record(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<Record> {
         let path = self.record_path(name);
         let found =
             self.for_records(|client| client.get::<[KvPair; 1]>(&format!("kv/{path}"), "consistent", deadline))?;
-        Ok(found.map(|[pair]| Record { version: pair.modify_index, value: pair.bytes() }).unwrap_or_default())
+        Ok(found.map(|[pair]| record(&pair)).unwrap_or_default())
     }
 
-    fn swap_record(
-        &mut self,
-        name: &RecordName,
-        version: u64,
-        value: Option<&[u8]>,
-        deadline: BootInstant,
-    ) -> StoreResult<Option<u64>> {
-        let op = KvOp::swap(&self.record_path(name), version, value);
-        Ok(match self.for_records(|client| client.write_one(op, deadline))? {
-            Commit::Done(index) => Some(index),
+    fn read_records(&mut self, names: &[RecordName], deadline: BootInstant) -> StoreResult<Option<Vec<Record>>> {
+        let ops: Vec<_> = names.iter().map(|name| KvOp::new("get", &self.record_path(name))).collect();
+        Ok(match self.for_records(|client| client.fetch(&ops, deadline))? {
+            Commit::Done(pairs) if pairs.len() == names.len() => Some(pairs.iter().map(record).collect()),
             _ => None,
         })
     }
 
+    fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool> {
+        let op = |change: &Change| KvOp::swap(&self.record_path(&change.name), change.version, change.value.as_deref());
+        let ops: Vec<_> = changes.iter().map(op).collect();
+        Ok(matches!(self.for_records(|client| client.write(&ops, deadline))?, Commit::Done(())))
+    }
+
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {
         let prefix = self.record_path(start);
-        let names =
-            self.for_records(|client| client.get::<Vec<String>>(&format!("kv/{prefix}"), "keys&consistent", deadline));
+        let query = "keys&separator=/&consistent";
+        let names = self.for_records(|client| client.get::<Vec<String>>(&format!("kv/{prefix}"), query, deadline));
         let names = names?.unwrap_or_default();
         if names.is_empty() {
             // Consul filters a listing without saying so.
             self.read_record(start, deadline)?;
         }
         Ok(names.iter().filter_map(|name| name.get(prefix.len() - start.leaf.len()..)).map(Into::into).collect())
+    }
+
+    fn clock(&self) -> ServerClock {
+        self.client.http.clock
+    }
+
+    fn may_share_clock(&self) -> bool {
+        true
     }
 
     fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {

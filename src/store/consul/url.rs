@@ -146,7 +146,7 @@ impl fmt::Display for ConsulUrl {
 
 impl BackendUrl for ConsulUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
-        Box::new(Recorded::new(Consul::new(self, options, cancel), options, cancel))
+        Box::new(Recorded::new(Consul::new(self, options, cancel), options))
     }
 
     fn canonical(&self, key: &Key) -> Option<Key> {

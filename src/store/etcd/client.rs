@@ -131,6 +131,14 @@ impl Client {
         Ok(all)
     }
 
+    /// Whether the state at `revision` can still be read, which it can until it is compacted. `key` must be readable.
+    pub(super) fn has_revision(&mut self, key: &[u8], revision: i64, deadline: BootInstant) -> StoreResult<bool> {
+        match self.send("kv/range", &api::as_of(api::single(key), revision), deadline)? {
+            Err(rejection) if rejection.message.contains("has been compacted") => Ok(false),
+            result => self.decode::<RangeResponse>(result).map(|_| true),
+        }
+    }
+
     pub(super) fn txn(&mut self, txn: &Value, deadline: BootInstant) -> StoreResult<TxnResponse> {
         self.call("kv/txn", txn, deadline)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::client::api::{ResponseHeader, as_number};
+use super::client::api::{self, ResponseHeader, as_number};
 use super::client::{Client, MAKE_SPACE};
 use super::{Etcd, SCHEME_AND_PORT};
 use crate::clock::BootInstant;
@@ -13,6 +13,9 @@ use crate::key::Key;
 use crate::net::url::parse_host;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, trial};
 use crate::store::{StoreError, StoreResult};
+
+/// A server that has kept this many revisions is no longer compacted, even if it once was.
+const MANY_REVISIONS: i64 = 1_000_000;
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
@@ -71,7 +74,29 @@ impl Etcd {
             return Ok(report);
         }
         report.findings.extend(self.check_lock(request, request_timeout)?);
+        match self.check_compaction(request, BootInstant::now() + request_timeout) {
+            // That has been reported with the lock.
+            Err(StoreError::Refused(_)) => {}
+            finding => report.findings.extend(finding?),
+        }
         Ok(report)
+    }
+
+    /// etcd does not show its settings, but a revision that can be read has not been compacted.
+    fn check_compaction(&mut self, request: &DoctorRequest, deadline: BootInstant) -> StoreResult<Option<Finding>> {
+        let name = format!("{}/", request.key.as_ref().unwrap_or(&request.scratch));
+        let present = self.client.range(&api::single(name.as_bytes()), deadline)?.header.revision;
+        let oldest = (present - MANY_REVISIONS).max(1);
+        Ok(self.client.has_revision(name.as_bytes(), oldest, deadline)?.then(|| {
+            let what = format!("none of the last {} revisions has been compacted", present - oldest + 1);
+            let why = "every run adds some, and a full database stops the writes of all its clients";
+            Finding::note(
+                "compaction",
+                what,
+                why,
+                "start each member with --auto-compaction-retention=1h, if it lacks that",
+            )
+        }))
     }
 
     /// Queries the URL's hosts, and then the members that were not among them.

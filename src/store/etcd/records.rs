@@ -1,10 +1,11 @@
 //! Records on etcd: keys under `:rlock1:/`, whose version is the revision of their last write.
 
 use super::Etcd;
-use super::client::{Client, api};
+use super::client::api::{self, KeyValue};
+use super::client::{Client, PAGE};
 use super::layout::ROOT;
-use crate::clock::BootInstant;
-use crate::store::records::{Record, RecordName, RecordStore};
+use crate::clock::{BootInstant, ServerClock};
+use crate::store::records::{Change, Record, RecordName, RecordStore};
 use crate::store::{ClaimOutcome, PastClaim, Query, StoreResult, Visit};
 
 impl Etcd {
@@ -16,34 +17,74 @@ impl Etcd {
     }
 }
 
+fn record(kv: KeyValue) -> Record {
+    Record { version: kv.mod_revision.unsigned_abs(), created: kv.create_revision.unsigned_abs(), value: kv.value }
+}
+
+/// What follows the `folder` in these names, up to the end of their next folder.
+fn leaves(folder: &str, names: &[KeyValue]) -> Vec<String> {
+    let leaf = |kv: &KeyValue| {
+        let leaf = kv.key.get(folder.len()..)?.split_inclusive(|byte| *byte == b'/').next()?;
+        Some(String::from_utf8_lossy(leaf).into_owned())
+    };
+    let mut leaves: Vec<_> = names.iter().filter_map(leaf).collect();
+    leaves.dedup();
+    leaves
+}
+
 impl RecordStore for Etcd {
     fn read_record(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<Record> {
         let path = self.record_path(name);
         let found = self.for_records(|client| client.range(&api::single(path.as_bytes()), deadline));
-        let kv = found?.kvs.pop().unwrap_or_default();
-        Ok(Record { version: kv.mod_revision.unsigned_abs(), value: kv.value })
+        Ok(found?.kvs.pop().map(record).unwrap_or_default())
     }
 
-    fn swap_record(
-        &mut self,
-        name: &RecordName,
-        version: u64,
-        value: Option<&[u8]>,
-        deadline: BootInstant,
-    ) -> StoreResult<Option<u64>> {
-        let path = self.record_path(name).into_bytes();
-        let write = value.map_or_else(|| api::delete(&path), |value| api::put(&path, value, 0));
-        let done = self.for_records(|client| {
-            client.txn(&api::txn(&[api::is_at(&path, version.cast_signed())], &[write], &[]), deadline)
-        })?;
-        Ok(done.succeeded.then_some(done.header.revision.unsigned_abs()))
+    fn read_records(&mut self, names: &[RecordName], deadline: BootInstant) -> StoreResult<Option<Vec<Record>>> {
+        let paths: Vec<_> = names.iter().map(|name| self.record_path(name).into_bytes()).collect();
+        let Some((first, last)) = paths.first().zip(paths.last()) else { return Ok(Some(Vec::new())) };
+        let range = api::with(api::single(first), [("range_end", api::just_after(last))]);
+        let mut found = self.for_records(|client| client.range(&range, deadline))?.kvs;
+        found.retain(|kv| paths.contains(&kv.key));
+        Ok((found.len() == paths.len()).then(|| found.into_iter().map(record).collect()))
+    }
+
+    fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool> {
+        let mut conditions = Vec::new();
+        let mut writes = Vec::new();
+        for Change { name, version, value } in changes {
+            let path = self.record_path(name).into_bytes();
+            conditions.push(api::is_at(&path, version.cast_signed()));
+            writes.push(value.as_ref().map_or_else(|| api::delete(&path), |value| api::put(&path, value, 0)));
+        }
+        Ok(self.for_records(|client| client.txn(&api::txn(&conditions, &writes, &[]), deadline))?.succeeded)
     }
 
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {
         let prefix = self.record_path(start);
         let found = self.for_records(|client| client.names(api::prefixed(&prefix), deadline))?;
-        let leaves = found.kvs.iter().filter_map(|kv| kv.key.get(prefix.len() - start.leaf.len()..));
-        Ok(leaves.map(|leaf| String::from_utf8_lossy(leaf).into()).collect())
+        Ok(leaves(&prefix[..prefix.len() - start.leaf.len()], &found.kvs))
+    }
+
+    fn list_after(&mut self, after: &RecordName, deadline: BootInstant) -> StoreResult<(Vec<String>, bool)> {
+        let path = self.record_path(after);
+        let folder = &path[..path.len() - after.leaf.len()];
+        // `0` follows the slash, and so all names in a folder.
+        let first = match after.leaf.strip_suffix('/') {
+            Some(inner) => api::encoded(format!("{folder}{inner}0").as_bytes()),
+            None => api::just_after(path.as_bytes()),
+        };
+        let range =
+            api::with(api::prefixed(folder), [("key", first), ("keys_only", true.into()), ("limit", PAGE.into())]);
+        let found = self.for_records(|client| client.range(&range, deadline))?;
+        Ok((leaves(folder, &found.kvs), found.more))
+    }
+
+    fn clock(&self) -> ServerClock {
+        self.client.http.clock
+    }
+
+    fn may_share_clock(&self) -> bool {
+        false
     }
 
     fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {

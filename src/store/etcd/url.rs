@@ -45,7 +45,7 @@ impl fmt::Display for EtcdUrl {
 
 impl BackendUrl for EtcdUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
-        Box::new(Recorded::new(Etcd::new(self.0.clone(), options, cancel), options, cancel))
+        Box::new(Recorded::new(Etcd::new(self.0.clone(), options, cancel), options))
     }
 
     /// A new leader adds its election timeout, 1 s by default, and looks for expired leases twice a second.

@@ -65,9 +65,12 @@ impl Snapshot {
         file.take(size).read_to_end(&mut bytes)?;
         let mut lines = bytes.split(|byte| *byte == b'\n');
         let mut log: Self = lines.nth(1).and_then(|line| serde_json::from_slice(line).ok()).unwrap_or_default();
+        // Version 0.2.0 keeps no failures apart.
+        log.totals.keep_failures(&log.entries);
         lines.filter_map(|line| serde_json::from_slice(line).ok()).for_each(|entry| log.add(entry));
         let oldest_ms = wall_ms().saturating_sub(ms(retention.age));
         log.entries.retain(|entry| entry.at_ms >= oldest_ms);
+        log.totals.forget_failures_before(oldest_ms);
         keep_newest(&mut log.entries, retention.entries, retention.entries.min(MOST_MINOR_ENTRIES));
         log.totals.kept_ms = Some(ms(retention.of_totals()));
         Ok(log)
@@ -88,7 +91,8 @@ impl Snapshot {
             }
             self.open.insert(id, entry.clone());
         }
-        self.entries.extend(if entry.result.is_some() { self.totals.add(entry, is_open) } else { Some(entry) });
+        let is_counted = entry.result.is_some() || entry.is_step();
+        self.entries.extend(if is_counted { self.totals.add(entry, is_open) } else { Some(entry) });
     }
 
     /// The first two lines of a file.

@@ -65,7 +65,9 @@ fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
     };
     keep_newest(&mut entries, kept(false), kept(true));
     let mut totals = totals(logs, majority, now_ms);
-    totals.set_failures(&failures(logs, needed, now_ms));
+    totals.set_failures(&confirmed(logs, Totals::failures, needed, now_ms));
+    totals.forget_failures_before(u64::MAX);
+    totals.keep_failures(&confirmed(logs, |totals| totals.kept_failures().to_vec(), needed, now_ms));
     History { entries, totals, now_ms }
 }
 
@@ -120,23 +122,27 @@ fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
     totals
 }
 
-/// The failures that enough servers know of, oldest first. One that missed a release takes the run for lost.
-fn failures(logs: &[&History], needed: usize, now_ms: u64) -> Vec<LogEntry> {
-    let has = |log: &History, id| log.totals.failures().iter().any(|failure| failure.id == Some(id));
-    let is_confirmed = |failure: &LogEntry| {
+/// Those of each server's `failures` that enough servers know of, oldest first. One that missed a release takes the run
+/// for lost.
+fn confirmed(logs: &[&History], failures: fn(&Totals) -> Vec<LogEntry>, needed: usize, now_ms: u64) -> Vec<LogEntry> {
+    let known: Vec<_> = logs.iter().map(|log| (log, failures(&log.totals))).collect();
+    let has = |own: &[LogEntry], id| own.iter().any(|failure| failure.id == Some(id));
+    let is_confirmed = |failure: &&LogEntry| {
         let Some(id) = failure.id else { return false };
-        let is_refuted =
-            failure.event == LogEvent::Lost && logs.iter().any(|log| log.totals.has_finished(id) && !has(log, id));
-        !is_refuted && logs.iter().filter(|log| has(log, id)).count() >= needed
+        let is_refuted = failure.event == LogEvent::Lost
+            && known.iter().any(|(log, own)| log.totals.has_finished(id) && !has(own, id));
+        !is_refuted && known.iter().filter(|(_, own)| has(own, id)).count() >= needed
     };
-    let mut failures = Vec::new();
-    for log in logs {
-        for failure in log.totals.failures().into_iter().filter(is_confirmed) {
-            failures.push(LogEntry { at_ms: shift(failure.at_ms, log, now_ms), ..failure });
+    let mut all = Vec::<LogEntry>::new();
+    for (log, own) in &known {
+        for failure in own.iter().filter(is_confirmed) {
+            if !all.iter().any(|other| other.is_same_end(failure)) {
+                all.push(LogEntry { at_ms: shift(failure.at_ms, log, now_ms), ..failure.clone() });
+            }
         }
     }
-    failures.sort_by_key(|failure| failure.at_ms);
-    failures
+    all.sort_by_key(|failure| failure.at_ms);
+    all
 }
 
 #[cfg(test)]

@@ -1,92 +1,182 @@
-//! The stored form of a record: `{"rlock":1,"expires_ms":…,"deflated":"…"}`. No I/O.
+//! The stored form of a record: `{"rlock":VERSION,"expires_ms":…,"deflated":"…"}`. No I/O.
 //!
-//! The content is JSON, compressed and then written in base64. etcd keeps every version of a value until it is
-//! compacted, and a full log is a sixth of its size this way.
+//! The content is JSON, compressed and then written in base64, since etcd keeps every version of a value until it is
+//! compacted. A record of version 1 expires by itself. Version 2 is for logs, which expire as a whole.
 
 use std::hint::black_box;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use miniz_oxide::deflate::compress_to_vec;
-use miniz_oxide::inflate::decompress_to_vec_with_limit;
+use miniz_oxide::inflate::stream::{InflateState, inflate};
+use miniz_oxide::{DataFormat, MZFlush, MZStatus};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::store::{StoreError, StoreResult};
 
-const FORMAT: u32 = 1;
-/// The most bytes in a record. Consul takes 512 KiB in a transaction, after another round of base64.
-pub(super) const LARGEST: usize = 256 << 10;
-/// The most bytes in its content: twice what the longest log can have.
-const LARGEST_CONTENT: usize = 32 << 20;
+/// The most bytes in a record's content: twice what the longest log of version 1 can have.
+const MOST_BYTES: usize = 32 << 20;
+/// The most objects and lists in it, and the most commas between their members. Such a log has half as many.
+const MOST_OBJECTS: usize = 50_000;
+const MOST_COMMAS: usize = 500_000;
+/// The bytes of memory that each of those may take once parsed.
+const PER_OBJECT: usize = 1024;
+const PER_COMMA: usize = 64;
 /// The fastest that finds long repetitions, such as an owner's description.
 const LEVEL: u8 = 2;
-/// What the compressor and a log of the default length take, with as much to spare.
-const WORKING_MEMORY: usize = 1 << 20;
+/// What the compressor and a few dozen entries take, with as much to spare.
+pub(super) const WORKING_MEMORY: usize = 1 << 20;
+
+/// What a record holds.
+pub(super) trait Content: Serialize + DeserializeOwned {
+    const VERSION: u32;
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Unreadable {
+    /// Or in a later format.
+    Damaged,
+    TooLarge,
+    NoMemory,
+}
+
+impl Unreadable {
+    /// The error for the record at `path` in `store`.
+    pub(super) fn error(&self, store: &str, path: &str) -> StoreError {
+        match self {
+            Self::Damaged => {
+                StoreError::Config(format!("{store}: {path} is damaged, or a newer rlock's; upgrade, or delete it"))
+            }
+            Self::TooLarge => StoreError::Config(format!(
+                "{store}: {path} unpacks to more than {} MiB, {MOST_OBJECTS} objects or {MOST_COMMAS} values; delete it",
+                MOST_BYTES >> 20
+            )),
+            Self::NoMemory => StoreError::ProcessLimit(format!("{store}: out of memory for {path} (see ulimit -v)")),
+        }
+    }
+}
 
 #[derive(Serialize, Deserialize)]
 struct Envelope {
     rlock: u32,
-    /// When a sweep may delete the record, by its writer's clock.
-    expires_ms: u64,
+    /// When a sweep may delete the record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_ms: Option<u64>,
     deflated: String,
 }
 
-fn parse(value: &[u8]) -> Option<Envelope> {
-    serde_json::from_slice(value).ok().filter(|envelope: &Envelope| envelope.rlock == FORMAT)
+fn parse(value: &[u8], version: u32) -> Option<Envelope> {
+    serde_json::from_slice(value).ok().filter(|envelope: &Envelope| envelope.rlock == version)
 }
 
-/// Call it before a write. An allocation that fails would end the process, which holds a lock by then.
-pub(super) fn check_memory() -> StoreResult<()> {
-    let reserved = black_box(&mut Vec::<u8>::new()).try_reserve_exact(WORKING_MEMORY);
-    reserved.map_err(|_| StoreError::HostExhausted("out of memory for the store's records (see ulimit -v)".into()))
+fn has_memory(bytes: usize) -> bool {
+    black_box(&mut Vec::<u8>::new()).try_reserve_exact(bytes).is_ok()
 }
 
-pub(super) fn encode(content: &impl Serialize, expires_ms: u64) -> Vec<u8> {
+/// Call it before work that takes this much. An allocation that fails would end the process, which may hold a lock.
+pub(super) fn check_memory(bytes: usize) -> StoreResult<()> {
+    let why = "out of memory for the store's records (see ulimit -v)";
+    if has_memory(bytes) { Ok(()) } else { Err(StoreError::HostExhausted(why.into())) }
+}
+
+pub(super) fn encode<T: Content>(content: &T, expires_ms: Option<u64>) -> Vec<u8> {
     // Only a map whose keys are not strings could fail.
     let json = serde_json::to_vec(content).unwrap_or_default();
     let deflated = BASE64_STANDARD.encode(compress_to_vec(&json, LEVEL));
-    serde_json::to_vec(&Envelope { rlock: FORMAT, expires_ms, deflated }).unwrap_or_default()
+    serde_json::to_vec(&Envelope { rlock: T::VERSION, expires_ms, deflated }).unwrap_or_default()
 }
 
-/// `None` if the value is damaged, or in a later format.
-pub(super) fn decode<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
-    let deflated = BASE64_STANDARD.decode(parse(value)?.deflated).ok()?;
-    serde_json::from_slice(&decompress_to_vec_with_limit(&deflated, LARGEST_CONTENT).ok()?).ok()
+pub(super) fn decode<T: Content>(value: &[u8]) -> Result<T, Unreadable> {
+    let envelope = parse(value, T::VERSION).ok_or(Unreadable::Damaged)?;
+    let json = inflated(&BASE64_STANDARD.decode(envelope.deflated).map_err(|_| Unreadable::Damaged)?)?;
+    let (objects, commas) = count_structure(&json);
+    if objects > MOST_OBJECTS || commas > MOST_COMMAS {
+        return Err(Unreadable::TooLarge);
+    }
+    if !has_memory(json.len() + objects * PER_OBJECT + commas * PER_COMMA) {
+        return Err(Unreadable::NoMemory);
+    }
+    serde_json::from_slice(&json).map_err(|_| Unreadable::Damaged)
 }
 
-/// False for anything that this version has not written.
-pub(super) fn has_expired(value: &[u8], now_ms: u64) -> bool {
-    expires_ms(value).is_some_and(|expires_ms| expires_ms <= now_ms)
+fn inflated(mut deflated: &[u8]) -> Result<Vec<u8>, Unreadable> {
+    let mut state = InflateState::new_boxed(DataFormat::Raw);
+    let mut chunk = [0; 8192];
+    let mut json = Vec::new();
+    loop {
+        let step = inflate(&mut state, deflated, &mut chunk, MZFlush::None);
+        deflated = &deflated[step.bytes_consumed..];
+        if json.len() + step.bytes_written > MOST_BYTES {
+            return Err(Unreadable::TooLarge);
+        }
+        json.try_reserve(step.bytes_written).map_err(|_| Unreadable::NoMemory)?;
+        json.extend(&chunk[..step.bytes_written]);
+        if step.status.map_err(|_| Unreadable::Damaged)? == MZStatus::StreamEnd {
+            return Ok(json);
+        }
+    }
 }
 
+/// The number of objects and lists, and that of the commas outside strings. Unlike parsing, this takes no memory.
+fn count_structure(json: &[u8]) -> (usize, usize) {
+    let mut objects = 0;
+    let mut commas = 0;
+    let mut is_in_string = false;
+    let mut bytes = json.iter();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => _ = bytes.next(),
+            b'{' | b'[' if !is_in_string => objects += 1,
+            b',' if !is_in_string => commas += 1,
+            _ => {}
+        }
+    }
+    (objects, commas)
+}
+
+/// `None` for anything that is not a record of version 1.
 pub(super) fn expires_ms(value: &[u8]) -> Option<u64> {
-    Some(parse(value)?.expires_ms)
+    parse(value, 1)?.expires_ms
 }
 
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
     use proptest::sample::Index;
+    use serde_json::{Value, json};
 
     use super::*;
+
+    impl Content for Value {
+        const VERSION: u32 = 1;
+    }
 
     #[test]
     fn the_stored_form_is_read_and_a_later_one_is_left_alone() {
         let stored = r#"{"rlock":1,"expires_ms":7,"deflated":"izaMBQA="}"#;
-        assert_eq!(decode(stored.as_bytes()), Some([1]));
-        assert_eq!([6, 7].map(|now_ms| has_expired(stored.as_bytes(), now_ms)), [false, true]);
+        assert_eq!((decode(stored.as_bytes()), expires_ms(stored.as_bytes())), (Ok(json!([1])), Some(7)));
         let later = stored.replace(":1,", ":2,");
-        assert!(decode::<[u8; 1]>(later.as_bytes()).is_none() && !has_expired(later.as_bytes(), 8));
+        assert_eq!((decode::<Value>(later.as_bytes()), expires_ms(later.as_bytes())), (Err(Unreadable::Damaged), None));
+    }
+
+    #[test]
+    fn a_small_record_with_much_content_is_refused() {
+        for content in [json!(vec![json!({}); MOST_OBJECTS]), json!(vec![0; MOST_COMMAS + 2])] {
+            assert_eq!(decode::<Value>(&encode(&content, None)), Err(Unreadable::TooLarge));
+        }
     }
 
     proptest! {
         #[test]
-        fn content_reads_back_and_damage_causes_no_panic(content: Vec<String>, at: Index, byte: u8) {
-            let mut value = encode(&content, 0);
-            prop_assert_eq!(decode(&value), Some(content));
-            prop_assert!(decode::<Vec<String>>(&value[..at.index(value.len())]).is_none());
+        fn content_reads_back_and_damage_causes_no_panic(texts: Vec<String>, at: Index, byte: u8) {
+            let content = json!(texts);
+            prop_assert_eq!(count_structure(content.to_string().as_bytes()), (1, texts.len().saturating_sub(1)));
+            let mut value = encode(&content, Some(0));
+            prop_assert_eq!(decode(&value), Ok(content));
+            prop_assert!(decode::<Value>(&value[..at.index(value.len())]).is_err());
             *at.get_mut(&mut value) = byte;
-            decode::<Vec<String>>(&value);
+            let _ = decode::<Value>(&value);
         }
     }
 }

@@ -1,42 +1,67 @@
-//! Reads records, reads logs, and finds the keys that have one.
+//! Reads logs, and finds the keys that have one.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde::de::DeserializeOwned;
-
-use super::log::Log;
-use super::name::{self, RecordName};
-use super::{ABSENT, Record, RecordStore, envelope};
-use crate::clock::{BootInstant, wall_ms};
-use crate::history::History;
+use super::envelope::Unreadable;
+use super::log::{Head, Item, OldLog};
+use super::name::{self, HEAD, ITEM, LOG, OLD_LOG, RecordName};
+use super::read::{content, read, read_all, spelling};
+use super::{Change, RecordStore, time};
+use crate::clock::BootInstant;
+use crate::history::{History, keep_newest};
 use crate::key::Key;
-use crate::store::{Found, Inspection, StoreError, StoreResult, Visit, glob};
+use crate::store::{Found, Inspection, StoreResult, Visit, glob};
 
-/// The text under which the records of `key` are kept, whichever of its spellings it is.
-pub(super) fn spelling(store: &impl RecordStore, key: &Key) -> String {
-    store.canonical(key).as_ref().unwrap_or(key).to_string()
+/// The head of a log, and what has been appended to it.
+#[derive(Default)]
+pub(super) struct StoredLog {
+    pub(super) head: Head,
+    pub(super) version: u64,
+    /// Oldest first, each with the change that deletes it.
+    pub(super) items: Vec<(Item, Change)>,
 }
 
-/// The version and the content of a record. One that cannot be read is an error, so that it is never overwritten.
-pub(super) fn read<T: DeserializeOwned + Default>(
-    store: &mut impl RecordStore,
-    name: &RecordName,
-    deadline: BootInstant,
-) -> StoreResult<(u64, T)> {
-    let record = store.read_record(name, deadline)?;
-    Ok((record.version, content(store, name, &record)?))
+impl StoredLog {
+    /// A compaction in between would delete an item, and so make the reading start over.
+    pub(super) fn read(store: &mut impl RecordStore, key: &str, deadline: BootInstant) -> StoreResult<Self> {
+        let is_ours = |leaf: &str| leaf == HEAD || leaf.starts_with(ITEM);
+        let mut records = read_all(store, &RecordName::in_log(key, ""), is_ours, deadline)?;
+        records.sort_by_key(|(_, record)| record.created);
+        let mut log = Self::default();
+        for (name, record) in records {
+            if name.leaf == HEAD {
+                log.head = content(store, &name, &record)?;
+                log.version = record.version;
+            } else {
+                let damaged = || Unreadable::Damaged.error(&store.name(), &store.record_path(&name));
+                let item = Item::decode(&record.value).ok_or_else(damaged)?;
+                log.items.push((item, Change::delete(name, record.version)));
+            }
+        }
+        Ok(log)
+    }
+
+    /// Adds the oldest `most` items to the head, and returns the changes that delete them.
+    pub(super) fn count(&mut self, most: usize, old: &OldLog) -> Vec<Change> {
+        let mut deletions = Vec::new();
+        for (item, deletion) in self.items.drain(..most.min(self.items.len())) {
+            self.head.add(&item, old);
+            deletions.push(deletion);
+        }
+        deletions
+    }
 }
 
-pub(super) fn content<T: DeserializeOwned + Default>(
-    store: &impl RecordStore,
-    name: &RecordName,
-    record: &Record,
-) -> StoreResult<T> {
-    let content = if record.version == ABSENT { Some(T::default()) } else { envelope::decode(&record.value) };
-    content.ok_or_else(|| {
-        let path = store.record_path(name);
-        StoreError::Config(format!("{}: {path} is damaged, or a newer rlock's; upgrade, or delete it", store.name()))
-    })
+pub(super) fn read_old(store: &mut impl RecordStore, key: &str, deadline: BootInstant) -> StoreResult<OldLog> {
+    Ok(read(store, &RecordName::of_key(OLD_LOG, key), deadline)?.1)
+}
+
+fn read_both(store: &mut impl RecordStore, key: &str, deadline: BootInstant) -> StoreResult<(Head, OldLog)> {
+    let old = read_old(store, key, deadline)?;
+    let mut log = StoredLog::read(store, key, deadline)?;
+    log.count(usize::MAX, &old);
+    Ok((log.head, old))
 }
 
 /// See [`Records::history`](crate::store::Records::history).
@@ -46,15 +71,29 @@ pub(super) fn history(
     newest: usize,
     deadline: BootInstant,
 ) -> StoreResult<History> {
-    let name = RecordName::log(&spelling(store, key));
-    let (_, mut log): (_, Log) = read(store, &name, deadline)?;
-    let status = if log.has_open_runs() { Some(store.inspect(key, deadline)?) } else { None };
-    let missing = status.map(|status| log.missing_from(&status.holders)).unwrap_or_default();
+    let name = &spelling(store, key);
+    let (mut head, mut old) = read_both(store, name, deadline)?;
+    let mut missing: Vec<_> = head.open_runs(&old).collect();
+    if !missing.is_empty() {
+        let status = store.inspect(key, deadline)?;
+        missing.retain(|id| status.holders.iter().all(|held| held.id != *id));
+    }
     if !missing.is_empty() {
         // A run may have ended between the two reads.
-        (_, log) = read(store, &name, deadline)?;
+        (head, old) = read_both(store, name, deadline)?;
     }
-    Ok(log.into_history(newest, &missing, wall_ms()))
+    let streams = head.streams.iter().zip(head.bounds.of_streams()).enumerate();
+    let needed: BTreeSet<_> = streams.flat_map(|(at, (stream, most))| stream.leaves(at, most.min(newest))).collect();
+    let mut parts = Vec::new();
+    if !needed.is_empty() {
+        for (name, record) in read_all(store, &RecordName::in_parts(name, ""), |leaf| needed.contains(leaf), deadline)?
+        {
+            parts.push(content(store, &name, &record)?);
+        }
+    }
+    let mut history = head.into_history(parts, old, &missing, time::now_ms(store));
+    keep_newest(&mut history.entries, newest, newest);
+    Ok(history)
 }
 
 /// Finds the keys that have a log.
@@ -65,10 +104,13 @@ pub(super) fn search(
     on_event: Visit<'_>,
 ) -> StoreResult<()> {
     let pattern = pattern.map(|pattern| store.canonical_pattern(pattern));
-    let start = RecordName::log(glob::literal_prefix(pattern));
-    let leaves = store.list_records(&start, BootInstant::now() + request_timeout)?;
-    let keys = leaves.iter().filter_map(|leaf| name::key_of(leaf));
-    for key in keys.filter(|key| glob::selects(pattern, key.as_str())) {
+    let mut keys = BTreeSet::new();
+    for folder in [LOG, OLD_LOG] {
+        let start = RecordName::of_key(folder, glob::literal_prefix(pattern));
+        let leaves = store.list_records(&start, BootInstant::now() + request_timeout)?;
+        keys.extend(leaves.iter().filter_map(|leaf| name::key_of(leaf)));
+    }
+    for key in keys.into_iter().filter(|key| glob::selects(pattern, key.as_str())) {
         if !on_event(Found::Key(key, Inspection::default())) {
             break;
         }

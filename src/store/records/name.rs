@@ -1,4 +1,12 @@
-//! The names of records: `log/KEY`, `once/KEY.PART` and `supersede/KEY`. No I/O.
+//! The names of records. No I/O.
+//!
+//! | name | content |
+//! |---|---|
+//! | `log2/KEY/head`, `log2/KEY/iHASH` | the head of a log, and what has been appended to it |
+//! | `log2-parts/KEY/STREAM-NUMBER` | its older entries |
+//! | `log/KEY` | a log of version 1 |
+//! | `once/KEY.PART`, `supersede/KEY` | the IDs of `--once`, and the superseding claims |
+//! | `state/clock`, `state/sweep` | the confirmed time, and where the next sweep begins |
 //!
 //! A key is escaped to the characters that every store takes in one part of a path, so `job:a` becomes `job_3Aa`.
 
@@ -9,37 +17,56 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use crate::key::Key;
 use crate::text::decode;
 
-pub(super) const LOG: &str = "log";
+pub(super) const LOG: &str = "log2";
+const PARTS: &str = "log2-parts";
+pub(super) const OLD_LOG: &str = "log";
 pub(super) const ONCE: &str = "once";
 pub(super) const SUPERSEDE: &str = "supersede";
+/// It sorts before the items, so it is read first.
+pub(super) const HEAD: &str = "head";
+pub(super) const ITEM: char = 'i';
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-');
 
 /// The name of a record below the store's root for records, or the start of such names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RecordName {
-    pub(crate) folder: &'static str,
+    pub(crate) folder: String,
     pub(crate) leaf: String,
 }
 
 impl RecordName {
-    /// The log of the key with this text, and the start of those of all keys that begin with it.
-    pub(super) fn log(key: &str) -> Self {
-        Self { folder: LOG, leaf: escaped(key) }
+    /// The name in `folder` for the key with this text, and the start of those for all keys that begin with it.
+    pub(super) fn of_key(folder: &str, key: &str) -> Self {
+        Self { folder: folder.into(), leaf: escaped(key) }
+    }
+
+    /// A record of a key's log; with an empty leaf, the start of all.
+    pub(super) fn in_log(key: &str, leaf: &str) -> Self {
+        Self { folder: format!("{LOG}/{}", escaped(key)), leaf: leaf.into() }
+    }
+
+    /// The same for the parts of its log.
+    pub(super) fn in_parts(key: &str, leaf: &str) -> Self {
+        Self { folder: format!("{PARTS}/{}", escaped(key)), leaf: leaf.into() }
     }
 
     /// The start of the names of a key's records of `--once`.
     pub(super) fn once(key: &str) -> Self {
-        Self { folder: ONCE, leaf: escaped(key) + "." }
+        Self { folder: ONCE.into(), leaf: escaped(key) + "." }
     }
 
-    /// The record of a key's superseding claims.
-    pub(super) fn succession(key: &str) -> Self {
-        Self { folder: SUPERSEDE, leaf: escaped(key) }
+    pub(super) fn state(leaf: &str) -> Self {
+        Self { folder: "state".into(), leaf: leaf.into() }
     }
 
     /// Another record in the same folder.
     pub(super) fn sibling(&self, leaf: String) -> Self {
-        Self { folder: self.folder, leaf }
+        Self { folder: self.folder.clone(), leaf }
+    }
+
+    /// Whether its folder is one key's own.
+    pub(crate) fn is_nested(&self) -> bool {
+        self.folder.contains('/')
     }
 }
 
@@ -55,6 +82,7 @@ fn escaped(text: &str) -> String {
 
 /// The key whose log has this leaf.
 pub(super) fn key_of(leaf: &str) -> Option<Key> {
+    let leaf = leaf.strip_suffix('/').unwrap_or(leaf);
     let key = Key::parse(&decode(&leaf.replace('_', "%"))?).ok()?;
     (escaped(key.as_str()) == leaf).then_some(key)
 }
@@ -67,7 +95,8 @@ mod tests {
 
     #[test]
     fn names_keep_their_stored_form() {
-        assert_eq!(RecordName::log("job:a/b_c-ü.").to_string(), "log/job_3Aa_2Fb_5Fc-_C3_BC_2E");
+        assert_eq!(RecordName::of_key(OLD_LOG, "job:a/b_c-ü.").to_string(), "log/job_3Aa_2Fb_5Fc-_C3_BC_2E");
+        assert_eq!(RecordName::in_log("job:a", HEAD).to_string(), "log2/job_3Aa/head");
         assert_eq!(RecordName::once("job").to_string(), "once/job.");
     }
 
@@ -75,15 +104,15 @@ mod tests {
         #[test]
         fn a_leaf_is_plain_reads_back_and_keeps_the_start_of_its_key(start in "[^{}\\pC]{0,9}", end in "[a._%/]{1,9}") {
             let key = start.clone() + &end;
-            let leaf = RecordName::log(&key).leaf;
+            let leaf = RecordName::of_key(LOG, &key).leaf;
             prop_assert!(leaf.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)));
-            prop_assert!(leaf.starts_with(&RecordName::log(&start).leaf));
+            prop_assert!(leaf.starts_with(&RecordName::of_key(LOG, &start).leaf));
             prop_assert_eq!(key_of(&leaf), Key::parse(&key).ok());
         }
 
         #[test]
         fn no_two_leaves_name_one_key(leaf in "[a_3A%.]{0,8}") {
-            prop_assert!(key_of(&leaf).is_none_or(|key| RecordName::log(key.as_str()).leaf == leaf));
+            prop_assert!(key_of(&leaf).is_none_or(|key| RecordName::of_key(LOG, key.as_str()).leaf == leaf));
         }
     }
 }

@@ -1,8 +1,10 @@
 //! The records of `--once`. A key's IDs are spread over [`PARTS`] records by their hash, so that each write stays small.
 
-use super::history::{read, spelling};
-use super::{RecordName, RecordStore, envelope};
-use crate::clock::{BootInstant, ms, wall_ms};
+use super::envelope::{self, Content};
+use super::read::{read, spelling};
+use super::time::{self, Now};
+use super::{Change, RecordName, RecordStore};
+use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::once::{self, KEPT_FOR, KEPT_RECORDS, OnceRecord};
 use crate::store::{StoreResult, policy};
@@ -10,6 +12,10 @@ use crate::store::{StoreResult, policy};
 const PARTS: usize = 16;
 /// Twice a part's share of the latest IDs, which is eight standard deviations above it.
 const KEPT_IN_PART: usize = 2 * KEPT_RECORDS / PARTS;
+
+impl Content for Vec<OnceRecord> {
+    const VERSION: u32 = 1;
+}
 
 fn part_of(id: &str) -> u64 {
     // IDs differ in their last bytes, which only a further multiplication carries into the top bits.
@@ -25,19 +31,20 @@ pub(super) fn offer(
 ) -> StoreResult<OnceRecord> {
     let start = RecordName::once(&spelling(store, key));
     let name = start.sibling(format!("{}{:x}", start.leaf, part_of(&offer.id)));
-    envelope::check_memory()?;
+    envelope::check_memory(envelope::WORKING_MEMORY)?;
     loop {
-        let (version, mut records): (_, Vec<OnceRecord>) = read(store, &name, deadline)?;
+        let (part, mut records): (_, Vec<OnceRecord>) = read(store, &name, deadline)?;
         if let Some(stored) = records.iter().find(|stored| stored.id == offer.id && !offer.replaces(stored)) {
             return Ok(stored.clone());
         }
-        let now_ms = wall_ms();
-        let record = OnceRecord { at_ms: now_ms, ..offer.clone() };
+        let now = Now::of(store, deadline)?;
+        let record = OnceRecord { at_ms: time::now_ms(store), ..offer.clone() };
         records.retain(|other| other.id != record.id);
         records.push(record.clone());
-        once::keep_latest(&mut records, KEPT_IN_PART, now_ms);
-        let value = envelope::encode(&records, now_ms.saturating_add(ms(KEPT_FOR)));
-        if store.swap_record(&name, version, Some(&value), deadline)?.is_some() {
+        once::keep_latest(&mut records, KEPT_IN_PART, now.earliest_ms);
+        let value = envelope::encode(&records, now.expiry(KEPT_FOR, &part.value));
+        let is_stored = store.commit(&[Change::put(name.clone(), part.version, value)], deadline)?;
+        if is_stored {
             return Ok(record);
         }
     }

@@ -1,24 +1,25 @@
 //! A store with a log: when each entry is written, relative to the operation that it tells of.
 //!
 //! - A grant is written at once, but that to a run which has waited only once its command has begun, or with its end.
-//! - The end of a holder is written before its release, so the next holder does not take it for lost. The lock itself
-//!   then keeps the writers of a queue apart.
+//! - The end of a holder is written before its release, so that nobody takes it for lost.
 //! - A revocation is written before it takes effect, since the claim's owner looks for it at once.
+//! - Now and then a claim compacts the log and sweeps the store, but never while a waiter's turn depends on it.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use super::log::OpenRun;
+use super::log::{OpenRun, Release};
+use super::name::HEAD;
+use super::read::spelling;
 use super::supersede::{self, Progress};
 use super::writer::LogWriter;
-use super::{RecordName, RecordStore, history, once, sweep};
+use super::{RecordName, RecordStore, compact, history, once, sweep, time};
 use crate::claim::{
     AcquireRequest, AcquireResult, ClaimId, ClaimOptions, Detail, Limit, Op, OpResult, RenewRequest, RenewResult,
 };
-use crate::clock::{BootInstant, ms, wall_ms};
+use crate::clock::{BootInstant, ms};
 use crate::history::{History, LogEntry, LogEvent, Retention};
 use crate::key::Key;
-use crate::net::cancel::Cancel;
 use crate::once::OnceRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::{
@@ -34,6 +35,8 @@ const MOST_DELAYS: u8 = 2;
 const SHORTEST_WAIT: Duration = Duration::from_millis(250);
 /// A grant is returned after this share of its ttl at the latest, logged or not. At a third it would be too old to use.
 const GRANT_SHARE: u32 = 6;
+/// One claim in this many compacts and sweeps, chosen by its random id.
+const TIDY_EVERY: u128 = 32;
 
 /// What this process remembers of a claim.
 struct ClaimLog {
@@ -56,14 +59,21 @@ impl ClaimLog {
         }
     }
 
-    fn grant(&mut self, grant: LogEntry, left_ms: u64) {
-        let at_ms = wall_ms();
+    fn grant(&mut self, grant: LogEntry, left_ms: u64, at_ms: u64) {
         self.is_granted = true;
         self.writer.unlogged.grant = Some(OpenRun { grant: LogEntry { at_ms, ..grant }, until_ms: at_ms + left_ms });
     }
 
-    fn note(&mut self, note: Option<&LogEntry>) {
-        self.writer.unlogged.note = note.map(|note| LogEntry { at_ms: wall_ms(), ..note.clone() });
+    /// Gives the writer the claim's end, once. `gives_up`: the claim has held, and ends by its owner's will.
+    fn end(&mut self, OpRequest { op, note, .. }: OpRequest<'_>, gives_up: bool, at_ms: u64) {
+        if self.is_ending {
+            return;
+        }
+        self.is_ending = true;
+        self.delays_left = MOST_DELAYS;
+        let kept_ms = if let Op::Finish { left_ms, .. } = op { *left_ms } else { 0 };
+        self.writer.unlogged.note = note.map(|note| LogEntry { at_ms, ..note.clone() });
+        self.writer.unlogged.release = gives_up.then_some(Release { id: op.id(), at_ms, kept_ms });
     }
 }
 
@@ -71,15 +81,14 @@ impl ClaimLog {
 pub(crate) struct Recorded<S> {
     store: S,
     retention: Retention,
-    cancel: Cancel,
     claims: HashMap<(Key, ClaimId), ClaimLog>,
     /// The superseding claims that have been the last of their key.
     entered: HashSet<ClaimId>,
 }
 
 impl<S: RecordStore> Recorded<S> {
-    pub(crate) fn new(store: S, options: &Options, cancel: &Cancel) -> Self {
-        Self { store, retention: options.log, cancel: cancel.clone(), claims: HashMap::new(), entered: HashSet::new() }
+    pub(crate) fn new(store: S, options: &Options) -> Self {
+        Self { store, retention: options.log, claims: HashMap::new(), entered: HashSet::new() }
     }
 
     /// Sends an acquire request, and ends it as gone if the claim is superseded. Its owner then releases it.
@@ -115,7 +124,7 @@ impl<S: RecordStore> Recorded<S> {
 
     fn take_claim(&mut self, key: &Key, id: ClaimId) -> ClaimLog {
         self.claims.remove(&(key.clone(), id)).unwrap_or_else(|| ClaimLog {
-            writer: LogWriter::new(key, id, self.retention, &self.cancel),
+            writer: LogWriter::new(key, self.retention),
             began: BootInstant::now(),
             has_waited: false,
             is_granted: false,
@@ -128,32 +137,66 @@ impl<S: RecordStore> Recorded<S> {
         self.claims.values().any(|claim| claim.is_granted)
     }
 
-    /// A write after its operation has been answered may take until `latest`, to outlast a crowd of writers. Beside a
-    /// claim that holds it keeps to the operation's `deadline` too, since a renewal could be due.
-    fn flush_patiently(&mut self, claim: &mut ClaimLog, deadline: BootInstant, latest: BootInstant) {
-        let deadline = if self.is_holding() { deadline.min(latest) } else { latest };
+    /// Work after an operation has been answered may take until `latest`. Beside a claim that holds it keeps to the
+    /// operation's `deadline` too, since a renewal could be due.
+    fn patiently(&self, deadline: BootInstant, latest: BootInstant) -> BootInstant {
+        if self.is_holding() { deadline.min(latest) } else { latest }
+    }
+
+    /// Compacts the log if that falls to this claim. Returns a warning if it cannot be read, since it then grows.
+    fn compact_if_due(&mut self, key: &Key, id: ClaimId, deadline: BootInstant) -> Option<String> {
+        if !id.bits().is_multiple_of(TIDY_EVERY) {
+            return None;
+        }
+        match compact::compact(&mut self.store, key, deadline) {
+            Err(StoreError::Config(why)) => Some(format!("the log of `{key}` is no longer trimmed: {why}")),
+            _ => None,
+        }
+    }
+
+    /// Logs a claim that is over, and tidies if that falls to it. Returns a warning.
+    fn conclude(&mut self, mut claim: ClaimLog, request: OpRequest<'_>, deadline: BootInstant) -> Option<String> {
+        let OpRequest { key, op, note, intent } = request;
+        let deadline = self.patiently(deadline, BootInstant::now() + timing::LONGEST_TRY);
         claim.writer.flush(&mut self.store, deadline);
+        if let Some(error) = claim.writer.failure.as_ref().filter(|_| note.is_some_and(|note| note.reason.is_some())) {
+            return Some(format!("the holder is not told the --reason, which needs the log: {error}"));
+        }
+        if !claim.writer.has_logged() || intent == Intent::ForceRelease {
+            return None;
+        }
+        let warning = self.compact_if_due(key, op.id(), deadline);
+        let bits = op.id().bits();
+        if bits.is_multiple_of(TIDY_EVERY) && !self.is_holding() {
+            let _ = sweep::sweep(&mut self.store, usize::from((bits / TIDY_EVERY).to_le_bytes()[0]));
+        }
+        warning
     }
 
     fn acquire(&mut self, request: OpRequest<'_>, acquire: &AcquireRequest, deadline: BootInstant) -> Outcome {
-        let OpRequest { key, note, .. } = request;
+        let key = request.key;
         let mut claim = self.take_claim(key, acquire.id);
         let outcome = self.contend(request, acquire, deadline);
+        let now_ms = time::now_ms(&self.store);
         match outcome.result {
             Ok(OpResult::Ask(AcquireResult::Granted { number: token, left_ms })) if !claim.is_granted => {
                 let waited_ms = Some(if claim.has_waited { ms(BootInstant::now().since(claim.began)) } else { 0 });
                 let entry = entry(LogEvent::Acquired, acquire.id, acquire.limit, Some(token), &acquire.record);
-                claim.grant(LogEntry { waited_ms, ..entry }, left_ms);
+                claim.grant(LogEntry { waited_ms, ..entry }, left_ms, now_ms);
                 if !claim.has_waited || !acquire.process {
                     let limit = timing::LONGEST_TRY.min(Duration::from_millis(acquire.ttl_ms) / GRANT_SHARE);
-                    self.flush_patiently(&mut claim, deadline, BootInstant::now() + limit);
+                    let deadline = self.patiently(deadline, BootInstant::now() + limit);
+                    claim.writer.flush(&mut self.store, deadline);
+                    // A key may have only claims that never log their end.
+                    if claim.writer.has_logged() && !claim.has_waited {
+                        self.compact_if_due(key, acquire.id, deadline);
+                    }
                 }
             }
             Ok(OpResult::Ask(AcquireResult::Waiting { .. })) => claim.has_waited = true,
             Ok(OpResult::Ask(AcquireResult::Busy { .. })) => {
-                claim.note(note);
-                self.flush_patiently(&mut claim, deadline, BootInstant::now() + timing::LONGEST_TRY);
-                return outcome;
+                claim.end(request, false, now_ms);
+                return Outcome { warning: self.conclude(claim, request, deadline).or(outcome.warning), ..outcome };
             }
             _ => {}
         }
@@ -165,7 +208,8 @@ impl<S: RecordStore> Recorded<S> {
         let outcome = self.store.apply(request, deadline);
         if let Ok(OpResult::Renew(RenewResult::Renewed { left_ms, restored: true })) = outcome.result {
             let mut claim = self.take_claim(request.key, renew.id);
-            claim.grant(entry(LogEvent::Restored, renew.id, renew.limit, renew.number, &renew.record), left_ms);
+            let entry = entry(LogEvent::Restored, renew.id, renew.limit, renew.number, &renew.record);
+            claim.grant(entry, left_ms, time::now_ms(&self.store));
             self.claims.insert((request.key.clone(), renew.id), claim);
         }
         outcome
@@ -176,29 +220,16 @@ impl<S: RecordStore> Recorded<S> {
         let OpRequest { key, op, note, intent } = request;
         let mut claim = self.take_claim(key, op.id());
         let is_revocation = intent == Intent::ForceRelease;
-        let has_held = claim.is_granted || note.is_some_and(|note| note.held_ms.is_some());
-        if !claim.is_ending {
-            claim.is_ending = true;
-            claim.delays_left = MOST_DELAYS;
-            claim.note(note);
-            let kept_ms = if let Op::Finish { left_ms, .. } = op { *left_ms } else { 0 };
-            claim.writer.unlogged.release = (has_held && !is_revocation).then(|| (wall_ms(), kept_ms));
-        }
+        let has_held = claim.is_granted || note.is_some_and(|note| note.held_ms.is_some() && !note.is_step());
         if has_held || is_revocation {
+            claim.end(request, !is_revocation, time::now_ms(&self.store));
             claim.flush_ahead(&mut self.store, BootInstant::now() + deadline.left() / 2);
         }
         let mut outcome = self.store.apply(request, deadline);
+        // Otherwise only now, since the reply may be the first to show the store's time.
+        claim.end(request, false, time::now_ms(&self.store));
         match &outcome.result {
-            Ok(_) => {
-                self.flush_patiently(&mut claim, deadline, BootInstant::now() + timing::LONGEST_TRY);
-                if let Some(error) = claim.writer.failure.filter(|_| note.is_some_and(|note| note.reason.is_some())) {
-                    outcome.warning =
-                        Some(format!("the holder is not told the --reason, which needs the log: {error}"));
-                }
-                if note.is_some() && !is_revocation && !self.is_holding() {
-                    sweep::sweep_if_due(&mut self.store, op.id());
-                }
-            }
+            Ok(_) => outcome.warning = self.conclude(claim, request, deadline).or(outcome.warning),
             Err(StoreError::Refused(_)) if is_revocation => claim.writer.undo(&mut self.store, deadline),
             Err(_) => {
                 self.claims.insert((key.clone(), op.id()), claim);
@@ -255,7 +286,7 @@ impl<S: RecordStore> Locking for Recorded<S> {
     fn diagnose(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
         let mut report = self.store.diagnose(request, request_timeout)?;
         let key = request.key.as_ref().unwrap_or(&request.scratch);
-        let name = RecordName::log(&history::spelling(&self.store, key));
+        let name = RecordName::in_log(&spelling(&self.store, key), HEAD);
         if let Err(StoreError::Refused(refusal)) = self.store.check_record(&name, BootInstant::now() + request_timeout)
         {
             let why = "locks work, but runs are not logged, and --once exits 77";

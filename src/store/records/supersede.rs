@@ -8,10 +8,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::history::{content, read, spelling};
-use super::{RecordName, RecordStore, envelope};
+use super::envelope::{self, Content};
+use super::name::SUPERSEDE;
+use super::read::{read, spelling};
+use super::time::{self, Now};
+use super::{Change, RecordName, RecordStore};
 use crate::claim::{AcquireRequest, ClaimId, ClaimOptions};
-use crate::clock::{BootInstant, ms, wall_ms};
+use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::{Obstacle, StoreError, StoreResult};
 use crate::timing;
@@ -22,6 +25,10 @@ struct Succession {
     last: Option<(ClaimId, String)>,
     /// The record of the highest build that has held the key.
     highest: Option<String>,
+}
+
+impl Content for Succession {
+    const VERSION: u32 = 1;
 }
 
 /// How far a superseding claim has come.
@@ -40,10 +47,10 @@ pub(super) fn contend(
     progress: Progress,
     deadline: BootInstant,
 ) -> StoreResult<Option<String>> {
-    let name = RecordName::succession(&spelling(store, key));
+    let name = RecordName::of_key(SUPERSEDE, &spelling(store, key));
     let options = ClaimOptions::of(&request.record);
     loop {
-        let (version, Succession { last, highest }) = read(store, &name, deadline)?;
+        let (stored, Succession { last, highest }) = read(store, &name, deadline)?;
         match last {
             Some((id, _)) if id == request.id && !progress.is_granted => return Ok(None),
             Some((id, _)) if id == request.id => {}
@@ -61,9 +68,11 @@ pub(super) fn contend(
             last: Some((request.id, request.record.clone())),
             highest: if is_highest { Some(request.record.clone()) } else { highest },
         };
-        envelope::check_memory()?;
-        let value = envelope::encode(&succession, wall_ms().saturating_add(ms(timing::BUILD_KEPT_FOR)));
-        if store.swap_record(&name, version, Some(&value), deadline)?.is_some() {
+        envelope::check_memory(envelope::WORKING_MEMORY)?;
+        let value =
+            envelope::encode(&succession, Now::of(store, deadline)?.expiry(timing::BUILD_KEPT_FOR, &stored.value));
+        let is_stored = store.commit(&[Change::put(name.clone(), stored.version, value)], deadline)?;
+        if is_stored {
             return Ok(None);
         }
     }
@@ -75,13 +84,13 @@ pub(super) fn highest_build(
     key: &Key,
     deadline: BootInstant,
 ) -> StoreResult<Option<Obstacle>> {
-    let name = RecordName::succession(&spelling(store, key));
-    let record = match store.read_record(&name, deadline) {
+    let name = RecordName::of_key(SUPERSEDE, &spelling(store, key));
+    let (record, Succession { highest, .. }) = match read(store, &name, deadline) {
         Err(StoreError::Refused(_)) => return Ok(None),
-        record => record?,
+        read => read?,
     };
-    let Succession { highest, .. } = content(store, &name, &record)?;
-    let left = envelope::expires_ms(&record.value).map(|end| Duration::from_millis(end.saturating_sub(wall_ms())));
+    let now_ms = time::now_ms(store);
+    let left = envelope::expires_ms(&record.value).map(|end| Duration::from_millis(end.saturating_sub(now_ms)));
     Ok(highest.map(|highest| Obstacle::Build(highest, left)))
 }
 

@@ -1,39 +1,114 @@
 //! Deletes expired records. A lease would not do: etcd restarts it at each election, and the others have none so long.
+//!
+//! Each sweep goes on where the last one has stopped, so it takes no longer in a store with many records.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::name::{LOG, ONCE, SUPERSEDE};
-use super::{RecordName, RecordStore, envelope};
-use crate::claim::ClaimId;
-use crate::clock::{BootInstant, wall_ms};
-use crate::store::StoreResult;
+use serde::{Deserialize, Serialize};
 
-/// One run in this many sweeps when it has ended, chosen by its random claim id.
-const SWEEP_EVERY: u128 = 32;
-/// How many records of each folder it reads. That is twice as many as the runs in between can have created.
-const SAMPLE: usize = 64;
-/// How long that may delay its exit.
-const TIMEOUT: Duration = Duration::from_millis(500);
+use super::envelope::{self, Content};
+use super::name::{self, LOG, OLD_LOG, ONCE, SUPERSEDE};
+use super::time::Now;
+use super::{Change, MOST_AT_ONCE, RecordName, RecordStore, compact};
+use crate::clock::BootInstant;
+use crate::store::{StoreError, StoreResult};
 
-/// Best effort: a later sweep gets the rest.
-pub(super) fn sweep_if_due(store: &mut impl RecordStore, id: ClaimId) {
-    if id.bits().is_multiple_of(SWEEP_EVERY) {
-        for folder in [LOG, ONCE, SUPERSEDE] {
-            let _ = sweep(store, folder, id.bits() / SWEEP_EVERY, BootInstant::now() + TIMEOUT / 3);
-        }
-    }
+/// How long a sweep may delay a run's exit, and the part of that which is kept for noting where it has stopped.
+const TIMEOUT: Duration = Duration::from_secs(3);
+const LAST_REQUEST: Duration = Duration::from_millis(500);
+/// It leaves a folder once it has found nothing to delete for this long.
+const PATIENCE: Duration = Duration::from_millis(100);
+/// Enough for a listing of 100,000 names, or for the largest records that one request reads.
+const MEMORY: usize = 64 << 20;
+
+/// For each folder, the last leaf that was visited.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Progress(BTreeMap<String, String>);
+
+impl Content for Progress {
+    const VERSION: u32 = 2;
 }
 
-fn sweep(store: &mut impl RecordStore, folder: &'static str, random: u128, deadline: BootInstant) -> StoreResult<()> {
-    let start = RecordName { folder, leaf: String::new() };
-    let mut leaves = store.list_records(&start, deadline)?;
-    let first = random.checked_rem(leaves.len() as u128).and_then(|first| first.try_into().ok());
-    leaves.rotate_left(first.unwrap_or(0));
-    for name in leaves.into_iter().take(SAMPLE).map(|leaf| start.sibling(leaf)) {
-        let record = store.read_record(&name, deadline)?;
-        if envelope::has_expired(&record.value, wall_ms()) {
-            store.swap_record(&name, record.version, None, deadline)?;
+/// Begins with a folder chosen by `random`, since one may take all the time. A later sweep gets the rest.
+pub(super) fn sweep(store: &mut impl RecordStore, random: usize) -> StoreResult<()> {
+    envelope::check_memory(MEMORY)?;
+    let deadline = BootInstant::now() + TIMEOUT;
+    let name = RecordName::state("sweep");
+    let record = store.read_record(&name, deadline)?;
+    let before: Progress = envelope::decode(&record.value).unwrap_or_default();
+    let now = Now::of(store, deadline)?;
+    let mut sweep = Sweep { store, now, deadline: deadline.before(LAST_REQUEST), progress: before.clone() };
+    let mut folders = [LOG, OLD_LOG, ONCE, SUPERSEDE];
+    folders.rotate_left(random % 4);
+    let swept = folders.into_iter().try_for_each(|folder| sweep.folder(folder));
+    if sweep.progress != before {
+        let change = Change::put(name, record.version, envelope::encode(&sweep.progress, None));
+        sweep.store.commit(&[change], deadline)?;
+    }
+    swept
+}
+
+struct Sweep<'a, S> {
+    store: &'a mut S,
+    now: Now,
+    deadline: BootInstant,
+    progress: Progress,
+}
+
+impl<S: RecordStore> Sweep<'_, S> {
+    fn folder(&mut self, folder: &str) -> StoreResult<()> {
+        let leaf = self.progress.0.get(folder).cloned().unwrap_or_default();
+        let after = RecordName { folder: folder.into(), leaf };
+        let (leaves, has_more) = self.store.list_after(&after, self.deadline)?;
+        let mut stop_at = BootInstant::now() + PATIENCE;
+        for chunk in leaves.chunks(if folder == LOG { 1 } else { MOST_AT_ONCE }) {
+            if BootInstant::now() >= stop_at.min(self.deadline) {
+                return Ok(());
+            }
+            // Noted first, so that records which make a request fail do not stop every sweep.
+            self.progress.0.extend(chunk.last().map(|leaf| (folder.into(), leaf.clone())));
+            let names: Vec<_> = chunk.iter().map(|leaf| after.sibling(leaf.clone())).collect();
+            let has_deleted = if folder == LOG { self.log(&chunk[0])? } else { self.records(names)? };
+            if has_deleted {
+                stop_at = BootInstant::now() + PATIENCE;
+            }
+        }
+        if !has_more {
+            self.progress.0.remove(folder);
+        }
+        Ok(())
+    }
+
+    fn log(&mut self, leaf: &str) -> StoreResult<bool> {
+        let Some(key) = name::key_of(leaf) else { return Ok(false) };
+        match compact::sweep(self.store, &key, self.now, self.deadline) {
+            // What cannot be read is left alone.
+            Err(StoreError::Config(_)) => Ok(false),
+            swept => swept,
         }
     }
-    Ok(())
+
+    fn records(&mut self, mut names: Vec<RecordName>) -> StoreResult<bool> {
+        names.retain(|name| !name.leaf.ends_with('/'));
+        let records = self.store.read_records(&names, self.deadline)?.unwrap_or_default();
+        let mut deletions = Vec::new();
+        for (name, record) in names.into_iter().zip(records) {
+            let has_expired = envelope::expires_ms(&record.value).is_some_and(|at| at <= self.now.earliest_ms);
+            if has_expired && !self.is_continued(&name)? {
+                deletions.push(Change::delete(name, record.version));
+            }
+            // On a slow link, what has been found so far must still go.
+            if self.deadline.left() < LAST_REQUEST {
+                break;
+            }
+        }
+        Ok(!deletions.is_empty() && self.store.commit(&deletions, self.deadline)?)
+    }
+
+    /// Whether this is an old log whose counters are part of those of a key that is still in use.
+    fn is_continued(&mut self, name: &RecordName) -> StoreResult<bool> {
+        let Some(key) = name::key_of(&name.leaf).filter(|_| name.folder == OLD_LOG) else { return Ok(false) };
+        Ok(!self.store.list_records(&RecordName::in_log(key.as_str(), ""), self.deadline)?.is_empty())
+    }
 }

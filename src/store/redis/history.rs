@@ -12,13 +12,13 @@ use super::client::reply::{items, text};
 use super::layout::{LOG_KEYS, side_key};
 use super::{inspect, script};
 use crate::clock::BootInstant;
-use crate::history::{History, LogEntry, LogEvent, RunResult, keep_newest};
+use crate::history::{History, KEPT_FAILURES, LogEntry, LogEvent, RunResult, keep_newest};
 use crate::key::Key;
 use crate::store::{StoreResult, policy};
 
-/// The most entries per stream in a shared exchange: 32 streams × 256 × 1.5 KiB are 12 MiB. A longer log is read
-/// alone.
-const TOGETHER: usize = 256;
+/// The most entries per stream in a shared exchange: 32 streams × 200 × 1.5 KiB are under 10 MiB, and the failures
+/// add up to 5. A longer log is read alone.
+const TOGETHER: usize = 200;
 /// How many entries are read at least, to find a failure that version 0.1 has logged.
 const LEAST: usize = 8;
 
@@ -44,23 +44,24 @@ pub(super) fn history(
 
 fn exchange(connection: &mut Connection, mode: ReadMode, keys: &[Key], most: usize) -> RedisResult<Vec<History>> {
     let reads = |key| {
-        let [open, totals, log, minor] = LOG_KEYS.map(|name| side_key(key, name));
+        let [open, totals, log, minor, failed] = LOG_KEYS.map(|name| side_key(key, name));
         let newest = |stream| cmd("XREVRANGE").arg(stream).arg(&["+", "-", "COUNT"]).arg(most.max(LEAST)).clone();
         // In this order, a run that ends meanwhile is not taken for lost.
         let open = cmd("HVALS").arg(open).clone();
-        (key, vec![cmd("TIME"), open, cmd("GET").arg(totals).clone(), newest(log), newest(minor)])
+        let failed = cmd("XREVRANGE").arg(failed).arg(&["+", "-", "COUNT"]).arg(KEPT_FAILURES.min(most.max(1))).clone();
+        (key, vec![cmd("TIME"), open, cmd("GET").arg(totals).clone(), newest(log), newest(minor), failed])
     };
     let replies = read(connection, mode, &keys.iter().map(reads).collect::<Vec<_>>())?;
     if mode == ReadMode::Multi && replies.first().is_some_and(inspect::is_time_of_proxy) {
         return exchange(connection, ReadMode::Script, keys, most);
     }
-    replies.chunks(5).map(|replies| decode(replies, most)).collect()
+    replies.chunks(6).map(|replies| decode(replies, most)).collect()
 }
 
 fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
-    let [time, open, totals, log, minor] = replies else { return Err(malformed()) };
+    let [time, open, totals, log, minor, failed] = replies else { return Err(malformed()) };
     // The ACL that version 0.1 advised lacks HVALS. Without it, a loss shows after the next operation.
-    for reply in [time, totals, log, minor] {
+    for reply in [time, totals, log, minor, failed] {
         if let Value::ServerError(err) = reply {
             return Err(err.clone().into());
         }
@@ -74,6 +75,7 @@ fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
         entries: entries.into_iter().map(|(_, entry)| entry).collect(),
     };
     history.totals.adopt_failures(&history.entries);
+    history.totals.keep_failures(&items(failed).iter().rev().filter_map(entry).map(|(_, it)| it).collect::<Vec<_>>());
     keep_newest(&mut history.entries, most, most);
     let holders = items(open).iter().filter_map(script::entry);
     history.add_losses(holders.filter(|held| policy::is_lost(held, now_ms)).map(|held| policy::loss(&held)).collect());

@@ -21,7 +21,7 @@ const GREATEST: u64 = (1 << 53) - 1;
 pub(super) const RECOVERY_KEYS: [&str; 5] = ["awaited", "pins", "promoted", "created", "cleared"];
 
 /// The side keys of a log. Each may outlive the others.
-pub(super) const LOG_KEYS: [&str; 4] = ["log-open", "log-totals", "log", "log-minor"];
+pub(super) const LOG_KEYS: [&str; 5] = ["log-open", "log-totals", "log", "log-minor", "log-failed"];
 
 /// The side key with the records of `--once`.
 pub(super) const ONCE_KEY: &str = "once";

@@ -31,7 +31,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "e8e1a41ed70ef7cc6fb4f02fe64830212970d349";
+pub const SHA1: &str = "70e3baff45a0103e4dcae845391d6719bd0ef7b0";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
@@ -70,7 +70,7 @@ impl Call {
     /// The call for `op` on `key`. A record is a list of JSON members, as in [`entry_text`].
     pub fn of(key: &Key, op: &Op) -> Self {
         let sides = ["queue", "waiters", "holders", "token", "gone", "log", "index"].map(|name| side_key(key, name));
-        let logs = ["log-open", "log-totals", "log-minor"].map(|name| side_key(key, name));
+        let logs = ["log-open", "log-totals", "log-minor", "log-failed"].map(|name| side_key(key, name));
         let memory = ["slots", "build", "displaced"].map(|name| side_key(key, name));
         let own = [wake_key(key, op.id())];
         let keys = [key.to_string()].into_iter().chain(sides).chain(own).chain(logs).chain(memory).collect();

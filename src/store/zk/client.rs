@@ -12,7 +12,7 @@ pub(super) use self::extension::Urgency;
 use self::jute::{Packet, Response, SessionTicket, Znode};
 use super::acl::Identity;
 use super::url::ZkUrl;
-use crate::clock::BootInstant;
+use crate::clock::{BootInstant, ServerClock};
 use crate::net::cancel::Cancel;
 use crate::net::dial::{Dialer, Endpoint};
 use crate::net::http::{HttpError, authority};
@@ -54,6 +54,8 @@ pub(super) struct Session {
     pub(super) round_trip: Option<Duration>,
     /// How long the last connection took, from dialling to the session.
     handshake: Option<Duration>,
+    /// The leader's, from the times of the nodes that were written.
+    pub(super) clock: ServerClock,
 }
 
 impl Session {
@@ -78,6 +80,7 @@ impl Session {
             is_standalone: None,
             round_trip: None,
             handshake: None,
+            clock: ServerClock::default(),
         }
     }
 
@@ -223,7 +226,13 @@ impl Session {
                         self.connection = None;
                         return Err(self.error(code, "/"));
                     }
-                    response => responses.push(response),
+                    response => {
+                        if let (Packet::Create(_) | Packet::SetData { .. }, Ok(node)) = (packet, &response) {
+                            let now = BootInstant::now();
+                            self.clock.note(node.stat.mtime_ms, now.since(sent), now);
+                        }
+                        responses.push(response);
+                    }
                 }
             }
             self.round_trip = Some(BootInstant::now().since(sent));

@@ -1,17 +1,23 @@
 //! Records on ZooKeeper: persistent nodes below `CHROOT/:rlock1:records`. A record's version is its node's, plus one.
 
-use super::client::jute::{self, CreateMode, NewNode, Packet, Response};
+use std::collections::BTreeMap;
+
+use super::client::jute::{self, AclEntry, CreateMode, NewNode, Packet, Response};
 use super::{Zk, acl, tree};
-use crate::clock::BootInstant;
+use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
-use crate::store::records::{ABSENT, Record, RecordName, RecordStore};
+use crate::store::records::{ABSENT, Change, Record, RecordName, RecordStore};
 use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, Query, StoreError, StoreResult, Visit};
 
 /// No key has a node of this name.
 pub(super) const ROOT: &str = ":rlock1:records";
 
-fn version_of(stat: jute::NodeStat) -> u64 {
-    u64::from(stat.version.unsigned_abs()) + 1
+fn record(node: jute::Znode) -> Record {
+    Record { version: u64::from(node.stat.version.unsigned_abs()) + 1, created: node.stat.czxid, value: node.data }
+}
+
+fn folder_of(path: &str) -> &str {
+    path.rsplit_once('/').unwrap_or_default().0
 }
 
 impl Zk {
@@ -27,20 +33,21 @@ impl Zk {
         )))
     }
 
-    /// Creates a record and its missing parents, and returns the response that tells how that went.
-    fn create_record(&mut self, path: &str, data: &[u8], deadline: BootInstant) -> StoreResult<Response> {
-        let parent = self.nearest_node(path.rsplit_once('/').unwrap_or_default().0, deadline)?;
+    /// Creates the folder of a new record if it is missing. Returns the record's ACL, or the code of a refusal.
+    fn prepare_folder(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<Result<Vec<AclEntry>, i32>> {
+        let path = self.record_path(name);
+        let folder = folder_of(&path);
+        let parent = self.nearest_node(folder, deadline)?;
         let for_records = acl::inherited(&parent.acl, self.session.identity());
         let for_chroot = acl::of_path(&parent.acl, self.session.identity());
-        let create = |path, data| {
+        let create = |path| {
             let acl = if str::contains(path, ROOT) { &for_records } else { &for_chroot };
-            Packet::Create(NewNode { path, data, acl, mode: CreateMode::Persistent })
+            // The server removes a key's own folder once it is empty.
+            let mode = if path == folder && name.is_nested() { CreateMode::Container } else { CreateMode::Persistent };
+            Packet::Create(NewNode { path, data: b"", acl, mode })
         };
-        let parents = parent.missing.iter().map(|path| create(path, &[]));
-        let mut responses =
-            self.session.call_all(&parents.chain([create(path, data)]).collect::<Vec<_>>(), deadline)?;
-        let own = responses.remove(parent.missing.len());
-        Ok(own.map_err(|code| tree::refusal(responses).unwrap_or(code)))
+        let responses = self.session.call_all(&parent.missing.into_iter().map(create).collect::<Vec<_>>(), deadline)?;
+        Ok(tree::refusal(responses).map_or(Ok(for_records), Err))
     }
 }
 
@@ -56,30 +63,47 @@ impl RecordStore for Zk {
                 response = Err(jute::NO_AUTH);
             }
         }
-        let node = self.found_record(response, path)?;
-        Ok(node.map(|node| Record { version: version_of(node.stat), value: node.data }).unwrap_or_default())
+        Ok(self.found_record(response, path)?.map(record).unwrap_or_default())
     }
 
-    fn swap_record(
-        &mut self,
-        name: &RecordName,
-        version: u64,
-        value: Option<&[u8]>,
-        deadline: BootInstant,
-    ) -> StoreResult<Option<u64>> {
-        let path = &self.record_path(name);
+    fn read_records(&mut self, names: &[RecordName], deadline: BootInstant) -> StoreResult<Option<Vec<Record>>> {
+        let paths: Vec<_> = names.iter().map(|name| self.record_path(name)).collect();
+        let packets: Vec<_> = paths.iter().map(|path| Packet::GetData { path, watch: false }).collect();
         self.session.connect(deadline)?;
-        let is_new = version == ABSENT;
-        let version = i32::try_from(version.saturating_sub(1)).unwrap_or(jute::NO_VERSION);
-        let [response] = match value {
-            Some(data) if is_new => [self.create_record(path, data, deadline)?],
-            Some(data) => self.session.call([Packet::SetData { path, data, version }], deadline)?,
-            None => self.session.call([Packet::Delete { path, version }], deadline)?,
-        };
-        if matches!(response, Err(jute::BAD_VERSION | jute::NODE_EXISTS)) {
-            return Ok(None);
+        let responses = self.session.call_all(&packets, deadline)?.into_iter().zip(&paths);
+        responses.map(|(response, path)| Ok(self.found_record(response, path)?.map(record))).collect()
+    }
+
+    fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool> {
+        let paths: Vec<_> = changes.iter().map(|change| self.record_path(&change.name)).collect();
+        let Some(first) = paths.first() else { return Ok(true) };
+        self.session.connect(deadline)?;
+        let mut acls = BTreeMap::new();
+        for Change { name, .. } in changes.iter().filter(|change| change.version == ABSENT && change.value.is_some()) {
+            if !acls.contains_key(&name.folder) {
+                match self.prepare_folder(name, deadline)? {
+                    Ok(acl) => acls.insert(&name.folder, acl),
+                    Err(code) => return self.found_record(Err(code), first).map(|_| false),
+                };
+            }
         }
-        Ok(self.found_record(response, path)?.map(|node| version_of(node.stat)))
+        let mut packets = Vec::new();
+        for (change, path) in changes.iter().zip(&paths) {
+            let version = i32::try_from(change.version.saturating_sub(1)).unwrap_or(jute::NO_VERSION);
+            packets.push(match (&change.value, acls.get(&change.name.folder)) {
+                (Some(data), Some(acl)) if change.version == ABSENT => {
+                    Packet::Create(NewNode { path, data, acl, mode: CreateMode::Persistent })
+                }
+                (Some(data), _) => Packet::SetData { path, data, version },
+                (None, _) => Packet::Delete { path, version },
+            });
+        }
+        // Alone, a write also tells the time.
+        let packet = if let [only] = packets[..] { only } else { Packet::Transaction(&packets) };
+        match self.session.call([packet], deadline)? {
+            [Err(jute::BAD_VERSION | jute::NODE_EXISTS)] => Ok(false),
+            [response] => Ok(self.found_record(response, first)?.is_some()),
+        }
     }
 
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {
@@ -88,6 +112,7 @@ impl RecordStore for Zk {
         let [_, response] = self.session.call([Packet::Sync, Packet::GetChildren { path, watch: false }], deadline)?;
         let mut leaves = self.found_record(response, path)?.unwrap_or_default().children;
         leaves.retain(|leaf| leaf.starts_with(&start.leaf));
+        leaves.sort_unstable();
         Ok(leaves)
     }
 
@@ -95,13 +120,21 @@ impl RecordStore for Zk {
     fn check_record(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<()> {
         let path = &self.record_path(name);
         let response = if self.read_record(name, deadline)?.version == ABSENT {
-            self.try_create(path.rsplit_once('/').unwrap_or_default().0, deadline)?
+            self.try_create(folder_of(path), deadline)?
         } else {
             let [response] =
                 self.session.call([Packet::SetData { path, data: b"", version: jute::NO_VERSION }], deadline)?;
             response
         };
         self.found_record(response.or_else(tree::allowed), path).map(drop)
+    }
+
+    fn clock(&self) -> ServerClock {
+        self.session.clock
+    }
+
+    fn may_share_clock(&self) -> bool {
+        false
     }
 
     fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {

@@ -111,7 +111,7 @@ impl fmt::Display for ZkUrl {
 
 impl BackendUrl for ZkUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
-        Box::new(Recorded::new(Zk::new(self, options, cancel), options, cancel))
+        Box::new(Recorded::new(Zk::new(self, options, cancel), options))
     }
 
     fn canonical(&self, key: &Key) -> Option<Key> {

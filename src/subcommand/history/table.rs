@@ -2,44 +2,62 @@
 
 use std::iter;
 
+use super::fold::{Folded, Line};
 use crate::claim::Limit;
 use crate::history::{LogEntry, LogEvent, word};
 use crate::report::table::{Shrink, aligned, aligned_within, fits, wrapped};
 use crate::report::{Owner, revoked_by};
-use crate::text::{local_time, local_zone, short_ms, shown};
+use crate::signal;
+use crate::text::{escape, local_time, local_zone, short_ms, shown};
 
 const HEAD: [&str; 7] = ["TIME", "KEY", "EVENT", "WAITED", "HELD", "WHO", "DETAILS"];
 const TIME: usize = 0;
 const KEY: usize = 1;
 const WHO: usize = 5;
+const DETAILS: usize = 6;
 /// What the details begin with when they have lines of their own.
 const INDENT: &str = "    ";
+/// What a line of a command's stderr begins with.
+const QUOTE: &str = "    > ";
 
-/// The table of entries with their keys, for a terminal of `width` columns or for a pipe.
-pub(super) fn table(entries: &[(&str, LogEntry)], width: Option<usize>) -> String {
-    let zone = local_zone(entries.iter().map(|(_, entry)| entry.at_ms));
+/// The table, for a terminal of `width` columns or for a pipe.
+pub(super) fn table(lines: &[Line<'_>], width: Option<usize>) -> String {
+    let zone = local_zone(lines.iter().map(|line| line.entry.at_ms));
     let Some(width) = width else {
+        let mut rows = rows(lines, |_| {});
+        // A program expects one line for each entry.
+        for (row, line) in rows[1..].iter_mut().zip(lines) {
+            row[DETAILS].extend(line.entry.stderr().map(|text| format!(", stderr: {}", escape(text.trim_end()))));
+        }
         // Programs know the columns by their names, so the zone goes last.
-        return aligned(&rows(entries, |_| {})).replacen('\n', &format!("  (TIME is in {zone})\n"), 1);
+        return aligned(&rows).replacen('\n', &format!("  (TIME is in {zone})\n"), 1);
     };
     let labelled = |shorten: fn(&mut Owner)| {
-        let mut rows = rows(entries, shorten);
+        let mut rows = rows(lines, shorten);
         rows[0][TIME] = format!("TIME ({zone})");
         rows
     };
     let whole = labelled(|_| {});
-    if fits(&whole, width) {
-        return aligned(&whole);
+    let rows = if fits(&whole, width) { whole } else { labelled(Owner::drop_domain) };
+    let (table, details) = if fits(&rows, width) {
+        (aligned(&rows), Vec::new())
+    } else {
+        without_details(rows, width, lines.iter().all(|line| line.key == lines[0].key))
+    };
+    let mut rows = table.split_inclusive('\n');
+    let mut text = rows.next().unwrap_or_default().to_owned();
+    for (at, (row, line)) in rows.zip(lines).enumerate() {
+        text += row;
+        let details = details.get(at + 1).filter(|details| !details.is_empty());
+        text.extend(details.map(|details| wrapped(&format!("{INDENT}{details}"), width, INDENT)));
+        let stderr = line.entry.stderr().unwrap_or_default().lines();
+        text.extend(stderr.map(|line| wrapped(&format!("{QUOTE}{}", escape(line)), width, QUOTE)));
     }
-    let brief = labelled(Owner::drop_domain);
-    if fits(&brief, width) {
-        return aligned(&brief);
-    }
-    with_details_below(brief, width, entries.iter().all(|(key, _)| *key == entries[0].0))
+    text
 }
 
-/// The details say why a run ended, so they are wrapped where other cells are cut.
-fn with_details_below(mut rows: Vec<Vec<String>>, width: usize, is_one_key: bool) -> String {
+/// The table, and the details of each row. They say why a run ended, so they are wrapped where other cells are cut.
+fn without_details(mut rows: Vec<Vec<String>>, width: usize, is_one_key: bool) -> (String, Vec<String>) {
     let details: Vec<String> = rows.iter_mut().filter_map(Vec::pop).collect();
     let table = if is_one_key {
         for row in &mut rows {
@@ -49,36 +67,38 @@ fn with_details_below(mut rows: Vec<Vec<String>>, width: usize, is_one_key: bool
     } else {
         aligned_within(rows, width, &[Shrink::end(WHO, 14), Shrink::middle(KEY, 7), Shrink::end(WHO, 6)])
     };
-    let mut text = String::new();
-    for (at, (line, details)) in table.split_inclusive('\n').zip(details).enumerate() {
-        text += line;
-        if at > 0 && !details.is_empty() {
-            text += &wrapped(&format!("{INDENT}{details}"), width, INDENT);
-        }
-    }
-    text
+    (table, details)
 }
 
-fn rows(entries: &[(&str, LogEntry)], shorten: fn(&mut Owner)) -> Vec<Vec<String>> {
-    let row = |(key, entry): &(&str, LogEntry)| {
+fn rows(lines: &[Line<'_>], shorten: fn(&mut Owner)) -> Vec<Vec<String>> {
+    let row = |Line { key, entry, folded }: &Line<'_>| {
         let mut owner = Owner::from_members(&entry.record);
         shorten(&mut owner);
         let waited = entry.waited_ms.map_or("-".into(), short_ms);
         let held = entry.held_ms.map_or("-".into(), short_ms);
-        let event = shown(&word(&entry.event), 20);
-        vec![local_time(entry.at_ms), shown(key, 120), event, waited, held, owner.shown(), details(entry, &owner)]
+        let (event, details) = match folded {
+            Some(folded) => ("skipped".into(), skips(folded)),
+            None => (shown(&word(&entry.event), 20), details(entry, &owner)),
+        };
+        vec![local_time(entry.at_ms), shown(key, 120), event, waited, held, owner.shown(), details]
     };
-    iter::once(HEAD.map(str::to_owned).to_vec()).chain(entries.iter().map(row)).collect()
+    iter::once(HEAD.map(str::to_owned).to_vec()).chain(lines.iter().map(row)).collect()
+}
+
+/// `28 already_done, 2 busy since 2026-03-01 14:05:09`.
+fn skips(Folded { since_ms, counts }: &Folded) -> String {
+    let counts: Vec<_> = counts.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
+    format!("{} since {}", counts.join(", "), local_time(*since_ms))
 }
 
 fn details(entry: &LogEntry, owner: &Owner) -> String {
-    let outcome = match (entry.outcome.as_deref(), entry.code) {
-        (Some("ran"), Some(0)) if entry.cause().is_none() => Some("succeeded".into()),
-        (Some("ran"), _) => Some("failed".into()),
-        (outcome, _) => outcome.map(Into::into),
+    let outcome = match entry.outcome.as_deref() {
+        Some("ran") => Some(if entry.has_run_well() { "succeeded" } else { "failed" }.into()),
+        outcome => outcome.map(Into::into),
     };
     let once = owner.once.as_ref().map(|id| format!("once {id}"));
     let code = entry.code.filter(|code| *code != 0).map(|code| format!("exit {code}"));
+    let signal = entry.signal().map(|number| format!("killed by {}", signal::name(number)));
     let token =
         if entry.event == LogEvent::Acquired { token(entry).map(|token| format!("token {token}")) } else { None };
     let unknown = entry.newer_fields().into_iter().map(|(name, value)| format!("{name}={value}"));
@@ -86,7 +106,8 @@ fn details(entry: &LogEntry, owner: &Owner) -> String {
     let cause = entry.cause().map(word).filter(|cause| Some(cause) != outcome.as_ref());
     let build = owner.build.map(|build| format!("build {build}"));
     let slot = owner.slot.map(|slot| format!("slot {slot}"));
-    let details: Vec<String> = [outcome, code, cause, token, slot, build, once, unproven, revoked_by(entry)]
+    let by = revoked_by(entry).or_else(|| Some(format!("by {}", Owner::from_members(entry.released_by()?).shown())));
+    let details: Vec<String> = [outcome, code, signal, cause, token, slot, build, once, unproven, by]
         .into_iter()
         .flatten()
         .chain(unknown)

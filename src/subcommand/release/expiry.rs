@@ -17,7 +17,7 @@ pub(super) enum Expiry {
 }
 
 fn entries_of(log: &History, id: ClaimId) -> impl DoubleEndedIterator<Item = &LogEntry> {
-    log.entries.iter().filter(move |entry| entry.id == Some(id))
+    log.entries.iter().filter(move |entry| entry.id == Some(id) && !entry.is_step())
 }
 
 fn is_lost(log: &History, id: ClaimId) -> bool {

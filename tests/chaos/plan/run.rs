@@ -138,6 +138,10 @@ impl RunPlan {
         if self.is_local_first {
             args.push("--local-first".into());
         }
+        // Not drawn, so that a seed means what it has meant.
+        if self.job.run.is_multiple_of(3) {
+            args.push("--keep-stderr".into());
+        }
         args.extend(wait.iter().map(ToString::to_string));
         args.extend(["--report".into(), self.report()]);
         args.extend(["--on-lost", self.on_lost].map(str::to_owned));

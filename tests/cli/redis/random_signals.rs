@@ -85,7 +85,7 @@ impl Case {
                 second.signal = Signal::SIGTERM;
             }
         }
-        Self { tag, line, args: random.pick(&[vec![], vec!["--on-lost", "kill"]]), faults }
+        Self { tag, line, args: random.pick(&[vec![], vec!["--on-lost", "kill"], vec!["--keep-stderr"]]), faults }
     }
 
     fn tree(&self) -> BTreeMap<String, String> {
@@ -124,7 +124,8 @@ impl Case {
         let mut faults = self.faults.iter().peekable();
         let mut is_swept = false;
         until("everything has ended", || {
-            keeper.extend(children(&run.pid().to_string()).into_iter().take(usize::from(keeper.is_empty())));
+            let found = children(&run.pid().to_string()).into_iter().filter(|pid| is_keeper(pid));
+            keeper.extend(found.take(usize::from(keeper.is_empty())));
             let before = self.tree();
             let value = holder(fixture, key);
             for (pid, claim) in &before {

@@ -4,6 +4,7 @@ mod exit_codes;
 mod hold_tree;
 mod hosts;
 mod inheritance;
+mod keep_stderr;
 mod lease;
 mod once;
 mod pause;

@@ -93,7 +93,7 @@ fn a_failure_that_an_earlier_release_has_logged_is_the_last_failure() {
 #[test]
 fn a_log_that_cannot_be_written_does_not_affect_the_lock() {
     let fixture = on_a_server();
-    for side in ["log", "log-open", "log-totals", "log-minor"] {
+    for side in ["log", "log-open", "log-totals", "log-minor", "log-failed"] {
         let name = format!("job:rlock1:{side}:{{job}}");
         fixture.redis::<()>(&["DEL", &name]);
         fixture.redis::<()>(&["RPUSH", &name, "x"]);

@@ -5,6 +5,7 @@ mod agreement;
 mod cancelled_jobs;
 mod ci_pipelines;
 mod claims;
+mod failures;
 mod force_release;
 mod inspect;
 mod monitoring;

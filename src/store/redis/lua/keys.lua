@@ -1,7 +1,7 @@
 -- What every operation reads first, and access to the keys of one lock. script.rs describes the keys and their formats.
 --
 -- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, the wake list of the claim in ARGV[2],
--- three for log.lua, and three for options.lua. A call that takes part in recovery adds awaited, pins, promoted, created
+-- four for log.lua, and three for options.lua. A call that takes part in recovery adds awaited, pins, promoted, created
 -- and cleared.
 -- ARGV: the operation, the claim, its ttl_ms; then
 --   ask (acquire): limit, process (0 or 1), record, wait (0 or 1)
@@ -19,8 +19,8 @@ local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, _, INDEX, WAKE = unpack(KEYS)
 local AWAITED, PINS, PROMOTED, CREATED, CLEARED
 local GRACE = 0
 local LEAST_GRACE_LEFT = 0
-if #KEYS == 20 then
-  AWAITED, PINS, PROMOTED, CREATED, CLEARED = unpack(KEYS, 16)
+if #KEYS == 21 then
+  AWAITED, PINS, PROMOTED, CREATED, CLEARED = unpack(KEYS, 17)
   GRACE = tonumber(ARGV[8])
   LEAST_GRACE_LEFT = tonumber(ARGV[9])
 end

@@ -3,9 +3,9 @@
 -- It takes the first four arguments and leaves the others to keys.lua: the most entries, their greatest age in
 -- milliseconds, that of the totals, and the note (JSON that starts with its result), which may be empty.
 --
--- LOG is a stream whose entries have one field of JSON, and MINOR the same for minor entries. TOTALS is JSON. OPEN has a
--- copy of each holder whose run is not counted yet: the key itself expires with its last lease, and would take the
--- record of that loss with it.
+-- LOG is a stream whose entries have one field of JSON, MINOR the same for minor entries, and FAILED for copies of the
+-- last failures. TOTALS is JSON. OPEN has a copy of each holder whose run is not counted yet: the key itself expires with
+-- its last lease, and would take the record of that loss with it.
 
 local log = {}
 do
@@ -13,12 +13,14 @@ do
   local OPEN = KEYS[10]
   local TOTALS = KEYS[11]
   local MINOR = KEYS[12]
+  local FAILED = KEYS[13]
   local MOST, AGE, TOTALS_AGE, NOTE, OPERATION, CLAIM = unpack(ARGV, 1, 6)
   -- A renewal may restore its expired claim, so that run is not over yet.
   local RENEWING = OPERATION == 'renew' and CLAIM
   local BUCKETS = { 100, 1000, 10000, 60000, 300000, 900000, 3600000, 14400000, 86400000 }
   local REMEMBERED = 32 * 13
   local MOST_MINOR = 500
+  local KEPT_FAILURES = 20
   local FAILURE_AGE = 34560000000
   local LONGEST_AGE = string.format('%.0f', math.max(tonumber(TOTALS_AGE), FAILURE_AGE))
   local has_expiry = {}
@@ -31,7 +33,7 @@ do
   end
 
   local function append(stream, json)
-    local most = stream == MINOR and math.min(tonumber(MOST), MOST_MINOR) or MOST
+    local most = stream == MINOR and math.min(tonumber(MOST), MOST_MINOR) or stream == FAILED and KEPT_FAILURES or MOST
     sequence = sequence + 1
     local added = redis.pcall('XADD', stream, 'MAXLEN', most, string.format('%.0f-%.0f', id_ms, sequence), 'entry', json)
     -- The clock was set back.
@@ -128,10 +130,25 @@ do
     return false
   end
 
-  -- Totals::add. The entry is logged as the text that it came as: cjson would round its token.
-  local function count_run(json, now)
-    local entry = cjson.decode(json)
-    local totals = read_totals()
+  -- Totals::add_step. Returns whether the step has failed.
+  local function add_step(totals, entry, json, now)
+    local slot = entry.limit == 0 and 'reader_failure' or 'writer_failure'
+    local has_failed = entry.outcome ~= 'ran' or entry.code ~= 0 or entry.cause ~= nil
+    local failure = totals[slot] and cjson.decode(totals[slot])
+    if has_failed then
+      totals[slot] = with_members(json, '"at_ms":%.0f', now)
+    elseif failure and failure.event == 'step' and failure.id ~= entry.id then
+      totals[slot] = nil
+    end
+    return has_failed
+  end
+
+  local function without_result(json)
+    return (string.gsub(json, '^{"result":"[%a_]*",', '{'))
+  end
+
+  -- Totals::add_run. Returns the entry as it is to be logged, and whether it counts a failure.
+  local function add_run(totals, entry, json, now)
     local tag = string.sub(entry.id, -12) .. ' '
     local is_finished = entry.event == 'finished'
     local was_lost = string.find(totals.lost, tag, 1, true)
@@ -146,19 +163,42 @@ do
     end
     local has_ended_itself = entry.result == 'succeeded' or entry.result == 'failed'
     local is_news = not entry.held_ms or has_ended_itself or entry.renewals and not was_lost
-    if is_open or is_finished and is_news then
-      json = add_to_counts(totals, entry, json, now)
-      if not (was_lost and entry.result == 'succeeded' and has_failure_besides(totals, entry.id)) then
-        track_health(totals, entry, json, now)
-      end
+    if not (is_open or is_finished and is_news) then
+      return without_result(json), false
+    end
+    json = add_to_counts(totals, entry, json, now)
+    if not (was_lost and entry.result == 'succeeded' and has_failure_besides(totals, entry.id)) then
+      track_health(totals, entry, json, now)
+    end
+    return json, not is_skip(entry) and entry.result ~= 'succeeded' and entry.result ~= 'released'
+  end
+
+  -- Totals::add. The entry is logged as the text that it came as: cjson would round its token.
+  local function count_run(json, now)
+    local entry = cjson.decode(json)
+    local totals = read_totals()
+    -- It is the last member.
+    local stderr_at = entry.stderr and string.find(json, ',"stderr":"', 1, true)
+    local stderr = stderr_at and string.sub(json, stderr_at) or '}'
+    local has_failed
+    json = string.sub(json, 1, -#stderr - 1) .. '}'
+    if entry.event == 'step' then
+      json = without_result(json)
+      has_failed = add_step(totals, entry, json, now)
     else
-      json = string.gsub(json, '^{"result":"[%a_]+",', '{')
+      json, has_failed = add_run(totals, entry, json, now)
+    end
+    if not json then
+      return
     end
     totals.kept_ms = tonumber(TOTALS_AGE)
     write_totals(totals)
     append(is_skip(entry) and MINOR or LOG, json)
+    if has_failed then
+      append(FAILED, string.sub(json, 1, -2) .. stderr)
+    end
     -- Redis 6.0 has no MINID; there, old entries stay until the stream is full or expires.
-    for _, stream in ipairs({ LOG, MINOR }) do
+    for _, stream in ipairs({ LOG, MINOR, FAILED }) do
       redis.pcall('XTRIM', stream, 'MINID', string.format('%.0f', math.max(now - AGE, 0)))
     end
   end

@@ -7,7 +7,7 @@
 
 local options = {}
 do
-  local SLOTS, BUILD, DISPLACED = unpack(KEYS, 13, 15)
+  local SLOTS, BUILD, DISPLACED = unpack(KEYS, 14, 16)
   local BUILD_AGE = 34560000000
   -- The entry that has each slot. Grants keep it current, since one operation may serve many waiters.
   local taken = nil

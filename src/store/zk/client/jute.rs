@@ -60,6 +60,8 @@ pub(crate) enum Packet<'a> {
     },
     /// Creates a node in a transaction that then fails. The code is [`BAD_VERSION`] if nothing else is in the way.
     TryCreate(NewNode<'a>),
+    /// Makes all of these creations, writes and deletions, or none.
+    Transaction(&'a [Self]),
     Exists(&'a str),
     GetAcl(&'a str),
     Delete {
@@ -162,6 +164,7 @@ impl Packet<'_> {
                 op(14).part(13).text(sibling).int(version).part(1).node(node).part(-1)
             }
             Self::TryCreate(node) => op(14).part(1).node(node).part(13).text(node.path).int(NO_VERSION).part(-1),
+            Self::Transaction(parts) => parts.iter().fold(op(14), JuteWriter::change).part(-1),
             Self::Exists(path) => op(3).text(path).flag(false),
             Self::GetAcl(path) => op(6).text(path),
             Self::Delete { path, version } => op(2).text(path).int(version),
@@ -192,7 +195,7 @@ impl Packet<'_> {
             Self::GetAcl(_) => node.acl = (0..from.int()?).map(|_| from.acl_entry()).collect::<Option<_>>()?,
             Self::GetChildren { .. } => node.children = (0..from.int()?).map(|_| from.text()).collect::<Option<_>>()?,
             // Each part of a failed transaction has the type -1; those before the failure have the code 0.
-            Self::CreateBeside { .. } | Self::TryCreate(_) => {
+            Self::CreateBeside { .. } | Self::TryCreate(_) | Self::Transaction(_) => {
                 while from.int()? == -1 {
                     let _is_last = from.take::<1>()?;
                     let _header_code = from.int()?;
@@ -240,6 +243,16 @@ impl JuteWriter {
     /// The header of one operation in a transaction; -1 ends the transaction.
     fn part(self, op: i32) -> Self {
         self.int(op).flag(op == -1).int(-1)
+    }
+
+    /// One operation of a [`Packet::Transaction`].
+    fn change(self, packet: &Packet<'_>) -> Self {
+        match *packet {
+            Packet::Create(node) => self.part(1).node(node),
+            Packet::SetData { path, data, version } => self.part(5).text(path).bytes(data).int(version),
+            Packet::Delete { path, version } => self.part(2).text(path).int(version),
+            _ => self,
+        }
     }
 
     fn node(self, NewNode { path, data, acl, mode }: NewNode<'_>) -> Self {

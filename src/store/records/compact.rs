@@ -1,0 +1,105 @@
+//! Replaces the items of a log by a new head, and applies its bounds. Each round is one transaction.
+
+use super::history::{StoredLog, read_old};
+use super::log::{Head, OldLog, Part};
+use super::name::HEAD;
+use super::read::{read, read_all, spelling};
+use super::time::{self, Now};
+use super::{ABSENT, Change, MOST_AT_ONCE, RecordName, RecordStore, envelope};
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::{StoreError, StoreResult};
+
+/// Fewer items are not worth a new version of the head.
+const LEAST_ITEMS: usize = 16;
+/// The most that a round does: items, and for each stream the parts that it writes and those that it deletes.
+const MOST_ITEMS: usize = MOST_AT_ONCE - 1 - 2 * (MOST_WRITTEN + MOST_DELETED);
+const MOST_WRITTEN: usize = 4;
+const MOST_DELETED: usize = 5;
+
+/// Compacts the log of `key` if it has enough items.
+pub(super) fn compact(store: &mut impl RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<()> {
+    let log = StoredLog::read(store, &spelling(store, key), deadline)?;
+    compact_read(store, key, log, deadline)
+}
+
+fn compact_read(store: &mut impl RecordStore, key: &Key, mut log: StoredLog, deadline: BootInstant) -> StoreResult<()> {
+    if log.items.len() < LEAST_ITEMS {
+        return Ok(());
+    }
+    let name = &spelling(store, key);
+    let now = Now::of(store, deadline)?;
+    let old = match read_old(store, name, deadline) {
+        // It is needed only for a claim that both versions have handled.
+        Err(StoreError::Config(_) | StoreError::ProcessLimit(_)) => OldLog::default(),
+        old => old?,
+    };
+    while log.items.len() >= LEAST_ITEMS {
+        let mut changes = log.count(MOST_ITEMS, &old);
+        let is_last = log.items.len() < LEAST_ITEMS;
+        if log.items.is_empty() && log.head.has_open_runs() {
+            log.head.settle(&store.inspect(key, deadline)?.holders, time::now_ms(store), &old);
+        }
+        changes.extend(move_parts(store, name, &mut log.head, now, deadline)?);
+        changes.push(Change::put(RecordName::in_log(name, HEAD), log.version, envelope::encode(&log.head, None)));
+        let is_stored = store.commit(&changes, deadline)?;
+        // After a conflict, the run that was faster goes on.
+        if !is_stored || is_last {
+            break;
+        }
+        log = StoredLog::read(store, name, deadline)?;
+    }
+    Ok(())
+}
+
+/// The changes that delete the parts beyond the bounds, and write the new ones.
+fn move_parts(
+    store: &mut impl RecordStore,
+    key: &str,
+    head: &mut Head,
+    now: Now,
+    deadline: BootInstant,
+) -> StoreResult<Vec<Change>> {
+    let oldest_ms = head.expire(now.earliest_ms);
+    let mut changes = Vec::new();
+    for (at, (stream, most)) in head.streams.iter_mut().zip(head.bounds.of_streams()).enumerate() {
+        for _ in 0..MOST_DELETED {
+            let Some(name) = stream.oldest_leaf(at).map(|leaf| RecordName::in_parts(key, &leaf)) else { break };
+            let (record, part): (_, Part) = read(store, &name, deadline)?;
+            let is_dropped = stream.drop_oldest(&part, most, oldest_ms);
+            if !is_dropped {
+                break;
+            }
+            changes.extend((record.version != ABSENT).then(|| Change::delete(name, record.version)));
+        }
+        for (leaf, part) in std::iter::from_fn(|| stream.seal(at, most)).take(MOST_WRITTEN) {
+            let name = RecordName::in_parts(key, &leaf);
+            // A head that was deleted by hand has left its parts behind.
+            let version = store.read_record(&name, deadline)?.version;
+            changes.push(Change::put(name, version, envelope::encode(&part, None)));
+        }
+    }
+    Ok(changes)
+}
+
+/// Deletes the log of `key` if it has expired, and returns whether it did. Otherwise compacts it.
+pub(super) fn sweep(store: &mut impl RecordStore, key: &Key, now: Now, deadline: BootInstant) -> StoreResult<bool> {
+    let name = &spelling(store, key);
+    let mut log = StoredLog::read(store, name, deadline)?;
+    if log.items.len() >= LEAST_ITEMS {
+        return compact_read(store, key, log, deadline).map(|()| false);
+    }
+    let mut deletions = log.count(usize::MAX, &OldLog::default());
+    if log.head.expires_ms() > now.earliest_ms {
+        return Ok(false);
+    }
+    if log.version != ABSENT {
+        let parts = read_all(store, &RecordName::in_parts(name, ""), |_| true, deadline)?;
+        let parts: Vec<_> = parts.into_iter().map(|(name, part)| Change::delete(name, part.version)).collect();
+        for chunk in parts.chunks(MOST_AT_ONCE) {
+            store.commit(chunk, deadline)?;
+        }
+        deletions.push(Change::delete(RecordName::in_log(name, HEAD), log.version));
+    }
+    Ok(!deletions.is_empty() && store.commit(&deletions, deadline)?)
+}

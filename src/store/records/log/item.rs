@@ -1,0 +1,114 @@
+//! What one claim appends to a log. It is stored as plain JSON, which compression would not make smaller.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::claim::{ClaimId, Limit};
+use crate::clock::ms;
+use crate::history::{LogEntry, LogEvent, MOST_MINOR_ENTRIES, Retention, RunResult};
+
+const FORMAT: u32 = 2;
+
+/// A run whose end is not logged yet.
+#[derive(Clone, Serialize, Deserialize)]
+pub(in crate::store::records) struct OpenRun {
+    pub(in crate::store::records) grant: LogEntry,
+    /// The latest end of its lease that the log knows of. Renewals are not logged.
+    pub(in crate::store::records) until_ms: u64,
+}
+
+impl OpenRun {
+    pub(super) fn loss(&self, at_ms: u64) -> LogEntry {
+        let held_ms = Some(self.until_ms.min(at_ms).saturating_sub(self.grant.at_ms));
+        let result = Some(RunResult::Lost);
+        LogEntry { at_ms, event: LogEvent::Lost, result, held_ms, waited_ms: None, ..self.grant.clone() }
+    }
+
+    pub(super) fn is_exclusive(&self) -> bool {
+        self.grant.limit.is_some_and(Limit::is_exclusive)
+    }
+}
+
+/// A holder has given up its key.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(in crate::store::records) struct Release {
+    pub(in crate::store::records) id: ClaimId,
+    pub(in crate::store::records) at_ms: u64,
+    /// For how long it keeps the key beyond that.
+    pub(in crate::store::records) kept_ms: u64,
+}
+
+/// A [`Retention`] as it is stored.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::store::records) struct Bounds {
+    entries: usize,
+    pub(super) age_ms: u64,
+}
+
+impl From<Retention> for Bounds {
+    fn from(retention: Retention) -> Self {
+        Self { entries: retention.entries, age_ms: ms(retention.age) }
+    }
+}
+
+/// What an item without bounds means. It is part of the format, whatever the options default to.
+impl Default for Bounds {
+    fn default() -> Self {
+        Self { entries: 64, age_ms: 7 * 86_400_000 }
+    }
+}
+
+impl Bounds {
+    pub(super) fn retention(self) -> Retention {
+        Retention { entries: self.entries, age: Duration::from_millis(self.age_ms) }
+    }
+
+    /// The most major entries, and the most minor ones.
+    pub(in crate::store::records) fn of_streams(self) -> [usize; 2] {
+        [self.entries, self.entries.min(MOST_MINOR_ENTRIES)]
+    }
+
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(in crate::store::records) struct Item {
+    rlock: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::store::records) grant: Option<OpenRun>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::store::records) note: Option<LogEntry>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::store::records) release: Option<Release>,
+    #[serde(default, skip_serializing_if = "Bounds::is_default")]
+    pub(in crate::store::records) bounds: Bounds,
+}
+
+impl Item {
+    pub(in crate::store::records) fn empty(bounds: Bounds) -> Self {
+        Self { rlock: FORMAT, grant: None, note: None, release: None, bounds }
+    }
+
+    pub(in crate::store::records) fn is_empty(&self) -> bool {
+        self.grant.is_none() && self.note.is_none() && self.release.is_none()
+    }
+
+    /// The time of the last thing that it tells of.
+    pub(super) fn at_ms(&self) -> u64 {
+        let entries = self.grant.iter().map(|run| &run.grant).chain(&self.note);
+        entries.map(|entry| entry.at_ms).chain(self.release.map(|release| release.at_ms)).max().unwrap_or(0)
+    }
+
+    pub(in crate::store::records) fn encode(&self) -> Vec<u8> {
+        // Only a map whose keys are not strings could fail.
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    /// `None` if the value is damaged, or in a later format.
+    pub(in crate::store::records) fn decode(value: &[u8]) -> Option<Self> {
+        serde_json::from_slice(value).ok().filter(|item: &Self| item.rlock == FORMAT)
+    }
+}

@@ -1,0 +1,53 @@
+//! A log of version 1: one record, which release 0.2.0 rewrites with each run. Later releases only read it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::OpenRun;
+use crate::claim::ClaimId;
+use crate::history::{History, LogEntry, Totals};
+use crate::store::records::envelope::Content;
+
+#[derive(Default, Serialize, Deserialize)]
+pub(in crate::store::records) struct OldLog {
+    /// How long the last writer keeps entries.
+    age_ms: u64,
+    totals: Totals,
+    open: BTreeMap<ClaimId, OpenRun>,
+    entries: Vec<LogEntry>,
+}
+
+impl Content for OldLog {
+    const VERSION: u32 = 1;
+}
+
+impl OldLog {
+    pub(super) fn open_run(&self, id: ClaimId) -> Option<&OpenRun> {
+        self.open.get(&id)
+    }
+
+    pub(super) fn open_runs(&self) -> impl Iterator<Item = ClaimId> {
+        self.open.keys().copied()
+    }
+
+    pub(super) fn has_finished(&self, id: ClaimId) -> bool {
+        self.totals.has_finished(id)
+    }
+
+    /// Counts those of these runs as lost that are open.
+    pub(super) fn close<'a>(&mut self, ids: impl Iterator<Item = &'a ClaimId>, now_ms: u64) {
+        let runs = ids.filter_map(|id| self.open.remove(id));
+        let mut losses: Vec<_> = runs.map(|run| run.loss(run.until_ms.min(now_ms))).collect();
+        losses.sort_by_key(|loss| loss.at_ms);
+        self.entries.extend(losses.into_iter().filter_map(|loss| self.totals.add(loss, true)));
+    }
+
+    pub(super) fn into_history(mut self, now_ms: u64) -> History {
+        let oldest_ms = now_ms.saturating_sub(self.age_ms);
+        self.entries.retain(|entry| entry.at_ms >= oldest_ms);
+        self.totals.keep_failures(&self.entries);
+        self.totals.forget_failures_before(oldest_ms);
+        History { entries: self.entries, totals: self.totals, now_ms }
+    }
+}

@@ -1,0 +1,81 @@
+//! The entries of one kind. The latest are in the head, and the others in parts that are written once.
+
+use serde::{Deserialize, Serialize};
+
+use crate::history::LogEntry;
+use crate::store::records::envelope::Content;
+
+/// How many entries a part has.
+const PART: usize = 32;
+
+/// Entries with their numbers, which order them among those of the other stream.
+#[derive(Default, Serialize, Deserialize)]
+pub(in crate::store::records) struct Part(pub(super) Vec<(u64, LogEntry)>);
+
+impl Content for Part {
+    const VERSION: u32 = 2;
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(in crate::store::records) struct Stream {
+    /// The numbers of its oldest part, and of the next one.
+    first: u32,
+    next: u32,
+    recent: Part,
+}
+
+/// The name of a part of the stream at `index`.
+fn leaf(index: usize, number: u32) -> String {
+    format!("{index}-{number:08x}")
+}
+
+impl Stream {
+    pub(super) fn push(&mut self, number: u64, entry: LogEntry) {
+        self.recent.0.push((number, entry));
+    }
+
+    pub(super) fn recent(&self) -> &[(u64, LogEntry)] {
+        &self.recent.0
+    }
+
+    pub(super) fn forget_before(&mut self, oldest_ms: u64) {
+        self.recent.0.retain(|(_, entry)| entry.at_ms >= oldest_ms);
+    }
+
+    /// The number of the oldest part that has any of the `newest` entries.
+    fn first_of(&self, newest: usize) -> u32 {
+        let count = newest.saturating_sub(self.recent.0.len()).div_ceil(PART);
+        self.next.saturating_sub(count.try_into().unwrap_or(u32::MAX)).max(self.first)
+    }
+
+    /// The names of the parts that have any of the `newest` entries. The stream is at `index` in its head.
+    pub(in crate::store::records) fn leaves(&self, index: usize, newest: usize) -> impl Iterator<Item = String> {
+        (self.first_of(newest)..self.next).map(move |number| leaf(index, number))
+    }
+
+    pub(in crate::store::records) fn oldest_leaf(&self, index: usize) -> Option<String> {
+        (self.first < self.next).then(|| leaf(index, self.first))
+    }
+
+    /// Gives up the `oldest` part, unless it has one of the `most` entries that is from `oldest_ms` or later.
+    pub(in crate::store::records) fn drop_oldest(&mut self, oldest: &Part, most: usize, oldest_ms: u64) -> bool {
+        let is_spare = self.first < self.first_of(most) || oldest.0.iter().all(|(_, entry)| entry.at_ms < oldest_ms);
+        self.first += u32::from(is_spare);
+        is_spare
+    }
+
+    /// Takes a full part out of the head, and returns it with its name.
+    pub(in crate::store::records) fn seal(&mut self, index: usize, most: usize) -> Option<(String, Part)> {
+        let entries = &mut self.recent.0;
+        // With parts before them, this would leave a gap.
+        if self.first == self.next {
+            entries.drain(..entries.len().saturating_sub(most));
+        }
+        if entries.len() < PART {
+            return None;
+        }
+        let number = self.next;
+        self.next = number.checked_add(1)?;
+        Some((leaf(index, number), Part(entries.drain(..PART).collect())))
+    }
+}

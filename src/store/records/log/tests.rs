@@ -1,0 +1,114 @@
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::Index;
+use serde_json::json;
+
+use super::*;
+use crate::claim::Limit;
+use crate::exit::ExitKind;
+use crate::store::records::envelope;
+
+fn id(claim: u64) -> ClaimId {
+    ClaimId::from_bits(claim.into())
+}
+
+fn grant(claim: u64, limit: Limit) -> Item {
+    let event = LogEvent::Acquired;
+    let id = Some(id(claim));
+    let grant = LogEntry { at_ms: claim, event, id, limit: Some(limit), token: Some(claim), ..LogEntry::default() };
+    let mut item = Item::empty(Bounds::default());
+    item.grant = Some(OpenRun { grant, until_ms: claim + 10 });
+    item
+}
+
+fn end(claim: u64, result: RunResult) -> Item {
+    let note = LogEntry { at_ms: claim, id: Some(id(claim)), held_ms: Some(1), ..LogEntry::finished(ExitKind::Ok, 0) };
+    let mut item = Item::empty(Bounds::default());
+    item.note = Some(LogEntry { result: Some(result), ..note });
+    item.release = Some(Release { id: id(claim), at_ms: claim, kept_ms: 0 });
+    item
+}
+
+fn head_of(items: &[Item], old: &OldLog) -> Head {
+    let mut head = Head::default();
+    for item in items {
+        head.add(item, old);
+    }
+    head
+}
+
+/// The runs of a key that nobody holds.
+fn runs(head: Head, old: OldLog) -> BTreeMap<RunResult, u64> {
+    let missing: Vec<_> = head.open_runs(&old).collect();
+    head.into_history(Vec::new(), old, &missing, 99).totals.runs
+}
+
+#[test]
+fn a_grant_that_is_logged_late_ends_no_later_run() {
+    let items =
+        [grant(2, Limit::EXCLUSIVE), grant(1, Limit::EXCLUSIVE), end(2, RunResult::Succeeded), grant(3, Limit::SHARED)];
+    let head = head_of(&items, &OldLog::default());
+    assert_eq!(head.totals.runs, [(RunResult::Succeeded, 1), (RunResult::Lost, 1)].into());
+}
+
+#[test]
+fn a_reader_that_died_is_closed_but_not_one_whose_end_was_on_its_way() {
+    let old = &OldLog::default();
+    let mut head = head_of(&[grant(1, Limit::SHARED), grant(2, Limit::SHARED)], old);
+    head.settle(&[], 11, old);
+    head.add(&end(2, RunResult::Succeeded), old);
+    head.settle(&[], 12, old);
+    assert!(!head.has_open_runs() && head.missing.is_empty());
+    assert_eq!(head.totals.runs, [(RunResult::Succeeded, 1), (RunResult::Lost, 1)].into());
+}
+
+#[test]
+fn a_claim_that_one_version_acquires_and_the_other_releases_counts_once() {
+    let old = |open, totals| {
+        serde_json::from_value::<OldLog>(json!({"age_ms": 99, "totals": totals, "open": open, "entries": []})).unwrap()
+    };
+    let released = BTreeMap::from([(RunResult::Released, 1)]);
+    let acquired_there = old(json!({id(1).to_string(): grant(1, Limit::EXCLUSIVE).grant}), json!({}));
+    assert_eq!(runs(head_of(&[end(1, RunResult::Released)], &acquired_there), acquired_there), released);
+
+    let mut totals = Totals::default();
+    totals.add(end(1, RunResult::Released).note.unwrap(), false);
+    let released_there = old(json!({}), json!(totals));
+    assert_eq!(runs(head_of(&[grant(1, Limit::EXCLUSIVE)], &released_there), released_there), released);
+}
+
+proptest! {
+    /// Each run says whether it dies, and how often each of its items is repeated after a lost reply.
+    #[test]
+    fn each_run_counts_once_and_parts_lose_no_entry(runs in vec((any::<bool>(), 1..3_usize), 1..60)) {
+        let old = &OldLog::default();
+        let mut items = Vec::new();
+        for (claim, &(dies, repeats)) in (1..).zip(&runs) {
+            items.extend((0..repeats).map(|_| grant(claim, Limit::EXCLUSIVE)));
+            items.extend((0..if dies { 0 } else { repeats }).map(|_| end(claim, RunResult::Succeeded)));
+        }
+        let mut stored = Head::default();
+        let mut parts = Vec::new();
+        for item in &items {
+            stored.add(&Item::decode(&item.encode()).unwrap(), old);
+            parts.extend(stored.streams[0].seal(0, 64));
+            stored = envelope::decode(&envelope::encode(&stored, None)).unwrap();
+        }
+        let needed: Vec<_> = stored.streams[0].leaves(0, 64).collect();
+        let parts = parts.into_iter().filter(|(leaf, _)| needed.contains(leaf)).map(|(_, part)| part).collect();
+        let missing: Vec<_> = stored.open_runs(old).collect();
+        let history = stored.into_history(parts, OldLog::default(), &missing, 99);
+        let deaths = runs.iter().filter(|(dies, _)| *dies).count() as u64;
+        prop_assert_eq!(history.totals.runs.get(&RunResult::Lost).copied().unwrap_or(0), deaths);
+        prop_assert_eq!(history.totals.count(), runs.len() as u64);
+        prop_assert_eq!(history, head_of(&items, old).into_history(Vec::new(), OldLog::default(), &missing, 99));
+    }
+
+    #[test]
+    fn a_damaged_item_causes_no_panic(at: Index, byte: u8) {
+        let mut value = end(1, RunResult::Failed).encode();
+        prop_assert!(Item::decode(&value[..at.index(value.len())]).is_none());
+        *at.get_mut(&mut value) = byte;
+        runs(head_of(Item::decode(&value).as_slice(), &OldLog::default()), OldLog::default());
+    }
+}

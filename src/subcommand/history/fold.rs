@@ -1,0 +1,44 @@
+//! The lines of `history`. At a terminal, consecutive skips share one, so that they do not push the runs off the screen.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::history::{LogEntry, word};
+
+pub(super) struct Line<'a> {
+    pub(super) key: &'a str,
+    pub(super) entry: LogEntry,
+    /// If the entry is the last of several skips.
+    pub(super) folded: Option<Folded>,
+}
+
+pub(super) struct Folded {
+    /// When the first was logged.
+    pub(super) since_ms: u64,
+    /// How many there were for each reason.
+    pub(super) counts: BTreeMap<String, usize>,
+}
+
+/// A line for each entry.
+pub(super) fn unfolded(key: &str, entries: impl IntoIterator<Item = LogEntry>) -> Vec<Line<'_>> {
+    entries.into_iter().map(|entry| Line { key, entry, folded: None }).collect()
+}
+
+pub(super) fn folded<'a>(key: &'a str, entries: &[LogEntry]) -> Vec<Line<'a>> {
+    // A run with `--once` is granted the key before it is skipped.
+    let skipped: BTreeSet<_> = entries.iter().filter(|entry| entry.is_skip()).map(|entry| entry.id).collect();
+    let is_of_skip = |entry: &LogEntry| entry.is_minor() && skipped.contains(&entry.id);
+    let mut lines = Vec::new();
+    for group in entries.chunk_by(|one, next| is_of_skip(one) && is_of_skip(next)) {
+        let skips: Vec<_> = group.iter().filter(|entry| entry.is_skip()).collect();
+        let [first, .., last] = skips[..] else {
+            lines.extend(unfolded(key, group.iter().cloned()));
+            continue;
+        };
+        let mut counts = BTreeMap::new();
+        for skip in skips {
+            *counts.entry(skip.cause().map_or_else(|| word(skip.verdict()), word)).or_default() += 1;
+        }
+        lines.push(Line { key, entry: last.clone(), folded: Some(Folded { since_ms: first.at_ms, counts }) });
+    }
+    lines
+}

@@ -1,0 +1,91 @@
+//! `--keep-stderr`.
+
+use std::fmt::Write as _;
+use std::io::Read as _;
+use std::process::Stdio;
+
+use kit::{Killed, full_pipe, until};
+use serde_json::Value;
+
+use super::Fixture;
+
+/// What `history` has of the stderr of each run that has ended.
+fn kept(fixture: &Fixture) -> Vec<Value> {
+    fixture.through("sh", &["-c", "$R history --json job > history"]).done().code(0);
+    let ends = fixture.reports("history").into_iter().filter(|entry| entry["event"] == "finished");
+    ends.map(|entry| entry["stderr"].clone()).collect()
+}
+
+fn numbers(last: u32) -> String {
+    (1..=last).fold(String::new(), |mut text, number| {
+        writeln!(text, "{number}").unwrap();
+        text
+    })
+}
+
+#[test]
+fn only_the_end_of_a_failure_is_kept_and_all_is_passed_on() {
+    let fixture = Fixture::new();
+    let script = "$R run -k job --keep-stderr -c 'echo fine >&2' 2> all; $R run -k job -c 'echo no >&2; exit 2' 2>> all
+        $R run -k job --keep-stderr -c 'echo out; seq 300000 >&2; exit 3' 2>> all";
+    fixture.through("sh", &["-c", script]).done().is(3, "out\n");
+    let all = numbers(300_000);
+    assert!(std::fs::read_to_string(fixture.path("all")).unwrap() == format!("fine\nno\n{all}"));
+    assert_eq!(kept(&fixture), [Value::Null, Value::Null, all[all.len() - 2048..].into()]);
+}
+
+#[test]
+fn control_characters_are_shown_as_text() {
+    let fixture = Fixture::new();
+    fixture.write("config", "keep-stderr = true");
+    let line = r#"printf '\033[2Jred\r\377\n","stderr":"x\n' >&2; exit 1"#;
+    fixture.run("job", &["--config=config", "-c", line]).done().code(1);
+    let table = fixture.rlock(["history", "--failed", "job"]).done().code(0).stdout;
+    assert!(table.ends_with("failed, exit 1, stderr: \\x1b[2Jred\\r\u{fffd}\\n\",\"stderr\":\"x\n"), "{table}");
+    assert_eq!(table.lines().count(), 2);
+}
+
+#[test]
+fn a_blocked_reader_delays_neither_the_kill_nor_the_release_and_loses_nothing() {
+    for (ending, code) in [("exit 4", 4), ("sleep 600", 124)] {
+        let fixture = Fixture::new();
+        let (mut reader, writer) = full_pipe();
+        let line = format!("seq 5000 >&2; {ending}");
+        let mut command = fixture.run("job", &["--keep-stderr", "--max-runtime=3s", "-c", &line]);
+        let mut run = Killed(command.0.stdout(Stdio::null()).stderr(writer).spawn().unwrap());
+        drop(command);
+        assert_eq!(until("rlock exits", || run.0.try_wait().unwrap()).code(), Some(code));
+        assert!(!fixture.is_held("job"));
+        assert!(kept(&fixture)[0].as_str().unwrap().ends_with("\n4999\n5000\n"));
+        let mut all = String::new();
+        reader.read_to_string(&mut all).unwrap();
+        assert!(all.contains(&numbers(5000)[..4000]) && all.contains("\n4999\n5000\n"), "{ending}");
+    }
+}
+
+#[test]
+fn a_background_process_keeps_its_stderr_but_not_the_lock_or_stdout() {
+    let fixture = Fixture::new();
+    fixture.fifo("go");
+    let line = "(read x < go; echo late >&2) > /dev/null & echo early >&2; exit 1";
+    let script = format!("x=$($R run -k job --keep-stderr -c '{line}' 2> all)");
+    fixture.through("sh", &["-c", &script]).done().is(1, "");
+    assert!(!fixture.is_held("job"));
+    assert_eq!(kept(&fixture), ["early\n"]);
+    fixture.go();
+    until("the rest arrives", || fixture.lines("all") == ["early", "late"]);
+}
+
+#[test]
+fn a_command_whose_reader_has_left_gets_sigpipe() {
+    let fixture = Fixture::new();
+    let script = "$R run -k job --keep-stderr --report report -c 'exec yes >&2' 2>&1 | head -n 1";
+    fixture.through("sh", &["-c", script]).done().is(0, "y\n");
+    assert_eq!(fixture.report()["signal"], 13);
+}
+
+#[test]
+fn without_a_log_it_says_so() {
+    let done = Fixture::new().run("job", &["--keep-stderr", "--log-entries=0", "true"]).done();
+    done.assert_only_message(0, "--keep-stderr has no effect without a log");
+}

@@ -1,0 +1,122 @@
+//! What failed last night: the log and the metrics keep failures, and say what they were.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use super::Fixture;
+use super::acquire_release::acquire;
+use crate::support::sandbox::ELSEWHERE;
+use crate::support::tmux::raw;
+
+/// These fields of each line that rlock prints.
+fn fields<const N: usize>(fixture: &Fixture, line: &str, names: [&str; N]) -> Value {
+    fixture.through("sh", &["-c", &format!("$R {line} --json > output")]).done().code(0);
+    fixture.reports("output").iter().map(|entry| json!(names.map(|name| &entry[name])[..])).collect()
+}
+
+fn script(fixture: &Fixture, text: &str) {
+    fixture.through("sh", &["-c", &format!("{text}; true")]).done().code(0);
+}
+
+#[test]
+fn successes_do_not_push_out_the_last_twenty_failures() {
+    let fixture = Fixture::new();
+    script(&fixture, "for code in $(seq 22); do $R run -k job -c \"exit $code\"; done");
+    script(&fixture, "for turn in $(seq 40); do $R run -k job true; done");
+    let codes: Vec<_> = (3..=22).map(|code| [code]).collect();
+    assert_eq!(fields(&fixture, "history --failed job", ["code"]), json!(codes));
+    assert_eq!(fields(&fixture, "stats", ["failed", "succeeded", "cut_off"]), json!([[20, 21, 21]]));
+    fixture.run("job", &["--log-max-age=1ms", "true"]).done().is(0, "");
+    assert_eq!(fields(&fixture, "history --failed job", ["code"]), json!([]));
+}
+
+#[test]
+fn steps_are_logged_and_their_job_counts_once() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.capabilities().detached);
+    let job = |steps: &[(&str, i32)]| {
+        let claim = acquire(&fixture, &[]);
+        for (line, code) in steps {
+            fixture.through("sh", &["-c", line]).env("RLOCK_CLAIM", &claim).done().code(*code);
+        }
+        fixture.rlock(["release", &claim]).done().is(0, "");
+    };
+    let has_failure = || !fields(&fixture, "stats", ["last_failure_at"])[0][0].is_null();
+    job(&[
+        ("$R run -k job --keep-stderr -c 'echo why >&2; $R run -k job false; exit 43'", 43),
+        ("$R run -k job no-such-command", 127),
+        ("$R run -k job true", 0),
+    ]);
+    let failed = json!([["step", 43, "why\n"], ["step", 127, null]]);
+    assert_eq!(fields(&fixture, "history --failed job", ["event", "code", "stderr"]), failed);
+    assert_eq!(fields(&fixture, "history job", ["event"]).to_string().matches("step").count(), 3);
+    assert_eq!(fields(&fixture, "stats", ["runs", "released"]), json!([[1, 1]]));
+    assert!(has_failure(), "a later step of the same job mends nothing");
+    job(&[("$R run -k job true", 0)]);
+    assert!(!has_failure());
+    assert_eq!(fields(&fixture, "stats", ["runs", "last_success_at"]), json!([[2, null]]));
+}
+
+#[test]
+fn the_signal_that_killed_a_command_is_named() {
+    let fixture = Fixture::new();
+    script(&fixture, "$R run -k job -c 'kill -KILL $$'; $R run -k job -c 'exit 137'");
+    assert_eq!(fields(&fixture, "history --failed job", ["code", "signal"]), json!([[137, 9], [137, null]]));
+    let table = fixture.rlock(["history", "job"]).done().code(0).stdout;
+    assert_eq!(table.matches("failed, exit 137, killed by SIGKILL\n").count(), 1, "{table}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_release_on_another_host_is_logged_with_its_author() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.capabilities().detached);
+    let claim = acquire(&fixture, &[]);
+    let renamed = ["unshare", "--uts", "sh", "-c", "hostname web9 && exec \"$@\"", "sh"];
+    fixture.rlock(["release", &claim]).under(&renamed).under(&ELSEWHERE).done().is(0, "");
+    let authors = fields(&fixture, "history job", ["released_by", "by"]);
+    assert!(authors[1][0]["host"] == "web9" && authors[1][1].is_null(), "{authors}");
+    let table = fixture.rlock(["history", "job"]).done().code(0).stdout;
+    assert!(table.contains("released, by root@web9 pid "), "{table}");
+}
+
+#[test]
+#[ignore = "needs tmux"]
+fn a_terminal_shows_consecutive_skips_in_one_line_and_stderr_below_its_run() {
+    let fixture = Fixture::new();
+    script(&fixture, r#"$R run -k job --keep-stderr -c 'printf "one\n\033[2Jtwo\n" >&2; exit 1'"#);
+    script(&fixture, "for tick in $(seq 31); do $R run -k job --skip --once a true; done");
+    let shown = |args| raw(&fixture, &format!("stty cols 200 rows 24; $R history {args}"), 0).replace('\r', "");
+    let table = shown("job");
+    let lines: Vec<_> = table.lines().filter(|line| !line.starts_with("rlock: ")).collect();
+    let [_, _, _, "    > one", "    > \\x1b[2Jtwo", .., run, skips] = lines[..] else { panic!("{table}") };
+    assert!(run.contains("succeeded, once a") && skips.contains(" already_done since "), "{table}");
+    assert!(shown("-n 2 job").contains("succeeded, once a"));
+    assert!(fixture.rlock(["history", "job"]).done().code(0).stdout.matches("already_done").count() > 15);
+}
+
+#[test]
+fn in_a_directory_of_metrics_one_job_does_not_erase_the_failure_of_another() {
+    let fixture = Fixture::new();
+    fixture.write("config", "metrics = 'metrics'");
+    fs::create_dir(fixture.path("metrics")).unwrap();
+    fixture.run("job:a", &["--config=config", "-k", "x/y", "false"]).done().is(1, "");
+    fixture.run("job:b", &["--config=config", "true"]).done().is(0, "");
+    for (name, key, code) in [("job:a", "job:a", 1), ("x%2Fy", "x/y", 1), ("job:b", "job:b", 0)] {
+        let lines = fixture.lines(&format!("metrics/rlock-{name}.prom"));
+        assert!(lines.contains(&format!("rlock_run_exit_code{{key=\"{key}\"}} {code}")), "{lines:?}");
+        assert!(lines.iter().all(|line| line.starts_with('#') || line.contains(key)), "{lines:?}");
+    }
+    assert_eq!(fs::read_dir(fixture.path("metrics")).unwrap().count(), 3);
+}
+
+#[test]
+fn a_run_that_replaces_the_metrics_of_another_key_says_so() {
+    let fixture = Fixture::new();
+    let run = |key| fixture.run(key, &["--skip", "--metrics=job.prom", "true"]).done();
+    run("a").is(0, "");
+    run("a").is(0, "");
+    run("b")
+        .assert_only_message(0, "job.prom had the metrics of `a`, which are now gone; give --metrics its directory");
+}
