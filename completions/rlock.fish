@@ -109,6 +109,7 @@ complete -c rlock -n "__rlock_in_options run" -l die-with-parent -d 'Act as on T
 complete -c rlock -n "__rlock_in_options run" -l no-forward -d 'Do not forward signals to the command'
 complete -c rlock -n "__rlock_in_options run" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__rlock_in_options run" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__rlock_in_options run" -l keep-stderr -d 'If the command fails, store the last 2 KiB of its stderr, for `history`'
 complete -c rlock -n "__rlock_in_options run" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__rlock_in_options run" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"

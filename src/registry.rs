@@ -181,7 +181,7 @@ pub(crate) fn check_renewal(store: &dyn Backend, ttl: Duration) -> Result<(), Er
 
 /// Refuses `--once` on a store that could not remember a success.
 pub(crate) fn check_once(store: &dyn Backend) -> Result<(), Error> {
-    let why = "--once and --once-per are not supported; use Redis or a local store";
+    let why = "--once and --once-per are not supported; use a store that keeps a log";
     refuse(&store.name(), (store.features().log == LogKind::None).then(|| why.into()))
 }
 

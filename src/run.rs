@@ -31,6 +31,7 @@ pub use acquire::acquire;
 use context::RunContext;
 use event_loop::EventLoop;
 use reporter::Reporter;
+use stderr_relay::StderrRelay;
 
 #[doc(hidden)]
 pub use crate::compat::in_run::*;
@@ -57,9 +58,7 @@ pub(crate) fn run_in(
     let program = resources.as_ref().ok().map(|resources| resources.program.clone());
     let result = resources.and_then(|resources| EventLoop::new(&mut context, &mut reporter, resources).run());
     context.clean_up();
-    if let Some(relay) = context.relay.take() {
-        relay.flush();
-    }
+    let lagging = context.relay.take().and_then(StderrRelay::flush);
     context.on_end(&result);
     if let (Some(program), Ok(exit), ExitKind::Ok) = (program, &result, context.outcome)
         && let Some(hint) = report::failure_hint(program, *exit)
@@ -69,5 +68,9 @@ pub(crate) fn run_in(
     let summary = reporter.conclude(&context, &result);
     late_log::write(&context, &summary);
     reporter.finish(&context, &summary, file.unwrap_or_default());
+    let was_stopped = context.outcome != ExitKind::Ok || context.cause.is_some();
+    if let Some(relay) = lagging.filter(|_| !was_stopped) {
+        relay.outwait_reader(run.max_runtime);
+    }
     result
 }

@@ -9,8 +9,6 @@ use super::{History, LogEntry, RunVerdict, Skips};
 pub(crate) struct Span {
     /// The entries, oldest first. They include the last failures, even if they were cut off.
     pub(crate) entries: Vec<LogEntry>,
-    /// The time of the first that was not.
-    pub(crate) first_ms: Option<u64>,
     /// The skips, including those that are counted although their entries were cut off.
     pub(crate) skips: Skips,
     /// How many runs other than skips were cut off, unless all of them ended before the span.
@@ -46,10 +44,9 @@ impl History {
         entries.sort_by_key(|failure| failure.at_ms);
         let found = entries.iter().filter(|entry| is_run(entry)).count() as u64;
         let cut_runs = if last_cut_ms >= Some(since_ms) { cut.saturating_sub(found) } else { 0 };
-        let first_ms = kept.first().or(entries.first()).map(|entry| entry.at_ms);
         entries.extend(kept);
         let cut_skips = self.most_skips_since(since_ms).saturating_sub(skips.total());
-        Span { entries, first_ms, skips, cut_runs, cut_skips }
+        Span { entries, skips, cut_runs, cut_skips }
     }
 
     /// When the last run that was cut off ended, or a later time if version 0.1 wrote the log.

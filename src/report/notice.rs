@@ -214,7 +214,10 @@ impl fmt::Display for Notice<'_> {
                 ticked(other)
             ),
             Self::MetricsNotWritten(path, error) => {
-                format!("cannot write the metrics to {}: {error}; give a file in a writable directory", path.display())
+                format!(
+                    "cannot write the metrics to {}: {error}; give a writable directory, or a file in one",
+                    path.display()
+                )
             }
             Self::QueueFull { key, held, waiting } => busy::queue_full(key, held, waiting),
             Self::Superseded { key, build, by } => busy::superseded(key, build, by),

@@ -162,6 +162,12 @@ impl<'a> RunContext<'a> {
         self.is_started && self.outcome == ExitKind::Ok && exit == Exit::Code(0) && self.cause.is_none()
     }
 
+    /// For a step: when the `acquire` began that it adopts.
+    pub(super) fn job_began_ms(&self) -> Option<u64> {
+        let adopted = self.members.ids_at(Level::Configured).filter_map(|id| self.members[id].outer.as_ref());
+        adopted.filter(|outer| outer.info.acquired).filter_map(|outer| outer.claim_file.created_ms()).min()
+    }
+
     /// An error of rlock's own is the outcome, and may have come before the owner was described.
     pub(super) fn on_end(&mut self, result: &anyhow::Result<Exit>) {
         if let Some(error) = result.as_ref().err().and_then(anyhow::Error::downcast_ref::<Error>) {

@@ -59,7 +59,7 @@ fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Optio
     };
     let note = if context.has_workers {
         let mut members = context.members.ids_at(Level::Configured).map(|id| &context.members[id]);
-        note(members.find(|member| member.key == *key)?.outer.as_ref()?)
+        note(members.find(|member| member.key == *key && member.token.is_some())?.outer.as_ref()?)
     } else {
         note(&context.enclosing.enter(key, &context.settings.store.url.name())?)
     };

@@ -13,6 +13,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SigSet};
 use nix::sys::wait::waitpid;
 use nix::unistd::{Pid, close, dup2_stderr, read, write};
 
@@ -29,7 +30,7 @@ const LARGEST_PIPE: usize = 1 << 20;
 const AT_ONCE: usize = 4096;
 /// How long the release waits for the answer, which comes at once unless the relay is stopped.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a slow reader may delay rlock's exit. The relay goes on after that.
+/// How long a slow reader may delay rlock's own last lines and its report.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const NAME: &CStr = c"stderr-relay";
 
@@ -76,25 +77,41 @@ impl StderrRelay {
             return None;
         }
         self.ask();
-        let answer = self.receive(BootInstant::now() + ANSWER_TIMEOUT)?;
+        let answer = self.receive(Some(BootInstant::now() + ANSWER_TIMEOUT))?;
         let bytes = answer.strip_prefix(&[TAIL])?;
         // The cut may have gone through a character.
         let start = bytes.iter().take(3).take_while(|byte| **byte >> 6 == 0b10).count();
         Some(String::from_utf8_lossy(&bytes[start..]).into_owned()).filter(|text| !text.is_empty())
     }
 
-    /// Waits for the output to reach its reader, and reaps a relay that ends with it.
-    pub(super) fn flush(mut self) {
+    /// Waits a moment for the output to reach its reader. Returns the relay if it has not.
+    pub(super) fn flush(mut self) -> Option<Self> {
         self.pipe = None;
         self.ask();
-        let deadline = BootInstant::now() + FLUSH_TIMEOUT;
-        while let Some(message) = self.receive(deadline).filter(|message| *message != [STAYS]) {
+        let is_flushed = self.wait(Some(BootInstant::now() + FLUSH_TIMEOUT));
+        (!is_flushed).then_some(self)
+    }
+
+    /// Waits for the reader as the command would have. Otherwise the next program's output could come first, and the end
+    /// of a container would take the relay with it. Call it last, since a signal may end rlock here.
+    pub(super) fn outwait_reader(self, limit: Option<Duration>) {
+        // Fails only for an invalid set.
+        let _ = SigSet::from_iter([SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP]).thread_unblock();
+        self.wait(limit.map(|limit| BootInstant::now() + limit));
+    }
+
+    /// Returns whether all has been passed on, and reaps a relay that ends with that.
+    fn wait(&self, deadline: Option<BootInstant>) -> bool {
+        while let Some(message) = self.receive(deadline) {
             if message.is_empty() {
                 // Fails if it has been reaped already.
                 let _ = waitpid(self.pid, None);
-                return;
+            }
+            if message.is_empty() || message == [STAYS] {
+                return true;
             }
         }
+        false
     }
 
     fn ask(&mut self) {
@@ -106,8 +123,9 @@ impl StderrRelay {
     }
 
     /// The next message, which is empty once the socket is closed.
-    fn receive(&self, deadline: BootInstant) -> Option<Vec<u8>> {
-        poll(&mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)], poll_timeout(deadline.left())).ok()?;
+    fn receive(&self, deadline: Option<BootInstant>) -> Option<Vec<u8>> {
+        let timeout = deadline.map_or(PollTimeout::NONE, |deadline| poll_timeout(deadline.left()));
+        poll(&mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)], timeout).ok()?;
         receive_message(&self.socket).ok()
     }
 }

@@ -106,7 +106,10 @@ impl Endpoints {
         }
         let urls: Vec<_> = named.iter().map(ToString::to_string).collect();
         let what = if urls.is_empty() { "an address that rlock cannot read".into() } else { urls.join(", ") };
-        Err(format!("{variable} names {what}: name this server there, or unset it"))
+        let lacks_tls = self.servers().into_iter().any(|server| Server { is_tls: true, ..server }.is_among(&servers));
+        let advice =
+            if lacks_tls { format!("write {}s:// in the URL", self.scheme) } else { "name this server there".into() };
+        Err(format!("{variable} names {what}: {advice}, or unset it"))
     }
 
     /// A client for these members.

@@ -82,6 +82,12 @@ pub(super) fn has_ended(held: &Entry) -> bool {
     !held.process && member(&held.record, "acquired").is_none()
 }
 
+/// Whether work that takes this many bytes may begin. An allocation that fails would end the process, which may hold a
+/// lock.
+pub(super) fn has_memory(bytes: usize) -> bool {
+    std::hint::black_box(&mut Vec::<u8>::new()).try_reserve_exact(bytes).is_ok()
+}
+
 /// The 64-bit FNV-1a hash.
 pub(super) fn fnv1a(words: impl Iterator<Item = u64>) -> u64 {
     words.fold(0xcbf2_9ce4_8422_2325, |sum, word| (sum ^ word).wrapping_mul(0x0100_0000_01b3))

@@ -13,6 +13,8 @@ use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
 
 /// A parsed URL of one kind of store. `Display` names the store for messages; neither it nor `Debug` shows a secret.
+///
+/// Only what most stores lack has a default. Nothing that decides where a secret goes has one.
 pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
     /// Opens the store, which connects at its first request. `cancel` ends its requests and waits.
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend>;
@@ -23,9 +25,7 @@ pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
     }
 
     /// Identifies the server and the user that a password would go to; `None` if the store has no login.
-    fn login(&self) -> Option<String> {
-        None
-    }
+    fn login(&self) -> Option<String>;
 
     /// Identifies the server, whatever the database and login; `None` if it cannot be one of a quorum.
     fn voter(&self) -> Option<String> {
@@ -33,29 +33,19 @@ pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
     }
 
     /// The servers that the URL names.
-    fn servers(&self) -> Vec<Server> {
-        Vec::new()
-    }
+    fn servers(&self) -> Vec<Server>;
 
     /// Whether the URL contains a password.
-    fn has_password(&self) -> bool {
-        false
-    }
+    fn has_password(&self) -> bool;
 
     /// The files that the URL names, for each server or group of servers that is reached over TLS.
-    fn tls(&self) -> Vec<TlsFiles> {
-        Vec::new()
-    }
+    fn tls(&self) -> Vec<TlsFiles>;
 
     /// Likewise, its other settings for each server or group of servers that is reached over TLS.
-    fn tls_access(&self) -> Vec<Access> {
-        Vec::new()
-    }
+    fn tls_access(&self) -> Vec<Access>;
 
     /// The same URL, with `defaults` where it has no setting of its own; `None` if the store has no server.
-    fn with_access(&self, _defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
-        None
-    }
+    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>>;
 
     /// What the variables of the store's own client say. The error is a sentence about one of them.
     fn client_settings(&self) -> Result<ClientSettings, String> {
@@ -68,9 +58,7 @@ pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
     }
 
     /// What to check once retries have ended in `error`, unless the error's text says so.
-    fn advice(&self, _error: &StoreError) -> Option<&'static str> {
-        None
-    }
+    fn advice(&self, error: &StoreError) -> Option<&'static str>;
 
     /// If an outage restarts the store's leases: how long one of `ttl` can block its key once the store has recovered.
     fn blocks_after_outage(&self, _ttl: Duration) -> Option<Duration> {

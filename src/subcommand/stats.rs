@@ -31,7 +31,7 @@ struct StatsView {
     v: u8,
     /// The key.
     key: String,
-    /// When the data begins. The last 20 failures count even if they are older.
+    /// When the data begins.
     from_at: String,
     /// The time since then.
     span_ms: u64,
@@ -86,7 +86,7 @@ pub fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>
     let mut client = Client::open(settings)?;
     let mut views = Vec::new();
     let ((), damage) = search(&mut client, pattern, |search| {
-        search.logs(MOST_ENTRIES, |key, log| views.push(StatsView::new(key.as_str(), &log, since)))
+        search.logs(MOST_ENTRIES, |key, log| views.push(StatsView::new(key.as_str(), log, since)))
     })?;
     if !views.is_empty() {
         client.print(&views, || table(&views, Screen::width()))?;
@@ -111,11 +111,13 @@ fn table(views: &[StatsView], width: Option<usize>) -> String {
 }
 
 impl StatsView {
-    fn new(key: &str, log: &History, since: Option<Duration>) -> Self {
+    fn new(key: &str, mut log: History, since: Option<Duration>) -> Self {
+        // Failures from among the runs that were cut off would distort the shares.
+        log.totals.forget_failures_before(u64::MAX);
         let since_ms = since.map_or(0, |since| log.now_ms.saturating_sub(ms(since)));
         let span = log.span(since_ms);
         let is_covered = log.entries.iter().any(|entry| entry.at_ms < since_ms) && span.cut_runs == 0;
-        let from_ms = if is_covered { since_ms } else { span.first_ms.unwrap_or(log.now_ms) };
+        let from_ms = if is_covered { since_ms } else { span.entries.first().map_or(log.now_ms, |entry| entry.at_ms) };
         let runs: Vec<_> = span.entries.iter().filter(|entry| entry.result.is_some()).collect();
         let count = |is_wanted: &dyn Fn(&LogEntry) -> bool| runs.iter().filter(|run| is_wanted(run)).count() as u64;
         let count_of = |result| count(&|run| run.result == Some(result));
@@ -224,7 +226,7 @@ mod tests {
         let entries = [(0, 50), (90, 120), (110, 130), (115, 125), (170, 190)].map(run).into();
         let view = StatsView::new(
             "k",
-            &History { entries, now_ms: 200, ..History::default() },
+            History { entries, now_ms: 200, ..History::default() },
             Some(Duration::from_millis(100)),
         );
         assert_eq!((view.runs, view.span_ms, view.held_total_ms), (4, 100, 30 + 20));

@@ -169,6 +169,25 @@ fn a_local_log_is_compacted_even_if_the_writer_that_filled_it_was_killed() {
     assert_eq!(history(store).totals.runs, [(Succeeded, 1)].into());
 }
 
+#[test]
+fn a_long_local_log_stops_no_run_under_a_memory_limit() {
+    let fixture = kit::Fixture::<Directory>::new();
+    let run = |mib: u64, entries: &str| {
+        fixture
+            .run("job", &["--log-entries", entries, "true"])
+            .under(&["prlimit", &format!("--as={}", mib << 20)])
+            .done()
+    };
+    let enough = (8..200).find(|mib| run(*mib, "10000").status.success()).unwrap() + 2;
+    let log = fixture.store.path().join("logs/job");
+    let lines: Vec<_> = (1..=5000).map(|claim| LogEntry { at_ms: u64::MAX, ..note(claim, Failed) }.to_json()).collect();
+    std::fs::write(&log, std::fs::read_to_string(&log).unwrap() + "\n" + &lines.join("\n")).unwrap();
+    // Other bounds make it due for compaction.
+    run(enough, "9999").is(0, "");
+    let runs = history(&mut *open(&fixture.url()).0).totals.runs;
+    assert!(runs[&Succeeded] >= 2 && runs[&Failed] == 5000, "{runs:?}");
+}
+
 pub(crate) fn the_totals_outlast_a_flood_of_entries(url: &str) {
     let store = &mut *open(url).0;
     store.acquire("job", 1);

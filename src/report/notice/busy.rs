@@ -58,6 +58,9 @@ fn is_held(key: &str, held: &KeyStatus) -> String {
             " at most".into()
         }
         Some(Some(_)) => " unless its program renews it".into(),
+        Some(None) if held.foreign.as_ref().is_some_and(|foreign| foreign.seen.is_empty()) => {
+            ": it never expires, and rlock does not remove it".into()
+        }
         Some(None) => {
             let command = suggestion::command("force-release --now", &[key]);
             format!(": it never expires; only its program or `{command}` frees it")

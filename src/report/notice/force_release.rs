@@ -108,7 +108,7 @@ impl ForceReleaseNotice<'_> {
                 if may_run {
                     "two may run side by side until that command is stopped"
                 } else {
-                    "its command had ended"
+                    "the claim had no process"
                 }
             ),
             Self::NotPassed { was } => format!(

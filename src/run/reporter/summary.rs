@@ -99,8 +99,8 @@ impl Reporter {
             Some(at_ms) => Health::SucceededAt(at_ms),
             None if summary.is_failure() => Health::FailedAt(wall_ms()),
             None if summary.is_skip() => Health::Unknown,
-            // Even if the clock was set back.
-            None => Health::SucceededAt(u64::MAX),
+            // A step mends no failure of its own job. A run mends any, even if the clock was set back.
+            None => Health::SucceededAt(context.job_began_ms().unwrap_or(u64::MAX)),
         };
         let keys = context.run.keys.clone();
         let report = self.report.clone();

@@ -48,7 +48,7 @@ impl Local {
             let opened = root.dir(KEYS).and_then(|keys| Ok((root.sharing.open_dir(&keys, name, READ_DIR)?, keys)));
             let ((fd, stat), parent) = match opened {
                 Err(Errno::ENOENT) => return Ok(None),
-                opened => opened.map_err(url.cannot("open a key's directory"))?,
+                opened => opened.map_err(|errno| url.failed(&format!("open {KEYS}/{name}"), errno))?,
             };
             let identity = (stat.st_dev, stat.st_ino);
             let fd = flock(url, fd, identity, access, deadline, &self.cancel)?;

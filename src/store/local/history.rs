@@ -43,6 +43,8 @@ const HEAD: usize = 64;
 const GROWTH: usize = 32 << 10;
 /// How many bytes of a file are read: more than three times the largest snapshot.
 const LONGEST: u64 = 64 << 20;
+/// How much memory a byte of a file may take once it is parsed and encoded again.
+const MEMORY_PER_BYTE: usize = 10;
 
 /// A log with its runs counted.
 #[derive(Default, Serialize, Deserialize)]
@@ -59,8 +61,11 @@ impl Snapshot {
     fn read(mut file: &File, size: u64) -> io::Result<Self> {
         let (_, retention) = head(file).unwrap_or_default();
         let size = size.min(LONGEST);
-        let mut bytes = Vec::new();
-        bytes.try_reserve_exact(size.try_into().unwrap_or_default())?;
+        let length = usize::try_from(size).unwrap_or_default();
+        if !policy::has_memory(length.saturating_mul(MEMORY_PER_BYTE)) {
+            return Err(Errno::ENOMEM.into());
+        }
+        let mut bytes = Vec::with_capacity(length);
         file.rewind()?;
         file.take(size).read_to_end(&mut bytes)?;
         let mut lines = bytes.split(|byte| *byte == b'\n');
@@ -203,10 +208,16 @@ pub(super) fn append(
     if size == 0 {
         file.write_all(&Snapshot::default().encode(key, retention)?)?;
     } else if head.is_none() {
-        let text = Snapshot::read(&file, size)?.encode(key, retention)?;
-        // The draft needs its descriptor.
-        drop(file);
-        file = replace(key_dir, &logs, &text)?;
+        match Snapshot::read(&file, size) {
+            // A run that has the memory compacts it.
+            Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {}
+            log => {
+                let text = log?.encode(key, retention)?;
+                // The draft needs its descriptor.
+                drop(file);
+                file = replace(key_dir, &logs, &text)?;
+            }
+        }
     }
     file.write_all(&lines)?;
     let grown = size + lines.len() as u64;
@@ -243,9 +254,14 @@ fn open(root: &Root, logs: &OwnedFd, name: &str, access: OFlag) -> io::Result<(F
 fn read(url: &LocalUrl, name: &str) -> StoreResult<Snapshot> {
     let Some(root) = url.open(false)? else { return Ok(Snapshot::default()) };
     let opened = root.dir(LOGS).map_err(Into::into).and_then(|logs| open(&root, &logs, name, OFlag::O_RDONLY));
-    match opened.and_then(|(file, size)| Snapshot::read(&file, size)) {
+    match opened.and_then(|(file, size)| Ok((Snapshot::read(&file, size)?, size))) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Snapshot::default()),
-        log => log.map_err(|error| url.failed(&format!("read {LOGS}/{name}"), sys::errno_of(&error))),
+        Err(error) => Err(url.failed(&format!("read {LOGS}/{name}"), sys::errno_of(&error))),
+        // It must not pass for the log of a job that has never run.
+        Ok((log, 1..)) if log.key.is_empty() && log.entries.is_empty() => {
+            Err(url.config(format!("{LOGS}/{name} is damaged; remove that file")))
+        }
+        Ok((log, _)) => Ok(log),
     }
 }
 

@@ -5,13 +5,16 @@
 use std::fmt::{self, Display};
 use std::fs;
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::unistd::{Gid, Group, Uid, User, geteuid};
 
 use super::Local;
 use crate::net::cancel::Cancel;
-use crate::store::{Backend, BackendUrl, Options, StoreError};
+use crate::net::servers::Server;
+use crate::net::tls::TlsFiles;
+use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
 use crate::sys;
 use crate::text::{decode_path, quoted};
 
@@ -171,6 +174,34 @@ fn home(user: Uid) -> Result<PathBuf, String> {
 impl BackendUrl for LocalUrl {
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
         Box::new(Local::new(self.clone(), options.log, cancel.clone()))
+    }
+
+    fn login(&self) -> Option<String> {
+        None
+    }
+
+    fn servers(&self) -> Vec<Server> {
+        Vec::new()
+    }
+
+    fn has_password(&self) -> bool {
+        false
+    }
+
+    fn tls(&self) -> Vec<TlsFiles> {
+        Vec::new()
+    }
+
+    fn tls_access(&self) -> Vec<Access> {
+        Vec::new()
+    }
+
+    fn with_access(&self, _defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
+        None
+    }
+
+    fn advice(&self, _error: &StoreError) -> Option<&'static str> {
+        None
     }
 }
 

@@ -3,8 +3,6 @@
 //! The content is JSON, compressed and then written in base64, since etcd keeps every version of a value until it is
 //! compacted. A record of version 1 expires by itself. Version 2 is for logs, which expire as a whole.
 
-use std::hint::black_box;
-
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::stream::{InflateState, inflate};
@@ -12,6 +10,7 @@ use miniz_oxide::{DataFormat, MZFlush, MZStatus};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::store::policy::has_memory;
 use crate::store::{StoreError, StoreResult};
 
 /// The most bytes in a record's content: twice what the longest log of version 1 can have.
@@ -69,11 +68,7 @@ fn parse(value: &[u8], version: u32) -> Option<Envelope> {
     serde_json::from_slice(value).ok().filter(|envelope: &Envelope| envelope.rlock == version)
 }
 
-fn has_memory(bytes: usize) -> bool {
-    black_box(&mut Vec::<u8>::new()).try_reserve_exact(bytes).is_ok()
-}
-
-/// Call it before work that takes this much. An allocation that fails would end the process, which may hold a lock.
+/// Call it before work that takes this much.
 pub(super) fn check_memory(bytes: usize) -> StoreResult<()> {
     let why = "out of memory for the store's records (see ulimit -v)";
     if has_memory(bytes) { Ok(()) } else { Err(StoreError::HostExhausted(why.into())) }

@@ -3,7 +3,7 @@
 //! - A grant is written at once, but that to a run which has waited only once its command has begun, or with its end.
 //! - The end of a holder is written before its release, so that nobody takes it for lost.
 //! - A revocation is written before it takes effect, since the claim's owner looks for it at once.
-//! - Now and then a claim compacts the log and sweeps the store, but never while a waiter's turn depends on it.
+//! - Now and then a claim compacts the log and sweeps the store, once its run holds nothing any more.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -143,17 +143,6 @@ impl<S: RecordStore> Recorded<S> {
         if self.is_holding() { deadline.min(latest) } else { latest }
     }
 
-    /// Compacts the log if that falls to this claim. Returns a warning if it cannot be read, since it then grows.
-    fn compact_if_due(&mut self, key: &Key, id: ClaimId, deadline: BootInstant) -> Option<String> {
-        if !id.bits().is_multiple_of(TIDY_EVERY) {
-            return None;
-        }
-        match compact::compact(&mut self.store, key, deadline) {
-            Err(StoreError::Config(why)) => Some(format!("the log of `{key}` is no longer trimmed: {why}")),
-            _ => None,
-        }
-    }
-
     /// Logs a claim that is over, and tidies if that falls to it. Returns a warning.
     fn conclude(&mut self, mut claim: ClaimLog, request: OpRequest<'_>, deadline: BootInstant) -> Option<String> {
         let OpRequest { key, op, note, intent } = request;
@@ -162,14 +151,14 @@ impl<S: RecordStore> Recorded<S> {
         if let Some(error) = claim.writer.failure.as_ref().filter(|_| note.is_some_and(|note| note.reason.is_some())) {
             return Some(format!("the holder is not told the --reason, which needs the log: {error}"));
         }
-        if !claim.writer.has_logged() || intent == Intent::ForceRelease {
+        if !claim.writer.has_logged() || intent == Intent::ForceRelease || self.is_holding() || !tidies(op.id()) {
             return None;
         }
-        let warning = self.compact_if_due(key, op.id(), deadline);
-        let bits = op.id().bits();
-        if bits.is_multiple_of(TIDY_EVERY) && !self.is_holding() {
-            let _ = sweep::sweep(&mut self.store, usize::from((bits / TIDY_EVERY).to_le_bytes()[0]));
-        }
+        let warning = match compact::compact(&mut self.store, key, deadline) {
+            Err(StoreError::Config(why)) => Some(format!("the log of `{key}` is no longer trimmed: {why}")),
+            _ => None,
+        };
+        let _ = sweep::sweep(&mut self.store, usize::from((op.id().bits() / TIDY_EVERY).to_le_bytes()[0]));
         warning
     }
 
@@ -188,8 +177,8 @@ impl<S: RecordStore> Recorded<S> {
                     let deadline = self.patiently(deadline, BootInstant::now() + limit);
                     claim.writer.flush(&mut self.store, deadline);
                     // A key may have only claims that never log their end.
-                    if claim.writer.has_logged() && !claim.has_waited {
-                        self.compact_if_due(key, acquire.id, deadline);
+                    if claim.writer.has_logged() && tidies(acquire.id) {
+                        let _ = compact::compact(&mut self.store, key, deadline);
                     }
                 }
             }
@@ -237,6 +226,10 @@ impl<S: RecordStore> Recorded<S> {
         }
         outcome
     }
+}
+
+fn tidies(id: ClaimId) -> bool {
+    id.bits().is_multiple_of(TIDY_EVERY)
 }
 
 fn entry(event: LogEvent, id: ClaimId, limit: Limit, token: Option<u64>, record: &str) -> LogEntry {

@@ -459,7 +459,7 @@ fn an_unusable_path_fails_at_once_with_one_line() {
         fixture
             .run("job", &["--", "touch", "ran"])
             .done()
-            .assert_message(78, &["cannot open a key's directory", "is not rlock's"]);
+            .assert_message(78, &["cannot open keys/job", "is not rlock's"]);
         fs::remove_file(&folder).unwrap();
     }
     fixture.run("job", &["--", "true"]).done().is(0, "");

@@ -40,7 +40,7 @@ fn an_address_counts_in_any_spelling_but_not_if_it_cannot_be_read() {
             "https://a",
             "left out ETCDCTL_USER, since ETCDCTL_ENDPOINTS names etcds://a:2379",
         ),
-        ("etcd", "ETCDCTL_ENDPOINTS", "https://a,127.0.0.1:PORT", "left out ETCDCTL_USER"),
+        ("etcd", "ETCDCTL_ENDPOINTS", "https://a,127.0.0.1:PORT", "write etcds:// in the URL"),
         ("etcd", "ETCDCTL_ENDPOINTS", "http://u:hunter2@a", "cannot read"),
         ("etcd", "ETCDCTL_DISCOVERY_SRV", "other.invalid", "since ETCDCTL_DISCOVERY_SRV"),
         ("consul", "CONSUL_HTTP_ADDR", "localhost:PORT", "authentication failed"),

@@ -394,7 +394,11 @@ fn run_and_inspect_describe_a_foreign_key_alike() {
     for (key, what, ends) in [
         ("timed", "probably a redis-py lock (string), 9m", renewed.to_owned()),
         ("endless", "probably a redis-py lock (string), without end", ends("endless")),
-        ("a b", "another program's list with 1 element, without end", ends("'a b'")),
+        (
+            "a b",
+            "another program's list with 1 element, without end",
+            ": it never expires, and rlock does not remove it".into(),
+        ),
         ("newer", "the lock of a newer rlock (string), 9m", renewed.to_owned()),
     ] {
         let busy = fixture.run(key, &["-n", "--", "touch", "ran"]).done();

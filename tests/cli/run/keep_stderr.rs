@@ -2,9 +2,11 @@
 
 use std::fmt::Write as _;
 use std::io::Read as _;
+use std::os::unix::process::ExitStatusExt as _;
 use std::process::Stdio;
 
 use kit::{Killed, full_pipe, until};
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use super::Fixture;
@@ -60,6 +62,28 @@ fn a_blocked_reader_delays_neither_the_kill_nor_the_release_and_loses_nothing() 
         let mut all = String::new();
         reader.read_to_string(&mut all).unwrap();
         assert!(all.contains(&numbers(5000)[..4000]) && all.contains("\n4999\n5000\n"), "{ending}");
+    }
+}
+
+#[test]
+fn rlock_ends_only_once_a_slow_reader_has_all_or_a_signal_comes() {
+    for is_signalled in [false, true] {
+        let fixture = Fixture::new();
+        let (mut reader, writer) = full_pipe();
+        let mut command = fixture.run("job", &["--keep-stderr", "--report=report", "-c", "seq 5000 >&2"]);
+        let mut run = Killed(command.0.stdout(Stdio::null()).stderr(writer).spawn().unwrap());
+        drop(command);
+        assert_eq!(until("the report", || fixture.reports("report").pop())["code"], 0);
+        assert!(!fixture.is_held("job"));
+        assert_eq!(run.0.try_wait().unwrap(), None);
+        if is_signalled {
+            kit::send(&run.0.id().to_string(), Signal::SIGTERM);
+            assert_eq!(until("rlock dies", || run.0.try_wait().unwrap()).signal(), Some(15));
+        }
+        let mut all = String::new();
+        reader.read_to_string(&mut all).unwrap();
+        assert!(all.ends_with(&numbers(5000)));
+        assert_eq!(run.0.wait().unwrap().success(), !is_signalled);
     }
 }
 

@@ -79,8 +79,9 @@ fn a_watch_leaves_the_others_on_the_terminal() {
 
 #[test]
 fn an_unreadable_local_log_hides_no_other() {
-    for bad in bad_keys() {
-        let fixture = damaged(&bad, "logs", replace_by_directory);
+    let damages: [fn(&Path); 2] = [replace_by_directory, |file| fs::write(file, "junk\njunk\njunk").unwrap()];
+    for (bad, damage) in bad_keys().into_iter().flat_map(|bad| damages.map(|damage| (bad.clone(), damage))) {
+        let fixture = damaged(&bad, "logs", damage);
         shows_the_others(&fixture, &bad, &["stats", "history bad zebra ant"]);
         let metrics = fixture.rlock(["metrics"]).done().code(78).stdout;
         assert!(metrics.contains("rlock_runs_total{key=\"zebra\"") && !metrics.contains("bad"), "{metrics}");

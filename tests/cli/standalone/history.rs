@@ -184,7 +184,7 @@ fn stats_over_a_thousand_full_logs_takes_few_round_trips_and_can_be_interrupted(
     let took = BootInstant::now().since(began);
     let reads: u64 = fixture.redis::<redis::InfoDict>(&["INFO", "stats"]).get("total_reads_processed").unwrap();
     println!("{took:?}, {reads} requests; {}", done.stderr);
-    assert_eq!((fixture.lines("table").len(), fixture.server().calls("xrevrange")), (1001, 2000));
+    assert_eq!((fixture.lines("table").len(), fixture.server().calls("xrevrange")), (1001, 3000));
     // 3,000 keys / 250 per SCAN + 1,000 logs / 16 per request are 75.
     assert!(reads < 100, "{reads}");
 

@@ -222,7 +222,9 @@ fn all_outputs_agree_and_only_a_success_hides_a_failure() {
         assert_eq!(file_shows_failure(&fixture, key), has_report(ending), "{key}");
         fixture.rlock(["check", key, "--max-age=1h"]).done().code(1);
         start(&fixture, key, "$RUN --log-entries=2 true").done().code(0);
-        assert_eq!((shows_failure(&fixture, key), file_shows_failure(&fixture, key)), ([false; 4], false), "{key}");
+        // Only `history --failed` still has it.
+        assert_eq!(shows_failure(&fixture, key), [true, false, false, false], "{key}");
+        assert!(!file_shows_failure(&fixture, key), "{key}");
     }
 }
 

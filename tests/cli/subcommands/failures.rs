@@ -26,7 +26,7 @@ fn successes_do_not_push_out_the_last_twenty_failures() {
     script(&fixture, "for turn in $(seq 40); do $R run -k job true; done");
     let codes: Vec<_> = (3..=22).map(|code| [code]).collect();
     assert_eq!(fields(&fixture, "history --failed job", ["code"]), json!(codes));
-    assert_eq!(fields(&fixture, "stats", ["failed", "succeeded", "cut_off"]), json!([[20, 21, 21]]));
+    assert_eq!(fields(&fixture, "stats", ["failed", "succeeded", "cut_off"]), json!([[0, 21, 41]]));
     fixture.run("job", &["--log-max-age=1ms", "true"]).done().is(0, "");
     assert_eq!(fields(&fixture, "history --failed job", ["code"]), json!([]));
 }
@@ -42,19 +42,23 @@ fn steps_are_logged_and_their_job_counts_once() {
         }
         fixture.rlock(["release", &claim]).done().is(0, "");
     };
-    let has_failure = || !fields(&fixture, "stats", ["last_failure_at"])[0][0].is_null();
+    let has_failure = || {
+        let is_clean = |line: &String| line.ends_with(r#"shared="false"} 0.0"#);
+        let in_file = !fixture.lines("rlock-job.prom").iter().any(is_clean);
+        [in_file, !fields(&fixture, "stats", ["last_failure_at"])[0][0].is_null()]
+    };
     job(&[
         ("$R run -k job --keep-stderr -c 'echo why >&2; $R run -k job false; exit 43'", 43),
-        ("$R run -k job no-such-command", 127),
-        ("$R run -k job true", 0),
+        ("$R run -k job --metrics . no-such-command", 127),
+        ("$R run -k job --metrics . true", 0),
     ]);
     let failed = json!([["step", 43, "why\n"], ["step", 127, null]]);
     assert_eq!(fields(&fixture, "history --failed job", ["event", "code", "stderr"]), failed);
     assert_eq!(fields(&fixture, "history job", ["event"]).to_string().matches("step").count(), 3);
     assert_eq!(fields(&fixture, "stats", ["runs", "released"]), json!([[1, 1]]));
-    assert!(has_failure(), "a later step of the same job mends nothing");
-    job(&[("$R run -k job true", 0)]);
-    assert!(!has_failure());
+    assert_eq!(has_failure(), [true; 2], "a later step of the same job mends nothing");
+    job(&[("$R run -k job --metrics . true", 0)]);
+    assert_eq!(has_failure(), [false; 2]);
     assert_eq!(fields(&fixture, "stats", ["runs", "last_success_at"]), json!([[2, null]]));
 }
 
@@ -89,7 +93,7 @@ fn a_terminal_shows_consecutive_skips_in_one_line_and_stderr_below_its_run() {
     script(&fixture, "for tick in $(seq 31); do $R run -k job --skip --once a true; done");
     let shown = |args| raw(&fixture, &format!("stty cols 200 rows 24; $R history {args}"), 0).replace('\r', "");
     let table = shown("job");
-    let lines: Vec<_> = table.lines().filter(|line| !line.starts_with("rlock: ")).collect();
+    let lines: Vec<_> = table.lines().filter(|line| !line.contains("rlock:")).collect();
     let [_, _, _, "    > one", "    > \\x1b[2Jtwo", .., run, skips] = lines[..] else { panic!("{table}") };
     assert!(run.contains("succeeded, once a") && skips.contains(" already_done since "), "{table}");
     assert!(shown("-n 2 job").contains("succeeded, once a"));

@@ -34,18 +34,18 @@ fn queue(etcd: &Etcd, url: &str, claims: &[AcquireRequest]) -> Vec<Box<dyn Store
     all
 }
 
-/// Each release takes two requests and a write to the log. All but the first holder have yet to read that.
-const FIVE_HAND_OVERS: (u64, u64) = (5 * 3 + 4, 0);
+/// Each release takes two requests and a write to the log.
+const FIVE_HAND_OVERS: (u64, u64) = (5 * 3, 0);
 
 /// The requests of five releases, and those of the five grants.
 fn requests_for_hand_overs(waiters: u128) -> (u64, u64) {
     let etcd = Etcd::start();
     let claims: Vec<_> =
-        (0..=waiters).map(|claim| AcquireRequest { ttl_ms: 60_000, ..acquire_request(claim, true) }).collect();
+        (1..=waiters + 1).map(|claim| AcquireRequest { ttl_ms: 60_000, ..acquire_request(claim, true) }).collect();
     let mut all = queue(&etcd, &etcd.url(), &claims);
     let requests = || metric(&etcd, "grpc_server_started_total");
     let mut sums = (0, 0);
-    for (claim, next) in (0..5).zip(&claims[1..]) {
+    for (claim, next) in (1..=5).zip(&claims[1..]) {
         let before = requests();
         all.remove(0).release("job", claim);
         let between = requests();

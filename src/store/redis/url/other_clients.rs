@@ -6,7 +6,7 @@ use crate::net::url::unknown;
 /// Of redis-py, go-redis, ioredis and Lettuce, in that order. Every name that ends in `timeout` is tuning too.
 const TUNING: &str = "\
     client_name decode_responses encoding encoding_errors health_check_interval lib_name lib_version max_connections
-    retry_on_error socket_keepalive socket_read_size
+    retry_on_error socket_keepalive socket_keepalive_options socket_read_size
     conn_max_idle_time conn_max_lifetime conn_max_lifetime_jitter context_timeout_enabled dialer_retries
     disable_identity failing_timeout_seconds identity_suffix idle_check_frequency max_active_conns max_concurrent_dials
     max_conn_age max_idle_conns max_redirects max_retries max_retry_backoff min_idle_conns min_retry_backoff pool_fifo
