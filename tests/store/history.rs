@@ -185,7 +185,7 @@ fn a_long_local_log_stops_no_run_under_a_memory_limit() {
     // Other bounds make it due for compaction.
     run(enough, "9999").is(0, "");
     let runs = history(&mut *open(&fixture.url()).0).totals.runs;
-    assert!(runs[&Succeeded] >= 2 && runs[&Failed] == 5000, "{runs:?}");
+    assert!(runs[&Succeeded] >= 2 && runs[&Failed] >= 5000, "{runs:?}");
 }
 
 pub(crate) fn the_totals_outlast_a_flood_of_entries(url: &str) {

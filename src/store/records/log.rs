@@ -10,6 +10,7 @@ mod item;
 mod old;
 mod stream;
 
+use std::cmp;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,8 @@ use crate::history::{FAILURE_KEPT_FOR, History, LogEntry, LogEvent, RunResult, T
 pub(super) struct Head {
     /// Those of the last writer.
     pub(super) bounds: Bounds,
+    /// So that what has expired stays so when a writer allows a greater age.
+    former_age: FormerAge,
     /// The latest time of any item.
     last_ms: u64,
     totals: Totals,
@@ -45,9 +48,27 @@ impl Content for Head {
     const VERSION: u32 = 2;
 }
 
+/// The greatest age of entries until `until_ms`.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+struct FormerAge {
+    age_ms: u64,
+    until_ms: u64,
+}
+
+impl FormerAge {
+    /// The time of the oldest entry that it has left. `until_ms` may be from a wrong clock.
+    fn oldest_ms(self, now_ms: u64) -> u64 {
+        self.until_ms.min(now_ms).saturating_sub(self.age_ms)
+    }
+}
+
 impl Head {
     /// Adding an item twice changes nothing. A claim may begin in the `old` log and end in this one, or the reverse.
     pub(super) fn add(&mut self, item: &Item, old: &OldLog) {
+        if self.last_ms > 0 && self.bounds.age_ms < item.bounds.age_ms {
+            let latest = FormerAge { age_ms: self.bounds.age_ms, until_ms: item.at_ms() };
+            self.former_age = cmp::max_by_key(self.former_age, latest, |former| former.oldest_ms(latest.until_ms));
+        }
         self.bounds = item.bounds;
         self.last_ms = self.last_ms.max(item.at_ms());
         if let Some(run) = &item.grant {
@@ -159,7 +180,7 @@ impl Head {
 
     /// Removes the entries that are too old at `now_ms`. Returns the time of the oldest that may stay.
     pub(super) fn expire(&mut self, now_ms: u64) -> u64 {
-        let oldest_ms = now_ms.saturating_sub(self.bounds.age_ms);
+        let oldest_ms = now_ms.saturating_sub(self.bounds.age_ms).max(self.former_age.oldest_ms(now_ms));
         self.totals.forget_failures_before(oldest_ms);
         for stream in &mut self.streams {
             stream.forget_before(oldest_ms);
