@@ -26,12 +26,16 @@ pub struct Histogram {
 
 impl Histogram {
     fn add(&mut self, ms: Option<u64>) {
+        self.change(ms, u64::saturating_add);
+    }
+
+    fn change(&mut self, ms: Option<u64>, how: fn(u64, u64) -> u64) {
         let Some(ms) = ms else { return };
         for (count, bound) in self.buckets.iter_mut().zip(BUCKETS_MS) {
-            *count = count.saturating_add((ms <= bound).into());
+            *count = how(*count, (ms <= bound).into());
         }
-        self.count = self.count.saturating_add(1);
-        self.sum_ms = self.sum_ms.saturating_add(ms);
+        self.count = how(self.count, 1);
+        self.sum_ms = how(self.sum_ms, ms);
     }
 
     fn add_all(&mut self, other: &Self) {
@@ -154,6 +158,15 @@ impl Totals {
         self.timeouts = self.timeouts.saturating_add((entry.cause() == Some(Cause::TimedOut)).into());
         self.held.add(entry.held_ms);
         self.waited.add(entry.waited_ms);
+    }
+
+    /// Takes back a `loss` that was counted by mistake.
+    pub(crate) fn retract_loss(&mut self, loss: &LogEntry) {
+        self.runs.entry(RunResult::Lost).and_modify(|count| *count = count.saturating_sub(1));
+        self.held.change(loss.held_ms, u64::saturating_sub);
+        let mut failures = self.failures();
+        failures.retain(|failure| failure.id != loss.id);
+        self.set_failures(&failures);
     }
 
     /// What comes before the next run.

@@ -175,7 +175,7 @@ fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
             assert!(shown.contains(&format!("\"{event}\" {token}")), "no {event} {token} in {shown:?}");
         }
         let stats = Present.on(fixture, &format!("stats --json {key}")).done().code(0).json().remove(0);
-        assert_eq!([&stats["busy"], &stats["released"]], [1, 1], "{stats}");
+        assert_eq!([&stats["busy"], &stats["released"], &stats["lost"]], [1, 1, 0], "{stats}");
     } else if !has_records(fixture) {
         let [own, mut others] = [one, other].map(|build| {
             let entries = build.on(fixture, &format!("history --json {key}")).done().code(0).json();

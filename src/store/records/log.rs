@@ -36,7 +36,7 @@ pub(super) struct Head {
     open: BTreeMap<ClaimId, OpenRun>,
     /// The open runs that did not hold when the head was stored.
     missing: BTreeSet<ClaimId>,
-    /// The runs that are open in the old log, and have ended in this one.
+    /// The runs that began in the old log, and have ended in this one.
     ended: BTreeSet<ClaimId>,
     /// How many entries there have been.
     count: u64,
@@ -77,7 +77,7 @@ impl Head {
         let note = item.note.as_ref().filter(|note| !self.has_revocation(note));
         let id =
             item.release.map(|release| release.id).or(note.filter(|note| !note.is_step()).and_then(|note| note.id));
-        let run = id.and_then(|id| self.take_open(id, old));
+        let run = id.and_then(|id| self.take_open(id, item.at_ms(), old));
         if let Some(note) = note {
             self.count_run(note.clone(), run.is_some());
         }
@@ -87,9 +87,9 @@ impl Head {
         }
     }
 
-    fn take_open(&mut self, id: ClaimId, old: &OldLog) -> Option<OpenRun> {
+    fn take_open(&mut self, id: ClaimId, at_ms: u64, old: &OldLog) -> Option<OpenRun> {
         self.missing.remove(&id);
-        let in_old = old.open_run(id).filter(|_| !self.ended.contains(&id)).cloned();
+        let in_old = old.open_run(id, at_ms).filter(|_| !self.ended.contains(&id));
         self.ended.extend(in_old.is_some().then_some(id));
         self.open.remove(&id).or(in_old)
     }
@@ -134,7 +134,7 @@ impl Head {
 
     /// Counts a run that is open although it no longer holds, as noticed at `at_ms`.
     fn close(&mut self, id: ClaimId, at_ms: u64, old: &OldLog) {
-        let Some(run) = self.take_open(id, old) else { return };
+        let Some(run) = self.take_open(id, at_ms, old) else { return };
         let loss = run.loss(at_ms);
         let release = LogEntry { event: LogEvent::Finished, result: Some(RunResult::Released), ..loss.clone() };
         self.count_run(if old.has_finished(id) { release } else { loss }, true);
@@ -198,6 +198,7 @@ impl Head {
         now_ms: u64,
     ) -> History {
         self.close_missing(missing.iter().copied(), now_ms, &old);
+        old.retract_losses(&self.ended);
         old.close(missing.iter().filter(|id| !self.ended.contains(id)), now_ms);
         let oldest_ms = self.expire(now_ms);
         let mut numbered: Vec<_> = parts.into_iter().flat_map(|part| part.0).collect();

@@ -1,12 +1,12 @@
 //! A log of version 1: one record, which release 0.2.0 rewrites with each run. Later releases only read it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::OpenRun;
 use crate::claim::ClaimId;
-use crate::history::{History, LogEntry, Totals};
+use crate::history::{History, LogEntry, LogEvent, Totals};
 use crate::store::records::envelope::Content;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -23,8 +23,24 @@ impl Content for OldLog {
 }
 
 impl OldLog {
-    pub(super) fn open_run(&self, id: ClaimId) -> Option<&OpenRun> {
-        self.open.get(&id)
+    /// The run `id`, if it was open at `at_ms`. Release 0.2.0 does not see an end in the new log, and takes the run for
+    /// lost at its next grant.
+    pub(super) fn open_run(&self, id: ClaimId, at_ms: u64) -> Option<OpenRun> {
+        self.open.get(&id).cloned().or_else(|| {
+            let own = || self.entries.iter().filter(|entry| entry.id == Some(id));
+            let loss = own().find(|entry| entry.event == LogEvent::Lost && entry.at_ms >= at_ms)?;
+            Some(OpenRun { grant: own().next()?.clone(), until_ms: loss.at_ms })
+        })
+    }
+
+    /// Takes back the losses of the runs that have `ended` in the new log.
+    pub(super) fn retract_losses(&mut self, ended: &BTreeSet<ClaimId>) {
+        let is_wrong = |entry: &mut LogEntry| {
+            entry.event == LogEvent::Lost && entry.result.is_some() && entry.id.is_some_and(|id| ended.contains(&id))
+        };
+        for loss in self.entries.extract_if(.., is_wrong) {
+            self.totals.retract_loss(&loss);
+        }
     }
 
     pub(super) fn open_runs(&self) -> impl Iterator<Item = ClaimId> {

@@ -77,6 +77,22 @@ fn a_claim_that_one_version_acquires_and_the_other_releases_counts_once() {
     assert_eq!(runs(head_of(&[grant(1, Limit::EXCLUSIVE)], &released_there), released_there), released);
 }
 
+#[test]
+fn a_loss_in_the_old_log_is_taken_back_if_the_run_had_ended_in_the_new_one() {
+    for (ended_ms, result) in [(5, RunResult::Released), (7, RunResult::Lost)] {
+        let run = grant(1, Limit::EXCLUSIVE).grant.unwrap();
+        let mut totals = Totals::default();
+        let entries = [run.grant.clone(), totals.add(run.loss(6), true).unwrap()];
+        let old =
+            serde_json::from_value(json!({"age_ms": 99, "totals": totals, "open": {}, "entries": entries})).unwrap();
+        let mut item = end(1, RunResult::Released);
+        item.note.as_mut().unwrap().at_ms = ended_ms;
+        let totals = head_of(&[item], &old).into_history(Vec::new(), old, &[], 99).totals;
+        assert_eq!((totals.count(), totals.runs[&result], totals.held.count), (1, 1, 1));
+        assert_eq!(totals.last_failure_ms().is_some(), result == RunResult::Lost);
+    }
+}
+
 proptest! {
     /// Each run says whether it dies, and how often each of its items is repeated after a lost reply.
     #[test]
