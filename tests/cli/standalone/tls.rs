@@ -86,7 +86,9 @@ fn the_systems_roots_are_read_only_without_a_ca() {
     with_roots("client.pem", "").done().assert_message(78, &["unknown issuer, not in this host's root", "--tls-ca"]);
     with_roots("none", "").done().assert_message(78, &["no root certificates", "--tls-ca"]);
     with_roots("ca.pem", "--tls-ca client.pem").done().assert_message(78, &["unknown issuer, not in client.pem"]);
-    let traced = with_roots("/system-roots", "--tls-ca ca.pem").under(&["strace", "-f", "-e", "trace=%file"]);
+    // The search of Cargo's library path could fill the pipe.
+    let strace = ["strace", "-f", "-ELD_LIBRARY_PATH", "-etrace=%file"];
+    let traced = with_roots("/system-roots", "--tls-ca ca.pem").under(&strace);
     let opened = traced.done().code(0).stderr;
     assert!(opened.contains("\"ca.pem\", O_RDONLY") && !opened.contains("/system-roots"), "{opened}");
 }

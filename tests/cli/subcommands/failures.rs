@@ -1,6 +1,7 @@
 //! What failed last night: the log and the metrics keep failures, and say what they were.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use serde_json::{Value, json};
 
@@ -19,6 +20,14 @@ fn script(fixture: &Fixture, text: &str) {
     fixture.through("sh", &["-c", &format!("{text}; true")]).done().code(0);
 }
 
+/// With a directory `metrics`, in which the users of a group's store can replace each other's files.
+fn with_metrics() -> Fixture {
+    let fixture = Fixture::new();
+    fs::create_dir(fixture.path("metrics")).unwrap();
+    fs::set_permissions(fixture.path("metrics"), fs::Permissions::from_mode(0o777)).unwrap();
+    fixture
+}
+
 #[test]
 fn successes_do_not_push_out_the_last_twenty_failures() {
     let fixture = Fixture::new();
@@ -33,31 +42,31 @@ fn successes_do_not_push_out_the_last_twenty_failures() {
 
 #[test]
 fn steps_are_logged_and_their_job_counts_once() {
-    let fixture = Fixture::new();
+    let fixture = with_metrics();
     kit::needs!(fixture.capabilities().detached);
     let job = |steps: &[(&str, i32)]| {
-        let claim = acquire(&fixture, &[]);
-        for (line, code) in steps {
-            fixture.through("sh", &["-c", line]).env("RLOCK_CLAIM", &claim).done().code(*code);
-        }
-        fixture.rlock(["release", &claim]).done().is(0, "");
+        // One shell, since only the user who acquired can adopt.
+        let steps: Vec<_> = steps.iter().map(|(line, code)| format!("{line}; [ $? = {code} ] || exit 1")).collect();
+        let steps = steps.join("; ");
+        let job = format!("export RLOCK_CLAIM=$($R acquire -q -k job); {steps}; $R release $RLOCK_CLAIM");
+        fixture.through("bash", &["-c", &job]).done().code(0);
     };
     let has_failure = || {
         let is_clean = |line: &String| line.ends_with(r#"shared="false"} 0.0"#);
-        let in_file = !fixture.lines("rlock-job.prom").iter().any(is_clean);
+        let in_file = !fixture.lines("metrics/rlock-job.prom").iter().any(is_clean);
         [in_file, !fields(&fixture, "stats", ["last_failure_at"])[0][0].is_null()]
     };
     job(&[
         ("$R run -k job --keep-stderr -c 'echo why >&2; $R run -k job false; exit 43'", 43),
-        ("$R run -k job --metrics . no-such-command", 127),
-        ("$R run -k job --metrics . true", 0),
+        ("$R run -k job --metrics metrics no-such-command", 127),
+        ("$R run -k job --metrics metrics true", 0),
     ]);
     let failed = json!([["step", 43, "why\n"], ["step", 127, null]]);
     assert_eq!(fields(&fixture, "history --failed job", ["event", "code", "stderr"]), failed);
     assert_eq!(fields(&fixture, "history job", ["event"]).to_string().matches("step").count(), 3);
     assert_eq!(fields(&fixture, "stats", ["runs", "released"]), json!([[1, 1]]));
     assert_eq!(has_failure(), [true; 2], "a later step of the same job mends nothing");
-    job(&[("$R run -k job --metrics . true", 0)]);
+    job(&[("$R run -k job --metrics metrics true", 0)]);
     assert_eq!(has_failure(), [false; 2]);
     assert_eq!(fields(&fixture, "stats", ["runs", "last_success_at"]), json!([[2, null]]));
 }
@@ -102,9 +111,8 @@ fn a_terminal_shows_consecutive_skips_in_one_line_and_stderr_below_its_run() {
 
 #[test]
 fn in_a_directory_of_metrics_one_job_does_not_erase_the_failure_of_another() {
-    let fixture = Fixture::new();
+    let fixture = with_metrics();
     fixture.write("config", "metrics = 'metrics'");
-    fs::create_dir(fixture.path("metrics")).unwrap();
     fixture.run("job:a", &["--config=config", "-k", "x/y", "false"]).done().is(1, "");
     fixture.run("job:b", &["--config=config", "true"]).done().is(0, "");
     for (name, key, code) in [("job:a", "job:a", 1), ("x%2Fy", "x/y", 1), ("job:b", "job:b", 0)] {
@@ -117,8 +125,8 @@ fn in_a_directory_of_metrics_one_job_does_not_erase_the_failure_of_another() {
 
 #[test]
 fn a_run_that_replaces_the_metrics_of_another_key_says_so() {
-    let fixture = Fixture::new();
-    let run = |key| fixture.run(key, &["--skip", "--metrics=job.prom", "true"]).done();
+    let fixture = with_metrics();
+    let run = |key| fixture.run(key, &["--skip", "--metrics=metrics/job.prom", "true"]).done();
     run("a").is(0, "");
     run("a").is(0, "");
     run("b")

@@ -131,7 +131,8 @@ fn a_run_looks_nothing_up_twice() {
     let local = LocalDir::new();
     local.open().acquire("other", 1);
     let run = kit::rlock(["run", "-kjob", "--ttl=1h", "true"]).env("RLOCK_URL", local.url());
-    let calls = run.under(&["strace", "-fqq", "-etrace=%file"]).done().code(0).stderr;
+    // The search of Cargo's library path could fill the pipe.
+    let calls = run.under(&["strace", "-fqq", "-ELD_LIBRARY_PATH", "-etrace=%file"]).done().code(0).stderr;
     for name in ["locks", "/proc/sys/kernel/random/boot_id"] {
         assert_eq!(calls.matches(&format!("\"{name}\"")).count(), 1, "{name}: {calls}");
     }
