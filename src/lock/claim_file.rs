@@ -24,7 +24,7 @@ use nix::unistd::{Pid, geteuid};
 use serde::{Deserialize, Serialize};
 
 use crate::claim::{ClaimId, Limit};
-use crate::clock::{BootInstant, ms};
+use crate::clock::BootInstant;
 use crate::sys::{self, proc};
 use crate::timing;
 
@@ -222,11 +222,6 @@ impl ClaimFile {
         let date = SystemTime::now() + lease.min(timing::GREATEST_ACQUIRED_TTL).saturating_sub(timing::GREATEST_TTL);
         let former = self.file.metadata().and_then(|stat| stat.modified());
         let _ = self.file.set_modified(former.map_or(date, |former| former.max(date)));
-    }
-
-    /// When the claim was requested, if the file system tells.
-    pub(crate) fn created_ms(&self) -> Option<u64> {
-        self.file.metadata().ok()?.created().ok()?.duration_since(SystemTime::UNIX_EPOCH).ok().map(ms)
     }
 
     /// Deletes the file. Best effort: the sweep gets the rest.

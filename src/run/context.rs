@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::enclosing::Enclosing;
+use super::enclosing::{Enclosing, OuterClaim};
 use super::members::{Level, Members};
 use super::stderr_relay::StderrRelay;
-use crate::claim::{ClaimOptions, Detail};
+use crate::claim::{ClaimId, ClaimOptions, Detail};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::history::Cause;
@@ -162,10 +162,14 @@ impl<'a> RunContext<'a> {
         self.is_started && self.outcome == ExitKind::Ok && exit == Exit::Code(0) && self.cause.is_none()
     }
 
-    /// For a step: when the `acquire` began that it adopts.
-    pub(super) fn job_began_ms(&self) -> Option<u64> {
-        let adopted = self.members.ids_at(Level::Configured).filter_map(|id| self.members[id].outer.as_ref());
-        adopted.filter(|outer| outer.info.acquired).filter_map(|outer| outer.claim_file.created_ms()).min()
+    /// For a step: the claim of the `acquire` that it adopts.
+    pub(super) fn job(&self) -> Option<ClaimId> {
+        let job = |outer: &OuterClaim| outer.info.acquired.then_some(outer.id);
+        if self.has_workers {
+            return self.members.ids_at(Level::Configured).filter_map(|id| job(self.members[id].outer.as_ref()?)).min();
+        }
+        let store = self.settings.store.url.name();
+        self.run.keys.iter().filter_map(|key| job(&self.enclosing.enter(key, &store)?)).min()
     }
 
     /// An error of rlock's own is the outcome, and may have come before the owner was described.

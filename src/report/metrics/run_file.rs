@@ -13,12 +13,15 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::digest::{SHA256, digest};
 
 use super::{Exposition, replace, seconds};
+use crate::claim::ClaimId;
 use crate::clock::ms;
 use crate::file::{STDOUT, open_regular};
 use crate::key::Key;
 
 const NAME: &str = "run_last_failure_timestamp_seconds";
 const HELP: &str = "When a run last failed; 0 if a success has followed.";
+/// The start of a comment, by which the later steps of that claim know of the failure.
+const FAILED_STEP: &str = "# A step has failed under claim ";
 /// How many bytes of the old file are read: several times what the most keys take.
 const LONGEST: u64 = 4 << 20;
 /// How often the directory's lock is tried, and the pause between. Another run needs it for a millisecond.
@@ -38,15 +41,20 @@ pub(crate) enum Health {
 }
 
 /// Replaces `path` with the `metrics` of a run on `keys`, and the times of the last shared and other failure. Returns
-/// another key whose figures it had.
+/// another key whose figures it had. A step has a `job`: the claim that it adopts.
 pub(crate) fn write(
     path: &Path,
     metrics: impl Fn(&[Key]) -> String,
     keys: &[Key],
     health: Health,
     is_shared: bool,
+    job: Option<ClaimId>,
 ) -> io::Result<Option<String>> {
-    let text = |old: &str, keys: &[Key]| metrics(keys) + &failures(old, keys, health, is_shared);
+    let text = |old: &str, keys: &[Key]| {
+        let (health, failed_job) = within_job(old, health, job);
+        let comment = failed_job.map(|id| format!("{FAILED_STEP}{id}\n")).unwrap_or_default();
+        metrics(keys) + &failures(old, keys, health, is_shared) + &comment
+    };
     if path.as_os_str() == STDOUT {
         return io::stdout().write_all(text("", keys).as_bytes()).map(|()| None);
     }
@@ -66,6 +74,16 @@ pub(crate) fn write(
         other = other.or(other_key(&old, keys));
     }
     Ok(other)
+}
+
+/// A step mends no failure of its own job. Returns the health that counts, and the job whose step has failed.
+fn within_job(old: &str, health: Health, job: Option<ClaimId>) -> (Health, Option<ClaimId>) {
+    let failed = old.lines().find_map(|line| ClaimId::parse(line.strip_prefix(FAILED_STEP)?));
+    match health {
+        Health::FailedAt(_) => (health, job),
+        Health::SucceededAt(_) if job.is_none() || job != failed => (health, None),
+        Health::SucceededAt(_) | Health::Unknown => (Health::Unknown, failed),
+    }
 }
 
 /// `rlock-job:backup.prom`. A long key is cut, and ends in its hash.

@@ -99,16 +99,17 @@ impl Reporter {
             Some(at_ms) => Health::SucceededAt(at_ms),
             None if summary.is_failure() => Health::FailedAt(wall_ms()),
             None if summary.is_skip() => Health::Unknown,
-            // A step mends no failure of its own job. A run mends any, even if the clock was set back.
-            None => Health::SucceededAt(context.job_began_ms().unwrap_or(u64::MAX)),
+            // Even if the clock was set back.
+            None => Health::SucceededAt(u64::MAX),
         };
         let keys = context.run.keys.clone();
         let report = self.report.clone();
         let result = summary.result;
         let is_shared = context.run.limit == Limit::SHARED;
+        let job = context.job();
         let target = path.clone();
         let written = within(METRICS_TIMEOUT, move || {
-            run_file::write(&target, |keys| metrics::of_run(keys, &report, result), &keys, health, is_shared)
+            run_file::write(&target, |keys| metrics::of_run(keys, &report, result), &keys, health, is_shared, job)
         });
         match written {
             Ok(None) => {}

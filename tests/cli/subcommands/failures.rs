@@ -57,7 +57,7 @@ fn steps_are_logged_and_their_job_counts_once() {
         [in_file, !fields(&fixture, "stats", ["last_failure_at"])[0][0].is_null()]
     };
     job(&[
-        ("$R run -k job --keep-stderr -c 'echo why >&2; $R run -k job false; exit 43'", 43),
+        ("$R run -k job --metrics metrics --keep-stderr -c 'echo why >&2; $R run -k job false; exit 43'", 43),
         ("$R run -k job --metrics metrics no-such-command", 127),
         ("$R run -k job --metrics metrics true", 0),
     ]);
