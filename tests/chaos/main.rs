@@ -17,6 +17,7 @@
 //! `plan.rs` is the schedule, `store.rs` the store, `world.rs` runs the schedule, `command.rs` is the command,
 //! `history.rs` checks its log, `traffic.rs` records requests, `stalls.rs` measures the machine, `checker.rs` decides
 //! whether the faults explain the rest, `planted.rs` tests the checker, and `comparison.rs` compares other wrappers.
+//! `jobs.rs` has worlds of its own, for the laws of `--once` and `--supersede`.
 //!
 //! ```sh
 //! cargo test --test chaos                                         # the tests of the checker, and six worlds
@@ -75,6 +76,7 @@ mod cluster;
 mod command;
 mod comparison;
 mod history;
+mod jobs;
 mod plan;
 mod planted;
 mod stalls;
@@ -135,6 +137,14 @@ fn main() -> ExitCode {
         trial("the_worlds_that_once_failed_on_redis_pass", once_failed_on_redis),
         ignored("needs etcd, ZooKeeper and Consul", "those_that_once_failed_on_clusters_pass", once_failed_on_clusters),
         ignored("needs root", "whatever_fails_no_limit_is_exceeded", || worlds(SECONDS, LANES, true)),
+        trial("the_right_job_runs_on_the_local_store", jobs::hold_on::<kit::Directory>),
+        trial("the_right_job_runs_on_redis", jobs::hold_on::<kit::Redis>),
+        ignored("slow: takes 30 s", "the_right_job_runs_on_sentinel", jobs::hold_on::<kit::Sentinel>),
+        ignored("slow: takes 30 s", "the_right_job_runs_on_a_cluster", jobs::hold_on::<kit::Cluster>),
+        ignored("slow: takes 30 s", "the_right_job_runs_on_a_quorum", jobs::hold_on::<kit::Quorum<3>>),
+        ignored("needs etcd", "the_right_job_runs_on_etcd", jobs::hold_on::<kit::Etcd>),
+        ignored("needs ZooKeeper", "the_right_job_runs_on_zk", jobs::hold_on::<kit::ZooKeeper>),
+        ignored("needs Consul", "the_right_job_runs_on_consul", jobs::hold_on::<kit::ConsulPrefix>),
     ];
     let mut arguments = Arguments::from_args();
     // The tests mostly wait.

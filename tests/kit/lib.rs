@@ -13,6 +13,7 @@ mod ensemble;
 mod etcd;
 mod fixture;
 pub mod group;
+pub mod jobs;
 mod kvrocks;
 mod machine;
 mod ops;
