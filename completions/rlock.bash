@@ -1836,7 +1836,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__run)
-            opts="-k -n -w -c -s -x -E -q -v -h --key --nb --nonblock --timeout --wait --skip --ttl --shared --permits --exclusive --label --no-reenter --once-per --once --attempts --again --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --max-runtime --hold-at-least --hold-tree --die-with-parent --no-forward --on-lost --signal --kill-after --pause-at-most --quiet --verbose --report --metrics --keep-stderr --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
+            opts="-k -n -w -c -s -x -E -q -v -h --key --nb --nonblock --timeout --wait --skip --ttl --shared --permits --exclusive --label --no-reenter --once-per --once --once-name --attempts --again --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --max-runtime --hold-at-least --hold-tree --die-with-parent --no-forward --on-lost --signal --kill-after --pause-at-most --quiet --verbose --report --metrics --keep-stderr --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1910,6 +1910,13 @@ _rlock() {
                     return 0
                     ;;
                 --once)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --once-name)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -2483,7 +2490,7 @@ _rlock_offer_command() {
 }
 
 _rlock_words() {
-    local valued=' --accept --acl --attempts --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --once --once-per --output --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
+    local valued=' --accept --acl --attempts --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --once --once-name --once-per --output --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
     COMPREPLY=()
     # Bash also splits words at : and =; join them again.
     for ((i = 0; i <= COMP_CWORD; i++)); do

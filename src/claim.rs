@@ -26,7 +26,7 @@ pub use self::op::{
     AcquireRequest, AcquireResult, Op, OpResult, ReleaseResult, RenewRequest, RenewResult, RevokeResult,
 };
 
-pub(crate) use self::options::with_slot;
+pub(crate) use self::options::{counts_at_grant, with_slot, without_supersede};
 // Public for the simulator.
 #[doc(hidden)]
 pub use self::{
@@ -141,12 +141,13 @@ impl Transaction<'_> {
             return AcquireResult::Gone;
         }
         if self.holder_index(request.id).is_none() && self.waiter_index(request.id).is_none() {
-            if let Some(successor) = self.higher_build(ClaimOptions::of(&request.record)) {
+            if let Some(successor) = self.newer_than(request) {
                 self.detail = Some(Detail::Superseded(successor));
                 return AcquireResult::Gone;
             }
             self.admit(request);
         }
+        self.note_arrival(request);
         let now = self.now_ms();
         if let Some(at) = self.holder_index(request.id) {
             // An earlier release may have served the claim, and knows no slots.
@@ -183,8 +184,9 @@ impl Transaction<'_> {
         let since_ms = self.now_ms();
         let entry =
             Entry { id, limit, process, number: 0, since_ms, until_ms: since_ms + HEARTBEAT_MS, ttl_ms, record };
-        if options.supersede {
-            self.displace(&entry);
+        // One that returns with `--again` after a newer one came displaces nobody.
+        if options.supersede && self.successor_of(id).is_none() {
+            self.displace(id, &entry.record);
         }
         if is_granted {
             self.grant(entry, ttl_ms, EventKind::Acquired);
@@ -228,7 +230,10 @@ impl Transaction<'_> {
             held.process |= request.process;
             held.number = held.number.max(request.number.unwrap_or(0));
             self.state.number = self.state.number.max(held.number);
-            return RenewResult::Renewed { left_ms: self.extend(at, request.ttl_ms), restored: false };
+            let successor = if request.is_announcement() { self.announce(request) } else { None };
+            let left_ms = self.extend(at, request.ttl_ms);
+            self.detail = successor.map(Detail::Superseded).or(self.detail.take());
+            return RenewResult::Renewed { left_ms, restored: false };
         }
         let Some(token) = request.number.filter(|token| *token >= self.state.number) else {
             return RenewResult::Gone;

@@ -14,6 +14,7 @@ pub mod lock_set;
 pub(crate) mod member;
 pub mod message;
 mod pause;
+pub(crate) mod query;
 mod renewal_schedule;
 mod store_clock;
 pub(crate) mod worker;

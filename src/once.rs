@@ -1,16 +1,21 @@
 //! What a store remembers for `--once`: a record for each key and ID. No clock, no I/O.
 //!
-//! A store has one operation on a record. It is *offered* a new one, keeps whichever ranks higher,
+//! A store reads a record, or is *offered* a new one. It then keeps whichever ranks higher,
 //! and returns that. A repeated or delayed offer therefore undoes nothing, and the servers of a quorum converge.
 //! `once/attempt.rs` decides what to offer, and `store/redis/lua/once.lua` does on Redis what this file does locally.
 
 pub(crate) mod attempt;
+pub(crate) mod job;
 pub(crate) mod period;
+pub(crate) mod schedule;
 
+use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::job::{JobNote, StoredId};
 use crate::claim::ClaimId;
 
 /// The longest ID, in bytes.
@@ -60,7 +65,30 @@ pub struct OnceRecord {
     pub keep_ms: u64,
 }
 
-impl OnceRecord {
+/// A record, and what this release adds to it. 0.2.0 reads past that, and drops it where it rewrites a record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct JobRecord {
+    #[serde(flatten)]
+    pub(crate) record: OnceRecord,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) job: Option<JobNote>,
+}
+
+impl From<OnceRecord> for JobRecord {
+    fn from(record: OnceRecord) -> Self {
+        Self { record, job: None }
+    }
+}
+
+impl Deref for JobRecord {
+    type Target = OnceRecord;
+
+    fn deref(&self) -> &OnceRecord {
+        &self.record
+    }
+}
+
+impl JobRecord {
     /// Parses a stored record; `None` if it is damaged, or in a later format.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         serde_json::from_str(text).ok().filter(|record: &Self| record.rlock == FORMAT)
@@ -80,19 +108,54 @@ impl OnceRecord {
 
     /// Whether a store that has `stored` takes this offer. It takes a repeated one, so that it is flushed again.
     pub(crate) fn replaces(&self, stored: &Self) -> bool {
-        self.rank() > stored.rank() || self.rank() == stored.rank() && self.claim == stored.claim
+        let is_repeated = self.rank() == stored.rank() && self.claim == stored.claim;
+        // A copy has its time, and must replace the starts that it has overtaken elsewhere.
+        let is_outdated = self.has_missed(stored) && (stored.done || self.at_ms == 0);
+        is_repeated || self.rank() > stored.rank() && !is_outdated
+    }
+
+    /// Whether this is a start that was decided on without knowing of `other`.
+    pub(crate) fn has_missed(&self, other: &Self) -> bool {
+        !self.done && self.job.as_ref().is_some_and(|job| other.rank() > job.after)
+    }
+
+    /// The claim that its attempt has adopted.
+    pub(crate) fn adopted(&self) -> Option<ClaimId> {
+        self.job.as_ref()?.under
+    }
+
+    /// The offer as a store keeps it at `now_ms`.
+    pub(crate) fn dated(&self, now_ms: u64) -> Self {
+        let mut dated = self.clone();
+        if dated.at_ms == 0 {
+            dated.record.at_ms = now_ms;
+        }
+        dated
     }
 }
 
+/// The record of each job and ID, oldest first. A job that has taken back the common record has an old one apart.
+pub(crate) fn current(mut records: Vec<JobRecord>) -> Vec<JobRecord> {
+    let identity = |record: &JobRecord| {
+        let stored = StoredId::parse(&record.id);
+        StoredId { keys: stored.keys.or(record.job.as_ref().map(|job| job.keys.as_str())), ..stored }.to_string()
+    };
+    records.sort_by_key(JobRecord::rank);
+    let by_job: BTreeMap<_, _> = records.into_iter().map(|record| (identity(&record), record)).collect();
+    let mut current: Vec<_> = by_job.into_values().collect();
+    current.sort_by_key(|record| record.at_ms);
+    current
+}
+
 /// Bounds the `records` of a key, which are in the order of their writing.
-pub(crate) fn trim(records: &mut Vec<OnceRecord>, now_ms: u64) {
+pub(crate) fn trim(records: &mut Vec<JobRecord>, now_ms: u64) {
     if records.len() > KEPT_RECORDS + SPARE_RECORDS {
         keep_latest(records, KEPT_RECORDS, now_ms);
     }
 }
 
 /// Keeps the last `count` records, and those whose time to be kept is not over.
-pub(crate) fn keep_latest(records: &mut Vec<OnceRecord>, count: usize, now_ms: u64) {
+pub(crate) fn keep_latest(records: &mut Vec<JobRecord>, count: usize, now_ms: u64) {
     let latest = records.split_off(records.len().saturating_sub(count));
     records.retain(|record| record.at_ms.saturating_add(record.keep_ms) > now_ms);
     records.extend(latest);
@@ -113,21 +176,29 @@ mod tests {
     proptest! {
         #[test]
         fn a_record_is_one_line_and_reads_back(id: String, round: u32, done: bool, attempts: u32) {
-            let record = OnceRecord { round, done, attempts, ..record(id) };
+            let record = JobRecord::from(OnceRecord { round, done, attempts, ..record(id) });
             let text = record.to_json();
             prop_assert!(!text.contains('\n'));
-            prop_assert_eq!(OnceRecord::parse(&text), Some(record));
+            prop_assert_eq!(JobRecord::parse(&text), Some(record));
         }
 
         #[test]
         fn no_part_of_a_record_is_a_record(id: String, end: prop::sample::Index) {
-            let text = record(id).to_json();
-            prop_assert_eq!(OnceRecord::parse(crate::text::cut(&text, end.index(text.len()))), None);
+            let text = JobRecord::from(record(id)).to_json();
+            prop_assert_eq!(JobRecord::parse(crate::text::cut(&text, end.index(text.len()))), None);
         }
     }
 
     #[test]
+    fn a_note_keeps_its_stored_form_and_the_released_parser_reads_past_it() {
+        let note = r#""job":{"v":1,"keys":"0a","key_count":2,"cmd":"save","args":7,"after":[0,1,false],"begins_ms":9}"#;
+        let text = JobRecord::from(record("a".into())).to_json().replace('}', &format!(",{note}}}"));
+        assert_eq!(JobRecord::parse(&text).unwrap().to_json(), text);
+        assert_eq!(serde_json::from_str::<OnceRecord>(&text).unwrap(), record("a".into()));
+    }
+
+    #[test]
     fn a_later_format_is_not_read() {
-        assert_eq!(OnceRecord::parse(&OnceRecord { rlock: 2, ..record("a".into()) }.to_json()), None);
+        assert_eq!(JobRecord::parse(&JobRecord::from(OnceRecord { rlock: 2, ..record("a".into()) }).to_json()), None);
     }
 }

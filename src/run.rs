@@ -2,9 +2,11 @@
 //!
 //! `supervisor` decides what happens next, without I/O. `event_loop` carries that out on the main thread, which owns
 //! the deadline. It leaves the store, name look-ups and pipes that could be full to other threads. `context` is the
-//! state of the run, and `reporter` prints and records it. `once` adds the steps of `--once`.
+//! state of the run, and `reporter` prints and records it. `admission` adds the steps of `--once` and
+//! `--supersede=N`.
 
 mod acquire;
+mod admission;
 mod claim_events;
 mod context;
 mod enclosing;
@@ -12,7 +14,6 @@ mod event_loop;
 pub(crate) mod job;
 mod late_log;
 mod members;
-mod once;
 mod parent;
 mod reporter;
 mod setup;
@@ -74,3 +75,8 @@ pub(crate) fn run_in(
     }
     result
 }
+
+// It drives private items, which a test target cannot reach.
+#[cfg(test)]
+#[path = "../tests/sim/jobs/mod.rs"]
+mod simulator;

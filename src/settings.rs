@@ -14,6 +14,7 @@ mod sources;
 mod store;
 mod tls;
 mod warnings;
+mod zone;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -150,7 +151,7 @@ pub struct RunSettings {
     pub supersede: bool,
     /// The build number of `--supersede=N`.
     pub build: Option<u64>,
-    /// Whether that number replaces any higher one that has held.
+    /// Whether the claims give way to nobody, and that number replaces any higher one that has held.
     pub resets_build: bool,
     /// Whether the claims go to the head of the queue.
     pub next: bool,
@@ -198,6 +199,12 @@ pub struct RunSettings {
     pub max_queue: Option<usize>,
     /// What the command is to do only once.
     pub once: Option<Once>,
+    /// The name that gives the job IDs of its own.
+    pub once_name: Option<String>,
+    /// When the period of `--once-per` begins, in milliseconds since 1970.
+    pub period_begins_ms: Option<u64>,
+    /// Why the scheduler may have meant another period, which a skip has to say.
+    pub period_doubt: Option<String>,
     /// Whether signals are forwarded to the command.
     pub forward: bool,
     /// The command; `None` for `acquire`.

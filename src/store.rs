@@ -22,7 +22,7 @@ pub mod local;
 mod own_client;
 mod policy;
 pub mod quorum;
-mod records;
+pub(crate) mod records;
 pub mod redis;
 mod status;
 mod url;

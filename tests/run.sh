@@ -66,6 +66,7 @@ need_everything() {
     need /usr/lib/python3/dist-packages/kazoo python3-kazoo
     need /usr/share/java/curator-recipes.jar libcurator-recipes-java
     need /usr/share/java/zookeeper.jar libzookeeper-java
+    need /usr/share/zoneinfo/Pacific/Chatham tzdata
     # Debian keeps the server's programs out of PATH.
     compgen -G '/usr/lib/postgresql/*/bin/pg_ctl' >/dev/null || need pg_ctl postgresql
 }
@@ -112,6 +113,8 @@ run_long_scripts() {
     RLOCK_ROUNDS=50 step "faults loss" run_matching faults ^recovery:: "$LONG" --include-ignored
     RLOCK_SEEDS=100000 step "sim seeds" cargo_test sim --include-ignored the_laws
     step "sim others" cargo_test sim
+    RLOCK_SEEDS=50000 step "sim jobs" cargo_test lib simulator::the_laws
+    RLOCK_WORLDS=30 step "chaos jobs" cargo_test chaos --include-ignored the_right_job
     PROPTEST_CASES=10000 step "lib cases" cargo_test lib
     PROPTEST_CASES=100000 step "fuzz cases" cargo_test fuzz
     RLOCK_SECONDS=900 step "chaos redis" cargo_test chaos --include-ignored whatever

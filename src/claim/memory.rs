@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClaimId, ClaimOptions, Entry, Event, Op, OpResult, State};
+use super::{ClaimId, ClaimOptions, Entry, Event, Op, OpResult, State, counts_at_grant};
 
 /// The part of a key's state that only claims with [`ClaimOptions`] use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,7 +14,7 @@ pub struct Memory {
     pub slots: BTreeMap<u32, ClaimId>,
     /// The highest build that has held the key.
     pub highest: Option<HighestBuild>,
-    /// The waiters that were displaced, for as long as their tombstones last.
+    /// The waiters that were displaced, for as long as their tombstones last, and the recent claims that go by arrival.
     pub displaced: Vec<Displaced>,
 }
 
@@ -34,7 +34,7 @@ pub struct Displaced {
     pub claim: ClaimId,
     /// When this is forgotten.
     pub until_ms: u64,
-    /// The record of the other.
+    /// The record of the other; empty while none has come.
     pub successor: String,
 }
 
@@ -43,7 +43,7 @@ pub struct Displaced {
 pub enum Detail {
     /// The claim has a lease, and this slot.
     Slot(u32),
-    /// The claim is gone because of the one with this record.
+    /// The claim is gone, or its announcement refused, because of the one with this record.
     Superseded(String),
 }
 
@@ -79,7 +79,7 @@ impl Memory {
         let options = ClaimOptions::of(&held.record);
         self.slots.extend(options.slot.map(|slot| (slot, held.id)));
         let is_overtaken = self.highest.as_ref().is_some_and(|highest| options.is_below(&highest.record));
-        if options.build.is_some() && !is_overtaken {
+        if counts_at_grant(&held.record) && !is_overtaken {
             self.highest = Some(HighestBuild { record: held.record.clone(), at_ms: now_ms });
         }
     }

@@ -1,6 +1,7 @@
 //! The operations of the locking rule as values, and their results.
 
 use super::entry::{ClaimId, Entry, Limit};
+use super::options::ClaimOptions;
 
 /// The arguments of an acquire request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -66,6 +67,13 @@ pub struct RenewRequest {
     pub number: Option<u64>,
     /// Describes the owner, in case the claim must be restored.
     pub record: String,
+}
+
+impl RenewRequest {
+    /// A renewal that has a build number and no token announces that this build is about to start under the claim.
+    pub(crate) fn is_announcement(&self) -> bool {
+        self.number.is_none() && ClaimOptions::of(&self.record).build.is_some()
+    }
 }
 
 /// The result of a renewal.

@@ -13,11 +13,11 @@ pub struct ClaimOptions {
     pub wants_slot: bool,
     /// The slot that it has got, from 1.
     pub slot: Option<u32>,
-    /// Whether it displaces earlier waiters that have this option too.
+    /// Whether it displaces older waiters that have this option too.
     pub supersede: bool,
     /// With `supersede`: it gives way to a higher number.
     pub build: Option<u64>,
-    /// With `build`: what it makes of the numbers that hold or have held.
+    /// With `supersede`: what it makes of the numbers that hold or have held.
     pub earlier_builds: EarlierBuilds,
     /// Whether it queues before all waiters that lack this option.
     pub next: bool,
@@ -29,7 +29,7 @@ pub enum EarlierBuilds {
     /// It gives way to a higher one.
     #[default]
     Count,
-    /// Its own replaces them, as with `--again`.
+    /// Its own replaces them, and it gives way to nobody, as with `--again`.
     Replaced,
 }
 
@@ -72,6 +72,17 @@ impl ClaimOptions {
         self.build.is_some() && self.build < Self::of(other).build
     }
 
+    /// Whether it supersedes without a number.
+    pub(crate) fn goes_by_arrival(self) -> bool {
+        self.supersede && self.build.is_none()
+    }
+
+    /// Whether it is newer than an earlier `waiter`, which then gives way. A number and an arrival do not compare.
+    pub(crate) fn displaces(self, waiter: Self) -> bool {
+        let is_newer = if waiter.goes_by_arrival() { self.goes_by_arrival() } else { waiter.build < self.build };
+        waiter.supersede && waiter.earlier_builds.count() && is_newer
+    }
+
     /// The options, and the members that follow them.
     fn split(record: &str) -> (Self, &str) {
         let mut rest = record;
@@ -97,6 +108,19 @@ impl ClaimOptions {
 /// `record` with this slot.
 pub(crate) fn with_slot(record: &str, slot: u32) -> String {
     ClaimOptions { wants_slot: true, slot: Some(slot), ..ClaimOptions::of(record) }.applied_to(record)
+}
+
+/// `record` without `--supersede`.
+pub(crate) fn without_supersede(record: &str) -> String {
+    let ClaimOptions { wants_slot, slot, next, .. } = ClaimOptions::of(record);
+    ClaimOptions { wants_slot, slot, next, ..ClaimOptions::default() }.applied_to(record)
+}
+
+/// Whether the claim with this record has a build that counts as soon as it holds. With `--once` it may yet find nothing
+/// to do, so it counts only when it is announced.
+pub(crate) fn counts_at_grant(record: &str) -> bool {
+    let options = ClaimOptions::of(record);
+    options.build.is_some() && !(options.earlier_builds.count() && record.contains(r#","once":"#))
 }
 
 #[cfg(test)]

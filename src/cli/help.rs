@@ -27,7 +27,7 @@ type Section = (Option<&'static str>, &'static [&'static str]);
 const LOCKING_SECTIONS: &[Section] = &[
     (None, &["keys", "nonblock", "wait", "skip", "ttl", "format", "shell"]),
     (Some("Lock options"), &["shared", "permits", "exclusive", "label", "no_reenter"]),
-    (Some("Once options"), &["once_per", "once", "attempts", "again"]),
+    (Some("Once options"), &["once_per", "once", "once_name", "attempts", "again"]),
     (
         Some("Waiting options"),
         &["supersede", "next", "conflict_exit_code", "warn_held", "max_queue", "jitter", "wait_log", "local_first"],

@@ -45,7 +45,8 @@ pub struct LockArgs {
     /// Displace earlier waiters that have this option too; with =N, the highest build number wins
     ///
     /// A displaced run exits 75 at once, and names its successor. Holders and other waiters are never touched. A run
-    /// also gives way to a higher N that waits, holds or has held the key. See rlock-queues(7).
+    /// also gives way to a higher N that waits, holds or has held the key. Runs with equal numbers, or with a number
+    /// and without, take their turns. See rlock-queues(7).
     #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true, value_hint = ValueHint::Other)]
     pub supersede: Option<Option<String>>,
     /// Go to the head of the queue, behind only earlier waiters that have this option too

@@ -27,25 +27,30 @@ pub struct RunArgs {
     /// Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0
     #[arg(long, conflicts_with_all = ["wait", "conflict_exit_code"])]
     pub skip: bool,
-    /// Run only if the key has no success under this ID, such as a commit; otherwise exit 0 silently
+    /// Run only if the job has no success under this ID, such as a commit; otherwise exit 0 without the lock
     ///
-    /// This is decided under the lock, which must be exclusive. Only a command that exits with 0, without having been
+    /// A job is a set of keys, and its lock must be exclusive. Only a command that exits with 0, without having been
     /// told to stop, is recorded as done. It gets the ID in RLOCK_ONCE. An ID has 1 to 256 bytes. See rlock-once(7).
     #[arg(long, value_name = "ID", conflicts_with = "once_per", value_hint = ValueHint::Other)]
     pub once: Option<OsString>,
-    /// Like --once, with the current hour, day, week, month or DUR as the ID
+    /// Like --once, for each hour, day, week, month, DUR or time of a cron expression
     ///
     /// The ID comes from this host's clock when rlock starts. Day, ISO week and month are those of the local calendar.
-    /// Hours and durations (1s to 200d) count from the epoch.
+    /// Hours and durations (1s to 200d) count from the epoch. With a cron expression of five fields, such as
+    /// '30 2 * * 1-5', a period runs from one of its local times to the next.
     #[arg(long, value_name = "PERIOD", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub once_per: Option<String>,
+    /// Give the job IDs of its own, apart from other jobs on its keys
+    ///
+    /// Without a name, a skip warns if another command has made the record. A name has 1 to 64 bytes.
+    #[arg(long, value_name = "NAME", value_hint = ValueHint::Other)]
+    pub once_name: Option<OsString>,
     /// Start the command at most N times for one ID, then end as if the lock were busy [default: no limit]
     #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub attempts: Option<String>,
     /// Forget the success and the attempts of this ID, and run it
     ///
-    /// With --supersede=N, run even if a higher number holds or has held the key. Once the run holds, N replaces the
-    /// numbers of the past.
+    /// With --supersede=N, give way to nobody. Once the run holds, N replaces the numbers of the past.
     #[arg(long)]
     pub again: bool,
     /// What to do when the lease is about to be lost [default: terminate]

@@ -8,7 +8,7 @@ use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::history::History;
 use crate::key::Key;
-use crate::once::OnceRecord;
+use crate::once::JobRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Found, Inspection, Liveness, Locking, LogKind,
@@ -70,12 +70,16 @@ impl Records for FromStore {
         self.0.history(keys, newest, deadline)
     }
 
-    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
-        self.0.offer_once(key, offer, deadline)
+    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {
+        Ok(self.once_records(key, deadline)?.into_iter().find(|record| record.id == id))
     }
 
-    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
-        self.0.once_records(key, deadline)
+    fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
+        self.0.offer_once(key, offer, deadline).map(Into::into)
+    }
+
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+        Ok(self.0.once_records(key, deadline)?.into_iter().map(Into::into).collect())
     }
 
     fn trace(&mut self, claim: PastClaim<'_>, deadline: BootInstant) -> StoreResult<Option<ClaimOutcome>> {

@@ -142,11 +142,11 @@ impl Store for ToStore {
     }
 
     fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
-        self.backend.offer_once(key, offer, deadline)
+        Ok(self.backend.offer_once(key, &offer.clone().into(), deadline)?.record)
     }
 
     fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
-        self.backend.once_records(key, deadline)
+        Ok(self.backend.once_records(key, deadline)?.into_iter().map(|stored| stored.record).collect())
     }
 
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {

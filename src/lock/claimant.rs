@@ -5,6 +5,7 @@
 //! simulator.
 
 mod acquire;
+mod admission;
 mod adopt;
 mod log_entry;
 mod release;
@@ -13,6 +14,7 @@ mod renew;
 use std::mem;
 use std::time::Duration;
 
+pub(crate) use self::admission::Clearance;
 pub use self::adopt::Adoption;
 use super::lease::Loss;
 use super::message::{AcquireFailure, ClaimCommand, ClaimEvent};
@@ -120,6 +122,8 @@ pub struct Claimant {
     /// The enclosing claim, if the store did not know it.
     missed_claim: Option<ClaimId>,
     phase: Phase,
+    /// See [`Self::held_back`].
+    is_held_back: bool,
     /// The most waiters to queue behind, until the claim has queued.
     max_queue: Option<usize>,
     /// For the log: the exit code if the key is busy, and the grant's token.
@@ -183,6 +187,7 @@ impl Claimant {
             lists_holders: false,
             config,
             phase: Phase::Acquiring,
+            is_held_back: false,
             not_before: began,
             listen_until: None,
             began,
@@ -232,6 +237,7 @@ impl Claimant {
             return ClaimAction::Rest(self.not_before);
         }
         match self.phase {
+            Phase::Acquiring if self.is_held_back => ClaimAction::Await,
             Phase::Acquiring => self.next_acquire(now, connection),
             Phase::InspectingHolders { .. } => ClaimAction::Send(Request::Look, self.try_deadline(now, connection)),
             Phase::Leaving { deadline, .. } => ClaimAction::Send(Request::Op(self.release_op(None)), deadline),

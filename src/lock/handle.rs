@@ -6,15 +6,16 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 use std::{io, thread};
 
+use super::claimant::Clearance;
 use super::lock_set::{LockSet, LockSetAction};
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
+use super::query::{Answer, Query};
 use super::worker::{MemberCommand, Outbox, StoreWorker, WorkerClaim, WorkerCommand, WorkerMessage};
 use crate::claim::Detail;
 use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::net::cancel::Cancel;
-use crate::once::OnceRecord;
 use crate::store::{Backend, StoreResult};
 
 /// What one worker is started with.
@@ -33,7 +34,7 @@ pub(crate) struct LockHandle {
     inbox: Receiver<WorkerMessage>,
     notifier: Cancel,
     /// What the messages that were read have said besides their events.
-    once_response: Option<StoreResult<OnceRecord>>,
+    answer: Option<StoreResult<Answer>>,
     unproven_reclaims: u64,
     removal: Option<Box<LogEntry>>,
     details: BTreeMap<MemberId, Detail>,
@@ -79,7 +80,7 @@ impl LockHandle {
             workers,
             inbox,
             notifier,
-            once_response: None,
+            answer: None,
             unproven_reclaims: 0,
             removal: None,
             details: BTreeMap::new(),
@@ -110,11 +111,27 @@ impl LockHandle {
 
     /// Has every member renewed now, for the longer `ttl`.
     pub(crate) fn extend(&self, ttl: Duration) {
+        self.send_to_each(|| MemberCommand::Extend(ttl));
+        self.wake_all();
+    }
+
+    /// Ends the wait of members that are held back. [`Clearance::OnlyLog`] takes effect with their final command.
+    pub(crate) fn give_clearance(&self, clearance: Clearance) {
+        self.send_to_each(|| MemberCommand::Clear(clearance));
+        if clearance != Clearance::OnlyLog {
+            self.wake_all();
+        }
+    }
+
+    fn wake_all(&self) {
+        self.workers.iter().for_each(|worker| worker.cancel.fire());
+    }
+
+    fn send_to_each(&self, command: impl Fn() -> MemberCommand) {
         for worker in &self.workers {
             for member in &worker.members {
-                worker.send(WorkerCommand::Member(*member, MemberCommand::Extend(ttl)));
+                worker.send(WorkerCommand::Member(*member, command()));
             }
-            worker.cancel.fire();
         }
     }
 
@@ -149,17 +166,17 @@ impl LockHandle {
         self.perform(members.into_iter().map(|member| LockSetAction::Order(member.index(), command)).collect());
     }
 
-    /// Has a record of `--once` offered for the key of `member`, which holds.
-    pub(crate) fn offer_once(&self, member: MemberId, record: OnceRecord) {
+    /// Has `query` sent for the key of `member`.
+    pub(crate) fn query(&self, member: MemberId, query: Query) {
         if let Some(worker) = self.workers.iter().find(|worker| worker.members.contains(&member)) {
-            worker.send(WorkerCommand::Member(member, MemberCommand::Offer(record)));
+            worker.send(WorkerCommand::Member(member, MemberCommand::Query(Box::new(query))));
             worker.cancel.fire();
         }
     }
 
-    /// The response to the offer, if [`Self::next`] has read it.
-    pub(crate) fn take_once_response(&mut self) -> Option<StoreResult<OnceRecord>> {
-        self.once_response.take()
+    /// The answer to the query, if [`Self::next`] has read it.
+    pub(crate) fn take_answer(&mut self) -> Option<StoreResult<Answer>> {
+        self.answer.take()
     }
 
     /// Tells every member to leave the queue or release, and waits for that until `deadline`.
@@ -191,7 +208,7 @@ impl LockHandle {
                 }
                 WorkerMessage::Removed(entry) => self.removal = self.removal.take().or(Some(entry)),
                 WorkerMessage::UnprovenReclaim => self.unproven_reclaims += 1,
-                WorkerMessage::Offered(response) => self.once_response = Some(response),
+                WorkerMessage::Answered(answer) => self.answer = Some(answer),
                 WorkerMessage::Panicked => {
                     self.is_over = true;
                     return Some(Err(ThreadGone));

@@ -12,6 +12,10 @@ use crate::text;
 
 /// The environment variable that names the claims.
 pub const CLAIM: &str = "RLOCK_CLAIM";
+/// The one that has the ID of `--once`.
+pub(crate) const ONCE: &str = "RLOCK_ONCE";
+/// The one that is set if `--again` has forgotten that ID.
+pub(crate) const AGAIN: &str = "RLOCK_AGAIN";
 
 /// Everything in a key but `A-Za-z0-9._:/-` is percent-encoded.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b':').remove(b'/').remove(b'-');

@@ -6,16 +6,16 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::time::Duration;
 use std::{mem, thread};
 
-use super::claimant::{ClaimAction, Claimant, Request, Response};
+use super::claimant::{ClaimAction, Claimant, Clearance, Request, Response};
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
+use super::query::{Answer, Query};
 use crate::claim::{AcquireResult, ClaimId, Detail, Op, OpResult, RenewResult};
 use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::once::OnceRecord;
 use crate::store::{Backend, KeyStatus, OpRequest, Outcome, Recovery, StoreError, StoreResult};
 use crate::suggestion;
 
@@ -42,16 +42,17 @@ pub(super) enum WorkerCommand {
 /// What the main thread wants of a member.
 pub(super) enum MemberCommand {
     Claim(ClaimCommand),
-    /// Offer this record of `--once` for its key, in one try.
-    Offer(OnceRecord),
+    /// Send this for its key, in one try.
+    Query(Box<Query>),
+    Clear(Clearance),
     /// Renew its claim now, for this longer ttl.
     Extend(Duration),
 }
 
 /// What a worker has to do next.
 enum WorkerAction {
-    /// Offer this record for the key of the claim at this index.
-    Offer(usize, OnceRecord),
+    /// Send this for the key of the claim at this index.
+    Query(usize, Box<Query>),
     /// Send the request of the claim at this index, and time out then.
     Send(usize, Request, BootInstant),
     /// Send these operations of the claims at these indices in one round trip, and time out then.
@@ -76,8 +77,8 @@ pub(super) struct StoreWorker {
     undelivered: Vec<(MemberId, MemberCommand)>,
     is_in_use: bool,
     summary: Option<Box<LogEntry>>,
-    /// The offer to make next, and the index of its claim.
-    offer: Option<(usize, OnceRecord)>,
+    /// The query to send next, and the index of its claim.
+    query: Option<(usize, Box<Query>)>,
     outbox: Outbox,
 }
 
@@ -93,8 +94,8 @@ pub(super) enum WorkerMessage {
     Removed(Box<LogEntry>),
     /// A claim was reclaimed although somebody else may have held its key meanwhile.
     UnprovenReclaim,
-    /// The response to [`MemberCommand::Offer`].
-    Offered(StoreResult<OnceRecord>),
+    /// The response to [`MemberCommand::Query`].
+    Answered(StoreResult<Answer>),
     Panicked,
 }
 
@@ -145,7 +146,7 @@ impl StoreWorker {
             undelivered: Vec::new(),
             is_in_use: false,
             summary: None,
-            offer: None,
+            query: None,
             outbox,
         };
         (worker, sender)
@@ -160,8 +161,8 @@ impl StoreWorker {
 
     /// The next request or wait, serving the claims round-robin from the last. `None` when all are finished.
     fn next_action(&mut self) -> Option<WorkerAction> {
-        if let Some((at, record)) = self.offer.take() {
-            return Some(WorkerAction::Offer(at, record));
+        if let Some((at, query)) = self.query.take() {
+            return Some(WorkerAction::Query(at, query));
         }
         let now = BootInstant::now();
         let connection = self.store.connection();
@@ -204,7 +205,7 @@ impl StoreWorker {
     /// Carries out `action` and posts the events.
     fn perform(&mut self, action: WorkerAction) {
         match action {
-            WorkerAction::Offer(at, record) => self.offer_once(at, &record),
+            WorkerAction::Query(at, query) => self.send_query(at, *query),
             WorkerAction::Send(at, request, deadline) => self.send(at, &request, deadline),
             WorkerAction::SendTogether(ops, deadline) => self.send_together(&ops, deadline),
             WorkerAction::Listen(listeners, until) => self.listen(&listeners, until),
@@ -279,17 +280,29 @@ impl StoreWorker {
         claimant.on_response((sent, received), &connection, rest, result);
     }
 
-    /// A try takes no longer than one to renew, which it may delay.
-    fn offer_once(&mut self, at: usize, record: &OnceRecord) {
-        let WorkerClaim { member, key, claimant } = &self.claims[at];
-        let deadline = BootInstant::now() + claimant.try_limit(&self.store.connection());
-        let response = self.store.offer_once(key, record, deadline);
-        let is_interrupted = response == Err(StoreError::Cancelled);
-        self.outbox.warn(*member, self.store.take_warning());
-        self.outbox.send(WorkerMessage::Offered(response));
+    fn send_query(&mut self, at: usize, query: Query) {
+        let deadline = BootInstant::now() + self.claims[at].claimant.begin_query(&self.store.connection());
+        let answer = match query {
+            Query::Once(request) => Answer::fetch(self.store.as_mut(), &self.claims[at].key, &request, deadline),
+            Query::Announce(record) => self.announce(at, record, deadline).unwrap_or_else(|| {
+                Err(StoreError::Unavailable(format!("{} no longer has the lock", self.store.name())))
+            }),
+        };
+        let is_interrupted = matches!(answer, Err(StoreError::Cancelled));
+        self.outbox.warn(self.claims[at].member, self.store.take_warning());
+        self.outbox.send(WorkerMessage::Answered(answer));
         if is_interrupted {
             self.interrupted();
         }
+    }
+
+    /// To the claimant this is a renewal like any other. `None` if the claim does not hold.
+    fn announce(&mut self, at: usize, record: String, deadline: BootInstant) -> Option<StoreResult<Answer>> {
+        let op = self.claims[at].claimant.announcement(record)?;
+        let sent = BootInstant::now();
+        let outcome = self.store.apply(OpRequest::new(&self.claims[at].key, &op), deadline);
+        self.deliver_outcome(at, (sent, BootInstant::now()), outcome.clone().map(Response::Said));
+        outcome.result.map(|result| Answer::of_announcement(&result, outcome.detail)).transpose()
     }
 
     fn report_unproven(&self, at: usize) {
@@ -352,12 +365,13 @@ impl StoreWorker {
 
     fn deliver(&mut self, at: usize, command: MemberCommand, now: BootInstant) {
         match command {
-            MemberCommand::Offer(record) => self.offer = Some((at, record)),
+            MemberCommand::Query(query) => self.query = Some((at, query)),
+            MemberCommand::Clear(clearance) => self.claims[at].claimant.clear(clearance, now),
             MemberCommand::Extend(ttl) => self.claims[at].claimant.extend(ttl, now),
             MemberCommand::Claim(command) => {
                 // A run that is ending must not use up an attempt.
                 if matches!(command, ClaimCommand::Release { .. } | ClaimCommand::Leave) {
-                    self.offer = None;
+                    self.query = None;
                 }
                 self.claims[at].claimant.interrupted(Some(command), now);
             }

@@ -1,18 +1,26 @@
 //! Decides whether a run with `--once` may start, and what it records.
 //!
-//! The first offer for each key is that of a first attempt. A store that knows better answers with its own record, so
-//! finding an ID done, or starting a new one, takes one request for each key.
+//! A job has a record on each of its keys. Jobs with other keys may share a key and an ID, and 0.2.0 knows only one
+//! record for them all. That *common* record belongs to the first of them that succeeds, and until then to the last that
+//! has started. The others' are kept *apart*, under an ID that names their keys.
 
-use super::{FORMAT, Once, OnceRecord};
+use std::collections::BTreeMap;
+
+use super::job::{JobNote, StoredId};
+use super::{FORMAT, JobRecord, Once, OnceRecord};
 use crate::claim::ClaimId;
 use crate::clock::ms;
 
-/// One run's attempt at an ID, on keys that it holds.
+/// One run's attempt at an ID.
 #[derive(Debug)]
 pub(crate) struct Attempt {
+    /// Its ID is that of the common record.
     once: Once,
+    note: JobNote,
     host: String,
     keys: Vec<KeyState>,
+    /// What is known of other attempts, by their claims.
+    others: BTreeMap<ClaimId, Presence>,
 }
 
 #[derive(Debug)]
@@ -20,202 +28,236 @@ struct KeyState {
     /// The run's own claim, which names the attempt even if the run has adopted another.
     claim: ClaimId,
     adopted: Option<ClaimId>,
-    /// The store's last answer.
-    stored: Option<OnceRecord>,
-}
-
-/// A record to offer for the key at this index.
-pub(crate) type Offer = (usize, OnceRecord);
-
-/// The next step before the command.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
-    Offer(Offer),
-    /// The start is counted.
-    Run,
-    AlreadyDone(OnceRecord),
-    /// On the key at this index.
-    NoAttemptsLeft(usize, OnceRecord),
+    /// The store's last answer for each stored ID.
+    answers: BTreeMap<String, Option<JobRecord>>,
 }
 
 impl KeyState {
-    /// The record, if it is that of this run's attempt.
-    fn own(&self) -> Option<&OnceRecord> {
-        self.stored.as_ref().filter(|record| record.claim == self.claim)
+    fn record(&self, id: &str) -> Option<&JobRecord> {
+        self.answers.get(id)?.as_ref()
     }
+}
 
-    /// The record, unless it is that of this run's attempt or of the enclosing run's.
-    fn earlier(&self) -> Option<&OnceRecord> {
-        let is_current = |record: &OnceRecord| record.claim == self.claim || Some(record.claim) == self.adopted;
-        self.stored.as_ref().filter(|record| !is_current(record))
-    }
+/// Whether an attempt without a success still runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Presence {
+    Over,
+    Running,
+    /// This run is nested in it.
+    Enclosing,
+    /// The login may not see the holders.
+    Unknown,
+}
+
+/// What has to be found out or stored, about one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Request {
+    Read(String),
+    Offer(JobRecord),
+    /// The [`Presence`] of this record's attempt.
+    Probe(JobRecord),
+}
+
+/// The next step. A number is the index of a key.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Ask(usize, Request),
+    /// Request the lock or, under the lock, start the command.
+    Proceed,
+    /// All depends on this attempt, which still runs.
+    Await(usize, JobRecord),
+    /// The ID is done, or else has no attempts left.
+    Refuse(usize, JobRecord),
 }
 
 impl Attempt {
     /// `claims` has, for each key, the run's own claim and the one that it has adopted.
-    pub(crate) fn new(once: Once, host: String, claims: impl Iterator<Item = (ClaimId, Option<ClaimId>)>) -> Self {
-        let keys = claims.map(|(claim, adopted)| KeyState { claim, adopted, stored: None }).collect();
-        Self { once, host, keys }
+    pub(crate) fn new(
+        once: &Once,
+        name: Option<&str>,
+        note: JobNote,
+        host: String,
+        claims: impl Iterator<Item = (ClaimId, Option<ClaimId>)>,
+    ) -> Self {
+        let once = Once { id: StoredId { id: &once.id, name, keys: None }.to_string(), ..once.clone() };
+        let keys = claims.map(|(claim, adopted)| KeyState { claim, adopted, answers: BTreeMap::new() }).collect();
+        Self { once, note, host, keys, others: BTreeMap::new() }
     }
 
-    /// Takes the store's answer to the offer for the key at `index`.
-    pub(crate) fn on_stored(&mut self, index: usize, record: OnceRecord) {
-        self.keys[index].stored = Some(record);
+    /// Takes the store's answer to a read or an offer.
+    pub(crate) fn on_record(&mut self, index: usize, id: String, record: Option<JobRecord>) {
+        self.keys[index].answers.insert(id, record);
     }
 
-    /// The ID is done if every key says so, and out of attempts if every other key says so. Two jobs that share one of
-    /// their keys therefore do not stand in for each other.
-    pub(crate) fn admission(&self) -> Admission {
-        if let Some(index) = self.keys.iter().position(|key| key.stored.is_none()) {
-            return self.start(index, 0, 1);
+    pub(crate) fn on_presence(&mut self, claim: ClaimId, presence: Presence) {
+        self.others.insert(claim, presence);
+        // It may have succeeded since its record was read.
+        if presence == Presence::Over {
+            self.keys.iter_mut().for_each(|key| key.answers.clear());
         }
-        let earlier: Vec<_> = self.keys.iter().enumerate().filter_map(|(at, key)| Some((at, key.earlier()?))).collect();
-        let Some(&(index, first)) = earlier.first() else { return Admission::Run };
-        if self.once.again {
-            return self.start(index, first.round.saturating_add(1), 1);
+    }
+
+    /// After [`Step::Await`]: has the attempt probed again.
+    pub(crate) fn resume(&mut self) {
+        self.others.retain(|_, presence| *presence == Presence::Over);
+    }
+
+    /// Finds out, without the lock and without a write, whether there is anything to do. A run that `supersedes` must
+    /// also know whether the ID is running.
+    pub(crate) fn before_lock(&self, supersedes: bool) -> Step {
+        if let Some(read) = self.next_read() {
+            return read;
         }
-        let is_begun = earlier.len() < self.keys.len();
-        let least_tried = earlier.iter().filter(|(_, record)| !record.done).min_by_key(|(_, record)| record.attempts);
-        match least_tried {
-            None if is_begun => Admission::Run,
-            None => Admission::AlreadyDone(first.clone()),
-            Some(&(index, record)) if !is_begun && record.attempts >= self.once.attempts.unwrap_or(u32::MAX) => {
-                Admission::NoAttemptsLeft(index, record.clone())
+        let refusal = self.refusal();
+        let open = self.records().find(|(_, record)| !record.done);
+        if let Some((index, record)) = open.filter(|_| supersedes || refusal.is_some()) {
+            match self.others.get(&record.claim) {
+                None => return Step::Ask(index, Request::Probe(record.clone())),
+                Some(Presence::Over) => {}
+                Some(Presence::Unknown) if refusal.is_none() => {}
+                Some(_) => return Step::Await(index, record.clone()),
             }
-            Some(&(index, record)) => self.start(index, record.round, record.attempts.saturating_add(1)),
         }
+        refusal.unwrap_or(Step::Proceed)
     }
 
-    fn start(&self, index: usize, round: u32, attempts: u32) -> Admission {
-        let record = OnceRecord {
+    /// Decides, and counts the start on each key that lacks a success.
+    pub(crate) fn under_lock(&self) -> Step {
+        let decided = self.next_read().or_else(|| self.beside_adopters()).or_else(|| self.refusal());
+        decided.unwrap_or_else(|| {
+            let is_settled = |key: &KeyState| {
+                self.record_on(key).is_some_and(|record| record.claim == key.claim || record.done && !self.once.again)
+            };
+            match self.keys.iter().position(|key| !is_settled(key)) {
+                Some(index) => Step::Ask(index, Request::Offer(self.start(&self.keys[index]))),
+                None => Step::Proceed,
+            }
+        })
+    }
+
+    fn apart_id(&self, job: &JobNote) -> String {
+        StoredId { keys: Some(&job.keys), ..StoredId::parse(&self.once.id) }.to_string()
+    }
+
+    /// `None` for a record of 0.2.0, which counts for every job.
+    fn is_own(&self, record: &JobRecord) -> Option<bool> {
+        Some(record.job.as_ref()?.keys == self.note.keys)
+    }
+
+    fn next_read(&self) -> Option<Step> {
+        self.keys.iter().enumerate().find_map(|(index, key)| {
+            let id = match key.answers.get(&self.once.id) {
+                None => self.once.id.clone(),
+                Some(Some(common)) if self.is_own(common) == Some(true) => return None,
+                Some(_) => self.apart_id(&self.note),
+            };
+            (!key.answers.contains_key(&id)).then_some(Step::Ask(index, Request::Read(id)))
+        })
+    }
+
+    /// This job's record.
+    fn record_on<'a>(&self, key: &'a KeyState) -> Option<&'a JobRecord> {
+        let common = key.record(&self.once.id).filter(|common| self.is_own(common) != Some(false));
+        key.record(&self.apart_id(&self.note)).into_iter().chain(common).max_by_key(|record| record.rank())
+    }
+
+    fn records(&self) -> impl Iterator<Item = (usize, &JobRecord)> {
+        self.keys.iter().enumerate().filter_map(|(index, key)| Some((index, self.record_on(key)?)))
+    }
+
+    /// The records of this very attempt.
+    fn started(&self) -> impl Iterator<Item = (usize, &JobRecord)> {
+        self.records().filter(|(index, record)| record.claim == self.keys[*index].claim)
+    }
+
+    /// The ID is done if every key says so, and out of attempts if every other key says so.
+    fn refusal(&self) -> Option<Step> {
+        if self.once.again || self.records().count() < self.keys.len() || self.started().next().is_some() {
+            return None;
+        }
+        let (index, record) = self.records().min_by_key(|(_, record)| (record.done, record.attempts))?;
+        let is_used_up = self.once.attempts.is_some_and(|most| record.attempts >= most);
+        (record.done || is_used_up).then(|| Step::Refuse(index, record.clone()))
+    }
+
+    /// The lock does not exclude other users of an adopted claim. The run is part of an attempt around it, and waits
+    /// for one beside it.
+    fn beside_adopters(&self) -> Option<Step> {
+        for (index, key) in self.keys.iter().enumerate().filter(|(_, key)| key.adopted.is_some()) {
+            let own = self.record_on(key);
+            let is_done = own.is_some_and(|record| record.done) && !self.once.again;
+            let records = own.into_iter().chain(key.record(&self.once.id).filter(|_| !is_done));
+            for record in records.filter(|record| !record.done && record.claim != key.claim) {
+                match self.others.get(&record.claim) {
+                    None => return Some(Step::Ask(index, Request::Probe(record.clone()))),
+                    Some(Presence::Enclosing) => return Some(Step::Proceed),
+                    Some(Presence::Running) => return Some(Step::Await(index, record.clone())),
+                    Some(Presence::Over | Presence::Unknown) => {}
+                }
+            }
+        }
+        None
+    }
+
+    /// The next offer towards a start on `key`.
+    fn start(&self, key: &KeyState) -> JobRecord {
+        let earlier = self.record_on(key);
+        let (round, attempts) = match earlier {
+            None => (0, 1),
+            Some(earlier) if self.once.again => (earlier.round.saturating_add(1), 1),
+            Some(earlier) => (earlier.round, earlier.attempts.saturating_add(1)),
+        };
+        let mut record = OnceRecord {
             rlock: FORMAT,
             id: self.once.id.clone(),
             round,
             done: false,
             attempts,
-            claim: self.keys[index].claim,
+            claim: key.claim,
             host: self.host.clone(),
             at_ms: 0,
             keep_ms: ms(self.once.keep),
         };
-        Admission::Offer((index, record))
+        if let Some(others) = key.record(&self.once.id).filter(|common| Some(*common) != earlier) {
+            // Outranking it also tells the two apart once 0.2.0 has dropped their notes.
+            record.round = round.max(others.round.saturating_add(1));
+            if others.done {
+                record.id = self.apart_id(&self.note);
+            } else if let Some(copy) = self.missing_copy(key, others) {
+                return copy;
+            }
+        }
+        let after = key.record(&record.id).map(JobRecord::rank).unwrap_or_default();
+        JobRecord { record, job: Some(JobNote { after, under: key.adopted, ..self.note.clone() }) }
+    }
+
+    /// Another job's attempts must be kept apart before this one takes the `common` record.
+    fn missing_copy(&self, key: &KeyState, common: &JobRecord) -> Option<JobRecord> {
+        let mut copy = common.clone();
+        copy.record.id = self.apart_id(common.job.as_ref()?);
+        // It replaces whatever that job had there before.
+        copy.job.as_mut()?.after = common.rank();
+        let is_kept = key.record(&copy.id).is_some_and(|kept| kept.rank() >= copy.rank());
+        (!is_kept).then_some(copy)
     }
 
     /// Which start this is, from 1. `None` if the run is part of an enclosing run's attempt, or was not admitted.
     pub(crate) fn number(&self) -> Option<u32> {
-        self.keys.iter().filter_map(|key| Some(key.own()?.attempts)).min()
+        self.started().map(|(_, record)| record.attempts).min()
     }
 
     /// The next offer after the command has succeeded; `None` once all are made.
-    pub(crate) fn success(&self) -> Option<Offer> {
-        self.keys.iter().enumerate().find_map(|(index, key)| {
-            let started = key.own().filter(|record| !record.done)?;
-            Some((index, OnceRecord { done: true, at_ms: 0, ..started.clone() }))
-        })
+    pub(crate) fn success(&self) -> Option<(usize, JobRecord)> {
+        let (index, started) = self.started().find(|(_, record)| !record.done)?;
+        let record = OnceRecord { done: true, at_ms: 0, ..started.record.clone() };
+        Some((index, JobRecord { record, job: started.job.clone() }))
     }
 
     /// Once those offers are made: whether another attempt has begun meanwhile, and has not succeeded.
     pub(crate) fn is_overtaken(&self) -> bool {
-        self.keys.iter().filter_map(KeyState::earlier).any(|record| !record.done)
+        self.records().filter(|(_, record)| record.done).count() < self.keys.len()
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-    use std::time::Duration;
-
-    use proptest::prelude::*;
-
-    use super::*;
-
-    /// The record of each key.
-    #[derive(Default)]
-    struct Store(BTreeMap<char, OnceRecord>);
-
-    /// A run on the keys that its letters name.
-    struct Run(Vec<char>, Attempt);
-
-    fn run(keys: &str, claim: u128, attempts: Option<u32>) -> Run {
-        let once = Once { id: "x".into(), keep: Duration::ZERO, attempts, again: false };
-        let claims = keys.chars().map(|_| (ClaimId::from_bits(claim), None));
-        Run(keys.chars().collect(), Attempt::new(once, "db1".into(), claims))
-    }
-
-    impl Store {
-        fn take(&mut self, run: &mut Run, (index, offer): Offer) {
-            let stored = self.0.entry(run.0[index]).or_insert_with(|| offer.clone());
-            if offer.replaces(stored) {
-                *stored = offer;
-            }
-            run.1.on_stored(index, stored.clone());
-        }
-
-        fn admit(&mut self, run: &mut Run) -> &'static str {
-            loop {
-                match run.1.admission() {
-                    Admission::Offer(offer) => self.take(run, offer),
-                    Admission::Run => return "run",
-                    Admission::AlreadyDone(_) => return "done",
-                    Admission::NoAttemptsLeft(..) => return "none left",
-                }
-            }
-        }
-
-        fn succeed(&mut self, run: &mut Run) {
-            while let Some(offer) = run.1.success() {
-                self.take(run, offer);
-            }
-        }
-    }
-
-    #[test]
-    fn jobs_that_share_a_key_have_their_own_attempts_and_successes() {
-        let mut store = Store::default();
-        assert_eq!(store.admit(&mut run("as", 1, Some(1))), "run");
-        assert_eq!(store.admit(&mut run("as", 2, Some(1))), "none left");
-        let mut other = run("bs", 3, Some(1));
-        assert_eq!(store.admit(&mut other), "run");
-        store.succeed(&mut other);
-        assert_eq!(store.admit(&mut run("bs", 4, Some(1))), "done");
-        assert_eq!(store.admit(&mut run("as", 5, Some(2))), "run");
-    }
-
-    #[test]
-    fn a_success_comes_too_late_once_another_attempt_has_begun() {
-        for again in [false, true] {
-            let mut store = Store::default();
-            let mut late = run("a", 1, None);
-            store.admit(&mut late);
-            let mut next = run("a", 2, None);
-            next.1.once.again = again;
-            store.admit(&mut next);
-            store.succeed(&mut late);
-            assert!(late.1.is_overtaken());
-            assert_eq!(store.admit(&mut run("a", 3, None)), "run");
-        }
-    }
-
-    proptest! {
-        /// Runs that adopt one claim do not exclude each other, so their requests interleave.
-        #[test]
-        fn interleaved_runs_start_no_more_often_than_allowed(most in 1..4_u32, turns: [u8; 32]) {
-            let mut store = Store::default();
-            let mut runs: Vec<_> = (0..5).map(|claim| run("a", claim, Some(most))).collect();
-            for turn in turns {
-                let run = &mut runs[usize::from(turn) % 5];
-                if let Admission::Offer(offer) = run.1.admission() {
-                    store.take(run, offer);
-                }
-            }
-            let mut numbers = Vec::new();
-            for run in &mut runs {
-                if store.admit(run) == "run" {
-                    numbers.extend(run.1.number());
-                }
-            }
-            numbers.sort_unstable();
-            prop_assert_eq!(numbers, (1..=most).collect::<Vec<_>>());
-        }
-    }
-}
+mod tests;

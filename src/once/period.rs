@@ -1,13 +1,19 @@
 //! The periods of `--once-per`, and their IDs.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use crate::text::instant;
+use jiff::civil::Date;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp, ToSpan as _};
+
+use super::schedule::Schedule;
 
 const DAY_SECS: u64 = 24 * 3600;
+/// By how much a scheduler may fire early, if it goes by another host's clock. In a short period, that is a sixtieth.
+const EARLY: SignedDuration = SignedDuration::from_secs(5);
 
 /// A way to divide time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Period {
     /// A day of the local calendar.
     Day,
@@ -17,48 +23,70 @@ pub(crate) enum Period {
     Month,
     /// This many seconds, at least one, counted from the epoch.
     Fixed(u64),
+    /// From one local time of a cron expression to the next.
+    Cron(Box<Schedule>),
+}
+
+/// One period.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Interval {
+    pub(crate) id: String,
+    pub(crate) start: Timestamp,
+    pub(crate) end: Timestamp,
 }
 
 impl Period {
-    /// The ID of the period that contains `now_secs` since the epoch, in a zone `utc_offset` seconds east of UTC.
-    pub(crate) fn id(self, now_secs: u64, utc_offset: i32) -> String {
-        let day = now_secs.saturating_add_signed(utc_offset.into()) / DAY_SECS;
+    /// The period that contains `now`; `None` beyond the calendar's range.
+    pub(crate) fn at(&self, now: Timestamp, zone: &TimeZone) -> Option<Interval> {
+        let today = zone.to_datetime(now).date();
+        let days = |format: &str, first: Date, length: jiff::Span| {
+            let [start, end] = [first, first.checked_add(length).ok()?].map(|day| zone.to_timestamp(day.into()).ok());
+            Some(Interval { id: today.strftime(format).to_string(), start: start?, end: end? })
+        };
         match self {
-            Self::Day => date(day),
-            Self::Week => iso_week(day),
-            Self::Month => date(day)[.."2026-03".len()].into(),
-            Self::Fixed(secs) => format!("{}Z/{}", timestamp(now_secs - now_secs % secs), length(secs)),
+            Self::Day => days("%F", today, 1.day()),
+            Self::Week => {
+                days("%G-W%V", today.checked_sub(today.weekday().to_monday_zero_offset().days()).ok()?, 1.week())
+            }
+            Self::Month => days("%Y-%m", today.first_of_month(), 1.month()),
+            Self::Fixed(secs) => {
+                let first = now.as_second() - now.as_second() % secs.cast_signed();
+                let [start, end] = [first, first + secs.cast_signed()].map(|at| Timestamp::from_second(at).ok());
+                Some(Interval { id: format!("{}/{}", start?, length(*secs)), start: start?, end: end? })
+            }
+            Self::Cron(schedule) => schedule.around(now, zone).map(|(id, start, end)| Interval { id, start, end }),
         }
     }
 
-    /// The longest that it lasts, allowing for a change of the clocks.
-    pub(crate) fn longest(self) -> Duration {
-        Duration::from_secs(match self {
-            Self::Day => 2 * DAY_SECS,
-            Self::Week => 8 * DAY_SECS,
-            Self::Month => 32 * DAY_SECS,
-            Self::Fixed(secs) => secs,
-        })
+    /// How long the record of `interval` must be kept: two periods, allowing for other zones.
+    pub(crate) fn kept_for(&self, interval: &Interval) -> Duration {
+        2 * match self {
+            Self::Day => Duration::from_secs(2 * DAY_SECS),
+            Self::Week => Duration::from_secs(8 * DAY_SECS),
+            Self::Month => Duration::from_secs(32 * DAY_SECS),
+            Self::Fixed(_) | Self::Cron(_) => interval.length().unsigned_abs(),
+        }
     }
 }
 
-/// `2026-03-01T14:05:09`.
-fn timestamp(secs: u64) -> String {
-    instant(secs.saturating_mul(1000))[.."2026-03-01T14:05:09".len()].into()
-}
+impl Interval {
+    fn length(&self) -> SignedDuration {
+        self.end.duration_since(self.start)
+    }
 
-/// The date of the `day` since the epoch.
-fn date(day: u64) -> String {
-    timestamp(day * DAY_SECS)[.."2026-03-01".len()].into()
-}
+    /// Whether a scheduler that fires `now` may mean the next period.
+    pub(crate) fn is_about_to_end(&self, now: Timestamp) -> bool {
+        self.length().as_mins() > 0 && self.end.duration_since(now) <= EARLY.min(self.length() / 60)
+    }
 
-/// `2026-W09`. A week belongs to the year of its Thursday, and the epoch was a Thursday.
-fn iso_week(day: u64) -> String {
-    let thursday = (day + 3) / 7 * 7;
-    let year = &date(thursday)[.."2026".len()];
-    let new_year = humantime::parse_rfc3339(&format!("{year}-01-01T00:00:00Z")).unwrap_or(UNIX_EPOCH);
-    let first_day = new_year.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / DAY_SECS;
-    format!("{year}-W{:02}", (thursday - first_day) / 7 + 1)
+    /// Whether a whole period has passed by `now` on the clock of a `scheduler`, which has gone forward against that of
+    /// the period's `zone`. It then fires a second time in this period.
+    pub(crate) fn is_over_for(&self, scheduler: &TimeZone, zone: &TimeZone, now: Timestamp) -> bool {
+        let ahead = |at| scheduler.to_offset(at).duration_since(zone.to_offset(at));
+        // A time that the change skips is fired just after it.
+        let shift = ahead(now) - ahead(self.start - SignedDuration::from_secs(1));
+        shift < self.length() && self.end.duration_since(now) <= shift
+    }
 }
 
 /// The length in its largest whole unit, so that `60m` and `1h` give the same ID.
@@ -69,50 +97,4 @@ fn length(secs: u64) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    fn id(period: Period, time: &str, utc_offset: i32) -> String {
-        period.id(humantime::parse_rfc3339(time).unwrap().duration_since(UNIX_EPOCH).unwrap().as_secs(), utc_offset)
-    }
-
-    #[test]
-    fn calendar_periods_are_local_and_fixed_ones_are_not() {
-        let ids = |offset| {
-            [Period::Day, Period::Week, Period::Month, Period::Fixed(3600), Period::Fixed(90)]
-                .map(|period| id(period, "2026-05-31T23:31:00Z", offset))
-        };
-        let fixed = ["2026-05-31T23:00:00Z/1h", "2026-05-31T23:30:00Z/90s"];
-        assert_eq!(ids(0), ["2026-05-31", "2026-W22", "2026-05", fixed[0], fixed[1]]);
-        assert_eq!(ids(19_800), ["2026-06-01", "2026-W23", "2026-06", fixed[0], fixed[1]]);
-    }
-
-    #[test]
-    fn a_week_at_the_turn_of_the_year_belongs_to_its_thursday() {
-        for (day, week) in [
-            ("1970-01-01", "1970-W01"),
-            ("2024-12-29", "2024-W52"),
-            ("2024-12-30", "2025-W01"),
-            ("2027-01-03", "2026-W53"),
-            ("2027-01-04", "2027-W01"),
-        ] {
-            assert_eq!(id(Period::Week, &format!("{day}T12:00:00Z"), 0), week);
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn ids_never_go_back_and_change_within_a_period(
-            now in 0..5_000_000_000_u64,
-            offset in -50_400..50_400,
-            period in prop_oneof![
-                Just(Period::Day), Just(Period::Week), Just(Period::Month), (1..10_000_000_u64).prop_map(Period::Fixed)
-            ],
-        ) {
-            prop_assert!(period.id(now, offset) <= period.id(now + 1, offset));
-            prop_assert!(period.id(now, offset) < period.id(now + period.longest().as_secs(), offset));
-        }
-    }
-}
+mod tests;

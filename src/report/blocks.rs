@@ -7,7 +7,8 @@ use serde::Serialize;
 use super::Owner;
 use super::phrases::{MOST_SHOWN, and_more, held_by};
 use crate::clock::ms;
-use crate::once::{self, LONGEST_ID, OnceRecord};
+use crate::once::job::StoredId;
+use crate::once::{self, JobRecord};
 use crate::store::{Foreign, KeyStatus, Obstacle};
 use crate::suggestion;
 use crate::text::{escape, instant, quoted, short_ms, shown};
@@ -119,10 +120,12 @@ impl Blocks<'_> {
     }
 
     /// The IDs of `--once` that are `done`, or else those that have used attempts without a success.
-    pub(crate) fn once(&self, records: &[OnceRecord], done: bool) -> Option<BlockView> {
+    pub(crate) fn once(&self, records: &[JobRecord], done: bool) -> Option<BlockView> {
         let alike = records.iter().filter(|record| record.done == done);
         let last = alike.clone().max_by_key(|record| record.at_ms)?;
-        let ids = shown(&last.id, LONGEST_ID) + &and_more(alike.count() - 1);
+        let stored = StoredId::parse(&last.id);
+        let others = alike.count() - 1;
+        let ids = stored.shown() + &and_more(others) + if others > 0 { " (listed with -v)" } else { "" };
         let (kind, reason) = if done {
             (BlockKind::Done, format!("--once with an ID that is done: {ids}"))
         } else {
@@ -130,6 +133,9 @@ impl Blocks<'_> {
         };
         let changed_ms = records.iter().map(|record| record.at_ms).max()?;
         let left = self.left_until(changed_ms.saturating_add(ms(once::KEPT_FOR)));
-        Some(self.view(kind, reason, Some(left), Some(self.run_with(&format!("--once={} --again", quoted(&last.id))))))
+        let other_keys = if last.job.as_ref().is_some_and(|job| job.key_count > 1) { "--key=OTHER... " } else { "" };
+        let name = stored.name.map(|name| format!(" --once-name={}", quoted(name))).unwrap_or_default();
+        let command = self.run_with(&format!("{other_keys}--once={}{name} --again", quoted(stored.id)));
+        Some(self.view(kind, reason, Some(left), Some(command)))
     }
 }

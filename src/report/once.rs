@@ -2,7 +2,8 @@
 
 use serde::Serialize;
 
-use crate::once::{LONGEST_ID, OnceRecord};
+use crate::once::JobRecord;
+use crate::once::job::{LONGEST_NAME, StoredId};
 use crate::text::{instant, shown};
 
 /// An ID of --once or --once-per.
@@ -16,24 +17,43 @@ pub struct OnceView {
     pub host: String,
     /// When that succeeded, or else when it began, by the store's clock.
     pub recorded_at: String,
+    /// Whether it has a success.
+    pub done: bool,
+    /// The job's --once-name.
+    pub name: Option<String>,
+    /// The program of the last attempt, if that is recorded.
+    pub cmd: Option<String>,
+    /// How many keys the job has, if that is recorded.
+    pub key_count: Option<usize>,
 }
 
 impl OnceView {
     /// The ID that was done last, and the one that was started last if that is later and has no success.
-    pub(crate) fn latest(records: &[OnceRecord]) -> (Option<Self>, Option<Self>) {
+    pub(crate) fn latest(records: &[JobRecord]) -> (Option<Self>, Option<Self>) {
         let done = records.iter().filter(|record| record.done).max_by_key(|record| record.at_ms);
         let started = records.iter().max_by_key(|record| record.at_ms).filter(|record| !record.done);
         (done.map(Self::new), started.map(Self::new))
     }
 
-    fn new(record: &OnceRecord) -> Self {
-        let OnceRecord { id, attempts, host, at_ms, .. } = record.clone();
-        Self { id, attempts, host, recorded_at: instant(at_ms) }
+    pub(crate) fn new(record: &JobRecord) -> Self {
+        let StoredId { id, name, .. } = StoredId::parse(&record.id);
+        Self {
+            id: id.into(),
+            attempts: record.attempts,
+            host: record.host.clone(),
+            recorded_at: instant(record.at_ms),
+            done: record.done,
+            name: name.map(Into::into),
+            cmd: record.job.as_ref().map(|job| job.cmd.clone()),
+            key_count: record.job.as_ref().map(|job| job.key_count),
+        }
     }
 
-    /// `2026-03-01, attempt 2 on db1 at 2026-03-01T02:10:07.312Z`.
+    /// `2026-03-01, attempt 2 on db1 at 2026-03-01T02:10:07.312Z (backup)`.
     pub(super) fn line(&self) -> String {
-        let id = shown(&self.id, LONGEST_ID);
-        format!("{id}, attempt {} on {} at {}", self.attempts, shown(&self.host, 64), self.recorded_at)
+        let id = StoredId { id: &self.id, name: self.name.as_deref(), keys: None }.shown();
+        let keys = self.key_count.filter(|count| *count > 1).map(|count| format!(", {count} keys")).unwrap_or_default();
+        let job = self.cmd.as_ref().map(|cmd| format!(" ({}{keys})", shown(cmd, LONGEST_NAME))).unwrap_or_default();
+        format!("{id}, attempt {} on {} at {}{job}", self.attempts, shown(&self.host, 64), self.recorded_at)
     }
 }

@@ -31,6 +31,7 @@ const MOST_SHOWN: usize = 64;
 
 /// The owner of a claim. Any field may be missing in another version's record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent options")]
 pub struct Owner {
     /// The host's name.
     pub host: Option<String>,
@@ -52,12 +53,16 @@ pub struct Owner {
     pub pause_at_most_ms: Option<u64>,
     /// The ID of --once or --once-per.
     pub once: Option<String>,
+    /// The NAME of --once-name.
+    pub once_name: Option<String>,
     /// With --permits, the holder's slot, if the store has slots.
     pub slot: Option<u32>,
     /// Whether it has --supersede.
     pub supersede: bool,
     /// The N of --supersede=N.
     pub build: Option<u64>,
+    /// Whether it has --again beside --supersede.
+    pub again: bool,
     /// Whether it has --next.
     pub next: bool,
 }
@@ -72,8 +77,10 @@ impl Owner {
             acquired: run.command.is_none(),
             pause_at_most_ms: run.on_lost.pause_at_most().map(crate::clock::ms),
             once: run.once.as_ref().map(|once| once.id.clone()),
+            once_name: run.once_name.clone(),
             supersede: run.supersede,
             build: run.build,
+            again: run.resets_build,
             next: run.next,
             set_size: set.len(),
             set,
@@ -116,11 +123,12 @@ impl Owner {
         };
         let text = |name: &str| members.get(name).and_then(Value::as_str).map(str::to_owned);
         let pid = members.get("pid").and_then(Value::as_u64).and_then(|pid| u32::try_from(pid).ok());
-        let ClaimOptions { slot, supersede, build, next, .. } = ClaimOptions::of(record);
+        let ClaimOptions { slot, supersede, build, earlier_builds, next, .. } = ClaimOptions::of(record);
         Self {
             slot,
             supersede,
             build,
+            again: !earlier_builds.count(),
             next,
             host: text("host"),
             pid,
@@ -130,6 +138,7 @@ impl Owner {
             acquired: members.get("acquired") == Some(&Value::Bool(true)),
             pause_at_most_ms: members.get(PAUSE_MEMBER).and_then(Value::as_u64),
             once: text("once"),
+            once_name: text("once_name"),
             set: members.get("set").and_then(|set| Vec::deserialize(set).ok()).unwrap_or_default(),
             set_size: members.get("set_size").and_then(|size| usize::deserialize(size).ok()).unwrap_or_default(),
         }
@@ -143,6 +152,12 @@ impl Owner {
     /// Like [`Self::shown`], with all that is stored.
     pub(super) fn in_full(&self) -> String {
         self.shown_up_to(usize::MAX)
+    }
+
+    /// The ID of `--once` with the job's name, not escaped.
+    pub(crate) fn named_id(&self) -> Option<String> {
+        let id = self.once.as_ref()?;
+        Some(self.once_name.as_ref().map_or_else(|| id.clone(), |name| format!("{id} of {name}")))
     }
 
     /// Leaves out the domain of the host, to save columns.
@@ -182,6 +197,7 @@ impl Owner {
             ("acquired", self.acquired.then_some(Value::Bool(true))),
             (PAUSE_MEMBER, self.pause_at_most_ms.map(Value::from)),
             ("once", text(&self.once).map(Value::from)),
+            ("once_name", text(&self.once_name).map(Value::from)),
             ("set", is_set.then(|| self.set.iter().scan(most, fits).collect())),
             ("set_size", is_set.then(|| self.set_size.into())),
         ];

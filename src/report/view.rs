@@ -43,10 +43,13 @@ pub struct KeyView {
     pub waiters: Option<usize>,
     /// From `inspect`: the paused runs, each with its claim, its owner and `paused_ms` (null if it may be dead instead).
     pub paused: Vec<PausedView>,
-    /// From `inspect`: the last ID that --once has done, with its `id`, `attempts`, `host` and `recorded_at`.
+    /// From `inspect`: the last ID that --once has done, with its `id`, `name`, `done`, `attempts`, `host`, `cmd`,
+    /// `key_count` and `recorded_at`.
     pub done: Option<OnceView>,
     /// From `inspect`: likewise a later ID that was started and has no success.
     pub started: Option<OnceView>,
+    /// From `inspect -v`: likewise every ID on record, oldest first.
+    pub ids: Vec<OnceView>,
     /// Another program's lock on the key, or a wait that the store imposes: the `kind` is then delay or recovery.
     pub foreign: Option<ForeignView>,
     /// Other programs' waiters, each with its `position` and `what` it is.
@@ -201,8 +204,8 @@ impl HolderView {
         if let Some(build) = self.who.build {
             line("build", &build.to_string());
         }
-        if let Some(id) = &self.who.once {
-            line("once", &escape(id));
+        if let Some(id) = self.who.named_id() {
+            line("once", &escape(&id));
         }
         if let Some(set) = set(&self.who) {
             line("set", &set);
@@ -295,6 +298,7 @@ impl KeyView {
             paused: Vec::new(),
             done: None,
             started: None,
+            ids: Vec::new(),
             foreign: status.foreign.as_ref().map(ForeignView::new),
             foreign_queue: foreign_queue.collect(),
             facts: Vec::new(),
@@ -340,8 +344,10 @@ impl KeyView {
         for (position, text) in self.waiter_lines() {
             line(if position == 1 { "queue" } else { "" }, &format!("{position}. {text}"));
         }
-        self.done.iter().for_each(|once| line("done", &once.line()));
-        self.started.iter().for_each(|once| line("started", &once.line()));
+        let latest = self.done.iter().chain(&self.started).filter(|_| self.ids.is_empty());
+        for once in latest.chain(&self.ids) {
+            line(if once.done { "done" } else { "started" }, &once.line());
+        }
         self.facts.iter().for_each(|(name, text)| line(name, &escape(text)));
         self.servers.iter().for_each(|server| line("server", &server.line));
         self.blocks.iter().for_each(|block| block.lines(&mut line));
@@ -400,7 +406,8 @@ impl KeyView {
 /// `, --supersede=7, --next`, as far as the waiter has them.
 fn order_options(owner: &Owner) -> String {
     let build = owner.build.map(|build| format!("={build}")).unwrap_or_default();
-    let supersede = if owner.supersede { format!(", --supersede{build}") } else { String::new() };
+    let again = if owner.again { " --again" } else { "" };
+    let supersede = if owner.supersede { format!(", --supersede{build}{again}") } else { String::new() };
     if owner.next { supersede + ", --next" } else { supersede }
 }
 

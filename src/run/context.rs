@@ -11,11 +11,13 @@ use crate::exit::{Error, Exit, ExitKind};
 use crate::history::Cause;
 use crate::keeper::Environment;
 use crate::lock::claim_file::ClaimInfo;
+use crate::lock::claimant::Clearance;
 use crate::lock::inherited;
 use crate::lock::member::MemberId;
 use crate::lock::message::AcquireFailure;
+use crate::once::job::JobNote;
 use crate::report::{Deadlock, Owner};
-use crate::settings::{RunSettings, Settings};
+use crate::settings::{Command, RunSettings, Settings};
 use crate::store::KeyStatus;
 use crate::timing;
 
@@ -38,6 +40,8 @@ pub(super) struct RunContext<'a> {
     pub(super) last_crowded: Option<MemberId>,
     /// The workers were started, so the store may have heard of the run.
     pub(super) has_workers: bool,
+    /// `None` until `--once` has said whether the lock is needed.
+    pub(super) clearance: Option<Clearance>,
     pub(super) granted: Option<BootInstant>,
     /// The keeper was told to start the command, which may run from then on.
     pub(super) is_spawned: bool,
@@ -70,6 +74,7 @@ impl<'a> RunContext<'a> {
             began: BootInstant::now(),
             last_crowded: None,
             has_workers: false,
+            clearance: run.once.as_ref().is_none_or(|once| once.again).then_some(Clearance::Acquire),
             granted: None,
             is_spawned: false,
             is_started: false,
@@ -92,6 +97,16 @@ impl<'a> RunContext<'a> {
     /// The record of the run's claims at this level. Only the configured store decides on slots and on the order.
     pub(super) fn record(&self, level: Level) -> String {
         self.owner.to_record(if level == Level::Configured { self.options } else { ClaimOptions::default() })
+    }
+
+    /// What the records of `--once` say of this run.
+    pub(super) fn job_note(&self) -> JobNote {
+        let args = match &self.run.command {
+            Some(Command::Shell(line)) => vec![line.as_encoded_bytes()],
+            Some(Command::Argv(args)) => args.iter().map(|arg| arg.as_encoded_bytes()).collect(),
+            None => Vec::new(),
+        };
+        JobNote::new(&self.run.keys, self.owner.cmd.as_deref().unwrap_or_default(), &args, self.run.period_begins_ms)
     }
 
     /// Takes each member's slot from what the store has added to its grant.
@@ -215,7 +230,10 @@ impl<'a> RunContext<'a> {
                 None => environment.unset.push("RLOCK_SLOT".into()),
             }
         }
-        environment.set.extend(self.run.once.iter().map(|once| ("RLOCK_ONCE".into(), once.id.clone())));
+        environment.set.extend(self.run.once.iter().map(|once| (inherited::ONCE.into(), once.id.clone())));
+        if self.run.once.as_ref().is_some_and(|once| once.again) {
+            environment.set.push((inherited::AGAIN.into(), "1".into()));
+        }
         environment
     }
 

@@ -9,6 +9,9 @@ use crate::claim::{ClaimId, Entry};
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
 use crate::lock::inherited::{self, ClaimList};
+use crate::once::JobRecord;
+use crate::once::attempt::Presence;
+use crate::once::job::StoredId;
 use crate::report::{Deadlock, Owner};
 
 /// An enclosing claim whose file this run has entered.
@@ -68,6 +71,25 @@ impl Enclosing {
     /// Whether a run around this one uses claim `id`.
     pub(super) fn is_inside_user_of(&self, id: ClaimId) -> bool {
         self.runs().iter().any(|run| ClaimFile::is_used_by(id, *run))
+    }
+
+    /// Whether the attempt of `record` still runs, if this host can tell better than the store. This run is `here`, and
+    /// may have `adopted` a claim on the record's key.
+    pub(super) fn presence(&self, record: &JobRecord, adopted: Option<ClaimId>, here: &Owner) -> Option<Presence> {
+        if adopted.is_some_and(|adopted| adopted == record.claim || self.is_inside_user_of(record.claim)) {
+            return Some(Presence::Enclosing);
+        }
+        let is_beside = Some(record.adopted()?) == adopted;
+        if !is_beside && here.host.as_ref() != Some(&record.host) {
+            return None;
+        }
+        // An adopter keeps the file of its own claim locked, too.
+        if ClaimFile::find(record.claim).is_none_or(ClaimFile::is_vacant) {
+            return Some(Presence::Over);
+        }
+        // In another PID namespace, only the environment shows the run around this one.
+        let inherits_id = std::env::var(inherited::ONCE).is_ok_and(|id| id == StoredId::parse(&record.id).id);
+        is_beside.then(|| if inherits_id && self.runs().is_empty() { Presence::Enclosing } else { Presence::Running })
     }
 
     /// Whether any holder could be a claim around this run.

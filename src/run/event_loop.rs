@@ -1,6 +1,6 @@
 //! The event loop: gathers what happened, asks the [`Supervisor`], and performs its actions.
 
-mod once;
+mod admission;
 
 use std::collections::VecDeque;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
@@ -12,11 +12,11 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::Pid;
 
+use super::admission::Admission;
 use super::claim_events;
 use super::context::RunContext;
 use super::events::{Action, Input, Policy};
 use super::job::Job;
-use super::once::OnceDriver;
 use super::parent::Parent;
 use super::reporter::Reporter;
 use super::supervisor::Supervisor;
@@ -65,8 +65,8 @@ pub(super) struct EventLoop<'a, 'b> {
     resources: Resources,
     supervisor: Supervisor,
     exit: Option<Exit>,
-    /// With `--once`, from the grant on.
-    once: Option<OnceDriver>,
+    /// With `--once` or `--supersede=N`.
+    admission: Option<Admission>,
     /// rlock should end soon: the sender of a stop signal is waiting, or the store has used up its time.
     is_hurried: bool,
     planned_release: Option<PlannedRelease>,
@@ -87,7 +87,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             resources,
             supervisor: Supervisor::new(policy),
             exit: None,
-            once: None,
+            admission: None,
             is_hurried: false,
             planned_release: None,
             is_releasing: false,
@@ -97,6 +97,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     /// Loops until the run is over.
     pub(super) fn run(mut self) -> anyhow::Result<Exit> {
+        self.check_before_lock();
         loop {
             // The keeper first, because its events are ordered; then the deadline; then signals before the store, so
             // that nothing is spawned after a stop signal.
@@ -116,7 +117,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 self.feed(Input::ParentDied(Parent::death_signal()));
             }
             self.read_claim_events();
-            self.drive_once();
+            self.drive_admission();
             if let Some(exit) = self.exit {
                 self.reap_keeper();
                 return Ok(exit);
@@ -133,8 +134,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn await_events(&self) -> anyhow::Result<()> {
-        let once_at = self.once.as_ref().and_then(OnceDriver::wake_at);
-        let due = [self.supervisor.wake_at(), once_at, self.count_at, self.reporter.next_progress_at()];
+        let admission_at = self.admission.as_ref().and_then(Admission::wake_at);
+        let due = [self.supervisor.wake_at(), admission_at, self.count_at, self.reporter.next_progress_at()];
         let keeper = self.keeper().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
         let fds = [Some(self.resources.signals.as_fd()), self.resources.lock.fd(), keeper];
         sleep(&self.resources.timer, due.into_iter().flatten().min(), &fds)
@@ -224,7 +225,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             if matches!(input, Input::Granted { .. }) {
                 self.feed(Input::Ttl(self.context.ttl));
                 self.supervisor.set_grace(self.context.grace());
-                self.begin_check();
+                self.check_under_lock();
             }
             self.feed(input);
             if matches!(input, Input::Renewed { .. }) && self.count_at.is_none() {
@@ -330,7 +331,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn spawn(&mut self) -> Option<Input> {
-        self.reporter.before_spawn();
+        self.reporter.before_spawn(self.context);
         self.context.is_spawned = true;
         self.resources.lock.mark_in_use();
         let keeper = self.resources.job.keeper.as_mut()?;
@@ -423,7 +424,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         }
         self.resources.job.dismiss_keeper();
         self.command_over();
-        self.drive_once();
+        self.drive_admission();
         None
     }
 
@@ -443,10 +444,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.is_hurried = true;
         let now = BootInstant::now();
         if let Some(planned) = &mut self.planned_release
-            && let Some(once) = &mut self.once
+            && let Some(admission) = &mut self.admission
         {
             planned.retry_until = planned.retry_until.min(now + timing::BRIEF_RELEASE);
-            once.hurry(planned.retry_until);
+            admission.hurry(planned.retry_until);
         }
         if self.is_releasing {
             self.resources.lock.send_to_all(ClaimCommand::release(now, now, None));
@@ -470,9 +471,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     /// The log entry goes first, so that it can travel with the final request.
     fn end_claims(&mut self, command: ClaimCommand) {
-        if let Some(once) = &mut self.once {
-            once.abandon();
-        }
+        self.end_admission();
         let exit = self.supervisor.exit();
         let has_failed = self.context.is_started && !self.context.has_succeeded(exit);
         if let Some(relay) = self.context.relay.as_mut().filter(|_| has_failed) {

@@ -40,7 +40,11 @@ pub(super) struct Member {
 impl Member {
     /// The claim that the command runs under.
     pub(super) fn claim_in_force(&self) -> ClaimId {
-        self.outer.as_ref().map_or(self.claim, |outer| outer.id)
+        self.adopted().unwrap_or(self.claim)
+    }
+
+    pub(super) fn adopted(&self) -> Option<ClaimId> {
+        self.outer.as_ref().map(|outer| outer.id)
     }
 
     /// Leaves the enclosing claim, which turned out not to hold.
@@ -84,7 +88,12 @@ impl Members {
         LockSet::of(self.len(), store_timeout).with_first_level(first_level).sorted_by(|index| &self.0[index].key)
     }
 
-    fn configured(&self) -> impl Iterator<Item = &Member> {
+    /// The member in the configured store for the key at `index`.
+    pub(super) fn of_key(&self, index: usize) -> MemberId {
+        MemberId::from_index(self.ids_at(Level::LocalFirst).count() + index)
+    }
+
+    pub(super) fn configured(&self) -> impl Iterator<Item = &Member> {
         self.0.iter().filter(|member| member.level == Level::Configured)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The reporter only reads the [`RunContext`]: it decides nothing about the lock, the command or the exit code.
 
-mod once;
+mod admission;
 mod summary;
 
 use std::collections::BTreeMap;
@@ -177,13 +177,10 @@ impl Reporter {
     pub(super) fn granted(&mut self, context: &RunContext<'_>) {
         self.record_claims(context);
         self.progress.end();
-        if let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted) {
-            if context.run.hold_at_least.is_some() {
-                self.logger.log(&Notice::Run(&claim.key, RunNotice::AdopterCannotKeep));
-            }
-            if context.run.supersede {
-                self.logger.log(&Notice::Run(&claim.key, RunNotice::AdopterCannotSupersede));
-            }
+        if let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted)
+            && context.run.hold_at_least.is_some()
+        {
+            self.logger.log(&Notice::Run(&claim.key, RunNotice::AdopterCannotKeep));
         }
         if self.progress.was_shown() {
             self.log(context, RunNotice::Obtained(Duration::from_millis(self.report.waited_ms)));
@@ -383,7 +380,8 @@ impl Reporter {
 /// The command.
 impl Reporter {
     /// Clears the live line before the command prints, and notes the state of the terminal.
-    pub(super) fn before_spawn(&mut self) {
+    pub(super) fn before_spawn(&mut self, context: &RunContext<'_>) {
+        self.check_order(context);
         if self.logger.has_terminal() {
             self.logger.finish(BRIEF_FLUSH_TIMEOUT);
         }

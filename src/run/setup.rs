@@ -214,7 +214,8 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
     });
     let config = ClaimConfig { ask: request, wait: run.wait, store_timeout: context.settings.store.timeout, store };
     let claimant = if is_first { Claimant::new(config, context.began) } else { Claimant::ahead(config, context.began) };
-    let claimant = claimant.adopting(adoption).when_busy(run.max_queue, run.busy_code);
+    let claimant =
+        claimant.adopting(adoption).when_busy(run.max_queue, run.busy_code).held_back(context.clearance.is_none());
     WorkerClaim { member: id, key: member.key.clone(), claimant }
 }
 

@@ -356,6 +356,7 @@ mod tests {
             "key",
             "next",
             "once",
+            "once-name",
             "once-per",
             "permits",
             "shared",

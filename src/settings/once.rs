@@ -3,36 +3,54 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+use super::RunSettings;
 use super::duration::has_capital_m;
 use super::sources::Setting;
+use super::zone::Zone;
 use crate::cli::RunArgs;
 use crate::exit::{Error, ExitKind};
-use crate::once::period::Period;
+use crate::once::job::LONGEST_NAME;
+use crate::once::period::{Interval, Period};
+use crate::once::schedule::Schedule;
 use crate::once::{KEPT_FOR, LONGEST_ID, Once};
-use crate::sys;
-use crate::text::{shown, unseen};
+use crate::text::{short, shown, unseen};
 
 /// A record is kept for two periods.
 const FIXED_PERIOD: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(KEPT_FOR.as_secs() / 2);
 
-/// `started` is the wall clock at rlock's start.
-pub(super) fn once(args: &RunArgs, started: Duration) -> Result<Option<Once>, Error> {
+/// Adds the options to `run`. `started` is the wall clock at rlock's start.
+pub(super) fn resolve(
+    args: &RunArgs,
+    run: &mut RunSettings,
+    started: Duration,
+    warnings: &mut Vec<String>,
+) -> Result<(), Error> {
     let (id, keep) = match (&args.once, &args.once_per) {
         (Some(text), _) => (id(&Setting::from_cli("--once", text))?, Duration::ZERO),
         (_, Some(text)) => {
             let period = period(&Setting::from_cli("--once-per", text))?;
-            let now_secs = started.as_secs();
-            (period.id(now_secs, sys::utc_offset(now_secs)), period.longest() * 2)
+            let now = Timestamp::UNIX_EPOCH.checked_add(started).unwrap_or(Timestamp::MAX);
+            let zone =
+                if matches!(period, Period::Fixed(_)) { TimeZone::UTC } else { Zone::local().or_guess(now, warnings) };
+            let beyond = || ExitKind::Config.error(format!("--once-per has no period at {now}; set this host's clock"));
+            let interval = period.at(now, &zone).ok_or_else(beyond)?;
+            run.period_begins_ms = interval.start.as_millisecond().try_into().ok();
+            run.period_doubt = doubt(&period, &interval, &zone, now);
+            (interval.id.clone(), period.kept_for(&interval))
         }
         _ if args.again && !matches!(args.lock.supersede, Some(Some(_))) => {
             return Err(
                 ExitKind::Usage.error("--again would have no effect; add --once or --once-per, or --supersede=N")
             );
         }
-        _ if args.attempts.is_some() => {
-            return Err(ExitKind::Usage.error("--attempts would have no effect; add --once or --once-per"));
+        _ if args.attempts.is_some() || args.once_name.is_some() => {
+            let option = if args.attempts.is_some() { "--attempts" } else { "--once-name" };
+            return Err(ExitKind::Usage.error(format!("{option} would have no effect; add --once or --once-per")));
         }
-        _ => return Ok(None),
+        _ => return Ok(()),
     };
     if args.lock.shared || args.lock.permits.is_some() {
         let option = if args.once.is_some() { "--once" } else { "--once-per" };
@@ -43,25 +61,69 @@ pub(super) fn once(args: &RunArgs, started: Duration) -> Result<Option<Once>, Er
     let parse = |text: &str| text.parse().ok().filter(|attempts| *attempts > 0);
     let why = "is not a number of starts; give 1 or more, or omit the option for no limit";
     let attempts = args.attempts.as_ref().map(|text| Setting::from_cli("--attempts", text).parse(parse, why));
-    Ok(Some(Once { id, keep, attempts: attempts.transpose()?, again: args.again }))
+    let name = |text| name_or_id(&Setting::from_cli("--once-name", text), LONGEST_NAME, "a name, such as backup");
+    run.once_name = args.once_name.as_ref().map(name).transpose()?;
+    if Schedule::parse(&id).is_ok() {
+        warnings.push(
+            "the ID of --once is a cron expression, so the job runs once and never again; write --once-per".into(),
+        );
+    }
+    run.once = Some(Once { id, keep, attempts: attempts.transpose()?, again: args.again });
+    Ok(())
 }
 
-fn id(given: &Setting<'_>) -> Result<String, Error> {
+/// Why the scheduler may have meant the next period. It follows "not run, but".
+fn doubt(period: &Period, interval: &Interval, zone: &TimeZone, now: Timestamp) -> Option<String> {
+    if interval.is_about_to_end(now) {
+        let left = short(interval.end.duration_since(now).unsigned_abs());
+        return Some(format!(
+            "the next period was only {left} away (if the scheduler meant that, set this host's clock)"
+        ));
+    }
+    if let Some(Zone { source, rules: Some(rules) }) = Zone::of_variable("CRON_TZ")
+        && period.at(now, &rules).is_some_and(|other| other.id != interval.id)
+    {
+        return Some(format!("it is another period in {source} (set TZ to the scheduler's zone)"));
+    }
+    let has_changed = |it: &Zone| it.rules.as_ref().is_some_and(|rules| interval.is_over_for(rules, zone, now));
+    let source = Zone::of_schedulers().find(has_changed)?.source;
+    let advice = match period {
+        Period::Fixed(secs) => format!("{} follows the local clock", local_form(*secs)),
+        _ => "set TZ to the scheduler's zone".into(),
+    };
+    Some(format!("the offset of the zone {source} has changed, so this may be the next scheduled run ({advice})"))
+}
+
+fn local_form(secs: u64) -> String {
+    match (secs / 3600, secs % 3600) {
+        (24, 0) => "--once-per day".into(),
+        (168, 0) => "--once-per week".into(),
+        (hours @ 1.., 0) if 24 % hours == 0 => format!("--once-per '0 */{hours} * * *'"),
+        _ => "--once-per with a cron expression".into(),
+    }
+}
+
+fn name_or_id(given: &Setting<'_>, longest: usize, wanted: &str) -> Result<String, Error> {
     let text = given.utf8()?;
     if text.is_empty() {
-        return Err(given.error("is empty, perhaps because a variable is unset; give an ID, such as a commit"));
+        return Err(given.error(&format!("is empty, perhaps because a variable is unset; give {wanted}")));
     }
-    if text.len() > LONGEST_ID {
-        return Err(given.error(&format!("has {} bytes; give at most {LONGEST_ID}, or a hash", text.len())));
+    if text.len() > longest {
+        return Err(given.error(&format!("has {} bytes; give at most {longest}, or a hash", text.len())));
     }
     if let Some(what) = unseen(text) {
         return Err(given.error(&format!("{what}; remove it")));
     }
+    Ok(text.into())
+}
+
+fn id(given: &Setting<'_>) -> Result<String, Error> {
+    let text = name_or_id(given, LONGEST_ID, "an ID, such as a commit")?;
     // As an ID it would make the job run once and never again.
-    if let Some(period) = mistaken_period(text) {
+    if let Some(period) = mistaken_period(&text) {
         return Err(given.error(&format!("`{text}` names a period; write --once-per {period}, or give another ID")));
     }
-    Ok(text.into())
+    Ok(text)
 }
 
 /// The period that an ID looks like. A longer number before the unit could be an abbreviated commit.
@@ -95,13 +157,23 @@ fn adverb(text: &str) -> Option<&'static str> {
 
 fn period(given: &Setting<'_>) -> Result<Period, Error> {
     let text = given.utf8()?;
+    let refuse = |why: &str| Err(given.error(&format!("`{}` {why}", shown(text, 40))));
+    // A crontab may have tabs between its fields.
+    let words: Vec<_> = text.split([' ', '\t']).filter(|word| !word.is_empty()).collect();
+    if words.len() > 2 && humantime::parse_duration(text).is_err() {
+        given.check_length(LONGEST_ID)?;
+        let schedule =
+            unseen(&words.join(" ")).map_or_else(|| Schedule::parse(text), |what| Err(format!("{what}; remove it")));
+        return schedule.map_or_else(|why| refuse(&why), |schedule| Ok(Period::Cron(Box::new(schedule))));
+    }
     given.checked(LONGEST_ID)?;
     if let Some(period) = named_period(adverb(text).unwrap_or(&text.to_lowercase())) {
         return Ok(period);
     }
-    let refuse = |why: &str| Err(given.error(&format!("`{}` {why}", shown(text, 40))));
-    if !text.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
-        return refuse("is not a period; give hour, day, week, month, or a duration such as 10m");
+    if !text.starts_with(|c: char| c.is_ascii_digit() || c == '.') || text.contains(':') {
+        return refuse(
+            "is not a period; give hour, day, week, month, a duration such as 10m, or a cron expression in quotes",
+        );
     }
     // humantime would take it for 30.44 days.
     if has_capital_m(text) || text.to_lowercase().contains("month") {
@@ -128,9 +200,9 @@ mod tests {
     fn a_period_may_be_spelled_in_several_ways() {
         assert_eq!(
             ["hour", "1h", "60m", "3600", "@hourly"].map(|text| parsed(text).unwrap()),
-            [Period::Fixed(3600); 5]
+            [const { Period::Fixed(3600) }; 5]
         );
-        assert_eq!(["day", "Day", "daily"].map(|text| parsed(text).unwrap()), [Period::Day; 3]);
+        assert_eq!(["day", "Day", "daily"].map(|text| parsed(text).unwrap()), [const { Period::Day }; 3]);
         assert_eq!(parsed("1d"), Ok(Period::Fixed(86_400)));
     }
 
@@ -138,7 +210,8 @@ mod tests {
         #[test]
         fn any_text_is_a_period_or_a_usage_error(text in prop_oneof![".{0,20}", "[0-9.]{1,22}[a-zA-Z]{0,6}"]) {
             match parsed(&text) {
-                Ok(period) => prop_assert!(FIXED_PERIOD.contains(&period.longest())),
+                Ok(Period::Fixed(secs)) => prop_assert!(FIXED_PERIOD.contains(&Duration::from_secs(secs))),
+                Ok(period) => prop_assert!(period.at(Timestamp::UNIX_EPOCH, &TimeZone::UTC).is_some()),
                 Err(error) => prop_assert!(error.code == ExitKind::Usage && error.to_string().contains(';')),
             }
         }

@@ -37,7 +37,7 @@ pub(super) fn reconcile(args: &RunArgs, mut run: RunSettings) -> Result<RunSetti
     if run.supersede {
         if args.max_queue.is_some() {
             let why =
-                "--max-queue could turn away the run that --supersede keeps; omit it, since only one such run waits";
+                "--max-queue could turn away the run that --supersede keeps; omit it, since older runs leave the queue";
             return Err(ExitKind::Usage.error(why));
         }
         run.max_queue = None;

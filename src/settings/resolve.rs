@@ -44,15 +44,17 @@ const MOST_KEYS: usize = 64;
 
 /// Resolves every setting from the parsed command line and config file. `started` is the wall clock at rlock's start.
 pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Settings, Task), Error> {
-    let skip = matches!(&cli.task, TaskArgs::Run(run) if run.skip);
+    // Whoever adds `--again` to a line from a crontab must learn that it has not run.
+    let skip = matches!(&cli.task, TaskArgs::Run(run) if run.skip && !run.again);
     let output = Output {
         // `renew` and `release` are steps of a script, whose own output the file must not change.
         json: cli.global.json || file.is_on("json") && !matches!(cli.task, TaskArgs::Renew(_) | TaskArgs::Release(_)),
         quiet: if skip { 2 } else { cli.global.quiet.max(file.is_on("quiet").into()) },
         verbose: cli.global.verbose || file.is_on("verbose"),
     };
+    let mut input_warnings = Vec::new();
     let mut task = match &cli.task {
-        TaskArgs::Run(args) => Task::Run(Box::new(run(args, Sources { file }, started)?)),
+        TaskArgs::Run(args) => Task::Run(Box::new(run(args, Sources { file }, started, &mut input_warnings)?)),
         TaskArgs::Acquire(args) => acquire(args, cli.global.json, Sources { file })?,
         TaskArgs::Doctor(args) => doctor(args, Sources { file })?,
         TaskArgs::Renew(args) => {
@@ -85,7 +87,7 @@ pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Sett
         run.keys.sort();
         run.keys.dedup();
     }
-    let mut input_warnings = warnings::about(cli, Sources { file }, &task);
+    input_warnings.extend(warnings::about(cli, Sources { file }, &task));
     if matches!(&cli.task, TaskArgs::Run(run) if run.keep_stderr) && store.options.log.entries == 0 {
         input_warnings.push("--keep-stderr has no effect without a log; raise --log-entries".into());
     }
@@ -136,6 +138,9 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: Sources<'_>) -> Res
         warn_held: None,
         max_queue: None,
         once: None,
+        once_name: None,
+        period_begins_ms: None,
+        period_doubt: None,
         forward: false,
         command: None,
     })
@@ -162,14 +167,19 @@ fn acquire(args: &AcquireArgs, json: bool, sources: Sources<'_>) -> Result<Task,
     Ok(Task::Acquire(Box::new(lock), args.format.unwrap_or(if json { Format::Json } else { Format::Word })))
 }
 
-fn run(args: &RunArgs, sources: Sources<'_>, started: Duration) -> Result<RunSettings, Error> {
+fn run(
+    args: &RunArgs,
+    sources: Sources<'_>,
+    started: Duration,
+    warnings: &mut Vec<String>,
+) -> Result<RunSettings, Error> {
     let ttl = sources.duration("ttl", args.ttl.as_ref(), &TTL)?.unwrap_or(DEFAULT_TTL);
     let lock = lock(&args.lock, ttl, args.skip, sources)?;
     // Zero disables a bound, as in timeout(1).
     let is_set = |bound: &Duration| !bound.is_zero();
     let bound = |name, on_cli| sources.get(name, on_cli).map_or(Ok(None), |given| given.limit(NO_BOUND));
-    let run = RunSettings {
-        resets_build: args.again && lock.build.is_some(),
+    let mut run = RunSettings {
+        resets_build: args.again && lock.supersede,
         local_first: args.local_first || sources.file.is_on("local-first"),
         on_lost: on_lost(args, sources)?,
         signal: match sources.get("signal", args.signal.as_ref()) {
@@ -188,11 +198,11 @@ fn run(args: &RunArgs, sources: Sources<'_>, started: Duration) -> Result<RunSet
         metrics: sources.get("metrics", args.metrics.as_ref()).as_ref().map(Setting::output_path).transpose()?,
         warn_held: bound("warn-held", args.warn_held.as_ref())?.filter(is_set),
         max_queue: monitoring::count(sources.get("max-queue", args.max_queue.as_ref()))?,
-        once: once::once(args, started)?,
         forward: !(args.no_forward || sources.file.is_on("no-forward")),
         command: Some(args.shell.clone().map_or_else(|| Command::Argv(args.command.clone()), Command::Shell)),
         ..lock
     };
+    once::resolve(args, &mut run, started, warnings)?;
     order::reconcile(args, run)
 }
 

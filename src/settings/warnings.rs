@@ -33,7 +33,8 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
     match task {
         Task::Run(run) | Task::Acquire(run, _) => {
             let id = run.once.iter().map(|once| ("ID", once.id.as_str()));
-            of_keys(&run.keys).into_iter().chain(id).collect()
+            let name = run.once_name.iter().map(|name| ("name", name.as_str()));
+            of_keys(&run.keys).into_iter().chain(id).chain(name).collect()
         }
         Task::Inspect(keys)
         | Task::Ttl { keys, .. }

@@ -12,7 +12,7 @@ use crate::claim::{ClaimId, Detail, Limit, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::history::{History, LogEntry};
 use crate::key::Key;
-use crate::once::OnceRecord;
+use crate::once::JobRecord;
 
 /// Keeps the claims on each key: those that hold it under a lease, and those that wait for it.
 pub(crate) trait Locking: Send {
@@ -56,12 +56,15 @@ pub(crate) trait Records {
     /// lease has expired counts as lost, even if no operation has noticed that yet.
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>>;
 
+    /// The record with this stored ID, for a run. One that cannot be read is an error.
+    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>>;
+
     /// Stores `offer` unless the key has a higher record for its ID, and returns the one that it has now. Unlike the
     /// log, this is never best effort.
-    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord>;
+    fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord>;
 
     /// The key's records of `--once`, in any order.
-    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>>;
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>>;
 
     /// What became of `claim`; `None` if the store knows no more than the log and the key's status say.
     fn trace(&mut self, claim: PastClaim<'_>, deadline: BootInstant) -> StoreResult<Option<ClaimOutcome>>;

@@ -45,7 +45,7 @@ use crate::clock::{self, BootInstant};
 use crate::history::{History, Retention};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::once::OnceRecord;
+use crate::once::JobRecord;
 use crate::timing;
 
 /// How soon a claim notices that its directory was deleted, or a revocation that its FIFO could not report.
@@ -150,11 +150,15 @@ impl Records for Local {
         keys.iter().map(|key| self.read_log(key, newest, deadline)).collect()
     }
 
-    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
+    fn read_once(&mut self, key: &Key, id: &str, _: BootInstant) -> StoreResult<Option<JobRecord>> {
+        self.read_once_record(key, id)
+    }
+
+    fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
         self.retry_if_full(key, deadline, |store| store.offer(key, offer, deadline))
     }
 
-    fn once_records(&mut self, key: &Key, _: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+    fn once_records(&mut self, key: &Key, _: BootInstant) -> StoreResult<Vec<JobRecord>> {
         self.read_once_records(key)
     }
 

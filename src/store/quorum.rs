@@ -45,7 +45,7 @@ use crate::clock::{self, BootInstant};
 use crate::history::History;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::once::OnceRecord;
+use crate::once::JobRecord;
 use crate::timing;
 
 /// A store on several servers.
@@ -152,11 +152,15 @@ impl Records for Quorum {
         self.read_logs(keys, newest, deadline)
     }
 
-    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
+    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {
+        self.read_once_record(key, id, deadline)
+    }
+
+    fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
         self.offer(key, offer, deadline)
     }
 
-    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
         self.read_once_records(key, deadline)
     }
 

@@ -16,8 +16,8 @@ mod sweep;
 mod time;
 mod writer;
 
-pub(super) use self::name::RecordName;
-pub(super) use self::recorded::Recorded;
+pub(crate) use self::name::RecordName;
+pub(crate) use self::recorded::Recorded;
 use super::{ClaimOutcome, Locking, PastClaim, Query, StoreResult, Visit};
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
@@ -33,17 +33,17 @@ const MOST_AT_ONCE: usize = 64;
 #[derive(Default)]
 pub(crate) struct Record {
     /// Changes with every write.
-    pub(super) version: u64,
+    pub(crate) version: u64,
     /// Is higher for a record that was created later.
-    pub(super) created: u64,
-    pub(super) value: Vec<u8>,
+    pub(crate) created: u64,
+    pub(crate) value: Vec<u8>,
 }
 
 /// Stores `value`, or else deletes the record, provided that it is still at `version`.
 pub(crate) struct Change {
-    pub(super) name: RecordName,
-    pub(super) version: u64,
-    pub(super) value: Option<Vec<u8>>,
+    pub(crate) name: RecordName,
+    pub(crate) version: u64,
+    pub(crate) value: Option<Vec<u8>>,
 }
 
 impl Change {

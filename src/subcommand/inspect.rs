@@ -15,7 +15,7 @@ use crate::report::{KeyView, Notice, OnceView, Owner, PauseNotice, PausedView, R
 use crate::settings::{Settings, StoreSettings};
 use crate::store::{Backend, Inspection, StoreError};
 use crate::text::columns;
-use crate::timing;
+use crate::{once, timing};
 
 /// Puts the rest of a wrapped line below its value.
 const CONTINUATION: &str = "          ";
@@ -42,11 +42,7 @@ fn read(client: &mut Client<'_>, key: &Key, is_partly_damaged: &mut bool) -> any
         *is_partly_damaged |= matches!(error, StoreError::Config(_));
         client.logger.log(&Notice::StoreFailed(error));
     };
-    let mut view = full_view(client.store.as_mut(), client.settings, key, &inspection, warn);
-    if client.logger.output().verbose {
-        view.facts = inspection.status.facts;
-    }
-    Ok(view)
+    Ok(full_view(client.store.as_mut(), client.settings, key, &inspection, client.logger.output().verbose, warn))
 }
 
 /// The view of `key`, with all that takes further requests. What cannot be read is left out, and passed to `warn`.
@@ -55,15 +51,20 @@ pub(super) fn full_view(
     settings: &StoreSettings,
     key: &Key,
     status: &Inspection,
+    is_verbose: bool,
     mut warn: impl FnMut(&StoreError),
 ) -> KeyView {
     let mut view = KeyView::of(key.as_str(), &store.name(), status);
     view.paused = paused(store, key, status);
     add_revocations(store, key, &mut view);
     let deadline = || BootInstant::now() + timing::LONGEST_TRY;
-    let records = store.once_records(key, deadline()).inspect_err(&mut warn).unwrap_or_default();
+    let records = once::current(store.once_records(key, deadline()).inspect_err(&mut warn).unwrap_or_default());
     let obstacles = store.obstacles(key, deadline()).inspect_err(&mut warn).unwrap_or_default();
     (view.done, view.started) = OnceView::latest(&records);
+    if is_verbose {
+        view.facts.clone_from(&status.facts);
+        view.ids = records.iter().map(OnceView::new).collect();
+    }
     let blocks = Blocks { key: key.as_str(), status };
     view.blocks.extend(blocks.lock(settings.url.backend().removal_command(key, &settings.options)));
     view.blocks.extend(obstacles.iter().map(|obstacle| blocks.obstacle(obstacle)));

@@ -107,7 +107,7 @@ fn read_keys(store: &mut dyn Backend, settings: &StoreSettings, keys: &[Key], st
     let why_damaged = |error: &StoreError| matches!(error, StoreError::Config(_)).then(|| error.to_string());
     let (views, damage) = Damage::read_each(keys, why_damaged, |key| {
         let status = store.inspect(key, BootInstant::now() + step)?;
-        Ok((key.clone(), full_view(store, settings, key, &status, |_| {})))
+        Ok((key.clone(), full_view(store, settings, key, &status, false, |_| {})))
     })?;
     Ok((views.into_iter().collect(), damage))
 }

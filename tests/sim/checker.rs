@@ -183,7 +183,7 @@ impl Checker {
         let state = &server.keys[key];
         let is_release = matches!(op, Op::Drop { .. });
         self.check_removals(server, by, op, old);
-        self.check_queue(&state.queue);
+        self.check_queue(&state.queue, server.now_ms(self.now));
         for event in events {
             let at = server::claim(event.entry.id);
             match event.what {

@@ -1,5 +1,6 @@
 //! The simulator: thousands of owners (runs of rlock) with simulated time, network and stores. Faults are injected and
 //! the laws are checked at every step. `rule.rs` tests the locking rule alone, `recovery.rs` a store that loses data.
+//! `jobs/` checks the laws of `--once` and `--supersede`, as part of `cargo test --lib`.
 //!
 //! | | |
 //! |---|---|
@@ -36,7 +37,7 @@
 //! - A claim leaves only by expiry, its own request or force. No waiter is overtaken, except by one with `--next`
 //!   (enforced if no message is lost).
 //! - No two running commands share a slot, and none resumes in one that another has used since.
-//! - Only a superseding claim that is not a lower build displaces a waiter, and only one of its kind. No build is
+//! - Only a newer superseding claim displaces a waiter, and only one of its kind. No build is
 //!   granted the key after a higher one.
 //! - A free key with a live waiter is granted within 14 s + 1 % + a few round trips (4 s more if messages are lost),
 //!   counted from the last death in the queue or the end of a server outage.

@@ -202,6 +202,14 @@ fn once(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     other.run(fixture, &format!("{options} --attempts 1"), "true").done().code(75);
     assert_eq!(other.run(fixture, &options, "echo ran").done().code(0).stdout, "ran\n");
     assert_eq!(one.run(fixture, &options, "echo ran").done().code(0).stdout, "");
+    // Two jobs share a key and an ID, and the first one fails.
+    let [first, second] = ["x", "y"].map(|key| format!("-k {key} {options}-sets"));
+    one.run(fixture, &first, "false").done().code(1);
+    for options in [second, first] {
+        for (build, printed) in [(one, "ran\n"), (other, ""), (one, "")] {
+            assert_eq!(build.run(fixture, &options, "echo ran").done().code(0).stdout, printed, "{options}");
+        }
+    }
 }
 
 /// Both builds know the queue options, and each obeys those of the other, as far as the store has them.

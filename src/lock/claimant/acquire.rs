@@ -4,7 +4,7 @@ use std::mem;
 use std::time::Duration;
 
 use super::{AfterInspect, ClaimAction, Claimant, Phase, Request, Response};
-use crate::claim::{AcquireResult, Entry, Op};
+use crate::claim::{AcquireResult, ClaimOptions, Entry, Op};
 use crate::clock::{BootInstant, ms};
 use crate::lock::lease::Loss;
 use crate::lock::message::{AcquireFailure, ClaimEvent};
@@ -105,6 +105,7 @@ impl Claimant {
         result: AcquireResult,
     ) {
         self.accept_ttl(connection);
+        self.check_arrival(now, &result);
         self.sit_out_since = None;
         match result {
             AcquireResult::Granted { number: token, left_ms } => self.granted((sent, now), connection, token, left_ms),
@@ -129,6 +130,18 @@ impl Claimant {
                 self.may_be_queued = true;
                 self.leave(AcquireFailure::Removed, now);
             }
+        }
+    }
+
+    /// A store need not remember for longer than a tombstone that a claim has arrived.
+    fn check_arrival(&mut self, now: BootInstant, result: &AcquireResult) {
+        let may_be_forgotten = self.was_busy && now.since(self.responded_at) > timing::TOMBSTONE;
+        if may_be_forgotten
+            && *result != AcquireResult::Gone
+            && ClaimOptions::of(&self.config.ask.record).goes_by_arrival()
+        {
+            let what = "this run was out of touch for over a minute, so it may pass a newer one; give --supersede=N";
+            self.events.push(ClaimEvent::Warning(what.into()));
         }
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{ClaimAction, Claimant, Phase, Request, Response};
-use crate::claim::{AcquireRequest, Op, RenewRequest, RenewResult};
+use crate::claim::{AcquireRequest, Op, RenewRequest, RenewResult, without_supersede};
 use crate::clock::{BootInstant, ms};
 use crate::lock::lease::Loss;
 use crate::lock::message::{ClaimCommand, ClaimEvent};
@@ -64,7 +64,9 @@ impl Claimant {
         let AcquireRequest { limit, process, .. } = self.config.ask;
         let process = process && self.adoption.is_none_or(|adoption| adoption.is_enough);
         let token = self.adoption.is_none().then_some(token);
-        RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, number: token, record: self.record() }
+        // An adopter's renewal must not read as an announcement.
+        let record = if token.is_some() { self.record() } else { without_supersede(&self.record()) };
+        RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, number: token, record }
     }
 
     pub(super) fn on_renew_result(&mut self, sent: BootInstant, connection: &ConnectionState, result: RenewResult) {

@@ -29,7 +29,7 @@ pub(super) fn superseded(key: &str, build: Option<u64>, by: &Owner) -> String {
     let own = build.map(|build| format!("build {build} is ")).unwrap_or_default();
     let other = by.build.map(|build| format!("build {build} of ")).unwrap_or_default();
     let is_lower = build.is_some() && build < by.build;
-    let hint = if is_lower { " (to go back, use `run --again` while no higher build waits)" } else { "" };
+    let hint = if is_lower { " (to go back, use `run --again`)" } else { "" };
     format!("{}: {own}superseded by {other}{}; not run{hint}", ticked(key), by.shown())
 }
 

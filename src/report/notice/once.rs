@@ -1,16 +1,27 @@
 //! The notices of `--once`. Each follows the name of its key.
 
 use super::Level;
-use crate::once::{LONGEST_ID, OnceRecord};
+use crate::once::OnceRecord;
+use crate::once::job::{Doubt, LONGEST_NAME, StoredId};
 use crate::store::StoreError;
-use crate::text::{instant, shown};
+use crate::text::{instant, short_ms, shown};
 
 /// Something about the ID of a run.
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum OnceNotice<'a> {
     AlreadyDone(&'a OnceRecord),
     NoAttemptsLeft(&'a OnceRecord),
-    NotRecorded { id: &'a str, why: NotRecorded<'a> },
+    NotRecorded {
+        id: &'a str,
+        why: NotRecorded<'a>,
+    },
+    /// Like `AlreadyDone`, where somebody expects the command to run.
+    DoneInView(&'a OnceRecord),
+    /// The record refuses the run, but may not stand for it.
+    Doubted(&'a OnceRecord, &'a [String]),
+    Awaited(&'a OnceRecord),
+    StillRuns(&'a OnceRecord),
+    RetryCannotSupersede,
 }
 
 /// Why a command that exited with 0 has no success on record.
@@ -27,28 +38,59 @@ impl OnceNotice<'_> {
     pub(super) fn level(&self) -> Level {
         match self {
             Self::AlreadyDone(_) => Level::Verbose,
-            Self::NoAttemptsLeft(_) => Level::Busy,
-            Self::NotRecorded { .. } => Level::Always,
+            Self::Awaited(_) => Level::Waiting,
+            Self::NoAttemptsLeft(_) | Self::StillRuns(_) => Level::Busy,
+            _ => Level::Always,
         }
     }
 
     pub(super) fn text(&self) -> String {
-        let ticked = |id: &str| format!("`{}`", shown(id, LONGEST_ID));
-        let when = |record: &OnceRecord| format!("on {} at {}", shown(&record.host, 64), instant(record.at_ms));
+        let runs = |record: &OnceRecord| format!("{} is running under the same claim", ticked(&record.id));
         match *self {
-            Self::AlreadyDone(record) => {
-                format!("{} was done {}; not run (--again runs it anyway)", ticked(&record.id), when(record))
+            Self::AlreadyDone(record) | Self::DoneInView(record) => {
+                format!("{}; not run (--again runs it anyway)", state(record))
             }
-            Self::NoAttemptsLeft(record) => format!(
-                "{} has no success after {} attempt{}, the last {}; not run (--attempts; --again runs it anyway)",
-                ticked(&record.id),
-                record.attempts,
-                if record.attempts == 1 { "" } else { "s" },
-                when(record)
-            ),
+            Self::NoAttemptsLeft(record) => format!("{}; not run (--attempts; --again runs it anyway)", state(record)),
+            Self::Doubted(record, doubts) => format!("{}; not run, but {}", state(record), doubts.join(", and ")),
             Self::NotRecorded { id, why } => {
                 format!("the command exited with 0, but {} {}; it may run again", ticked(id), why.text())
             }
+            Self::Awaited(record) => format!("{}; waiting for its result", runs(record)),
+            Self::StillRuns(record) => format!("{}; not run (a longer --wait awaits its result)", runs(record)),
+            Self::RetryCannotSupersede => "--supersede has no effect, since the run has waited for an earlier attempt \
+                                           at its ID; give the build's number, as in --supersede=42"
+                .into(),
+        }
+    }
+}
+
+fn ticked(stored_id: &str) -> String {
+    format!("`{}`", StoredId::parse(stored_id).shown())
+}
+
+fn state(record: &OnceRecord) -> String {
+    let what = match record.attempts {
+        _ if record.done => "was done".into(),
+        1 => "has no success after 1 attempt, the last".into(),
+        count => format!("has no success after {count} attempts, the last"),
+    };
+    format!("{} {what} on {} at {}", ticked(&record.id), shown(&record.host, 64), instant(record.at_ms))
+}
+
+impl Doubt<'_> {
+    /// It follows "not run, but".
+    pub(crate) fn text(&self) -> String {
+        let advice = "if this is another job, give it --once-name NAME";
+        match *self {
+            Self::OtherProgram(cmd) => format!("`{}` made that record ({advice})", shown(cmd, LONGEST_NAME)),
+            Self::OtherArguments(cmd) => {
+                format!("`{}` made that record with another command line ({advice})", shown(cmd, LONGEST_NAME))
+            }
+            Self::OuterAgain => "the run around it has --again (to follow that, add ${RLOCK_AGAIN:+--again})".into(),
+            Self::Early(ms) => format!(
+                "that was {} before its period (check the clocks of that host and the store; --again runs it)",
+                short_ms(ms)
+            ),
         }
     }
 }

@@ -82,7 +82,7 @@ impl RunNotice<'_> {
             ),
             Self::AdopterCannotKeep => format!("{NOT_KEPT}: the claim is adopted; give that option to the outer run"),
             Self::AdopterCannotSupersede => "--supersede has no effect, so older builds may still follow: the \
-                                             claim is adopted; give that option to the run or acquire that takes the lock"
+                                             claim is adopted; give the build's number, as in --supersede=42"
                 .into(),
             Self::AdoptersStopped(number) => {
                 format!("{} stops the nested runs that outlived the command", signal::name(number))

@@ -24,11 +24,13 @@ impl Supervisor {
         mem::take(&mut self.actions)
     }
 
-    /// Releases the key without starting the command.
+    /// Ends the run without starting the command.
     pub(in crate::run) fn decline(&mut self, exit: Exit) -> Vec<Action> {
         if self.stage == Stage::Deferred {
             self.exit = exit;
             self.release();
+        } else if self.stage == Stage::Acquiring {
+            self.give_up(exit);
         }
         mem::take(&mut self.actions)
     }

@@ -13,16 +13,20 @@ use super::client::api;
 use super::layout::{self, Ticket, TicketState};
 use crate::claim::{AcquireResult, ClaimId, Op, OpResult};
 use crate::clock::BootInstant;
+use crate::history::LogEntry;
 use crate::key::Key;
 use crate::store::{Intent, OpRequest, StoreResult};
 use crate::timing;
 
 impl Etcd {
     pub(super) fn operate(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> StoreResult<OpResult> {
-        let OpRequest { key, op, intent, .. } = request;
+        let OpRequest { key, op, note, intent } = request;
         if !matches!(op, Op::Ask(_) | Op::Renew(_)) {
             let is_release = matches!(intent, Intent::EndOfRun | Intent::Release);
             self.claim_state(key, op.id()).tombstone_value = is_release.then_some(layout::RELEASED);
+            // A skip may have requested nothing before. A tombstone for each would make the store grow.
+            self.claim_state(key, op.id()).is_owner |=
+                intent == Intent::EndOfRun && note.is_some_and(LogEntry::is_skip);
         }
         let began = BootInstant::now();
         let result = match op {

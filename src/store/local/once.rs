@@ -15,7 +15,7 @@ use super::client::path::{READ_DIR, lstat, names_in};
 use super::client::root::Root;
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
-use crate::once::{self, KEPT_FOR, OnceRecord};
+use crate::once::{self, JobRecord, KEPT_FOR};
 use crate::store::{StoreError, StoreResult};
 use crate::sys;
 
@@ -25,23 +25,20 @@ const ONCE: &str = "once";
 const LONGEST: u64 = 8 << 20;
 
 impl Local {
-    pub(super) fn offer(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
+    pub(super) fn offer(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
         let host = self.host()?;
         let key_dir = self.lock_or_create(key, deadline, &host)?;
         let text = self.read_once_file(&key_dir.root, key)?;
-        // Most runs find their ID done, and need not parse the other lines.
-        let id_member = format!(r#""id":{},"#, serde_json::Value::from(offer.id.as_str()));
-        let stored = text.lines().rfind(|line| line.contains(&id_member)).and_then(OnceRecord::parse);
-        if let Some(stored) = stored.filter(|stored| !offer.replaces(stored)) {
-            return Ok(stored);
+        let mut records = self.parse_once_file(key, &text)?;
+        if let Some(stored) = records.iter().find(|stored| stored.id == offer.id && !offer.replaces(stored)) {
+            return Ok(stored.clone());
         }
         // These records must be kept, so the only way to leave some of the disk to the locks is to refuse a new key.
         if text.is_empty() && !key_dir.root.has_room() {
             return Err(self.url.failed("keep the records of --once for another key", Errno::ENOSPC));
         }
         let now_ms = clock::wall_ms();
-        let record = OnceRecord { at_ms: now_ms, ..offer.clone() };
-        let mut records = self.parse_once_file(key, &text)?;
+        let record = offer.dated(now_ms);
         records.retain(|other| other.id != record.id);
         records.push(record.clone());
         once::trim(&mut records, now_ms);
@@ -53,7 +50,16 @@ impl Local {
         Ok(record)
     }
 
-    pub(super) fn read_once_records(&mut self, key: &Key) -> StoreResult<Vec<OnceRecord>> {
+    /// Most runs find their ID done, and need not parse the other lines. An offer does.
+    pub(super) fn read_once_record(&mut self, key: &Key, id: &str) -> StoreResult<Option<JobRecord>> {
+        let Some(root) = self.root(false)? else { return Ok(None) };
+        let text = self.read_once_file(&root, key)?;
+        let id_member = format!(r#""id":{},"#, serde_json::Value::from(id));
+        let line = text.lines().rfind(|line| line.contains(&id_member));
+        Ok(self.parse_once_file(key, line.unwrap_or_default())?.pop())
+    }
+
+    pub(super) fn read_once_records(&mut self, key: &Key) -> StoreResult<Vec<JobRecord>> {
         let Some(root) = self.root(false)? else { return Ok(Vec::new()) };
         self.parse_once_file(key, &self.read_once_file(&root, key)?)
     }
@@ -70,8 +76,8 @@ impl Local {
     }
 
     /// A line that cannot be read may be the success of any ID.
-    fn parse_once_file(&self, key: &Key, text: &str) -> StoreResult<Vec<OnceRecord>> {
-        text.lines().map(OnceRecord::parse).collect::<Option<_>>().ok_or_else(|| self.unreadable(key))
+    fn parse_once_file(&self, key: &Key, text: &str) -> StoreResult<Vec<JobRecord>> {
+        text.lines().map(JobRecord::parse).collect::<Option<_>>().ok_or_else(|| self.unreadable(key))
     }
 
     fn unreadable(&self, key: &Key) -> StoreError {
@@ -81,7 +87,7 @@ impl Local {
     }
 }
 
-fn replace(root: &Root, name: &str, records: &[OnceRecord]) -> io::Result<()> {
+fn replace(root: &Root, name: &str, records: &[JobRecord]) -> io::Result<()> {
     root.create_dir(ONCE)?;
     let (dir, _) = root.sharing.open_dir(&root.fd, ONCE, READ_DIR)?;
     let draft = format!(".{name}");

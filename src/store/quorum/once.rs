@@ -5,22 +5,46 @@ use std::collections::BTreeMap;
 use super::Quorum;
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::once::OnceRecord;
+use crate::once::JobRecord;
 use crate::store::StoreResult;
 
+/// The record that counts among those of one ID. Of two with the same rank, that is not the one of the `offer`.
+fn highest<'a>(records: &'a [JobRecord], offer: Option<&JobRecord>) -> Option<&'a JobRecord> {
+    let standing = records.iter().filter(|record| !records.iter().any(|other| other.done && record.has_missed(other)));
+    standing.max_by_key(|record| (record.rank(), offer.is_some_and(|offer| record.claim != offer.claim)))
+}
+
 impl Quorum {
-    /// Returns the highest record of any server. That is the offer only if all that answered have taken it.
-    pub(super) fn offer(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
-        let answers = self.offer_to_all(key, offer, deadline)?;
-        let highest = answers.iter().max_by_key(|record| (record.rank(), record.claim != offer.claim)).unwrap_or(offer);
+    pub(super) fn read_once_record(
+        &mut self,
+        key: &Key,
+        id: &str,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<JobRecord>> {
+        let name = (key.clone(), id.to_owned());
+        let servers =
+            self.pool()?.query_all(deadline, move |store, deadline| store.read_once(&name.0, &name.1, deadline))?;
+        let answers: Vec<_> = servers.into_iter().filter_map(|(_, answer)| answer.ok()).collect();
+        let records: Vec<_> = answers.iter().flatten().cloned().collect();
+        let Some(highest) = highest(&records, None) else { return Ok(None) };
         // A server that was down or has restarted catches up, before the others can lose the record too.
+        if answers.iter().any(|answer| answer.as_ref().map(JobRecord::rank) < Some(highest.rank())) {
+            self.offer_to_all(key, highest, deadline)?;
+        }
+        Ok(Some(highest.clone()))
+    }
+
+    /// Returns the highest record of any server. That is the offer only if all that answered have taken it.
+    pub(super) fn offer(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
+        let answers = self.offer_to_all(key, offer, deadline)?;
+        let highest = highest(&answers, Some(offer)).unwrap_or(offer);
         if answers.iter().any(|record| record.rank() < highest.rank()) {
             self.offer_to_all(key, highest, deadline)?;
         }
         Ok(highest.clone())
     }
 
-    fn offer_to_all(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+    fn offer_to_all(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
         let key = key.clone();
         let offer = offer.clone();
         let servers =
@@ -29,12 +53,13 @@ impl Quorum {
     }
 
     /// The highest record of each ID.
-    pub(super) fn read_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+    pub(super) fn read_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
         let key = key.clone();
         let servers = self.pool()?.query_all(deadline, move |store, deadline| store.once_records(&key, deadline))?;
-        let mut all: Vec<_> = servers.into_iter().filter_map(|(_, records)| records.ok()).flatten().collect();
-        all.sort_by_key(OnceRecord::rank);
-        let by_id: BTreeMap<_, _> = all.into_iter().map(|record| (record.id.clone(), record)).collect();
-        Ok(by_id.into_values().collect())
+        let mut by_id = BTreeMap::<_, Vec<_>>::new();
+        for record in servers.into_iter().filter_map(|(_, records)| records.ok()).flatten() {
+            by_id.entry(record.id.clone()).or_default().push(record);
+        }
+        Ok(by_id.values().filter_map(|records| highest(records, None)).cloned().collect())
     }
 }

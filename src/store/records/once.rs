@@ -6,14 +6,14 @@ use super::time::{self, Now};
 use super::{Change, RecordName, RecordStore};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::once::{self, KEPT_FOR, KEPT_RECORDS, OnceRecord};
+use crate::once::{self, JobRecord, KEPT_FOR, KEPT_RECORDS};
 use crate::store::{StoreResult, policy};
 
 const PARTS: usize = 16;
 /// Twice a part's share of the latest IDs, which is eight standard deviations above it.
 const KEPT_IN_PART: usize = 2 * KEPT_RECORDS / PARTS;
 
-impl Content for Vec<OnceRecord> {
+impl Content for Vec<JobRecord> {
     const VERSION: u32 = 1;
 }
 
@@ -22,23 +22,39 @@ fn part_of(id: &str) -> u64 {
     policy::fnv1a(id.bytes().map(u64::from)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - PARTS.ilog2())
 }
 
+fn name_of(store: &impl RecordStore, key: &Key, id: &str) -> RecordName {
+    let start = RecordName::once(&spelling(store, key));
+    start.sibling(format!("{}{:x}", start.leaf, part_of(id)))
+}
+
+pub(super) fn find(
+    store: &mut impl RecordStore,
+    key: &Key,
+    id: &str,
+    deadline: BootInstant,
+) -> StoreResult<Option<JobRecord>> {
+    let name = name_of(store, key, id);
+    envelope::check_memory(envelope::WORKING_MEMORY)?;
+    let (_, records): (_, Vec<JobRecord>) = read(store, &name, deadline)?;
+    Ok(records.into_iter().find(|record| record.id == id))
+}
+
 /// See [`Records::offer_once`](crate::store::Records::offer_once).
 pub(super) fn offer(
     store: &mut impl RecordStore,
     key: &Key,
-    offer: &OnceRecord,
+    offer: &JobRecord,
     deadline: BootInstant,
-) -> StoreResult<OnceRecord> {
-    let start = RecordName::once(&spelling(store, key));
-    let name = start.sibling(format!("{}{:x}", start.leaf, part_of(&offer.id)));
+) -> StoreResult<JobRecord> {
+    let name = name_of(store, key, &offer.id);
     envelope::check_memory(envelope::WORKING_MEMORY)?;
     loop {
-        let (part, mut records): (_, Vec<OnceRecord>) = read(store, &name, deadline)?;
+        let (part, mut records): (_, Vec<JobRecord>) = read(store, &name, deadline)?;
         if let Some(stored) = records.iter().find(|stored| stored.id == offer.id && !offer.replaces(stored)) {
             return Ok(stored.clone());
         }
         let now = Now::of(store, deadline)?;
-        let record = OnceRecord { at_ms: time::now_ms(store), ..offer.clone() };
+        let record = offer.dated(time::now_ms(store));
         records.retain(|other| other.id != record.id);
         records.push(record.clone());
         once::keep_latest(&mut records, KEPT_IN_PART, now.earliest_ms);
@@ -51,11 +67,11 @@ pub(super) fn offer(
 }
 
 /// All records of `key`.
-pub(super) fn all(store: &mut impl RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+pub(super) fn all(store: &mut impl RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
     let start = RecordName::once(&spelling(store, key));
     let mut all = Vec::new();
     for leaf in store.list_records(&start, deadline)? {
-        all.extend(read::<Vec<OnceRecord>>(store, &start.sibling(leaf), deadline)?.1);
+        all.extend(read::<Vec<JobRecord>>(store, &start.sibling(leaf), deadline)?.1);
     }
     Ok(all)
 }
@@ -65,13 +81,17 @@ mod tests {
     use super::*;
     use crate::once::period::Period;
 
+    fn id_at(period: &Period, secs: u64) -> String {
+        period.at(jiff::Timestamp::from_second(secs.cast_signed()).unwrap(), &jiff::tz::TimeZone::UTC).unwrap().id
+    }
+
     #[test]
     fn no_part_overflows_with_the_usual_kinds_of_id() {
         let kinds: [fn(u64) -> String; 4] = [
             |at| at.to_string(),
             |at| format!("v1.{at}.0"),
-            |at| Period::Day.id(at * 86_400, 0),
-            |at| Period::Fixed(60).id(at * 60, 0),
+            |at| id_at(&Period::Day, at * 86_400),
+            |at| id_at(&Period::Fixed(60), at * 60),
         ];
         for id in kinds {
             for first in (0..20_000).step_by(500) {

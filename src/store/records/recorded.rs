@@ -5,13 +5,13 @@
 //! - A revocation is written before it takes effect, since the claim's owner looks for it at once.
 //! - Now and then a claim compacts the log and sweeps the store, once its run holds nothing any more.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use super::log::{OpenRun, Release};
 use super::name::HEAD;
 use super::read::spelling;
-use super::supersede::{self, Progress};
+use super::supersede::{self, Arrival};
 use super::writer::LogWriter;
 use super::{RecordName, RecordStore, compact, history, once, sweep, time};
 use crate::claim::{
@@ -20,7 +20,7 @@ use crate::claim::{
 use crate::clock::{BootInstant, ms};
 use crate::history::{History, LogEntry, LogEvent, Retention};
 use crate::key::Key;
-use crate::once::OnceRecord;
+use crate::once::JobRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Intent, Liveness, Locking, LogKind,
@@ -82,29 +82,43 @@ pub(crate) struct Recorded<S> {
     store: S,
     retention: Retention,
     claims: HashMap<(Key, ClaimId), ClaimLog>,
-    /// The superseding claims that have been the last of their key.
-    entered: HashSet<ClaimId>,
+    /// The superseding claims.
+    arrivals: HashMap<ClaimId, Arrival>,
 }
 
 impl<S: RecordStore> Recorded<S> {
     pub(crate) fn new(store: S, options: &Options) -> Self {
-        Self { store, retention: options.log, claims: HashMap::new(), entered: HashSet::new() }
+        Self { store, retention: options.log, claims: HashMap::new(), arrivals: HashMap::new() }
     }
 
     /// Sends an acquire request, and ends it as gone if the claim is superseded. Its owner then releases it.
     fn contend(&mut self, request: OpRequest<'_>, acquire: &AcquireRequest, deadline: BootInstant) -> Outcome {
-        let mut outcome = self.store.apply(request, deadline);
-        let is_granted = matches!(outcome.result, Ok(OpResult::Ask(AcquireResult::Granted { .. })));
-        let is_stored = is_granted || matches!(outcome.result, Ok(OpResult::Ask(AcquireResult::Waiting { .. })));
-        if !is_stored || !ClaimOptions::of(&acquire.record).supersede {
-            return outcome;
+        let options = ClaimOptions::of(&acquire.record);
+        if !options.supersede {
+            return self.store.apply(request, deadline);
         }
-        let progress = Progress { has_entered: self.entered.contains(&acquire.id), is_granted };
-        outcome.result = match supersede::contend(&mut self.store, request.key, acquire, progress, deadline) {
-            Ok(None) => {
-                self.entered.insert(acquire.id);
-                outcome.result
+        let arrival = self.arrivals.entry(acquire.id).or_default();
+        if options.goes_by_arrival() && *arrival != Arrival::Entered {
+            let refusal = arrival.contend(&mut self.store, request.key, acquire, acquire.wait, deadline).transpose();
+            if let Some(refusal) = refusal {
+                let detail = refusal.clone().ok().map(Detail::Superseded);
+                let result = refusal.map(|_| OpResult::Ask(AcquireResult::Gone));
+                return Outcome { detail, ..Outcome::of(result, &mut self.store) };
             }
+        }
+        let mut outcome = self.store.apply(request, deadline);
+        let is_granted = match outcome.result {
+            Ok(OpResult::Ask(AcquireResult::Granted { .. })) => true,
+            Ok(OpResult::Ask(AcquireResult::Waiting { .. })) => false,
+            _ => return outcome,
+        };
+        let successor = if options.goes_by_arrival() {
+            arrival.contend(&mut self.store, request.key, acquire, true, deadline)
+        } else {
+            supersede::contend(&mut self.store, request.key, acquire, is_granted, deadline)
+        };
+        outcome.result = match successor {
+            Ok(None) => outcome.result,
             Ok(Some(successor)) => {
                 outcome.detail = Some(Detail::Superseded(successor));
                 Ok(OpResult::Ask(AcquireResult::Gone))
@@ -119,6 +133,17 @@ impl<S: RecordStore> Recorded<S> {
             Err(StoreError::Cancelled) => Err(StoreError::Cancelled),
             Err(error) => Err(StoreError::Indeterminate(error.to_string())),
         };
+        outcome
+    }
+
+    fn announce(&mut self, request: OpRequest<'_>, record: &str, deadline: BootInstant) -> Outcome {
+        let mut outcome = self.store.apply(request, deadline);
+        if matches!(outcome.result, Ok(OpResult::Renew(RenewResult::Renewed { .. }))) {
+            match supersede::announce(&mut self.store, request.key, record, deadline) {
+                Ok(successor) => outcome.detail = successor.map(Detail::Superseded),
+                Err(error) => outcome.result = Err(error),
+            }
+        }
         outcome
     }
 
@@ -254,6 +279,7 @@ impl<S: RecordStore> Locking for Recorded<S> {
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
         match request.op {
             Op::Ask(acquire) if self.retention.entries == 0 => self.contend(request, acquire, deadline),
+            Op::Renew(renew) if renew.is_announcement() => self.announce(request, &renew.record, deadline),
             _ if self.retention.entries == 0 => self.store.apply(request, deadline),
             Op::Ask(acquire) => self.acquire(request, acquire, deadline),
             Op::Renew(renew) => self.renew(request, renew, deadline),
@@ -291,7 +317,7 @@ impl<S: RecordStore> Locking for Recorded<S> {
     fn refresh_interval(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
         let rest = self.store.refresh_interval(position, next_expiry);
         // Nothing wakes a waiter that was displaced.
-        if self.entered.is_empty() { rest } else { rest.min(timing::REFRESH) }
+        if self.arrivals.is_empty() { rest } else { rest.min(timing::REFRESH) }
     }
 
     fn take_warning(&mut self) -> Option<String> {
@@ -304,12 +330,16 @@ impl<S: RecordStore> Records for Recorded<S> {
         keys.iter().map(|key| history::history(&mut self.store, key, newest, deadline)).collect()
     }
 
-    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
+    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {
+        once::find(&mut self.store, key, id, deadline)
+    }
+
+    fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
         once::offer(&mut self.store, key, offer, deadline)
     }
 
     /// A login that may only lock has none to show.
-    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
         match once::all(&mut self.store, key, deadline) {
             Err(StoreError::Refused(_)) => Ok(Vec::new()),
             all => all,

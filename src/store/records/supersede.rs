@@ -1,8 +1,7 @@
 //! `--supersede` on stores whose servers cannot run the locking rule.
 //!
-//! One record names the last superseding claim of a key, and only that one may wait on or use a grant. A claim enters
-//! the record after it has joined the queue, and reads it after each further acquire request. So a single swap both
-//! displaces a waiter and decides whether that waiter was granted the key first.
+//! One record names the newest superseding claim of a key, with a number and without. A claim reads it after each
+//! acquire request, and gives way to a newer one. No step relies on knowing whether an earlier write has landed.
 
 use std::time::Duration;
 
@@ -13,16 +12,22 @@ use super::name::SUPERSEDE;
 use super::read::{read, spelling};
 use super::time::{self, Now};
 use super::{Change, RecordName, RecordStore};
-use crate::claim::{AcquireRequest, ClaimId, ClaimOptions};
+use crate::claim::{AcquireRequest, ClaimId, ClaimOptions, counts_at_grant};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::{Obstacle, StoreError, StoreResult};
 use crate::timing;
 
-#[derive(Default, Serialize, Deserialize)]
+/// A claim and its record.
+type Named = (ClaimId, String);
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Succession {
-    /// The last superseding claim, and its record.
-    last: Option<(ClaimId, String)>,
+    /// The claim that has entered last. A waiter of 0.2.0 gives way to any other than itself.
+    last: Option<Named>,
+    /// The last one with a number if that has none, and the reverse.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unlike: Option<Named>,
     /// The record of the highest build that has held the key.
     highest: Option<String>,
 }
@@ -31,51 +36,130 @@ impl Content for Succession {
     const VERSION: u32 = 1;
 }
 
-/// How far a superseding claim has come.
-#[derive(Clone, Copy)]
-pub(super) struct Progress {
-    /// It has been the last one.
-    pub(super) has_entered: bool,
-    pub(super) is_granted: bool,
+fn is_like(record: &str, other: &str) -> bool {
+    ClaimOptions::of(record).goes_by_arrival() == ClaimOptions::of(other).goes_by_arrival()
 }
 
-/// Makes or keeps the claim the last one. If it has to give way instead, returns the record of its successor.
+impl Succession {
+    fn last_like(&self, record: &str) -> Option<&Named> {
+        self.last.iter().chain(&self.unlike).find(|(_, other)| is_like(record, other))
+    }
+
+    fn enter(&mut self, request: &AcquireRequest) {
+        let before = self.last.replace((request.id, request.record.clone()));
+        self.unlike = before.filter(|(_, other)| !is_like(&request.record, other)).or(self.unlike.take());
+    }
+
+    fn higher_than(&self, options: ClaimOptions) -> Option<String> {
+        self.highest.clone().filter(|highest| options.earlier_builds.count() && options.is_below(highest))
+    }
+}
+
+/// The record of the claim to give way to, if any.
+pub(super) type Successor = StoreResult<Option<String>>;
+
+/// Lets `decide` name a successor or change the record, until no other writer has come in between.
+fn update<S: RecordStore>(
+    store: &mut S,
+    key: &Key,
+    deadline: BootInstant,
+    mut decide: impl FnMut(&mut S, &mut Succession) -> Successor,
+) -> Successor {
+    let name = RecordName::of_key(SUPERSEDE, &spelling(store, key));
+    loop {
+        let (stored, before): (_, Succession) = read(store, &name, deadline)?;
+        let mut after = before.clone();
+        let successor = decide(store, &mut after)?;
+        if after == before {
+            return Ok(successor);
+        }
+        envelope::check_memory(envelope::WORKING_MEMORY)?;
+        let value = envelope::encode(&after, Now::of(store, deadline)?.expiry(timing::BUILD_KEPT_FOR, &stored.value));
+        let is_stored = store.commit(&[Change::put(name.clone(), stored.version, value)], deadline)?;
+        if is_stored {
+            return Ok(successor);
+        }
+    }
+}
+
+/// How far a claim without a number has come.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum Arrival {
+    #[default]
+    New,
+    /// It has found this one to be the last. Any other has come since, and so is newer.
+    After(Option<ClaimId>),
+    Entered,
+}
+
+impl Arrival {
+    /// Call it before the claim joins the queue, so that the two have the same order. One that does not wait
+    /// `may_enter` only once it holds.
+    pub(super) fn contend(
+        &mut self,
+        store: &mut impl RecordStore,
+        key: &Key,
+        request: &AcquireRequest,
+        may_enter: bool,
+        deadline: BootInstant,
+    ) -> Successor {
+        let newer = update(store, key, deadline, |_, succession| {
+            let (last, record) = succession.last_like(&request.record).cloned().unzip();
+            if *self == Self::New {
+                *self = Self::After(last);
+            }
+            if *self != Self::After(last) {
+                return Ok(record.filter(|_| last != Some(request.id)));
+            }
+            if may_enter {
+                succession.enter(request);
+            }
+            Ok(None)
+        })?;
+        if may_enter {
+            *self = Self::Entered;
+        }
+        Ok(newer.filter(|_| ClaimOptions::of(&request.record).earlier_builds.count()))
+    }
+}
+
+/// For a claim with a number, which waits or `is_granted` the key.
 pub(super) fn contend(
     store: &mut impl RecordStore,
     key: &Key,
     request: &AcquireRequest,
-    progress: Progress,
+    is_granted: bool,
     deadline: BootInstant,
-) -> StoreResult<Option<String>> {
-    let name = RecordName::of_key(SUPERSEDE, &spelling(store, key));
+) -> Successor {
     let options = ClaimOptions::of(&request.record);
-    loop {
-        let (stored, Succession { last, highest }) = read(store, &name, deadline)?;
-        match last {
-            Some((id, _)) if id == request.id && !progress.is_granted => return Ok(None),
-            Some((id, _)) if id == request.id => {}
-            Some((_, record)) if progress.has_entered => return Ok(Some(record)),
-            Some((id, record)) if options.is_below(&record) && is_rival(store, key, id, options, deadline)? => {
-                return Ok(Some(record));
+    update(store, key, deadline, |store, succession| {
+        if let Some(higher) = succession.higher_than(options) {
+            return Ok(Some(higher));
+        }
+        match succession.last_like(&request.record) {
+            Some((_, record)) if ClaimOptions::of(record).build == options.build => {}
+            Some((_, record)) if options.is_below(record) && !options.earlier_builds.count() => {}
+            Some((id, record)) if options.is_below(record) && is_present(store, key, *id, deadline)? => {
+                return Ok(Some(record.clone()));
             }
-            _ => {}
+            _ => succession.enter(request),
         }
-        if options.earlier_builds.count() && highest.as_ref().is_some_and(|highest| options.is_below(highest)) {
-            return Ok(highest);
+        if is_granted && counts_at_grant(&request.record) {
+            succession.highest = Some(request.record.clone());
         }
-        let is_highest = progress.is_granted && options.build.is_some();
-        let succession = Succession {
-            last: Some((request.id, request.record.clone())),
-            highest: if is_highest { Some(request.record.clone()) } else { highest },
-        };
-        envelope::check_memory(envelope::WORKING_MEMORY)?;
-        let value =
-            envelope::encode(&succession, Now::of(store, deadline)?.expiry(timing::BUILD_KEPT_FOR, &stored.value));
-        let is_stored = store.commit(&[Change::put(name.clone(), stored.version, value)], deadline)?;
-        if is_stored {
-            return Ok(None);
+        Ok(None)
+    })
+}
+
+/// Makes the build with this `record` the highest, unless it has to give way.
+pub(super) fn announce(store: &mut impl RecordStore, key: &Key, record: &str, deadline: BootInstant) -> Successor {
+    update(store, key, deadline, |_, succession| {
+        let higher = succession.higher_than(ClaimOptions::of(record));
+        if higher.is_none() {
+            succession.highest = Some(record.into());
         }
-    }
+        Ok(higher)
+    })
 }
 
 /// A login that may only lock has none to show.
@@ -94,15 +178,8 @@ pub(super) fn highest_build(
     Ok(highest.map(|highest| Obstacle::Build(highest, left)))
 }
 
-/// Whether claim `id` still waits, or holds and counts for a claim with these options.
-fn is_rival(
-    store: &mut impl RecordStore,
-    key: &Key,
-    id: ClaimId,
-    options: ClaimOptions,
-    deadline: BootInstant,
-) -> StoreResult<bool> {
+/// Whether claim `id` still waits or holds.
+fn is_present(store: &mut impl RecordStore, key: &Key, id: ClaimId, deadline: BootInstant) -> StoreResult<bool> {
     let status = store.inspect(key, deadline)?;
-    let holders = status.holders.iter().filter(|_| options.earlier_builds.count());
-    Ok(status.queue.iter().chain(holders).any(|entry| entry.id == id))
+    Ok(status.queue.iter().chain(&status.holders).any(|entry| entry.id == id))
 }

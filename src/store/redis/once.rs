@@ -11,7 +11,7 @@ use super::layout::{ONCE_KEY, side_key};
 use super::script;
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
-use crate::once::{KEPT_FOR, KEPT_RECORDS, OnceRecord, SPARE_RECORDS};
+use crate::once::{JobRecord, KEPT_FOR, KEPT_RECORDS, SPARE_RECORDS};
 use crate::store::{StoreError, StoreResult};
 use crate::text::quoted;
 
@@ -19,33 +19,53 @@ use crate::text::quoted;
 pub(super) const SOURCE: &str = include_str!("lua/once.lua");
 
 impl Redis {
-    pub(super) fn offer(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
-        let records = side_key(key, ONCE_KEY);
-        let mut command = cmd("EVAL");
-        command.arg(SOURCE).arg(2).arg(key.as_str()).arg(&records);
-        command.arg(&offer.id).arg(offer.to_json()).arg(KEPT_RECORDS).arg(SPARE_RECORDS).arg(ms(KEPT_FOR));
-        if self.membership == Membership::Importing {
-            command = script::for_importing(SOURCE, key.as_str(), &command);
+    pub(super) fn read_once_record(
+        &mut self,
+        key: &Key,
+        id: &str,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<JobRecord>> {
+        match self.call_once(key, id, "", deadline)? {
+            Value::Nil => Ok(None),
+            reply => self.parse_once(key, id, &reply).map(Some),
         }
-        let reply: Value =
-            self.request((Purpose::Change, Some(key)), deadline, |connection| command.query(connection))?;
-        let Some(stored) = text(&reply).and_then(|text| OnceRecord::parse(&text)) else {
-            let what = "the record of this --once is damaged, or that of a newer rlock";
-            let removal = format!("HDEL {} {}", quoted(&records), quoted(&offer.id));
-            return Err(StoreError::Config(format!("{}: {what}; upgrade, or remove it: {removal}", self.name())));
-        };
+    }
+
+    pub(super) fn offer(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
+        let reply = self.call_once(key, &offer.id, &offer.to_json(), deadline)?;
+        let stored = self.parse_once(key, &offer.id, &reply)?;
         if stored.claim == offer.claim {
             self.replicate(key, deadline)?;
         }
         Ok(stored)
     }
 
-    pub(super) fn read_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+    fn call_once(&mut self, key: &Key, id: &str, offer: &str, deadline: BootInstant) -> StoreResult<Value> {
+        let mut command = cmd("EVAL");
+        command.arg(SOURCE).arg(2).arg(key.as_str()).arg(side_key(key, ONCE_KEY));
+        command.arg(id).arg(offer).arg(KEPT_RECORDS).arg(SPARE_RECORDS).arg(ms(KEPT_FOR));
+        if self.membership == Membership::Importing {
+            command = script::for_importing(SOURCE, key.as_str(), &command);
+        }
+        self.request((Purpose::Change, Some(key)), deadline, |connection| command.query(connection))
+    }
+
+    fn parse_once(&self, key: &Key, id: &str, reply: &Value) -> StoreResult<JobRecord> {
+        text(reply).and_then(|text| JobRecord::parse(&text)).filter(|stored| stored.id == id).ok_or_else(|| {
+            let what = "the record of this --once is damaged, or that of a newer rlock";
+            // redis-cli reads the escapes of JSON that an ID can need.
+            let field = if id.contains('\t') { serde_json::Value::from(id).to_string() } else { quoted(id) };
+            let removal = format!("HDEL {} {field}", quoted(&side_key(key, ONCE_KEY)));
+            StoreError::Config(format!("{}: {what}; upgrade, or remove it: {removal}", self.name()))
+        })
+    }
+
+    pub(super) fn read_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
         let request = [(key, vec![cmd("HVALS").arg(side_key(key, ONCE_KEY)).clone()])];
         self.read_keys((Purpose::Inspect, Some(key)), deadline, |connection, mode| {
             match &read(connection, *mode, &request)?[..] {
                 [Value::ServerError(err)] => Err(err.clone().into()),
-                [records] => Ok(items(records).iter().filter_map(|one| OnceRecord::parse(&text(one)?)).collect()),
+                [records] => Ok(items(records).iter().filter_map(|one| JobRecord::parse(&text(one)?)).collect()),
                 _ => Err(malformed()),
             }
         })

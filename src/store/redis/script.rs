@@ -31,7 +31,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "70e3baff45a0103e4dcae845391d6719bd0ef7b0";
+pub const SHA1: &str = "e80a411afa9983b375f921313685e5a7be505b7e";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
@@ -174,7 +174,10 @@ pub fn detail(value: &Value) -> Option<Detail> {
     let fields = items(value);
     match &*text(fields.first()?)? {
         "gone" => Some(Detail::Superseded(text(fields.get(2)?)?.into_owned())),
-        "granted" | "renewed" => Some(Detail::Slot(integer(fields, 4)?.try_into().ok()?)),
+        "granted" | "renewed" => match integer(fields, 4) {
+            Some(slot) => slot.try_into().ok().map(Detail::Slot),
+            None => Some(Detail::Superseded(text(fields.get(4)?)?.into_owned())),
+        },
         _ => None,
     }
 }

@@ -96,7 +96,7 @@ fn details(entry: &LogEntry, owner: &Owner) -> String {
         Some("ran") => Some(if entry.has_run_well() { "succeeded" } else { "failed" }.into()),
         outcome => outcome.map(Into::into),
     };
-    let once = owner.once.as_ref().map(|id| format!("once {id}"));
+    let once = owner.named_id().map(|id| format!("once {id}"));
     let code = entry.code.filter(|code| *code != 0).map(|code| format!("exit {code}"));
     let signal = entry.signal().map(|number| format!("killed by {}", signal::name(number)));
     let token =
@@ -104,7 +104,7 @@ fn details(entry: &LogEntry, owner: &Owner) -> String {
     let unknown = entry.newer_fields().into_iter().map(|(name, value)| format!("{name}={value}"));
     let unproven = entry.is_unproven().then(|| "another run may have held it meanwhile".into());
     let cause = entry.cause().map(word).filter(|cause| Some(cause) != outcome.as_ref());
-    let build = owner.build.map(|build| format!("build {build}"));
+    let build = owner.build.map(|build| format!("build {build}{}", if owner.again { " (--again)" } else { "" }));
     let slot = owner.slot.map(|slot| format!("slot {slot}"));
     let by = revoked_by(entry).or_else(|| Some(format!("by {}", Owner::from_members(entry.released_by()?).shown())));
     let details: Vec<String> = [outcome, code, signal, cause, token, slot, build, once, unproven, by]

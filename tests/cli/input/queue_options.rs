@@ -13,7 +13,7 @@ fn each_mistake_gets_its_way_out() {
         ("run -k job --supersede=-1 touch ran", "is not a build number"),
         ("run -k job --supersede=9007199254740992 touch ran", "is not a build number"),
         ("run -k job --supersede --again touch ran", "or --supersede=N"),
-        ("run -k job --supersede --max-queue=3 touch ran", "omit it, since only one such run waits"),
+        ("run -k job --supersede --max-queue=3 touch ran", "omit it, since older runs leave the queue"),
         ("run -k job --next --local-first touch ran", "--local-first would hold it back"),
         ("run -k job --ttl=3d touch ran", "--ttl"),
         ("acquire -k job --ttl=31d", "30d"),

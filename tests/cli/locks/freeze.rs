@@ -103,7 +103,7 @@ fn a_fix_under_a_freeze_leaves_its_end_where_it_was() {
     fix(&["echo", "fixed"]).is(0, "fixed\n");
     assert!((DAY * 29 / 10..=before).contains(&fixture.left("job")));
     fixture.run("job", &["-n", "true"]).done().assert_message(75, &[" left, until 2"]);
-    fix(&["--supersede=2", "true"]).assert_message(0, &["--supersede has no effect", "adopted"]);
+    fix(&["--supersede", "true"]).assert_message(0, &["--supersede has no effect", "adopted"]);
     fixture.rlock(["release", &claim]).done().is(0, "");
 }
 

@@ -71,7 +71,7 @@ fn the_highest_build_wins_and_an_equal_one_runs_again() {
     deploy(&fixture, "unnumbered", &["--supersede"]).done().is(0, "");
     build(&fixture, 10, &["-n"]).code(75);
     build(&fixture, 5, &["--again"]).is(0, "");
-    build(&fixture, 4, &[]).assert_message(75, &["superseded by build 5 of ", "`run --again` while no higher"]);
+    build(&fixture, 4, &[]).assert_message(75, &["superseded by build 5 of ", "`run --again`"]);
     build(&fixture, 6, &[]).is(0, "");
     assert_eq!(fixture.lines("ran"), ["11", "11", "unnumbered", "5", "6"]);
 }
@@ -90,6 +90,87 @@ fn a_run_with_again_does_not_erase_a_higher_build_that_came_after_it() {
     build(&fixture, 6, &["--permits=2"]).assert_message(75, &["superseded by build 7 of "]);
     fixture.go();
     rollback.done().is(0, "");
+}
+
+#[test]
+fn a_rollback_an_equal_build_and_a_run_without_a_number_each_get_their_turn() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.options().supersede);
+    let mut runs = vec![fixture.holder_until_go(&[])];
+    let all = ["9", "unnumbered", "equal", "back", "later"];
+    let options = ["--supersede=9", "--supersede", "--supersede=9", "--supersede=5 --again", "--supersede=9"];
+    for (at, options) in options.iter().enumerate() {
+        runs.push(deploy(&fixture, all[at], &options.split(' ').collect::<Vec<_>>()));
+        queued(&fixture, &all[..=at]);
+    }
+    fixture.go();
+    for run in runs {
+        run.done().is(0, "");
+    }
+    assert_eq!(fixture.lines("ran"), all);
+    assert!(fixture.rlock(["history", "job"]).done().stdout.contains("build 5 (--again)"));
+}
+
+#[test]
+fn a_repeat_of_a_deploy_that_is_done_or_running_displaces_nobody() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.options().supersede);
+    let done = || deploy(&fixture, "done", &["--supersede", "--once=done"]).done().is(0, "");
+    done();
+    fixture.fifo("go");
+    let args = ["-q", "--supersede", "--once=running", "--label=running", "-c", "echo > up; read x < go"];
+    let holder = fixture.run("job", &args).start();
+    fixture.written("up");
+    let new = deploy(&fixture, "new", &["--supersede", "--once=new"]);
+    queued(&fixture, &["new"]);
+    done();
+    let repeat = fixture.run("job", &args).start();
+    queued(&fixture, &["new", "running"]);
+    fixture.go();
+    for run in [holder, new, repeat] {
+        run.done().is(0, "");
+    }
+    assert_eq!(fixture.lines("ran"), ["done", "new"]);
+}
+
+#[test]
+fn a_build_that_finds_its_id_done_raises_no_number() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.options().supersede);
+    let holder = fixture.holder_until_go(&[]);
+    let first = deploy(&fixture, "9", &["--once=a"]);
+    queued(&fixture, &["9"]);
+    let second = deploy(&fixture, "9", &["--once=a", "--supersede=9"]);
+    queued(&fixture, &["9", "9"]);
+    fixture.go();
+    for run in [holder, first, second] {
+        run.done().is(0, "");
+    }
+    let repeat = fixture.run("job", &["--once=a", "--supersede=9", "-c", "echo 9 >> ran"]);
+    repeat.done().assert_only_message(0, "; not run (--again runs it anyway)");
+    build(&fixture, 8, &["--once=b"]).is(0, "");
+    build(&fixture, 7, &[]).assert_message(75, &["superseded by build 8 of "]);
+}
+
+#[test]
+fn a_fix_that_adopts_a_claim_supersedes_older_builds_and_leaves_newer_ones() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.options().supersede);
+    fixture.fifo("go");
+    let freeze = fixture.run("job", &["-c", "echo $RLOCK_CLAIM > claim; read x < go"]).start();
+    let claim = fixture.written("claim");
+    let fix = |option| fixture.run("job", &[option, "echo", "fixed"]).env("RLOCK_CLAIM", &claim).done();
+    let older = deploy(&fixture, "20", &["--supersede=20"]);
+    queued(&fixture, &["20"]);
+    fix("--supersede=21").is(0, "fixed\n");
+    older.done().assert_message(75, &["build 20 is superseded by build 21 of "]);
+    fix("--supersede=19").assert_only_message(75, "build 19 is superseded by build 21 of ");
+    let newer = deploy(&fixture, "23", &["--supersede=23"]);
+    queued(&fixture, &["23"]);
+    fix("--supersede=22").is(0, "fixed\n");
+    fixture.go();
+    freeze.done().is(0, "");
+    newer.done().is(0, "");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! `--once` and `--attempts`. `standalone/once_periods.rs` has the clocks, and `once_faults.rs` the outages.
 
+use std::io::Read as _;
+
 use kit::{Done, until};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -20,8 +22,8 @@ fn an_id_runs_until_it_succeeds_and_then_exits_0_in_silence() {
     run(&fixture, "--once a --report report false").is(1, "");
     assert_eq!([&inspected(&fixture)["done"], &inspected(&fixture)["started"]["id"]], [&json!(null), &json!("a")]);
     run(&fixture, "--once a --report report --log-entries=0 printenv RLOCK_ONCE").is(0, "a\n");
-    run(&fixture, "--once a --report report -E 9 echo again").is(0, "");
-    run(&fixture, "--once a -v echo again").assert_only_message(0, "`job`: `a` was done on ");
+    run(&fixture, "--once a --report report -E 9 printenv RLOCK_ONCE").is(0, "");
+    run(&fixture, "--once a -v printenv RLOCK_ONCE").assert_only_message(0, "`job`: `a` was done on ");
     let essence = |report: &Value| json!(["outcome", "once", "attempt", "recorded"].map(|name| &report[name]));
     assert_eq!(
         fixture.reports("report").iter().map(essence).collect::<Value>(),
@@ -29,7 +31,7 @@ fn an_id_runs_until_it_succeeds_and_then_exits_0_in_silence() {
     );
     assert!(fixture.rlock(["inspect", "job"]).done().stdout.contains("  done    a, attempt 2 on "));
     run(&fixture, "--once b echo b").is(0, "b\n");
-    run(&fixture, "--once a echo again").is(0, "");
+    run(&fixture, "--once a printenv RLOCK_ONCE").is(0, "");
     run(&fixture, "echo plain").is(0, "plain\n");
     fixture.run("other", &["--once", "a", "echo", "other"]).done().is(0, "other\n");
     assert!(inspected(&fixture)["done"]["id"] == "b" && inspected(&fixture)["started"].is_null());
@@ -50,7 +52,8 @@ fn an_id_stays_text() {
 fn ten_replicas_wait_for_one_migration_and_all_go_on() {
     let fixture = Fixture::new();
     let first = fixture.holder_until_go(&["--once=v7"]);
-    let replicas: Vec<_> = (0..10).map(|_| fixture.run("job", &["-q", "--once=v7", "echo", "again"]).start()).collect();
+    let replicas: Vec<_> =
+        (0..10).map(|_| fixture.run("job", &["-q", "--once=v7", "sh", "-c", "read x < go"]).start()).collect();
     fixture.waiting("job", 10);
     fixture.go();
     first.done().is(0, "");
@@ -87,7 +90,7 @@ fn a_script_that_ends_its_own_helpers_has_succeeded() {
     let fixture = Fixture::new();
     let args = ["--once=a", "-c", "trap '' TERM; kill 0; sleep 0.1"];
     fixture.run("job", &args).under(&["setsid", "--wait"]).done().is(0, "");
-    run(&fixture, "--once=a echo again").is(0, "");
+    run(&fixture, "--once=a echo again").assert_only_message(0, "was done");
 }
 
 #[test]
@@ -97,12 +100,12 @@ fn attempts_bound_the_starts_and_again_begins_afresh() {
         run(&fixture, "--once=a --attempts=2 false").is(1, "");
     }
     run(&fixture, "--once=a --attempts=2 echo").assert_only_message(75, "`a` has no success after 2 attempts");
-    run(&fixture, "--once=a --attempts=2 -E9 -qq echo").is(9, "");
-    run(&fixture, "--once=a --attempts=2 --skip --report=report echo").is(0, "");
+    run(&fixture, "--once=a --attempts=2 -E9 -qq false").is(9, "");
+    run(&fixture, "--once=a --attempts=2 --skip --report=report false").is(0, "");
     assert_eq!([&fixture.report()["outcome"], &fixture.report()["cause"]], ["busy", "no_attempts_left"]);
     run(&fixture, "--once=a --attempts=2 --again false").is(1, "");
     run(&fixture, "--once=a --attempts=2 echo ran").is(0, "ran\n");
-    run(&fixture, "--once=a --attempts=1 echo again").is(0, "");
+    run(&fixture, "--once=a --attempts=1 echo ran").is(0, "");
     run(&fixture, "--once=a --again echo again").is(0, "again\n");
     run(&fixture, "--once=a echo again").is(0, "");
 
@@ -114,16 +117,21 @@ fn attempts_bound_the_starts_and_again_begins_afresh() {
 }
 
 #[test]
-fn several_keys_are_done_only_if_each_is() {
+fn each_set_of_keys_is_a_job_of_its_own() {
     let fixture = Fixture::new();
     run(&fixture, "-k db --once=a echo first").is(0, "first\n");
-    run(&fixture, "-k db --once=a echo again").is(0, "");
-    fixture.run("db", &["--once=a", "echo", "again"]).done().is(0, "");
+    run(&fixture, "-k db --once=a echo first").is(0, "");
+    for printed in ["part\n", ""] {
+        fixture.run("db", &["--once=a", "echo", "part"]).done().is(0, printed);
+        run(&fixture, "--once=a echo part").is(0, printed);
+    }
     run(&fixture, "-k zz --once=a --attempts=1 false").is(1, "");
-    run(&fixture, "-k zz --once=a --attempts=1 echo").assert_only_message(75, "`zz`: `a` has no success");
+    run(&fixture, "-k zz --once=a --attempts=1 echo").assert_only_message(75, "`job`: `a` has no success");
     for printed in ["other\n", ""] {
         fixture.run("other", &["-k", "db", "--once=a", "echo", "other"]).done().is(0, printed);
     }
+    run(&fixture, "--once=a --again false").is(1, "");
+    run(&fixture, "-k db --once=a echo first").is(0, "");
 }
 
 #[test]
@@ -136,6 +144,114 @@ fn nested_steps_have_their_own_ids_and_the_outer_id_is_the_outer_runs() {
     fixture.write("fixed", "");
     outer().is(0, "inner\n");
     outer().is(0, "");
+}
+
+#[test]
+fn a_skip_names_another_command_even_with_skip_and_a_name_gives_it_its_own_ids() {
+    let fixture = Fixture::new();
+    run(&fixture, "--once=a echo save").is(0, "save\n");
+    run(&fixture, "--skip --once=a printf prune").assert_message(0, &["`echo` made that record (", "--once-name NAME"]);
+    run(&fixture, "--skip --once=a echo prune")
+        .assert_only_message(0, "`echo` made that record with another command line");
+    run(&fixture, "--skip --once=a /bin/echo save").assert_only_message(0, "with another command line");
+    run(&fixture, "--skip --once=a echo save").is(0, "");
+    run(&fixture, "--once=a --once-name=prune --report=report printenv RLOCK_ONCE").is(0, "a\n");
+    run(&fixture, "--once=a --once-name=prune echo renamed").is(0, "");
+    assert_eq!([&fixture.report()["once_name"], &inspected(&fixture)["done"]["name"]], ["prune"; 2]);
+    let all = fixture.rlock(["inspect", "-v", "job"]).done().stdout;
+    for part in ["done    a, attempt 1", "Z (echo)", "done    a of prune, ", "--once=a --once-name=prune --again"] {
+        assert!(all.contains(part), "{all}");
+    }
+    run(&fixture, "--once=b false").is(1, "");
+    run(&fixture, "--skip --once=b --attempts=1 echo").assert_only_message(0, "`false` made that record");
+}
+
+#[test]
+fn a_run_with_nothing_to_do_takes_no_lock() {
+    let fixture = Fixture::new();
+    run(&fixture, "--once=a echo ran").is(0, "ran\n");
+    run(&fixture, "--once=b false").is(1, "");
+    let _holder = fixture.holder_until_go(&[]);
+    let skips: Vec<_> = (0..10).map(|_| fixture.run("job", &["-qn", "--once=a", "echo", "ran"]).start()).collect();
+    for skip in skips {
+        skip.done().is(0, "");
+    }
+    run(&fixture, "--once=a echo ran").is(0, "");
+    run(&fixture, "--once=b --attempts=1 false").assert_only_message(75, "has no success");
+    if fixture.capabilities().detached {
+        let kept = || fixture.run("kept", &["--once=a", "--attempts=1", "--hold-at-least=1h", "false"]).done();
+        kept().is(1, "");
+        kept().assert_only_message(75, "has no success");
+    }
+}
+
+#[test]
+fn a_run_waits_for_the_result_of_the_last_attempt() {
+    let fixture = Fixture::new();
+    let first = fixture.holder_until_go(&["--once=a"]);
+    until("the attempt is counted", || inspected(&fixture)["started"].is_object());
+    let second = fixture.waiter("job", 1, &["-q", "--once=a", "--attempts=1", "sh", "-c", "read x < go"]);
+    fixture.go();
+    first.done().is(0, "");
+    second.done().is(0, "");
+}
+
+#[test]
+fn a_step_that_fails_after_its_nested_run_is_retried() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.capabilities().detached);
+    let script = "export RLOCK_CLAIM=$($R acquire -k job)
+        for code in 1 0 0; do CODE=$code $R run -k job --once=a -c '$R run -k job --once=a echo ran; exit $CODE'; done";
+    fixture.through("sh", &["-c", script]).done().is(0, "ran\nran\n");
+}
+
+#[test]
+fn nested_runs_side_by_side_take_turns_at_an_id() {
+    let fixture = Fixture::new();
+    let _outer = fixture.run("job", &["-c", "echo $RLOCK_CLAIM > claim; exec sleep 600"]).start();
+    let claim = fixture.written("claim");
+    fixture.fifo("go");
+    let step =
+        |wait| fixture.run("job", &[wait, "--once=a", "-c", "echo >> ran; read x < go"]).env("RLOCK_CLAIM", &claim);
+    let first = step("-n").start();
+    fixture.written("ran");
+    step("-n").done().assert_only_message(75, "`a` is running under the same claim; not run");
+    let second = step("-w1h").start();
+    second.await_message();
+    fixture.go();
+    first.done().is(0, "");
+    second.done().assert_only_message(0, "waiting for its result");
+    assert_eq!(fixture.lines("ran").len(), 1);
+}
+
+#[test]
+fn again_is_never_without_effect_in_silence() {
+    let fixture = Fixture::new();
+    let steps = "$R run -k job --once=b echo kept; $R run -k job --once=c ${RLOCK_AGAIN:+--again} echo follows";
+    let outer =
+        |option| fixture.run("job", &["--skip", "--once=a", option, "-c", steps]).env("R", kit::binary()).done();
+    outer("-x").is(0, "kept\nfollows\n");
+    let again = outer("--again");
+    again.assert_message(0, &["`b` was done", "the run around it has --again"]);
+    assert_eq!(again.stdout, "follows\n");
+    let _holder = fixture.holder_until_go(&[]);
+    outer("--again").assert_only_message(0, "is held by");
+}
+
+#[test]
+fn at_a_terminal_a_run_that_is_done_says_so() {
+    let fixture = Fixture::new();
+    run(&fixture, "--once=a true").is(0, "");
+    for (option, is_said) in [("-x", true), ("--skip", true), ("-qq", false)] {
+        let terminal = nix::pty::openpty(None, None).unwrap();
+        let mut command = fixture.run("job", &[option, "--once=a", "true"]);
+        assert!(command.0.stderr(terminal.slave).status().unwrap().success());
+        drop(command);
+        let mut shown = String::new();
+        // The read ends with an error, since the other side is closed.
+        std::fs::File::from(terminal.master).read_to_string(&mut shown).unwrap_err();
+        assert_eq!(shown.contains("`a` was done on "), is_said, "{option}: {shown}");
+    }
 }
 
 #[test]
@@ -164,6 +280,15 @@ fn mistakes_are_usage_errors() {
         ("--once-per=day --permits=2", "omit --permits"),
         ("--once=a --once-per=day", "cannot be used with"),
         ("--attempts=2", "add --once"),
+        ("--once-name=a", "add --once"),
+        ("--once=a --once-name=", "--once-name is empty"),
+        (&format!("--once=a --once-name={}", "x".repeat(65)), "give at most 64"),
+        ("--once-per=0\t0\t30\t2\t*", "never fires"),
+        ("--once-per=0\t0\t29\t2\t*", "over 400 days"),
+        ("--once-per=0\t0\t0\t*\t*\t*", "has 6 fields"),
+        ("--once-per=60\t*\t*\t*\t*", "is not a cron expression"),
+        ("--once-per=0\t0\t*/2\t*\t1", "schedulers combine differently"),
+        ("--once-per=0\t0\t*\t*\t*\r", "carriage return"),
         ("--again", "add --once"),
         ("--once=a --attempts=0", "--attempts `0` is not a number of starts"),
         ("--once-per=night", "give hour, day, week, month"),

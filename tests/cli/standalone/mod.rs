@@ -12,5 +12,6 @@ mod once_faults;
 mod once_periods;
 mod recovery;
 mod suggestions;
+mod supersede_faults;
 mod tables;
 mod tls;

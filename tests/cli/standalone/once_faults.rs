@@ -35,7 +35,7 @@ fn the_lock_is_kept_until_the_success_is_written() {
     assert_eq!(fixture.held("job").id, held.id);
     refuses.store(false, Ordering::SeqCst);
     first.done().is(0, "");
-    second.done().is(0, "");
+    second.done().assert_only_message(0, "`a` was done");
 }
 
 #[test]
@@ -66,6 +66,19 @@ fn nothing_starts_unless_the_store_has_counted_the_attempt() {
 }
 
 #[test]
+fn a_success_that_arrives_between_the_check_and_the_start_stands() {
+    let fixture = Fixture::single();
+    fixture.run("job", &["--once=a", "false"]).done().is(1, "");
+    let (proxy, refuses) = refusing(&fixture, r#""attempts":2"#);
+    let second = fixture.run("job", &["--url", &proxy.url(), "-q", "--once=a", "false"]).start();
+    until("it retries its start", || proxy.made() > 3);
+    let success = fixture.redis::<String>(&["HGET", RECORDS, "a"]).replace(r#""done":false"#, r#""done":true"#);
+    fixture.redis::<()>(&["HSET", RECORDS, "a", &success]);
+    refuses.store(false, Ordering::SeqCst);
+    second.done().is(0, "");
+}
+
+#[test]
 fn lost_replies_use_up_no_attempt() {
     let fixture = Fixture::single();
     let seen = [AtomicBool::new(false), AtomicBool::new(false)];
@@ -83,11 +96,25 @@ fn lost_replies_use_up_no_attempt() {
 fn records_expire_after_400_days_unless_that_would_let_the_server_evict_them() {
     for (policy, days) in [("noeviction", 399), ("volatile-lru", 0)] {
         let fixture = Fixture::on(Server::with(&[&format!("maxmemory-policy {policy}")]));
-        fixture.run("job", &["--once=a", "true"]).done().is(0, "");
+        fixture.run("job", &["--once=a", "echo"]).done().is(0, "\n");
         fixture.redis::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
         fixture.run("job", &["--once=a", "echo"]).done().is(0, "");
         fixture.redis::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
         assert_eq!((fixture.redis::<i64>(&["PTTL", RECORDS]) - 1) / 86_400_000, days, "{policy}");
+    }
+}
+
+#[test]
+fn the_next_run_or_skip_takes_the_expiry_back_if_the_policy_changes() {
+    for id in ["--once=a", "--once=b"] {
+        let fixture = Fixture::single();
+        fixture.redis::<()>(&["ACL", "SETUSER", "default", "-persist"]);
+        fixture.run("job", &["--once=a", "echo"]).done().is(0, "\n");
+        fixture.redis::<()>(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+        fixture.run("job", &[id, "echo"]).done().code(0);
+        assert_eq!(fixture.redis::<i64>(&["PTTL", RECORDS]), -1);
+        fixture.redis::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+        fixture.run("job", &["--once=a", "echo"]).done().is(0, "");
     }
 }
 

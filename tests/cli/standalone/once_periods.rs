@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
-use kit::{Clocks, Cluster, Directory, Fixture, Quorum, Random, Redis, Sentinel, Server, Starter, TestStore};
+use kit::{Clocks, Cluster, Directory, Done, Fixture, Quorum, Random, Redis, Sentinel, Server, Starter, TestStore};
 use nix::sys::signal::Signal;
 use rlock::clock::ms;
 
@@ -24,6 +24,13 @@ fn epoch_ms(utc: &str) -> u64 {
 impl Fleet {
     fn new() -> Self {
         Self { fixture: Fixture::on(Server::start()), clocks: Clocks::new() }
+    }
+
+    /// A tick of cron, on a host with these variables.
+    fn tick(&self, period: &str, variables: &[(&str, &str)], now_ms: u64) -> Done {
+        let mut command = self.fixture.run("job", &["--skip", "--once-per", period, "printenv", "RLOCK_ONCE"]);
+        command.0.envs(variables.iter().copied());
+        self.clocks.at(now_ms, command).done()
     }
 
     /// The IDs that ran, when a host in `zone` starts the job at each of these times.
@@ -63,6 +70,69 @@ fn hosts_in_two_zones_share_the_names_of_days() {
 fn a_host_that_is_years_ahead_neither_blocks_nor_expires_other_days() {
     let times = ["2027-01-04T12:00", "2028-01-05T12:00", "2031-01-05T12:00", "2027-01-05T12:00", "2027-01-04T12:00"];
     assert_eq!(Fleet::new().ran("day", "UTC0", &times), ["2027-01-04", "2028-01-05", "2031-01-05", "2027-01-05", ""]);
+}
+
+#[test]
+fn a_cron_expression_gives_working_days_that_begin_at_night() {
+    // From Friday to Monday, with a change of the clocks on Sunday.
+    let times = ["2027-03-26T01:29", "2027-03-26T01:30", "2027-03-28T12:00", "2027-03-29T00:29", "2027-03-29T09:00"];
+    let ids =
+        ["2027-03-25T02:30/2027-03-26T02:30", "2027-03-26T02:30/2027-03-29T02:30", "2027-03-29T02:30/2027-03-30T02:30"];
+    assert_eq!(Fleet::new().ran("30 2 * * 1-5", BERLIN, &times), [ids[0], ids[1], "", "", ids[2]]);
+}
+
+#[test]
+fn an_unknown_zone_is_named_even_with_skip() {
+    let fleet = Fleet::new();
+    for zone in ["Pacific/Aukland", ":/no/such/file", "/dev/zero"] {
+        let done = fleet.tick("day", &[("TZ", zone)], epoch_ms("2021-01-04T12:00"));
+        done.assert_message(0, &[&format!("TZ={zone} is not known"), "counts in UTC;"]);
+    }
+    for zone in ["", "UTC", "Etc/UTC", BERLIN] {
+        fleet.tick("day", &[("TZ", zone)], epoch_ms("2021-01-04T12:00")).is(0, "");
+    }
+}
+
+#[test]
+#[ignore = "needs tzdata"]
+fn zones_are_read_as_the_c_library_reads_them() {
+    let fleet = Fleet::new();
+    let zones =
+        ["Pacific/Chatham", ":Europe/Dublin", "/usr/share/zoneinfo/Asia/Tokyo", "EST5EDT", "UTC+3", "europe/kyiv"];
+    for zone in zones {
+        let local =
+            fleet.fixture.through("date", &["-d", "2021-07-04T12:00Z", "+%FT%R/"]).env("TZ", zone).done().stdout;
+        let done = fleet.tick("* * * * *", &[("TZ", zone)], epoch_ms("2021-07-04T12:00"));
+        assert!(
+            done.stdout.starts_with(local.trim()) && done.stderr.is_empty() != (zone == zones[5]),
+            "{zone}: {done:?}"
+        );
+    }
+}
+
+#[test]
+fn a_skip_says_when_the_clocks_may_have_cost_a_run() {
+    const LONDON: &str = "GMT0BST,M3.5.0/1,M10.5.0";
+    let fleet = Fleet::new();
+    for (period, variable, second, advice) in [
+        ("1d", "TZ", "2021-03-28T23:10", "--once-per day"),
+        ("6h", "TZ", "2021-03-28T05:10", "--once-per '0 */6 * * *'"),
+        ("12h", "CRON_TZ", "2021-03-28T11:10", "--once-per '0 */12 * * *'"),
+    ] {
+        let tick = |utc| fleet.tick(period, &[("TZ", "UTC0"), (variable, LONDON)], epoch_ms(utc));
+        assert_ne!(tick("2021-03-28T00:10").stdout, "");
+        tick("2021-03-28T03:10").is(0, "");
+        tick(second).assert_message(0, &["not run, but the offset of the zone", LONDON, advice]);
+    }
+    let tick = |now_ms| fleet.tick("day", &[("TZ", "UTC0")], now_ms);
+    let evening_ms = epoch_ms("2021-03-28T20:00");
+    tick(evening_ms).is(0, "2021-03-28\n");
+    let in_tokyo = fleet.tick("day", &[("TZ", "UTC0"), ("CRON_TZ", "JST-9")], evening_ms);
+    in_tokyo.assert_only_message(0, "another period in CRON_TZ=JST-9");
+    tick(epoch_ms("2021-03-29T00:00") - 4900).assert_only_message(0, "the next period was only ");
+    let ahead_ms = rlock::clock::wall_ms().next_multiple_of(86_400_000) + 100_000_000;
+    assert_ne!(tick(ahead_ms).stdout, "");
+    tick(ahead_ms).assert_only_message(0, "before its period");
 }
 
 #[test]

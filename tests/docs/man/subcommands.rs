@@ -12,7 +12,7 @@ use super::{see_also, topics};
 use crate::fields;
 use crate::help::exit_codes;
 
-const ENVIRONMENT: [(&str, &str); 13] = [
+const ENVIRONMENT: [(&str, &str); 14] = [
     ("RLOCK_URL", "The store, unless --url is given. May contain a password."),
     ("RLOCK_CONFIG", "The config file, unless --config is given."),
     ("RLOCK_RECOVERY_GRACE", "The grace after a restart or failover of Redis, unless --recovery-grace is given."),
@@ -25,6 +25,7 @@ const ENVIRONMENT: [(&str, &str); 13] = [
     ("RLOCK_SLOT", "Set for the command with --permits N: a number from 1 to N that no other holder has."),
     ("RLOCK_CLAIM", "Set for the command: the held claims, outermost first, each as id@key."),
     ("RLOCK_ONCE", "Set for the command: the ID of --once or --once-per."),
+    ("RLOCK_AGAIN", "Set for the command, to 1, if --again has forgotten that ID."),
     ("ETCDCTL_*, CONSUL_*", "Fallbacks for those stores; see rlock-etcd(7) and rlock-consul(7)."),
     ("TERM", "If dumb or unset, progress is printed as plain lines, without colour."),
     ("NO_COLOR", "If set and not empty, disables colour."),

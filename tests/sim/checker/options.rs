@@ -1,8 +1,14 @@
 //! The laws of slots and of superseding.
 
+use std::collections::BTreeSet;
+
 use rlock::claim::{ClaimOptions, Entry};
 
 use super::{Checker, Claim};
+
+fn may_be_newer(new: ClaimOptions, old: ClaimOptions) -> bool {
+    new.supersede && old.supersede && if old.build.is_some() { new.build > old.build } else { new.build.is_none() }
+}
 
 impl Checker {
     /// The command of `at` starts or resumes.
@@ -30,21 +36,25 @@ impl Checker {
         self.require(build.is_none() || build >= highest, format_args!("{at} is below the build {highest:?}"));
     }
 
-    pub(super) fn check_queue(&mut self, queue: &[Entry]) {
-        let superseding = queue.iter().filter(|waiter| ClaimOptions::of(&waiter.record).supersede).count();
-        self.require(superseding <= 1, format_args!("{superseding} superseding claims wait"));
+    pub(super) fn check_queue(&mut self, queue: &[Entry], now_ms: u64) {
+        let options: Vec<_> = queue.iter().map(|waiter| ClaimOptions::of(&waiter.record)).collect();
+        let unnumbered = options.iter().filter(|it| it.supersede && it.build.is_none()).count();
+        self.require(unnumbered <= 1, format_args!("{unnumbered} superseding claims without a number wait"));
+        let live = queue.iter().zip(options).filter(|(waiter, _)| waiter.until_ms > now_ms);
+        let builds: BTreeSet<_> = live.filter_map(|(_, options)| options.build).collect();
+        self.require(builds.len() <= 1, format_args!("the builds {builds:?} wait"));
     }
 
     pub(super) fn may_displace(&self, by: usize, waiter: usize) -> bool {
         let [new, old] = [by, waiter].map(|at| self.claims[at].options);
-        by != waiter && new.supersede && old.supersede && (new.build.is_none() || new.build >= old.build)
+        by != waiter && may_be_newer(new, old)
     }
 
     /// The owner of `at` is told that the claim with the record `successor` has superseded it.
     pub(crate) fn on_superseded(&mut self, at: usize, successor: &str) {
         let own = self.claims[at].options;
         let other = ClaimOptions::of(successor);
-        let is_true = own.supersede && other.supersede && (other.build.is_none() || other.build >= own.build);
+        let is_true = may_be_newer(other, own);
         self.require(is_true, format_args!("{at} was wrongly superseded by {successor}"));
         self.claims[at].disturbed = true;
         self.counts.superseded += 1;

@@ -5,8 +5,12 @@ use rlock::claim::{AcquireRequest, Memory, Op, State};
 /// A waiter can be displaced twice if its tombstone is lost, and the second one ends earlier if the clock is set back.
 #[test]
 fn a_waiter_that_is_displaced_again_is_remembered_as_long_as_its_new_tombstone() {
-    let superseding =
-        |claim| Op::Ask(AcquireRequest { record: r#""supersede":true"#.into(), ..kit::acquire_request(claim, true) });
+    let superseding = |claim| {
+        Op::Ask(AcquireRequest {
+            record: format!(r#""supersede":true,"build":{claim}"#),
+            ..kit::acquire_request(claim, true)
+        })
+    };
     let mut memory = Memory::default();
     for now_us in [100_000_000, 90_000_000] {
         let mut state = State::default();

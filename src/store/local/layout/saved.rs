@@ -213,13 +213,15 @@ impl Saved {
         let State { holders, queue, traces: tombstones, .. } = &self.state;
         let build_until_ms = self.memory.highest.as_ref().map(|it| it.at_ms.saturating_add(ms(timing::BUILD_KEPT_FOR)));
         let is_needed = self.keep_until_us >= Some(now_us) || build_until_ms >= Some(now_us / 1000);
-        holders.is_empty() && queue.is_empty() && tombstones.is_empty() && !is_needed
+        let may_return = self.memory.displaced.iter().any(|displaced| displaced.until_ms > now_us / 1000);
+        holders.is_empty() && queue.is_empty() && tombstones.is_empty() && !is_needed && !may_return
     }
 }
 
 /// Whether `op` may displace waiters.
 pub(super) fn is_superseding(op: &Op) -> bool {
     matches!(op, Op::Ask(request) if ClaimOptions::of(&request.record).supersede)
+        || matches!(op, Op::Renew(request) if request.is_announcement())
 }
 
 /// Whether every number of a claim is in the range that rlock writes.

@@ -157,9 +157,9 @@ end
 -- Grants the key to a new claim, or queues it if it waits.
 local function admit(e, waits)
   local own = options.of(e.tail)
-  local higher = options.higher_build(own)
-  if higher then
-    return superseded(higher)
+  local newer = options.newer_than(own)
+  if newer then
+    return superseded(newer)
   end
   local is_first = not has_queue or own.next and #options.next_waiters() == 0
   local is_granted = is_first and may_hold(e.limit)
@@ -167,7 +167,7 @@ local function admit(e, waits)
     return with_holders({ 'busy', now })
   end
   check_commands()
-  local has_displaced = own.supersede and options.displace(e)
+  local has_displaced = own.supersede and not options.successor() and options.displace(e.tail)
   if is_granted then
     grant(e, ttl)
   else
@@ -184,11 +184,7 @@ local function admit(e, waits)
   return served and confirm(served) or waiting()
 end
 
-local operations = {}
-
-function operations.ask()
-  local entry = new_entry()
-  local waits = ARGV[7] == '1'
+local function acquire(entry, waits)
   if own_mark then
     return superseded(options.successor())
   end
@@ -205,6 +201,17 @@ function operations.ask()
   keep_token()
   refresh_waiter(waiter(id) or entry)
   return waiting()
+end
+
+local operations = {}
+
+function operations.ask()
+  local entry = new_entry()
+  local reply = acquire(entry, ARGV[7] == '1')
+  if reply[1] ~= 'gone' then
+    options.note_arrival(entry.tail)
+  end
+  return reply
 end
 
 function operations.renew()
@@ -225,7 +232,12 @@ function operations.renew()
     held.token = math.max(held.token, given or 0)
     put_holder(held)
     keep_token(held.token > last_token and held.token or nil)
-    return { 'renewed', now, held.ends - now, 0 }
+    local reply = { 'renewed', now, held.ends - now, 0 }
+    if not given and options.of(entry.tail).build then
+      reply[5] = options.announce(entry.tail)
+      serve()
+    end
+    return reply
   end
   if not given or given < last_token or has_queue or not may_hold(entry.limit) or not options.may_take_back(slot) then
     return { 'gone', now }
@@ -326,7 +338,8 @@ local function apply(name, operation)
   keep_token_beyond_lease()
   alert_waiters(name == 'finish' and reply[1] == 'renewed')
   local leased = (reply[1] == 'granted' or (reply[1] == 'renewed' and name == 'renew')) and find(id)
-  reply[5] = leased and options.remember(leased, reply[1] == 'granted') or reply[5]
+  local slot = leased and options.remember(leased, reply[1] == 'granted')
+  reply[5] = reply[5] or slot or nil
   local put_off = recovery.delay(name, reply[1])
   if leased and leased.ttl > 0 then
     log.holder(id, leased.text)

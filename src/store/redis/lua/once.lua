@@ -1,11 +1,12 @@
 -- Offers a record of --once, as once.rs describes it, and returns the record that is kept.
 --
 -- KEYS: the lock's key, by which a proxy routes the call, and the hash from IDs to records.
--- ARGV: the ID, the record, how many records are kept, how many more may pile up, and for how many milliseconds.
+-- ARGV: the ID, the record (empty to read), how many records are kept, how many more may pile up, and for how many
+-- milliseconds.
 
 local RECORDS = KEYS[2]
 local id = ARGV[1]
-local offer = cjson.decode(ARGV[2])
+local offer = ARGV[2] ~= '' and cjson.decode(ARGV[2])
 local KEPT = tonumber(ARGV[3])
 local SPARE = tonumber(ARGV[4])
 local KEPT_FOR = ARGV[5]
@@ -26,16 +27,22 @@ local function parse(text)
   return record
 end
 
--- OnceRecord::replaces.
-local function replaces(stored)
-  if offer.round ~= stored.round then
-    return offer.round > stored.round
-  elseif offer.attempts ~= stored.attempts then
-    return offer.attempts > stored.attempts
-  elseif offer.done ~= stored.done then
-    return offer.done
+local function outranks(record, round, attempts, done)
+  if record.round ~= round then
+    return record.round > round
+  elseif record.attempts ~= attempts then
+    return record.attempts > attempts
   end
-  return offer.claim == stored.claim
+  return record.done and not done
+end
+
+-- JobRecord::replaces.
+local function replaces(stored)
+  if not outranks(offer, stored.round, stored.attempts, stored.done) then
+    return offer.claim == stored.claim and not outranks(stored, offer.round, offer.attempts, offer.done)
+  end
+  local has_missed = offer.job and not offer.done and outranks(stored, unpack(offer.job.after))
+  return not (has_missed and (stored.done or offer.at_ms == 0))
 end
 
 local function trim(now)
@@ -62,9 +69,32 @@ local function may_be_evicted_for_ttl()
   return type(info) == 'string' and string.find(info, '\nmaxmemory_policy:volatile', 1, true)
 end
 
+-- Writes the hash anew, since the advised permissions lack PERSIST. The field of a damaged record is not known.
+local function remove_ttl()
+  local texts = {}
+  for _, text in ipairs(redis.call('HVALS', RECORDS)) do
+    local record = parse(text)
+    if not record then
+      return redis.pcall('PERSIST', RECORDS)
+    end
+    texts[record.id] = text
+  end
+  -- A script that fails is not undone, so a missing permission must show first.
+  redis.call('HSET', RECORDS, next(texts))
+  redis.call('DEL', RECORDS)
+  for field, text in pairs(texts) do
+    redis.call('HSET', RECORDS, field, text)
+  end
+end
+
+local may_have_ttl = not may_be_evicted_for_ttl()
+if not may_have_ttl and redis.call('PTTL', RECORDS) > 0 then
+  remove_ttl()
+end
+
 local text = redis.call('HGET', RECORDS, id)
 local stored = text and parse(text)
-if text and not (stored and replaces(stored)) then
+if not offer or text and not (stored and replaces(stored)) then
   return text
 end
 
@@ -77,7 +107,7 @@ text = cjson.encode(offer)
 if redis.call('HSET', RECORDS, id, text) == 1 and redis.call('HLEN', RECORDS) > KEPT + SPARE then
   trim(now)
 end
-if redis.call('PTTL', RECORDS) > 0 or not may_be_evicted_for_ttl() then
+if may_have_ttl then
   redis.call('PEXPIRE', RECORDS, KEPT_FOR)
 end
 return text

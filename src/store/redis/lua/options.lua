@@ -2,8 +2,8 @@
 -- The options at the start of a record, and what claim/slots.rs, claim/queue.rs and claim/memory.rs do with them.
 --
 -- SLOTS is a hash from each slot to the last claim that had it. BUILD has the record of the highest build that has held.
--- DISPLACED is a sorted set, scored by expiry, of a displaced waiter's id followed by the record of its successor. Each
--- record has its leading comma.
+-- DISPLACED is a sorted set, scored by expiry, of a displaced waiter's id followed by the record of its successor. A
+-- claim that goes by arrival is there without one until that comes. Each record has its leading comma.
 
 local options = {}
 do
@@ -28,6 +28,7 @@ do
     all.build = tonumber(take('build', '%d+') or '')
     all.again = take('again', 'true')
     all.next = take('next', 'true')
+    all.by_arrival = all.supersede and not all.build
     return all
   end
 
@@ -78,6 +79,11 @@ do
     return tail and (options.of(tail).build or 0) > build and tail
   end
 
+  local function remember_build(tail)
+    -- As for the pins, a TTL would let the server evict it.
+    redis.call('SET', BUILD, tail, unpack(pins.exist() and {} or { 'PX', int(BUILD_AGE) }))
+  end
+
   -- Notes the slot and the build number of a holder that gets a lease. Returns the slot.
   function options.remember(held, is_grant)
     local own = options.of(held.tail)
@@ -85,9 +91,9 @@ do
       redis.call('HSET', SLOTS, own.slot, held.id)
       redis.call('PEXPIRE', SLOTS, WEEK)
     end
-    if own.build and (is_grant and own.again or not remembered_above(own.build)) then
-      -- As for the pins, a TTL would let the server evict it.
-      redis.call('SET', BUILD, held.tail, unpack(pins.exist() and {} or { 'PX', int(BUILD_AGE) }))
+    local counts_at_grant = own.build and (own.again or not string.find(held.tail, ',"once":', 1, true))
+    if counts_at_grant and (is_grant and own.again or not remembered_above(own.build)) then
+      remember_build(held.tail)
     end
     return own.slot
   end
@@ -105,14 +111,16 @@ do
     return superseding(has_queue and redis.call('HVALS', WAITERS) or {})
   end
 
-  -- The record of a claim with a higher build number, to which a new claim gives way.
-  function options.higher_build(own)
-    if not own.build then
+  -- The record of a claim to which one that has no place gives way.
+  function options.newer_than(own)
+    if not own.supersede or own.again then
       return nil
+    elseif own.by_arrival then
+      return options.successor()
     end
     local highest = nil
     local highest_build = own.build
-    for _, rivals in ipairs({ superseding_waiters(), superseding(own.again and {} or holder_texts()) }) do
+    for _, rivals in ipairs({ superseding_waiters(), superseding(holder_texts()) }) do
       for _, e in ipairs(rivals) do
         local build = e.ends > now and options.of(e.tail).build or 0
         if build > highest_build or highest and build == highest_build and e.id > highest.id then
@@ -121,30 +129,68 @@ do
         end
       end
     end
-    return highest and highest.tail or not own.again and remembered_above(own.build)
+    return highest and highest.tail or remembered_above(own.build)
   end
 
-  -- Removes the superseding waiters in favour of `successor`. Returns whether there were any.
-  function options.displace(successor)
-    local waiters = superseding_waiters()
-    for _, e in ipairs(waiters) do
-      local ends = int(now + e.ttl + TOMBSTONE)
-      unqueue(e.id)
-      redis.call('ZADD', GONE, ends, e.id)
-      expire_with_last(GONE)
-      redis.call('ZREMRANGEBYSCORE', DISPLACED, '-inf', int(now))
-      redis.call('ZADD', DISPLACED, ends, e.id .. successor.tail)
-      expire_with_last(DISPLACED)
-      wake(e.id, 'superseded')
+  local function set_successor(claim_id, tail, ends)
+    redis.call('ZREMRANGEBYSCORE', DISPLACED, '-inf', int(now))
+    redis.call('ZADD', DISPLACED, int(ends), claim_id .. tail)
+    expire_with_last(DISPLACED)
+  end
+
+  function options.note_arrival(tail)
+    if options.of(tail).by_arrival then
+      set_successor(id, options.successor() or '', now + HEARTBEAT + TOMBSTONE)
     end
-    return #waiters > 0
+  end
+
+  -- ClaimOptions::displaces, for a waiter that supersedes.
+  local function displaces(own, other)
+    return not other.again and (other.by_arrival and own.by_arrival or other.build and other.build < (own.build or 0))
+  end
+
+  -- Removes the older waiters in favour of the client's claim, with this record. Returns whether there were any.
+  function options.displace(tail)
+    local own = options.of(tail)
+    local arrivals = own.by_arrival and redis.call('ZRANGE', DISPLACED, '0', '-1', 'WITHSCORES') or {}
+    for at = 1, #arrivals, 2 do
+      local ends = tonumber(arrivals[at + 1])
+      if #arrivals[at] == #id and arrivals[at] ~= id and ends > now then
+        set_successor(arrivals[at], tail, ends)
+        redis.call('ZREM', DISPLACED, arrivals[at])
+      end
+    end
+    local has_displaced = false
+    for _, e in ipairs(superseding_waiters()) do
+      if displaces(own, options.of(e.tail)) then
+        local ends = now + e.ttl + TOMBSTONE
+        unqueue(e.id)
+        redis.call('ZADD', GONE, int(ends), e.id)
+        expire_with_last(GONE)
+        set_successor(e.id, tail, ends)
+        wake(e.id, 'superseded')
+        has_displaced = true
+      end
+    end
+    return has_displaced
+  end
+
+  -- Makes the build of an announcement the highest, or returns the record of a higher one.
+  function options.announce(tail)
+    local own = options.of(tail)
+    local higher = not own.again and remembered_above(own.build)
+    if higher then
+      return string.sub(higher, 2)
+    end
+    remember_build(tail)
+    options.displace(tail)
   end
 
   -- The record of the claim that has displaced the client's.
   function options.successor()
     local all = redis.call('ZREVRANGE', DISPLACED, '0', '-1', 'WITHSCORES')
     for at = 1, #all, 2 do
-      if string.sub(all[at], 1, #id) == id and tonumber(all[at + 1]) > now then
+      if string.sub(all[at], 1, #id) == id and all[at] ~= id and tonumber(all[at + 1]) > now then
         return string.sub(all[at], #id + 1)
       end
     end

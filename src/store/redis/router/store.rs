@@ -8,7 +8,7 @@ use crate::claim::{ClaimId, Op};
 use crate::clock::{self, BootInstant};
 use crate::history::History;
 use crate::key::Key;
-use crate::once::OnceRecord;
+use crate::once::JobRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::redis::Redis;
 use crate::store::redis::history::history;
@@ -112,12 +112,17 @@ impl Records for Router {
         Ok(all)
     }
 
-    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
+    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {
+        let stored = self.route(key, deadline, |node| node.read_once_record(key, id, deadline));
+        stored.map_err(|error| self.transient_after_failover(error))
+    }
+
+    fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
         let stored = self.route(key, deadline, |node| node.offer(key, offer, deadline));
         stored.map_err(|error| self.transient_after_failover(error))
     }
 
-    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
         self.route(key, deadline, |node| node.read_once_records(key, deadline))
     }
 

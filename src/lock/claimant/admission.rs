@@ -1,0 +1,52 @@
+//! A claimant's part in the checks that come before its first request, and before the command.
+
+use std::time::Duration;
+
+use super::{Claimant, Phase};
+use crate::claim::{Op, RenewRequest, without_supersede};
+use crate::clock::BootInstant;
+use crate::store::ConnectionState;
+use crate::timing;
+
+/// What the check before the first request has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Clearance {
+    Acquire,
+    /// The run may turn out to have nothing to do, so it waits without superseding.
+    WaitInTurn,
+    /// The run ends. Its release is to be sent all the same, for the log.
+    OnlyLog,
+}
+
+impl Claimant {
+    /// Makes the claimant send nothing before [`Self::clear`], if it `is_held_back`.
+    pub(crate) fn held_back(self, is_held_back: bool) -> Self {
+        Self { is_held_back, ..self }
+    }
+
+    pub(in crate::lock) fn clear(&mut self, clearance: Clearance, now: BootInstant) {
+        match clearance {
+            Clearance::Acquire => {}
+            Clearance::WaitInTurn => self.config.ask.record = without_supersede(&self.config.ask.record),
+            Clearance::OnlyLog => self.has_requested = true,
+        }
+        self.is_held_back = clearance == Clearance::OnlyLog;
+        self.responded_at = now;
+    }
+
+    /// The timeout for a request of a check. Under the lock it is that of a renewal, which the request may delay.
+    pub(in crate::lock) fn begin_query(&mut self, connection: &ConnectionState) -> Duration {
+        if !self.is_held_back {
+            return self.try_limit(connection);
+        }
+        let limit = self.first_try_limit;
+        self.first_try_limit = timing::backoff(limit, timing::LONGEST_WAITERS_TRY);
+        limit
+    }
+
+    /// The renewal that announces the build in `record`, if the claim holds.
+    pub(in crate::lock) fn announcement(&self, record: String) -> Option<Op> {
+        let Phase::Holding { token } = self.phase else { return None };
+        Some(Op::Renew(RenewRequest { number: None, record, ..self.renew_request(token) }))
+    }
+}

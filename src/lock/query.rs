@@ -1,0 +1,56 @@
+//! The requests about a key that decide whether a run has anything to do.
+
+use crate::claim::{Detail, OpResult, RenewResult};
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::once::JobRecord;
+use crate::once::attempt::{Presence, Request};
+use crate::store::{Backend, StoreError, StoreResult};
+
+#[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "a run has one at a time")]
+pub(crate) enum Query {
+    Once(Request),
+    /// The build in this record is about to start.
+    Announce(String),
+}
+
+#[derive(Debug)]
+pub(crate) enum Answer {
+    Record(Option<JobRecord>),
+    Presence(Presence),
+    /// The record of a higher build, if there is one.
+    Successor(Option<String>),
+}
+
+impl Answer {
+    /// Sends a request of `--once`.
+    pub(crate) fn fetch(
+        store: &mut dyn Backend,
+        key: &Key,
+        request: &Request,
+        deadline: BootInstant,
+    ) -> StoreResult<Self> {
+        Ok(match request {
+            Request::Read(id) => Self::Record(store.read_once(key, id, deadline)?),
+            Request::Offer(record) => Self::Record(Some(store.offer_once(key, record, deadline)?)),
+            Request::Probe(record) => {
+                let claim = record.adopted().unwrap_or(record.claim);
+                Self::Presence(match store.inspect(key, deadline) {
+                    Ok(status) if status.holders.iter().any(|held| held.id == claim && held.process) => {
+                        Presence::Running
+                    }
+                    Ok(_) => Presence::Over,
+                    Err(StoreError::Refused(_) | StoreError::Config(_)) => Presence::Unknown,
+                    Err(error) => return Err(error),
+                })
+            }
+        })
+    }
+
+    /// Reads the `result` of an announcement; `None` if the claim does not hold.
+    pub(crate) fn of_announcement(result: &OpResult, detail: Option<Detail>) -> Option<Self> {
+        let successor = if let Some(Detail::Superseded(record)) = detail { Some(record) } else { None };
+        matches!(result, OpResult::Renew(RenewResult::Renewed { .. })).then_some(Self::Successor(successor))
+    }
+}

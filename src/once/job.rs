@@ -1,0 +1,152 @@
+//! What tells one job from another: its keys, its name, and as a hint its command.
+
+use std::fmt;
+
+use ring::digest::{Context, SHA256};
+use serde::{Deserialize, Serialize};
+
+use super::{JobRecord, LONGEST_ID};
+use crate::claim::ClaimId;
+use crate::key::Key;
+use crate::text::{cut, shown};
+
+/// The longest `--once-name`, and the most that is kept of a program's name, in bytes.
+pub(crate) const LONGEST_NAME: usize = 64;
+/// The version of a note. A later one may only add members.
+const FORMAT: u8 = 1;
+/// Each begins with a tab, which no ID or name has.
+const BEFORE_NAME: &str = "\tname=";
+const BEFORE_KEYS: &str = "\tkeys=";
+/// By how much the clocks of a host and of the store may differ without remark.
+const TOLERATED_SKEW_MS: u64 = 5 * 60 * 1000;
+
+/// The parts of the ID under which a record is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StoredId<'a> {
+    pub(crate) id: &'a str,
+    pub(crate) name: Option<&'a str>,
+    /// [`JobNote::keys`], if the record is kept apart from that of a job with other keys.
+    pub(crate) keys: Option<&'a str>,
+}
+
+impl<'a> StoredId<'a> {
+    pub(crate) fn parse(text: &'a str) -> Self {
+        let split = |text: &'a str, mark| text.split_once(mark).map_or((text, None), |(rest, part)| (rest, Some(part)));
+        let (rest, keys) = split(text, BEFORE_KEYS);
+        let (id, name) = split(rest, BEFORE_NAME);
+        Self { id, name, keys }
+    }
+
+    /// For people: `v7`, or `v7 of prune`.
+    pub(crate) fn shown(self) -> String {
+        let name = self.name.map(|name| format!(" of {}", shown(name, LONGEST_NAME)));
+        shown(self.id, LONGEST_ID) + &name.unwrap_or_default()
+    }
+}
+
+impl fmt::Display for StoredId<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.id)?;
+        self.name.iter().try_for_each(|name| write!(f, "{BEFORE_NAME}{name}"))?;
+        self.keys.iter().try_for_each(|keys| write!(f, "{BEFORE_KEYS}{keys}"))
+    }
+}
+
+/// What a record says of the job and the attempt that made it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct JobNote {
+    pub(super) v: u8,
+    /// A digest of the job's keys.
+    pub(crate) keys: String,
+    pub(crate) key_count: usize,
+    /// The program's name.
+    pub(crate) cmd: String,
+    /// A checksum of its path and arguments, short because they may be secret.
+    pub(super) args: u16,
+    /// The rank of the record that the attempt has found in this place.
+    pub(crate) after: (u32, u32, bool),
+    /// The claim that it has adopted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) under: Option<ClaimId>,
+    /// When its period begins, in milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) begins_ms: Option<u64>,
+}
+
+/// Why a record may not stand for the run that it refuses.
+pub(crate) enum Doubt<'a> {
+    OtherProgram(&'a str),
+    OtherArguments(&'a str),
+    /// It was written this many milliseconds before its period.
+    Early(u64),
+    /// A run around this one has `--again`.
+    OuterAgain,
+}
+
+impl JobNote {
+    /// `keys` are sorted.
+    pub(crate) fn new(keys: &[Key], cmd: &str, args: &[&[u8]], begins_ms: Option<u64>) -> Self {
+        let [high, low, ..] = digest(args.iter().copied());
+        Self {
+            v: FORMAT,
+            keys: format!("{:016x}", u64::from_be_bytes(digest(keys.iter().map(|key| key.as_str().as_bytes())))),
+            key_count: keys.len(),
+            cmd: cut(cmd, LONGEST_NAME).into(),
+            args: u16::from_be_bytes([high, low]),
+            after: (0, 0, false),
+            under: None,
+            begins_ms,
+        }
+    }
+
+    /// A name says which job it is, whatever the command.
+    pub(crate) fn doubt<'a>(&self, record: &'a JobRecord) -> Option<Doubt<'a>> {
+        let other = record.job.as_ref()?;
+        let is_unnamed = StoredId::parse(&record.id).name.is_none();
+        if is_unnamed && other.cmd != self.cmd {
+            Some(Doubt::OtherProgram(&other.cmd))
+        } else if is_unnamed && other.args != self.args {
+            Some(Doubt::OtherArguments(&other.cmd))
+        } else {
+            other.begins_ms?.checked_sub(record.at_ms).filter(|ms| *ms > TOLERATED_SKEW_MS).map(Doubt::Early)
+        }
+    }
+}
+
+/// No word has a NUL.
+fn digest<'a>(words: impl Iterator<Item = &'a [u8]>) -> [u8; 8] {
+    let mut context = Context::new(&SHA256);
+    for word in words {
+        context.update(word);
+        context.update(&[0]);
+    }
+    context.finish().as_ref().first_chunk().copied().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::option;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn ids_and_digests_keep_their_stored_form() {
+        let note = JobNote::new(&["db", "s3"].map(|key| Key::parse(key).unwrap()), "save", &[b"-v"], None);
+        let id = StoredId { id: "v7", name: Some("web"), keys: Some(&note.keys) };
+        assert_eq!((id.to_string(), note.args), ("v7\tname=web\tkeys=7b457d6403f4f4a9".into(), 0x86e5));
+    }
+
+    proptest! {
+        #[test]
+        fn a_stored_id_reads_back(
+            id in "(name=|keys=|\\PC){1,9}",
+            name in option::of("(name=|keys=|\\PC){1,9}"),
+            keys in option::of("[0-9a-f]{16}"),
+        ) {
+            let stored = StoredId { id: &id, name: name.as_deref(), keys: keys.as_deref() };
+            let text = stored.to_string();
+            prop_assert_eq!(StoredId::parse(&text), stored);
+        }
+    }
+}

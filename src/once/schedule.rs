@@ -1,0 +1,94 @@
+//! A cron expression as the bounds of periods.
+//!
+//! When the clocks change, its times are those of cronie and Debian's cron. A fixed time comes once, if need be just
+//! after the gap. With a wildcard for the minute or the hour, a time comes whenever the clock shows it.
+
+use croner::Cron;
+use croner::parser::{CronParser, FixedTimeRule};
+use jiff::civil::{DateTime, date};
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
+
+use super::KEPT_FOR;
+use crate::text::escape;
+
+const FORMAT: &str = "%FT%R";
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Schedule(Cron);
+
+impl Schedule {
+    /// The error follows the expression, and has the way out.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let form = "give the minute, hour, day, month and weekday, as in '30 2 * * 1-5'";
+        let fields: Vec<_> = text.split_whitespace().collect();
+        let [_, _, day, _, weekday] = fields[..] else { return Err(format!("has {} fields; {form}", fields.len())) };
+        let cron = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(text);
+        let schedule = cron.map(Self).map_err(|error| {
+            let why = escape(&error.to_string().replace("CronPattern", "it"));
+            format!("is not a cron expression ({}); {form}", why.trim_end_matches('.'))
+        })?;
+        let days = [day, weekday];
+        let is_either = days.iter().all(|field| !matches!(*field, "*" | "?") && !field.starts_with('+'));
+        if is_either && days.iter().any(|field| field.starts_with('*')) {
+            let advice = "write a range for the * to match either, or + before the weekday to match both";
+            return Err(format!("has a day and a weekday that schedulers combine differently; {advice}"));
+        }
+        schedule.check_gaps().map(|()| schedule).map_err(Into::into)
+    }
+
+    /// A record must outlast its period. Dates and weekdays repeat after 28 years.
+    fn check_gaps(&self) -> Result<(), &'static str> {
+        let mut last = self.next(date(2001, 1, 1).into()).ok_or("never fires; give a day that its month has")?;
+        while last.year() <= 2029 {
+            let furthest = self.latest(last.saturating_add(KEPT_FOR)).filter(|time| *time > last);
+            last = furthest.ok_or("has periods of over 400 days, which no record outlasts; use --once")?;
+        }
+        Ok(())
+    }
+
+    fn latest(&self, time: DateTime) -> Option<DateTime> {
+        self.0.find_previous_occurrence(&time, true).ok()
+    }
+
+    fn next(&self, time: DateTime) -> Option<DateTime> {
+        self.0.find_next_occurrence(&time, false).ok()
+    }
+
+    /// The ID, the start and the end of the period that contains `now`.
+    pub(super) fn around(&self, now: Timestamp, zone: &TimeZone) -> Option<(String, Timestamp, Timestamp)> {
+        let now = ZonedDateTime::new(Timestamp::from_second(now.as_second()).ok()?, zone.clone());
+        let start = self.0.find_previous_occurrence(&now, true).ok()?;
+        let end = self.0.find_next_occurrence(&now, false).ok()?;
+        // The ID has the times as the expression names them, so hosts in different zones share it.
+        let named = self.latest(start.datetime())?;
+        let is_second_pass = zone.to_timestamp(start.datetime()).ok()? < start.timestamp();
+        let offset = if is_second_pass { start.strftime("%:z").to_string() } else { String::new() };
+        let id = format!("{}{offset}/{}", named.strftime(FORMAT), self.next(named)?.strftime(FORMAT));
+        Some((id, start.timestamp(), end.timestamp()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn any_expression_has_a_period_or_is_refused_in_one_line(
+            text in prop_oneof![r"((\*|[1-7]|[1-3]-[4-7])(/[0-9])? ){5}", r"([-*/,#+?LWü0-9]{1,4} ){4,6}"],
+            now in 1_700_000_000..4_000_000_000_i64,
+        ) {
+            let now = Timestamp::from_second(now).unwrap();
+            match Schedule::parse(&text) {
+                Ok(schedule) => {
+                    let (_, start, end) = schedule.around(now, &TimeZone::UTC).unwrap();
+                    prop_assert!((start..end).contains(&now) && end <= start + KEPT_FOR);
+                }
+                Err(why) => prop_assert!(why.contains("; ") && !why.contains('\n')),
+            }
+        }
+    }
+}

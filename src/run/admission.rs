@@ -1,0 +1,240 @@
+//! Decides whether a run has anything to do, before its lock and again under it, and records its success. No clock, no
+//! I/O.
+//!
+//! The worker sends one query at a time, between its renewals. Each is retried within `--store-timeout`, and the main
+//! thread owns that deadline as it does every other.
+
+use std::time::Duration;
+
+use crate::clock::BootInstant;
+use crate::lock::claimant::Clearance;
+use crate::lock::query::{Answer, Query};
+use crate::once::JobRecord;
+use crate::once::attempt::{Attempt, Request, Step};
+use crate::store::{StoreError, StoreResult};
+use crate::timing;
+
+/// What is due. A `usize` is the index of a key.
+#[derive(Debug)]
+pub(super) enum AdmissionAction {
+    /// [`Admission::on_answer`] follows.
+    Send(usize, Query),
+    /// Request the lock.
+    Clear(Clearance),
+    /// Start the command, as this attempt.
+    Admit(Option<u32>),
+    /// The ID is done, or has no attempts left.
+    Refuse(usize, JobRecord),
+    /// The record is that of a higher build.
+    GiveWay(usize, String),
+    /// The run begins to wait for this attempt, which has adopted the same claim.
+    Await(usize, JobRecord),
+    /// That wait has run out.
+    Busy(usize, JobRecord),
+    /// The store has not said whether the command may start, after this long.
+    Undecided(StoreError, Duration),
+    Recorded,
+    /// The store has refused the success, because another attempt has begun.
+    Overtaken,
+    /// The store has not confirmed the success.
+    Unconfirmed(StoreError),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    BeforeLock,
+    UnderLock,
+    Recording,
+    /// The run waits for its lock, its command runs, or it is ending.
+    Idle,
+}
+
+/// What a run's options ask for.
+pub(super) struct Terms {
+    /// With `--once`.
+    pub(super) attempt: Option<Attempt>,
+    pub(super) supersedes: bool,
+    /// With `--supersede=N`: the run's record, once for each key.
+    pub(super) announcements: Vec<String>,
+    /// When the wait for the lock began, and how long it may last.
+    pub(super) wait: (BootInstant, Option<Duration>),
+    pub(super) store: String,
+    pub(super) store_timeout: Duration,
+}
+
+pub(super) struct Admission {
+    terms: Terms,
+    phase: Phase,
+    /// How many keys have accepted the build, and the higher one that the next has.
+    announced: usize,
+    successor: Option<String>,
+    has_awaited: bool,
+    /// When the phase began, and when it fails.
+    began: BootInstant,
+    deadline: BootInstant,
+    /// The query that is under way.
+    sent: Option<(usize, Query)>,
+    not_before: BootInstant,
+    pause: Duration,
+    last_error: StoreError,
+}
+
+impl Admission {
+    /// Begins a check `at` this time.
+    pub(super) fn new(terms: Terms, phase: Phase, at: BootInstant) -> Self {
+        Self {
+            phase,
+            announced: 0,
+            successor: None,
+            has_awaited: false,
+            began: at,
+            deadline: at + terms.store_timeout,
+            sent: None,
+            not_before: at,
+            pause: timing::FIRST_PAUSE,
+            last_error: StoreError::Indeterminate(format!("{} did not answer", terms.store)),
+            terms,
+        }
+    }
+
+    /// Begins to record the success. Returns false if there is no ID, or if that is up to an enclosing run.
+    pub(super) fn begin_recording(&mut self, now: BootInstant, deadline: BootInstant) -> bool {
+        if self.terms.attempt.as_ref().and_then(Attempt::success).is_none() {
+            return false;
+        }
+        self.phase = Phase::Recording;
+        self.began = now;
+        self.deadline = deadline;
+        self.pause = timing::FIRST_PAUSE;
+        true
+    }
+
+    /// Brings the deadline forward.
+    pub(super) fn hurry(&mut self, deadline: BootInstant) {
+        self.deadline = self.deadline.min(deadline);
+    }
+
+    /// The run is ending for another reason.
+    pub(super) fn abandon(&mut self) {
+        self.phase = Phase::Idle;
+    }
+
+    /// When [`Self::next`] is due, if no answer arrives.
+    pub(super) fn wake_at(&self) -> Option<BootInstant> {
+        let at = if self.sent.is_some() { self.deadline } else { self.not_before.min(self.deadline) };
+        (self.phase != Phase::Idle).then_some(at)
+    }
+
+    /// Takes the answer to a query. If that will be retried, returns the error, and since and until when.
+    pub(super) fn on_answer(
+        &mut self,
+        answer: StoreResult<Answer>,
+        now: BootInstant,
+    ) -> Option<(String, BootInstant, BootInstant)> {
+        let (index, query) = self.sent.take().filter(|_| self.phase != Phase::Idle)?;
+        match (query, answer, &mut self.terms.attempt) {
+            (_, Err(error), _) if error != StoreError::Cancelled => return self.on_error(error, now),
+            (_, Ok(Answer::Successor(None)), _) => self.announced += 1,
+            (_, Ok(Answer::Successor(successor)), _) => self.successor = successor,
+            (Query::Once(Request::Read(id)), Ok(Answer::Record(record)), Some(attempt)) => {
+                attempt.on_record(index, id, record);
+            }
+            (Query::Once(Request::Offer(offer)), Ok(Answer::Record(record)), Some(attempt)) => {
+                attempt.on_record(index, offer.record.id, record);
+            }
+            (Query::Once(Request::Probe(record)), Ok(Answer::Presence(presence)), Some(attempt)) => {
+                attempt.on_presence(record.claim, presence);
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn on_error(&mut self, error: StoreError, now: BootInstant) -> Option<(String, BootInstant, BootInstant)> {
+        // Before the command, failing costs nothing. After it, even a refused login may be a password rotation.
+        let is_final = self.phase != Phase::Recording && !error.is_transient();
+        self.last_error = error;
+        if is_final {
+            self.deadline = now;
+            return None;
+        }
+        // As for an acquire request, only `--store-timeout` applies to a run that does not wait.
+        let (began, wait) = self.terms.wait;
+        if let Some(wait) = wait.filter(|wait| self.phase == Phase::BeforeLock && !wait.is_zero()) {
+            self.hurry(began + wait);
+        }
+        self.not_before = now + self.pause;
+        self.pause = timing::backoff(self.pause, timing::LONGEST_BACKOFF);
+        Some((self.last_error.to_string(), self.began, self.deadline))
+    }
+
+    /// What is due at `now`.
+    pub(super) fn next(&mut self, now: BootInstant) -> Option<AdmissionAction> {
+        let last = match self.decide()? {
+            AdmissionAction::Send(..) if now >= self.deadline => match self.phase {
+                Phase::Recording => AdmissionAction::Unconfirmed(self.last_error.clone()),
+                _ => AdmissionAction::Undecided(self.last_error.clone(), now.since(self.began)),
+            },
+            AdmissionAction::Send(..) if self.sent.is_some() || now < self.not_before => return None,
+            AdmissionAction::Send(index, query) => {
+                self.sent = Some((index, query.clone()));
+                return Some(AdmissionAction::Send(index, query));
+            }
+            AdmissionAction::Await(index, record) if self.is_wait_over(now) => AdmissionAction::Busy(index, record),
+            awaiting @ AdmissionAction::Await(..) => {
+                let is_first = !self.has_awaited;
+                self.start_over(now + timing::LINGER);
+                return is_first.then_some(awaiting);
+            }
+            last => last,
+        };
+        self.phase = Phase::Idle;
+        Some(last)
+    }
+
+    fn is_wait_over(&self, now: BootInstant) -> bool {
+        let (began, wait) = self.terms.wait;
+        wait.is_some_and(|wait| now >= began + wait)
+    }
+
+    /// While another attempt runs, the store's time does not, and a higher build may start.
+    fn start_over(&mut self, at: BootInstant) {
+        self.terms.attempt.iter_mut().for_each(Attempt::resume);
+        self.has_awaited = true;
+        self.announced = 0;
+        self.began = at;
+        self.not_before = at;
+        self.deadline = at + self.terms.store_timeout;
+    }
+
+    fn decide(&self) -> Option<AdmissionAction> {
+        let attempt = self.terms.attempt.as_ref();
+        let is_locked = self.phase == Phase::UnderLock;
+        let step = match self.phase {
+            Phase::Idle => return None,
+            Phase::BeforeLock => attempt?.before_lock(self.terms.supersedes),
+            Phase::UnderLock => attempt.map_or(Step::Proceed, Attempt::under_lock),
+            Phase::Recording => match attempt?.success() {
+                Some((index, offer)) => Step::Ask(index, Request::Offer(offer)),
+                None if attempt?.is_overtaken() => return Some(AdmissionAction::Overtaken),
+                None => return Some(AdmissionAction::Recorded),
+            },
+        };
+        // A run that is done raises no build, and one that gives way uses no attempt.
+        let has_work = is_locked && matches!(step, Step::Proceed | Step::Ask(_, Request::Offer(_)));
+        if let Some(record) = self.terms.announcements.get(self.announced).filter(|_| has_work) {
+            return Some(match self.successor.clone() {
+                Some(successor) => AdmissionAction::GiveWay(self.announced, successor),
+                None => AdmissionAction::Send(self.announced, Query::Announce(record.clone())),
+            });
+        }
+        Some(match step {
+            Step::Ask(index, request) => AdmissionAction::Send(index, Query::Once(request)),
+            Step::Refuse(index, record) => AdmissionAction::Refuse(index, record),
+            Step::Proceed if is_locked => AdmissionAction::Admit(attempt.and_then(Attempt::number)),
+            Step::Proceed => AdmissionAction::Clear(Clearance::Acquire),
+            Step::Await(index, record) if is_locked => AdmissionAction::Await(index, record),
+            Step::Await(..) => AdmissionAction::Clear(Clearance::WaitInTurn),
+        })
+    }
+}

@@ -1,0 +1,160 @@
+//! The event loop's part in [`Admission`]: the checks before the first request and before the start, and the record
+//! between the command's end and the release.
+
+use std::time::Duration;
+
+use super::EventLoop;
+use crate::clock::BootInstant;
+use crate::exit::{Exit, ExitKind};
+use crate::history::Cause;
+use crate::lock::claimant::Clearance;
+use crate::lock::query::{Answer, Query};
+use crate::once::attempt::{Attempt, Request};
+use crate::report::{NotRecorded, OnceNotice};
+use crate::run::admission::{Admission, AdmissionAction, Phase, Terms};
+use crate::run::context::RunContext;
+use crate::run::members::Level;
+use crate::store::StoreResult;
+
+fn terms(context: &RunContext<'_>) -> Terms {
+    let RunContext { run, settings, members, owner, .. } = context;
+    let claims = members.configured().map(|member| (member.claim, member.adopted()));
+    let host = owner.host.clone().unwrap_or_default();
+    let attempt = |once| Attempt::new(once, run.once_name.as_deref(), context.job_note(), host, claims);
+    Terms {
+        attempt: run.once.as_ref().map(attempt),
+        supersedes: run.supersede,
+        announcements: run.build.map(|_| vec![context.record(Level::Configured); run.keys.len()]).unwrap_or_default(),
+        wait: (context.began, run.wait),
+        store: settings.store.url.name(),
+        store_timeout: settings.store.timeout,
+    }
+}
+
+impl EventLoop<'_, '_> {
+    pub(super) fn check_before_lock(&mut self) {
+        if self.context.clearance.is_none() {
+            self.admission = Some(Admission::new(terms(self.context), Phase::BeforeLock, self.context.began));
+        }
+    }
+
+    /// Call it before the supervisor learns of the grant.
+    pub(super) fn check_under_lock(&mut self) {
+        if self.context.run.once.is_some() || self.context.run.build.is_some() {
+            self.supervisor.defer_start();
+            self.admission = Some(Admission::new(terms(self.context), Phase::UnderLock, BootInstant::now()));
+        }
+    }
+
+    /// Returns whether there is a success to record. If so, the release follows that, and until then the lease is
+    /// renewed.
+    pub(super) fn begin_recording(&mut self, deadline: BootInstant) -> bool {
+        let Some(admission) = &mut self.admission else { return false };
+        admission.abandon();
+        let has_succeeded = self.context.has_succeeded(self.supervisor.exit());
+        has_succeeded && admission.begin_recording(BootInstant::now(), deadline)
+    }
+
+    /// Call it before the claims get their final command.
+    pub(super) fn end_admission(&mut self) {
+        self.admission.iter_mut().for_each(Admission::abandon);
+        let context = &self.context;
+        let is_connected = BootInstant::now() >= context.began && context.outcome != ExitKind::Unavailable;
+        if context.clearance.is_none() && is_connected && context.settings.store.options.log.entries > 0 {
+            self.clear(Clearance::OnlyLog);
+        }
+    }
+
+    fn clear(&mut self, clearance: Clearance) {
+        self.context.clearance = Some(clearance);
+        self.reporter.end_progress();
+        self.resources.lock.give_clearance(clearance);
+    }
+
+    pub(super) fn drive_admission(&mut self) {
+        let answer = self.resources.lock.take_answer();
+        self.advance_admission(answer);
+    }
+
+    fn advance_admission(&mut self, answer: Option<StoreResult<Answer>>) {
+        let Some(admission) = &mut self.admission else { return };
+        let now = BootInstant::now();
+        if let Some((error, since, until)) = answer.and_then(|answer| admission.on_answer(answer, now)) {
+            self.reporter.store_silent(self.context, error, since, until);
+        }
+        if let Some(action) = admission.next(now) {
+            self.perform_admission(action);
+        }
+    }
+
+    /// Only this host knows of the runs that have adopted a claim here.
+    fn send_query(&mut self, index: usize, query: Query) {
+        let RunContext { members, enclosing, owner, .. } = &self.context;
+        let member = members.of_key(index);
+        if let Query::Once(Request::Probe(record)) = &query
+            && let Some(presence) = enclosing.presence(record, members[member].adopted(), owner)
+        {
+            return self.advance_admission(Some(Ok(Answer::Presence(presence))));
+        }
+        self.resources.lock.query(member, query);
+    }
+
+    fn perform_admission(&mut self, action: AdmissionAction) {
+        let run = self.context.run;
+        match action {
+            AdmissionAction::Send(index, query) => self.send_query(index, query),
+            AdmissionAction::Clear(clearance) => self.clear(clearance),
+            AdmissionAction::Admit(attempt) => {
+                self.reporter.admitted(attempt);
+                let actions = self.supervisor.admit(BootInstant::now());
+                self.perform_all(actions);
+            }
+            AdmissionAction::Refuse(index, record) => {
+                self.reporter.refused(self.context, &run.keys[index], &record);
+                if record.done {
+                    self.context.done_at_ms = Some(record.at_ms);
+                    self.decline(ExitKind::Ok, ExitKind::Ok.exit());
+                } else {
+                    self.decline_as_busy(Some(Cause::NoAttemptsLeft));
+                }
+            }
+            AdmissionAction::GiveWay(index, successor) => {
+                self.reporter.gave_way(self.context, self.context.members.of_key(index), &successor);
+                self.decline_as_busy(Some(Cause::Superseded));
+            }
+            AdmissionAction::Await(index, record) => self.reporter.awaits(&run.keys[index], &record),
+            AdmissionAction::Busy(index, record) => {
+                self.reporter.not_admitted(&run.keys[index], &OnceNotice::StillRuns(&record));
+                self.decline_as_busy((run.wait != Some(Duration::ZERO)).then_some(Cause::TimedOut));
+            }
+            AdmissionAction::Undecided(error, after) => {
+                self.reporter.undecided(self.context, &error, after);
+                self.hurry();
+                self.decline(error.code(), error.code().exit());
+            }
+            AdmissionAction::Recorded => {
+                self.reporter.recorded();
+                self.send_release();
+            }
+            AdmissionAction::Overtaken => {
+                self.reporter.not_recorded(self.context, NotRecorded::Overtaken);
+                self.send_release();
+            }
+            AdmissionAction::Unconfirmed(error) => {
+                self.reporter.not_recorded(self.context, NotRecorded::Unconfirmed(&error));
+                self.send_release();
+            }
+        }
+    }
+
+    fn decline_as_busy(&mut self, cause: Option<Cause>) {
+        self.context.cause = cause;
+        self.decline(ExitKind::Busy, Exit::Code(self.context.run.busy_code));
+    }
+
+    fn decline(&mut self, outcome: ExitKind, exit: Exit) {
+        self.context.outcome = outcome;
+        let actions = self.supervisor.decline(exit);
+        self.perform_all(actions);
+    }
+}

@@ -1,0 +1,103 @@
+//! What a run prints and records about its admission.
+
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
+
+use super::Reporter;
+use crate::key::Key;
+use crate::lock::claimant::Clearance;
+use crate::lock::inherited;
+use crate::lock::member::MemberId;
+use crate::once::JobRecord;
+use crate::once::job::Doubt;
+use crate::report::{NotRecorded, Notice, OnceNotice, RunNotice};
+use crate::run::context::RunContext;
+use crate::store::StoreError;
+
+impl Reporter {
+    pub(in crate::run) fn admitted(&mut self, attempt: Option<u32>) {
+        self.progress.end();
+        self.report.attempt = attempt;
+    }
+
+    pub(in crate::run) fn not_admitted(&mut self, key: &Key, notice: &OnceNotice<'_>) {
+        self.progress.end();
+        self.explain_with(&Notice::Once(key.as_str(), notice));
+    }
+
+    /// The `record` says that the ID is done, or has no attempts left.
+    pub(in crate::run) fn refused(&mut self, context: &RunContext<'_>, key: &Key, record: &JobRecord) {
+        let run = context.run;
+        let outer_again = std::env::var_os(inherited::AGAIN).map(|_| Doubt::OuterAgain);
+        let doubts = context.job_note().doubt(record).into_iter().chain(outer_again);
+        let doubts: Vec<_> = doubts.map(|doubt| doubt.text()).chain(run.period_doubt.clone()).collect();
+        // A line from a crontab has `--skip`, and whoever tries it by hand wants to know why nothing happens.
+        let is_skip = run.busy_code == 0 && run.wait == Some(Duration::ZERO);
+        let quiet = self.logger.output().quiet;
+        let is_watched = io::stderr().is_terminal() && (quiet < 2 || is_skip);
+        // Another deploy may have replaced this one since.
+        let is_deploy = run.supersede && quiet == 0;
+        let notice = match record.done {
+            _ if !doubts.is_empty() => OnceNotice::Doubted(record, &doubts),
+            true if is_watched || is_deploy => OnceNotice::DoneInView(record),
+            true => OnceNotice::AlreadyDone(record),
+            false => OnceNotice::NoAttemptsLeft(record),
+        };
+        self.not_admitted(key, &notice);
+    }
+
+    pub(in crate::run) fn awaits(&mut self, key: &Key, record: &JobRecord) {
+        self.progress.end();
+        self.logger.log(&Notice::Once(key.as_str(), &OnceNotice::Awaited(record)));
+    }
+
+    /// The key of `member` has had the higher build with the record `successor`.
+    pub(in crate::run) fn gave_way(&mut self, context: &RunContext<'_>, member: MemberId, successor: &str) {
+        self.progress.end();
+        self.subject = member;
+        self.record_successor(successor);
+        self.removed(context);
+    }
+
+    /// At the start. Without a number, only the queue orders superseding runs.
+    pub(super) fn check_order(&self, context: &RunContext<'_>) {
+        if !context.options.goes_by_arrival() {
+            return;
+        }
+        if let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted) {
+            self.logger.log(&Notice::Run(&claim.key, RunNotice::AdopterCannotSupersede));
+        } else if context.clearance == Some(Clearance::WaitInTurn) {
+            self.logger.log(&Notice::Once(self.key(context), &OnceNotice::RetryCannotSupersede));
+        }
+    }
+
+    /// The store has not said, `after` this long, whether the command may start.
+    pub(in crate::run) fn undecided(&mut self, context: &RunContext<'_>, last: &StoreError, after: Duration) {
+        self.progress.end();
+        let advice = context.settings.store.url.backend().advice(last);
+        let notice =
+            if last.is_transient() { Notice::StoreTimedOut { last, after, advice } } else { Notice::StoreFailed(last) };
+        self.explain_with(&notice);
+    }
+
+    pub(in crate::run) fn recorded(&mut self) {
+        self.progress.end();
+        self.report.recorded = Some(true);
+    }
+
+    /// The command exited with 0, but its ID is not known to be recorded.
+    pub(in crate::run) fn not_recorded(&mut self, context: &RunContext<'_>, why: NotRecorded<'_>) {
+        let Some(once) = &context.run.once else { return };
+        self.progress.end();
+        self.report.recorded = Some(false);
+        self.explain_with(&Notice::Once(context.run.keys[0].as_str(), &OnceNotice::NotRecorded { id: &once.id, why }));
+    }
+
+    /// At the end: an exit code of 0 must not suggest a record that no other line has ruled out.
+    pub(super) fn check_recorded(&mut self, context: &RunContext<'_>) {
+        if self.report.code == 0 && self.report.attempt.is_some() && self.report.recorded.is_none() {
+            let why = if context.cause.is_some() { NotRecorded::Stopped } else { NotRecorded::NotHeld };
+            self.not_recorded(context, why);
+        }
+    }
+}

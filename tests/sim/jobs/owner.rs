@@ -1,0 +1,330 @@
+//! One run, a request at a time. Its claim's id and its pid are its index.
+
+use std::time::Duration;
+
+use kit::jobs::{Fault, Job, Order, Role, Run, Verdict};
+
+use super::store::{Client, NO_DEADLINE};
+use super::{Bug, Kind, World};
+use crate::claim::{
+    AcquireRequest, AcquireResult, ClaimId, ClaimOptions, Detail, EarlierBuilds, Limit, Op, OpResult, RenewRequest,
+    RenewResult, without_supersede,
+};
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::lock::claimant::Clearance;
+use crate::lock::query::{Answer, Query};
+use crate::once::attempt::{Attempt, Presence, Request};
+use crate::once::job::JobNote;
+use crate::once::{JobRecord, Once};
+use crate::report;
+use crate::run::admission::{Admission, AdmissionAction, Phase, Terms};
+use crate::store::records::Recorded;
+use crate::store::{Locking as _, OpRequest, Outcome, StoreResult};
+
+const TTL_MS: u64 = 4000;
+/// Longer than a place in the queue lasts.
+const STALL_MS: u64 = 12_000;
+const STORE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Added to an index for the claim of its nested run.
+const NESTED: usize = 1000;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Planned,
+    /// The last of the admissions has the next move.
+    Deciding,
+    Acquiring,
+    Working {
+        until_ms: u64,
+    },
+}
+
+pub(super) struct Owner {
+    pub(super) run: Run,
+    /// `None` once it has exited.
+    pub(super) due_ms: Option<u64>,
+    index: usize,
+    keys: Vec<Key>,
+    client: Client,
+    store: Recorded<Client>,
+    stage: Stage,
+    /// The run's own, and above it that of its nested run.
+    admissions: Vec<Admission>,
+    waits_in_turn: bool,
+    /// The freeze whose claim it uses.
+    adopted: Option<usize>,
+    /// How many of its keys it holds.
+    held: usize,
+}
+
+fn claim(index: usize) -> ClaimId {
+    ClaimId::from_bits(index as u128)
+}
+
+fn instant(ms: u64) -> BootInstant {
+    BootInstant::at(Duration::from_millis(ms))
+}
+
+impl Owner {
+    pub(super) fn new(index: usize, job: Job) -> Self {
+        let client = Client { is_lossy: matches!(job.fault, Some(Fault::Lossy(_))) };
+        Self {
+            due_ms: Some(job.at_ms),
+            keys: job.keys.iter().map(|key| Key::parse(key).unwrap()).collect(),
+            run: Run { job, ..Run::default() },
+            index,
+            client,
+            store: client.recorded(),
+            stage: Stage::Planned,
+            admissions: Vec::new(),
+            waits_in_turn: false,
+            adopted: None,
+            held: 0,
+        }
+    }
+
+    pub(super) fn step(&mut self, world: &World) {
+        let now_ms = world.now_ms.get();
+        self.sleep(world, 5);
+        let is_killed = matches!(self.run.job.fault, Some(Fault::Killed(after)) if now_ms > self.run.job.at_ms + after);
+        let renew = |key| world.server.borrow_mut().apply(world, key, &self.renewal(String::new())).result;
+        let is_lost = self.keys[..self.held].iter().any(|key| renew(key) == OpResult::Renew(RenewResult::Gone));
+        match self.stage {
+            Stage::Planned => self.launch(world),
+            _ if is_killed => self.exit(world),
+            _ if is_lost => self.end(world, Verdict::Error),
+            Stage::Deciding => self.decide(world),
+            Stage::Acquiring => self.acquire(world),
+            Stage::Working { until_ms } if now_ms < until_ms => self.sleep(world, 50),
+            Stage::Working { .. } => self.finish(world),
+        }
+    }
+
+    fn sleep(&mut self, world: &World, most_ms: u64) {
+        self.due_ms = Some(world.now_ms.get() + world.random.borrow_mut().between(1, most_ms));
+    }
+
+    fn record(&self) -> String {
+        let job = &self.run.job;
+        let options = ClaimOptions {
+            wants_slot: job.role == Role::Permit,
+            slot: None,
+            supersede: job.order != Order::Plain,
+            build: if let Order::Build(build) = job.order { Some(build) } else { None },
+            earlier_builds: EarlierBuilds::of(job.again && job.order != Order::Plain),
+            next: job.next,
+        };
+        let once = job.id.map(|id| id.to_string());
+        report::Owner { pid: self.index.try_into().ok(), once, ..report::Owner::default() }.to_record(options)
+    }
+
+    fn limit(&self) -> Limit {
+        Limit::of(if self.run.job.role == Role::Permit { 2 } else { 1 })
+    }
+
+    fn renewal(&self, record: String) -> Op {
+        let id = claim(self.adopted.unwrap_or(self.index));
+        Op::Renew(RenewRequest { id, limit: self.limit(), ttl_ms: TTL_MS, process: true, number: None, record })
+    }
+
+    fn note(&self, world: &World) -> JobNote {
+        JobNote::new(if world.has(Bug::KeysIgnored) { &[] } else { &self.keys }, self.run.job.program, &[], None)
+    }
+
+    /// Begins an admission, which is that of a nested run once the command has started.
+    fn begin(&mut self, world: &World, phase: Phase) {
+        let job = &self.run.job;
+        let is_nested = self.run.started.is_some();
+        let (own, adopted) = if is_nested {
+            (self.index + NESTED, self.adopted.or(Some(self.index)))
+        } else {
+            (self.index, self.adopted)
+        };
+        let attempt = |id: u64| {
+            let once = Once { id: id.to_string(), keep: Duration::ZERO, attempts: job.attempts, again: job.again };
+            let claims = self.keys.iter().map(|_| (claim(own), adopted.map(claim)));
+            Attempt::new(&once, job.name, self.note(world), String::new(), claims)
+        };
+        let announces = matches!(job.order, Order::Build(_)) && !is_nested && !world.has(Bug::NoAnnouncement);
+        let terms = Terms {
+            attempt: job.id.map(attempt),
+            supersedes: job.order != Order::Plain && !world.has(Bug::RepeatSupersedes),
+            announcements: self.keys.iter().filter(|_| announces).map(|_| self.record()).collect(),
+            wait: (instant(job.at_ms), (!job.waits).then_some(Duration::ZERO)),
+            store: self.store.name(),
+            store_timeout: STORE_TIMEOUT,
+        };
+        self.admissions.push(Admission::new(terms, phase, instant(world.now_ms.get())));
+        self.stage = Stage::Deciding;
+    }
+
+    fn launch(&mut self, world: &World) {
+        self.run.launched = world.tick();
+        self.adopted = world.lender.get().filter(|_| self.run.job.role == Role::Adopter);
+        world.adopters.borrow_mut().extend(self.adopted.map(|freeze| (self.index, freeze)));
+        self.stage = Stage::Acquiring;
+        if self.run.job.id.is_some() && !self.run.job.again && !world.has(Bug::NoCheckBeforeLock) {
+            self.begin(world, Phase::BeforeLock);
+        }
+    }
+
+    fn apply(&mut self, world: &World, index: usize, op: &Op) -> Outcome {
+        let request = OpRequest::new(&self.keys[index], op);
+        match world.kind {
+            Kind::Rule => self.client.apply(request, NO_DEADLINE),
+            Kind::Records => self.store.apply(request, NO_DEADLINE),
+        }
+    }
+
+    fn acquire(&mut self, world: &World) {
+        if self.adopted.is_some() || self.held == self.keys.len() {
+            return self.begin(world, Phase::UnderLock);
+        }
+        let request = AcquireRequest {
+            id: claim(self.index),
+            limit: self.limit(),
+            ttl_ms: TTL_MS,
+            process: true,
+            wait: self.run.job.waits,
+            record: if self.waits_in_turn { without_supersede(&self.record()) } else { self.record() },
+        };
+        let outcome = self.apply(world, self.held, &Op::Ask(request));
+        match (outcome.result, outcome.detail) {
+            (_, Some(Detail::Superseded(successor))) => self.give_way(world, &successor),
+            (Ok(OpResult::Ask(AcquireResult::Granted { .. })), _) => self.held += 1,
+            (Ok(OpResult::Ask(AcquireResult::Waiting { .. })), _) => {
+                let stalls = self.run.queued.is_none() && self.run.job.fault == Some(Fault::Stalled);
+                self.run.queued.get_or_insert(world.tick());
+                self.sleep(world, if stalls { STALL_MS } else { 100 });
+            }
+            (Ok(_), _) => self.end(world, Verdict::Busy),
+            (Err(_), _) if world.has(Bug::ArrivalsForgotten) => {
+                self.store = self.client.recorded();
+                self.sleep(world, 600);
+            }
+            (Err(_), _) => self.sleep(world, 600),
+        }
+    }
+
+    /// What the claim files would show.
+    fn presence(&self, world: &World, record: &JobRecord) -> Option<Presence> {
+        if record.claim == claim(self.index) {
+            return Some(if world.has(Bug::NestedRunRecords) { Presence::Over } else { Presence::Enclosing });
+        }
+        let is_alive = world.adopters.borrow().iter().any(|(adopter, _)| claim(*adopter) == record.claim);
+        record.adopted().map(|_| if is_alive { Presence::Running } else { Presence::Over })
+    }
+
+    fn answer(&mut self, world: &World, index: usize, query: Query) -> StoreResult<Answer> {
+        if let Query::Once(Request::Probe(record)) = &query
+            && let Some(presence) = self.presence(world, record)
+        {
+            return Ok(Answer::Presence(presence));
+        }
+        match query {
+            Query::Once(Request::Offer(offer)) if offer.done && world.has(Bug::SuccessNotSent) => {
+                Ok(Answer::Record(Some(offer)))
+            }
+            Query::Once(request) => Answer::fetch(&mut self.store, &self.keys[index], &request, NO_DEADLINE),
+            Query::Announce(record) => {
+                let outcome = self.apply(world, index, &self.renewal(record));
+                Ok(Answer::of_announcement(&outcome.result?, outcome.detail).unwrap())
+            }
+        }
+    }
+
+    fn decide(&mut self, world: &World) {
+        let now = instant(world.now_ms.get());
+        let top = self.admissions.len() - 1;
+        let Some(action) = self.admissions[top].next(now) else { return self.sleep(world, 50) };
+        match action {
+            AdmissionAction::Send(index, query) => {
+                let answer = self.answer(world, index, query);
+                self.admissions[top].on_answer(answer, now);
+            }
+            AdmissionAction::Await(..) => {}
+            AdmissionAction::Admit(Some(_)) if top > 0 => {
+                assert!(self.admissions[top].begin_recording(now, NO_DEADLINE));
+            }
+            _ if top > 0 => self.work(world),
+            AdmissionAction::Clear(clearance) => {
+                self.waits_in_turn = clearance == Clearance::WaitInTurn;
+                self.admissions.clear();
+                self.stage = Stage::Acquiring;
+            }
+            AdmissionAction::Admit(_) => self.start(world),
+            AdmissionAction::Refuse(_, record) => {
+                self.run.names_other_command = self.note(world).doubt(&record).is_some();
+                let done = if world.has(Bug::SkipToldAsSuccess) { Verdict::Succeeded } else { Verdict::AlreadyDone };
+                self.end(world, if record.done { done } else { Verdict::NoAttemptsLeft });
+            }
+            AdmissionAction::GiveWay(_, successor) => self.give_way(world, &successor),
+            AdmissionAction::Busy(..) => self.end(world, Verdict::Busy),
+            AdmissionAction::Undecided(..) => self.end(world, Verdict::Error),
+            AdmissionAction::Recorded | AdmissionAction::Overtaken | AdmissionAction::Unconfirmed(_) => {
+                self.run.is_recorded = matches!(action, AdmissionAction::Recorded);
+                self.end(world, Verdict::Succeeded);
+            }
+        }
+    }
+
+    fn start(&mut self, world: &World) {
+        self.run.started = Some(world.tick());
+        self.run.given_id = self.run.job.id;
+        self.run.warns_of_order =
+            self.run.job.order == Order::Arrival && (self.adopted.is_some() || self.waits_in_turn);
+        if self.run.job.role == Role::Freeze {
+            world.lender.set(Some(self.index));
+        }
+        if self.run.job.nests { self.begin(world, Phase::UnderLock) } else { self.work(world) }
+    }
+
+    fn work(&mut self, world: &World) {
+        self.admissions.truncate(1);
+        self.stage = Stage::Working { until_ms: world.now_ms.get() + self.run.job.works_ms };
+    }
+
+    fn finish(&mut self, world: &World) {
+        world.lender.update(|lender| lender.filter(|freeze| *freeze != self.index));
+        if world.adopters.borrow().iter().any(|(_, freeze)| *freeze == self.index) {
+            return;
+        }
+        if self.run.job.fails {
+            return self.end(world, Verdict::Failed);
+        }
+        self.run.succeeded = Some(world.tick());
+        self.stage = Stage::Deciding;
+        let now = instant(world.now_ms.get());
+        let is_recording = self.admissions[0].begin_recording(now, now + STORE_TIMEOUT);
+        if !is_recording {
+            self.end(world, Verdict::Succeeded);
+        }
+    }
+
+    fn give_way(&mut self, world: &World, successor: &str) {
+        self.run.successor = report::Owner::from_members(successor).pid.map(|pid| pid as usize);
+        self.end(world, Verdict::Superseded);
+    }
+
+    fn end(&mut self, world: &World, verdict: Verdict) {
+        for index in (0..self.keys.len()).rev() {
+            self.apply(world, index, &Op::Drop { id: claim(self.index), ttl_ms: TTL_MS });
+        }
+        self.run.verdict = Some(verdict);
+        self.run.logged.push(verdict);
+        self.run.code = Some(match verdict {
+            Verdict::Succeeded | Verdict::AlreadyDone => 0,
+            Verdict::Failed => 1,
+            Verdict::Error => 69,
+            _ => 75,
+        });
+        self.exit(world);
+    }
+
+    fn exit(&mut self, world: &World) {
+        world.adopters.borrow_mut().retain(|(adopter, _)| *adopter != self.index);
+        self.run.exited = world.tick();
+        self.due_ms = None;
+    }
+}
