@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kit::jobs::{Fault, Job, Order, Role, Run, Verdict};
+use kit::jobs::{Fault, Job, KEYS, Order, Role, Run, Verdict};
 
 use super::store::{Client, NO_DEADLINE};
 use super::{Bug, Kind, World};
@@ -47,7 +47,8 @@ pub(super) struct Owner {
     index: usize,
     keys: Vec<Key>,
     client: Client,
-    store: Recorded<Client>,
+    /// One for each key, since a real run has another claim id on each.
+    stores: [Recorded<Client>; KEYS.len()],
     stage: Stage,
     /// The run's own, and above it that of its nested run.
     admissions: Vec<Admission>,
@@ -75,7 +76,7 @@ impl Owner {
             run: Run { job, ..Run::default() },
             index,
             client,
-            store: client.recorded(),
+            stores: KEYS.map(|_| client.recorded()),
             stage: Stage::Planned,
             admissions: Vec::new(),
             waits_in_turn: false,
@@ -152,7 +153,7 @@ impl Owner {
             supersedes: job.order != Order::Plain && !world.has(Bug::RepeatSupersedes),
             announcements: self.keys.iter().filter(|_| announces).map(|_| self.record()).collect(),
             wait: (instant(job.at_ms), (!job.waits).then_some(Duration::ZERO)),
-            store: self.store.name(),
+            store: self.client.name(),
             store_timeout: STORE_TIMEOUT,
         };
         self.admissions.push(Admission::new(terms, phase, instant(world.now_ms.get())));
@@ -173,7 +174,7 @@ impl Owner {
         let request = OpRequest::new(&self.keys[index], op);
         match world.kind {
             Kind::Rule => self.client.apply(request, NO_DEADLINE),
-            Kind::Records => self.store.apply(request, NO_DEADLINE),
+            Kind::Records => self.stores[index].apply(request, NO_DEADLINE),
         }
     }
 
@@ -200,7 +201,7 @@ impl Owner {
             }
             (Ok(_), _) => self.end(world, Verdict::Busy),
             (Err(_), _) if world.has(Bug::ArrivalsForgotten) => {
-                self.store = self.client.recorded();
+                self.stores[self.held] = self.client.recorded();
                 self.sleep(world, 600);
             }
             (Err(_), _) => self.sleep(world, 600),
@@ -226,7 +227,7 @@ impl Owner {
             Query::Once(Request::Offer(offer)) if offer.done && world.has(Bug::SuccessNotSent) => {
                 Ok(Answer::Record(Some(offer)))
             }
-            Query::Once(request) => Answer::fetch(&mut self.store, &self.keys[index], &request, NO_DEADLINE),
+            Query::Once(request) => Answer::fetch(&mut self.stores[index], &self.keys[index], &request, NO_DEADLINE),
             Query::Announce(record) => {
                 let outcome = self.apply(world, index, &self.renewal(record));
                 Ok(Answer::of_announcement(&outcome.result?, outcome.detail).unwrap())

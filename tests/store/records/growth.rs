@@ -111,7 +111,7 @@ fn forty_thousand_expired_records_go<P: OtherClient>(fixture: &Fixture<P>) {
 
 fn a_wrong_clock_expires_nothing<P: OtherClient>(fixture: &Fixture<P>) {
     let build: &[&str] = if fixture.options().supersede { &["--supersede=7"] } else { &[] };
-    let migrate = |name| fixture.run("job", &[build, &["--once", name, "echo", "ran"]].concat());
+    let migrate = |name| fixture.run("job", &[build, &["-q", "--once", name, "echo", "ran"]].concat());
     migrate("first").done().is(0, "ran\n");
     let clocks = Clocks::new();
     for (name, now_ms) in [("ahead", wall_ms() + 401 * DAY_MS), ("behind", wall_ms() - 730 * DAY_MS)] {
