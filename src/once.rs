@@ -1,7 +1,7 @@
 //! What a store remembers for `--once`: a record for each key and ID. No clock, no I/O.
 //!
-//! A store reads a record, or is *offered* a new one. It then keeps whichever ranks higher,
-//! and returns that. A repeated or delayed offer therefore undoes nothing, and the servers of a quorum converge.
+//! A store reads a record, or is *offered* a new one. It then keeps whichever ranks higher, and returns that. A repeated
+//! or delayed offer therefore undoes nothing, and the servers of a quorum converge.
 //! `once/attempt.rs` decides what to offer, and `store/redis/lua/once.lua` does on Redis what this file does locally.
 
 pub(crate) mod attempt;

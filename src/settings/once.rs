@@ -160,7 +160,7 @@ fn period(given: &Setting<'_>) -> Result<Period, Error> {
     let refuse = |why: &str| Err(given.error(&format!("`{}` {why}", shown(text, 40))));
     // A crontab may have tabs between its fields.
     let words: Vec<_> = text.split([' ', '\t']).filter(|word| !word.is_empty()).collect();
-    if words.len() > 2 && humantime::parse_duration(text).is_err() {
+    if words.len() > 2 && humantime::parse_duration(&text.to_lowercase()).is_err() {
         given.check_length(LONGEST_ID)?;
         let schedule =
             unseen(&words.join(" ")).map_or_else(|| Schedule::parse(text), |what| Err(format!("{what}; remove it")));
@@ -203,6 +203,7 @@ mod tests {
             [const { Period::Fixed(3600) }; 5]
         );
         assert_eq!(["day", "Day", "daily"].map(|text| parsed(text).unwrap()), [const { Period::Day }; 3]);
+        assert_eq!(parsed("1 Hour 30 Min"), Ok(Period::Fixed(5400)));
         assert_eq!(parsed("1d"), Ok(Period::Fixed(86_400)));
     }
 

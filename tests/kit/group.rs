@@ -23,6 +23,8 @@ const ONE_MEMBER: &[&str] = &[
     "::nested::",
     "::acquire_release::",
     "::freeze::a_fix_under",
+    "::supersede::a_fix_that_adopts",
+    "::once::nested_runs_side_by_side",
     "a_freeze_that_a_fix_has_used",
     "the_keeper_pauses_and_a_reader",
 ];
