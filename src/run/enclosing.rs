@@ -123,10 +123,11 @@ impl Enclosing {
     }
 
     /// Whether the enclosing `run` has closed the file of its inherited claim on `key`. Its claim for `--local-first`,
-    /// which nobody inherits, ends next.
+    /// which nobody inherits, ends next. It may have removed the file, or exited, since the store named it as a holder.
     fn is_releasing(&self, run: Pid, key: &Key) -> bool {
-        let is_closed = |id| ClaimFile::find(id).is_none_or(|claim_file| claim_file.info().is_none());
-        let mut claims = self.inherited.on(key);
-        claims.any(|id| self.in_reach.contains_key(&id) && ClaimFile::is_used_by(id, run) && is_closed(id))
+        self.inherited.on(key).filter(|id| self.in_reach.contains_key(id)).any(|id| {
+            let is_its_own = ClaimFile::is_used_by(id, run);
+            ClaimFile::find(id).is_none_or(|claim_file| is_its_own && claim_file.info().is_none())
+        })
     }
 }

@@ -165,10 +165,16 @@ fn a_nested_run_does_not_wait_for_its_parents_local_claim() {
 #[test]
 #[ignore = "needs root and strace"]
 fn a_nested_run_that_comes_too_late_to_adopt_waits_for_its_parents_local_claim() {
+    comes_too_late_to_adopt("");
+    // Now the outer run exits before the nested one has listed its open files.
+    comes_too_late_to_adopt("strace -y -o slow -e trace=getdents64 -e inject=getdents64:delay_enter=500ms");
+}
+
+fn comes_too_late_to_adopt(wrapper: &str) {
     let fixture = Fixture::new();
     let host = boot();
     fixture.fifo("go");
-    let line = "(read x < go; $R run -q --local-first -k job true; echo $? > code) &";
+    let line = &format!("(read x < go; {wrapper} $R run -q --local-first -k job true; echo $? > code) &");
     let outer = fixture.run("job", &["-q", "--local-first", "-c", line]).env("R", crate::program());
     // The outer run stops as soon as it has closed its claim file.
     let tracer = ["strace", "-o", "trace", "-e", "trace=ftruncate", "-e", "inject=ftruncate:signal=STOP:when=1"];
@@ -176,7 +182,8 @@ fn a_nested_run_that_comes_too_late_to_adopt_waits_for_its_parents_local_claim()
     kit::until("the outer run stops", || fixture.lines("trace").iter().any(|line| line.contains("stopped by SIGSTOP")));
     fixture.go();
     kit::until("the nested run waits or ends", || {
-        !host.inspect("job").queue.is_empty() || fixture.path("code").exists()
+        let is_listing = wrapper.is_empty() || fixture.lines("slow").concat().contains("/fd>");
+        is_listing && !host.inspect("job").queue.is_empty() || fixture.path("code").exists()
     });
     kit::send(&kit::children(&outer.pid().to_string())[0], Signal::SIGCONT);
     outer.done().code(0);
