@@ -93,7 +93,7 @@ complete -c rlock -n "__rlock_in_options run" -l tls-ca -d 'For TLS, trust only 
 complete -c rlock -n "__rlock_in_options run" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__rlock_in_options run" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__rlock_in_options run" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
-complete -c rlock -n "__rlock_in_options run" -l wait-replicas -d 'Require this many replicas to acknowledge the lock, or exit 69 [default: 0]' -r
+complete -c rlock -n "__rlock_in_options run" -l wait-replicas -d 'Require this many replicas to acknowledge the lock, or exit 69' -r
 complete -c rlock -n "__rlock_in_options run" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f

@@ -41,6 +41,7 @@ const STEP: &str = "step";
 /// The names of rlock's own fields in [`LogEntry::unknown`].
 const CAUSE: &str = "cause";
 const EARLIER: &str = "earlier";
+const KILLED_LATE_MS: &str = "killed_late_ms";
 const RELEASED_BY: &str = "released_by";
 const SIGNAL: &str = "signal";
 const STDERR: &str = "stderr";
@@ -270,6 +271,15 @@ impl LogEntry {
         self.with_field(SIGNAL, signal)
     }
 
+    /// How long after the end of the lease the last KILL was sent.
+    pub(crate) fn killed_late_ms(&self) -> Option<u64> {
+        self.field(KILLED_LATE_MS)
+    }
+
+    pub(crate) fn with_killed_late_ms(self, late_ms: Option<u64>) -> Self {
+        self.with_field(KILLED_LATE_MS, late_ms)
+    }
+
     /// The record of a `release` on another host than that of the `acquire`.
     pub(crate) fn released_by(&self) -> Option<&str> {
         self.field(RELEASED_BY)
@@ -300,7 +310,9 @@ impl LogEntry {
     /// The fields that only a newer rlock knows.
     pub(crate) fn newer_fields(&self) -> BTreeMap<&str, &serde_json::Value> {
         let fields = self.unknown.iter().map(|(name, value)| (name.as_str(), value));
-        fields.filter(|(name, _)| ![CAUSE, EARLIER, RELEASED_BY, SIGNAL, STDERR].contains(name)).collect()
+        fields
+            .filter(|(name, _)| ![CAUSE, EARLIER, KILLED_LATE_MS, RELEASED_BY, SIGNAL, STDERR].contains(name))
+            .collect()
     }
 
     /// The note of a run, as that of a step.

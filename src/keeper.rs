@@ -67,6 +67,9 @@ pub struct Spec {
     pub pause: Option<PauseSpec>,
 }
 
+/// Ends the claims of a dead rlock. It is told when the command was started, if it was.
+pub(crate) type Release<'a> = &'a dyn Fn(Option<BootInstant>);
+
 /// How the command's environment differs from rlock's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Environment {
@@ -148,6 +151,11 @@ impl Keeper {
     /// Forks the keeper and makes this process a subreaper, to inherit the tree if the keeper dies. Call it after
     /// [`crate::signal::Signals::block_all`] and [`sys::take_fd`], before any other thread or any connection exists.
     pub fn fork(spec: Spec) -> Result<Self, Error> {
+        Self::fork_with(spec, &|_| ())
+    }
+
+    /// [`Keeper::fork`]. The keeper calls `release` if rlock dies, once all of the command's work is over.
+    pub(crate) fn fork_with(spec: Spec, release: Release<'_>) -> Result<Self, Error> {
         check_proc()?;
         sys::reaper::become_subreaper().map_err(cannot_start)?;
         let (ours, theirs) = sys::socket::message_pair().map_err(cannot_start)?;
@@ -157,7 +165,7 @@ impl Keeper {
         let Some(pid) = sys::fork().map_err(cannot_start)? else {
             drop(ours);
             drop(our_pipe);
-            process::run(spec, theirs, their_pipe, shared);
+            process::run(spec, theirs, their_pipe, shared, release);
         };
         drop(theirs);
         drop(their_pipe);
@@ -270,6 +278,11 @@ impl Keeper {
     /// Whether the keeper has signalled or killed a process that was still alive. Its event may come later.
     pub(crate) fn has_cut_short(&self) -> bool {
         self.shared.is_cut_short()
+    }
+
+    /// By when the keeper has sent KILL to a live tree, if it has.
+    pub(crate) fn killed_at(&self) -> Option<BootInstant> {
+        self.shared.killed_at().map(|at| at.min(BootInstant::now()))
     }
 
     /// Whether the keeper is known to be dead.

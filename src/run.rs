@@ -7,6 +7,7 @@
 
 mod acquire;
 mod admission;
+mod after_kill;
 mod claim_events;
 mod context;
 mod enclosing;

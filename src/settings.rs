@@ -68,6 +68,8 @@ pub struct StoreSettings {
     pub timeout: Duration,
     /// How long a Redis server that has just started or been promoted grants nothing new.
     pub recovery_grace: Duration,
+    /// Under Sentinel and in a cluster, an answer counts only with evidence that it came from the current master.
+    pub confirms_master: bool,
 }
 
 impl StoreSettings {
@@ -76,6 +78,7 @@ impl StoreSettings {
         let mut store = self.url.backend().open(&self.options, cancel);
         if let Some(store) = store.recovers() {
             store.set_grace(self.recovery_grace);
+            store.set_confirms(self.confirms_master);
         }
         store
     }

@@ -184,6 +184,9 @@ pub(crate) fn count_every(left: Duration) -> Duration {
 /// The time to kill one process or thread of a large tree and confirm that it is dead.
 pub const DYING: Duration = Duration::from_micros(50);
 
+/// How many idle processes a busy one counts for. Whoever kills it may first wait out its time slice of some 5 ms.
+pub(crate) const BUSY_WEIGHT: usize = 100;
+
 /// The slack is at most the ttl divided by this, which leaves time to renew: grace + renewal interval + one try +
 /// margin + slack = 1/3 + 1/3 + 1/15 + 1/100 + 1/6 < 1.
 pub const MOST_SLACK: u32 = 6;

@@ -115,6 +115,7 @@ run_long_scripts() {
     step "sim others" cargo_test sim
     RLOCK_SEEDS=50000 step "sim jobs" cargo_test lib simulator::the_laws
     RLOCK_WORLDS=30 step "chaos jobs" cargo_test chaos --include-ignored the_right_job
+    RLOCK_WORLDS=10 step "chaos cuts" run_matching chaos ^partitions_of "$LONG" --ignored
     PROPTEST_CASES=10000 step "lib cases" cargo_test lib
     PROPTEST_CASES=100000 step "fuzz cases" cargo_test fuzz
     RLOCK_SECONDS=900 step "chaos redis" cargo_test chaos --include-ignored whatever

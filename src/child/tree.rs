@@ -4,38 +4,29 @@
 //! orphans. The tree is therefore exactly the root's descendants in /proc.
 
 pub(super) mod freeze;
+mod kill;
 mod listing;
+pub(super) mod survey;
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
-use std::{io, iter, thread};
+use std::{io, iter};
 
 use nix::sys::wait::WaitPidFlag;
 use nix::unistd::{Pid, getpid};
 use serde::{Deserialize, Serialize};
 
-use self::listing::TreeListing;
+use self::listing::{Children, ListChildren, TreeListing};
 use crate::clock::BootInstant;
-use crate::sys;
-use crate::sys::proc::{
-    Stat, all_by_parent, children_of, children_of_first_thread, has_children_files, is_exiting, listed_children,
-};
+use crate::sys::proc::{Stat, children_of, children_of_first_thread, is_exiting, listed_children};
+use crate::{sys, timing};
 
-/// The gap between two scans of a dying tree.
-const SCAN_GAP: Duration = Duration::from_millis(1);
 /// A tree of up to this many processes is small enough to check one by one.
 const SMALL_TREE: usize = 32;
-/// How long a large tree is left to die, per process and thread: twice what the kernel needs (9,000 threads in 1,000
-/// processes took 100 ms).
-const EXIT_TIME_PER_TASK: Duration = Duration::from_micros(25);
-/// How many processes of a large tree are checked to estimate whether it has died.
-const SAMPLE_SIZE: usize = 16;
 /// How often one scan lists the root's children, to catch processes that were orphaned meanwhile.
 const MAX_PASSES: u32 = 4;
 /// How many zombies are found with `waitid` before switching to a list of all children.
 const MAX_BY_WAITID: usize = 4;
-/// How many bulk kills in a row may fail to shrink the tree.
-const MAX_FUTILE_ROUNDS: u32 = 4;
 /// How many scans may be spent on confirming that a tree is empty.
 const MAX_SCANS: u32 = 50;
 
@@ -129,21 +120,37 @@ impl Tree {
     /// Sends `signal` to every process once, then SIGCONT so that stopped ones can handle it. Returns the processes
     /// that we may not signal.
     pub fn signal(&self, signal: i32) -> Vec<Survivor> {
-        let mut survivors = Vec::new();
+        self.signal_until(signal, BootInstant::at(Duration::MAX)).unwrap_or_default()
+    }
+
+    /// [`Tree::signal`] with KILL due at `kill_at`. Gives up on a tree of more than a few once half of the time has
+    /// passed, and returns `None`: KILL will be as slow, and should begin now.
+    pub(crate) fn signal_before(&self, signal: i32, kill_at: BootInstant) -> Option<Vec<Survivor>> {
+        self.signal_until(signal, BootInstant::now() + kill_at.left() / 2)
+    }
+
+    fn signal_until(&self, signal: i32, deadline: BootInstant) -> Option<Vec<Survivor>> {
         // List them all first: a parent that dies of the signal would hide its children.
-        let members = self.members();
+        let mut members = Vec::new();
+        self.visit(listed_children, deadline, |_, pid| members.push(pid)).then_some(())?;
         let listed = self.listed(members.iter().copied());
-        for pid in members {
+        let mut survivors = Vec::new();
+        for (done, pid) in members.into_iter().enumerate() {
+            if is_overdue(done, deadline) {
+                return None;
+            }
             match listed.send(pid, signal) {
-                Some(SurvivalReason::NotPermitted) => survivors.push(Survivor::of(pid, SurvivalReason::NotPermitted)),
+                Some(SurvivalReason::NotPermitted) if !is_dead(pid) => {
+                    survivors.push(Survivor::of(pid, SurvivalReason::NotPermitted));
+                }
                 Some(SurvivalReason::NotDead) => {
                     // The process may have exited meanwhile.
                     listed.send(pid, libc::SIGCONT);
                 }
-                None => {}
+                _ => {}
             }
         }
-        survivors
+        Some(survivors)
     }
 
     /// The number of live processes; 0 only if the tree is certainly empty. If `dead`, a known zombie, is the only
@@ -158,44 +165,6 @@ impl Tree {
         }
         // Processes fork and exit faster than we can scan.
         1
-    }
-
-    /// Sends KILL repeatedly until only processes that we may not signal remain, or until the `deadline`. Scans at
-    /// least once. Returns the survivors.
-    pub fn kill(&self, deadline: BootInstant) -> Vec<Survivor> {
-        self.kill_in_bulk(deadline);
-        let mut history = ScanHistory::default();
-        loop {
-            let began = BootInstant::now();
-            let survivors = self.send_all(libc::SIGKILL, &mut history);
-            self.reap();
-            let is_done = history.is_complete && survivors.iter().all(|(_, why)| *why == SurvivalReason::NotPermitted);
-            if is_done || BootInstant::now() >= deadline {
-                return survivors.into_iter().map(|(pid, why)| Survivor::of(pid, why)).collect();
-            }
-            // Dying takes CPU time: yield for at least as long as the scan took.
-            if history.is_settled {
-                thread::sleep(SCAN_GAP.max(BootInstant::now().since(began)));
-            }
-        }
-    }
-
-    /// Kills a large tree and lets it die undisturbed: reading /proc for thousands of dying processes takes the locks
-    /// and CPU time that they need (1,000 processes of 9 threads died in 850 ms, or 150 ms undisturbed). Returns once
-    /// the tree is small or stops shrinking.
-    fn kill_in_bulk(&self, deadline: BootInstant) {
-        let mut smallest = usize::MAX;
-        let mut futile_rounds = 0;
-        while futile_rounds < MAX_FUTILE_ROUNDS {
-            let signalled = self.kill_quickly();
-            self.reap();
-            if signalled.len() <= SMALL_TREE || BootInstant::now() >= deadline {
-                return;
-            }
-            futile_rounds = if signalled.len() < smallest { 0 } else { futile_rounds + 1 };
-            smallest = smallest.min(signalled.len());
-            wait_for_exits(&signalled, deadline);
-        }
     }
 
     /// Sends `signal` to the whole tree and returns the live processes.
@@ -252,41 +221,14 @@ impl Tree {
         reaped
     }
 
-    /// [`Tree::walk`] over the children of all threads.
-    fn scan(&self, signal: i32) -> (Vec<Signalled>, bool) {
-        // A caller that only probes will scan again if it misses a process.
-        self.walk(signal, listed_children, if signal == 0 { 1 } else { MAX_PASSES })
-    }
-
-    /// Kills and returns the processes that are cheap to find: the children of main threads, which is nearly all. Lists
-    /// them first, because walking a dying tree takes four times as long. Runs at raised priority: 1,000 processes of 9
-    /// threads, waking up to die, preempted the sender so often that the last signal went out after 70 to 150 ms.
-    fn kill_quickly(&self) -> Vec<Pid> {
-        // Without the privilege, our latency depends on the load.
-        let _ = sys::raise_priority();
-        let (found, _) = self.walk(0, children_of_first_thread, MAX_PASSES);
-        let found: Vec<_> = found.into_iter().map(|(pid, _)| pid).collect();
-        let listed = self.listed(found.iter().copied());
-        for pid in &found {
-            // The full scan that follows deals with failures.
-            listed.send(*pid, libc::SIGKILL);
-        }
-        // From here on we only watch, and must not starve the dying processes.
-        sys::restore_priority();
-        found
-    }
-
     /// Sends `signal` to every descendant, zombies included, without reading its state. Also returns whether every list
     /// of children could be read; if not, processes may be missing.
-    fn walk(&self, signal: i32, list: fn(Pid) -> io::Result<Vec<Pid>>, passes: u32) -> (Vec<Signalled>, bool) {
+    fn scan(&self, signal: i32) -> (Vec<Signalled>, bool) {
+        // A caller that only probes will scan again if it misses a process.
+        let passes = if signal == 0 { 1 } else { MAX_PASSES };
         let mut signalled = Vec::new();
         let mut is_listed = true;
-        let mut by_parent = None;
-        if !has_children_files() {
-            let all = all_by_parent();
-            is_listed &= all.is_ok();
-            by_parent = Some(all.unwrap_or_default());
-        }
+        let lists = Children::new(listed_children);
         let mut listed = self.listed([]);
         // A process whose parent died during one pass is a child of the root in the next.
         for _ in 0..passes {
@@ -294,10 +236,7 @@ impl Tree {
             for root in self.roots() {
                 let mut parents = VecDeque::from([root]);
                 while let Some(parent) = parents.pop_front() {
-                    let children = match &by_parent {
-                        None => list(parent),
-                        Some(map) => Ok(map.get(&parent).cloned().unwrap_or_default()),
-                    };
+                    let children = lists.of(parent);
                     is_listed &= children.is_ok();
                     for pid in children.unwrap_or_default() {
                         if !self.except.contains(&pid) && !listed.contains(pid) {
@@ -326,27 +265,48 @@ impl Tree {
         TreeListing::of(members.into_iter().chain(self.through).chain([self.root]))
     }
 
-    /// A quick count of processes and threads: the kernel's workload if the tree is killed. Returns `limit` if there
-    /// are more, or if a tree of more than a few has not been counted by the `deadline`.
-    pub fn tasks(&self, limit: usize, deadline: BootInstant) -> usize {
+    /// The number of processes and threads, where a busy one counts for as many as could be killed in its time slice.
+    /// The time for counting begins when that was `due`: if we got the processor late, so will KILL.
+    pub(crate) fn workload(&self, due: BootInstant) -> usize {
+        let weight = |stat: Stat| stat.threads as usize + if stat.is_running() { timing::BUSY_WEIGHT } else { 0 };
+        self.sum(timing::MOST_TASKS, due + timing::COUNTING, weight)
+    }
+
+    /// Returns `limit` if the sum is more, or if a tree of more than a few has not been seen by the `deadline`.
+    pub(crate) fn sum(&self, limit: usize, deadline: BootInstant, weight: impl Fn(Stat) -> usize) -> usize {
+        let mut sum = 0;
+        let is_whole = self.visit(children_of_first_thread, deadline, |_, pid| sum += Stat::of(pid).map_or(0, &weight));
+        if is_whole { sum.min(limit) } else { limit }
+    }
+
+    /// Shows `see` the parent and the pid of each descendant, zombies included, parents first. Returns false if a tree of
+    /// more than a few has not been seen by the `deadline`.
+    fn visit(&self, list: ListChildren, deadline: BootInstant, mut see: impl FnMut(Pid, Pid)) -> bool {
+        let children = Children::new(list);
         let mut listed = self.listed([]);
-        let mut tasks = 0;
-        let mut parents: VecDeque<_> = self.roots().collect();
-        let list = if has_children_files() { children_of_first_thread } else { |pid| Ok(children_of(pid)) };
-        while let Some(parent) = parents.pop_front() {
-            for pid in list(parent).unwrap_or_default() {
-                if tasks >= limit || (tasks > SMALL_TREE && BootInstant::now() >= deadline) {
-                    return limit;
+        let mut seen = 0;
+        for root in self.roots() {
+            let below = |parent| children.of(parent).unwrap_or_default().into_iter().map(move |pid| (parent, pid));
+            let mut pending: VecDeque<_> = below(root).collect();
+            while let Some((parent, pid)) = pending.pop_front() {
+                if is_overdue(seen + pending.len(), deadline) {
+                    return false;
                 }
                 if !self.except.contains(&pid) && !listed.contains(pid) {
                     listed.add(pid);
-                    tasks += Stat::of(pid).map_or(0, |stat| stat.threads as usize);
-                    parents.push_back(pid);
+                    seen += 1;
+                    see(parent, pid);
+                    pending.extend(below(pid));
                 }
             }
         }
-        tasks
+        true
     }
+}
+
+/// Whether work on a tree must end if it has this many processes.
+fn is_overdue(count: usize, deadline: BootInstant) -> bool {
+    count > SMALL_TREE && BootInstant::now() >= deadline
 }
 
 /// A process and the result of [`send`].
@@ -356,20 +316,6 @@ impl Survivor {
     fn of(pid: Pid, why: SurvivalReason) -> Self {
         let comm = Stat::of(pid).map_or_else(|| "?".to_owned(), |stat| stat.comm);
         Self { pid: pid.as_raw(), comm, why }
-    }
-}
-
-/// Waits until a sample of the killed processes is dead, at most as long as all of them should need, and at most until
-/// the `deadline`.
-fn wait_for_exits(signalled: &[Pid], deadline: BootInstant) {
-    let sample: Vec<Pid> = signalled.iter().step_by(signalled.len().div_ceil(SAMPLE_SIZE)).copied().collect();
-    let alive = || sample.iter().filter_map(|pid| Stat::of(*pid)).filter(|stat| !stat.is_dead());
-    let threads: u32 = alive().map(|stat| stat.threads).sum();
-    let weight = u32::try_from(signalled.len() / sample.len()).unwrap_or(u32::MAX);
-    let wait_until =
-        deadline.min(BootInstant::now() + EXIT_TIME_PER_TASK.saturating_mul(threads.saturating_mul(weight)));
-    while BootInstant::now() < wait_until && alive().next().is_some() {
-        thread::sleep(SCAN_GAP);
     }
 }
 
@@ -396,6 +342,7 @@ mod tests {
     use std::process::{Command, Stdio};
 
     use super::*;
+    use crate::sys::proc::{all_by_parent, has_children_files};
 
     #[test]
     fn both_ways_of_listing_children_agree() {

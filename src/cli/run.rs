@@ -19,9 +19,8 @@ pub struct RunArgs {
     /// How long the lease lasts unless renewed, 2s to 24h [default: 30s]
     ///
     /// rlock renews the lease every third of the ttl. The ttl bounds how long others wait if this host dies, and how long
-    /// the store can be down before the command is stopped. Use 5s or more. A command with thousands of processes takes
-    /// longer to die, so it is killed earlier: 8,000 processes and threads need a ttl of 3s, 30,000 need 10s and 90,000
-    /// need 30s. Beyond that, some may still be alive when the lease expires.
+    /// the store can be down before the command is stopped. Use 5s or more. A command with thousands of processes, or
+    /// hundreds of busy ones, takes longer to kill: give it the default or more. rlock says so if KILL came too late.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub ttl: Option<String>,
     /// Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0
@@ -96,10 +95,13 @@ pub struct RunArgs {
     /// Sleep for a random time up to this long before requesting the lock [default: 0]
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub jitter: Option<String>,
-    /// Require this many replicas to acknowledge the lock, or exit 69 [default: 0]
+    /// Require this many replicas to acknowledge the lock, or exit 69
     ///
     /// Redis only. A renewal counts only if enough replicas acknowledge it in time; otherwise the command is stopped
     /// before the lease expires. This makes losing a lock in a failover less likely, but not impossible.
+    ///
+    /// Under Sentinel and in a cluster, rlock confirms anyway that a master has not been cut off. 0 turns that off, so
+    /// that two commands can run at once in a network partition. See rlock-redis-failover(7).
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub wait_replicas: Option<String>,
     /// Queue on this host first, so that only one of its waiters queues in the store

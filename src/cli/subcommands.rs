@@ -49,9 +49,10 @@ pub enum TaskArgs {
     /// If the store is out of reach when the command ends, the release is retried while the lease lasts, within
     /// --store-timeout. A stop signal cuts that short. The exit code remains the command's.
     ///
-    /// If rlock is killed, a helper process named lease-keeper kills the command. If both are killed, the kernel kills the
-    /// command's first process (unless it has changed user) but none of its descendants. They all die with rlock if it is
-    /// the main process of a systemd service, or PID 1: in a container, or under `unshare --pid --fork --mount-proc rlock run`.
+    /// If rlock is killed, a helper process named lease-keeper kills the command and releases the lock. If both are
+    /// killed, the kernel kills the command's first process (unless it has changed user) but none of its descendants. They
+    /// all die with rlock if it is the main process of a systemd service, or PID 1: in a container, or under
+    /// `unshare --pid --fork --mount-proc rlock run`.
     Run(Box<RunArgs>),
     /// Take a lock and leave it held, for the later steps of a script.
     ///

@@ -5,7 +5,9 @@ use std::time::Duration;
 use super::from_store::FromStore;
 use super::store::Store;
 use super::to_store::ToStore;
+use crate::child::Tree;
 use crate::claim::Limit;
+use crate::clock::BootInstant;
 use crate::exit::{Error, Exit};
 use crate::net::cancel::Cancel;
 use crate::registry::{self, Url};
@@ -13,6 +15,14 @@ use crate::report::KeyView;
 use crate::run::run_in;
 use crate::settings::{RunSettings, Settings, StoreSettings};
 use crate::store::{Inspection, KeyStatus, Requirement};
+
+impl Tree {
+    /// A quick count of processes and threads. Returns `limit` if there are more, or if a tree of more than a few has not
+    /// been counted by the `deadline`.
+    pub fn tasks(&self, limit: usize, deadline: BootInstant) -> usize {
+        self.sum(limit, deadline, |stat| stat.threads as usize)
+    }
+}
 
 impl StoreSettings {
     /// Opens the store. It connects on the first request.

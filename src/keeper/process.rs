@@ -1,5 +1,6 @@
 //! The keeper process: a single-threaded event loop that runs from the fork until it exits.
 
+mod kill;
 mod spawn;
 
 use std::collections::VecDeque;
@@ -14,16 +15,17 @@ use nix::sys::wait::WaitPidFlag;
 use nix::unistd::{Pid, getpid, getppid};
 
 use super::pause::PauseDriver;
-use super::{Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, SharedState, Spec, receive, send};
-use crate::child::{ChildStatus, SurvivalReason, Survivor, Tree};
+use super::{
+    Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, Release, SharedState, Spec, receive, send,
+};
+use crate::child::{ChildStatus, Survivor, Tree};
 use crate::clock::{BootInstant, poll_timeout};
 use crate::exit::ExitKind;
 use crate::sys::events::{ResumeTimer, SignalReader};
 use crate::sys::{self, Change, proc};
 use crate::timing;
 
-/// How long one round of killing lasts before messages are read again, and the gap between rounds.
-const KILL_ROUND: Duration = Duration::from_millis(200);
+/// The gap between two rounds of killing.
 const KILL_ROUND_GAP: Duration = Duration::from_millis(100);
 
 /// [`KeeperProcess::reap_orphans`] does nothing this close to a deadline: against 20 busy processes it can return 75 ms
@@ -33,13 +35,10 @@ const NEAR_DEADLINE: Duration = Duration::from_millis(200);
 /// The timer's repeat interval after its deadline.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How many survivors are reported.
-const MAX_SURVIVORS: usize = 16;
-
 /// Runs the keeper in the forked child. Never returns, so nothing inherited from rlock is dropped.
-pub(super) fn run(spec: Spec, socket: OwnedFd, liveness_pipe: OwnedFd, shared: SharedState) -> ! {
+pub(super) fn run(spec: Spec, socket: OwnedFd, liveness_pipe: OwnedFd, shared: SharedState, release: Release<'_>) -> ! {
     let outcome = catch_unwind(AssertUnwindSafe(|| match KeeperProcess::new(spec, socket, liveness_pipe, shared) {
-        Some(keeper) => keeper.event_loop(),
+        Some(keeper) => keeper.event_loop(release),
         None => sys::exit_now(ExitKind::Os.number().into()),
     }));
     if outcome.is_err() {
@@ -62,6 +61,7 @@ enum FirstState {
     Ended,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct KeeperProcess {
     spec: Spec,
     rlock: Pid,
@@ -76,7 +76,13 @@ struct KeeperProcess {
     /// A pending request to start the command.
     to_spawn: Option<Environment>,
     first: Option<FirstProcess>,
+    spawned_at: Option<BootInstant>,
     is_first_stopped: bool,
+    /// The tree had a client such as ssh when it was killed, or was too large to tell.
+    may_work_elsewhere: bool,
+    /// It had one at the last survey, and when the next is due.
+    had_client: bool,
+    survey_at: Option<BootInstant>,
     tree: Tree,
     /// rlock is dead.
     is_orphaned: bool,
@@ -118,7 +124,11 @@ impl KeeperProcess {
             armed_for: None,
             to_spawn: None,
             first: None,
+            spawned_at: None,
             is_first_stopped: false,
+            may_work_elsewhere: false,
+            had_client: false,
+            survey_at: None,
             tree: Tree::below(getpid()),
             is_orphaned: false,
             has_signalled: false,
@@ -129,7 +139,7 @@ impl KeeperProcess {
         })
     }
 
-    fn event_loop(mut self) -> ! {
+    fn event_loop(mut self, release: Release<'_>) -> ! {
         loop {
             // Read messages first: rlock may be done, or may have moved the deadlines.
             self.read_instructions();
@@ -145,10 +155,23 @@ impl KeeperProcess {
             }
             self.reap_orphans();
             self.enforce_deadlines();
+            if self.is_orphaned && (self.first.is_none() || self.shared.is_empty()) {
+                self.exit_after(release);
+            }
             self.send_unsent();
             self.arm_timer();
+            self.watch_for_client();
             self.wait();
         }
+    }
+
+    /// rlock is dead and the tree is empty. Work that may go on elsewhere keeps the rest of the lease.
+    fn exit_after(&self, release: Release<'_>) -> ! {
+        if !self.may_work_elsewhere && !self.shared.lease_left().is_zero() {
+            sys::restore_priority();
+            release(self.spawned_at);
+        }
+        sys::exit_now(ExitKind::Ok.number().into())
     }
 
     fn read_instructions(&mut self) {
@@ -177,11 +200,14 @@ impl KeeperProcess {
         }
     }
 
+    fn is_near_deadline(&self) -> bool {
+        self.armed_for.is_some_and(|at| at.left() < NEAR_DEADLINE)
+    }
+
     /// Reaps at normal priority: the kernel spins until the process's last thread has finished, and at real-time
     /// priority we would starve that thread. 1,000 processes of 9 threads took 900 ms to die then, and 150 ms now.
     fn reap_orphans(&self) {
-        let is_near = self.armed_for.is_some_and(|at| at.left() < NEAR_DEADLINE);
-        if is_near || self.shared.is_empty() || !self.tree.has_dead() {
+        if self.is_near_deadline() || self.is_orphaned || self.shared.is_empty() || !self.tree.has_dead() {
             return;
         }
         sys::restore_priority();
@@ -211,6 +237,7 @@ impl KeeperProcess {
         if matches!(status, ChildStatus::Code(_)) && !sys::has_live_children() {
             self.shared.set_empty();
         }
+        self.survey_at = None;
         self.first = Some(FirstProcess { pid, state: FirstState::Ended });
         self.is_first_stopped = false;
         self.emit(KeeperEvent::Ended(status));
@@ -234,9 +261,6 @@ impl KeeperProcess {
     fn enforce_deadlines(&mut self) {
         let deadlines = self.deadlines();
         if self.first.is_none() {
-            if self.is_orphaned {
-                sys::exit_now(ExitKind::Ok.number().into());
-            }
             return;
         }
         if let Some(deadlines) = deadlines
@@ -258,25 +282,9 @@ impl KeeperProcess {
         if let KillState::InProgress(previous) = &mut self.kill {
             let previous = previous.take();
             self.kill_tree(previous.as_deref());
-        } else if is_signal_due {
-            self.signal_tree();
+        } else if let Some(published) = self.shared.deadlines().filter(|_| is_signal_due) {
+            self.signal_tree(published.kill_at);
         }
-    }
-
-    /// Call it before a signal: rlock may find the tree empty before it reads our event.
-    fn note_cut_short(&self) {
-        if sys::has_live_children() {
-            self.shared.set_cut_short();
-        }
-    }
-
-    fn signal_tree(&mut self) {
-        self.has_signalled = true;
-        self.note_cut_short();
-        let tasks = self.tree.tasks(timing::MOST_TASKS, BootInstant::now() + timing::COUNTING);
-        self.time_to_die = timing::time_to_die(tasks);
-        let survivors = capped(self.tree.signal(self.spec.signal));
-        self.emit(KeeperEvent::Signalled { left: survivors });
     }
 
     /// With `--on-lost pause`, stops or continues the tree as the deadlines demand, or decides to kill it.
@@ -303,34 +311,6 @@ impl KeeperProcess {
         if let Some(event) = pause.resume(&self.tree) {
             self.emit(KeeperEvent::Pause(event));
         }
-    }
-
-    /// One round of killing. `previous` has the survivors of the round before, if there was one.
-    fn kill_tree(&mut self, previous: Option<&[Survivor]>) {
-        self.note_cut_short();
-        let survivors = self.tree.kill(BootInstant::now() + KILL_ROUND);
-        let is_over = survivors.iter().all(|survivor| survivor.why == SurvivalReason::NotPermitted);
-        // While any process survives, the key must not pass before the lease expires.
-        if self.is_orphaned && is_over && (survivors.is_empty() || self.shared.has_lease_expired()) {
-            sys::exit_now(ExitKind::Ok.number().into());
-        }
-        if survivors.is_empty() {
-            // A frozen rlock shares our locks on claim files, and would make the owner of its claim wait for ever.
-            for fd in &self.spec.keep {
-                sys::set_file_lock(*fd, libc::F_UNLCK);
-            }
-        }
-        // Report a slow process only if it survives two rounds: most are gone by then.
-        let is_stuck = |survivor: &&Survivor| {
-            survivor.why == SurvivalReason::NotPermitted || previous.unwrap_or_default().contains(survivor)
-        };
-        let stuck = capped(survivors.iter().filter(is_stuck).cloned().collect());
-        if previous.is_none() || (!stuck.is_empty() && self.reported != stuck) {
-            self.reported.clone_from(&stuck);
-            self.emit(KeeperEvent::Killed { left: stuck });
-        }
-        self.kill =
-            if is_over && !self.is_orphaned { KillState::Done } else { KillState::InProgress(Some(capped(survivors))) };
     }
 
     fn emit(&mut self, event: KeeperEvent) {
@@ -377,7 +357,7 @@ impl KeeperProcess {
         let timeout = if matches!(self.kill, KillState::InProgress(_)) {
             Some(KILL_ROUND_GAP)
         } else if self.first.is_some() {
-            self.armed_for.map(BootInstant::left)
+            self.armed_for.into_iter().chain(self.survey_at).min().map(BootInstant::left)
         } else {
             None
         };
@@ -419,9 +399,4 @@ fn prepare() -> Result<(SignalReader, ResumeTimer), Errno> {
     let signals = SignalReader::new(&wake_ups)?;
     let timer = ResumeTimer::new()?;
     Ok((signals, timer))
-}
-
-fn capped(mut survivors: Vec<Survivor>) -> Vec<Survivor> {
-    survivors.truncate(MAX_SURVIVORS);
-    survivors
 }

@@ -16,9 +16,10 @@ const IS_PAUSED: usize = 3;
 const IS_EMPTY: usize = 4;
 const IS_SUSPENDED: usize = 5;
 const IS_CUT_SHORT: usize = 6;
+const KILLED_AT: usize = 7;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SharedState(&'static [AtomicU64; 7]);
+pub(super) struct SharedState(&'static [AtomicU64; 8]);
 
 impl SharedState {
     pub(super) fn new() -> io::Result<Self> {
@@ -35,9 +36,23 @@ impl SharedState {
         self.0[LEASE_END].store(ends_at.map_or(0, whole_ms), Ordering::SeqCst);
     }
 
-    /// Whether the lease has expired, going by the last end that rlock published.
-    pub(super) fn has_lease_expired(self) -> bool {
-        whole_ms(BootInstant::now()) >= self.0[LEASE_END].load(Ordering::SeqCst)
+    /// What is left of the lease, going by the last end that rlock published.
+    pub(super) fn lease_left(self) -> Duration {
+        self.instant(LEASE_END).map(BootInstant::left).unwrap_or_default()
+    }
+
+    /// Records by when the keeper has sent KILL to the whole tree.
+    pub(super) fn set_killed_at(self, at: BootInstant) {
+        self.0[KILLED_AT].store(whole_ms(at), Ordering::SeqCst);
+    }
+
+    pub(super) fn killed_at(self) -> Option<BootInstant> {
+        self.instant(KILLED_AT)
+    }
+
+    fn instant(self, index: usize) -> Option<BootInstant> {
+        let ms = self.0[index].load(Ordering::SeqCst);
+        (ms != 0).then(|| BootInstant::at(Duration::from_millis(ms)))
     }
 
     pub(super) fn set_paused(self, is_paused: bool) {

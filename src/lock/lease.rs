@@ -267,7 +267,11 @@ impl Lease {
     }
 
     fn kill_by_deadline(&self) -> BootInstant {
-        self.deadline.before(timing::slack(self.config.ttl, self.tasks))
+        let LeaseConfig { ttl, on_lost, .. } = self.config;
+        let slack = timing::slack(ttl, self.tasks);
+        // A tree that needs more time takes it from the grace. Without a first signal, that time is free.
+        let spare = if on_lost == OnLost::Kill { timing::grace(ttl) } else { Duration::ZERO };
+        self.deadline.before(timing::time_to_die(self.tasks).clamp(slack, slack + spare))
     }
 
     /// KILL follows after the grace, whatever later renewals say, and never later than the deadline allows.

@@ -73,6 +73,8 @@ pub struct Report {
     pub left_running: usize,
     /// The processes that rlock could not end.
     pub unkilled: Vec<i32>,
+    /// How long after the end of the lease the last KILL was sent, if it was late.
+    pub killed_late_ms: Option<u64>,
     /// The message that explains the outcome, if it needs one.
     pub why: Option<String>,
     /// The conflicting holder, as in `rlock inspect --json`.
@@ -130,6 +132,7 @@ impl Report {
             paused_ms: 0,
             left_running: 0,
             unkilled: Vec::new(),
+            killed_late_ms: None,
             why: None,
             holder: None,
             successor: None,

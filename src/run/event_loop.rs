@@ -16,17 +16,17 @@ use super::admission::Admission;
 use super::claim_events;
 use super::context::RunContext;
 use super::events::{Action, Input, Policy};
-use super::job::Job;
+use super::job::{Job, SURVIVOR_TIMEOUT};
 use super::parent::Parent;
 use super::reporter::Reporter;
 use super::supervisor::Supervisor;
-use crate::child::{Program, SurvivalReason, Survivor};
+use crate::child::Program;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::history::Cause;
 use crate::keeper::{Keeper, KeeperEvent};
 use crate::lock::handle::LockHandle;
-use crate::lock::lease::{Lease, LeaseConfig, Loss};
+use crate::lock::lease::{Lease, LeaseConfig, Loss, OnLost};
 use crate::lock::message::ClaimCommand;
 use crate::report::{PauseNotice, RunNotice};
 use crate::settings::RunSettings;
@@ -37,8 +37,6 @@ use crate::timing;
 
 /// How long the release may take once the loop itself has failed.
 const ABORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The extra time that a killed process gets before it is reported as a survivor.
-const SURVIVOR_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The resources that the loop acts on.
 pub(super) struct Resources {
@@ -102,8 +100,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             // The keeper first, because its events are ordered; then the deadline; then signals before the store, so
             // that nothing is spawned after a stop signal.
             self.read_keeper_events();
-            if self.count_at.is_some_and(|at| BootInstant::now() >= at) {
-                self.count_tree();
+            if let Some(due) = self.count_at.filter(|at| BootInstant::now() >= *at) {
+                self.count_tree(due);
                 self.read_keeper_events();
             }
             self.feed(Input::Tick);
@@ -209,10 +207,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                     self.resources.job.first = None;
                     Input::Ended(status)
                 }
-                KeeperEvent::Signalled { left } | KeeperEvent::Killed { left } => {
-                    self.reporter.cannot_stop(&left);
-                    Input::KeeperActed
-                }
+                // rlock's own KILL follows, and finds out who survives.
+                KeeperEvent::Signalled { .. } | KeeperEvent::Killed { .. } => Input::KeeperActed,
                 KeeperEvent::Gone => self.keeper_gone(),
             };
             self.feed(input);
@@ -235,9 +231,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     /// A larger tree must be killed earlier, and it may grow while no renewal succeeds.
-    fn count_tree(&mut self) {
-        if let Some(keeper) = self.keeper() {
-            let tasks = keeper.tree().tasks(timing::MOST_TASKS, BootInstant::now() + timing::COUNTING);
+    fn count_tree(&mut self, due: BootInstant) {
+        let has_time = self.kill_at().is_none_or(|at| at.left() > timing::COUNTING);
+        if let Some(keeper) = self.keeper().filter(|_| has_time) {
+            let tasks = keeper.tree().workload(due);
             self.feed(Input::TreeSize(tasks));
         }
         self.plan_count();
@@ -285,10 +282,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                     self.reporter.not_forwarded(number, &first);
                 }
             }
-            Action::SignalTree(number) => {
-                let not_permitted = self.resources.job.signal_tree(number);
-                self.reporter.cannot_stop(&not_permitted);
-            }
+            Action::SignalTree(number) => self.signal_tree(number),
             Action::KillTree { by: deadline } => return Some(self.kill_tree(deadline)),
             Action::CheckTree if self.keeper().is_some_and(|keeper| proc::has_live_child(keeper.pid())) => {}
             Action::CountSurvivors | Action::CheckTree => {
@@ -313,6 +307,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::Release { keep_until } => return self.release(keep_until),
             Action::Abandon => self.abandon(),
             Action::LeaveToKeeper => {
+                self.check_late_kill();
                 // Closing the socket tells the keeper that it is on its own.
                 self.resources.job.keeper = None;
                 self.abandon();
@@ -328,6 +323,11 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     fn deadline(&self) -> Option<BootInstant> {
         self.supervisor.lease().map(Lease::deadline)
+    }
+
+    /// When the lease demands KILL.
+    fn kill_at(&self) -> Option<BootInstant> {
+        Some(self.supervisor.lease()?.deadlines()?.kill_at)
     }
 
     fn spawn(&mut self) -> Option<Input> {
@@ -384,14 +384,28 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         was_stopped.then_some(Input::Tick)
     }
 
+    fn signal_tree(&self, number: i32) {
+        let job = &self.resources.job;
+        if !job.signal_tree(number, self.kill_at()) && self.context.outcome == ExitKind::Lost {
+            // The supervisor learns of it from the command's end.
+            job.kill_tree(BootInstant::now());
+        }
+    }
+
+    /// Says so if the command had KILL only after its lease. A paused one did no work by then.
+    fn check_late_kill(&mut self) {
+        let (Some(killed_at), Some(lease)) = (self.resources.job.killed_at(), self.supervisor.lease()) else { return };
+        let is_exempt = self.context.run.on_lost == OnLost::Warn || self.keeper().is_some_and(Keeper::has_paused);
+        if killed_at > lease.ends_at() && self.context.is_started && !is_exempt {
+            self.reporter.killed_late(self.context, killed_at.since(lease.ends_at()));
+        }
+    }
+
     fn kill_tree(&mut self, deadline: BootInstant) -> Input {
         let job = &self.resources.job;
         let mut survivors = job.kill_tree(deadline);
-        // Do not send the operator after a process that is about to die.
-        let may_be_dying =
-            |survivor: &Survivor| survivor.why == SurvivalReason::NotDead && !self.reporter.has_reported(survivor);
-        if survivors.iter().any(may_be_dying) {
-            survivors = job.kill_tree(BootInstant::now() + SURVIVOR_TIMEOUT);
+        if !survivors.iter().all(|survivor| self.reporter.has_reported(survivor)) {
+            survivors = job.lasting_survivors();
         }
         self.reporter.cannot_stop(&survivors);
         Input::Killed { all: survivors.is_empty() }
@@ -472,6 +486,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     /// The log entry goes first, so that it can travel with the final request.
     fn end_claims(&mut self, command: ClaimCommand) {
         self.end_admission();
+        self.check_late_kill();
         let exit = self.supervisor.exit();
         let has_failed = self.context.is_started && !self.context.has_succeeded(exit);
         if let Some(relay) = self.context.relay.as_mut().filter(|_| has_failed) {

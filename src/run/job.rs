@@ -2,7 +2,9 @@
 //!
 //! The event loops of `run` and `fence` share this, so that both treat signals and job control alike.
 
+use std::cell::Cell;
 use std::mem::take;
+use std::thread;
 use std::time::Duration;
 
 use nix::unistd::Pid;
@@ -17,6 +19,8 @@ use crate::sys::proc;
 
 /// How long the keeper may take to exit.
 const KEEPER_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
+/// The extra time that a killed process gets before it is reported as a survivor.
+pub(super) const SURVIVOR_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The keeper and the command, from before the start until the keeper has exited.
 pub(crate) struct Job {
@@ -27,11 +31,13 @@ pub(crate) struct Job {
     exiting_keeper: Option<Pid>,
     /// rlock was stopped with the command and has yet to read the SIGCONT that resumed it.
     has_resumed: bool,
+    /// When rlock itself sent its last KILL.
+    killed_at: Cell<Option<BootInstant>>,
 }
 
 impl Job {
     pub(crate) fn new(keeper: Keeper) -> Self {
-        Self { keeper: Some(keeper), first: None, exiting_keeper: None, has_resumed: false }
+        Self { keeper: Some(keeper), first: None, exiting_keeper: None, has_resumed: false, killed_at: Cell::new(None) }
     }
 
     /// Handles a signal that concerns only rlock, and returns any other as an input for the supervisor.
@@ -95,14 +101,38 @@ impl Job {
         self.first.is_some_and(|first| proc::is_stopped(first) || supervisor.is_paused(BootInstant::now()))
     }
 
-    /// Sends the signal to the whole tree, and returns the processes that rlock may not signal.
-    pub(crate) fn signal_tree(&self, number: i32) -> Vec<Survivor> {
-        self.keeper.as_ref().map(|keeper| keeper.tree().signal(number)).unwrap_or_default()
+    /// Sends the signal to the whole tree. Returns false if it gave up, to leave time for a KILL that is due at `kill_at`.
+    pub(crate) fn signal_tree(&self, number: i32, kill_at: Option<BootInstant>) -> bool {
+        let Some(tree) = self.keeper.as_ref().map(Keeper::tree) else { return true };
+        tree.signal_before(number, kill_at.unwrap_or(BootInstant::at(Duration::MAX))).is_some()
     }
 
     /// Kills the tree until it is empty or `deadline` has passed, and returns the survivors.
     pub(crate) fn kill_tree(&self, deadline: BootInstant) -> Vec<Survivor> {
-        self.keeper.as_ref().map(|keeper| keeper.tree().kill(deadline)).unwrap_or_default()
+        let Some(tree) = self.keeper.as_ref().map(Keeper::tree) else { return Vec::new() };
+        let is_first_kill = self.killed_at.get().is_none();
+        tree.kill_surveyed(&tree.survey(BootInstant::now()), deadline, &|at| {
+            if is_first_kill {
+                self.killed_at.set(Some(at));
+            }
+        })
+    }
+
+    /// Gives the survivors of a kill a little longer, so that nobody is sent after a process that is about to die.
+    pub(crate) fn lasting_survivors(&self) -> Vec<Survivor> {
+        let deadline = BootInstant::now() + SURVIVOR_TIMEOUT;
+        loop {
+            let survivors = self.kill_tree(deadline);
+            if survivors.is_empty() || deadline.left().is_zero() {
+                return survivors;
+            }
+            thread::sleep(SURVIVOR_TIMEOUT / 20);
+        }
+    }
+
+    /// By when every process had KILL, from rlock or from the keeper, if the tree was killed.
+    pub(crate) fn killed_at(&self) -> Option<BootInstant> {
+        self.keeper.as_ref()?.killed_at().into_iter().chain(self.killed_at.get()).min()
     }
 
     /// The number of live processes in the tree.

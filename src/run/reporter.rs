@@ -453,6 +453,11 @@ impl Reporter {
         self.reported.iter().any(|known| known.pid == survivor.pid && known.why == survivor.why)
     }
 
+    pub(super) fn killed_late(&mut self, context: &RunContext<'_>, by: Duration) {
+        self.report.killed_late_ms = Some(ms(by).max(1));
+        self.log(context, RunNotice::KilledLate(by));
+    }
+
     pub(super) fn record_left_running(&mut self, count: usize) {
         self.report.left_running = count;
     }

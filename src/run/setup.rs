@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
+use super::after_kill;
 use super::context::RunContext;
 use super::enclosing::OuterClaim;
 use super::event_loop::Resources;
@@ -94,11 +95,15 @@ pub(super) fn start(
         run.on_lost.pause_at_most().map(|at_most| PauseSpec { at_most, gates: context.members.own_descriptors() });
     let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: run.signal, keep, pause };
     let is_kept = run.keep_stderr && context.settings.store.options.log.entries > 0;
-    context.relay = is_kept.then(StderrRelay::fork).transpose()?;
-    let keeper = match &mut context.relay {
-        Some(relay) => relay.lend(|| Keeper::fork(spec))?,
-        None => Keeper::fork(spec)?,
+    let mut relay = is_kept.then(StderrRelay::fork).transpose()?;
+    let pid = std::process::id();
+    let fork = || Keeper::fork_with(spec, &|started| after_kill::release(context, pid, started));
+    let keeper = match &mut relay {
+        Some(relay) => relay.lend(fork),
+        None => fork(),
     };
+    context.relay = relay;
+    let keeper = keeper?;
     let timer = timer()?;
     let mut lock = start_workers(context, reporter, stores)?;
     // The keeper got ready while the first request was in flight.

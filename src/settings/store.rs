@@ -60,10 +60,13 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<
         TaskArgs::Acquire(_) | TaskArgs::Renew(_) => sources.in_file("wait-replicas"),
         _ => None,
     };
-    if let Some(replicas) = replicas {
+    if let Some(replicas) = &replicas {
         options.replicas = replicas.parse(|text| text.parse().ok(), "is not a number of replicas; give 0, 1, 2, …")?;
     }
-    Ok(StoreSettings { url, unconfigured, options, timeout, recovery_grace: recovery_grace(global, sources)? })
+    let is_zero = |given: Setting<'_>| given.utf8().is_ok_and(|text| text.parse() == Ok(0_u32));
+    let confirms_master = !replicas.or_else(|| sources.in_file("wait-replicas")).is_some_and(is_zero);
+    let recovery_grace = recovery_grace(global, sources)?;
+    Ok(StoreSettings { url, unconfigured, options, timeout, recovery_grace, confirms_master })
 }
 
 fn joined(hints: [Option<String>; 2]) -> Option<String> {

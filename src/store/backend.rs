@@ -108,6 +108,9 @@ pub(crate) trait Recovers {
     /// Sets how long a server that has just started or been promoted grants nothing new. Until then it is zero.
     fn set_grace(&mut self, grace: Duration);
 
+    /// Sets whether an answer counts only with evidence that it came from the current master. Until then it does.
+    fn set_confirms(&mut self, confirms: bool);
+
     /// Stops waiting for the lost holders of `key`, and keeps waiters from putting back any that they have seen so far.
     fn forget_lost(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()>;
 }

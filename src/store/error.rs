@@ -33,6 +33,9 @@ impl StoreError {
     /// Is in the text of an error about a command that the server lacks.
     pub(crate) const LACKS_COMMAND: &str = "have it enabled under its own name";
 
+    /// Begins the text of an error about an answer that may have come from a replaced master.
+    pub(crate) const UNCONFIRMED: &str = "cannot confirm the master";
+
     /// Whether a retry may succeed.
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::Indeterminate(_) | Self::Unavailable(_) | Self::HostExhausted(_))

@@ -5,6 +5,7 @@
 //! uses a new connection.
 
 mod acl;
+mod age;
 mod claim_state;
 mod client;
 mod doctor;
@@ -17,6 +18,7 @@ mod promotion;
 // Public for the simulator.
 #[doc(hidden)]
 pub mod recovery;
+mod replicas;
 mod router;
 pub mod script;
 mod url;
@@ -46,6 +48,7 @@ use crate::net::cancel::Cancel;
 use crate::timing;
 
 /// The client of one server.
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Redis {
     connector: Connector,
     cancel: Cancel,
@@ -83,6 +86,8 @@ pub(crate) struct Redis {
     scans_closed: u32,
     /// The server has refused one BLPOP for several hash slots.
     is_sharded: bool,
+    /// The script has said that it runs on a node of a cluster, for the router to take. That may be behind a proxy.
+    is_in_cluster_mode: bool,
     /// The server turned out to be older than Redis 6.0.
     is_old: bool,
     /// A waiter's last BLPOP was not answered in time.
@@ -91,6 +96,8 @@ pub(crate) struct Redis {
     warning: Option<String>,
     /// How many replicas must have a grant or a renewal.
     replicas: u32,
+    /// How many were connected when this master was last confirmed. The absence of the others is explained.
+    confirmed_with: Option<usize>,
     retention: Retention,
     round_trips: RoundTrips,
     /// The server's clock in its last reply, in milliseconds, and when that reply arrived.
@@ -121,10 +128,12 @@ impl Redis {
             redirect: None,
             scans_closed: 0,
             is_sharded: false,
+            is_in_cluster_mode: false,
             is_old: false,
             is_pop_overdue: false,
             warning: None,
             replicas: options.replicas,
+            confirmed_with: None,
             retention: options.log,
             round_trips: RoundTrips::default(),
             clock: None,

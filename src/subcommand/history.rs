@@ -60,6 +60,8 @@ struct EntryView<'a> {
     reason: Option<&'a str>,
     /// Likewise who released it, if that was not where it was acquired.
     released_by: Option<Owner>,
+    /// How long after the end of the lease the last KILL was sent, if it was late.
+    killed_late_ms: Option<u64>,
     /// The fields that a newer rlock has added.
     unknown: BTreeMap<&'a str, &'a serde_json::Value>,
     /// The claim's owner.
@@ -139,6 +141,7 @@ fn view<'a>(key: &'a str, entry: &'a LogEntry) -> EntryView<'a> {
         by: entry.by.as_deref().map(Owner::from_members),
         reason: entry.reason.as_deref(),
         released_by: entry.released_by().map(Owner::from_members),
+        killed_late_ms: entry.killed_late_ms(),
         unknown: entry.newer_fields(),
         owner: Owner::from_members(&entry.record),
     }

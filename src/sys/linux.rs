@@ -4,6 +4,7 @@ pub(crate) mod clock;
 pub(crate) mod errno;
 pub(crate) mod events;
 pub(crate) mod fs;
+pub(crate) mod pids;
 pub(crate) mod proc;
 pub(crate) mod process;
 pub(crate) mod reaper;

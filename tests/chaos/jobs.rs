@@ -3,7 +3,9 @@
 //! The commands and this harness append to one journal. `RLOCK_WORLDS` sets the number of worlds for each store, and
 //! `RLOCK_TEST_BINARY` lets an earlier release show that it breaks the laws.
 
+mod deployments;
 mod evidence;
+pub(crate) mod partitions;
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -39,7 +41,7 @@ pub(crate) fn hold_on<P: TestStore>() {
     let worlds = kit::env_number("RLOCK_WORLDS").unwrap_or(2);
     let mut tally = Tally::default();
     for (played, seed) in (1..=worlds + MOST_EXTRA_WORLDS).zip(kit::seed()..) {
-        let world = World::<P>::new();
+        let world = World::on(Fixture::<P>::new());
         let mix = world.mix();
         let plan = jobs::plan(seed, mix);
         let ends = world.play(&plan);
@@ -75,8 +77,7 @@ struct Process {
 }
 
 impl<P: TestStore> World<P> {
-    fn new() -> Self {
-        let fixture = Fixture::<P>::new();
+    fn on(fixture: Fixture<P>) -> Self {
         for program in ["save", "prune"] {
             symlink("/bin/sh", fixture.path(program)).unwrap();
         }
@@ -144,13 +145,17 @@ impl<P: TestStore> World<P> {
             Some(Fault::Lossy(seed)) => through_lossy_proxies(&self.fixture.url(), seed),
             _ => (self.fixture.url(), Vec::new()),
         };
-        let command = if job.role == Role::Freeze { self.freeze(job) } else { self.run(index, job) };
-        let works = Duration::from_millis(job.works_ms).as_secs_f64().to_string();
-        let command = command.env("RLOCK_URL", url).env("R", kit::binary()).env("WORKS", works);
+        let command = self.command(index, job).env("RLOCK_URL", url);
         let planned =
             if let Some(Fault::Killed(after)) = job.fault { Some((Signal::SIGKILL, now_ms + after)) } else { None };
         self.note(index, "launched");
         Process { index, running: command.start(), is_queued: false, planned, _proxies: proxies }
+    }
+
+    fn command(&self, index: usize, job: &Job) -> Cmd {
+        let command = if job.role == Role::Freeze { self.freeze(job) } else { self.run(index, job) };
+        let works = Duration::from_millis(job.works_ms).as_secs_f64().to_string();
+        command.env("R", kit::binary()).env("WORKS", works)
     }
 
     /// Where a claim cannot outlive its process, a run lends its own.

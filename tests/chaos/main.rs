@@ -17,7 +17,7 @@
 //! `plan.rs` is the schedule, `store.rs` the store, `world.rs` runs the schedule, `command.rs` is the command,
 //! `history.rs` checks its log, `traffic.rs` records requests, `stalls.rs` measures the machine, `checker.rs` decides
 //! whether the faults explain the rest, `planted.rs` tests the checker, and `comparison.rs` compares other wrappers.
-//! `jobs.rs` has worlds of its own, for the laws of `--once` and `--supersede`.
+//! `jobs.rs` has worlds of its own, for the laws of `--once` and `--supersede`, also in network partitions.
 //!
 //! ```sh
 //! cargo test --test chaos                                         # the tests of the checker, and six worlds
@@ -92,6 +92,7 @@ use std::sync::{LazyLock, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use jobs::partitions::{self, Kind};
 use libtest_mimic::{Arguments, Failed, Trial};
 use rlock::clock::BootInstant;
 
@@ -145,6 +146,16 @@ fn main() -> ExitCode {
         ignored("needs etcd", "the_right_job_runs_on_etcd", jobs::hold_on::<kit::Etcd>),
         ignored("needs ZooKeeper", "the_right_job_runs_on_zk", jobs::hold_on::<kit::ZooKeeper>),
         ignored("needs Consul", "the_right_job_runs_on_consul", jobs::hold_on::<kit::ConsulPrefix>),
+        ignored("needs root", "partitions_of_sentinel_break_nothing", || partitions::hold_on(Kind::Sentinel)),
+        ignored("needs root", "partitions_of_a_cluster_break_nothing", || partitions::hold_on(Kind::Cluster)),
+        ignored("long: takes a minute", "long_partitions_of_a_quorum_break_nothing", || {
+            partitions::hold_on(Kind::Quorum);
+        }),
+        ignored("long: takes a minute", "long_partitions_of_etcd_break_nothing", || partitions::hold_on(Kind::Etcd)),
+        ignored("long: takes a minute", "long_partitions_of_zk_break_nothing", || partitions::hold_on(Kind::Zk)),
+        ignored("long: takes a minute", "long_partitions_of_consul_break_nothing", || {
+            partitions::hold_on(Kind::Consul);
+        }),
     ];
     let mut arguments = Arguments::from_args();
     // The tests mostly wait.

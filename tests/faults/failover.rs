@@ -135,20 +135,14 @@ fn crowd<P: TestStore>(fixture: &Fixture<P>, options: &[&str]) -> Vec<Running> {
     (0..=WAITERS).map(start).collect()
 }
 
-/// Ends the holder's command; all must succeed, one at a time, in order and with growing tokens. Up to `most_refused`
-/// may give up instead because a replica acknowledged their grant too late.
-fn is_served_in_order<P: TestStore>(fixture: &Fixture<P>, mut runs: Vec<Running>, most_refused: usize) {
+/// Ends the holder's command; all must succeed, one at a time, in order and with growing tokens.
+fn is_served_in_order<P: TestStore>(fixture: &Fixture<P>, mut runs: Vec<Running>) {
     assert!(!runs[0].is_over(), "{:?}", runs.remove(0).done());
     assert_eq!(fixture.lines("served").len(), 1);
     fixture.go();
-    let mut served = Vec::new();
-    for (at, done) in runs.into_iter().map(Running::done).enumerate() {
-        if done.stderr.contains("acknowledged the lock in time") && at - served.len() < most_refused {
-            done.code(69);
-        } else {
-            done.code(0);
-            served.push(at);
-        }
+    let served: Vec<_> = (0..runs.len()).collect();
+    for run in runs {
+        run.done().code(0);
     }
     let pair = |line: &String| {
         line.split_once(' ').map(|(at, token)| (at.parse::<usize>().unwrap(), token.parse::<u64>().unwrap()))
@@ -165,7 +159,7 @@ fn renews_on(master: &Server) {
     until("the lease is renewed there", || value().is_some_and(|now| now != inherited));
 }
 
-fn a_replicated_lock_survives<P: Replicated>(fault: Fault, replicas: &str, most_refused: usize) {
+fn a_replicated_lock_survives<P: Replicated>(fault: Fault, replicas: &str) {
     let mut fixture = P::fixture();
     // A stall while the waiters start must not cause a failover of its own.
     let usual_timeout = fixture.store.set_failure_timeout("15000");
@@ -173,17 +167,14 @@ fn a_replicated_lock_survives<P: Replicated>(fault: Fault, replicas: &str, most_
     fixture.store.nodes()[0].await_replicas(2);
     fixture.store.set_failure_timeout(&usual_timeout);
     renews_on(fixture.store.inject(fault));
-    is_served_in_order(&fixture, runs, most_refused);
+    is_served_in_order(&fixture, runs);
 }
 
 /// The price of asynchronous replication, as docs/redis-recovery.md describes it.
 fn an_unreplicated_lock_is_granted_twice<P: Replicated>() {
     let mut fixture = P::fixture();
     fixture.store.nodes()[0].cut_replicas();
-    fixture
-        .run("job", &["-q", "--wait-replicas", "1", "--", "touch", "ran"])
-        .done()
-        .assert_message(69, &["0 of the 1 replicas"]);
+    fixture.run("b", &["-q", "--wait-replicas", "1", "--store-timeout=1.5", "--", "touch", "ran"]).done().code(69);
     let first =
         fixture.holder("job", &["--ttl", "10m", "--", "sh", "-c", DETECTS_OVERLAP, "sh", "first", EXITS_ON_TERM]);
     let pid = fixture.written("pid");
@@ -243,31 +234,28 @@ fn both(sentinel: impl FnOnce() + Send, cluster: impl FnOnce()) {
     });
 }
 
-/// Each stall of a replica turns away the waiter whose grant it delays.
-const STALLS: usize = 3;
-
-fn survives(fault: Fault, replicas: &str, most_refused: usize) {
+fn survives(fault: Fault, replicas: &str) {
     both(
-        || a_replicated_lock_survives::<Sentinel>(fault, replicas, most_refused),
-        || a_replicated_lock_survives::<Cluster>(fault, replicas, most_refused),
+        || a_replicated_lock_survives::<Sentinel>(fault, replicas),
+        || a_replicated_lock_survives::<Cluster>(fault, replicas),
     );
 }
 
 #[test]
 #[ignore = "slow: takes 10 s"]
 fn a_planned_failover_keeps_the_holder_and_the_queue() {
-    survives(Fault::Planned, "1", STALLS);
+    survives(Fault::Planned, "1");
 }
 
 #[test]
 fn a_killed_master_leaves_the_holder_and_the_queue() {
-    survives(Fault::Killed, "1", STALLS);
+    survives(Fault::Killed, "1");
 }
 
 #[test]
 #[ignore = "slow: takes 10 s"]
 fn a_partitioned_master_is_abandoned_with_the_queue_intact() {
-    survives(Fault::Partitioned, "1", STALLS);
+    survives(Fault::Partitioned, "1");
 }
 
 #[test]
@@ -280,8 +268,8 @@ fn without_wait_replicas_a_failover_can_grant_a_lock_twice() {
 #[ignore = "long: takes minutes"]
 fn long_a_replicated_lock_survives_every_failover() {
     for fault in [Fault::Planned, Fault::Killed, Fault::Frozen, Fault::Partitioned] {
-        survives(fault, "0", 0);
-        survives(fault, "1", 0);
+        survives(fault, "0");
+        survives(fault, "1");
     }
 }
 
@@ -315,7 +303,7 @@ fn resharding_keeps_the_holder_and_the_queue() {
     // The last migration stays open, so the key passes by ASK.
     let migration = fixture.store.migrate("job", 2, 0);
     migration.remaining().iter().for_each(|name| migration.carry(name));
-    is_served_in_order(&fixture, runs, 0);
+    is_served_in_order(&fixture, runs);
 }
 
 #[test]

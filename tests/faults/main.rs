@@ -11,6 +11,8 @@ type Fixture = kit::Fixture<kit::Redis>;
 mod costs;
 /// Sentinel and Cluster: masters that are replaced, and slots that move, under running commands.
 mod failover;
+/// What the keeper releases after rlock is killed, and kills that come late.
+mod killed;
 /// Requests that arrive after their sender has given up.
 mod late_requests;
 /// Cut off from the server: both ways or one, for longer and for less than the tolerance.
@@ -19,8 +21,12 @@ mod partition;
 mod quorum;
 /// A Redis that loses locks, under rlock's defaults: holders reclaim them before anything new is granted.
 mod recovery;
+/// Sentinel and Cluster: what confirms a master while replicas or sentinels are away.
+mod replicas;
 /// A server that is flushed, restarted, frozen, full or demoted, or whose ACLs change.
 mod server_faults;
+/// A quorum's new servers, whose clocks are stepped.
+mod sit_out;
 
 /// Runs the cases side by side, since they mostly wait.
 fn in_parallel<T: Send>(cases: impl IntoIterator<Item = T>, test: impl Fn(T) + Sync) {

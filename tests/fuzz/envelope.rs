@@ -54,7 +54,7 @@ proptest! {
     #[test]
     fn any_other_reply_is_passed_on(word in mutated(Just(b"recovery".to_vec())), rest in vec(value(), 6..9)) {
         let has_numbers = rest[1..4].iter().all(|value| matches!(value, Value::Int(_)));
-        let is_envelope = word == b"recovery" && rest.len() == 7 && has_numbers;
+        let is_envelope = word == b"recovery" && rest.len() >= 7 && has_numbers;
         let reply = Value::Array([&rest[..1], &[Value::BulkString(word)], &rest[1..]].concat());
         let (envelope, inner) = Envelope::open(&reply);
         prop_assert_eq!(inner, if is_envelope { &rest[0] } else { &reply });

@@ -100,13 +100,13 @@ impl<'a, P: TestStore> Limited<'a, P> {
         self.rlock(&format!("release {claim}")).done().code(79);
     }
 
-    /// `doctor` sees enough to judge, and asks for no further permission but that for tracking, which is optional.
+    /// `doctor` sees enough to judge, and asks for no further permission but the optional ones, in a note.
     fn satisfies_doctor(&self) {
         let mut report = self.rlock("doctor --json -k job:a").done().json().remove(0);
         report["findings"]
             .as_array_mut()
             .unwrap()
-            .retain(|one| one["check"] != "tracking" || one["severity"] != "note");
+            .retain(|one| one["check"] != "tracking" && one["check"] != "partition" || one["severity"] != "note");
         assert!(report["complete"] == true && !report.to_string().contains("ACL SETUSER"), "{report}");
     }
 }

@@ -25,6 +25,10 @@ static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
     Path::new(String::from_utf8(done.stdout).unwrap().trim_end()).join("consul")
 });
 
+pub fn consul_program() -> &'static str {
+    PROGRAM.to_str().unwrap()
+}
+
 /// One server, killed on drop.
 pub struct ConsulAgent {
     pub(crate) process: Option<Killed>,

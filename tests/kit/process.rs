@@ -172,6 +172,20 @@ impl Running {
         children(&self.pid().to_string()).remove(0)
     }
 
+    /// Kills rlock and leaves its claims in the store, as the failure of its host would. The keeper releases nothing
+    /// whose claim file is closed, and killing it too would be a race.
+    pub fn crash(&self) {
+        let pid = self.pid().to_string();
+        freeze_server(&pid);
+        for fd in fs::read_dir(format!("/proc/{pid}/fd")).unwrap().flatten() {
+            if fs::read_link(fd.path()).is_ok_and(|path| path.parent() == Some(Path::new("/dev/shm"))) {
+                // A folder of the local store may be there too, and refuses this.
+                let _ = fs::File::create(fd.path());
+            }
+        }
+        self.signal(Signal::SIGKILL);
+    }
+
     /// Waits until stderr has text or is closed, and leaves it unread. A store shows a renewal before rlock has read
     /// the reply, and a run whose command ends in between says nothing about it.
     #[track_caller]

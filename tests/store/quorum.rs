@@ -79,7 +79,8 @@ fn no_schedule_breaks_the_laws() {
     let redis = &mut server.connect();
     let source = script::SOURCE
         .replace("redis.call('TIME')", "{ 0, ARGV[#ARGV] }")
-        .replace("redis.pcall('INFO', 'server')", "'uptime_in_seconds:' .. ARGV[#ARGV - 1]");
+        .replace("redis.pcall('INFO', 'server')", "'run_id:1 uptime_in_seconds:' .. ARGV[#ARGV - 1]")
+        .replace("redis.pcall('MEMORY', 'MALLOC-STATS')", "ARGV[#ARGV - 2]");
     let sha: &String = &redis::cmd("SCRIPT").arg("LOAD").arg(source).query(redis).unwrap();
     let first = kit::seed();
     let count = kit::env_number("RLOCK_SEEDS").unwrap_or(50);
@@ -244,7 +245,10 @@ impl World<'_> {
         let (op, ballot) = &message.broadcast;
         let uptime = self.now.since_boot().as_secs() - started.since_boot().as_secs();
         let call = Call::of_ballot(key, op, ballot).logging(Retention { entries: 0, ..Retention::default() }, None);
-        let call = call.with(&uptime).with(&us(self.now.since_boot() + *ahead));
+        let has_jemalloc = self.seed.is_multiple_of(2);
+        let stats =
+            if has_jemalloc { format!("\nuptime: {}", self.now.since(*started).as_nanos()) } else { String::new() };
+        let call = call.with(&stats).with(&uptime).with(&us(self.now.since_boot() + *ahead));
         // The reply of a server that sits out is no answer.
         let reply = script::read(op, &call.command("EVALSHA", self.sha).query(self.redis).unwrap());
         if matches!(op, Op::Drop { .. }) {

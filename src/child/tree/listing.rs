@@ -1,12 +1,36 @@
-//! Signals a process that was listed a moment ago, without hitting a later owner of its pid.
+//! Lists processes, and signals one that was listed a moment ago without hitting a later owner of its pid.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
+use std::io;
 
 use nix::unistd::Pid;
 
 use super::SurvivalReason;
 use crate::sys::proc;
 use crate::sys::reaper::ProcessHandle;
+
+/// Reads the kernel's list of a process's children.
+pub(super) type ListChildren = fn(Pid) -> io::Result<Vec<Pid>>;
+
+/// Finds children, in a snapshot of all processes if the kernel does not list them.
+pub(super) enum Children {
+    Kernel(ListChildren),
+    Snapshot(io::Result<HashMap<Pid, Vec<Pid>>>),
+}
+
+impl Children {
+    pub(super) fn new(list: ListChildren) -> Self {
+        if proc::has_children_files() { Self::Kernel(list) } else { Self::Snapshot(proc::all_by_parent()) }
+    }
+
+    pub(super) fn of(&self, parent: Pid) -> io::Result<Vec<Pid>> {
+        match self {
+            Self::Kernel(list) => list(parent),
+            Self::Snapshot(Ok(all)) => Ok(all.get(&parent).cloned().unwrap_or_default()),
+            Self::Snapshot(Err(error)) => Err(error.kind().into()),
+        }
+    }
+}
 
 /// The pids that a scan of a tree has found, and those where it began.
 pub(super) struct TreeListing(HashSet<Pid>);

@@ -9,6 +9,7 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout, getpid, read};
 
+use super::kill::SURVEY_EVERY;
 use super::{FirstProcess, FirstState, KeeperProcess};
 use crate::child::Tree;
 use crate::clock::BootInstant;
@@ -40,6 +41,8 @@ impl KeeperProcess {
         // With 20 busy processes on each of two CPUs, 600 sleepers woke up to 75 ms late, which is all the time that a
         // killed tree has; at this priority, 0.1 ms. Without the privilege, our latency depends on the load.
         let _ = sys::raise_priority();
+        self.spawned_at = Some(BootInstant::now());
+        self.survey_at = (!self.shared.lease_left().is_zero()).then(|| BootInstant::now() + SURVEY_EVERY);
         self.close_inherited(&reader);
         self.first = Some(FirstProcess { pid, state: FirstState::Starting(reader) });
         self.tree = Tree::below(getpid()).keeping([pid]);
@@ -77,6 +80,7 @@ impl KeeperProcess {
             Err(Errno::EAGAIN | Errno::EINTR) => {}
             Ok(length) if length == errno.len() => {
                 self.first = None;
+                self.spawned_at = None;
                 self.emit(KeeperEvent::NotStarted { errno: i32::from_ne_bytes(errno) });
             }
             // The exec succeeded, or the child was killed before it.

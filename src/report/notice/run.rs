@@ -33,6 +33,7 @@ pub enum RunNotice<'a> {
     KeeperGone { is_spawned: bool },
     ThreadGone { is_held: bool },
     Outlived(&'a [i32]),
+    KilledLate(Duration),
     AdopterCannotKeep,
     AdopterCannotSupersede,
     AdoptersStopped(i32),
@@ -75,6 +76,7 @@ impl RunNotice<'_> {
             Self::ThreadGone { is_held: true } => {
                 "rlock can no longer renew the lease; the command will be stopped before the lease expires".into()
             }
+            Self::KilledLate(by) => killed_late(by),
             Self::Outlived(pids) => format!(
                 "the key stays held, and its lease renewed, until these processes have ended; as a user who may \
                  signal them: kill -9 {}",
@@ -180,4 +182,12 @@ fn clock_jumped(store: &str, ms: i64) -> String {
     };
     let by = short(Duration::from_millis(ms.unsigned_abs()));
     format!("the clock of {store} was set {way} by at least {by}: {effect}; check its time service")
+}
+
+fn killed_late(by: Duration) -> String {
+    format!(
+        "the last KILL was sent {} after the lease had ended, so the command may have run beside the next holder; this \
+         host was overloaded or suspended: give a longer --ttl",
+        short(by)
+    )
 }

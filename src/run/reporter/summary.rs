@@ -31,6 +31,7 @@ impl Reporter {
         };
         let signal = if let Exit::Signal(number) = exit { Some(number) } else { self.report.signal };
         entry = entry.with_signal(signal).with_stderr(context.stderr.as_deref());
+        entry = entry.with_killed_late_ms(self.report.killed_late_ms);
         let is_revoked = self.status_at_loss.as_ref().is_some_and(|status| status.revocation.is_some());
         if outcome == ExitKind::Lost && is_revoked {
             entry.result = Some(RunResult::ForceReleased);

@@ -1,5 +1,6 @@
 //! The requests of Consul's HTTP API, and what their failures mean.
 
+pub(super) mod sessions;
 mod throttle;
 
 use std::time::Duration;
@@ -60,6 +61,7 @@ struct TxnError {
 }
 
 /// The connection to one of the URL's agents.
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Client {
     pub(super) url: ConsulUrl,
     pub(super) options: Options,
@@ -73,6 +75,8 @@ pub(super) struct Client {
     pub(super) throttle: Throttle,
     /// The requests serve a claim that holds, so they do not back off.
     pub(super) is_urgent: bool,
+    /// The ACL token may not use or register [`sessions::NODE`].
+    pub(super) is_node_denied: bool,
 }
 
 impl Client {
@@ -90,6 +94,7 @@ impl Client {
             is_for_records: false,
             throttle: Throttle::default(),
             is_urgent: false,
+            is_node_denied: false,
         }
     }
 
@@ -347,44 +352,5 @@ impl Client {
             (_, Some(error)) if is_race(&error.what) => Commit::Conflict,
             (_, error) => return Err(self.failure(409, error.map_or("", |error| &error.what))),
         })
-    }
-
-    /// Returns the new session's id. If it `deletes`, its end deletes the keys that it has locked.
-    pub(super) fn create_session(
-        &mut self,
-        dir: &str,
-        ttl: Duration,
-        delay: Duration,
-        deletes: bool,
-        deadline: BootInstant,
-    ) -> StoreResult<String> {
-        let mut session = json!({
-            "Name": format!("rlock at '{}', pid {}", dir.trim_end_matches('/'), std::process::id()),
-            "TTL": format!("{}ms", ms(ttl.max(self.url.least_ttl))),
-            "LockDelay": format!("{}ms", ms(delay)),
-            "Behavior": if deletes { "delete" } else { "release" },
-            // A failing health check would end the session before the holder's deadline.
-            "Checks": [], "NodeChecks": [],
-        });
-        if let Some(node) = &self.url.node {
-            session["Node"] = node.as_str().into();
-        }
-        let created: Value = self.put("session/create", &session.to_string(), deadline)?.unwrap_or_default();
-        created["ID"].as_str().map(Into::into).ok_or_else(|| self.failure(200, ""))
-    }
-
-    /// Returns false if the session has ended.
-    pub(super) fn renew_session(&mut self, session: &str, deadline: BootInstant) -> StoreResult<bool> {
-        Ok(self.put::<[Value; 1]>(&format!("session/renew/{session}"), "", deadline)?.is_some())
-    }
-
-    /// Ends a session that locks nothing. A refusal is no error: an operator may lack the permission for another
-    /// host's node, and with ACLs Consul 1.7 objects to a session that has ended already.
-    pub(super) fn destroy_session(&mut self, session: &str, deadline: BootInstant) -> StoreResult<()> {
-        let response = self.send("PUT", (&format!("session/destroy/{session}"), ""), "", deadline)?;
-        if response.status == 403 || String::from_utf8_lossy(&response.body).contains("Unknown session") {
-            return Ok(());
-        }
-        self.parse::<Value>(&response).map(drop)
     }
 }

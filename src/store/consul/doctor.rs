@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::Consul;
+use super::client::sessions::NODE;
 use super::client::{Client, TTLS_TO_EXPIRY};
 use super::url::{ConsulUrl, LONGEST_DELAY};
 use crate::clock::BootInstant;
@@ -28,6 +29,14 @@ pub(super) fn diagnose(
     let client = &mut store.client;
     let mut report = DoctorReport { findings: servers(client, request_timeout)?, ..DoctorReport::default() };
     report.findings.push(lock_delay(&client.url, request.ttl));
+    if client.is_node_denied {
+        let what = format!("this ACL token cannot put its sessions on the node {NODE}");
+        let why = "when an agent leaves the cluster, the commands that began there are stopped (79)";
+        let fix = format!(
+            r#"add to its policy: node "{NODE}" {{ policy = "write" }} session "{NODE}" {{ policy = "write" }}"#
+        );
+        report.findings.push(Finding::note("session", what, why, fix));
+    }
     let mut clusters = Vec::new();
     for host in &client.url.endpoints.hosts {
         let mut one = client.url.clone();

@@ -123,7 +123,8 @@ impl BackendUrl for QuorumUrl {
         // The servers' users and databases may differ.
         let lines: Result<BTreeSet<_>, _> =
             self.servers.iter().map(|url| url.acl(pattern, subcommands, options)).collect();
-        Ok(Vec::from_iter(lines?).join("\n"))
+        let steady_age = if self.max_ttl.is_some() { " '+memory|malloc-stats'" } else { "" };
+        Ok(lines?.into_iter().map(|line| line + steady_age).collect::<Vec<_>>().join("\n"))
     }
 
     fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {

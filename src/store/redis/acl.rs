@@ -89,8 +89,20 @@ pub(super) fn command(
     names.extend(listed_in(PROTECTIONS, is_wanted));
     names.extend((options.replicas > 0 && names.contains("eval")).then_some("wait"));
     names.extend(routing.split_whitespace());
+    if names.contains("eval") {
+        names.extend(for_confirmation(routing));
+    }
     names.extend((db != 0).then_some("select"));
     Ok(format!("ACL SETUSER {} {} {}", quoted(user.unwrap_or("USER")), glob_rule(glob), grants(names)))
+}
+
+/// The commands with which a master is confirmed quickly, where `routing` finds it. Each subcommand works without them.
+pub(super) fn for_confirmation(routing: &str) -> &'static [&'static str] {
+    match routing {
+        rights::ROLE => &["wait"],
+        rights::CLUSTER => &["wait", "cluster|nodes"],
+        _ => &[],
+    }
 }
 
 /// The rules that allow these commands, quoted for a shell.

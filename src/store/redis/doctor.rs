@@ -3,6 +3,7 @@
 pub(super) mod failover;
 pub(super) mod findings;
 mod losses;
+mod partitions;
 pub(super) mod probe;
 pub(super) mod survey;
 
@@ -16,7 +17,7 @@ use super::acl::rights::Purpose;
 use super::client::connection::Connection;
 use super::client::errors::{self, Obstacle};
 use super::client::reply::{items, text};
-use super::{Redis, acl, inspect};
+use super::{Redis, acl, age, inspect};
 use crate::clock::{self, BootInstant, ms};
 use crate::key::Key;
 use crate::store::doctor::Offset;
@@ -51,6 +52,14 @@ impl Redis {
         self.try_commands(&mut survey, key, usage, step)?;
         if survey.replicas() > Some(0) {
             survey.lacks_wait = self.attempt(&probe::sample("wait", key), step)? == Err(Obstacle::Lacking);
+        }
+        for name in acl::for_confirmation(usage.routing.filter(|_| usage.confirms).unwrap_or_default()) {
+            let obstacle = self.attempt(&probe::sample(name, key), step)?.err();
+            survey.confirmation_obstacles.extend(obstacle.map(|found| (*name, found)));
+        }
+        if usage.request.sit_out.is_some_and(|time| !time.is_zero()) {
+            let stats = self.attempt(&age::query(), step)?;
+            survey.steady_age = Some(stats.and_then(|stats| age::steady(&stats).ok_or(Obstacle::Lacking)));
         }
         survey.script_info = self.try_script_info(&survey, key, step)?;
         survey.tracking = self.try_tracking(step)?;

@@ -175,6 +175,7 @@ impl Redis {
             return Err(error);
         }
         let (envelope, inner) = Envelope::open(value);
+        self.is_in_cluster_mode |= Envelope::is_from_cluster(value);
         let reply = script::read(op, inner).map_err(|what| StoreError::Config(format!("{}: {what}", self.name())))?;
         self.clock = Some((reply.now_ms, BootInstant::now()));
         Ok((envelope, reply, script::detail(inner)))
@@ -208,29 +209,6 @@ impl Redis {
                     .post_and_close(&[call.by_name(), call.by_text()].map(|form| form.get_packed_command()).concat());
             }
         }
-    }
-
-    /// Waits until enough replicas have acknowledged this connection's writes.
-    pub(super) fn replicate(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
-        if self.replicas == 0 {
-            return Ok(());
-        }
-        // WAIT covers only its own connection's writes: on a new connection it would succeed at once.
-        let Some(connection) = self.connection.take().filter(|connection| !connection.is_stale()) else {
-            let what = "closed the connection before its replicas acknowledged the lock";
-            return Err(StoreError::Indeterminate(format!("{} {what}", self.name())));
-        };
-        let needed = self.replicas;
-        let reply_margin = self.reply_margin();
-        let have: u32 = self.request_on(connection, (Purpose::Replicate, Some(key)), deadline, &mut |connection| {
-            // A timeout of zero would block forever.
-            cmd("WAIT").arg(needed).arg(ms(deadline.left().saturating_sub(reply_margin)).max(1)).query(connection)
-        })?;
-        if have >= needed {
-            return Ok(());
-        }
-        let what = format!("{have} of the {needed} replicas of --wait-replicas acknowledged the lock in time");
-        Err(StoreError::NotReplicated(format!("{}: {what}; check the replicas", self.name())))
     }
 }
 

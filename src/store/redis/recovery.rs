@@ -109,12 +109,9 @@ pub struct Envelope {
 impl Envelope {
     /// Splits a reply into its envelope and the operation's reply. Any other value is passed on as it is.
     pub fn open(reply: &Value) -> (Self, &Value) {
-        // A recent promotion adds two fields.
-        let fields = match items(reply) {
-            [fields @ .., _, _] if fields.len() == 8 => fields,
-            fields => fields,
-        };
-        let [inner, tag, Value::Int(put_off), Value::Int(awaited), Value::Int(reclaim), pins, own, unwoken] = fields
+        // The server's mode follows, and two fields about a recent promotion.
+        let [inner, tag, Value::Int(put_off), Value::Int(awaited), Value::Int(reclaim), pins, own, unwoken, ..] =
+            items(reply)
         else {
             return (Self::default(), reply);
         };
@@ -135,6 +132,11 @@ impl Envelope {
             unwoken: text(unwoken).unwrap_or_default().split(' ').filter_map(ClaimId::parse).collect(),
         };
         (envelope, inner)
+    }
+
+    /// Whether the script's `reply` says that the server is in cluster mode.
+    pub(super) fn is_from_cluster(reply: &Value) -> bool {
+        items(reply).get(8).and_then(text).as_deref() == Some("cluster")
     }
 }
 

@@ -1,5 +1,6 @@
 //! The Redis store: sends each request to the master that has its key, and follows when that changes.
 
+mod confirm;
 mod direct;
 mod discovery;
 mod doctor;
@@ -8,11 +9,14 @@ mod search;
 mod store;
 pub(super) mod topology;
 pub(super) mod url;
+mod vote;
 mod wait;
 
+use std::collections::HashMap;
 use std::mem;
 use std::time::Duration;
 
+use self::confirm::{Doubt, Subject};
 use self::discovery::Discovery;
 use self::topology::{Redirect, Topology, slot};
 use self::url::Deployment;
@@ -31,19 +35,19 @@ use crate::store::{Options, StoreError, StoreResult};
 const TRUSTED: Duration = Duration::from_millis(500);
 /// The most that silent sentinels delay a request to a master that works.
 const LONGEST_CHECK: Duration = Duration::from_millis(250);
-/// How long a new master may be short of replicas: a failover points them at it one by one, and a full
-/// resynchronisation starts only after `repl-diskless-sync-delay`, 5 s by default.
-const SETTLING: Duration = Duration::from_secs(10);
 /// The pause before each try of one request, in milliseconds. The first redirect is followed at once; more mean that a
 /// slot is on the move, which usually takes milliseconds.
 const PAUSES_MS: [u64; 6] = [0, 0, 10, 20, 40, 80];
 
 /// A store on the masters of a [`Deployment`].
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct Router {
     /// The URL for messages. It stays the same when a server turns out to be part of a cluster.
     name: String,
     /// The URL names one server, and nothing has shown that there are others.
     is_direct: bool,
+    /// That server is in cluster mode, and has been asked for the others.
+    has_sought_cluster: bool,
     deployment: Deployment,
     options: Options,
     grace: Duration,
@@ -58,8 +62,9 @@ struct Router {
     is_failing_over: bool,
     /// A claim without a process was requested, which could not reclaim a grant from a master that is being replaced.
     queries_all: bool,
-    /// When the masters last changed.
-    switched: Option<BootInstant>,
+    /// An answer counts only with evidence that it came from the current master.
+    confirms: bool,
+    doubts: HashMap<Subject, Doubt>,
     /// The masters that were used, the most recent first.
     nodes: Vec<Redis>,
 }
@@ -80,6 +85,7 @@ impl Router {
         Self {
             name: deployment.to_string(),
             is_direct: false,
+            has_sought_cluster: false,
             deployment,
             options,
             grace: Duration::ZERO,
@@ -90,7 +96,8 @@ impl Router {
             trust: Trust::Usual,
             is_failing_over: false,
             queries_all: false,
-            switched: None,
+            confirms: true,
+            doubts: HashMap::new(),
             nodes: Vec::new(),
         }
     }
@@ -121,20 +128,22 @@ impl Router {
         &mut self.nodes[0]
     }
 
+    fn discovery(&mut self) -> StoreResult<&mut Discovery> {
+        let discovery = self.discovery.take().map_or_else(|| Discovery::new(&self.deployment, &self.options), Ok)?;
+        Ok(self.discovery.insert(discovery))
+    }
+
     /// Asks for the topology, and adopts it unless its epoch is below `least_epoch`.
     fn refresh(&mut self, least_epoch: u64, deadline: BootInstant) -> StoreResult<()> {
-        let discovery = self.discovery.take().map_or_else(|| Discovery::new(&self.deployment, &self.options), Ok)?;
-        let found = self.discovery.insert(discovery).topology(self.queries_all, &self.cancel, deadline);
+        let queries_all = self.queries_all;
+        let cancel = self.cancel.clone();
+        let found = self.discovery()?.topology(queries_all, &cancel, deadline);
         if !matches!(found, Err(StoreError::Cancelled)) {
             self.checked = BootInstant::now();
         }
         let found = found?;
         if found.epoch >= least_epoch {
-            let old = self.topology.masters();
             let new = found.masters();
-            if old.iter().any(|master| !new.contains(master)) {
-                self.switched = Some(BootInstant::now());
-            }
             // The most recent node stays, without its connections: its successor inherits its round trip.
             let is_master = |node: &Redis| new.contains(&node.connector.url.endpoint);
             let others = self.nodes.split_off(self.nodes.len().min(1));
@@ -199,7 +208,7 @@ impl Router {
         deadline: BootInstant,
         mut send: impl FnMut(&mut Redis) -> StoreResult<T>,
     ) -> StoreResult<T> {
-        if let Some(reply) = self.try_directly(&mut send) {
+        if let Some(reply) = self.try_directly(deadline, &mut send) {
             return reply;
         }
         let slot = slot(key);
@@ -226,14 +235,13 @@ impl Router {
                 (StoreError::Unavailable(_), Some(Redirect::Moved(target))) => {
                     self.topology.assign(slot, target.clone());
                     master = target;
-                    self.switched = Some(BootInstant::now());
                 }
                 (StoreError::Unavailable(_), Some(_)) => {}
                 (error @ (StoreError::Unavailable(_) | StoreError::NotReplicated(_)), _) => {
                     self.trust = Trust::Suspect;
                     let current = self.locate(slot, deadline)?;
                     if current == master {
-                        return Err(error);
+                        return Err(worth_a_retry(error));
                     }
                     master = current;
                 }
@@ -254,17 +262,16 @@ impl Router {
         Err(StoreError::Unavailable(format!("{} is temporarily unavailable: {what}", self.name)))
     }
 
-    /// A new master's lack of replicas is worth a retry, or every failover would turn waiters away.
-    fn transient_after_failover(&self, error: StoreError) -> StoreError {
-        let is_settling = self.switched.is_some_and(|at| BootInstant::now() < at + SETTLING);
-        match error {
-            StoreError::NotReplicated(text) if is_settling => StoreError::Indeterminate(text),
-            error => error,
-        }
-    }
-
     /// Closes a connection to a sentinel, which matters less than one to the master. Returns false if there is none.
     fn free_descriptor(&mut self) -> bool {
         self.discovery.as_mut().is_some_and(Discovery::close_one)
+    }
+}
+
+/// A master that is short of replicas may be about to be replaced, or may just have been promoted.
+fn worth_a_retry(error: StoreError) -> StoreError {
+    match error {
+        StoreError::NotReplicated(text) => StoreError::Indeterminate(text),
+        error => error,
     }
 }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use redis::{Arg, Cmd, Value};
 
+use super::age::AGE_KEY;
 use super::client::reply::{items, text};
 use super::layout::{ONCE_KEY, RECOVERY_KEYS, digits};
 use crate::claim::{
@@ -31,7 +32,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "e80a411afa9983b375f921313685e5a7be505b7e";
+pub const SHA1: &str = "3b7ef1a01aa5ac579bf5876b1252c5b625d3a8d3";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
@@ -93,6 +94,7 @@ impl Call {
     /// The call for one server of a quorum.
     pub fn of_ballot(key: &Key, op: &Op, ballot: &Ballot) -> Self {
         let mut call = Self::of(key, op);
+        call.keys.push(side_key(key, AGE_KEY));
         call.keys.push(side_key(key, &format!("step:{}", op.id())));
         call.args[0] = format!("{} {} {} {}", call.args[0], ballot.attempt, ms(ballot.sit_out), ms(ballot.waited));
         call

@@ -32,7 +32,7 @@ pub(super) struct EventLoop<'a> {
     logger: &'a Logger,
     /// The keeper has yet to report how the first process ended, and that still matters.
     awaits_keeper: bool,
-    has_signalled_tree: bool,
+    has_named_survivors: bool,
     /// Why the command was not run, or was killed. It replaces the exit.
     error: Option<Error>,
     exit: Option<Exit>,
@@ -55,7 +55,7 @@ impl<'a> EventLoop<'a> {
             supervisor: Supervisor::without_lease(GRACE),
             logger,
             awaits_keeper: false,
-            has_signalled_tree: false,
+            has_named_survivors: false,
             error: None,
             exit: None,
         })
@@ -178,13 +178,15 @@ impl<'a> EventLoop<'a> {
             Action::StopSelf(number) => {
                 self.job.suspend(number, &self.supervisor, || ());
             }
-            Action::SignalTree(number) => self.signal_tree(number),
+            Action::SignalTree(number) => {
+                self.job.signal_tree(number, None);
+            }
             Action::KillTree { by: deadline } => self.kill_tree(deadline),
             Action::CountSurvivors | Action::CheckTree => self.feed(Input::Survivors(self.job.count())),
             // The kernel releases the lock when the last descriptor closes.
             Action::GiveUp | Action::Release { .. } => self.feed(Input::Released),
             Action::Finish(exit) => self.exit = Some(exit),
-            // The rest concerns a lease or an option of `run`, or repeats the line of `signal_tree`.
+            // The rest concerns a lease or an option of `run`, or repeats the line of `kill_tree`.
             _ => {}
         }
     }
@@ -198,21 +200,15 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    fn signal_tree(&mut self, number: i32) {
-        self.has_signalled_tree = true;
-        let not_permitted = self.job.signal_tree(number);
-        if !not_permitted.is_empty() {
-            self.logger.log(&Notice::CannotStop(&not_permitted));
-        }
-    }
-
     fn kill_tree(&mut self, deadline: BootInstant) {
         self.awaits_keeper = false;
-        // Only the first signal names the processes that rlock may not stop.
-        if !self.has_signalled_tree {
-            self.signal_tree(libc::SIGKILL);
+        if !self.job.kill_tree(deadline).is_empty() && !self.has_named_survivors {
+            let survivors = self.job.lasting_survivors();
+            self.has_named_survivors = !survivors.is_empty();
+            if self.has_named_survivors {
+                self.logger.log(&Notice::CannotStop(&survivors));
+            }
         }
-        self.job.kill_tree(deadline);
         // A kill that runs out of time may have missed a process; the count cannot.
         self.feed(Input::Killed { all: self.job.count() == 0 });
     }

@@ -107,7 +107,8 @@ fn details(entry: &LogEntry, owner: &Owner) -> String {
     let build = owner.build.map(|build| format!("build {build}{}", if owner.again { " (--again)" } else { "" }));
     let slot = owner.slot.map(|slot| format!("slot {slot}"));
     let by = revoked_by(entry).or_else(|| Some(format!("by {}", Owner::from_members(entry.released_by()?).shown())));
-    let details: Vec<String> = [outcome, code, signal, cause, token, slot, build, once, unproven, by]
+    let late = entry.killed_late_ms().map(|late_ms| format!("killed {} late", short_ms(late_ms)));
+    let details: Vec<String> = [outcome, code, signal, late, cause, token, slot, build, once, unproven, by]
         .into_iter()
         .flatten()
         .chain(unknown)

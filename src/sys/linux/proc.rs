@@ -95,6 +95,11 @@ impl Stat {
         Some(Self { comm, state, flags, parent, threads, caught })
     }
 
+    /// Whether its main thread has a processor, or waits for one.
+    pub(crate) fn is_running(&self) -> bool {
+        self.state == b'R'
+    }
+
     /// A process whose main thread has exited shows as a zombie although its other threads still run.
     pub(crate) fn is_dead(&self) -> bool {
         self.state == b'Z' && self.threads <= 1

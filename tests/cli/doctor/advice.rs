@@ -193,24 +193,23 @@ fn under_sentinel_jobs_outlive_the_master() {
     let mut place = Sentinel::with_failover();
     operator.url = place.url();
     assert_eq!(operator.follow_all(place.servers(), &["CONFIG SET ", "give --ttl", "give --wait-replicas"]), "");
-    assert_eq!([&operator.options["--ttl"], &operator.options["--wait-replicas"]], ["20s", "1"]);
+    assert_eq!((&*operator.options["--ttl"], operator.options.get("--wait-replicas")), ("20s", None));
     operator.jobs_survive(|| fail_over(place.servers_mut(), &[1, 2]));
 }
 
 #[test]
 #[ignore = "slow: takes 11 s"]
-fn under_sentinel_a_master_that_is_cut_off_stops_granting() {
+fn under_sentinel_jobs_leave_a_master_that_is_cut_off() {
     let mut operator = Operator::new("30s");
     let place = Sentinel::with_failover();
     operator.url = place.url();
-    assert_eq!(operator.follow_all(place.servers(), &["CONFIG SET "]), "replication");
+    assert_eq!(operator.follow_all(place.servers(), &["CONFIG SET "]), "");
     operator.jobs_survive(|| {
         place.partition();
         until("a replica is promoted", || place.servers()[1..].iter().find(|server| server.is_master()))
     });
-    // Redis 6 exempts scripts, as the advice says.
-    let code = if Server::is_redis_6() { 0 } else { 69 };
-    at(&place.servers()[0].url(), "run -k other --store-timeout 1s true").done().code(code);
+    operator.rlock("acquire -k other").done().code(0);
+    assert!(!place.servers()[0].query::<bool>(&["EXISTS", "other"]));
 }
 
 /// Three masters with one replica each.

@@ -75,7 +75,8 @@ fn in_a_cluster() {
     place.servers()[3..].iter().for_each(synced);
     let options = "--wait-replicas 1 --ttl 24h";
     assert_eq!(roles(&finds(&url, options, 0, "(replication) (redundancy)")), "mmmrrr");
-    finds(&url, "", 1, "replication (redundancy) (failover_time)");
+    finds(&url, "", 0, "(replication) (redundancy) (failover_time)");
+    finds(&url, "--wait-replicas 0", 1, "replication min_replicas (redundancy) (failover_time)");
     assert_eq!(roles(&finds(&place.servers()[0].url(), options, 0, "(replication) (redundancy)")), "mmmrrr");
     each_rule_suffices(&url, place.servers());
 

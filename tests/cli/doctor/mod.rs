@@ -110,7 +110,7 @@ fn replicas_are_weighed_against_wait_replicas() {
     );
     finds(&master.url(), "--wait-replicas 1", 0, "(replication)");
     paste(&master, "CONFIG SET min-replicas-to-write 1");
-    finds(&master.url(), "", 1, "replication (min_replicas)");
+    finds(&master.url(), "", 1, "replication min_replicas (min_replicas)");
     finds(&replica.url(), "", 1, "role");
     paste(&master, "CONFIG SET min-replicas-to-write 2");
     // Redis 6 exempts scripts from that setting.

@@ -83,7 +83,7 @@ fn a_cluster_behind_one_name() {
         master.await_replicas(1);
     }
     let url = format!("rediss://localhost:{}?tls-ca={}", cluster.servers()[0].port(), certificates.path("ca.pem"));
-    works(&serving(url, (cluster, certificates)), "persistence replication (maintenance) (redundancy)");
+    works(&serving(url, (cluster, certificates)), "persistence (replication) (maintenance) (redundancy)");
 }
 
 /// `ElastiCache` Serverless.

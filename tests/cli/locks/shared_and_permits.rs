@@ -196,7 +196,7 @@ fn a_killed_holder_frees_its_permit_and_no_other() {
     let [lives, dies] = ["lives", "dies"].map(|name| enter(&fixture, name, &["--permits=2", "--ttl=2s"]));
     let _next = start(&fixture, "next", &["--permits=2"]);
     fixture.waiting("job", 1);
-    dies.signal(Signal::SIGKILL);
+    dies.crash();
     fixture.written("next");
     assert!(!kit::is_alive(&fixture.written("dies")));
     fixture.run("job", &["-n", "--permits=2", "true"]).done().code(75);

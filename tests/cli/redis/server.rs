@@ -495,8 +495,7 @@ fn a_clock_that_is_set_back_keeps_nobody_out_for_longer_than_a_ttl() {
     let run = fixture.run("job", &["--ttl", "3s", "--", "sh", "-c", line]).start();
     let pid = fixture.written("pid");
     fixture.server().set_clock(-300_000);
-    // This ends rlock and its command; the keeper then has nothing left to do.
-    run.signal(Signal::SIGKILL);
+    run.crash();
     dies(&pid);
     // A dead waiter at the head costs its heartbeat, not the size of the clock step.
     let waiter = fixture.waiter("job", 1, &["-q", "--", "true"]);

@@ -141,3 +141,26 @@ fn after_a_stop_signal_the_key_is_held_until_unkillable_processes_exit() {
     assert_printed(&fixture, &["not ours to signal", KEPT]);
     assert!(!fixture.is_held("job"));
 }
+
+/// Passes TERM on to a process of root, as sudo does.
+const RELAY: &str = r#"exec ./setuid sh -pc 'trap "kill \$!" TERM
+    setpriv --reuid=0 sh -c "echo \$\$ > privileged; exec sleep 100" & wait'"#;
+
+#[test]
+#[ignore = "needs root"]
+fn a_relay_gets_term_before_kill_and_what_it_stops_is_not_named() {
+    for on_lost in [None, Some("kill"), Some("terminate")] {
+        let fixture = Fixture::new();
+        let run = run(&fixture, &["--ttl=1h", "--on-lost", on_lost.unwrap_or("kill")], RELAY);
+        let privileged = privileged(&fixture);
+        if on_lost.is_some() {
+            fixture.rlock(["force-release", "--yes", "-w30", "job"]).done().code(0);
+            run.done().code(79);
+            assert_printed(&fixture, &["force-release"]);
+        } else {
+            run.signal(Signal::SIGKILL);
+        }
+        fixture.freed("job");
+        assert!(!is_alive(&privileged), "{on_lost:?}");
+    }
+}

@@ -58,24 +58,23 @@ fn dies_before_the_key_passes(fixture: &Fixture, tree: &Tree, id: ClaimId) {
 #[test]
 fn when_rlock_is_killed_its_tree_is_dead_within_100_ms_and_then_the_next_runs() {
     let fixture = Fixture::new();
-    let tree = Tree::start(&fixture, &["--ttl", "3s"], &stubborn_tree());
+    let tree = Tree::start(&fixture, &["--ttl", "1h"], &stubborn_tree());
     let pids = tree.pids.join(" ");
     let next = format!(
         "for pid in {pids}; do grep -qs '^State:.[^ZX]' /proc/$pid/status && echo overlap; done; echo next > next"
     );
     let next = fixture.waiter("job", 1, &["--", "sh", "-c", &next]);
     let killed = BootInstant::now();
-    let left = fixture.left("job");
     tree.run.signal(Signal::SIGKILL);
     tree.is_dead_within(Duration::from_millis(100));
     fixture.written("next");
     let took = BootInstant::now().since(killed);
-    if Fixture::detects_death() {
-        assert!(took < allowed(Duration::from_secs(1)), "it ran only after {took:?}");
-    } else {
-        assert!(took + Duration::from_millis(50) >= left, "it ran before the lease ended");
-    }
+    assert!(took < allowed(Duration::from_secs(1)), "it ran only after {took:?}");
     next.done().code(0);
+    let history = fixture.rlock(["history", "--json", "job"]).done().json();
+    let mut results: Vec<_> = history.iter().filter_map(|entry| entry["result"].as_str()).collect();
+    results.sort_unstable();
+    assert_eq!(results, ["lost", "succeeded"]);
 }
 
 #[test]
@@ -232,7 +231,9 @@ fn after_a_suspend_beyond_the_lease_the_tree_ends_at_once() {
         assert!(tree.pids.iter().all(|pid| is_alive(pid)), "they were not suspended");
         drop(suspended);
         tree.is_dead_within(Duration::from_millis(500));
-        tree.run.done().assert_message(79, &["`job`", "lease"]);
+        let stderr = tree.run.done().code(79).stderr;
+        let [lost, late] = stderr.lines().collect::<Vec<_>>()[..] else { panic!("{stderr}") };
+        assert!(lost.contains("`job`: the lease is lost") && late.contains("after the lease had ended"), "{stderr}");
         assert!(!fixture.is_held("job") && !is_alive(&keeper));
     }
 }

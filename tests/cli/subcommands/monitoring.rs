@@ -64,7 +64,11 @@ fn round(fixture: &Fixture) {
     for signal in [Signal::SIGSTOP, Signal::SIGKILL] {
         let holders = hold("3s");
         for holder in &holders {
-            holder.signal(signal);
+            if signal == Signal::SIGKILL {
+                holder.crash();
+            } else {
+                holder.signal(signal);
+            }
         }
         end(start("run -k k# true"), 0);
         if signal == Signal::SIGSTOP {

@@ -44,6 +44,8 @@ pub enum Fault {
     Stalled,
     /// Requests and replies are lost, as this seed decides.
     Lossy(u64),
+    /// Its host is cut off from the majority of the servers.
+    CutOff,
 }
 
 /// A command line, and what befalls it.

@@ -91,3 +91,25 @@ fn doctor_finds_a_second_datacenter_in_the_url() {
         assert_eq!(report.contains("different datacenters"), has_two, "{report}");
     }
 }
+
+#[test]
+#[ignore = "needs Consul"]
+fn with_several_agents_a_session_has_a_node_of_its_own_if_the_token_allows_that() {
+    let acl = json!({"enabled": true, "default_policy": "deny", "tokens": {"master": CONSUL_ROOT}});
+    let agent = ConsulAgent::with(&json!({"primary_datacenter": "dc1", "acl": acl}));
+    let second = kit::Proxy::before(agent.port);
+    let url = kit::consul_url(&[agent.port, second.port()], "");
+    let advised = r#"key_prefix "" { policy = "write" } session_prefix "" { policy = "write" }"#;
+    for (name, more) in [("old", ""), ("new", r#"node "rlock-sessions" { policy = "write" }"#)] {
+        let policy = json!({"Name": name, "Rules": format!("{advised} {more}")}).to_string();
+        until("ACLs are ready", || agent.try_call("PUT", "acl/policy", &policy, kit::PATIENCE));
+        let token = agent.call("PUT", "acl/token", &json!({"Policies": [{"Name": name}]}).to_string());
+        let rlock = |args: &[&str]| {
+            kit::rlock(args).env("RLOCK_URL", &url).env("CONSUL_HTTP_TOKEN", token["SecretID"].as_str().unwrap()).done()
+        };
+        rlock(&["acquire", "-k", name]).code(0);
+        let sessions = agent.call("GET", "session/node/rlock-sessions", "");
+        assert_eq!(sessions.as_array().map_or(0, Vec::len), usize::from(name == "new"));
+        assert_eq!(rlock(&["doctor"]).stdout.contains("rlock-sessions"), name == "old");
+    }
+}

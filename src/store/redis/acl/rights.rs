@@ -108,8 +108,9 @@ mod tests {
     fn the_rule_names_what_the_scripts_call() {
         for (source, names, beside) in [(script::SOURCE, SCRIPT, ""), (foreign::REMOVE, REMOVAL, "eval")] {
             let calls = source.split("call('").skip(1).filter_map(|rest| rest.split('\'').next());
-            // Locks work without INFO, except on a quorum, which says so itself.
-            let called: BTreeSet<_> = calls.filter(|name| *name != "INFO").map(str::to_ascii_lowercase).collect();
+            // Locks work without MEMORY. They do without INFO, except on a quorum, which says so itself.
+            let called: BTreeSet<_> =
+                calls.filter(|name| !["INFO", "MEMORY"].contains(name)).map(str::to_ascii_lowercase).collect();
             let named: BTreeSet<_> = names.split_whitespace().filter(|name| *name != beside).map(Into::into).collect();
             assert_eq!(called, named);
         }

@@ -54,7 +54,7 @@ fn slow_failover(server: &Survey, setting: &str, request: &DoctorRequest) -> Opt
     let survived_ms = ms(timing::survived_outage(request.ttl, request.grace, None));
     let [takes, ttl, survived] = [takes_ms, ms(request.ttl), survived_ms].map(short_ms);
     let what = format!("a failover takes about {takes}, and a ttl of {ttl} survives an outage of {survived}");
-    let why = "when a master fails, commands may be stopped (79); no two run at once";
+    let why = "when a master fails, commands may be stopped (79)";
     let fix = match ttl_surviving(takes_ms.saturating_mul(HEADROOM), request) {
         Some(ttl) => format!("give --ttl {ttl}s and --store-timeout {ttl}s or more; or lower {setting}"),
         None => format!("lower {setting}"),
@@ -99,6 +99,11 @@ fn sentinel_count(sentinel: &Survey, named: usize) -> Option<Finding> {
         let what = format!("a failover needs {needed} of {all} sentinels");
         let why = "if one is lost together with the master, no lock can be taken until somebody intervenes";
         return Some(Finding::problem("sentinels", what, why, "run three or more, with a quorum below their number"));
+    }
+    if quorum <= all / 2 {
+        let what = format!("{quorum} of {all} sentinels can begin a failover");
+        let why = "a master can be replaced while the others vouch for it, and its latest grants be lost";
+        return Some(Finding::problem("sentinels", what, why, format!("raise their quorum to {needed}")));
     }
     let what = format!("the URL names {named} of {all} sentinels");
     let why = "rlock asks only those, and sentinels that are cut off still name the old master";
@@ -153,7 +158,8 @@ mod tests {
             ("", ""),
             ("quorum:3", "a failover needs 3 of 3 sentinels"),
             ("quorum:1 num-other-sentinels:1", "a failover needs 2 of 2 sentinels"),
-            ("num-other-sentinels:4", "the URL names 3 of 5 sentinels"),
+            ("quorum:1", "1 of 3 sentinels can begin a failover"),
+            ("quorum:3 num-other-sentinels:4", "the URL names 3 of 5 sentinels"),
             ("port:2", "the sentinels name different masters: a:1, a:2"),
             ("down-after-milliseconds:30000", "a failover takes about 32s, and a ttl of 30s survives an outage of 12s"),
         ] {

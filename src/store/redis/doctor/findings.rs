@@ -21,6 +21,8 @@ pub(in crate::store::redis) struct Usage<'a> {
     pub(in crate::store::redis) user: Option<String>,
     /// `--wait-replicas`.
     pub(in crate::store::redis) replicas: u32,
+    /// That is not 0 by choice.
+    pub(in crate::store::redis) confirms: bool,
     /// `--recovery-grace`.
     pub(in crate::store::redis) recovery_grace: Duration,
     /// The commands with which rlock finds the master; `None` if the URL names this very server.
@@ -28,6 +30,11 @@ pub(in crate::store::redis) struct Usage<'a> {
 }
 
 impl Usage<'_> {
+    /// Whether an answer counts only with evidence that it came from the current master.
+    pub(super) fn confirms_master(&self) -> bool {
+        self.confirms && self.routing.is_some()
+    }
+
     pub(in crate::store::redis) fn grant(&self, rules: &str) -> String {
         format!("ACL SETUSER {} {rules}", quoted(self.user.as_deref().unwrap_or("default")))
     }
@@ -78,6 +85,11 @@ impl Survey {
             self.eviction(usage),
             self.replication(usage),
             if usage.request.sit_out.is_none() { self.split_brain(usage) } else { None },
+            self.replicas()
+                .filter(|_| usage.request.sit_out.is_none())
+                .and_then(|have| self.demands_every_replica(have)),
+            self.confirmation(usage),
+            sit_out.and_then(|_| self.steady_clock(usage)),
             self.memory(usage),
             self.clients(),
             self.encryption(),
@@ -194,7 +206,8 @@ impl Survey {
 
     fn restart(&self, sit_out: Duration) -> Option<Finding> {
         // As in `vote.lua`, the uptime may be a second too large.
-        let uptime = Duration::from_secs(self.number("uptime_in_seconds")?.saturating_sub(1));
+        let by_wall_clock = || Some(Duration::from_secs(self.number("uptime_in_seconds")?.saturating_sub(1)));
+        let uptime = self.steady_age.and_then(Result::ok).or_else(by_wall_clock)?;
         let what = format!("the server started less than {} ago", short(sit_out));
         let why = "it has no vote until the leases that it may have forgotten are over";
         (uptime < sit_out)
@@ -268,7 +281,14 @@ mod tests {
     /// The names of the findings; notes are in parentheses.
     fn found(survey: &Survey, replicas: u32, grace_seconds: u64) -> String {
         let recovery_grace = Duration::from_secs(grace_seconds);
-        let usage = Usage { request: &DoctorRequest::example(), user: None, replicas, recovery_grace, routing: None };
+        let usage = Usage {
+            request: &DoctorRequest::example(),
+            user: None,
+            replicas,
+            confirms: true,
+            recovery_grace,
+            routing: None,
+        };
         let name = |one: &Finding| if one.is_problem { one.check.into() } else { format!("({})", one.check) };
         survey.diagnose(&usage).findings.iter().map(name).collect::<Vec<_>>().join(" ")
     }
@@ -290,10 +310,10 @@ mod tests {
             ("connected_clients:89", 0, ""),
             ("connected_clients:90", 0, "clients"),
             ("connected_slaves:2", 0, "replication min_replicas"),
-            ("connected_slaves:2,min_slaves_good_slaves:2", 0, "replication"),
+            ("connected_slaves:2,min_slaves_good_slaves:2", 0, "replication min_replicas"),
             ("connected_slaves:2", 1, "(replication)"),
             ("connected_slaves:2", 2, "(replication)"),
-            ("connected_slaves:1,min_slaves_good_slaves:1", 0, "replication (min_replicas)"),
+            ("connected_slaves:1,min_slaves_good_slaves:1", 0, "replication min_replicas (min_replicas)"),
             ("connected_slaves:2,min_slaves_good_slaves:2,min-replicas-to-write:2", 1, "(replication) (min_replicas)"),
             ("connected_slaves:2", 3, "replication"),
         ] {

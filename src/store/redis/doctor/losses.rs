@@ -146,6 +146,12 @@ impl Survey {
             let what = format!("--wait-replicas is {awaited}, which needs every replica");
             let why = "after a failover, or while a replica is down, commands are stopped (79) and none starts (69)";
             Finding::note("replication", what, why, format!("add a replica; or {fewer}"))
+        } else if usage.confirms_master() {
+            let what = "grants go on while a replica is down or lags";
+            self.loss(
+                usage,
+                Finding::note("replication", what, why, "use fencing tokens, in case that one is promoted"),
+            )
         } else if awaited == 0 {
             let fix = match have {
                 _ if self.lacks_wait => "use fencing tokens, since the server has no WAIT for --wait-replicas",
@@ -159,21 +165,6 @@ impl Survey {
             let fix = "use fencing tokens, in case another replica is promoted than the ones that had a grant";
             self.loss(usage, Finding::note("replication", what, why, fix))
         })
-    }
-
-    /// With `--wait-replicas`, a master without its replicas confirms nothing anyway. In a cluster, one that is cut off
-    /// stops by itself.
-    pub(super) fn split_brain(&self, usage: &Usage<'_>) -> Option<Finding> {
-        let have = self.replicas()?;
-        if self.least_replicas() > 0 {
-            return self.demands_every_replica(have);
-        }
-        let why = "a master that is cut off goes on granting and renewing after a replica has replaced it";
-        let set = self.set("min-replicas-to-write 1");
-        let set = format!("{set}, also on the replicas (Redis 6 exempts scripts, and needs --wait-replicas)");
-        let fix = if have == 1 { format!("add a second replica, and only then {set}") } else { set };
-        let is_open = have > 0 && usage.replicas == 0 && self.mode() != Some("cluster");
-        is_open.then(|| Finding::problem("min_replicas", "min-replicas-to-write is off", why, fix))
     }
 
     /// The finding about a master that has `have` replicas, or about one of those: its setting counts once it is

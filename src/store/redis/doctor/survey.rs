@@ -36,6 +36,10 @@ pub(in crate::store::redis) struct Survey {
     pub(in crate::store::redis) script_info: Option<Obstacle>,
     /// What keeps a connection from tracking keys.
     pub(in crate::store::redis) tracking: Option<Obstacle>,
+    /// In a quorum: its age on a clock that is never stepped.
+    pub(in crate::store::redis) steady_age: Option<Result<Duration, Obstacle>>,
+    /// The commands that would confirm a master sooner, and cannot be used.
+    pub(in crate::store::redis) confirmation_obstacles: BTreeMap<&'static str, Obstacle>,
     /// The commands that cannot be used.
     pub(in crate::store::redis) obstacles: BTreeMap<&'static str, Obstacle>,
     /// Why a permitted write failed.

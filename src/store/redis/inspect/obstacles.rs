@@ -9,6 +9,7 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::age;
 use crate::store::redis::client::reads::{malformed, read};
 use crate::store::redis::client::reply::text;
 use crate::store::redis::layout::side_key;
@@ -67,14 +68,20 @@ impl Redis {
         Ok(grace.into_iter().chain(build).collect())
     }
 
-    /// The uptime is a difference of whole seconds, so it may be up to one too large.
     pub(in crate::store::redis) fn uptime(
         &mut self,
         key: &Key,
         deadline: BootInstant,
     ) -> StoreResult<Option<Duration>> {
-        let seconds = self.info(key, deadline)?.field::<i64>("uptime_in_seconds");
-        Ok(seconds.map(|seconds| Duration::from_secs(seconds.max(1).unsigned_abs() - 1)))
+        let info = self.info(key, deadline)?;
+        let commands = [age::query(), cmd("GET").arg(side_key(key, age::AGE_KEY)).clone(), cmd("TIME")];
+        let replies = self.follow_up(key, &commands, deadline);
+        let stored =
+            || age::stored(&text(replies.get(1)?)?, &info.field::<String>("run_id")?, super::now(replies.get(2)?)?);
+        // It is a difference of whole seconds, so it may be up to one too large.
+        let by_wall_clock =
+            || Some(Duration::from_secs(info.field::<i64>("uptime_in_seconds")?.max(1).unsigned_abs() - 1));
+        Ok(replies.first().and_then(age::steady).or_else(stored).or_else(by_wall_clock))
     }
 
     fn grace_of(

@@ -397,12 +397,14 @@ do
     end
     local left = awaited_left()
     local awaited = (reply[1] == 'waiting' or reply[1] == 'busy') and left or 0
+    -- A client must know of a cluster before it relies on a node. One that renews with a token has been told.
+    local may_be_first = ARGV[1] == 'ask' and reply[1] ~= 'waiting' or ARGV[1] == 'renew' and ARGV[7] == ''
     -- With the nested reply first, Redis 6.2 sends all of it in one write. A second write fails if the client has left,
     -- and the server then discards the release that the client sent last.
     local own = leased and leased.text or ''
     return {
       reply, 'recovery', put_off, awaited, reclaim, has_pins and 1 or 0, own, table.concat(unwoken, ' '),
-      server.recent_promotion(),
+      may_be_first and server.mode() or '', server.recent_promotion(),
     }
   end
 end

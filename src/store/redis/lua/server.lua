@@ -62,6 +62,10 @@ do
     return math.max(server.began() + GRACE - now, LEAST_GRACE_LEFT)
   end
 
+  function server.mode()
+    return info('server', 'redis_mode') or info('server', 'server_mode')
+  end
+
   function server.evicts_keys_with_ttl()
     return string.find(info('memory', 'maxmemory_policy') or '', '^volatile') ~= nil
   end

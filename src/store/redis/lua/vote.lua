@@ -2,7 +2,8 @@
 -- The end of the script: what a server does as one of a quorum. store/quorum.rs describes the protocol.
 --
 -- ARGV[1] is the operation and its ballot: the try (0: none), sit_out_ms and waited_ms. The last key is the claim's
--- `step`: 2n after the write-back of try n, 2n + 1 after its undo. It tells a late request from a current one.
+-- `step`: 2n after the write-back of try n, 2n + 1 after its undo. It tells a late request from a current one. The key
+-- before it is `age`: a run id, how long that process had been up, and when that was.
 
 local name, try, sit_out, waited = string.match(ARGV[1], '^(%a+) (%d+) (%d+) (%d+)$')
 try = tonumber(try)
@@ -10,14 +11,37 @@ sit_out = tonumber(sit_out)
 local STEP = KEYS[#KEYS]
 local step = tonumber(redis.call('GET', STEP) or 0) or 0
 
+-- INFO's uptime follows every step of the wall clock. jemalloc's does not, but takes milliseconds to read.
+local function steady_age()
+  local stats = redis.pcall('MEMORY', 'MALLOC-STATS')
+  local ns = type(stats) == 'string' and string.match(stats, '\nuptime: (%d+)')
+  return ns and math.floor(tonumber(ns) / 1000000)
+end
+
+-- How long the server has been up. The wall clock only says when to look again, and never makes it younger.
+local function age_of(run, uptime)
+  local AGE = KEYS[#KEYS - 1]
+  local seen, age, at = string.match(redis.call('GET', AGE) or '', '^(%x+) (%d+) (%d+)$')
+  if seen ~= run then
+    -- The uptime is a difference of whole seconds, so it may be up to one too large.
+    age = steady_age() or math.max(uptime - 1, 0) * SECOND
+  elseif tonumber(age) >= sit_out then
+    return tonumber(age)
+  else
+    age = age + math.max(now - at, 0)
+    age = age >= sit_out and steady_age() or age
+  end
+  redis.call('SET', AGE, run .. ' ' .. int(age) .. ' ' .. int(now), 'PX', DAY)
+  return age
+end
+
 if sit_out > 0 then
   local info = redis.pcall('INFO', 'server')
   local uptime = type(info) == 'string' and tonumber(string.match(info, 'uptime_in_seconds:(%-?%d+)'))
   if not uptime then
     return { 'ageless', now, type(info) == 'table' and info.err or '' }
   end
-  -- The uptime is a difference of whole seconds, so it may be up to one too large.
-  local left = sit_out - (uptime - 1) * SECOND
+  local left = sit_out - age_of(string.match(info, 'run_id:(%x+)') or '', uptime)
   if left > 0 then
     return { 'young', now, left }
   end

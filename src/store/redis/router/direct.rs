@@ -2,6 +2,7 @@
 //!
 //! A cluster of one master is left at the URL's address: the one that it announces may be unreachable from here.
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -89,9 +90,10 @@ impl Router {
         self.node(&self.deployment.data.endpoint.clone())
     }
 
-    /// Runs `send` on the one server; `None` if there are several, as a redirect may have just shown.
+    /// Runs `send` on the one server; `None` if there are several, as a redirect or the reply may have just shown.
     pub(super) fn try_directly<T>(
         &mut self,
+        deadline: BootInstant,
         send: &mut impl FnMut(&mut Redis) -> StoreResult<T>,
     ) -> Option<StoreResult<T>> {
         if !self.is_direct {
@@ -100,7 +102,32 @@ impl Router {
         let node = self.named_node();
         let reply = send(node);
         self.is_direct = reply.is_ok() || node.redirect.is_none();
+        if reply.is_ok()
+            && let Err(error) = self.seek_cluster(deadline)
+        {
+            // The request itself was carried out.
+            return Some(Err(if error == StoreError::Cancelled {
+                error
+            } else {
+                StoreError::Indeterminate(error.to_string())
+            }));
+        }
         self.is_direct.then_some(reply)
+    }
+
+    /// A node that has the key sends no redirect, but only its cluster can confirm that it is still a master.
+    fn seek_cluster(&mut self, deadline: BootInstant) -> StoreResult<()> {
+        if !mem::take(&mut self.nodes[0].is_in_cluster_mode) || !self.confirms || self.has_sought_cluster {
+            return Ok(());
+        }
+        if self.is_named_node_in_cluster(deadline.left())?
+            && self.join_cluster(deadline.left())?.is_ok()
+            && !self.is_direct
+        {
+            self.topology = Topology::default();
+        }
+        self.has_sought_cluster = true;
+        Ok(())
     }
 
     /// Whether the server says that it is in cluster mode.

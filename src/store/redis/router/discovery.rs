@@ -12,12 +12,12 @@ use super::topology::Topology;
 use super::url::Deployment;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
-use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::errors::{self, Obstacle};
 use crate::store::redis::client::peer::Peer;
 use crate::store::redis::client::reads::malformed;
+use crate::store::redis::{Redis, RedisUrl};
 use crate::store::{Options, StoreError, StoreResult};
 
 /// How long to wait for an answer before one more server is asked. It doubles each time, so that on a slow link not
@@ -27,6 +27,9 @@ const HEAD_START: Duration = Duration::from_millis(10);
 const STRAGGLERS: Duration = Duration::from_millis(100);
 /// How often the store's cancel is checked: a channel cannot be polled together with it.
 const CANCEL_CHECK: Duration = Duration::from_millis(5);
+
+/// A request to one server.
+type Query<'a, T> = &'a (dyn Fn(&mut Redis) -> StoreResult<T> + Sync);
 
 /// The servers that know the topology.
 pub(super) struct Discovery {
@@ -42,9 +45,14 @@ pub(super) struct Discovery {
 
 impl Discovery {
     pub(super) fn new(deployment: &Deployment, options: &Options) -> StoreResult<Self> {
+        Self::of(deployment.seeds.clone(), deployment, options)
+    }
+
+    /// Asks `seeds` in place of the servers in the URL.
+    pub(super) fn of(seeds: Vec<RedisUrl>, deployment: &Deployment, options: &Options) -> StoreResult<Self> {
         let stop = Cancel::new().map_err(|err| exhausted(deployment, &err, "-n"))?;
         let options = deployment.seed_options(options);
-        let peers = deployment.seeds.iter().map(|seed| Redis::new(seed.clone(), &options, stop.clone())).collect();
+        let peers = seeds.into_iter().map(|seed| Redis::new(seed, &options, stop.clone())).collect();
         Ok(Self { deployment: deployment.clone(), options, peers, epoch: 0, stop })
     }
 
@@ -59,8 +67,10 @@ impl Discovery {
     ) -> StoreResult<Topology> {
         let is_cluster = self.deployment.service.is_none();
         let needed = if is_cluster { 1 } else { self.peers.len() / 2 + 1 };
-        let (mut views, errors) =
-            self.query_peers(if queries_all && !is_cluster { self.peers.len() } else { needed }, cancel, deadline);
+        let wanted = if queries_all && !is_cluster { self.peers.len() } else { needed };
+        let service = self.deployment.service.clone();
+        let query = |peer: &mut Redis| query_topology(peer, service.as_deref(), deadline);
+        let (mut views, errors) = self.query_peers(wanted, STRAGGLERS, &query, cancel, deadline);
         // A minority must not lead back to a replaced master.
         if views.len() < needed {
             views.retain(|view| view.epoch >= self.epoch);
@@ -86,6 +96,24 @@ impl Discovery {
         Ok(newest)
     }
 
+    /// Succeeds once `ask` has, on `needed` servers.
+    pub(super) fn poll(
+        &mut self,
+        needed: usize,
+        ask: Query<'_, ()>,
+        cancel: &Cancel,
+        deadline: BootInstant,
+    ) -> StoreResult<()> {
+        let (votes, errors) = self.query_peers(needed, deadline.left(), ask, cancel, deadline);
+        if votes.len() >= needed {
+            return Ok(());
+        }
+        if cancel.is_fired() {
+            return Err(StoreError::Cancelled);
+        }
+        Err(errors.into_iter().next().unwrap_or_else(|| self.failure(Vec::new())))
+    }
+
     /// Closes one of the kept connections. Returns false if there is none.
     pub(super) fn close_one(&mut self) -> bool {
         let Some(peer) = self.peers.iter_mut().rfind(|peer| peer.connection.is_some()) else { return false };
@@ -93,13 +121,15 @@ impl Discovery {
         true
     }
 
-    /// Asks until `needed` servers have answered, each on its own thread.
-    fn query_peers(
+    /// Asks until `needed` servers have answered, each on its own thread, or for `stragglers` after the first answer.
+    fn query_peers<T: Send>(
         &mut self,
         needed: usize,
+        stragglers: Duration,
+        query: Query<'_, T>,
         cancel: &Cancel,
         deadline: BootInstant,
-    ) -> (Vec<Topology>, Vec<StoreError>) {
+    ) -> (Vec<T>, Vec<StoreError>) {
         let mut views = Vec::new();
         let mut errors = Vec::new();
         let deployment = &self.deployment;
@@ -125,14 +155,14 @@ impl Discovery {
                 for peer in idle.by_ref().take(more) {
                     let sender = sender.clone();
                     let query = move || {
-                        let _ = sender.send(query_topology(peer, deployment.service.as_deref(), deadline));
+                        let _ = sender.send(query(peer));
                     };
                     let spawned = thread::Builder::new().name("discovery".into()).spawn_scoped(scope, query);
                     errors.extend(spawned.err().map(|err| exhausted(deployment, &err, "-u and -v")));
                 }
                 match replies.recv_timeout(CANCEL_CHECK) {
                     Ok(Ok(view)) => {
-                        end.get_or_insert(BootInstant::now() + STRAGGLERS);
+                        end.get_or_insert(BootInstant::now() + stragglers);
                         views.push(view);
                     }
                     Ok(Err(error)) => errors.push(error),
@@ -168,7 +198,7 @@ fn exhausted(name: &Deployment, err: &io::Error, limits: &str) -> StoreError {
 }
 
 /// Asks a sentinel about `service`, or a cluster node about its slots.
-fn query_topology(peer: &mut Redis, service: Option<&str>, deadline: BootInstant) -> StoreResult<Topology> {
+pub(super) fn query_topology(peer: &mut Redis, service: Option<&str>, deadline: BootInstant) -> StoreResult<Topology> {
     let name = peer.name();
     let sender = peer.connector.url.endpoint.clone();
     let mut detail = String::new();

@@ -20,7 +20,14 @@ use crate::store::redis::url::RedisUrl;
 impl Router {
     pub(super) fn diagnosis(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         let user = self.deployment.data.user.clone();
-        let usage = Usage { request, user, replicas: self.options.replicas, recovery_grace: self.grace, routing: None };
+        let usage = Usage {
+            request,
+            user,
+            replicas: self.options.replicas,
+            confirms: self.confirms,
+            recovery_grace: self.grace,
+            routing: None,
+        };
         if !self.is_direct {
             return self.diagnose_all(usage, step);
         }

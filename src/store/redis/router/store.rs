@@ -52,15 +52,22 @@ impl Locking for Router {
         self.queries_all |= matches!(request.op, Op::Ask(acquire) if !acquire.process);
         let mut detail = None;
         let mut recovery = None;
-        let result = self.route_request(request.key, matches!(request.op, Op::Ask(_)), deadline, |node| {
+        let is_acquire = matches!(request.op, Op::Ask(_));
+        let doubt = self.doubts.get(&Some(request.op.id())).filter(|_| is_acquire).cloned();
+        let result = self.route_request(request.key, is_acquire, deadline, |node| {
+            if let Some(refusal) = doubt.as_ref().and_then(|doubt| doubt.refusal_of(node)) {
+                return Ok(refusal);
+            }
             let outcome = node.operate(request, deadline);
             detail = outcome.detail;
             recovery = outcome.recovery.or(recovery);
             outcome.result
         });
-        let is_failing_over = mem::take(&mut self.is_failing_over);
+        let is_answered = result.is_ok();
+        let result = result.and_then(|answer| self.confirmed(request.op, answer, deadline));
+        // As in a failover, the time counts against `--store-timeout`, not `--wait`.
+        let is_failing_over = mem::take(&mut self.is_failing_over) || is_acquire && is_answered && result.is_err();
         let recovery = recovery.or(is_failing_over.then_some(Recovery::Grace));
-        let result = result.map_err(|error| self.transient_after_failover(error));
         Outcome { detail, recovery, ..Outcome::of(result, self) }
     }
 
@@ -113,13 +120,13 @@ impl Records for Router {
     }
 
     fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {
-        let stored = self.route(key, deadline, |node| node.read_once_record(key, id, deadline));
-        stored.map_err(|error| self.transient_after_failover(error))
+        let stored = self.route(key, deadline, |node| node.read_once_record(key, id, deadline))?;
+        self.confirm(None, deadline).map(|()| stored)
     }
 
     fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
-        let stored = self.route(key, deadline, |node| node.offer(key, offer, deadline));
-        stored.map_err(|error| self.transient_after_failover(error))
+        let stored = self.route(key, deadline, |node| node.offer(key, offer, deadline))?;
+        self.confirm(None, deadline).map(|()| stored)
     }
 
     fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
@@ -160,13 +167,29 @@ impl Backend for Router {
 impl Batches for Router {
     fn apply_all(&mut self, batch: &[OpRequest<'_>], deadline: BootInstant) -> StoreResult<Vec<Option<Outcome>>> {
         let Some(first) = batch.first() else { return Ok(Vec::new()) };
-        self.route(first.key, deadline, |node| node.operate_together(batch, deadline))
+        let mut outcomes = self.route(first.key, deadline, |node| node.operate_together(batch, deadline))?;
+        let mut evidence = None;
+        for Outcome { result, .. } in outcomes.iter_mut().flatten() {
+            if result.as_ref().is_ok_and(|answer| self.is_relied_on(first.op, answer))
+                && let Err(error) = evidence.get_or_insert_with(|| self.confirm(Some(first.op), deadline))
+            {
+                *result = Err(error.clone());
+            }
+        }
+        if evidence == Some(Ok(())) {
+            self.doubts.retain(|about, _| batch.iter().all(|one| *about != Some(one.op.id())));
+        }
+        Ok(outcomes)
     }
 }
 
 impl Recovers for Router {
     fn set_grace(&mut self, grace: Duration) {
         self.grace = grace;
+    }
+
+    fn set_confirms(&mut self, confirms: bool) {
+        self.confirms = confirms;
     }
 
     fn forget_lost(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {

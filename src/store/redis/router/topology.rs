@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use redis::{RedisError, Value};
 
@@ -30,6 +31,28 @@ pub(super) struct Topology {
     pub(super) epoch: u64,
     /// A sentinel is replacing the master, and has not promoted its successor yet.
     pub(super) is_being_replaced: bool,
+    /// How many sentinels there are, if a sentinel has said so.
+    pub(super) sentinels: usize,
+    shards: Vec<Shard>,
+    /// With a sentinel's master, or with that of [`Topology::add_nodes`].
+    pub(super) contact: Contact,
+}
+
+/// A master, and how many replicas could take its place.
+#[derive(Debug)]
+struct Shard {
+    master: Endpoint,
+    /// Its name in a cluster.
+    id: String,
+    replicas: usize,
+}
+
+/// How well a server is in touch with a master.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Contact {
+    pub(super) is_suspect: bool,
+    /// Since the master last answered a ping, if the server tells.
+    pub(super) ago: Option<Duration>,
 }
 
 impl Topology {
@@ -43,10 +66,22 @@ impl Topology {
     pub(super) fn of_sentinel(state: &HashMap<String, String>, (host, port): (String, u16)) -> Option<Self> {
         let master = endpoint(&host, port, None)?;
         let is_old_address = state.get("ip") == Some(&host) && state.get("port") == Some(&port.to_string());
-        let is_failing_over = state.get("flags").is_some_and(|flags| flags.contains("failover_in_progress"));
+        let has_flag = |flag| state.get("flags").is_some_and(|flags| flags.contains(flag));
+        let is_being_replaced = has_flag("failover_in_progress") && is_old_address;
+        let ago = state.get("last-ok-ping-reply").and_then(|ms| ms.parse().ok()).map(Duration::from_millis);
+        let contact = if has_flag("failover_in_progress") && !is_old_address {
+            // The state is still that of the old master, and the sentinel has just promoted this one.
+            Contact { is_suspect: false, ago: Some(Duration::ZERO) }
+        } else {
+            Contact { is_suspect: is_out_of_reach(state), ago }
+        };
+        let count = |name| state.get(name).and_then(|count| count.parse::<u16>().ok()).map_or(0, usize::from);
+        let replicas = count("num-slaves");
+        let sentinels = count("num-other-sentinels") + 1;
+        let shards = vec![Shard { master: master.clone(), id: String::new(), replicas }];
         // A service that only imitates sentinels may have no epochs.
         let epoch = state.get("config-epoch").map_or(Ok(0), |epoch| epoch.parse()).ok()?;
-        Some(Self { epoch, is_being_replaced: is_failing_over && is_old_address, ..Self::of_one(master) })
+        Some(Self { epoch, is_being_replaced, sentinels, shards, contact, ..Self::of_one(master) })
     }
 
     /// Decodes the reply of `sender` to `CLUSTER SLOTS`. Slots whose master has no usable address are left out.
@@ -62,8 +97,42 @@ impl Topology {
             let slots = number(first).zip(number(last)).map(|(first, last)| first..=last);
             topology.ranges.extend(slots.zip(nodes.first().and_then(node)));
             topology.nodes.extend(nodes.iter().filter_map(node));
+            if let Some(master) = nodes.first().and_then(node) {
+                let id = items(&nodes[0]).get(2).and_then(text).unwrap_or_default().into();
+                topology.shards.push(Shard { master, id, replicas: nodes.len() - 1 });
+            }
         }
         Self { nodes: distinct(&topology.nodes), ..topology }
+    }
+
+    /// Adds what the reply to `CLUSTER NODES`, sent at `now_ms`, says of `master`, and counts only the replicas in reach.
+    pub(super) fn add_nodes(&mut self, reply: &str, master: &Endpoint, now_ms: u64) {
+        let Some(shard) = self.shards.iter_mut().find(|shard| shard.master == *master) else { return };
+        shard.replicas = 0;
+        for line in reply.lines() {
+            let fields: Vec<_> = line.split(' ').collect();
+            let [id, _, flags, follows, _, pong_ms, _, link, ..] = fields[..] else { continue };
+            let has_flag = |wanted| flags.split(',').any(|flag| flag == wanted);
+            let is_suspect = has_flag("fail") || has_flag("fail?") || link != "connected";
+            shard.replicas += usize::from(follows == shard.id && !is_suspect);
+            if id == shard.id {
+                let ago = pong_ms.parse().ok().map(|then_ms| Duration::from_millis(now_ms.abs_diff(then_ms)));
+                self.contact = Contact { is_suspect, ago };
+            }
+        }
+    }
+
+    /// Counts only the replicas in reach, going by the reply to `SENTINEL REPLICAS`.
+    pub(super) fn add_replicas(&mut self, replicas: &[HashMap<String, String>]) {
+        for shard in &mut self.shards {
+            shard.replicas = replicas.iter().filter(|state| !is_out_of_reach(state)).count();
+        }
+    }
+
+    /// How many replicas could take the place of `master`. Sentinels also count those that are down, and a cluster
+    /// omits new ones.
+    pub(super) fn replicas_of(&self, master: &Endpoint) -> usize {
+        self.shards.iter().find(|shard| shard.master == *master).map_or(0, |shard| shard.replicas)
     }
 
     /// Whether a reply to `CLUSTER SLOTS` has more than one master, with or without a usable address.
@@ -85,6 +154,11 @@ impl Topology {
         self.ranges.retain(|(slots, _)| *slots != (slot..=slot));
         self.ranges.insert(0, (slot..=slot, master));
     }
+}
+
+/// Whether a sentinel has lost contact with the server that `state` describes.
+fn is_out_of_reach(state: &HashMap<String, String>) -> bool {
+    state.get("flags").is_some_and(|flags| flags.contains("_down") || flags.contains("disconnected"))
 }
 
 /// A cluster node's reason for not executing a request.
@@ -148,6 +222,20 @@ mod tests {
         // The algorithm's check value.
         for name in ["123456789", "a{123456789}b{c}"] {
             assert_eq!(slot(&Key::parse(name).unwrap()), 0x31C3);
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_masters_line_is_found_among_any_others(noise in "[^m]*", ago_ms in 0..9000_u64, is_suspect: bool) {
+            let shards = vec![Shard { master: at("db", 1), id: "m".into(), replicas: 0 }];
+            let mut view = Topology { shards, ..Topology::default() };
+            let flags = if is_suspect { "master,fail?" } else { "master,nofailover" };
+            let own = format!("m db:1@2 {flags} - 0 {} 1 connected 0-9", 9000 - ago_ms);
+            let replicas = "a db:3@4 slave m 0 0 1 connected\nb db:5@6 slave,fail m 0 0 1 connected";
+            view.add_nodes(&format!("{noise}\n{own}\n{replicas}"), &at("db", 1), 9000);
+            assert_eq!(view.contact, Contact { is_suspect, ago: Some(Duration::from_millis(ago_ms)) });
+            assert_eq!(view.replicas_of(&at("db", 1)), 1);
         }
     }
 

@@ -1,0 +1,100 @@
+//! Signals and kills the tree when rlock has not.
+
+use std::time::Duration;
+
+use super::{KeeperProcess, KillState};
+use crate::child::{SurvivalReason, Survivor};
+use crate::clock::BootInstant;
+use crate::exit::ExitKind;
+use crate::keeper::KeeperEvent;
+use crate::{sys, timing};
+
+/// How long one round of killing lasts before messages are read again.
+const KILL_ROUND: Duration = Duration::from_millis(200);
+/// How long the tree of a dead rlock may be surveyed before it is killed.
+const LONGEST_SURVEY: Duration = Duration::from_millis(500);
+pub(super) const SURVEY_EVERY: Duration = Duration::from_secs(1);
+/// How many survivors are reported.
+const MAX_SURVIVORS: usize = 16;
+
+impl KeeperProcess {
+    /// Call it before a signal: rlock may find the tree empty before it reads our event.
+    fn note_cut_short(&self) {
+        if sys::has_live_children() {
+            self.shared.set_cut_short();
+        }
+    }
+
+    pub(super) fn signal_tree(&mut self, kill_at: BootInstant) {
+        self.has_signalled = true;
+        self.note_cut_short();
+        self.time_to_die = timing::time_to_die(self.tree.workload(BootInstant::now()));
+        match self.tree.signal_before(self.spec.signal, kill_at) {
+            Some(survivors) => self.emit(KeeperEvent::Signalled { left: capped(survivors) }),
+            None => self.kill_tree(None),
+        }
+    }
+
+    /// Looks for a client now and then. A KILL to the whole group, rlock included, may leave no trace of one.
+    pub(super) fn watch_for_client(&mut self) {
+        if self.survey_at.is_some_and(|at| BootInstant::now() >= at) {
+            self.survey_at = Some(BootInstant::now() + SURVEY_EVERY);
+            if self.kill == KillState::NotDue && !self.is_near_deadline() {
+                self.had_client = self.tree.survey(BootInstant::now()).has_client;
+            }
+        }
+    }
+
+    /// How long the tree may be surveyed. Only after rlock's death is there time, and a release to decide on.
+    fn survey_time(&self) -> Duration {
+        let left = self.deadlines().map_or(self.shared.lease_left(), |deadlines| deadlines.kill_at.left());
+        if self.is_orphaned { LONGEST_SURVEY.min(left / 4) } else { Duration::ZERO }
+    }
+
+    /// One round of killing. `previous` has the survivors of the round before, if there was one.
+    pub(super) fn kill_tree(&mut self, previous: Option<&[Survivor]>) {
+        self.note_cut_short();
+        let survey = self.tree.survey(BootInstant::now() + self.survey_time());
+        self.may_work_elsewhere |= survey.has_client || self.had_client || !survey.is_complete;
+        let shared = self.shared;
+        let is_first_kill = shared.killed_at().is_none() && shared.is_cut_short();
+        let on_sent = |at| {
+            if is_first_kill {
+                shared.set_killed_at(at);
+            }
+        };
+        // rlock may find the tree empty before the first pass is over.
+        on_sent(BootInstant::at(Duration::MAX));
+        let survivors = self.tree.kill_surveyed(&survey, BootInstant::now() + KILL_ROUND, &on_sent);
+        if self.is_orphaned && !sys::has_live_children() {
+            return shared.set_empty();
+        }
+        let is_over = survivors.iter().all(|survivor| survivor.why == SurvivalReason::NotPermitted);
+        // While any process survives, the key must not pass before the lease expires.
+        if self.is_orphaned && is_over && !survivors.is_empty() && shared.lease_left().is_zero() {
+            sys::exit_now(ExitKind::Ok.number().into());
+        }
+        if survivors.is_empty() && !self.is_orphaned {
+            // A frozen rlock shares our locks on claim files, and would make the owner of its claim wait for ever.
+            for fd in &self.spec.keep {
+                sys::set_file_lock(*fd, libc::F_UNLCK);
+            }
+        }
+        // Report a slow process only if it survives two rounds: most are gone by then.
+        let is_stuck = |survivor: &&Survivor| {
+            survivor.why == SurvivalReason::NotPermitted || previous.unwrap_or_default().contains(survivor)
+        };
+        let stuck = capped(survivors.iter().filter(is_stuck).cloned().collect());
+        if previous.is_none() || (!stuck.is_empty() && self.reported != stuck) {
+            self.reported.clone_from(&stuck);
+            self.emit(KeeperEvent::Killed { left: stuck });
+        }
+        self.kill =
+            if is_over && !self.is_orphaned { KillState::Done } else { KillState::InProgress(Some(capped(survivors))) };
+    }
+}
+
+fn capped(mut survivors: Vec<Survivor>) -> Vec<Survivor> {
+    survivors.truncate(MAX_SURVIVORS);
+    survivors
+}

@@ -1,0 +1,165 @@
+//! What a master says of its replicas, and how far they have caught up with it.
+
+use std::time::Duration;
+
+use redis::{Cmd, Value, cmd};
+
+use super::Redis;
+use super::acl::rights::Purpose;
+use super::client::connection::Connection;
+use super::client::reply::text;
+use super::router::topology::endpoint;
+use crate::clock::{BootInstant, ms};
+use crate::key::Key;
+use crate::net::dial::Endpoint;
+use crate::store::{StoreError, StoreResult};
+
+/// A replica reports every second, and `lag` is a difference of whole seconds.
+const USUAL_LAG: u64 = 2;
+
+/// The reply to `INFO replication`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Replication {
+    /// The replication id, within which offsets can be compared.
+    pub(super) history: String,
+    pub(super) offset: u64,
+    /// It has had a replica lately, by default within the hour.
+    has_backlog: bool,
+    /// How many replicas are connected, and those of them that have had their first copy.
+    pub(super) connected: usize,
+    pub(super) replicas: Vec<Replica>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Replica {
+    pub(super) endpoint: Option<Endpoint>,
+    /// How much it has acknowledged.
+    pub(super) offset: u64,
+    /// For how long at least its report is overdue.
+    pub(super) silence: Duration,
+}
+
+impl Replication {
+    pub(super) fn parse(info: &str) -> Option<Self> {
+        let fields = || info.lines().filter_map(|line| line.split_once(':'));
+        let field = |wanted| fields().find(|(name, _)| *name == wanted).map(|(_, value)| value);
+        Some(Self {
+            history: field("master_replid").unwrap_or_default().into(),
+            offset: field("master_repl_offset")?.parse().ok()?,
+            has_backlog: field("repl_backlog_active") == Some("1"),
+            connected: field("connected_slaves")?.parse().ok()?,
+            replicas: fields().filter_map(|(_, value)| Replica::parse(value)).collect(),
+        })
+    }
+
+    /// How many replicas there may be at least, even if all have been disconnected.
+    pub(super) fn least_replicas(&self) -> usize {
+        self.replicas.len().max(self.has_backlog.into())
+    }
+
+    /// How many replicas are worth waiting for.
+    pub(super) fn responsive(&self) -> usize {
+        self.replicas.iter().filter(|replica| replica.silence.is_zero()).count()
+    }
+}
+
+impl Replica {
+    /// Parses `ip=10.0.0.2,port=6379,state=online,offset=42,lag=0`.
+    fn parse(text: &str) -> Option<Self> {
+        let field = |start| text.split(',').find_map(|field| field.strip_prefix(start));
+        let number = |start| field(start)?.parse::<u64>().ok();
+        field("state=").is_none_or(|state| state == "online").then_some(Self {
+            endpoint: endpoint(field("ip=")?, field("port=")?.parse().ok()?, None),
+            offset: number("offset=")?,
+            silence: Duration::from_secs(number("lag=")?.saturating_sub(USUAL_LAG)),
+        })
+    }
+}
+
+impl Redis {
+    /// `None` if the server lacks or denies INFO.
+    pub(super) fn replication(&mut self, deadline: BootInstant) -> StoreResult<Option<Replication>> {
+        let reply = self.after_write(cmd("INFO").arg("replication"), deadline)?;
+        Ok(reply.and_then(|reply| Replication::parse(&text(&reply)?)))
+    }
+
+    /// Waits up to `patience` for `count` replicas to have this connection's writes, and returns how many do. `None` if
+    /// the server lacks or denies WAIT.
+    pub(super) fn acknowledged(
+        &mut self,
+        count: usize,
+        patience: Duration,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<usize>> {
+        let reply = self.after_write(&wait(count, patience), deadline)?;
+        Ok(reply.and_then(|reply| redis::from_redis_value(reply).ok()))
+    }
+
+    /// `None` for any error reply, since hosted servers have their own words for a missing command.
+    fn after_write(&mut self, command: &Cmd, deadline: BootInstant) -> StoreResult<Option<Value>> {
+        let connection = self.connection_of_write()?;
+        self.request_on(connection, (Purpose::Replicate, None), deadline, &mut |connection| match command
+            .query(connection)
+        {
+            Err(err) if err.code().is_some() => Ok(None),
+            reply => reply.map(Some),
+        })
+    }
+
+    /// WAIT covers only its own connection's writes: on a new connection it would succeed at once.
+    fn connection_of_write(&mut self) -> StoreResult<Connection> {
+        self.connection.take().filter(|connection| !connection.is_stale()).ok_or_else(|| {
+            let what = "closed the connection before its replicas acknowledged the lock";
+            StoreError::Indeterminate(format!("{} {what}", self.name()))
+        })
+    }
+
+    /// Waits until the replicas of `--wait-replicas` have this connection's writes.
+    pub(super) fn replicate(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
+        if self.replicas == 0 {
+            return Ok(());
+        }
+        let connection = self.connection_of_write()?;
+        let needed = self.replicas as usize;
+        let command = wait(needed, deadline.left().saturating_sub(self.reply_margin()));
+        let what = (Purpose::Replicate, Some(key));
+        let have: usize = self.request_on(connection, what, deadline, &mut |connection| command.query(connection))?;
+        if have >= needed {
+            return Ok(());
+        }
+        let what = format!("{have} of the {needed} replicas of --wait-replicas acknowledged the lock in time");
+        Err(StoreError::NotReplicated(format!("{}: {what}; check the replicas", self.name())))
+    }
+
+    /// Asks a replica how much of `history` it has. That is up to a second sooner than it tells its master.
+    pub(super) fn offset_in(&mut self, history: &str, deadline: BootInstant) -> Option<u64> {
+        let query = |connection: &mut Connection| cmd("INFO").arg("replication").query::<String>(connection);
+        let own = Replication::parse(&self.request((Purpose::Replicate, None), deadline, query).ok()?)?;
+        (own.history == history).then_some(own.offset)
+    }
+}
+
+fn wait(count: usize, patience: Duration) -> Cmd {
+    // A timeout of zero would block forever.
+    cmd("WAIT").arg(count).arg(ms(patience).max(1)).clone()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn only_replicas_that_are_online_count(offset: u64, lag: u64, noise in "[^\n:]*") {
+            let line = |state| format!("slave0:ip=::1,port=7,state={state},offset={offset},lag={lag}\r\n");
+            let info = format!("{noise}\r\nconnected_slaves:2\r\n{}{}master_repl_offset:9\r\n", line("wait_bgsave"), line("online"));
+            let silence = Duration::from_secs(lag.max(2) - 2);
+            let replicas = vec![Replica { endpoint: endpoint("::1", 7, None), offset, silence }];
+            let expected = Replication { offset: 9, connected: 2, replicas, ..Replication::default() };
+            prop_assert_eq!(Replication::parse(&info), Some(expected));
+            prop_assert_eq!(Replication::parse(&noise), None);
+        }
+    }
+}

@@ -1,0 +1,117 @@
+use kit::{Cluster, Fixture, Sentinel, Server, TestStore};
+
+use crate::{assert_gave_up, in_parallel};
+
+/// The permissions that the rules of earlier releases lack.
+const LOGINS: [&str; 3] = ["+@all", "-wait -cluster +cluster|slots", "-wait -info -cluster +cluster|slots"];
+
+/// Runs jobs as a user with these `rules`, while one replica of server 0 freezes, and then while both are dead.
+fn works_without_replicas<P: TestStore>(
+    store: P,
+    servers: fn(&mut P) -> &mut [Server],
+    replicas: [usize; 2],
+    rules: &str,
+) {
+    let mut fixture = Fixture::at(store);
+    let user = format!("ACL SETUSER old on >secret ~* +@all {rules}");
+    for server in servers(&mut fixture.store) {
+        server.query::<()>(&user.split(' ').collect::<Vec<_>>());
+    }
+    let url = fixture.url().replace("://", "://old:secret@");
+    let starter = fixture.starter();
+    let job = |id| {
+        starter.run("job", &["-q", "-w1", "--once", id, "echo", "ran"]).env("RLOCK_URL", &url).done().is(0, "ran\n");
+    };
+    job("healthy");
+    let holder = starter.run("b", &["-q", "--ttl=12s", "-c", "echo > began; sleep 13"]).env("RLOCK_URL", &url).start();
+    fixture.written("began");
+    servers(&mut fixture.store)[replicas[0]].freeze();
+    job("frozen");
+    holder.done().code(0);
+    for at in replicas {
+        servers(&mut fixture.store)[at].stop();
+    }
+    job("dead");
+}
+
+#[test]
+#[ignore = "slow: takes 15 s"]
+fn jobs_go_on_under_sentinel_while_replicas_are_frozen_or_dead() {
+    in_parallel(LOGINS, |rules| works_without_replicas(connected(), Sentinel::servers_mut, [1, 2], rules));
+}
+
+#[test]
+#[ignore = "slow: takes 30 s"]
+fn jobs_go_on_in_a_cluster_while_replicas_are_frozen_or_dead() {
+    in_parallel(LOGINS, |rules| works_without_replicas(Cluster::with_failover(), Cluster::servers_mut, [3, 6], rules));
+}
+
+fn connected() -> Sentinel {
+    let store = Sentinel::start();
+    store.servers()[0].await_replicas(2);
+    store
+}
+
+#[test]
+fn one_replica_and_one_sentinel_confirm_no_master_unless_that_is_turned_off() {
+    let fixture = Fixture::at(connected());
+    fixture.store.sentinels()[1..].iter().for_each(Server::freeze);
+    fixture.run("job", &["-q", "true"]).done().is(0, "");
+    fixture.store.servers()[2].freeze();
+    assert_gave_up(fixture.run("job", &["--store-timeout=3s", "touch", "ran"]).done(), &[]);
+    let two_of_three = format!("redis+sentinel://{}/{}", kit::hosts(&fixture.store.sentinels()[..2]), kit::SERVICE);
+    fixture.run("two", &["--store-timeout=3s", "--url", &two_of_three, "touch", "ran"]).done().code(69);
+    assert!(!fixture.path("ran").exists());
+    fixture.run("other", &["-q", "--wait-replicas=0", "true"]).done().is(0, "");
+}
+
+#[test]
+fn a_run_waits_for_the_replicas_that_it_demands() {
+    let fixture = Fixture::at(connected());
+    fixture.store.servers()[1].freeze();
+    let run = fixture.run("job", &["--wait-replicas=2", "true"]).start();
+    run.await_message();
+    fixture.store.servers()[1].thaw();
+    run.done().code(0);
+}
+
+#[test]
+fn doctor_approves_no_master_that_is_not_confirmed() {
+    let fixture = Fixture::at(connected());
+    fixture.store.servers()[0].query::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    let doctor =
+        |more: &[&str]| fixture.rlock([&["doctor", "--ttl=10s", "--recovery-grace=10s"], more].concat()).done();
+    doctor(&[]).code(0);
+    for option in ["--wait-replicas=0", &format!("--url={}", fixture.store.servers()[0].url())] {
+        assert!(doctor(&[option]).code(1).stdout.contains("nothing confirms"));
+    }
+}
+
+#[test]
+fn a_url_that_names_one_node_of_a_cluster_confirms_it_too() {
+    let fixture = Fixture::<Cluster>::new();
+    let servers = fixture.store.servers();
+    servers[0].await_replicas(1);
+    let run =
+        |line| fixture.run("job", &["-q", "--store-timeout=3s", "-c", line]).env("RLOCK_URL", servers[0].url()).done();
+    run("true").is(0, "");
+    servers[1..].iter().for_each(Server::freeze);
+    run("touch ran").code(69);
+    assert!(!fixture.path("ran").exists());
+}
+
+#[test]
+fn a_refusal_that_is_logged_stands_while_it_is_confirmed() {
+    let fixture = Fixture::at(connected());
+    let master = &fixture.store.servers()[0];
+    master.query::<()>(&["SET", "job", "foreign"]);
+    fixture.store.sentinels()[1..].iter().for_each(Server::freeze);
+    fixture.store.servers()[2].freeze();
+    let run = fixture.run("job", &["-n", "true"]).start();
+    run.await_message();
+    master.query::<()>(&["DEL", "job"]);
+    // Several tries pass, any of which would be granted.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    fixture.store.servers()[2].thaw();
+    run.done().code(75);
+}
