@@ -71,6 +71,8 @@ pub(super) struct EventLoop<'a, 'b> {
     is_releasing: bool,
     /// When the running command's tree is counted next.
     count_at: Option<BootInstant>,
+    /// When the lease that was lost ends. A renewal that restores it later does not close the gap.
+    lost_lease_end: Option<BootInstant>,
 }
 
 impl<'a, 'b> EventLoop<'a, 'b> {
@@ -90,6 +92,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             planned_release: None,
             is_releasing: false,
             count_at: None,
+            lost_lease_end: None,
         }
     }
 
@@ -367,6 +370,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             return;
         }
         self.context.outcome = ExitKind::Lost;
+        self.lost_lease_end = self.supervisor.lease().map(Lease::ends_at);
         self.reporter.lost(self.context, loss);
     }
 
@@ -394,10 +398,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     /// Says so if the command had KILL only after its lease. A paused one did no work by then.
     fn check_late_kill(&mut self) {
-        let (Some(killed_at), Some(lease)) = (self.resources.job.killed_at(), self.supervisor.lease()) else { return };
+        let (Some(killed_at), Some(end)) = (self.resources.job.killed_at(), self.lost_lease_end) else { return };
         let is_exempt = self.context.run.on_lost == OnLost::Warn || self.keeper().is_some_and(Keeper::has_paused);
-        if killed_at > lease.ends_at() && self.context.is_started && !is_exempt {
-            self.reporter.killed_late(self.context, killed_at.since(lease.ends_at()));
+        if killed_at > end && self.context.is_started && !is_exempt {
+            self.reporter.killed_late(self.context, killed_at.since(end));
         }
     }
 

@@ -111,7 +111,7 @@ impl Job {
     pub(crate) fn kill_tree(&self, deadline: BootInstant) -> Vec<Survivor> {
         let Some(tree) = self.keeper.as_ref().map(Keeper::tree) else { return Vec::new() };
         let is_first_kill = self.killed_at.get().is_none();
-        tree.kill_surveyed(&tree.survey(BootInstant::now()), deadline, &|at| {
+        tree.kill_surveyed(&tree.survey(BootInstant::now()), deadline.left() / 2, deadline, &|at| {
             if is_first_kill {
                 self.killed_at.set(Some(at));
             }

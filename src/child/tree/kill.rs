@@ -27,8 +27,8 @@ const EXIT_TIME_PER_TASK: Duration = Duration::from_micros(25);
 const SAMPLE_SIZE: usize = 16;
 /// How many bulk kills in a row may fail to shrink the tree.
 const MAX_FUTILE_ROUNDS: u32 = 4;
-/// How long a relay gets to pass TERM on.
-const RELAY_TIME: Duration = Duration::from_millis(50);
+/// The longest that a relay gets to pass TERM on.
+const RELAY_TIME: Duration = Duration::from_millis(500);
 
 /// One attempt to kill a tree.
 struct Killing<'a> {
@@ -43,19 +43,20 @@ impl Tree {
     /// Sends KILL repeatedly until only processes that we may not signal remain, or until the `deadline`. Scans at
     /// least once. Returns the survivors.
     pub fn kill(&self, deadline: BootInstant) -> Vec<Survivor> {
-        self.kill_surveyed(&Survey::default(), deadline, &|_| ())
+        self.kill_surveyed(&Survey::default(), Duration::ZERO, deadline, &|_| ())
     }
 
-    /// [`Tree::kill`], where the relays of the `survey` get TERM first. After each pass that has found new processes,
-    /// `on_sent` is told when the last of them got KILL.
+    /// [`Tree::kill`], where the relays of the `survey` get TERM first, and the `spare` time. After each pass that has
+    /// found new processes, `on_sent` is told when the last of them got KILL.
     pub(crate) fn kill_surveyed(
         &self,
         survey: &Survey,
+        spare: Duration,
         deadline: BootInstant,
         on_sent: &dyn Fn(BootInstant),
     ) -> Vec<Survivor> {
         let mut killing = Killing { tree: self, killed: HashSet::new(), last_at: None, on_sent };
-        killing.through_relays(&survey.relays, BootInstant::now() + RELAY_TIME.min(deadline.left() / 2));
+        killing.through_relays(&survey.relays, BootInstant::now() + RELAY_TIME.min(spare));
         killing.in_bulk(deadline);
         killing.finish(deadline)
     }

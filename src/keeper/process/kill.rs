@@ -14,6 +14,8 @@ const KILL_ROUND: Duration = Duration::from_millis(200);
 /// How long the tree of a dead rlock may be surveyed before it is killed.
 const LONGEST_SURVEY: Duration = Duration::from_millis(500);
 pub(super) const SURVEY_EVERY: Duration = Duration::from_secs(1);
+/// What a relay such as sudo gets of the 75 ms that are left when we kill at the deadline.
+const LEAST_RELAY_TIME: Duration = Duration::from_millis(50);
 /// How many survivors are reported.
 const MAX_SURVIVORS: usize = 16;
 
@@ -65,7 +67,8 @@ impl KeeperProcess {
         };
         // rlock may find the tree empty before the first pass is over.
         on_sent(BootInstant::at(Duration::MAX));
-        let survivors = self.tree.kill_surveyed(&survey, BootInstant::now() + KILL_ROUND, &on_sent);
+        let spare = self.survey_time().max(LEAST_RELAY_TIME);
+        let survivors = self.tree.kill_surveyed(&survey, spare, BootInstant::now() + KILL_ROUND, &on_sent);
         if self.is_orphaned && !sys::has_live_children() {
             return shared.set_empty();
         }
