@@ -423,4 +423,15 @@ mod tests {
         assert_eq!((warn.due(at(29_697)), warn.due(at(29_698))), (None, Some(LeaseAction::Warn(Loss::Late))));
         assert_eq!(warn.due(at(40_000)), None);
     }
+
+    #[test]
+    fn without_a_first_signal_a_large_tree_may_take_a_third_of_the_ttl() {
+        let ttl = Duration::from_secs(3);
+        let config = LeaseConfig { ttl, grace: timing::grace(ttl), on_lost: OnLost::Kill };
+        let mut lease = Lease::granted(config, BootInstant::at(ttl), ttl);
+        for (tasks, early_ms) in [(0, 100), (14_000, 700), (timing::MOST_TASKS, 1000)] {
+            lease.counted(tasks);
+            assert_eq!(lease.deadline().since(lease.kill_by_deadline()), Duration::from_millis(early_ms));
+        }
+    }
 }

@@ -17,7 +17,11 @@ pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootIn
     let owned: Vec<_> = members.filter_map(|member| Some((member, member.claim_file.as_ref()?.info()?))).collect();
     let Ok(cancel) = Cancel::new() else { return };
     let mut store = context.settings.store.open_backend(&cancel);
-    if owned.is_empty() || store.liveness().is_some() || !context.members.close_files() {
+    if owned.is_empty() || store.liveness().is_some() {
+        return;
+    }
+    let is_closed = context.members.close_files();
+    if !is_closed {
         return;
     }
     let deadline = BootInstant::now() + timing::BRIEF_RELEASE;

@@ -390,7 +390,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     fn signal_tree(&self, number: i32) {
         let job = &self.resources.job;
-        if !job.signal_tree(number, self.kill_at()) && self.context.outcome == ExitKind::Lost {
+        let is_sent = job.signal_tree(number, self.kill_at());
+        if !is_sent && self.context.outcome == ExitKind::Lost {
             // The supervisor learns of it from the command's end.
             job.kill_tree(BootInstant::now());
         }

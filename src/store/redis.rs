@@ -1,8 +1,8 @@
 //! The Redis store. `router` implements `Backend`, and sends each request to the `Redis` that has its
 //! key: one server, reached directly or through a proxy, or a master under Sentinel or in a cluster.
 //!
-//! An operation takes one round trip, or two if the server has not cached the script. After a timeout the next request
-//! uses a new connection.
+//! An operation takes one round trip, or two if the server has not cached the script. Confirming a master takes two
+//! more. After a timeout the next request uses a new connection.
 
 mod acl;
 mod age;

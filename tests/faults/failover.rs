@@ -174,7 +174,8 @@ fn a_replicated_lock_survives<P: Replicated>(fault: Fault, replicas: &str) {
 fn an_unreplicated_lock_is_granted_twice<P: Replicated>() {
     let mut fixture = P::fixture();
     fixture.store.nodes()[0].cut_replicas();
-    fixture.run("b", &["-q", "--wait-replicas", "1", "--store-timeout=1.5", "--", "touch", "ran"]).done().code(69);
+    let refused = fixture.run("b", &["--wait-replicas=1", "--store-timeout=3", "touch", "ran"]).done().code(69);
+    assert!(refused.stderr.contains("0 of the 1 replicas"), "{refused:?}");
     let first =
         fixture.holder("job", &["--ttl", "10m", "--", "sh", "-c", DETECTS_OVERLAP, "sh", "first", EXITS_ON_TERM]);
     let pid = fixture.written("pid");

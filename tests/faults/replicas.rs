@@ -1,6 +1,6 @@
 use kit::{Cluster, Fixture, Sentinel, Server, TestStore};
 
-use crate::{assert_gave_up, in_parallel};
+use crate::in_parallel;
 
 /// The permissions that the rules of earlier releases lack.
 const LOGINS: [&str; 3] = ["+@all", "-wait -cluster +cluster|slots", "-wait -info -cluster +cluster|slots"];
@@ -37,7 +37,7 @@ fn works_without_replicas<P: TestStore>(
 #[test]
 #[ignore = "slow: takes 15 s"]
 fn jobs_go_on_under_sentinel_while_replicas_are_frozen_or_dead() {
-    in_parallel(LOGINS, |rules| works_without_replicas(connected(), Sentinel::servers_mut, [1, 2], rules));
+    in_parallel(LOGINS, |rules| works_without_replicas(Sentinel::start(), Sentinel::servers_mut, [1, 2], rules));
 }
 
 #[test]
@@ -46,19 +46,14 @@ fn jobs_go_on_in_a_cluster_while_replicas_are_frozen_or_dead() {
     in_parallel(LOGINS, |rules| works_without_replicas(Cluster::with_failover(), Cluster::servers_mut, [3, 6], rules));
 }
 
-fn connected() -> Sentinel {
-    let store = Sentinel::start();
-    store.servers()[0].await_replicas(2);
-    store
-}
-
 #[test]
 fn one_replica_and_one_sentinel_confirm_no_master_unless_that_is_turned_off() {
-    let fixture = Fixture::at(connected());
+    let fixture = Fixture::at(Sentinel::start());
     fixture.store.sentinels()[1..].iter().for_each(Server::freeze);
     fixture.run("job", &["-q", "true"]).done().is(0, "");
     fixture.store.servers()[2].freeze();
-    assert_gave_up(fixture.run("job", &["--store-timeout=3s", "touch", "ran"]).done(), &[]);
+    let stderr = fixture.run("job", &["--store-timeout=4s", "touch", "ran"]).done().code(69).stderr;
+    assert!(stderr.contains("cannot confirm the master"), "{stderr}");
     let two_of_three = format!("redis+sentinel://{}/{}", kit::hosts(&fixture.store.sentinels()[..2]), kit::SERVICE);
     fixture.run("two", &["--store-timeout=3s", "--url", &two_of_three, "touch", "ran"]).done().code(69);
     assert!(!fixture.path("ran").exists());
@@ -67,7 +62,7 @@ fn one_replica_and_one_sentinel_confirm_no_master_unless_that_is_turned_off() {
 
 #[test]
 fn a_run_waits_for_the_replicas_that_it_demands() {
-    let fixture = Fixture::at(connected());
+    let fixture = Fixture::at(Sentinel::start());
     fixture.store.servers()[1].freeze();
     let run = fixture.run("job", &["--wait-replicas=2", "true"]).start();
     run.await_message();
@@ -77,7 +72,7 @@ fn a_run_waits_for_the_replicas_that_it_demands() {
 
 #[test]
 fn doctor_approves_no_master_that_is_not_confirmed() {
-    let fixture = Fixture::at(connected());
+    let fixture = Fixture::at(Sentinel::start());
     fixture.store.servers()[0].query::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
     let doctor =
         |more: &[&str]| fixture.rlock([&["doctor", "--ttl=10s", "--recovery-grace=10s"], more].concat()).done();
@@ -102,7 +97,7 @@ fn a_url_that_names_one_node_of_a_cluster_confirms_it_too() {
 
 #[test]
 fn a_refusal_that_is_logged_stands_while_it_is_confirmed() {
-    let fixture = Fixture::at(connected());
+    let fixture = Fixture::at(Sentinel::start());
     let master = &fixture.store.servers()[0];
     master.query::<()>(&["SET", "job", "foreign"]);
     fixture.store.sentinels()[1..].iter().for_each(Server::freeze);

@@ -25,7 +25,7 @@ impl TestStore for Sentinel {
 
 impl Sentinel {
     /// With extra configuration lines for the data servers and the sentinels. It never fails over by itself, and its
-    /// replicas may still be connecting.
+    /// replicas are connected.
     pub fn with(data_lines: &[&str], sentinel_lines: &[&str]) -> Self {
         let data = |role: &str| Server::with(&[&["repl-diskless-sync no", role], data_lines].concat());
         let master = data("");
@@ -35,17 +35,16 @@ impl Sentinel {
             let ports = [(); 3].map(|()| free_port());
             ports.iter().map(|port| sentinel(*port, &ports, &servers, sentinel_lines)).collect::<Option<_>>()
         });
+        servers[0].await_replicas(2);
         Self { sentinels, servers }
     }
 
-    /// Fails over once the master has been silent for a second. Its replicas are connected.
+    /// Fails over once the master has been silent for a second.
     pub fn with_failover() -> Self {
         let down = format!("sentinel down-after-milliseconds {SERVICE} 1000");
         // After a split vote, the next election comes twice this much later.
         let retry = format!("sentinel failover-timeout {SERVICE} 2000");
-        let place = Self::with(&[], &[&down, &retry]);
-        place.servers[0].await_replicas(2);
-        place
+        Self::with(&[], &[&down, &retry])
     }
 
     /// The data servers, the initial master first.

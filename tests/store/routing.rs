@@ -37,18 +37,23 @@ fn requests(servers: &[Server], work: impl FnOnce()) -> Vec<String> {
 }
 
 /// Asserts that a warm store needs one request each to acquire, renew and release. Newer servers also log the script's
-/// own commands under its client, so only what a script cannot call is counted.
+/// own commands under its client, so only what a script cannot call is counted. A WAIT confirms each, which not
+/// every server logs.
 fn each_operation_is_one_request(url: &str, servers: &[Server]) {
     let mut store = kit::open(&url.replace("://", "://app:pw@")).0;
     store.acquire("job", 1);
     store.release("job", 1);
+    let waits = || servers.iter().map(|server| server.calls("wait")).sum::<u64>();
+    let before = waits();
     let mut sent = requests(servers, || {
         store.acquire("job", 2);
         still_holds(&mut *store, "job", 2);
         store.release("job", 2);
     });
     sent.retain(|name| !rlock::store::redis::script::SOURCE.contains(&format!("call('{name}'")));
+    sent.retain(|name| name != "WAIT");
     assert_eq!(sent, ["EVALSHA"; 3]);
+    assert_eq!(waits() - before, 3);
 }
 
 /// The user of [`each_operation_is_one_request`].

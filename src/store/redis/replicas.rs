@@ -67,11 +67,12 @@ impl Replica {
     /// Parses `ip=10.0.0.2,port=6379,state=online,offset=42,lag=0`.
     fn parse(text: &str) -> Option<Self> {
         let field = |start| text.split(',').find_map(|field| field.strip_prefix(start));
-        let number = |start| field(start)?.parse::<u64>().ok();
+        // Redis reads two clocks for it, so it is -1 for a moment in each second.
+        let lag = field("lag=")?.parse::<i64>().ok()?.max(0).unsigned_abs();
         field("state=").is_none_or(|state| state == "online").then_some(Self {
             endpoint: endpoint(field("ip=")?, field("port=")?.parse().ok()?, None),
-            offset: number("offset=")?,
-            silence: Duration::from_secs(number("lag=")?.saturating_sub(USUAL_LAG)),
+            offset: field("offset=")?.parse().ok()?,
+            silence: Duration::from_secs(lag.saturating_sub(USUAL_LAG)),
         })
     }
 }
@@ -152,10 +153,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn only_replicas_that_are_online_count(offset: u64, lag: u64, noise in "[^\n:]*") {
+        fn only_replicas_that_are_online_count(offset: u64, lag in -2..9_i64, noise in "[^\n:]*") {
             let line = |state| format!("slave0:ip=::1,port=7,state={state},offset={offset},lag={lag}\r\n");
             let info = format!("{noise}\r\nconnected_slaves:2\r\n{}{}master_repl_offset:9\r\n", line("wait_bgsave"), line("online"));
-            let silence = Duration::from_secs(lag.max(2) - 2);
+            let silence = Duration::from_secs(lag.max(2).unsigned_abs() - 2);
             let replicas = vec![Replica { endpoint: endpoint("::1", 7, None), offset, silence }];
             let expected = Replication { offset: 9, connected: 2, replicas, ..Replication::default() };
             prop_assert_eq!(Replication::parse(&info), Some(expected));

@@ -202,7 +202,8 @@ impl<'a> EventLoop<'a> {
 
     fn kill_tree(&mut self, deadline: BootInstant) {
         self.awaits_keeper = false;
-        if !self.job.kill_tree(deadline).is_empty() && !self.has_named_survivors {
+        let survivors = self.job.kill_tree(deadline);
+        if !survivors.is_empty() && !self.has_named_survivors {
             let survivors = self.job.lasting_survivors();
             self.has_named_survivors = !survivors.is_empty();
             if self.has_named_survivors {

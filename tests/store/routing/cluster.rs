@@ -13,6 +13,9 @@ use crate::support::{StoreExt as _, WAKE_UP, runs};
 #[test]
 fn each_operation_is_one_request_and_none_is_redirected() {
     let place = Cluster::with(&[APP]);
+    for master in &place.servers()[..3] {
+        master.await_replicas(1);
+    }
     super::each_operation_is_one_request(&place.url(), place.servers());
     // A replica will do as the only seed.
     let mut store = open(&format!("redis+cluster://{}", hosts(&place.servers()[5..]))).0;

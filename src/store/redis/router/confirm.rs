@@ -7,18 +7,22 @@
 use std::time::Duration;
 
 use super::discovery::Discovery;
-use super::vote::{Question, view_of_node, view_of_sentinel};
+use super::vote::{NO_CONTACT, NO_PING_YET, Question, view_of_node, view_of_sentinel};
 use super::{Router, Trust};
 use crate::claim::{AcquireResult, ClaimId, Op, OpResult, ReleaseResult, RenewResult};
 use crate::clock::BootInstant;
 use crate::net::dial::Endpoint;
 use crate::store::redis::Redis;
 use crate::store::redis::replicas::Replication;
+use crate::store::redis::wait::sleep;
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
-/// How long one try waits for the replicas. A slower one counts at a later try.
+/// The replicas get a tenth of the time, within these bounds, before others are asked. A slower one counts later.
 const PATIENCE: Duration = Duration::from_millis(100);
+const LONGEST_PATIENCE: Duration = Duration::from_secs(1);
+/// The pause between two questions to servers that await a ping.
+const PAUSE: Duration = Duration::from_millis(200);
 /// Two to the master, and enough to log in to another server and ask it.
 const ROUND_TRIPS: u32 = 8;
 
@@ -82,7 +86,7 @@ impl Router {
         // The caller has allowed for one exchange, which is too little on a slow link.
         let needed = self.nodes[0].round_trips.shorter().unwrap_or_default() * ROUND_TRIPS;
         let deadline = deadline.max(BootInstant::now() + needed.min(timing::LONGEST_TRY));
-        match self.seek_evidence(subject, needs_contact, deadline) {
+        match self.await_evidence(subject, needs_contact, deadline) {
             Ok(()) => {
                 self.doubts.remove(&subject);
                 Ok(())
@@ -91,8 +95,22 @@ impl Router {
             Err(why) => {
                 self.trust = Trust::Suspect;
                 let master = self.nodes[0].name();
-                Err(StoreError::Indeterminate(format!("{} {master}: {why}", StoreError::UNCONFIRMED)))
+                let advice = "rlock doctor shows which servers are away";
+                Err(StoreError::Indeterminate(format!("{} {master}: {why} ({advice})", StoreError::UNCONFIRMED)))
             }
+        }
+    }
+
+    /// Waits for the next ping while there is time, since not every caller repeats its request.
+    fn await_evidence(&mut self, subject: Subject, needs_contact: bool, deadline: BootInstant) -> StoreResult<()> {
+        let may_end = |why: &str| why.ends_with(NO_CONTACT) || why.ends_with(NO_PING_YET);
+        loop {
+            let evidence = self.seek_evidence(subject, needs_contact, deadline);
+            let awaits_ping = matches!(&evidence, Err(StoreError::Unavailable(why)) if may_end(why));
+            if !awaits_ping || deadline.left() < PAUSE * 2 + self.nodes[0].reply_margin() {
+                return evidence;
+            }
+            sleep(&self.cancel, BootInstant::now() + PAUSE)?;
         }
     }
 
@@ -115,7 +133,8 @@ impl Router {
         let Doubt { since, offset, .. } = *doubt;
 
         let awaited = listed.as_ref().map_or(known, Replication::responsive);
-        let patience = PATIENCE.min(deadline.left().saturating_sub(node.reply_margin()) / 2);
+        let patience = (deadline.left() / 10).clamp(PATIENCE, LONGEST_PATIENCE);
+        let patience = patience.min(deadline.left().saturating_sub(node.reply_margin()) / 2);
         let acknowledged = if awaited == 0 { Some(0) } else { node.acknowledged(awaited, patience, deadline)? };
         let mut copies = acknowledged.unwrap_or(0).min(awaited);
         let mut silence = None;

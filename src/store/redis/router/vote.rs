@@ -17,6 +17,10 @@ use crate::store::{StoreError, StoreResult};
 /// `cluster-node-timeout`. It stands in for the last contact where that cannot be read.
 const LONGEST_ISOLATION: Duration = Duration::from_millis(22_500);
 
+/// The objections that the next ping may end.
+pub(super) const NO_CONTACT: &str = "has lost contact with it";
+pub(super) const NO_PING_YET: &str = "may not have heard from it since a replica fell silent";
+
 /// The state of a master whose answer is to be confirmed.
 pub(super) struct Question {
     pub(super) master: Endpoint,
@@ -39,9 +43,9 @@ impl Question {
         let objection = if !view.masters().contains(&self.master) {
             "names another"
         } else if view.contact.is_suspect || view.is_being_replaced {
-            "has lost contact with it"
+            NO_CONTACT
         } else if is_older && self.needs_contact {
-            "may not have heard from it since a replica fell silent"
+            NO_PING_YET
         } else {
             return Ok(());
         };
