@@ -43,6 +43,7 @@ complete -c rlock -n "__fish_rlock_needs_command" -s v -l verbose -d 'Also repor
 complete -c rlock -n "__fish_rlock_needs_command" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_needs_command" -s V -l version -d 'Print version'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "run" -d 'Run a command while holding the lock'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "hold" -d 'Hold a lock for the calling script, until a descriptor is closed'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "acquire" -d 'Take a lock and leave it held, for the later steps of a script'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "renew" -d 'Extend the lease of an acquired lock'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "release" -d 'Release an acquired lock'
@@ -60,7 +61,8 @@ complete -c rlock -n "__fish_rlock_needs_command" -f -a "completions" -d 'Print 
 complete -c rlock -n "__rlock_in_options run" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__rlock_in_options run" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l ttl -d 'How long the lease lasts unless renewed, 2s to 24h [default: 30s]' -r -f
-complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with the shell' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__rlock_in_options run" -l shell -d 'The shell for -c, such as bash [default: /bin/sh]' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
 complete -c rlock -n "__rlock_in_options run" -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n "__rlock_in_options run" -l once-per -d 'Like --once, for each hour, day, week, month, DUR or time of a cron expression' -r -f
@@ -113,6 +115,56 @@ complete -c rlock -n "__rlock_in_options run" -s v -l verbose -d 'Also report tr
 complete -c rlock -n "__rlock_in_options run" -l keep-stderr -d 'If the command fails, store the last 2 KiB of its stderr, for `history`'
 complete -c rlock -n "__rlock_in_options run" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__rlock_in_options run" -s h -l help -d 'Print help (see more with \'--help\')'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l ttl -d 'How long the lease lasts unless renewed, 2s to 24h [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l format -d 'Print the claim, as acquire does [default: print nothing]' -r -f -a "word\t'One word, for renew, release and RLOCK_CLAIM'
+env\t'Lines for a CI env file: RLOCK_CLAIM and, with one key, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT'
+sh\t'The same variables as shell commands, for eval'
+json\t'One JSON object'"
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l label -d 'A note shown next to the holder' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l warn-held -d 'If the lock is busy and has been held for longer than this, say so even with -qq' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l max-queue -d 'Exit 75 at once if more than N are already waiting' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l jitter -d 'Sleep for a random time up to this long before requesting the lock [default: 0]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l max-runtime -d 'Stop the script once it has held the lock for this long [default: never]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l hold-at-least -d 'Keep the lock this long, even if the script ends sooner [default: 0]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l on-lost -d 'What to do when the lease is about to be lost: terminate, kill or warn [default: terminate]' -r -f -a "terminate\t'Send --signal, then KILL: the command is dead before anyone else gets the lock'
+pause\t'Stop the command with SIGSTOP, and continue it if the lease can be renewed after all'
+kill\t'Send KILL immediately'
+warn\t'Print a warning and let the command continue without the lock'"
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l signal -d 'The signal that --on-lost terminate sends first [default: TERM]' -r -f -a "(string split ' ' (kill -l))"
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l kill-after -d 'The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l report -d 'Append the outcome as one line of JSON to a file, when the lock ends' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l password-command -d 'Get the password from this shell line for each login' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-ca -d 'For TLS, trust only the CAs or server certificates in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l wait-replicas -d 'Require this many replicas to acknowledge the lock, or exit 69' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -s u -l unlock -d 'Release the descriptor\'s locks now'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -s x -l exclusive -d 'Take an exclusive lock (the default)'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l next -d 'Go to the head of the queue, behind only earlier waiters that have this option too'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l local-first -d 'Queue on this host first, so that only one of its waiters queues in the store'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l no-forward -d 'Do not stop the script when the background rlock gets TERM, INT, HUP or QUIT'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l json -d 'Same as --format json'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l ttl -d 'How long the lease lasts unless renewed, 2s to 30d [default: 30s]' -r -f
@@ -317,8 +369,10 @@ complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s h -l help -d 'Pr
 complete -c rlock -n "__rlock_in_options fence" -l state -d 'The file that records the highest token seen, one per key; created if missing' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l token -d 'The lock holder\'s RLOCK_TOKEN' -r -f
 complete -c rlock -n "__rlock_in_options fence" -s w -l wait -d 'Wait at most this long for the state file, then exit 75 [default: forever]' -r -f
-complete -c rlock -n "__rlock_in_options fence" -s c -d 'Run this string with /bin/sh' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__rlock_in_options fence" -l shell -d 'The shell for -c, such as bash [default: /bin/sh]' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__rlock_in_options fence" -s c -d 'Run this string with the shell' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n "__rlock_in_options fence" -s n -l nonblock -d 'Exit 75 at once if the state file is locked'
+complete -c rlock -n "__rlock_in_options fence" -l evict -d 'Stop a command that runs under a lower token, instead of waiting for its end'
 complete -c rlock -n "__rlock_in_options fence" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__rlock_in_options fence" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s k -l key -d 'Check the permissions for this key, which may be held meanwhile' -r -f -a "(__rlock_keys)"
@@ -362,7 +416,7 @@ function __rlock_command
                 contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --accept --acl --attempts --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --once --once-name --once-per --output --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
+            case --accept --acl --attempts --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --once --once-name --once-per --output --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --shell --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]

@@ -1,6 +1,8 @@
 //! The command: its lookup in PATH, its exit status, and its process tree.
 
+pub(crate) mod mark;
 pub(crate) mod shell_line;
+pub(crate) mod shell_syntax;
 mod tree;
 
 use std::ffi::{OsStr, OsString};
@@ -18,8 +20,11 @@ use crate::exit::{Error, ExitKind};
 use crate::file::{open_regular, read_within};
 use crate::text::{abridged, lookalike};
 
+pub(crate) use tree::family::{Family, Process};
 pub use tree::freeze::{BlockReason, FreezeStatus, Freezer, PauseBlocker};
-pub(crate) use tree::signal;
+pub(crate) use tree::script::Script;
+pub(crate) use tree::survey::remote_client;
+pub(crate) use tree::{HIDDEN, signal};
 pub use tree::{SurvivalReason, Survivor, Tree};
 
 #[doc(hidden)]
@@ -71,6 +76,30 @@ impl Program {
         Self::find(vec![SHELL.into(), "-c".into(), text])
     }
 
+    /// Likewise, with another `shell` if one is chosen.
+    pub(crate) fn in_shell(shell: Option<&Path>, text: OsString) -> Result<Self, Error> {
+        match shell {
+            Some(shell) => Self::find(vec![shell.into(), "-c".into(), text]),
+            None => Self::shell(text),
+        }
+    }
+
+    /// For `hold`, which starts nothing.
+    pub(crate) fn none() -> Self {
+        Self { path: PathBuf::new(), argv: Vec::new() }
+    }
+
+    /// The line, if this is a shell with `-c`.
+    fn shell_line(&self) -> Option<&OsStr> {
+        let [shell, option, line] = &self.argv[..] else { return None };
+        (shell.as_bytes().ends_with(b"sh") && option == "-c").then_some(line)
+    }
+
+    /// Whether this is a shell line that leaves its work running when it ends.
+    pub(crate) fn ends_in_background(&self) -> bool {
+        self.shell_line().is_some_and(|line| shell_syntax::ends_in_background(line, &self.path))
+    }
+
     /// The file to execute.
     pub fn path(&self) -> &Path {
         &self.path
@@ -89,11 +118,9 @@ impl Program {
     /// For a command that has failed: a warning if it is a script from Windows, or a shell line that begins with one.
     /// `env` and the shell start such a script, and their messages hide the cause.
     pub(crate) fn line_end_warning(&self) -> Option<String> {
-        let script = match &self.argv[..] {
-            [shell, option, line] if shell == SHELL && option == "-c" => {
-                Self::find(vec![shell_line::program_in(line)?.into()]).ok()?.path
-            }
-            _ => self.path.clone(),
+        let script = match self.shell_line() {
+            Some(line) => Self::find(vec![shell_line::program_in(line)?.into()]).ok()?.path,
+            None => self.path.clone(),
         };
         let why = format!("`{}` may have failed because {WINDOWS_LINE_ENDS}", script.display());
         has_windows_line_ends(&script).then_some(why)

@@ -7,6 +7,7 @@ mod fence;
 mod force_release;
 mod global;
 mod help;
+mod hold;
 mod key_option;
 mod lock;
 mod monitoring;
@@ -24,6 +25,7 @@ pub use self::doctor::DoctorArgs;
 pub use self::fence::FenceArgs;
 pub use self::force_release::ForceRelease;
 pub use self::global::Global;
+pub(crate) use self::hold::HoldArgs;
 pub use self::lock::LockArgs;
 pub use self::monitoring::MonitorArgs;
 pub use self::run::{OnLostArg, RunArgs};
@@ -220,6 +222,8 @@ mod tests {
                     (_, "help" | "version" | "keys" | "key_option" | "url" | "quiet") => continue,
                     ("run", "shell") | ("acquire", _) => "-k k",
                     ("run", _) => "-k k -- cmd",
+                    ("hold", "unlock") => "9",
+                    ("hold", _) => "-k k 9",
                     ("completions", _) => "bash",
                     ("doctor", "subcommands") => "--acl k",
                     ("doctor", _) => "",
@@ -303,7 +307,7 @@ mod tests {
                 }
                 if arg.get_possible_values().is_empty() && best != "-c" {
                     let rest = match name {
-                        "run" => "-kk -- x",
+                        "run" | "hold" => "-kk -- x",
                         "fence" if best == "--state" => "--token 1 x",
                         "fence" if best == "--token" => "--state s x",
                         "fence" => "--state s --token 1 x",

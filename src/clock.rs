@@ -20,6 +20,9 @@ pub use crate::compat::in_clock::*;
 pub struct BootInstant(Duration);
 
 impl BootInstant {
+    /// Later than any other instant.
+    pub(crate) const NEVER: Self = Self(Duration::MAX);
+
     /// The current instant.
     pub fn now() -> Self {
         Self(sys::clock::since_boot())

@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::pause::{PAUSED_MODE, PauseEvent, PauseRule, PauseSpec, PauseStep};
 use self::shared::SharedState;
-use crate::child::{ChildStatus, Program, Survivor, Tree};
+use crate::child::{ChildStatus, Program, Script, Survivor, Tree};
 use crate::clock::BootInstant;
 use crate::exit::{Error, ExitKind};
 use crate::signal::AtEntry;
@@ -136,6 +136,8 @@ pub struct Keeper {
     /// A pipe that closes when the keeper dies and then resumes us if we are stopped: only we can still kill the tree.
     _liveness_pipe: OwnedFd,
     shared: SharedState,
+    /// What `hold` guards in place of a command.
+    script: Option<Script>,
     /// The command's first process, once it has started.
     first: Option<Pid>,
     /// The first process is dead.
@@ -151,11 +153,12 @@ impl Keeper {
     /// Forks the keeper and makes this process a subreaper, to inherit the tree if the keeper dies. Call it after
     /// [`crate::signal::Signals::block_all`] and [`sys::take_fd`], before any other thread or any connection exists.
     pub fn fork(spec: Spec) -> Result<Self, Error> {
-        Self::fork_with(spec, &|_| ())
+        Self::fork_with(spec, None, &|_| ())
     }
 
-    /// [`Keeper::fork`]. The keeper calls `release` if rlock dies, once all of the command's work is over.
-    pub(crate) fn fork_with(spec: Spec, release: Release<'_>) -> Result<Self, Error> {
+    /// [`Keeper::fork`]. The keeper calls `release` if rlock dies, once all of the command's work is over. With a
+    /// `script` it starts nothing, and reports a first process that has exited at once and left the script running.
+    pub(crate) fn fork_with(spec: Spec, script: Option<Script>, release: Release<'_>) -> Result<Self, Error> {
         check_proc()?;
         sys::reaper::become_subreaper().map_err(cannot_start)?;
         let (ours, theirs) = sys::socket::message_pair().map_err(cannot_start)?;
@@ -165,7 +168,7 @@ impl Keeper {
         let Some(pid) = sys::fork().map_err(cannot_start)? else {
             drop(ours);
             drop(our_pipe);
-            process::run(spec, theirs, their_pipe, shared, release);
+            process::run(spec, script, theirs, their_pipe, shared, release);
         };
         drop(theirs);
         drop(their_pipe);
@@ -175,6 +178,7 @@ impl Keeper {
             socket: ours,
             _liveness_pipe: our_pipe,
             shared,
+            script,
             first: None,
             has_ended: false,
             unrelated_children: Mutex::new(unrelated_children),
@@ -305,7 +309,7 @@ impl Keeper {
     /// middle of a kill. While the command is starting, the tree includes the keeper: a stopped keeper would start the
     /// command later.
     pub fn tree(&self) -> Tree {
-        let tree = self.own_children().without(&self.update_unrelated_children());
+        let tree = self.own_children().without(&self.update_unrelated_children()).or_script(self.script.as_ref());
         if self.is_gone || self.is_starting { tree } else { tree.through(self.pid) }
     }
 
@@ -316,6 +320,11 @@ impl Keeper {
         }
         let known_zombie = if self.has_ended && !self.is_gone { self.first } else { None };
         self.tree().count(known_zombie)
+    }
+
+    /// A quick check, which can miss a live process.
+    pub(crate) fn sees_live_process(&self) -> bool {
+        self.script.as_ref().map_or_else(|| proc::has_live_child(self.pid), Script::wants_lock)
     }
 
     /// Whether `pid` is the command's first process.
@@ -372,7 +381,7 @@ fn cannot_start(error: impl Into<io::Error>) -> Error {
 }
 
 /// The tree is read from /proc, which must therefore belong to our PID namespace.
-fn check_proc() -> Result<(), Error> {
+pub(crate) fn check_proc() -> Result<(), Error> {
     if proc::is_ours() {
         return Ok(());
     }

@@ -97,9 +97,16 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
     if let cli::TaskArgs::Fence(args) = &cli.task {
         return subcommand::fence::fence(args, cli.global.quiet);
     }
+    if let cli::TaskArgs::Hold(args) = &cli.task
+        && args.unlock
+    {
+        let wait = settings::chosen_wait(args.lock.wait.as_ref())?;
+        return Ok(run::holding::unlock(settings::hold::descriptor(args)?, wait)?);
+    }
     let (settings, task) = Settings::read(cli)?;
     match task {
         Task::Run(run) => run::run(&settings, &run),
+        Task::Hold(run, format) => run::holding::hold(&settings, &run, format),
         Task::Acquire(run, format) => run::acquire(&settings, &run, format),
         Task::Doctor(doctor) => subcommand::doctor::doctor(&settings, &doctor),
         Task::Acl(pattern, subcommands) => subcommand::doctor::acl(&settings, &pattern, &subcommands),

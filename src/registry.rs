@@ -209,7 +209,7 @@ pub(crate) fn run_refusal(store: &dyn Backend, ttl: Duration, replicas: u32) -> 
 
 /// The store that `--local-first` puts in front of `store`; `None` if that serves only this host anyway.
 pub(crate) fn local_level(store: &dyn Backend) -> Option<Url> {
-    store.features().locks.other_hosts.then(|| Url::local().0)
+    store.features().locks.other_hosts.then(|| Url::new(local::LocalUrl::first_level()))
 }
 
 #[cfg(test)]

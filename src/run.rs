@@ -9,14 +9,17 @@ mod acquire;
 mod admission;
 mod after_kill;
 mod claim_events;
+mod claim_output;
 mod context;
 mod enclosing;
 mod event_loop;
+pub(crate) mod holding;
 pub(crate) mod job;
 mod late_log;
 mod members;
 mod parent;
 mod reporter;
+mod script_link;
 mod setup;
 mod stderr_relay;
 // Public for the simulator.
@@ -49,9 +52,16 @@ pub(crate) fn run_in(
     run: &RunSettings,
     open: impl FnOnce(&Cancel, &[Requirement]) -> Result<Box<dyn Backend>, Error>,
 ) -> anyhow::Result<Exit> {
-    // Take over `--report fd:N` before rlock opens a descriptor that could get that number.
+    supervise(RunContext::new(settings, run), open)
+}
+
+fn supervise(
+    mut context: RunContext<'_>,
+    open: impl FnOnce(&Cancel, &[Requirement]) -> Result<Box<dyn Backend>, Error>,
+) -> anyhow::Result<Exit> {
+    let run = context.run;
+    // Take over `--report fd:N` before rlock keeps a descriptor that could get that number.
     let file = run.report.as_ref().map(ReportFile::open).transpose();
-    let mut context = RunContext::new(settings, run);
     let mut reporter = Reporter::new(&context);
     let resources = match &file {
         Ok(_) => setup::start(&mut context, &mut reporter, open),

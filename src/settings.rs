@@ -5,6 +5,7 @@
 mod claims;
 mod duration;
 mod file;
+pub(crate) mod hold;
 mod monitoring;
 mod once;
 mod order;
@@ -35,7 +36,7 @@ use file::File;
 pub use file::{DEFAULT_PATH, file_keys};
 pub use monitoring::{Monitor, Selection, Thresholds};
 use resolve::resolve;
-pub(crate) use resolve::{check_state_path, cli_wait};
+pub(crate) use resolve::{check_state_path, chosen_wait, cli_shell, cli_wait};
 use sources::Setting;
 pub(crate) use store::other_url_hint;
 
@@ -129,6 +130,8 @@ pub enum Task {
     Monitor(Monitor),
     /// Take keys away.
     ForceRelease(ForceReleaseSettings),
+    /// Hold the lock for the calling script, and print the claim if there is a format.
+    Hold(Box<RunSettings>, Option<Format>),
 }
 
 /// What `--watch` shows.
@@ -140,7 +143,7 @@ pub enum Watched {
     Matching(Option<String>),
 }
 
-/// The settings of `run` and `acquire`.
+/// The settings of `run`, `hold` and `acquire`.
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is an independent flag")]
 pub struct RunSettings {
@@ -210,6 +213,8 @@ pub struct RunSettings {
     pub period_doubt: Option<String>,
     /// Whether signals are forwarded to the command.
     pub forward: bool,
+    /// The shell for a line, if one was chosen.
+    pub shell: Option<PathBuf>,
     /// The command; `None` for `acquire`.
     pub command: Option<Command>,
 }
@@ -249,10 +254,12 @@ pub enum ReportTarget {
 /// The command to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// A line for `/bin/sh -c`.
+    /// A line for the shell.
     Shell(OsString),
     /// A program and its arguments, at least one.
     Argv(Vec<OsString>),
+    /// For `hold`: the processes that have this descriptor.
+    Descriptor(i32),
 }
 
 /// The settings of `force-release`.

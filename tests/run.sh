@@ -19,7 +19,7 @@ build. Any user can run them. For root on Debian it installs Redis. The others a
   --install   only install what --all needs
   --help      print this help
 
-These options need root on Debian, and micromamba. They install some 35 Debian packages, and Consul, Kvrocks and
+These options need root on Debian, and micromamba. They install some 40 Debian packages, and Consul, Kvrocks and
 actionlint under target. --long also needs Go, Maven, pip and the git history. A test that lacks what it needs fails.
 
 A TARGET is one of: ${all_targets[*]}
@@ -37,6 +37,7 @@ need_basics() {
 
 need_everything() {
     ((EUID == 0)) || die "$mode needs root, since it creates namespaces and acts as other users"
+    need busybox busybox-static
     need crontab cron
     need dash dash
     need etcd etcd-server
@@ -59,16 +60,26 @@ need_everything() {
     need setfacl acl
     need shellcheck shellcheck
     need sqlite3 sqlite3
+    need ssh openssh-client
     need strace strace
+    need sudo sudo
     need systemd-analyze systemd
     need tmux tmux
     need zsh zsh
     need /usr/lib/python3/dist-packages/kazoo python3-kazoo
+    need /usr/sbin/sshd openssh-server
     need /usr/share/java/curator-recipes.jar libcurator-recipes-java
     need /usr/share/java/zookeeper.jar libzookeeper-java
     need /usr/share/zoneinfo/Pacific/Chatham tzdata
     # Debian keeps the server's programs out of PATH.
     compgen -G '/usr/lib/postgresql/*/bin/pg_ctl' >/dev/null || need pg_ctl postgresql
+}
+
+need_containers() {
+    need catatonit catatonit
+    need docker docker.io
+    need podman podman
+    need runc runc
 }
 
 # step NAME COMMAND...: shows its output, and adds a line to the summary.
@@ -107,6 +118,7 @@ run_long_scripts() {
     local random='::(random_signals|syscall_errors|races|once_periods)::|::jobs_outlive_an_outage|::stats_history_metrics'
     RLOCK_KILLS=1000 RLOCK_ERRORS=1000 RLOCK_EVERY_CALL=1 RLOCK_OUTAGE=90 RLOCK_RUNS=1000 \
         step "cli random" run_matching cli "$random" "$LONG" --include-ignored
+    RLOCK_ROUNDS=30 step "cli hold" cargo_test cli hold::random_scripts
     RLOCK_SECTIONS=200 step "store zk" run_matching store ^zk::clients:: "$LONG" --include-ignored
     RLOCK_GAMES=500 step "store local" run_matching store ^local::parity:: "$LONG" --include-ignored
     RLOCK_SEED=$RLOCK_FIRST RLOCK_OPS=150000 step "store losses" cargo_test store lua_parity::losses::
@@ -154,6 +166,7 @@ done
 command -v cargo >/dev/null || die "cargo is not in PATH; install Rust (https://rustup.rs)"
 need_basics
 [[ -z $mode ]] || need_everything
+[[ $mode != --long ]] || need_containers
 install_missing
 [[ -z $mode ]] || tests/consul.sh --path >/dev/null
 [[ -z $mode ]] || tests/kvrocks.sh >/dev/null

@@ -1,15 +1,17 @@
 //! A process tree: listing, signalling and killing all its members.
 //!
 //! A process cannot escape by leaving its parent, group or session, because the root is a subreaper and inherits all
-//! orphans. The tree is therefore exactly the root's descendants in /proc.
+//! orphans. The tree is therefore exactly the root's descendants in /proc. For `rlock hold`, a [`Script`] takes their
+//! place.
 
+pub(super) mod family;
 pub(super) mod freeze;
 mod kill;
 mod listing;
+pub(super) mod script;
 pub(super) mod survey;
 
 use std::collections::{HashSet, VecDeque};
-use std::time::Duration;
 use std::{io, iter};
 
 use nix::sys::wait::WaitPidFlag;
@@ -17,6 +19,7 @@ use nix::unistd::{Pid, getpid};
 use serde::{Deserialize, Serialize};
 
 use self::listing::{Children, ListChildren, TreeListing};
+use self::script::Script;
 use crate::clock::BootInstant;
 use crate::sys::proc::{Stat, children_of, children_of_first_thread, is_exiting, listed_children};
 use crate::{sys, timing};
@@ -29,6 +32,9 @@ const MAX_PASSES: u32 = 4;
 const MAX_BY_WAITID: usize = 4;
 /// How many scans may be spent on confirming that a tree is empty.
 const MAX_SCANS: u32 = 50;
+
+/// The pid of a [`Survivor`] that has the descriptor of a `hold`, but that /proc does not show.
+pub(crate) const HIDDEN: Pid = Pid::from_raw(0);
 
 /// A process that could not be stopped, for messages and the report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,12 +88,20 @@ pub struct Tree {
     except: Vec<Pid>,
     /// See [`Tree::keeping`].
     kept: Vec<Pid>,
+    /// See [`Tree::or_script`].
+    script: Option<Script>,
 }
 
 impl Tree {
     /// The tree below `root`.
     pub fn below(root: Pid) -> Self {
-        Self { root, through: None, except: Vec::new(), kept: Vec::new() }
+        Self { root, through: None, except: Vec::new(), kept: Vec::new(), script: None }
+    }
+
+    /// Stands for the processes of `script` instead, if there is one. They cannot be paused.
+    #[must_use]
+    pub(crate) fn or_script(self, script: Option<&Script>) -> Self {
+        Self { script: script.cloned(), ..self }
     }
 
     /// Narrows the tree to the descendants of this child of the root, a subreaper. The root's other children count only
@@ -120,7 +134,7 @@ impl Tree {
     /// Sends `signal` to every process once, then SIGCONT so that stopped ones can handle it. Returns the processes
     /// that we may not signal.
     pub fn signal(&self, signal: i32) -> Vec<Survivor> {
-        self.signal_until(signal, BootInstant::at(Duration::MAX)).unwrap_or_default()
+        self.signal_until(signal, BootInstant::NEVER).unwrap_or_default()
     }
 
     /// [`Tree::signal`] with KILL due at `kill_at`. Gives up on a tree of more than a few once half of the time has
@@ -130,6 +144,9 @@ impl Tree {
     }
 
     fn signal_until(&self, signal: i32, deadline: BootInstant) -> Option<Vec<Survivor>> {
+        if let Some(script) = &self.script {
+            return script.signal(signal, deadline);
+        }
         // List them all first: a parent that dies of the signal would hide its children.
         let mut members = Vec::new();
         self.visit(listed_children, deadline, |_, pid| members.push(pid)).then_some(())?;
@@ -156,6 +173,9 @@ impl Tree {
     /// The number of live processes; 0 only if the tree is certainly empty. If `dead`, a known zombie, is the only
     /// zombie, one scan is enough.
     pub fn count(&self, dead: Option<Pid>) -> usize {
+        if let Some(script) = &self.script {
+            return script.is_alive().into();
+        }
         let mut history = ScanHistory { dead: dead.map(|dead| HashSet::from([dead])), ..ScanHistory::default() };
         for _ in 0..MAX_SCANS {
             let survivors = self.send_all(0, &mut history);
@@ -282,6 +302,9 @@ impl Tree {
     /// Shows `see` the parent and the pid of each descendant, zombies included, parents first. Returns false if a tree of
     /// more than a few has not been seen by the `deadline`.
     fn visit(&self, list: ListChildren, deadline: BootInstant, mut see: impl FnMut(Pid, Pid)) -> bool {
+        if let Some(script) = &self.script {
+            return script.visit(deadline, see);
+        }
         let children = Children::new(list);
         let mut listed = self.listed([]);
         let mut seen = 0;
@@ -340,6 +363,7 @@ pub(crate) fn signal(pid: Pid, signal: i32) -> Option<Survivor> {
 #[cfg(test)]
 mod tests {
     use std::process::{Command, Stdio};
+    use std::time::Duration;
 
     use super::*;
     use crate::sys::proc::{all_by_parent, has_children_files};

@@ -32,7 +32,13 @@ pub struct FenceArgs {
     /// Wait at most this long for the state file, then exit 75 [default: forever]
     #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub wait: Option<String>,
-    /// Run this string with /bin/sh
+    /// Stop a command that runs under a lower token, instead of waiting for its end
+    #[arg(long)]
+    pub evict: bool,
+    /// The shell for -c, such as bash [default: /bin/sh]
+    #[arg(long = "shell", value_name = "PATH", value_hint = ValueHint::CommandName)]
+    pub shell_path: Option<OsString>,
+    /// Run this string with the shell
     #[arg(short = 'c', value_name = "STRING", conflicts_with = "command", value_hint = ValueHint::CommandString)]
     pub shell: Option<OsString>,
     /// The command and its arguments, passed verbatim
@@ -53,9 +59,10 @@ Exit codes:
   75   the state file is still locked (-n, -w); the command was not run, the token not recorded
   76   the token is too old; the command was not run
   78   the state file is damaged, or was replaced during the wait
+  79   a higher token has evicted the command
   126  the command cannot be run
   127  the command was not found
 
 Examples:
   rlock fence --state /var/lib/app.fence --token \"$RLOCK_TOKEN\" -- ./install.sh
-  rlock run -k job:deploy -c 'ssh web1 rlock fence --state f --token $RLOCK_TOKEN -- ./up.sh'";
+  rlock run -k job:deploy -c 'ssh web1 rlock fence --evict --state f --token $RLOCK_TOKEN ./up'";

@@ -23,9 +23,9 @@ const WRITING: &[&str] = &["recovery_grace", "log_entries", "log_max_age"];
 /// A heading, or `None` for clap's "Options", and the ids of the options below it.
 type Section = (Option<&'static str>, &'static [&'static str]);
 
-/// The sections of `run` and `acquire`, commonest first.
+/// The sections of `run`, `hold` and `acquire`, commonest first.
 const LOCKING_SECTIONS: &[Section] = &[
-    (None, &["keys", "nonblock", "wait", "skip", "ttl", "format", "shell"]),
+    (None, &["keys", "nonblock", "wait", "skip", "ttl", "format", "unlock", "shell", "shell_path"]),
     (Some("Lock options"), &["shared", "permits", "exclusive", "label", "no_reenter"]),
     (Some("Once options"), &["once_per", "once", "once_name", "attempts", "again"]),
     (
@@ -55,7 +55,7 @@ fn lay_out(subcommand: Command) -> Command {
     let name = subcommand.get_name().to_owned();
     let subcommand = subcommand.mut_args(|arg| if arg.is_global_set() { adapt_global(&name, arg) } else { arg });
     match name.as_str() {
-        "run" | "acquire" => with_short_examples(in_sections(subcommand, LOCKING_SECTIONS)),
+        "run" | "hold" | "acquire" => with_short_examples(in_sections(subcommand, LOCKING_SECTIONS)),
         "completions" => subcommand,
         _ => on_one_page(in_sections(subcommand, OTHER_SECTIONS)),
     }
@@ -68,7 +68,7 @@ fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
         return arg.hide(true);
     }
     let help = match (id, subcommand) {
-        ("json", "acquire") => "Same as --format json",
+        ("json", "acquire" | "hold") => "Same as --format json",
         ("json", "inspect" | "ttl" | "check" | "force-release") => "Print one JSON object per key",
         ("json", "renew" | "release") => "Print one JSON object per claim",
         ("json", "doctor") => "Print one JSON object",
@@ -87,12 +87,12 @@ fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
 
 /// Whether the global option `id` changes what `subcommand` does.
 fn affects(id: &str, subcommand: &str) -> bool {
-    let changes_claims = matches!(subcommand, "run" | "acquire" | "renew" | "release" | "force-release");
+    let changes_claims = matches!(subcommand, "run" | "hold" | "acquire" | "renew" | "release" | "force-release");
     match id {
         _ if subcommand == "completions" => false,
         "quiet" => !matches!(subcommand, "renew" | "inspect" | "ttl" | "history" | "doctor"),
         _ if subcommand == "fence" => false,
-        "verbose" => matches!(subcommand, "run" | "acquire" | "inspect" | "ttl" | "force-release"),
+        "verbose" => matches!(subcommand, "run" | "hold" | "acquire" | "inspect" | "ttl" | "force-release"),
         "json" => !matches!(subcommand, "run" | "metrics"),
         "recovery_grace" => changes_claims || matches!(subcommand, "doctor" | "inspect"),
         // `check --max-age` needs to know how long a success is remembered.

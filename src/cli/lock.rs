@@ -1,4 +1,4 @@
-//! The options that `run` and `acquire` share. Their doc comments are the help and the man pages.
+//! The options that `run`, `hold` and `acquire` share. Their doc comments are the help and the man pages.
 
 #![allow(clippy::doc_markdown, rustdoc::broken_intra_doc_links, reason = "these comments are printed as help")]
 #![allow(clippy::struct_excessive_bools, reason = "a command-line flag is a bool")]

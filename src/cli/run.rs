@@ -138,7 +138,10 @@ pub struct RunArgs {
     /// Use this if the sender signals the whole process group, so that the command gets each signal only once.
     #[arg(long)]
     pub no_forward: bool,
-    /// Run this string with /bin/sh
+    /// The shell for -c, such as bash [default: /bin/sh]
+    #[arg(long = "shell", value_name = "PATH", value_hint = ValueHint::CommandName)]
+    pub shell_path: Option<OsString>,
+    /// Run this string with the shell
     #[arg(short = 'c', value_name = "STRING", conflicts_with = "command", value_hint = ValueHint::CommandString)]
     pub shell: Option<OsString>,
     /// The command and its arguments, passed verbatim

@@ -54,6 +54,16 @@ pub enum TaskArgs {
     /// all die with rlock if it is the main process of a systemd service, or PID 1: in a container, or under
     /// `unshare --pid --fork --mount-proc rlock run`.
     Run(Box<RunArgs>),
+    /// Hold a lock for the calling script, until a descriptor is closed.
+    ///
+    /// Waits for the lock unless -n is given, exits 0 once it is held, and leaves an rlock in the background that renews
+    /// it. The lock is released when the last copy of the descriptor is closed, however the script ends. The key names
+    /// the lock; the file is any file or directory on this host, and is not changed.
+    ///
+    /// If the lease is lost or that rlock is killed, the processes that have the descriptor, and their descendants, are
+    /// dead before the lock passes on. An interactive shell is never signalled. See rlock-scripts(7).
+    #[expect(private_interfaces, reason = "new items are not public")]
+    Hold(Box<super::HoldArgs>),
     /// Take a lock and leave it held, for the later steps of a script.
     ///
     /// Prints the claim, which `renew` and `release` take. Nothing stops your steps if the lease expires; for that, put the
@@ -71,7 +81,7 @@ pub enum TaskArgs {
     ///
     /// Every acquired claim in CLAIM is released. So in a script, passing RLOCK_CLAIM releases the caller's locks too.
     ///
-    /// To release when a script is cancelled, trap the signals as well as EXIT; see rlock-steps(7).
+    /// Within one script, `rlock hold` needs no release. See rlock-steps(7).
     Release(ReleaseArgs),
     /// Show who holds a key and who is waiting for it.
     ///

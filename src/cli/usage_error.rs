@@ -85,8 +85,7 @@ pub(super) fn explain(error: &clap::Error, help: &str) -> ParseExit {
                 return ParseExit::Usage(format!("{option} is a flock option: {hint}; try: rlock run --help"));
             }
             if let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg)
-                && matches!(option.as_str(), "-k" | "--key")
-                && let Some(hint) = help.split(' ').nth(1).and_then(instead_of_a_key)
+                && let Some(hint) = help.split(' ').nth(1).and_then(|subcommand| instead_of(option, subcommand))
             {
                 return ParseExit::Usage(format!("{option} is not taken here: {hint}; try: {help}"));
             }
@@ -120,11 +119,23 @@ pub(super) fn explain(error: &clap::Error, help: &str) -> ParseExit {
 /// Advice for a flock(1) option that rlock lacks.
 fn flock_hint(option: &str) -> Option<&'static str> {
     Some(match option {
-        "-u" | "--unlock" => "the lock is released when the command exits, or earlier by rlock force-release KEY",
+        "-u" | "--unlock" => "the lock is released when the command exits; for a descriptor, use rlock hold -u FD",
         "-o" | "--close" => "omit it, the command never inherits the lock",
         "-F" | "--no-fork" => "omit it, rlock must keep running to renew and release the lock",
         _ => return None,
     })
+}
+
+/// Advice for an option that only other subcommands have.
+fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
+    match (option, subcommand) {
+        ("-k" | "--key", _) => instead_of_a_key(subcommand),
+        ("--skip", "hold") => Some("after exit code 0 the script would go on unlocked; give -n -qq, and test for 75"),
+        ("--once" | "--once-per" | "--metrics" | "--keep-stderr", "hold") => {
+            Some("it needs the script's exit code, so start the script with `rlock run`")
+        }
+        _ => None,
+    }
 }
 
 /// Advice for `-k` in a subcommand that takes something else.

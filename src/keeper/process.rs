@@ -18,7 +18,7 @@ use super::pause::PauseDriver;
 use super::{
     Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, Release, SharedState, Spec, receive, send,
 };
-use crate::child::{ChildStatus, Survivor, Tree};
+use crate::child::{ChildStatus, Script, Survivor, Tree};
 use crate::clock::{BootInstant, poll_timeout};
 use crate::exit::ExitKind;
 use crate::sys::events::{ResumeTimer, SignalReader};
@@ -36,14 +36,23 @@ const NEAR_DEADLINE: Duration = Duration::from_millis(200);
 const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs the keeper in the forked child. Never returns, so nothing inherited from rlock is dropped.
-pub(super) fn run(spec: Spec, socket: OwnedFd, liveness_pipe: OwnedFd, shared: SharedState, release: Release<'_>) -> ! {
-    let outcome = catch_unwind(AssertUnwindSafe(|| match KeeperProcess::new(spec, socket, liveness_pipe, shared) {
-        Some(keeper) => keeper.event_loop(release),
-        None => sys::exit_now(ExitKind::Os.number().into()),
-    }));
+pub(super) fn run(
+    spec: Spec,
+    script: Option<Script>,
+    socket: OwnedFd,
+    liveness_pipe: OwnedFd,
+    shared: SharedState,
+    release: Release<'_>,
+) -> ! {
+    let tree = Tree::below(getpid()).or_script(script.as_ref());
+    let outcome =
+        catch_unwind(AssertUnwindSafe(|| match KeeperProcess::new(spec, script, socket, liveness_pipe, shared) {
+            Some(keeper) => keeper.event_loop(release),
+            None => sys::exit_now(ExitKind::Os.number().into()),
+        }));
     if outcome.is_err() {
         // A panic must not leave the command unguarded.
-        Tree::below(getpid()).kill(BootInstant::now() + Duration::from_secs(1));
+        tree.kill(BootInstant::now() + Duration::from_secs(1));
     }
     sys::exit_now(ExitKind::Software.number().into())
 }
@@ -64,6 +73,7 @@ enum FirstState {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct KeeperProcess {
     spec: Spec,
+    script: Option<Script>,
     rlock: Pid,
     socket: OwnedFd,
     /// Stays open until we exit.
@@ -106,7 +116,13 @@ enum KillState {
 }
 
 impl KeeperProcess {
-    fn new(spec: Spec, socket: OwnedFd, liveness_pipe: OwnedFd, shared: SharedState) -> Option<Self> {
+    fn new(
+        spec: Spec,
+        script: Option<Script>,
+        socket: OwnedFd,
+        liveness_pipe: OwnedFd,
+        shared: SharedState,
+    ) -> Option<Self> {
         let prepared = prepare();
         let ready = prepared.as_ref().map(|_| ()).map_err(|errno| *errno as i32);
         // rlock proceeds on this message, so every source of wake-ups must be set up by now.
@@ -129,7 +145,8 @@ impl KeeperProcess {
             may_work_elsewhere: false,
             had_client: false,
             survey_at: None,
-            tree: Tree::below(getpid()),
+            tree: Tree::below(getpid()).or_script(script.as_ref()),
+            script,
             is_orphaned: false,
             has_signalled: false,
             time_to_die: Duration::ZERO,

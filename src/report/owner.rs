@@ -214,6 +214,7 @@ fn program(command: &Command) -> String {
     let first = match command {
         Command::Shell(line) => OsStr::new(shell_line::program_in(line).unwrap_or("sh")),
         Command::Argv(args) => args.first().map_or(OsStr::new(""), |first| first),
+        Command::Descriptor(_) => OsStr::new("rlock hold"),
     };
     lossy(Path::new(first).file_name().unwrap_or(first))
 }

@@ -81,3 +81,8 @@ pub fn revoked_by(entry: &LogEntry) -> Option<String> {
     let reason = entry.reason.as_ref().map(|reason| format!(": {}", shown(reason, 256))).unwrap_or_default();
     Some(format!("by {}{reason}", Owner::from_members(entry.by.as_ref()?).shown()))
 }
+
+/// What is left to say once a `client` such as ssh is stopped.
+pub(super) fn may_go_on(client: &str) -> String {
+    format!("the work that {client} has started may go on without the lock (see: man rlock-remote)")
+}

@@ -3,55 +3,30 @@
 //! Until the claims are printed, nobody could release them. So a long lease is taken only after that: whenever this
 //! process is killed, either its caller has the claims or they expire soon.
 
-use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use serde::Serialize;
 
 use super::context::RunContext;
 use super::event_loop::sleep;
 use super::events::Input;
 use super::parent::Parent;
 use super::reporter::Reporter;
-use super::{claim_events, setup};
+use super::{claim_events, claim_output, setup};
 use crate::cli::Format;
-use crate::clock::{BootInstant, ms};
+use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
-use crate::keeper::Environment;
 use crate::lock::handle::LockHandle;
 use crate::lock::lease::Loss;
 use crate::lock::message::ClaimCommand;
-use crate::report::{self, ClaimView};
 use crate::settings::{RunSettings, Settings};
 use crate::signal::{self, Signals};
 use crate::sys::events::Timer;
-use crate::text::safe_json;
 use crate::timing;
 
 /// The time that each key adds to giving up: a round trip between continents. A key left held costs its whole ttl.
 const GIVE_UP_TIMEOUT_PER_KEY: Duration = Duration::from_millis(200);
-
-#[derive(Serialize)]
-struct AcquiredView<'a> {
-    /// The format version.
-    v: u8,
-    /// The claim references that `renew` and `release` take.
-    claim: String,
-    /// The first key.
-    key: &'a str,
-    /// The first key's fencing token, if the lock is exclusive.
-    token: Option<u64>,
-    /// Its slot, with --permits.
-    slot: Option<u32>,
-    /// The store, without secrets.
-    store: &'a str,
-    /// The length of the lease.
-    ttl_ms: u64,
-    /// Each key with its claim id, token and slot, as in the report of `run`.
-    claims: &'a [ClaimView],
-}
 
 /// Waits for the keys as `run` does, and prints the claims in `format`. On failure it releases what it has.
 pub fn acquire(settings: &Settings, run: &RunSettings, format: Format) -> anyhow::Result<Exit> {
@@ -130,7 +105,8 @@ impl Acquisition {
         if !matches!(result, WaitResult::Held) {
             return Ok(result);
         }
-        print(context, reporter, format)?;
+        reporter.flush();
+        claim_output::print(claim_output::text(context, reporter.report(), format).into())?;
         // Whoever was to read the claims may be gone by now.
         if let Some(exit) = self.interruption(context, reporter) {
             return Ok(WaitResult::Failed(exit));
@@ -225,36 +201,4 @@ fn lost(context: &mut RunContext<'_>, reporter: &mut Reporter, loss: Loss) -> Wa
     context.outcome = ExitKind::Lost;
     reporter.lost(context, loss);
     WaitResult::Failed(ExitKind::Lost.exit())
-}
-
-/// A claim that nobody learns of could not be released, so even a closed pipe is an error here.
-fn print(context: &RunContext<'_>, reporter: &Reporter, format: Format) -> anyhow::Result<()> {
-    let report = reporter.report();
-    let claim = context.members.references().to_string();
-    let Environment { set, unset } = context.environment();
-    let lines: Vec<String> = match format {
-        Format::Word => vec![claim],
-        Format::Sh => {
-            let exports = set.iter().map(|(name, value)| format!("export {name}='{}';", value.replace('\'', r"'\''")));
-            exports.chain(unset.iter().map(|name| format!("unset {name};"))).collect()
-        }
-        // An env file can neither unset a variable nor hold several lines; an empty value overrides an older one.
-        Format::Env => {
-            let set = set.iter().map(|(name, value)| (name, if value.contains('\n') { "" } else { value }));
-            set.chain(unset.iter().map(|name| (name, ""))).map(|(name, value)| format!("{name}={value}")).collect()
-        }
-        Format::Json => {
-            let key = &report.key;
-            let store = &report.store;
-            let claims = &report.claims;
-            let ttl_ms = ms(context.run.ttl);
-            let view =
-                AcquiredView { v: 1, claim, key, token: report.token, slot: report.who.slot, store, ttl_ms, claims };
-            vec![safe_json(&serde_json::to_string(&view)?)]
-        }
-    };
-    reporter.flush();
-    let printed =
-        report::within(timing::LONGEST_TRY, move || io::stdout().write_all((lines.join("\n") + "\n").as_bytes()));
-    Ok(printed.map_err(|error| ExitKind::Os.error(format!("cannot print the claim: {error}; the lock is released")))?)
 }

@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
+use nix::unistd::Pid;
+
 use super::enclosing::{Enclosing, OuterClaim};
 use super::members::{Level, Members};
+use super::script_link::ScriptLink;
 use super::stderr_relay::StderrRelay;
-use crate::claim::{ClaimId, ClaimOptions, Detail};
+use crate::child::mark::Mark;
+use crate::claim::{ClaimId, ClaimOptions, Detail, Entry};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::history::Cause;
@@ -28,6 +32,8 @@ pub(super) struct RunContext<'a> {
     pub(super) run: &'a RunSettings,
     pub(super) members: Members,
     pub(super) enclosing: Enclosing,
+    /// Set for `rlock hold`.
+    pub(super) holding: Option<ScriptLink>,
     /// This process, as its claims describe it. Set when the wait begins.
     pub(super) owner: Owner,
     /// The run's options for the locking rule, as far as the store acts on them.
@@ -68,6 +74,7 @@ impl<'a> RunContext<'a> {
             run,
             members: Members::default(),
             enclosing: Enclosing::find(),
+            holding: None,
             owner: Owner::default(),
             options: ClaimOptions::default(),
             ttl: run.ttl,
@@ -104,7 +111,7 @@ impl<'a> RunContext<'a> {
         let args = match &self.run.command {
             Some(Command::Shell(line)) => vec![line.as_encoded_bytes()],
             Some(Command::Argv(args)) => args.iter().map(|arg| arg.as_encoded_bytes()).collect(),
-            None => Vec::new(),
+            Some(Command::Descriptor(_)) | None => Vec::new(),
         };
         JobNote::new(&self.run.keys, self.owner.cmd.as_deref().unwrap_or_default(), &args, self.run.period_begins_ms)
     }
@@ -144,7 +151,17 @@ impl<'a> RunContext<'a> {
             return None;
         }
         let key = &self.members[member].key;
+        if status.holders.iter().any(|holder| self.is_inside_hold(holder)) {
+            return Some(Deadlock::InsideHold);
+        }
         status.holders.iter().find_map(|holder| self.enclosing.deadlock(key, holder, &self.owner))
+    }
+
+    /// Whether `holder` is the `hold` of a script around this run.
+    fn is_inside_hold(&self, holder: &Entry) -> bool {
+        let owner = Owner::from_members(&holder.record);
+        let pid = owner.pid.filter(|_| owner.host == self.owner.host).and_then(|pid| pid.try_into().ok());
+        pid.map(Pid::from_raw).and_then(Mark::served_by).is_some_and(Mark::is_around)
     }
 
     /// Sets the outcome of a wait that ended without the key, and returns the exit.

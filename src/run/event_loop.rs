@@ -1,6 +1,8 @@
 //! The event loop: gathers what happened, asks the [`Supervisor`], and performs its actions.
 
 mod admission;
+mod hold;
+mod leftovers;
 
 use std::collections::VecDeque;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
@@ -19,6 +21,7 @@ use super::events::{Action, Input, Policy};
 use super::job::{Job, SURVIVOR_TIMEOUT};
 use super::parent::Parent;
 use super::reporter::Reporter;
+use super::script_link::ScriptLink;
 use super::supervisor::Supervisor;
 use crate::child::Program;
 use crate::clock::BootInstant;
@@ -32,8 +35,7 @@ use crate::report::{PauseNotice, RunNotice};
 use crate::settings::RunSettings;
 use crate::signal::{self, Signals};
 use crate::sys::events::Timer;
-use crate::sys::{self, proc};
-use crate::timing;
+use crate::{sys, timing};
 
 /// How long the release may take once the loop itself has failed.
 const ABORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -73,6 +75,9 @@ pub(super) struct EventLoop<'a, 'b> {
     count_at: Option<BootInstant>,
     /// When the lease that was lost ends. A renewal that restores it later does not close the gap.
     lost_lease_end: Option<BootInstant>,
+    /// A client of remote work that ran when the command was told to stop.
+    client: Option<&'static str>,
+    has_awaited_adopter: bool,
 }
 
 impl<'a, 'b> EventLoop<'a, 'b> {
@@ -93,6 +98,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             is_releasing: false,
             count_at: None,
             lost_lease_end: None,
+            client: None,
+            has_awaited_adopter: false,
         }
     }
 
@@ -107,6 +114,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 self.count_tree(due);
                 self.read_keeper_events();
             }
+            self.check_script();
             self.feed(Input::Tick);
             self.reporter.show_progress();
             self.read_signals();
@@ -136,9 +144,16 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     fn await_events(&self) -> anyhow::Result<()> {
         let admission_at = self.admission.as_ref().and_then(Admission::wake_at);
-        let due = [self.supervisor.wake_at(), admission_at, self.count_at, self.reporter.next_progress_at()];
+        let due = [
+            self.supervisor.wake_at(),
+            admission_at,
+            self.count_at,
+            self.check_script_at(),
+            self.reporter.next_progress_at(),
+        ];
         let keeper = self.keeper().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
-        let fds = [Some(self.resources.signals.as_fd()), self.resources.lock.fd(), keeper];
+        let caller = self.context.holding.as_ref().and_then(ScriptLink::caller);
+        let fds = [Some(self.resources.signals.as_fd()), self.resources.lock.fd(), keeper, caller];
         sleep(&self.resources.timer, due.into_iter().flatten().min(), &fds)
             .context(ExitKind::Os.error("cannot wait for events"))
     }
@@ -179,6 +194,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             }
             if signal::is_stop(received.signal) {
                 self.hurry();
+                if self.leaves_signals_to_script() {
+                    continue;
+                }
             }
             let input = self.resources.job.on_signal(received, &self.supervisor);
             if let Some(input) = input {
@@ -287,7 +305,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             }
             Action::SignalTree(number) => self.signal_tree(number),
             Action::KillTree { by: deadline } => return Some(self.kill_tree(deadline)),
-            Action::CheckTree if self.keeper().is_some_and(|keeper| proc::has_live_child(keeper.pid())) => {}
+            Action::CheckTree if self.keeper().is_some_and(Keeper::sees_live_process) => {}
             Action::CountSurvivors | Action::CheckTree => {
                 let count = self.resources.job.count();
                 self.reporter.record_left_running(count);
@@ -299,8 +317,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::SayAdoptersStopped(number) => {
                 self.reporter.explain(self.context, RunNotice::AdoptersStopped(number));
             }
-            Action::SayTreeStopped(number) => self.reporter.explain(self.context, RunNotice::TreeStopped(number)),
+            Action::SayTreeStopped(number) => self.reporter.tree_stopped(self.context, number),
             Action::SaySignalInPause(number) => self.log(RunNotice::Pause(PauseNotice::Signal(number))),
+            Action::SayHoldingTree(_) if self.context.holding.is_some() => self.admit_script(),
             Action::SayHoldingTree(count) => self.log(RunNotice::HoldingTree(count)),
             Action::SayParentDied(signal) => self.log(RunNotice::ParentDied(signal)),
             Action::SayLeftToAdopter => self.log(RunNotice::LeftToAdopter),
@@ -359,6 +378,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn keeper_gone(&mut self) -> Input {
+        // The keeper and the first process are dying, and each can hide its children from one look.
+        for _ in 0..3 {
+            self.note_client();
+        }
         self.context.on_keeper_gone();
         self.reporter.keeper_gone(self.context);
         Input::KeeperGone
@@ -369,12 +392,17 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         if self.planned_release.is_some() {
             return;
         }
+        self.note_client();
+        if let Some(holding) = &self.context.holding {
+            holding.script.end_serving();
+        }
         self.context.outcome = ExitKind::Lost;
         self.lost_lease_end = self.supervisor.lease().map(Lease::ends_at);
         self.reporter.lost(self.context, loss);
     }
 
     fn overran(&mut self) {
+        self.note_client();
         self.context.outcome = ExitKind::MaxRuntime;
         self.reporter.overran(self.context);
     }
@@ -428,6 +456,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn release(&mut self, keep_until: Option<BootInstant>) -> Option<Input> {
         let is_closed = self.context.members.close_files();
         if !is_closed {
+            self.has_awaited_adopter = true;
             return Some(Input::Adopted);
         }
         self.notice_cut_short();
@@ -461,6 +490,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     /// Notes that rlock should end soon, and leaves a release that is under way only one more try.
     fn hurry(&mut self) {
         self.is_hurried = true;
+        self.note_client();
         let now = BootInstant::now();
         if let Some(planned) = &mut self.planned_release
             && let Some(admission) = &mut self.admission
@@ -503,6 +533,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn command_over(&mut self) {
+        if self.context.ended.is_none() {
+            self.report_leftovers();
+        }
         self.context.ended = Some(BootInstant::now());
         self.reporter.command_over(self.context);
     }

@@ -104,7 +104,7 @@ impl Job {
     /// Sends the signal to the whole tree. Returns false if it gave up, to leave time for a KILL that is due at `kill_at`.
     pub(crate) fn signal_tree(&self, number: i32, kill_at: Option<BootInstant>) -> bool {
         let Some(tree) = self.keeper.as_ref().map(Keeper::tree) else { return true };
-        tree.signal_before(number, kill_at.unwrap_or(BootInstant::at(Duration::MAX))).is_some()
+        tree.signal_before(number, kill_at.unwrap_or(BootInstant::NEVER)).is_some()
     }
 
     /// Kills the tree until it is empty or `deadline` has passed, and returns the survivors.

@@ -13,7 +13,7 @@ use super::setup;
 use crate::claim::{ClaimId, Op};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
-use crate::history::LogEntry;
+use crate::history::{LogEntry, RunResult};
 use crate::key::Key;
 use crate::lock::claimant::Clearance;
 use crate::net::cancel::Cancel;
@@ -50,7 +50,8 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
 
 /// If the run is a step on `key`: its note, and an unused claim whose release carries that.
 fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Option<(&'a Key, ClaimId, LogEntry)> {
-    if summary.is_skip() {
+    // A `hold` does not know whether its script has succeeded.
+    if summary.is_skip() || summary.result == Some(RunResult::Released) {
         return None;
     }
     let note = |outer: &OuterClaim| {

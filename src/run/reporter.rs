@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::context::RunContext;
 use super::members::Level;
-use crate::child::Survivor;
+use crate::child::{HIDDEN, Survivor};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
 use crate::history::LogEntry;
@@ -383,9 +383,19 @@ impl Reporter {
     pub(super) fn before_spawn(&mut self, context: &RunContext<'_>) {
         self.check_order(context);
         if self.logger.has_terminal() {
-            self.logger.finish(BRIEF_FLUSH_TIMEOUT);
+            self.flush_briefly();
         }
-        self.terminal = Terminal::now();
+        // `hold` is about to leave the terminal.
+        self.terminal = Terminal::now().filter(|_| context.holding.is_none());
+    }
+
+    pub(super) fn flush_briefly(&self) {
+        self.logger.finish(BRIEF_FLUSH_TIMEOUT);
+    }
+
+    pub(super) fn tree_stopped(&mut self, context: &RunContext<'_>, signal: i32) {
+        let notice = if context.holding.is_some() { RunNotice::ScriptStopped } else { RunNotice::TreeStopped };
+        self.explain(context, notice(signal));
     }
 
     pub(super) fn not_started(&mut self, error: &Error) {
@@ -436,7 +446,8 @@ impl Reporter {
     /// Reports processes that rlock could not stop.
     pub(super) fn cannot_stop(&mut self, survivors: &[Survivor]) {
         if !survivors.is_empty() {
-            self.report.unkilled = survivors.iter().map(|survivor| survivor.pid).collect();
+            self.report.unkilled =
+                survivors.iter().map(|survivor| survivor.pid).filter(|pid| *pid != HIDDEN.as_raw()).collect();
         }
         self.log_once(survivors, &Notice::CannotStop(survivors));
     }

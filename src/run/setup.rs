@@ -84,20 +84,23 @@ pub(super) fn start(
 ) -> anyhow::Result<Resources> {
     let run = context.run;
     let program = match run.command.clone().context("a run needs a command")? {
-        Command::Shell(line) => Program::shell(line)?,
+        Command::Shell(line) => Program::in_shell(run.shell.as_deref(), line)?,
+        Command::Descriptor(_) => Program::none(),
         Command::Argv(args) => Program::find(args)?,
     };
     sys::prepare_heap();
     let signals = Signals::block_all()?;
     let parent = run.die_with_parent.then(Parent::watch).transpose()?;
-    let (stores, keep) = create_members(context, open)?;
+    let (stores, mut keep) = create_members(context, open)?;
+    let script = context.holding.as_ref().map(|holding| holding.script.clone());
+    keep.extend(script.iter().map(|script| script.file.as_raw_fd()));
     let pause =
         run.on_lost.pause_at_most().map(|at_most| PauseSpec { at_most, gates: context.members.own_descriptors() });
     let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: run.signal, keep, pause };
     let is_kept = run.keep_stderr && context.settings.store.options.log.entries > 0;
     let mut relay = is_kept.then(StderrRelay::fork).transpose()?;
     let pid = std::process::id();
-    let fork = || Keeper::fork_with(spec, &|started| after_kill::release(context, pid, started));
+    let fork = || Keeper::fork_with(spec, script, &|started| after_kill::release(context, pid, started));
     let keeper = match &mut relay {
         Some(relay) => relay.lend(fork),
         None => fork(),
@@ -228,7 +231,7 @@ pub(super) fn new_claim_id() -> Result<ClaimId, Error> {
     Ok(ClaimId::from_bits(u128::from_ne_bytes(random()?)))
 }
 
-fn random<const N: usize>() -> Result<[u8; N], Error> {
+pub(super) fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(|error| ExitKind::Os.error(format!("cannot get random numbers: {error}")))?;
     Ok(bytes)

@@ -62,6 +62,7 @@ const KEYS: &[(&str, Kind, &str)] = &[
     ("quiet", Kind::Switch, "true"),
     ("recovery-grace", Kind::Duration, "\"10s\""),
     ("report", Kind::Text, "\"/var/log/rlock\""),
+    ("shell", Kind::Text, "\"/bin/bash\""),
     ("signal", Kind::Text, "\"TERM\""),
     ("store-timeout", Kind::Duration, "\"30s\""),
     ("tls-ca", Kind::Text, "\"/etc/rlock/ca.pem\""),

@@ -2,7 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::ops::RangeInclusive;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::ValueEnum as _;
@@ -12,8 +12,8 @@ use super::file::File;
 use super::monitoring::LONGEST_PATTERN;
 use super::sources::{Setting, Sources};
 use super::{
-    Command, DoctorSettings, Output, ReportTarget, RunSettings, Settings, Task, Watched, claims, monitoring, once,
-    order, store, warnings,
+    Command, DoctorSettings, Output, ReportTarget, RunSettings, Settings, Task, Watched, claims, hold, monitoring,
+    once, order, store, warnings,
 };
 use crate::claim::Limit;
 use crate::cli::{AcquireArgs, Cli, DoctorArgs, Format, LockArgs, OnLostArg, RunArgs, TaskArgs};
@@ -56,6 +56,9 @@ pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Sett
     let mut task = match &cli.task {
         TaskArgs::Run(args) => Task::Run(Box::new(run(args, Sources { file }, started, &mut input_warnings)?)),
         TaskArgs::Acquire(args) => acquire(args, cli.global.json, Sources { file })?,
+        TaskArgs::Hold(args) => {
+            hold::task(args, &cli.global, run(&hold::as_run(args), Sources { file }, started, &mut input_warnings)?)?
+        }
         TaskArgs::Doctor(args) => doctor(args, Sources { file })?,
         TaskArgs::Renew(args) => {
             let ttl = args.ttl.as_ref().map(|ttl| Setting::from_cli("--ttl", ttl).duration(&ACQUIRED_TTL));
@@ -72,9 +75,7 @@ pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Sett
         TaskArgs::Monitor(args) => Task::Monitor(monitoring::task(args, keys)?),
         TaskArgs::Ttl { keys: names, ms } => Task::Ttl { keys: keys(names)?, ms: *ms },
         TaskArgs::ForceRelease(args) => {
-            // Here the default is not to wait for ever.
-            let wait = args.wait.as_ref().map(|wait| cli_wait(false, Some(wait))).transpose()?;
-            Task::ForceRelease(claims::force_release(args, keys(&args.keys)?, wait.map(|wait| wait.unwrap_or(YEAR)))?)
+            Task::ForceRelease(claims::force_release(args, keys(&args.keys)?, chosen_wait(args.wait.as_ref())?)?)
         }
         TaskArgs::Completions { .. } | TaskArgs::Fence(_) => {
             return Err(ExitKind::Software.error("this subcommand has no settings"));
@@ -82,7 +83,7 @@ pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Sett
     };
     let store = store::store(cli, Sources { file })?;
     // Under two spellings of a key a run would wait for itself, or take its keys in another order than others do.
-    if let Task::Run(run) | Task::Acquire(run, _) = &mut task {
+    if let Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) = &mut task {
         run.keys = run.keys.drain(..).map(|key| store.url.backend().canonical(&key).unwrap_or(key)).collect();
         run.keys.sort();
         run.keys.dedup();
@@ -142,6 +143,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: Sources<'_>) -> Res
         period_begins_ms: None,
         period_doubt: None,
         forward: false,
+        shell: None,
         command: None,
     })
 }
@@ -199,6 +201,10 @@ fn run(
         warn_held: bound("warn-held", args.warn_held.as_ref())?.filter(is_set),
         max_queue: monitoring::count(sources.get("max-queue", args.max_queue.as_ref()))?,
         forward: !(args.no_forward || sources.file.is_on("no-forward")),
+        shell: match cli_shell(args.shell_path.as_ref(), args.shell.is_some())? {
+            None => sources.in_file("shell").as_ref().map(Setting::input_path).transpose()?,
+            chosen => chosen,
+        },
         command: Some(args.shell.clone().map_or_else(|| Command::Argv(args.command.clone()), Command::Shell)),
         ..lock
     };
@@ -221,6 +227,21 @@ fn wait(args: &LockArgs, sources: Sources<'_>) -> Result<Option<Duration>, Error
 /// `-n` or `-w` of `release` and `fence`. The config file's `wait` is about taking a key, so it does not apply.
 pub(crate) fn cli_wait(nonblock: bool, wait: Option<&String>) -> Result<Option<Duration>, Error> {
     wait.map_or(Ok(nonblock.then_some(Duration::ZERO)), |wait| Setting::from_cli("--wait", wait).limit(ENDLESS_WAIT))
+}
+
+/// `-w` where the default is not to wait for ever. `None` if it is not given.
+pub(crate) fn chosen_wait(wait: Option<&String>) -> Result<Option<Duration>, Error> {
+    wait.map(|wait| Ok(cli_wait(false, Some(wait))?.unwrap_or(YEAR))).transpose()
+}
+
+/// `--shell`, which needs the line of `-c`.
+pub(crate) fn cli_shell(path: Option<&OsString>, has_line: bool) -> Result<Option<PathBuf>, Error> {
+    let Some(given) = path.map(|path| Setting::from_cli("--shell", path)) else { return Ok(None) };
+    if has_line {
+        given.input_path().map(Some)
+    } else {
+        Err(given.error("would have no effect; give the line with -c"))
+    }
 }
 
 /// Checks `--state` of `fence`.

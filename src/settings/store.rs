@@ -56,6 +56,7 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<
     options.log = monitoring::retention(global, sources)?;
     let replicas = match task {
         TaskArgs::Run(run) => sources.get("wait-replicas", run.wait_replicas.as_ref()),
+        TaskArgs::Hold(hold) => sources.get("wait-replicas", hold.wait_replicas.as_ref()),
         TaskArgs::Doctor(doctor) => sources.get("wait-replicas", doctor.wait_replicas.as_ref()),
         TaskArgs::Acquire(_) | TaskArgs::Renew(_) => sources.in_file("wait-replicas"),
         _ => None,

@@ -3,7 +3,8 @@
 use super::duration::months_warning;
 use super::sources::{Setting, Sources};
 use super::store::given_url;
-use super::{Monitor, Task, Watched};
+use super::{Command, Monitor, Task, Watched};
+use crate::child::shell_syntax;
 use crate::cli::{Cli, MonitorArgs, TaskArgs};
 use crate::key::Key;
 use crate::text::{abridged, lookalike, stray};
@@ -16,8 +17,11 @@ pub(super) fn about(cli: &Cli, sources: Sources<'_>, task: &Task) -> Vec<String>
     let mut warnings: Vec<_> = names(task).into_iter().filter_map(|(kind, name)| about_name(kind, name)).collect();
     warnings.extend(ages(cli, sources).iter().filter_map(about_age));
     warnings.extend(given_url(&cli.global, sources).as_ref().and_then(about_url));
-    if let Task::Run(run) | Task::Acquire(run, _) = task {
+    if let Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) = task {
         warnings.extend(run.keys.iter().filter_map(about_wildcard));
+        if let (Some(Command::Shell(line)), None) = (&run.command, &run.shell) {
+            warnings.extend(shell_syntax::warning(line));
+        }
     }
     if cli.global.json {
         warnings.extend(about_json(task).map(|advice| format!("--json has no effect here; {advice}")));
@@ -31,7 +35,7 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
         keys.into_iter().map(|key| ("key", key.as_str())).collect()
     }
     match task {
-        Task::Run(run) | Task::Acquire(run, _) => {
+        Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) => {
             let id = run.once.iter().map(|once| ("ID", once.id.as_str()));
             let name = run.once_name.iter().map(|name| ("name", name.as_str()));
             of_keys(&run.keys).into_iter().chain(id).chain(name).collect()

@@ -4,19 +4,21 @@
 //! closes it. The command's copy alone would not do: ssh, sudo and Python's `subprocess` close inherited descriptors.
 
 mod event_loop;
+mod eviction;
 mod state;
 
 use std::time::Duration;
 
 use self::event_loop::EventLoop;
+use self::eviction::Eviction;
 use self::state::StateFile;
 use super::locking_processes::locking_processes;
-use crate::child::Program;
+use crate::child::{Program, shell_syntax};
 use crate::cli::FenceArgs;
 use crate::clock::BootInstant;
 use crate::exit::{Error, Exit, ExitKind};
 use crate::report::{self, Logger, Notice};
-use crate::settings::{Output, check_state_path, cli_wait};
+use crate::settings::{Output, check_state_path, cli_shell, cli_wait};
 use crate::text::shown;
 
 /// A shorter wait for the state file goes unmentioned.
@@ -30,11 +32,19 @@ pub fn fence(args: &FenceArgs, quiet: u8) -> anyhow::Result<Exit> {
     let token = parse_token(&args.token)?;
     check_state_path(&args.state)?;
     let wait = cli_wait(args.nonblock, args.wait.as_ref())?;
-    let program = args.shell.clone().map_or_else(|| Program::find(args.command.clone()), Program::shell)?;
+    let evicts_at = args.evict.then(|| eviction::offset_of(token, wait)).transpose()?;
+    let shell = cli_shell(args.shell_path.as_ref(), args.shell.is_some())?;
+    let program = match &args.shell {
+        Some(line) => Program::in_shell(shell.as_deref(), line.clone())?,
+        None => Program::find(args.command.clone())?,
+    };
     let state = StateFile::open(&args.state)?;
     let logger = Logger::new(Output { quiet, ..Output::default() });
     let mut event_loop = EventLoop::new(program, state.descriptor(), &logger)?;
-    let exit = admit(&state, token, wait, &mut event_loop, &logger);
+    if let Some(warning) = args.shell.as_deref().filter(|_| shell.is_none()).and_then(shell_syntax::warning) {
+        logger.log(&Notice::Warning(&warning));
+    }
+    let exit = admit(&state, token, evicts_at, wait, &mut event_loop, &logger);
     event_loop.dismiss();
     logger.finish(EXIT_FLUSH_TIMEOUT);
     Ok(exit?)
@@ -43,14 +53,29 @@ pub fn fence(args: &FenceArgs, quiet: u8) -> anyhow::Result<Exit> {
 fn admit(
     state: &StateFile<'_>,
     token: u64,
+    evicts_at: Option<i64>,
     wait: Option<Duration>,
     event_loop: &mut EventLoop<'_>,
     logger: &Logger,
 ) -> Result<Exit, Error> {
     let deadline = wait.map(|wait| BootInstant::now() + wait);
     let mut announce_at = Some(BootInstant::now() + LOG_WAIT_AFTER);
+    let mut eviction = evicts_at.map(|offset| Eviction::begin(state, offset)).transpose()?;
     // Polling, because a blocking flock would notice neither a signal nor that the token has become stale.
-    while !state.try_admit(token)? {
+    loop {
+        if let Some(higher) = eviction::higher_than(token, state) {
+            return Err(ExitKind::Stale
+                .error(format!("token {token} is too old: {higher} waits for {}; not run", state.name())));
+        }
+        // The lock comes first, so that no other waiter starts beside a survivor.
+        let is_admitted = state.try_admit(token)?;
+        if is_admitted && !eviction.as_ref().is_some_and(Eviction::has_survivor) {
+            break;
+        }
+        let has_killed = eviction.as_mut().map_or(Ok(false), |eviction| eviction.enforce(state))?;
+        if has_killed {
+            logger.log(&Notice::Warning(&format!("sent KILL to what still held {} under a lower token", state.name())));
+        }
         let now = BootInstant::now();
         if deadline.is_some_and(|deadline| now >= deadline) {
             log_busy(state, logger);
@@ -65,7 +90,8 @@ fn admit(
             return Ok(exit);
         }
     }
-    let exit = event_loop.run()?;
+    drop(eviction);
+    let exit = event_loop.run(|| eviction::higher_than(token, state))?;
     if let Some(hint) = report::failure_hint(event_loop.program().clone(), exit) {
         logger.log(&Notice::Warning(&hint));
     }

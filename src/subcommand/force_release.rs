@@ -271,7 +271,7 @@ impl<'a> Removal<'a> {
             }
             Target::Holders(targets) if self.force.now => {
                 targets.iter().try_for_each(|held| self.release_now(client, held))?;
-                (Verdict::PassedAtOnce, ForceReleaseNotice::PassedAtOnce { was, may_run: may_run(targets) })
+                (Verdict::PassedAtOnce, passed_at_once(was, targets))
             }
             Target::Holders(targets) => stop::stop_and_wait(client, self, targets)?,
         })
@@ -341,6 +341,13 @@ impl<'a> Removal<'a> {
 }
 
 /// Whether any target still has a command. `--hold-at-least` keeps a key after its command has exited.
+fn passed_at_once<'a>(was: &'a str, targets: &[Entry]) -> ForceReleaseNotice<'a> {
+    if !may_run(targets) && targets.iter().any(|held| Owner::from_members(&held.record).acquired) {
+        return ForceReleaseNotice::AcquiredPassedAtOnce { was };
+    }
+    ForceReleaseNotice::PassedAtOnce { was, may_run: may_run(targets) }
+}
+
 fn may_run(targets: &[Entry]) -> bool {
     targets.iter().any(|held| held.process)
 }

@@ -10,6 +10,7 @@ use super::acquired::Acquired;
 use super::claim_result::ClaimResult;
 use super::client::Client;
 use super::locking_processes::locking_processes;
+use crate::child::mark;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit, Op, OpResult, RevokeResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
@@ -31,7 +32,8 @@ pub(crate) fn release_within(settings: &Settings, claims: &ClaimList, wait: Opti
     let mut client = Client::open(settings)?;
     let (mut acquired, mut worst) = Acquired::select(claims, "release", &mut client)?;
     acquired.reverse();
-    let runs = inherited::enclosing_runs();
+    let mut runs = inherited::enclosing_runs();
+    runs.extend(mark::enclosing_holds());
     if let Some(claim) = acquired.iter().find(|claim| runs.iter().any(|run| ClaimFile::is_used_by(claim.id, *run))) {
         let result = claim.report(&client, ClaimNotice::InsideAdopter, ExitKind::Usage);
         return Ok(Exit::Code(result.finish(&client, claim.key, claim.id)));

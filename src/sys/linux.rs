@@ -1,6 +1,8 @@
 //! The calls that only Linux has, by subject.
 
+pub(crate) mod byte_locks;
 pub(crate) mod clock;
+pub(crate) mod descriptors;
 pub(crate) mod errno;
 pub(crate) mod events;
 pub(crate) mod fs;

@@ -25,6 +25,8 @@ const GIT_INSTALL: &str = "cargo install --locked --git URL rlock";
 const NOT_RUN: &[(&str, &[&str])] = &[
     // Run by tests/docs/fencing.rs.
     ("docs/fencing.md", &["A host", "SQLite", "PostgreSQL", "etcd"]),
+    // Run by tests/docs/remote.rs.
+    ("docs/remote.md", &["ssh", "docker run", "docker exec", "psql", "sudo"]),
     // Run by tests/docs/fleet.rs.
     ("docs/once.md", &["A fleet"]),
     // Run or compared with the program by tests/cli.
@@ -157,21 +159,4 @@ fn planted_mistakes_are_caught() {
         let found = failures("", &format!("# Page\n\n## Section\n\n{mistake}\n"), Workdir::Stubs);
         assert!(found.len() == 1 && found[0].contains(part) && found[0].starts_with("line "), "{mistake}: {found:?}");
     }
-}
-
-#[test]
-fn a_process_that_the_self_locking_script_left_behind_does_not_run_it_unlocked() {
-    let page = read("docs/migrating.md");
-    let row = page.lines().find(|line| line.starts_with("| `exec 9>")).unwrap();
-    let pattern = row.split('`').nth(3).unwrap().replace(r"\|", "|").replace("job:sync", "job");
-    let fixture = kit::Fixture::<kit::Directory>::new();
-    fixture.fifo("again");
-    let body = r#"[ "$1" = first ] || exit 0; (read x < again; ./script second; echo $? > code) > /dev/null 2>&1 &"#;
-    fixture.write("text", format!("#!/bin/sh\n{}\n", pattern.replace("rlock", "\"$R\"").replace("cmd", body)));
-    fixture.through("sh", &["-c", "install text script && ./script first"]).done().is(0, "");
-    let holder = fixture.holder_until_go(&[]);
-    fixture.write("again", "x\n");
-    assert_eq!(fixture.written("code"), "75");
-    fixture.go();
-    holder.done().code(0);
 }

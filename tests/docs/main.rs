@@ -15,6 +15,7 @@ mod install;
 mod links;
 mod man;
 mod markdown;
+mod remote;
 mod tidy;
 mod workflows;
 

@@ -22,6 +22,7 @@ const ONE_MEMBER: &[&str] = &[
     // A claim file is open only to its own user.
     "::nested::",
     "::acquire_release::",
+    "::hold::",
     "::freeze::a_fix_under",
     "::supersede::a_fix_that_adopts",
     "::once::nested_runs_side_by_side",
@@ -32,6 +33,8 @@ const ONE_MEMBER: &[&str] = &[
 const ONLY_ROOT: &[&str] = &[
     // These use no store, or a private one.
     "::fence::",
+    "::eviction::",
+    "::hold_callers::",
     "a_command_that_cannot_run",
     "a_directory_that_rlock_may_not_use",
     "a_full_disk",

@@ -10,8 +10,9 @@ use std::time::Duration;
 use nix::unistd::Pid;
 
 use super::listing::Children;
+use super::script::Script;
 use super::survey::Survey;
-use super::{MAX_PASSES, SMALL_TREE, ScanHistory, SurvivalReason, Survivor, Tree, send};
+use super::{HIDDEN, MAX_PASSES, SMALL_TREE, ScanHistory, SurvivalReason, Survivor, Tree, send};
 use crate::clock::BootInstant;
 use crate::sys;
 use crate::sys::pids::PidCounter;
@@ -57,6 +58,9 @@ impl Tree {
     ) -> Vec<Survivor> {
         let mut killing = Killing { tree: self, killed: HashSet::new(), last_at: None, on_sent };
         killing.through_relays(&survey.relays, BootInstant::now() + RELAY_TIME.min(spare));
+        if let Some(script) = &self.script {
+            return killing.finish_script(script, deadline);
+        }
         killing.in_bulk(deadline);
         killing.finish(deadline)
     }
@@ -77,7 +81,10 @@ impl Killing<'_> {
                 let _ = handle.kill(libc::SIGTERM).and_then(|()| handle.kill(libc::SIGCONT));
             }
         }
-        self.sweep(&spared);
+        match &self.tree.script {
+            Some(script) => self.note_pass(&script.kill(&spared)),
+            None => drop(self.sweep(&spared)),
+        }
         while BootInstant::now() < deadline && !relays.iter().all(|(_, behind)| is_exiting(*behind)) {
             thread::sleep(SCAN_GAP);
         }
@@ -161,16 +168,37 @@ impl Killing<'_> {
         }
     }
 
+    fn note_pass(&mut self, survivors: &[(Pid, SurvivalReason)]) {
+        for (pid, _) in survivors.iter().filter(|(pid, why)| *why == SurvivalReason::NotDead && *pid != HIDDEN) {
+            self.note_killed(*pid);
+        }
+        self.end_pass();
+    }
+
+    /// [`Self::finish`] for a script. Its descriptor shows whether a pass has missed a process.
+    fn finish_script(mut self, script: &Script, deadline: BootInstant) -> Vec<Survivor> {
+        loop {
+            let began = BootInstant::now();
+            let survivors = script.kill(&[]);
+            self.note_pass(&survivors);
+            let is_done = match survivors[..] {
+                [] => !script.is_alive(),
+                _ => survivors.iter().all(|(_, why)| *why == SurvivalReason::NotPermitted) || deadline.left().is_zero(),
+            };
+            if is_done {
+                return survivors.into_iter().map(|(pid, why)| Survivor::of(pid, why)).collect();
+            }
+            thread::sleep(SCAN_GAP.max(BootInstant::now().since(began)));
+        }
+    }
+
     /// Scans until nothing can have been missed, and returns the survivors.
     fn finish(mut self, deadline: BootInstant) -> Vec<Survivor> {
         let mut history = ScanHistory::default();
         loop {
             let began = BootInstant::now();
             let survivors = self.tree.send_all(libc::SIGKILL, &mut history);
-            for (pid, _) in survivors.iter().filter(|(_, why)| *why == SurvivalReason::NotDead) {
-                self.note_killed(*pid);
-            }
-            self.end_pass();
+            self.note_pass(&survivors);
             self.tree.reap();
             let is_done = history.is_complete && survivors.iter().all(|(_, why)| *why == SurvivalReason::NotPermitted);
             if is_done || BootInstant::now() >= deadline {

@@ -9,13 +9,18 @@ use crate::sys::proc::{Stat, listed_children};
 /// Programs whose work goes on elsewhere when they are killed.
 const CLIENTS: [&str; 8] = ["docker", "docker-compose", "kubectl", "mariadb", "mysql", "podman-remote", "psql", "ssh"];
 
+/// The name, if it is one of [`CLIENTS`].
+pub(crate) fn remote_client(name: &str) -> Option<&'static str> {
+    CLIENTS.into_iter().find(|client| *client == name)
+}
+
 /// What was seen in a tree.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     /// Each live process that we may not signal, after a parent that we may, such as sudo.
     pub(super) relays: Vec<(Pid, Pid)>,
-    /// One of [`CLIENTS`] is in the tree, dead or alive.
-    pub(crate) has_client: bool,
+    /// One of [`CLIENTS`] that is in the tree, dead or alive.
+    pub(crate) client: Option<&'static str>,
     pub(crate) is_complete: bool,
 }
 
@@ -27,7 +32,7 @@ impl Tree {
         let mut survey = Survey::default();
         survey.is_complete = self.visit(listed_children, deadline, |parent, pid| {
             let Some(stat) = Stat::of(pid) else { return };
-            survey.has_client |= CLIENTS.contains(&stat.comm.as_str());
+            survey.client = survey.client.or(remote_client(&stat.comm));
             if is_out_of_reach(pid) && !stat.is_dead() && !roots.contains(parent) && !is_out_of_reach(parent) {
                 survey.relays.push((parent, pid));
             }

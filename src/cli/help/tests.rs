@@ -7,6 +7,7 @@ use crate::exit;
 /// Each subcommand with valid arguments, the global options beside the store's that it shows, and its exit codes.
 const SUBCOMMANDS: &[(&str, &str, &str)] = &[
     ("run -k k true", "quiet verbose WRITING", "0 64 69 70 71 73 75 77 78 79 124 126 127"),
+    ("hold -k k 9", "json quiet verbose WRITING", "0 64 69 70 71 73 75 77 78 79"),
     ("acquire -k k", "quiet verbose json WRITING", "0 64 69 70 71 75 77 78 79"),
     ("renew c", "json WRITING", "0 64 69 70 71 77 78 79"),
     ("release c", "json quiet WRITING", "0 64 69 70 71 75 77 78 79"),
@@ -18,7 +19,7 @@ const SUBCOMMANDS: &[(&str, &str, &str)] = &[
     ("stats", "json quiet", "0 64 69 70 71 77 78"),
     ("check k", "json quiet log_entries log_max_age", "0 1 64 69 70 71 77 78"),
     ("metrics", "quiet", "0 64 69 70 71 73 77 78"),
-    ("fence --state s --token 1 true", "quiet", "64 70 71 75 76 78 126 127"),
+    ("fence --state s --token 1 true", "quiet", "64 70 71 75 76 78 79 126 127"),
     ("doctor", "json recovery_grace", "0 1 64 69 70 71 77 78"),
     ("completions bash", "", "0 64 70 71"),
 ];
@@ -64,8 +65,8 @@ fn the_options_of_run_and_acquire_are_grouped() {
 fn every_option_of_run_and_acquire_is_in_one_section() {
     let mut placed: Vec<_> = LOCKING_SECTIONS.iter().flat_map(|(_, ids)| ids.iter().copied()).collect();
     placed.sort_unstable();
-    let both = ["run", "acquire"].map(subcommand);
-    let options = both.iter().flat_map(Command::get_arguments).filter(|arg| !arg.is_positional());
+    let all = ["run", "hold", "acquire"].map(subcommand);
+    let options = all.iter().flat_map(Command::get_arguments).filter(|arg| !arg.is_positional());
     let mut ids: Vec<_> = options.map(|arg| arg.get_id().as_str()).filter(|id| *id != "help").collect();
     ids.sort_unstable();
     ids.dedup();
@@ -91,7 +92,7 @@ fn a_subcommand_shows_only_the_global_options_that_affect_it() {
 }
 
 fn is_long(name: &str) -> bool {
-    matches!(name, "run" | "acquire")
+    matches!(name, "run" | "hold" | "acquire")
 }
 
 #[test]

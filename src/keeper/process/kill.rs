@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{KeeperProcess, KillState};
-use crate::child::{SurvivalReason, Survivor};
+use crate::child::{HIDDEN, Script, SurvivalReason, Survivor};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
 use crate::keeper::KeeperEvent;
@@ -20,9 +20,13 @@ const LEAST_RELAY_TIME: Duration = Duration::from_millis(50);
 const MAX_SURVIVORS: usize = 16;
 
 impl KeeperProcess {
+    fn has_live_process(&self) -> bool {
+        self.script.as_ref().map_or_else(sys::has_live_children, Script::is_alive)
+    }
+
     /// Call it before a signal: rlock may find the tree empty before it reads our event.
     fn note_cut_short(&self) {
-        if sys::has_live_children() {
+        if self.has_live_process() {
             self.shared.set_cut_short();
         }
     }
@@ -42,7 +46,7 @@ impl KeeperProcess {
         if self.survey_at.is_some_and(|at| BootInstant::now() >= at) {
             self.survey_at = Some(BootInstant::now() + SURVEY_EVERY);
             if self.kill == KillState::NotDue && !self.is_near_deadline() {
-                self.had_client = self.tree.survey(BootInstant::now()).has_client;
+                self.had_client = self.tree.survey(BootInstant::now()).client.is_some();
             }
         }
     }
@@ -57,7 +61,7 @@ impl KeeperProcess {
     pub(super) fn kill_tree(&mut self, previous: Option<&[Survivor]>) {
         self.note_cut_short();
         let survey = self.tree.survey(BootInstant::now() + self.survey_time());
-        self.may_work_elsewhere |= survey.has_client || self.had_client || !survey.is_complete;
+        self.may_work_elsewhere |= survey.client.is_some() || self.had_client || !survey.is_complete;
         let shared = self.shared;
         let is_first_kill = shared.killed_at().is_none() && shared.is_cut_short();
         let on_sent = |at| {
@@ -66,13 +70,14 @@ impl KeeperProcess {
             }
         };
         // rlock may find the tree empty before the first pass is over.
-        on_sent(BootInstant::at(Duration::MAX));
+        on_sent(BootInstant::NEVER);
         let spare = self.survey_time().max(LEAST_RELAY_TIME);
         let survivors = self.tree.kill_surveyed(&survey, spare, BootInstant::now() + KILL_ROUND, &on_sent);
-        if self.is_orphaned && !sys::has_live_children() {
+        if self.is_orphaned && !self.has_live_process() {
             return shared.set_empty();
         }
-        let is_over = survivors.iter().all(|survivor| survivor.why == SurvivalReason::NotPermitted);
+        let is_over =
+            survivors.iter().all(|left| left.why == SurvivalReason::NotPermitted || left.pid == HIDDEN.as_raw());
         // While any process survives, the key must not pass before the lease expires.
         if self.is_orphaned && is_over && !survivors.is_empty() && shared.lease_left().is_zero() {
             sys::exit_now(ExitKind::Ok.number().into());

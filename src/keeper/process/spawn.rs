@@ -3,15 +3,15 @@
 use std::env;
 use std::ffi::{CStr, CString, OsStr};
 use std::fs::OpenOptions;
-use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd as _, RawFd};
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
-use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout, getpid, read};
+use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout, getpid, read, setsid};
 
 use super::kill::SURVEY_EVERY;
 use super::{FirstProcess, FirstState, KeeperProcess};
-use crate::child::Tree;
+use crate::child::{ChildStatus, Tree};
 use crate::clock::BootInstant;
 use crate::keeper::{Environment, KeeperEvent};
 use crate::sys::{self, Launch};
@@ -24,6 +24,10 @@ impl KeeperProcess {
         let is_late = || self.is_too_late_to_start();
         if is_late() {
             return Err(sys::errno::ETIME);
+        }
+        if self.script.is_some() {
+            self.guard_script();
+            return Ok(());
         }
         let (reader, writer) = sys::spawn::pipe(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
         let program = &self.spec.program;
@@ -38,12 +42,7 @@ impl KeeperProcess {
             private: [self.socket.as_raw_fd(), self.liveness_pipe.as_raw_fd()],
         };
         let (pid, is_killed) = launch.start((&reader, writer), self.socket.as_fd(), is_late)?;
-        // With 20 busy processes on each of two CPUs, 600 sleepers woke up to 75 ms late, which is all the time that a
-        // killed tree has; at this priority, 0.1 ms. Without the privilege, our latency depends on the load.
-        let _ = sys::raise_priority();
-        self.spawned_at = Some(BootInstant::now());
-        self.survey_at = (!self.shared.lease_left().is_zero()).then(|| BootInstant::now() + SURVEY_EVERY);
-        self.close_inherited(&reader);
+        self.begin_guarding(&[reader.as_raw_fd()]);
         self.first = Some(FirstProcess { pid, state: FirstState::Starting(reader) });
         self.tree = Tree::below(getpid()).keeping([pid]);
         if is_killed {
@@ -52,16 +51,34 @@ impl KeeperProcess {
         Ok(())
     }
 
+    /// The keeper itself stands for the first process: it blocks whatever is forwarded to it.
+    fn guard_script(&mut self) {
+        // Fails only for a group's leader.
+        let _ = setsid();
+        self.begin_guarding(&[]);
+        self.first = Some(FirstProcess { pid: getpid(), state: FirstState::Ended });
+        self.emit(KeeperEvent::Started { pid: getpid().as_raw() });
+        self.emit(KeeperEvent::Ended(ChildStatus::Code(0)));
+    }
+
+    fn begin_guarding(&mut self, keep: &[RawFd]) {
+        // With 20 busy processes on each of two CPUs, 600 sleepers woke up to 75 ms late, which is all the time that a
+        // killed tree has; at this priority, 0.1 ms. Without the privilege, our latency depends on the load.
+        let _ = sys::raise_priority();
+        self.spawned_at = Some(BootInstant::now());
+        self.survey_at = (!self.shared.lease_left().is_zero()).then(|| BootInstant::now() + SURVEY_EVERY);
+        self.close_inherited(keep);
+    }
+
     fn is_too_late_to_start(&self) -> bool {
         let Some(deadlines) = self.shared.deadlines() else { return false };
         BootInstant::now() >= deadlines.signal_at.unwrap_or(deadlines.kill_at)
     }
 
     /// Closes the descriptors that only the command needs: a pipe must close when the command exits, not when we do.
-    fn close_inherited(&self, reader: &OwnedFd) {
-        let own = [self.socket.as_fd(), self.liveness_pipe.as_fd(), self.signals.as_fd(), reader.as_fd()]
-            .map(|fd| fd.as_raw_fd());
-        sys::spawn::close_inherited(&[&own, &self.spec.keep[..]].concat());
+    fn close_inherited(&self, keep: &[RawFd]) {
+        let own = [self.socket.as_fd(), self.liveness_pipe.as_fd(), self.signals.as_fd()].map(|fd| fd.as_raw_fd());
+        sys::spawn::close_inherited(&[&own, keep, &self.spec.keep[..]].concat());
         let null = OpenOptions::new().read(true).write(true).open("/dev/null");
         // Any descriptor that no other process waits on will do.
         let placeholder = null.as_ref().map_or(self.signals.as_fd(), AsFd::as_fd);

@@ -17,6 +17,7 @@ pub enum Deadlock {
     NotInherited { pid: u32 },
     OutOfReach,
     AcquiredAgain,
+    InsideHold,
 }
 
 impl Deadlock {
@@ -33,6 +34,11 @@ impl Deadlock {
                 "is held by the rlock around this one (pid {pid}), but its claim is not in RLOCK_CLAIM (sudo? env -i?), \
                  so the wait would never end; not run: keep RLOCK_CLAIM and the user, or take the lock only outside"
             ),
+            Self::InsideHold => {
+                "is held by this script's own `rlock hold`, so the wait might never end; not run: export the claim \
+                 that its --format sh prints, or give --no-reenter to wait anyway"
+                    .into()
+            }
             Self::OutOfReach => {
                 "is held by a claim in RLOCK_CLAIM that cannot be adopted from here (another host, user or \
                  container, or no room in /dev/shm), so the wait would never end; not run: take the lock only outside, \
@@ -107,11 +113,13 @@ impl ClaimNotice<'_> {
             Self::OtherStore { store } => format!("left alone: it was acquired in {store}; give that store as --url"),
             Self::OtherKey => "left alone: the claim is for another key; pass the word as acquire printed it".into(),
             Self::OwnedByRun => {
-                "left alone: the claim belongs to an `rlock run`, which renews and releases it; see force-release"
+                "left alone: the claim belongs to an `rlock run` or `hold`, which renews and releases it; see \
+                 force-release, or hold -u"
                     .into()
             }
             Self::InsideAdopter => {
-                "not released: the `rlock run` around this one has adopted the claim; release it after that run".into()
+                "not released: the `rlock run` or `hold` around this one has adopted the claim; release it after that"
+                    .into()
             }
             Self::LeftHeld(claims) => {
                 let release = suggestion::command("release", &[&claims.to_string()]);

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use crate::child::remote_client;
 use crate::claim::ClaimId;
-use crate::report::phrases::{MOST_SHOWN, and_more, inspect_hint, ticked};
+use crate::report::phrases::{MOST_SHOWN, and_more, inspect_hint, may_go_on, ticked};
 use crate::report::{HolderView, Owner};
 use crate::store::KeyStatus;
 use crate::text::{short, short_ms, shown};
+
+const STEPS_GO_ON: &str = "the steps of its job are not stopped, except those under `rlock run`";
 
 /// A step or the result of taking a key away. `is` describes the holder while it holds, `was` afterwards.
 #[expect(missing_docs, reason = "each case is described by its text below")]
@@ -59,6 +62,10 @@ pub enum ForceReleaseNotice<'a> {
     ForeignRemovedFirst {
         was: &'a str,
     },
+    /// `--now` has removed a claim of `acquire`.
+    AcquiredPassedAtOnce {
+        was: &'a str,
+    },
 }
 
 impl ForceReleaseNotice<'_> {
@@ -102,7 +109,9 @@ impl ForceReleaseNotice<'_> {
             Self::Interrupted { told: false } => {
                 format!("stopped waiting; whether the holder of {key} was told to stop is not known ({hint})")
             }
-            Self::Passed { was, before, ref now } => format!("{key} was held by {was}; it {}", successor(before, now)),
+            Self::Passed { was, before, ref now } => {
+                format!("{key} was held by {was}; it {}{}", successor(before, now), unstopped(before, now))
+            }
             Self::PassedAtOnce { was, may_run } => format!(
                 "{key} was held by {was}; passed on at once: {}",
                 if may_run {
@@ -111,6 +120,7 @@ impl ForceReleaseNotice<'_> {
                     "the claim had no process"
                 }
             ),
+            Self::AcquiredPassedAtOnce { was } => format!("{key} was held by {was}; passed on at once; {STEPS_GO_ON}"),
             Self::NotPassed { was } => format!(
                 "{key} is still held by {was}; its command has not ended; wait for its lease to end, or give --now and \
                  two may run side by side"
@@ -129,4 +139,14 @@ fn successor(before: &[HolderView], status: &KeyStatus) -> String {
         ([], Some(foreign)) => format!("is now {}", shown(&foreign.what, MOST_SHOWN)),
         ([], None) => "is free".into(),
     }
+}
+
+/// The work of the removed holders that rlock has no hold on, as a further clause.
+fn unstopped(before: &[HolderView], status: &KeyStatus) -> String {
+    let mut removed =
+        before.iter().filter(|held| !held.ended && status.holders.iter().all(|left| left.id != held.claim));
+    let work = |who: &Owner| {
+        if who.acquired { Some(STEPS_GO_ON.into()) } else { remote_client(who.cmd.as_deref()?).map(may_go_on) }
+    };
+    removed.find_map(|held| work(&held.who)).map(|text| format!("; {text}")).unwrap_or_default()
 }

@@ -5,13 +5,15 @@ use std::time::Duration;
 use super::pause::PauseNotice;
 use crate::history::LogEntry;
 use crate::lock::lease::{Loss, OnLost};
-use crate::report::phrases::{MOST_NAMED, STARVED, held_by, revoked_by};
+use crate::report::phrases::{MOST_NAMED, STARVED, held_by, may_go_on, revoked_by};
 use crate::settings::RunSettings;
 use crate::store::KeyStatus;
 use crate::text::{instant, short};
 use crate::{signal, suggestion};
 
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
+const LEFT_IN_BACKGROUND: &str = "the line has started its work in the background, where it outlives the lock; add \
+                                  --hold-tree to hold the lock until it ends";
 
 /// Something that happened to a run. `error` is the store's last error, `look` the key's status, `keep` whether
 /// `--hold-at-least` was given, and `on_lost` is `None` if the command never started.
@@ -46,6 +48,9 @@ pub enum RunNotice<'a> {
     NotReleased { keep: bool, error: &'a str, left: Duration },
     LostTooOften { on_lost: Option<OnLost> },
     NotReleasedInOutage { keep: bool, error: &'a str, blocks: Duration },
+    ScriptStopped(i32),
+    ClientStopped(&'a str),
+    LeftInBackground,
 }
 
 impl RunNotice<'_> {
@@ -77,11 +82,7 @@ impl RunNotice<'_> {
                 "rlock can no longer renew the lease; the command will be stopped before the lease expires".into()
             }
             Self::KilledLate(by) => killed_late(by),
-            Self::Outlived(pids) => format!(
-                "the key stays held, and its lease renewed, until these processes have ended; as a user who may \
-                 signal them: kill -9 {}",
-                pids.iter().take(MOST_NAMED).map(ToString::to_string).collect::<Vec<_>>().join(" ")
-            ),
+            Self::Outlived(pids) => outlived(pids),
             Self::AdopterCannotKeep => format!("{NOT_KEPT}: the claim is adopted; give that option to the outer run"),
             Self::AdopterCannotSupersede => "--supersede has no effect, so older builds may still follow: the \
                                              claim is adopted; give the build's number, as in --supersede=42"
@@ -94,6 +95,9 @@ impl RunNotice<'_> {
             ),
             Self::HoldingTree(count) => format!("the command has exited; waiting for {count} of its processes"),
             Self::TreeStopped(number) => format!("{} stops what the command left running", signal::name(number)),
+            Self::ScriptStopped(number) => format!("{} to rlock stops the script", signal::name(number)),
+            Self::ClientStopped(client) => may_go_on(client),
+            Self::LeftInBackground => LEFT_IN_BACKGROUND.into(),
             Self::ParentDied(signal) => parent_died(signal),
             Self::Kept { until_ms } => format!("kept until {}, as --hold-at-least asks", instant(until_ms)),
             Self::WasNotHeld { keep } => {
@@ -111,6 +115,16 @@ impl RunNotice<'_> {
                 )
             }
         }
+    }
+}
+
+fn outlived(pids: &[i32]) -> String {
+    let text = "the key stays held, and its lease renewed, until these processes have ended";
+    let pids: Vec<_> = pids.iter().take(MOST_NAMED).map(ToString::to_string).collect();
+    if pids.is_empty() {
+        text.into()
+    } else {
+        format!("{text}; as a user who may signal them: kill -9 {}", pids.join(" "))
     }
 }
 

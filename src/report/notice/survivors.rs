@@ -1,6 +1,6 @@
 //! The lines about processes that rlock cannot signal or kill.
 
-use crate::child::{SurvivalReason, Survivor};
+use crate::child::{HIDDEN, SurvivalReason, Survivor};
 use crate::report::phrases::{MOST_NAMED, and_more};
 use crate::signal;
 use crate::text::shown;
@@ -20,6 +20,9 @@ pub(super) fn not_forwarded(number: i32, to: &Survivor) -> String {
 }
 
 fn process(survivor: &Survivor) -> String {
+    if survivor.pid == HIDDEN.as_raw() {
+        return "a process that has the descriptor but is hidden from this user (fuser finds it as root)".into();
+    }
     let why = match survivor.why {
         SurvivalReason::NotPermitted => "not ours to signal",
         SurvivalReason::NotDead => "does not die",

@@ -6,7 +6,7 @@ use super::Reporter;
 use crate::claim::Limit;
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::exit::{Error, Exit, ExitKind};
-use crate::history::{ALREADY_DONE, Cause, LogEntry, RunResult};
+use crate::history::{ALREADY_DONE, Cause, LogEntry, RunResult, word};
 use crate::report::metrics::run_file::{self, Health};
 use crate::report::{Notice, ReportFile, metrics, within};
 use crate::run::context::RunContext;
@@ -40,6 +40,13 @@ impl Reporter {
         } else if context.done_at_ms.is_some() {
             entry.result = Some(RunResult::Busy);
             entry.outcome = Some(ALREADY_DONE.into());
+        } else if context.holding.is_some() && outcome == ExitKind::Ok {
+            entry.result = Some(RunResult::Released);
+            entry.outcome = Some(word(RunResult::Released));
+        }
+        if context.holding.is_some() && outcome == ExitKind::Ok {
+            // Only its parent learns how a script has ended.
+            entry.code = None;
         }
         entry
     }

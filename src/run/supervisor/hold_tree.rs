@@ -14,7 +14,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 impl Supervisor {
     /// Whether the first process has exited, and the others may take their time.
-    pub(super) fn is_holding_tree(&self) -> bool {
+    pub(in crate::run) fn is_holding_tree(&self) -> bool {
         matches!(self.stage, Stage::Draining { .. }) && self.stopping.is_none()
     }
 

@@ -31,6 +31,14 @@ impl Supervisor {
         mem::take(&mut self.actions)
     }
 
+    /// Stops the command as `--max-runtime` would, unless it has ended.
+    pub(crate) fn evict(&mut self, now: BootInstant) -> Vec<Action> {
+        if matches!(self.stage, Stage::Starting | Stage::Running) {
+            self.overrun(now);
+        }
+        mem::take(&mut self.actions)
+    }
+
     /// The command cannot be supervised any longer. Kills what there is of its tree, as if the keeper had died.
     pub(crate) fn abort(&mut self, now: BootInstant) -> Vec<Action> {
         self.keeper_gone(now);

@@ -44,6 +44,8 @@ pub(crate) struct LocalUrl {
     pub(super) home: PathBuf,
     /// The URL named no path.
     pub(super) is_default: bool,
+    /// It is the host's queue of `--local-first`, so no URL can move it.
+    pub(super) is_first_level: bool,
     /// The error for a user who has no home, and so no `path`. It is reported on first use, like any other store error.
     pub(crate) no_home: Option<String>,
 }
@@ -51,14 +53,25 @@ pub(crate) struct LocalUrl {
 impl LocalUrl {
     /// This user's default directory.
     pub(crate) fn own() -> Self {
+        Self::of_user(false)
+    }
+
+    /// The same directory, for `--local-first`.
+    pub(crate) fn first_level() -> Self {
+        Self::of_user(true)
+    }
+
+    fn of_user(is_first_level: bool) -> Self {
         let user = geteuid();
-        let default = Self { is_default: true, ..Self::default() };
+        let default = Self { is_default: true, is_first_level, ..Self::default() };
         if user.is_root() {
             return Self { path: FOR_ROOT.into(), ..default };
         }
         match home(user) {
             Ok(home) => Self { path: home.join(FOR_USER), home, ..default },
-            Err(why) => Self { no_home: Some(format!("local: {why}; {}", advice_for(user))), ..default },
+            Err(why) => {
+                Self { no_home: Some(format!("local: {why}; {}", default.elsewhere(&advice_for(user)))), ..default }
+            }
         }
     }
 
@@ -90,6 +103,15 @@ impl LocalUrl {
         quoted(&self.path.join(entry).to_string_lossy())
     }
 
+    /// The `advice` to use another directory, unless that would replace a store that hosts share.
+    pub(super) fn elsewhere<'a>(&self, advice: &'a str) -> &'a str {
+        if self.is_first_level {
+            "fix that, or omit --local-first, which only shortens the server's queue"
+        } else {
+            advice
+        }
+    }
+
     /// An error that retrying will not fix.
     pub(super) fn config(&self, text: impl Display) -> StoreError {
         StoreError::Config(format!("{self}: {text}"))
@@ -109,9 +131,9 @@ impl LocalUrl {
     pub(super) fn failed(&self, action: &str, errno: Errno) -> StoreError {
         let what = format!("cannot {action}");
         let desc = errno.desc();
-        let config = |advice: &str| self.config(format!("{what}: {desc}; {advice}"));
+        let config = |advice: &str| self.config(format!("{what}: {desc}; {}", self.elsewhere(advice)));
         match errno {
-            NOT_A_FILE => self.config(format!("{what}: it is not rlock's, {USE_DEDICATED}")),
+            NOT_A_FILE => self.config(format!("{what}: it is not rlock's, {}", self.elsewhere(USE_DEDICATED))),
             NOT_SHARED => self.config(format!(
                 "{what}: an entry is a hard link, or not the group's with mode 2770 or 660; remove it when nobody \
                  holds a lock (see: ls -lR {})",

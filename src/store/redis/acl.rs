@@ -30,6 +30,7 @@ type Rights = [(&'static str, &'static [&'static str])];
 /// The commands that each subcommand needs.
 const NEEDS: &Rights = &[
     ("run", &[EVAL, SCRIPT, "blpop"]),
+    ("hold", &[EVAL, SCRIPT, "blpop"]),
     ("acquire", &[EVAL, SCRIPT, "blpop"]),
     ("renew", &[EVAL, SCRIPT, INSPECT]),
     ("release", &[EVAL, SCRIPT, INSPECT, HISTORY]),
@@ -49,6 +50,7 @@ const NEEDS: &Rights = &[
 /// subcommand works without them.
 const PROTECTIONS: &Rights = &[
     ("run", &[INFO, TRACKING, SWEEP]),
+    ("hold", &[INFO, TRACKING, SWEEP]),
     ("acquire", &[INFO, TRACKING, SWEEP]),
     ("renew", &[INFO]),
     ("release", &[INFO, SWEEP]),

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::poll::{PollFd, PollFlags, poll};
 use nix::unistd::Pid;
 
 use crate::child::Program;
@@ -20,8 +20,10 @@ use crate::signal::Signals;
 
 /// The interval between tries to lock the state file.
 const RETRY_EVERY: Duration = Duration::from_millis(20);
+/// How often a running command is checked for its eviction.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// How long a stopped command's leftovers, or a start that hangs, have before KILL: the default of `run --kill-after`.
-const GRACE: Duration = Duration::from_secs(5);
+pub(super) const GRACE: Duration = Duration::from_secs(5);
 
 /// The loop's state, from the wait for the state file to the command's end.
 pub(super) struct EventLoop<'a> {
@@ -47,7 +49,7 @@ impl<'a> EventLoop<'a> {
         let keeper = Keeper::fork(spec)?;
         keeper.wait_ready()?;
         // With a lease that never ends, an orphaned keeper outlasts even processes that it may not kill.
-        keeper.set_deadlines(None, Some(BootInstant::at(Duration::MAX)));
+        keeper.set_deadlines(None, Some(BootInstant::NEVER));
         Ok(Self {
             program,
             signals,
@@ -73,13 +75,17 @@ impl<'a> EventLoop<'a> {
     }
 
     /// Runs the command and returns its status. Unless it exits of its own accord, none of its processes survives.
-    pub(super) fn run(&mut self) -> Result<Exit, Error> {
+    /// `evicting` returns the token of a waiter that demands its end.
+    pub(super) fn run(&mut self, evicting: impl Fn() -> Option<i64>) -> Result<Exit, Error> {
         self.read_signals();
         let actions = self.supervisor.start_without_lease(BootInstant::now());
         self.perform_all(actions);
         loop {
             self.read_keeper_events();
             self.read_signals();
+            if let Some(token) = evicting().filter(|_| self.error.is_none()) {
+                self.evict(token);
+            }
             self.feed(Input::Tick);
             if let Some(exit) = self.exit {
                 return self.error.take().map_or(Ok(exit), Err);
@@ -103,7 +109,7 @@ impl<'a> EventLoop<'a> {
             _ => return thread::sleep(left.unwrap_or(RETRY_EVERY)),
         };
         let mut fds = [keeper.as_fd(), self.signals.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
-        match poll(&mut fds, left.map_or(PollTimeout::NONE, poll_timeout)) {
+        match poll(&mut fds, poll_timeout(left.unwrap_or(CHECK_EVERY).min(CHECK_EVERY))) {
             Ok(_) | Err(Errno::EINTR) => {}
             Err(errno) => {
                 self.abort(ExitKind::Os.error(format!("cannot wait for events: {errno}; the command was killed")));
@@ -146,6 +152,15 @@ impl<'a> EventLoop<'a> {
                 | KeeperEvent::Pause(_) => {}
             }
         }
+    }
+
+    fn evict(&mut self, token: i64) {
+        let actions = self.supervisor.evict(BootInstant::now());
+        if !actions.is_empty() {
+            let text = format!("the lock has passed to the holder of token {token}; the command was stopped (--evict)");
+            self.error = Some(ExitKind::Lost.error(text));
+        }
+        self.perform_all(actions);
     }
 
     /// Kills the tree, and ends with `error` once it is empty.

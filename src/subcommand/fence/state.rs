@@ -6,7 +6,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsFd as _, AsRawFd as _, RawFd};
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, RawFd};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
@@ -48,11 +48,8 @@ impl<'a> StateFile<'a> {
     /// Locks the file and syncs `token` to disk. Returns false if another command holds the lock.
     pub(super) fn try_admit(&self, token: u64) -> Result<bool, Error> {
         let is_locked = sys::try_flock(self.file.as_fd()).map_err(failed("lock", self.path))?;
-        // Longer than the line, so that trailing bytes show.
-        let mut bytes = [0; 128];
-        let length = self.file.read_at(&mut bytes, 0).map_err(failed("read", self.path))?;
         let name = self.name();
-        match decode(&bytes[..length]) {
+        match self.recorded()? {
             // The recorded token only grows, so a refusal does not need the lock.
             Some(seen) if token < seen => Err(ExitKind::Stale.error(format!(
                 "token {token} is too old: {name} has seen {seen}, so the lock has passed to another holder; not run"
@@ -67,6 +64,14 @@ impl<'a> StateFile<'a> {
         }
     }
 
+    /// The highest token seen; `None` if the file is damaged.
+    pub(super) fn recorded(&self) -> Result<Option<u64>, Error> {
+        // Longer than the line, so that trailing bytes show.
+        let mut bytes = [0; 128];
+        let length = self.file.read_at(&mut bytes, 0).map_err(failed("read", self.path))?;
+        Ok(decode(&bytes[..length]))
+    }
+
     fn record(&self, token: u64) -> Result<(), Error> {
         let failed = failed("write", self.path);
         let writer = File::options().write(true).custom_flags(libc::O_NONBLOCK).open(self.path).map_err(&failed)?;
@@ -77,6 +82,12 @@ impl<'a> StateFile<'a> {
         }
         // Sync the directory every time: the file's creator may have died before doing so.
         write(&writer, token).and_then(|()| sync_directory(self.path)).map_err(&failed)
+    }
+}
+
+impl AsFd for StateFile<'_> {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.file.as_fd()
     }
 }
 

@@ -11,6 +11,8 @@ use std::{fs, io};
 
 use nix::unistd::{Pid, getpid};
 
+use super::descriptors::{Descriptor, locked_byte};
+
 /// The file with a random id for this boot of this host.
 pub(crate) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
@@ -68,8 +70,14 @@ pub(crate) struct Stat {
     pub(crate) comm: String,
     state: u8,
     flags: u32,
-    parent: Pid,
+    pub(crate) parent: Pid,
+    pub(crate) group: Pid,
+    pub(crate) has_terminal: bool,
     pub(crate) threads: u32,
+    /// In clock ticks since the boot. It tells the owners of one pid apart.
+    pub(crate) started: u64,
+    /// The signals up to 31 that are ignored, one bit each.
+    pub(crate) ignored: u64,
     /// The signals up to 31 that have a handler, one bit each.
     pub(crate) caught: u64,
 }
@@ -79,8 +87,8 @@ impl Stat {
         Self::parse(&fs::read(format!("/proc/{pid}/stat")).ok()?)
     }
 
-    /// Parses `pid (comm) state parent …`. The flags are field 9, the thread count 20, the caught signals 34; `comm`
-    /// may contain any byte.
+    /// Parses `pid (comm) state parent group …`. The terminal is field 7, the flags 9, the thread count 20, the start 22,
+    /// the ignored and the caught signals 33 and 34; `comm` may contain any byte.
     fn parse(text: &[u8]) -> Option<Self> {
         let open = text.iter().position(|byte| *byte == b'(')?;
         let close = text.iter().rposition(|byte| *byte == b')')?;
@@ -89,10 +97,18 @@ impl Stat {
         let mut fields = rest.split_ascii_whitespace();
         let state = fields.next()?.bytes().next()?;
         let parent = Pid::from_raw(fields.next()?.parse().ok()?);
-        let flags = fields.nth(4)?.parse().ok()?;
+        let group = Pid::from_raw(fields.next()?.parse().ok()?);
+        let has_terminal = fields.nth(1)? != "0";
+        let flags = fields.nth(1)?.parse().ok()?;
         let threads = fields.nth(10)?.parse().ok()?;
-        let caught = fields.nth(13).and_then(|field| field.parse().ok()).unwrap_or_default();
-        Some(Self { comm, state, flags, parent, threads, caught })
+        let [started, ignored, caught] =
+            [1, 10, 0].map(|skipped| fields.nth(skipped).and_then(|field| field.parse().ok()).unwrap_or_default());
+        Some(Self { comm, state, flags, parent, group, has_terminal, threads, started, ignored, caught })
+    }
+
+    /// Whether it has not called exec since its fork, like a subshell.
+    pub(crate) fn is_fork(&self) -> bool {
+        self.flags & libc::PF_FORKNOEXEC.unsigned_abs() != 0
     }
 
     /// Whether its main thread has a processor, or waits for one.
@@ -162,7 +178,7 @@ pub(crate) fn threads_of(pid: Pid) -> io::Result<Vec<(Pid, ThreadState)>> {
 
 /// Whether `pid` has a child that has not called exec, as during vfork.
 pub(crate) fn has_forked(pid: Pid) -> bool {
-    children_of(pid).into_iter().filter_map(Stat::of).any(|child| child.flags & libc::PF_FORKNOEXEC.unsigned_abs() != 0)
+    children_of(pid).into_iter().filter_map(Stat::of).any(|child| child.is_fork())
 }
 
 /// Whether the kernel lists each thread's children, which is much cheaper than scanning every process.
@@ -248,34 +264,27 @@ pub(crate) fn path_of(fd: RawFd) -> io::Result<PathBuf> {
 
 /// Whether `pid` has a file open whose name is `name`.
 pub(crate) fn has_open(pid: Pid, name: &str) -> bool {
-    descriptors_of(pid).any(|fd| fs::read_link(fd.path()).is_ok_and(|path| path.ends_with(name)))
+    Descriptor::all_of(pid).any(|fd| fd.target().is_some_and(|path| path.ends_with(name)))
 }
 
-/// Whether `pid` has or shares any lock on `file`. Compares paths, because a `stat` of another process's file could
-/// hang.
+/// Whether `pid` has or shares a lock on more than one byte of `file`.
 pub(crate) fn has_lock(pid: Pid, file: &Path) -> bool {
-    descriptors_of(pid)
-        .filter(|fd| fs::read_link(fd.path()).is_ok_and(|path| path == file))
-        .any(|fd| descriptor_info(pid, &fd).contains("\nlock:"))
+    Descriptor::all_of(pid)
+        .filter(|fd| fd.target().is_some_and(|path| path == file))
+        .any(|fd| fd.locks().iter().any(|line| locked_byte(line).is_none()))
 }
 
 /// Whether `pid` itself has taken a `flock` on the file with this device and inode number.
 pub(crate) fn has_taken_flock(pid: Pid, (device, inode): (u64, u64)) -> bool {
-    descriptors_of(pid)
-        .filter(|fd| fs::metadata(fd.path()).is_ok_and(|open| open.dev() == device && open.ino() == inode))
-        .any(|fd| {
-            let info = descriptor_info(pid, &fd);
-            info.lines().filter_map(|line| flock_on(line.strip_prefix("lock:")?, inode)).any(|holder| holder == pid)
-        })
+    Descriptor::all_of(pid)
+        .filter(|fd| fs::metadata(fd.link()).is_ok_and(|open| open.dev() == device && open.ino() == inode))
+        .any(|fd| fd.locks().iter().any(|line| flock_on(line, inode) == Some(pid)))
 }
 
-fn descriptors_of(pid: Pid) -> impl Iterator<Item = fs::DirEntry> {
-    fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten()
-}
-
-/// Empty if it cannot be read.
-fn descriptor_info(pid: Pid, fd: &fs::DirEntry) -> String {
-    fs::read_to_string(format!("/proc/{pid}/fdinfo/{}", fd.file_name().display())).unwrap_or_default()
+/// The words of a process's command line.
+pub(crate) fn arguments_of(pid: Pid) -> Vec<String> {
+    let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    String::from_utf8_lossy(&line).split_terminator('\0').map(Into::into).collect()
 }
 
 /// The holder in a `lock:` line of fdinfo, if that is a flock on `inode`. The device is ignored: `stat`'s may differ.

@@ -149,8 +149,7 @@ fn fish_completes_options_held_keys_and_the_command() {
         assert_eq!(done.stderr, "", "{line}");
         done.stdout.lines().map(|line| line.split('\t').next().unwrap().to_owned()).collect::<Vec<_>>()
     };
-    let all =
-        "acquire check completions doctor fence force-release history inspect list metrics release renew run stats ttl";
+    let all = "acquire check completions doctor fence force-release history hold inspect list metrics release renew run stats ttl";
     for (typed, wanted) in [
         ("rlock ", &all.split(' ').collect::<Vec<_>>()[..]),
         ("rlock run --on-", &["--on-lost"]),

@@ -3,8 +3,11 @@
 mod completions;
 mod damage;
 mod dead_processes;
+mod eviction;
 mod fence;
 mod group;
+mod hold_callers;
+mod leftovers;
 mod namespaces;
 mod path;
 mod small_disk;

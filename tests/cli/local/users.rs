@@ -196,3 +196,27 @@ fn an_unreadable_configuration_is_an_error_and_removal_is_not_suggested() {
     assert!(directory.contains("/etc/rlock is a link to /mnt/gone, which does not exist"), "{directory}");
     assert!(empty.contains("is empty"), "{empty}");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn local_first_never_advises_another_store() {
+    let run = "./rlock run --url unix://$PWD/none --local-first -k job true";
+    for user in ["setpriv --reuid=54399", "chmod 777 tom; as_tom", "chmod 0 tom; chown 0 tom; as_tom"] {
+        let (code, _, err) = in_sandbox(&format!("{user} {run}"));
+        assert!(code == 78 && err.contains("omit --local-first") && !err.contains("RLOCK_URL"), "{user}: {err}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn containers_with_nameless_users_share_a_volume() {
+    let as_user = |uid| format!("unshare -p -f --mount-proc setpriv --reuid={uid} --regid={uid} --groups=4711 ./rlock");
+    let script = format!(
+        "install -d -m 2770 -o 0 -g 4711 locks; export RLOCK_URL=local:$PWD/locks; \
+         {} run -k job -c 'echo held; while echo; do sleep 0.1; done' | {{ read x; {} run -n -k job true; }}",
+        as_user(54398),
+        as_user(54399)
+    );
+    let (code, _, err) = in_sandbox(&script);
+    assert!(code == 75 && err.contains("held by uid 54398"), "{err}");
+}

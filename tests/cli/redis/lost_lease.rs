@@ -240,3 +240,15 @@ fn a_privileged_process_is_named_and_rlock_exits_anyway() {
 }
 
 kit::long_forms![a_command_that_ignores_the_signal_is_killed_although_renewing_works_again];
+
+#[test]
+fn a_script_that_holds_is_stopped_when_its_key_is_taken() {
+    let fixture = Fixture::alone();
+    let trap = r#"trap '"$R" hold -u 9; exit $?' TERM"#;
+    let text = format!("exec 9> file; \"$R\" hold -k job --ttl 15s --kill-after 5s 9 || exit; {trap}; {BEATS}");
+    let script = fixture.through("sh", &["-c", &text]).start();
+    fixture.written("pid");
+    take_away(&fixture);
+    let stderr = script.done().code(79).stderr;
+    assert!(stderr.contains("the lease is lost") && stderr.contains("had already been lost"), "{stderr}");
+}

@@ -68,3 +68,22 @@ fn where_an_outage_restarts_the_lease_the_message_says_so() {
     kit::send(&server, Signal::SIGCONT);
     done.assert_message(0, &["not released", "blocked for up to 1m after the store recovers"]);
 }
+
+#[test]
+fn no_reader_waits_for_the_release_of_a_hold() {
+    let server = kit::Server::start();
+    let proxy = kit::Proxy::before(server.port());
+    let fixture = Fixture::new();
+    fixture.fifo("go");
+    let text = r#"("$R" hold -k job --ttl 5m --store-timeout 2m 9; echo > held; read x < go) 9> file 2>&1 | cat"#;
+    let script = fixture.through("sh", &["-c", text]).env("RLOCK_URL", proxy.url()).start();
+    fixture.written("held");
+    let holder = fixture.rlock(["inspect", "--json", "job"]).env("RLOCK_URL", proxy.url()).done().json();
+    let rlock = holder[0]["holders"][0]["pid"].to_string();
+    proxy.refuse();
+    proxy.cut();
+    fixture.go();
+    script.done().is(0, "");
+    assert!(kit::is_alive(&rlock));
+    kit::send(&rlock, nix::sys::signal::Signal::SIGKILL);
+}

@@ -164,3 +164,20 @@ fn a_relay_gets_term_before_kill_and_what_it_stops_is_not_named() {
         assert!(!is_alive(&privileged), "{on_lost:?}");
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_hidden_process_with_the_descriptor_keeps_a_hold() {
+    let fixture = Fixture::new();
+    install_setuid(&fixture);
+    let text = format!("exec 9> file 2> stderr; ./rlock hold -k job --ttl 5s 9 || exit; {BECOME_ROOT} &");
+    fixture.through("setpriv", &[&format!("--reuid={USER}"), "--clear-groups", "sh", "-c", &text]).done().code(0);
+    let privileged = privileged(&fixture);
+    let rlock = rlock::report::Owner::from_members(&fixture.held("job").record).pid.unwrap();
+    send(&rlock.to_string(), Signal::SIGTERM);
+    until("it says so", || fixture.lines("stderr").iter().any(|line| line.ends_with("processes have ended")));
+    assert!(fixture.written("stderr").contains("hidden from this user"));
+    renewed(&fixture, &privileged);
+    send(&privileged, Signal::SIGKILL);
+    fixture.freed("job");
+}

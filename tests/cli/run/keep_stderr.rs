@@ -91,7 +91,7 @@ fn rlock_ends_only_once_a_slow_reader_has_all_or_a_signal_comes() {
 fn a_background_process_keeps_its_stderr_but_not_the_lock_or_stdout() {
     let fixture = Fixture::new();
     fixture.fifo("go");
-    let line = "(read x < go; echo late >&2) > /dev/null & echo early >&2; exit 1";
+    let line = "(read x < go; echo late >&2) > /dev/null & echo early >&2; false";
     let script = format!("x=$($R run -k job --keep-stderr -c '{line}' 2> all)");
     fixture.through("sh", &["-c", &script]).done().is(1, "");
     assert!(!fixture.is_held("job"));

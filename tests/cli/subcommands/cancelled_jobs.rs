@@ -131,13 +131,8 @@ fn jenkins() {
 fn shell_scripts() {
     kit::needs!(Fixture::new().capabilities().detached);
     for shell in ["dash", "bash"] {
-        for cancel in RUNNERS {
-            leaves_no_lock(&Pipeline::script(shell, "Shell script"), cancel, true);
-        }
         for cancel in [Cancel::GitLab, Cancel::Jenkins] {
-            for heading in ["Acquire, renew and release", "Exporting the variables"] {
-                leaves_no_lock(&Pipeline::script(shell, heading), cancel, false);
-            }
+            leaves_no_lock(&Pipeline::script(shell, "Acquire, renew and release"), cancel, false);
         }
     }
 }
@@ -146,9 +141,8 @@ fn shell_scripts() {
 #[test]
 fn a_cancel_during_the_release_does_not_end_it() {
     kit::needs!(Fixture::new().capabilities().detached);
-    let headings = ["Acquire, renew and release", "Shell script", "Exporting the variables"];
-    let scripts = ["dash", "bash"].map(|shell| headings.map(|heading| Pipeline::script(shell, heading)));
-    for pipeline in scripts.into_iter().flatten().chain([Pipeline::jenkins()]) {
+    let scripts = ["dash", "bash"].map(|shell| Pipeline::script(shell, "Acquire, renew and release"));
+    for pipeline in scripts.into_iter().chain([Pipeline::jenkins()]) {
         let fixture = Fixture::new();
         fixture.write("work", "#!/bin/sh\n");
         fixture.write("cancelled", "#!/bin/sh\n[ $1 != release ] || kill -TERM 0\nexec \"$R\" \"$@\"\n");

@@ -54,14 +54,9 @@ fn jenkins() {
 
 #[test]
 fn shell_scripts() {
-    for (heading, wrapper) in [
-        ("Acquire, renew and release", &["env"][..]),
-        ("Shell script", &["env"]),
-        ("Shell script", &[program(), "run", "-k", "outer"]),
-        ("Exporting the variables", &["env"]),
-    ] {
+    for wrapper in [&["env"][..], &[program(), "run", "-k", "outer"]] {
         for shell in ["dash", "bash"] {
-            always_releases(&Pipeline::script(shell, heading), wrapper);
+            always_releases(&Pipeline::script(shell, "Acquire, renew and release"), wrapper);
         }
     }
 }

@@ -7,6 +7,7 @@ mod ci_pipelines;
 mod claims;
 mod failures;
 mod force_release;
+mod hold;
 mod inspect;
 mod monitoring;
 

@@ -103,12 +103,13 @@ fn related(command: &clap::Command) -> Vec<(String, u8)> {
         return subcommands.chain(topics).chain([("flock".to_owned(), 1)]).collect();
     }
     let topics: &[&str] = match command.get_name() {
-        "run" => &["locks", "hosts", "pausing", "guarantees", "fencing", "cron", "once", "ci", "queues"],
+        "run" => &["locks", "hosts", "pausing", "guarantees", "fencing", "cron", "once", "ci", "queues", "remote"],
+        "hold" => &["scripts", "locks", "guarantees", "migrating"],
         "acquire" | "renew" | "release" => &["steps", "ci", "queues"],
         "inspect" | "list" | "ttl" | "force-release" => &["troubleshooting"],
         "history" | "stats" | "check" | "metrics" => &["monitoring"],
         "doctor" => &["stores", "redis"],
-        "fence" => &["fencing"],
+        "fence" => &["fencing", "remote"],
         _ => &["install"],
     };
     let topics = topics.iter().map(|topic| (format!("rlock-{topic}"), 7));
@@ -186,7 +187,7 @@ fn json(page: &mut String, name: &str) {
             part("The fields of timeline:", fields::TIMELINE);
             part("With --acl, instead:", fields::ACL);
         }
-        "acquire" => part(&format!("{JSON} --format json prints one."), fields::ACQUIRED),
+        "acquire" | "hold" => part(&format!("{JSON} --format json prints one."), fields::ACQUIRED),
         "history" => part(&format!("{JSON} With --json there is one object per entry."), fields::ENTRY),
         "stats" => part(&format!("{JSON} With --json there is one object per key."), fields::STATS),
         "check" => part(&format!("{JSON} With --json there is one object per key."), fields::CHECK),

@@ -52,7 +52,8 @@ pub(super) fn walk(url: &LocalUrl, create: bool) -> StoreResult<Option<(OwnedFd,
     walk.check_ancestor(&stat)?;
     while let Some((name, in_home)) = todo.pop() {
         let Some(next) = walk.open(&name, create && !in_home)? else {
-            let why = format!("the home {} does not exist; {}", url.home.display(), advice_for(geteuid()));
+            let why =
+                format!("the home {} does not exist; {}", url.home.display(), url.elsewhere(&advice_for(geteuid())));
             return if in_home { Err(url.config(why)) } else { Ok(None) };
         };
         stat = walk.stat(&next)?;
@@ -66,7 +67,7 @@ pub(super) fn walk(url: &LocalUrl, create: bool) -> StoreResult<Option<(OwnedFd,
             }
             SFlag::S_IFLNK if in_home => todo.extend(walk.follow(&next, stat.st_uid)?.into_iter().rev()),
             SFlag::S_IFLNK => return refuse("is a symbolic link, which rlock does not follow; use the real path"),
-            _ => return refuse(&format!("is not a directory; {USE_DEDICATED}")),
+            _ => return refuse(&format!("is not a directory; {}", url.elsewhere(USE_DEDICATED))),
         }
     }
     Ok(Some((walk.at, stat)))
@@ -91,7 +92,10 @@ impl Walk<'_> {
                 Ok(()) => open(&self.at),
                 // The parent was not just removed, so it accepts no new entries, like /proc.
                 Err(Errno::ENOENT) if self.stat(&self.at)?.st_nlink > 0 => {
-                    let why = format!("no directory can be made in {path}; {USE_DEDICATED} on a disk");
+                    let why = format!(
+                        "no directory can be made in {path}; {}",
+                        url.elsewhere(&format!("{USE_DEDICATED} on a disk"))
+                    );
                     return Err(url.config(why));
                 }
                 Err(errno) => return Err(url.failed(&format!("create `{}` in {path}", name.display()), errno)),
@@ -107,7 +111,10 @@ impl Walk<'_> {
         if !is_ours_or_roots(owner) {
             let at = self.path.display();
             let owner = user_name(Uid::from_raw(owner));
-            let why = format!("a link in {at} belongs to {owner}, who could redirect the home; {USE_SAFE}");
+            let why = format!(
+                "a link in {at} belongs to {owner}, who could redirect the home; {}",
+                self.url.elsewhere(USE_SAFE)
+            );
             return Err(self.url.config(why));
         }
         self.links += 1;
@@ -140,7 +147,7 @@ impl Walk<'_> {
         let at = self.path.display();
         let mode = mode.bits();
         let why = format!("{who} may write {at} (mode {mode:o}) and could move the directory while a lock is held");
-        Err(self.url.config(format!("{why}; {USE_SAFE}")))
+        Err(self.url.config(format!("{why}; {}", self.url.elsewhere(USE_SAFE))))
     }
 
     /// Runs `act` on the current directory, and retries after [`repair_umask`] if access is denied.

@@ -84,7 +84,8 @@ impl LocalUrl {
         if stat.st_uid != geteuid().as_raw() {
             let owner = user_name(Uid::from_raw(stat.st_uid));
             let us = user_name(geteuid());
-            return Err(self.config(format!("the directory belongs to {owner}, not to {us}; {USE_DEDICATED}{hint}")));
+            let advice = self.elsewhere(USE_DEDICATED);
+            return Err(self.config(format!("the directory belongs to {owner}, not to {us}; {advice}{hint}")));
         }
         if mode & 0o077 != 0 {
             let advice = match (self.is_default, mode & 0o022) {

@@ -1,0 +1,91 @@
+//! The options of `hold`. Their doc comments are the help and the man page.
+
+#![allow(clippy::doc_markdown, rustdoc::broken_intra_doc_links, reason = "these comments are printed as help")]
+
+use std::ffi::OsString;
+
+use clap::{Args, ValueHint};
+
+use super::acquire_release::Format;
+use super::lock::LockArgs;
+use super::run::OnLostArg;
+
+/// The arguments of `hold`.
+#[derive(Debug, Args)]
+#[command(after_long_help = AFTER_HOLD, override_usage = "rlock hold [OPTIONS] -k <KEY> <FD>\n       rlock hold -u <FD>")]
+pub(crate) struct HoldArgs {
+    /// Which lock to take.
+    #[command(flatten)]
+    pub(crate) lock: LockArgs,
+    /// Release the descriptor's locks now
+    ///
+    /// Waits until that is done, for a minute or as long as --wait says.
+    #[arg(short, long, conflicts_with = "keys")]
+    pub(crate) unlock: bool,
+    /// How long the lease lasts unless renewed, 2s to 24h [default: 30s]
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub(crate) ttl: Option<String>,
+    /// Print the claim, as acquire does [default: print nothing]
+    #[arg(long, ignore_case = true)]
+    pub(crate) format: Option<Format>,
+    /// What to do when the lease is about to be lost: terminate, kill or warn [default: terminate]
+    #[arg(long, value_name = "WHAT", ignore_case = true, hide_possible_values = true)]
+    pub(crate) on_lost: Option<OnLostArg>,
+    /// The signal that --on-lost terminate sends first [default: TERM]
+    #[arg(long, value_name = "SIGNAL", value_hint = ValueHint::Other)]
+    pub(crate) signal: Option<String>,
+    /// The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub(crate) kill_after: Option<String>,
+    /// Stop the script once it has held the lock for this long [default: never]
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub(crate) max_runtime: Option<String>,
+    /// Keep the lock this long, even if the script ends sooner [default: 0]
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub(crate) hold_at_least: Option<String>,
+    /// Sleep for a random time up to this long before requesting the lock [default: 0]
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub(crate) jitter: Option<String>,
+    /// Require this many replicas to acknowledge the lock, or exit 69
+    #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub(crate) wait_replicas: Option<String>,
+    /// Queue on this host first, so that only one of its waiters queues in the store
+    #[arg(long)]
+    pub(crate) local_first: bool,
+    /// Append the outcome as one line of JSON to a file, when the lock ends
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub(crate) report: Option<OsString>,
+    /// If the lock is busy and has been held for longer than this, say so even with -qq
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub(crate) warn_held: Option<String>,
+    /// Exit 75 at once if more than N are already waiting
+    #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub(crate) max_queue: Option<String>,
+    /// Do not stop the script when the background rlock gets TERM, INT, HUP or QUIT
+    ///
+    /// Use this if the sender signals every process, as systemd does.
+    #[arg(long)]
+    pub(crate) no_forward: bool,
+    /// The number of a descriptor that the script has opened, 3 or higher
+    #[arg(value_name = "FD", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub(crate) fd: OsString,
+}
+
+const AFTER_HOLD: &str = "\
+Exit codes:
+  0    the lock is held; with -u, the descriptor has no lock any more
+  64   a usage error, a descriptor that cannot be used, or a wait that could never end
+  69   the store is unreachable or failing
+  70   an internal error in rlock
+  71   the operating system refused something that rlock needs
+  73   the report cannot be opened
+  75   busy, superseded, or removed from the queue (-E changes the code); with -u, not released yet
+  77   refused by the store: login or permission
+  78   bad configuration, or a store that cannot do what was asked
+  79   the lock was lost before hold was done; with -u, it was lost earlier
+  if a signal ends the wait, rlock dies of that signal
+
+Examples:
+  exec 9>/run/lock/sync; rlock hold -n -k job:sync 9 || exit
+  ( rlock hold -k job:deploy 9 || exit; ./migrate.sh; ./deploy.sh ) 9>/tmp/deploy
+  rlock hold -u 9";

@@ -1,0 +1,36 @@
+//! Says when work goes on after the lock: elsewhere, behind a client such as ssh, or here in the background.
+
+use super::EventLoop;
+use crate::child::remote_client;
+use crate::clock::BootInstant;
+use crate::exit::ExitKind;
+use crate::lock::lease::OnLost;
+use crate::report::RunNotice;
+
+impl EventLoop<'_, '_> {
+    /// Call it before a signal that may end a client. It reads only the first few processes, so it is quick.
+    pub(super) fn note_client(&mut self) {
+        self.client = self.client.or_else(|| self.keeper()?.tree().survey(BootInstant::now()).client);
+    }
+
+    /// Call it once the command is over.
+    pub(super) fn report_leftovers(&self) {
+        let context = &self.context;
+        if !context.is_started {
+            return;
+        }
+        let ran_on = context.outcome == ExitKind::Lost && context.run.on_lost == OnLost::Warn;
+        if context.outcome != ExitKind::Ok && !ran_on || self.supervisor.was_told_to_stop() {
+            // The terminal or the keeper may have ended the client before rlock could look.
+            if let Some(client) = self.client.or_else(|| remote_client(context.owner.cmd.as_deref()?)) {
+                self.log(RunNotice::ClientStopped(client));
+            }
+        } else if self.reporter.report().left_running > 0
+            && !self.has_awaited_adopter
+            && context.members.configured().any(|member| member.outer.is_none())
+            && self.resources.program.ends_in_background()
+        {
+            self.log(RunNotice::LeftInBackground);
+        }
+    }
+}

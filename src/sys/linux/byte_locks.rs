@@ -1,0 +1,56 @@
+//! Open file description locks on single bytes. Such a lock lasts until the last copy of its descriptor is closed.
+
+use std::ops::RangeInclusive;
+use std::os::fd::AsFd;
+
+use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, fcntl};
+
+/// What [`find`] has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Found {
+    Nothing,
+    /// A lock on the byte at this offset.
+    Byte(i64),
+    /// A wider lock, which may hide one on a byte, or an error.
+    Unknown,
+}
+
+fn request(kind: i32, l_start: i64, l_len: i64) -> libc::flock {
+    libc::flock { l_type: kind.try_into().unwrap_or_default(), l_whence: 0, l_start, l_len, l_pid: 0 }
+}
+
+fn set(fd: impl AsFd, kind: i32, offset: i64) -> nix::Result<()> {
+    fcntl(fd, FcntlArg::F_OFD_SETLK(&request(kind, offset, 1))).map(drop)
+}
+
+/// Locks a byte without blocking: exclusively, or shared if `fd` is only for reading.
+pub(crate) fn lock(fd: impl AsFd, offset: i64) -> nix::Result<()> {
+    match set(&fd, libc::F_WRLCK, offset) {
+        Err(Errno::EBADF) => set(fd, libc::F_RDLCK, offset),
+        result => result,
+    }
+}
+
+pub(crate) fn unlock(fd: impl AsFd, offset: i64) {
+    // It fails only where no lock could have been set.
+    let _ = set(fd, libc::F_UNLCK, offset);
+}
+
+/// Blocks while another description has the byte locked exclusively. Returns at once unless `fd` is for reading.
+pub(crate) fn await_unlock(fd: impl AsFd, offset: i64) {
+    // With the byte before it, so that nobody takes our brief lock for the one that has ended.
+    let two_bytes = |kind| request(kind, offset - 1, 2);
+    while fcntl(&fd, FcntlArg::F_OFD_SETLKW(&two_bytes(libc::F_RDLCK))) == Err(Errno::EINTR) {}
+    let _ = fcntl(fd, FcntlArg::F_OFD_SETLK(&two_bytes(libc::F_UNLCK)));
+}
+
+/// Any lock that another description has on these bytes.
+pub(crate) fn find(fd: impl AsFd, bytes: RangeInclusive<i64>) -> Found {
+    let mut lock = request(libc::F_WRLCK, *bytes.start(), bytes.end() - bytes.start() + 1);
+    match fcntl(fd, FcntlArg::F_OFD_GETLK(&mut lock)) {
+        Ok(_) if i32::from(lock.l_type) == libc::F_UNLCK => Found::Nothing,
+        Ok(_) if lock.l_len == 1 => Found::Byte(lock.l_start),
+        _ => Found::Unknown,
+    }
+}

@@ -1,0 +1,89 @@
+//! A descriptor of any process, as /proc shows it.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::RawFd;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::PathBuf;
+
+use nix::unistd::Pid;
+
+/// It need not be open. Those of another user's process look closed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Descriptor {
+    pub(crate) pid: Pid,
+    pub(crate) number: RawFd,
+}
+
+impl Descriptor {
+    pub(crate) fn own(number: RawFd) -> Self {
+        Self { pid: Pid::this(), number }
+    }
+
+    pub(crate) fn all_of(pid: Pid) -> impl Iterator<Item = Self> {
+        let entries = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+        entries.filter_map(move |entry| Some(Self { pid, number: entry.file_name().to_str()?.parse().ok()? }))
+    }
+
+    /// A link that leads to the file, even if that was deleted.
+    pub(super) fn link(self) -> String {
+        format!("/proc/{}/fd/{}", self.pid, self.number)
+    }
+
+    /// The file's path, or a name such as `pipe:[42]`. Unlike a `stat`, this cannot hang.
+    pub(crate) fn target(self) -> Option<PathBuf> {
+        fs::read_link(self.link()).ok()
+    }
+
+    pub(crate) fn is_for_writing(self) -> bool {
+        fs::symlink_metadata(self.link()).is_ok_and(|link| link.mode() & 0o200 != 0)
+    }
+
+    /// A new description of the same file: for reading, or else for writing.
+    pub(crate) fn reopen(self) -> io::Result<File> {
+        let open =
+            |reads: bool| File::options().read(reads).write(!reads).custom_flags(libc::O_NONBLOCK).open(self.link());
+        open(true).or_else(|_| open(false))
+    }
+
+    /// A line for each lock that its description has.
+    pub(super) fn locks(self) -> Vec<String> {
+        let info = fs::read_to_string(format!("/proc/{}/fdinfo/{}", self.pid, self.number)).unwrap_or_default();
+        info.lines().filter_map(|line| line.strip_prefix("lock:")).map(Into::into).collect()
+    }
+
+    /// The offsets of its description's locks on single bytes.
+    pub(crate) fn locked_bytes(self) -> Vec<i64> {
+        self.locks().iter().filter_map(|line| locked_byte(line)).collect()
+    }
+}
+
+pub(super) fn locked_byte(line: &str) -> Option<i64> {
+    let fields: Vec<_> = line.split_ascii_whitespace().collect();
+    let [_, "OFDLCK", _, _, _, _, first, last] = fields[..] else { return None };
+    first.parse().ok().filter(|_| first == last)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsRawFd as _;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::sys::{self, byte_locks};
+
+    proptest! {
+        #[test]
+        fn only_a_lock_on_one_byte_is_listed_and_only_for_its_description(offset in 0..i64::MAX) {
+            let file = tempfile::tempfile().unwrap();
+            let descriptor = Descriptor::own(file.as_raw_fd());
+            let other = descriptor.reopen().unwrap();
+            byte_locks::lock(&file, offset).unwrap();
+            prop_assert_eq!(descriptor.locked_bytes(), [offset]);
+            prop_assert!(Descriptor::own(other.as_raw_fd()).locked_bytes().is_empty());
+            prop_assert!(sys::set_file_lock(descriptor.number, libc::F_WRLCK));
+            prop_assert!(descriptor.locked_bytes().is_empty());
+        }
+    }
+}
