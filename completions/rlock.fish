@@ -51,10 +51,12 @@ complete -c rlock -n "__fish_rlock_needs_command" -f -a "inspect" -d 'Show who h
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "list" -d 'List the keys that rlock holds or is waiting for'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "ttl" -d 'Print the time left on a key\'s lease'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "force-release" -d 'Take keys away from their holders'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "status" -d 'Show the state of every job, problems first'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "history" -d 'Show what happened to a key'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "stats" -d 'Summarise the runs of each key'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "check" -d 'Check that a job still succeeds and is not stuck'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "metrics" -d 'Print metrics in the Prometheus text format'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "retire" -d 'Stop expecting a job, and leave it out of the status'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "fence" -d 'Run a command unless a newer fencing token has been seen'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "doctor" -d 'Check whether the store is safe to lock with'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "completions" -d 'Print a shell completion script'
@@ -65,7 +67,8 @@ complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with the 
 complete -c rlock -n "__rlock_in_options run" -l shell -d 'The shell for -c, such as bash [default: /bin/sh]' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
 complete -c rlock -n "__rlock_in_options run" -l label -d 'A note shown next to the holder' -r -f
-complete -c rlock -n "__rlock_in_options run" -l once-per -d 'Like --once, for each hour, day, week, month, DUR or time of a cron expression' -r -f
+complete -c rlock -n "__rlock_in_options run" -l unset -d 'Ignore these settings of the config file, as in --unset once-per,skip' -r -f
+complete -c rlock -n "__rlock_in_options run" -l once-per -d 'Like --once, for each hour, day, week, month, DUR or time of a cron expression' -r -f -a "hour day week month"
 complete -c rlock -n "__rlock_in_options run" -l once -d 'Run only if the job has no success under this ID, such as a commit; otherwise exit 0 without the lock' -r -f
 complete -c rlock -n "__rlock_in_options run" -l once-name -d 'Give the job IDs of its own, apart from other jobs on its keys' -r -f
 complete -c rlock -n "__rlock_in_options run" -l attempts -d 'Start the command at most N times for one ID, then end as if the lock were busy [default: no limit]' -r -f
@@ -86,6 +89,7 @@ complete -c rlock -n "__rlock_in_options run" -l kill-after -d 'The time between
 complete -c rlock -n "__rlock_in_options run" -l pause-at-most -d 'Kill a command that has been paused for this long, 1s to 24h [default: 1h]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l report -d 'Append the outcome as one line of JSON to a file, an open descriptor, or stdout (-)' -r -F
 complete -c rlock -n "__rlock_in_options run" -l metrics -d 'Replace this file with the run\'s Prometheus metrics at the end, unless rlock is killed; - is stdout' -r -F
+complete -c rlock -n "__rlock_in_options run" -l expect -d 'Count the job as overdue after this long without a success [default: by --once-per]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__rlock_in_options run" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -124,6 +128,7 @@ sh\t'The same variables as shell commands, for eval'
 json\t'One JSON object'"
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l label -d 'A note shown next to the holder' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l unset -d 'Ignore these settings of the config file, as in --unset once-per,skip' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l warn-held -d 'If the lock is busy and has been held for longer than this, say so even with -qq' -r -f
@@ -174,6 +179,7 @@ sh\t'The same variables as shell commands, for eval'
 json\t'One JSON object'"
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l label -d 'A note shown next to the holder' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l unset -d 'Ignore these settings of the config file, as in --unset once-per,skip' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
@@ -303,6 +309,21 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s q -l quiet
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s v -l verbose -d 'Also report the holder\'s lease, and each server of a quorum'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l password-command -d 'Get the password from this shell line for each login' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l tls-ca -d 'For TLS, trust only the CAs or server certificates in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l log-entries -d 'The number of log entries that runs keep [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l watch -d 'Redraw every second until q; if not on a terminal or with --json, print a line per change'
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l json -d 'Print one JSON object per key'
+complete -c rlock -n "__fish_rlock_using_subcommand status" -s q -l quiet -d 'Print only the keys that are not in order'
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
+complete -c rlock -n "__fish_rlock_using_subcommand status" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l lines -d 'Show only the last N entries' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
@@ -366,6 +387,20 @@ complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-server-name 
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s q -l quiet -d 'Do not show the progress of a long search'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l password-command -d 'Get the password from this shell line for each login' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l tls-ca -d 'For TLS, trust only the CAs or server certificates in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -s h -l help -d 'Print help'
 complete -c rlock -n "__rlock_in_options fence" -l state -d 'The file that records the highest token seen, one per key; created if missing' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l token -d 'The lock holder\'s RLOCK_TOKEN' -r -f
 complete -c rlock -n "__rlock_in_options fence" -s w -l wait -d 'Wait at most this long for the state file, then exit 75 [default: forever]' -r -f
@@ -397,7 +432,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-insecure -d '
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -s h -l help -d 'Print help (see more with \'--help\')'
 
-# The generated part above completes options and their values. The rest completes held keys and the wrapped command.
+# The generated part above completes options and their values. The rest completes keys and the wrapped command.
 
 # Prints the words of the wrapped command before the cursor; fails if there is no command yet.
 function __rlock_command
@@ -416,7 +451,7 @@ function __rlock_command
                 contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --accept --acl --attempts --claim --config --conflict-exit-code --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --once --once-name --once-per --output --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --shell --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
+            case --accept --acl --attempts --claim --config --conflict-exit-code --expect --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --once --once-name --once-per --output --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --shell --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --unset --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]
@@ -446,7 +481,7 @@ function __rlock_complete_command
     complete -C (string join ' ' -- (string escape -- (__rlock_command)) (commandline -ct))
 end
 
-# Prints the keys that have a holder or a waiter, one per line.
+# Prints the keys that have a holder, a waiter or a log, one per line.
 function __rlock_keys
     set -l words (commandline -opc)
     set -l store (string match -r -- '^--(?:url|config|password-file|tls-ca|tls-cert|tls-key)=.*' $words)
@@ -455,10 +490,12 @@ function __rlock_keys
             set -a store $option $words[(math $at + 1)]
         end
     end
-    timeout --foreground 2 rlock --store-timeout 1s $store list --json 2>/dev/null | sed -En 's/^[{]"v":1,"key":"(([^"\]|[\]["\])*)".*/\1/; t key; d; :key; s/[\](["\])/\1/g; p'
+    for subcommand in list stats
+        timeout --foreground 2 rlock --store-timeout 1s $store $subcommand --json 2>/dev/null; or break
+    end | sed -En 's/^[{]"v":1,"key":"(([^"\]|[\]["\])*)".*/\1/; t key; d; :key; s/[\](["\])/\1/g; p'
 end
 
-complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl history check force-release" -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand list stats metrics acquire renew release" -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl history check retire force-release" -f -a "(__rlock_keys)"
+complete -c rlock -n "__fish_rlock_using_subcommand list status stats metrics hold acquire renew release" -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -f -a "bash zsh fish"
 complete -c rlock -n __rlock_in_command -f -a "(__rlock_complete_command)"

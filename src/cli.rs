@@ -72,6 +72,10 @@ impl Global {
         self.url_from_environment = from_environment("url");
         self.config_from_environment = from_environment("config");
         self.recovery_grace_from_environment = from_environment("recovery_grace");
+        let ids =
+            matches.ids().map(clap::Id::as_str).filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine));
+        self.given = ids.filter_map(long_name).collect();
+        self.given.sort();
         Ok(())
     }
 
@@ -94,6 +98,15 @@ impl Global {
         }
         self.quiet = before.get_count("quiet").saturating_add(after.get_count("quiet"));
         Ok(())
+    }
+}
+
+/// The long name of the option `id`, unless that is a group's or `-c`.
+fn long_name(id: &str) -> Option<String> {
+    match id {
+        "shell_path" => Some("shell".into()),
+        "give_up_with_parent" => Some("die-with-parent".into()),
+        _ => (id != "shell" && !id.starts_with(char::is_uppercase)).then(|| id.replace('_', "-")),
     }
 }
 
@@ -219,7 +232,7 @@ mod tests {
                 let id = arg.get_id().as_str();
                 let option = spelling(arg);
                 let rest = match (name, id) {
-                    (_, "help" | "version" | "keys" | "key_option" | "url" | "quiet") => continue,
+                    (_, "help" | "version" | "keys" | "key_option" | "url" | "quiet" | "unset") => continue,
                     ("run", "shell") | ("acquire", _) => "-k k",
                     ("run", _) => "-k k -- cmd",
                     ("hold", "unlock") => "9",
@@ -360,7 +373,9 @@ mod tests {
             "rlock --store-timeout 1 --json run --store-timeout 2 -kk x",
         ] {
             let args: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-            assert_eq!(format!("{:?}", parse_run(&args)), format!("{:?}", Some(Cli::try_parse_from(&args).unwrap())));
+            let mut full = Cli::try_parse_from(&args).unwrap();
+            full.global.note_source(Cli::command().get_matches_from(&args).subcommand().unwrap().1).unwrap();
+            assert_eq!(format!("{:?}", parse_run(&args)), format!("{:?}", Some(full)));
         }
         for before in ["--config", "--ttl 3", "-n", "-qn", "--", "-", "list", "--url a list", "--json x"] {
             let args: Vec<_> = format!("rlock {before} run x -kk y").split(' ').map(OsString::from).collect();

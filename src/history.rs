@@ -10,6 +10,7 @@
 //!
 //! A *step* is a run that has adopted the claim of an `acquire`. Its entry has no result: the claim counts, once.
 
+pub(crate) mod expectation;
 mod join;
 mod span;
 mod totals;
@@ -32,12 +33,17 @@ pub const MOST_ENTRIES: usize = 10_000;
 pub(crate) const MOST_MINOR_ENTRIES: usize = 500;
 /// How many of its last failures a log keeps, however many entries follow them.
 pub(crate) const KEPT_FAILURES: usize = 20;
-/// How long the totals outlive the last run, at least, if a failure is among them that no success has followed.
+/// How long the totals outlive the last run, at least, if a success is expected or a failure awaits one.
 pub(crate) const FAILURE_KEPT_FOR: Duration = DAY.saturating_mul(400);
 /// The outcome of a run that found its ID done.
 pub(crate) const ALREADY_DONE: &str = "already_done";
 /// The event of a step.
 const STEP: &str = "step";
+/// The event of `rlock retire`.
+const RETIRED: &str = "retired";
+/// The programs of the runs that can only be released, and never succeed.
+pub(crate) const ACQUIRE: &str = "rlock acquire";
+pub(crate) const HOLD: &str = "rlock hold";
 /// The names of rlock's own fields in [`LogEntry::unknown`].
 const CAUSE: &str = "cause";
 const EARLIER: &str = "earlier";
@@ -322,6 +328,20 @@ impl LogEntry {
 
     pub(crate) fn is_step(&self) -> bool {
         matches!(&self.event, LogEvent::Other(name) if name == STEP)
+    }
+
+    /// The note by which the owner of `record` retires the job. `id` is an unused claim.
+    pub(crate) fn retirement(id: ClaimId, record: String) -> Self {
+        Self { event: LogEvent::Other(RETIRED.into()), id: Some(id), record, ..Self::default() }
+    }
+
+    pub(crate) fn is_retirement(&self) -> bool {
+        matches!(&self.event, LogEvent::Other(name) if name == RETIRED)
+    }
+
+    /// Whether it is about an `acquire` or a `hold`.
+    fn cannot_succeed(&self) -> bool {
+        [ACQUIRE, HOLD].iter().any(|program| self.record.contains(&format!(r#","cmd":"{program}""#)))
     }
 
     /// Whether it tells of a command that ran to its end and exited with 0.

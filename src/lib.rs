@@ -122,6 +122,9 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
         Task::Monitor(Monitor::Metrics(pattern, output)) => {
             subcommand::metrics::metrics(&settings, pattern.as_deref(), output.as_deref())
         }
+        Task::Monitor(Monitor::Status(pattern)) => subcommand::status::status(&settings, pattern.as_deref()),
+        Task::Monitor(Monitor::Retire(keys)) => subcommand::retire::retire(&settings, &keys),
+        Task::Monitor(Monitor::WatchStatus(pattern)) => subcommand::watch::watch_jobs(&settings, pattern),
         Task::Ttl { keys, ms } => subcommand::ttl::ttl(&settings, &keys, ms),
         Task::ForceRelease(force) => subcommand::force_release::force_release(&settings, &force),
     }

@@ -5,6 +5,7 @@
 mod append;
 pub(crate) mod blocks;
 mod doctor;
+pub(crate) mod job;
 mod keyboard;
 pub mod metrics;
 mod notice;

@@ -36,6 +36,7 @@ pub use acquire::acquire;
 use context::RunContext;
 use event_loop::EventLoop;
 use reporter::Reporter;
+pub(crate) use setup::new_claim_id;
 use stderr_relay::StderrRelay;
 
 #[doc(hidden)]

@@ -6,6 +6,7 @@ mod claims;
 mod duration;
 mod file;
 pub(crate) mod hold;
+mod jobs;
 mod monitoring;
 mod once;
 mod order;
@@ -17,8 +18,9 @@ mod tls;
 mod warnings;
 mod zone;
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::claim::{ClaimId, ClaimOptions, EarlierBuilds, Limit};
@@ -54,6 +56,8 @@ pub struct Settings {
     pub warning: Option<String>,
     /// Likewise, those about input that was probably meant otherwise.
     pub input_warnings: Vec<String>,
+    /// The jobs that the config file expects, each with the longest time between two successes.
+    pub expected: BTreeMap<Key, Duration>,
 }
 
 /// Which store to use, and how.
@@ -211,6 +215,10 @@ pub struct RunSettings {
     pub period_begins_ms: Option<u64>,
     /// Why the scheduler may have meant another period, which a skip has to say.
     pub period_doubt: Option<String>,
+    /// How often the job should succeed.
+    pub expect: Option<Duration>,
+    /// If that is by `--once-per`: when the next period ends, in milliseconds since 1970.
+    pub next_period_ends_ms: Option<u64>,
     /// Whether signals are forwarded to the command.
     pub forward: bool,
     /// The shell for a line, if one was chosen.
@@ -240,6 +248,8 @@ pub struct DoctorSettings {
     pub shows_timeline: bool,
     /// The checks whose findings do not count.
     pub accepted: Vec<String>,
+    /// The name, the value and the source of each setting that a run on the key would have.
+    pub in_force: Vec<[String; 3]>,
 }
 
 /// Where the report goes.
@@ -306,7 +316,9 @@ impl Settings {
         store::choice(&cli.global, &file).install();
         let (mut settings, task) = resolve(cli, &file, started)?;
         if let Some(path) = &settings.store.options.password_file {
-            settings.warning = password::check(path, settings.store.timeout.max(LEAST_FILE_TIMEOUT))?;
+            let in_file = file.get("password-file").filter(|(text, _)| path == Path::new(text));
+            let source = in_file.filter(|_| cli.global.password_file.is_none()).map(|(_, source)| source);
+            settings.warning = password::check(path, source, settings.store.timeout.max(LEAST_FILE_TIMEOUT))?;
         }
         Ok((settings, task))
     }

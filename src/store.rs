@@ -17,7 +17,7 @@ pub mod endpoints;
 mod error;
 pub mod etcd;
 mod features;
-mod glob;
+pub(crate) mod glob;
 pub mod local;
 mod own_client;
 mod policy;

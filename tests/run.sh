@@ -118,7 +118,7 @@ run_long_scripts() {
     local random='::(random_signals|syscall_errors|races|once_periods)::|::jobs_outlive_an_outage|::stats_history_metrics'
     RLOCK_KILLS=1000 RLOCK_ERRORS=1000 RLOCK_EVERY_CALL=1 RLOCK_OUTAGE=90 RLOCK_RUNS=1000 \
         step "cli random" run_matching cli "$random" "$LONG" --include-ignored
-    RLOCK_ROUNDS=30 step "cli hold" cargo_test cli hold::random_scripts
+    RLOCK_ROUNDS=30 step "cli rounds" cargo_test cli hold::random_ status::random_ eviction::of_random
     RLOCK_SECTIONS=200 step "store zk" run_matching store ^zk::clients:: "$LONG" --include-ignored
     RLOCK_GAMES=500 step "store local" run_matching store ^local::parity:: "$LONG" --include-ignored
     RLOCK_SEED=$RLOCK_FIRST RLOCK_OPS=150000 step "store losses" cargo_test store lua_parity::losses::

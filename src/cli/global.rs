@@ -47,17 +47,21 @@ pub struct Global {
     /// A TOML file (for example `url = "redis://db1"`) with defaults for these long options: accept,
     /// conflict-exit-code, die-with-parent, hold-at-least, hold-tree, jitter, json, keep-stderr, kill-after, label,
     /// local-first, log-entries, log-max-age, max-queue, max-runtime, metrics, no-forward, no-reenter, nonblock,
-    /// on-lost, password-command, password-file, pause-at-most, quiet, recovery-grace, report, signal, store-timeout,
-    /// tls-ca, tls-cert, tls-insecure, tls-key, tls-server-name, ttl, url, verbose, wait, wait-log, wait-replicas,
-    /// warn-held.
-    /// accept is for `doctor`. Options of `run` apply only to `run`, but `acquire` takes label, no-reenter, nonblock,
-    /// ttl, wait, wait-log and wait-replicas too. The command line overrides the environment, which overrides the
-    /// file. There is no per-user file, so a manual run uses the same store as cron.
+    /// on-lost, password-command, password-file, pause-at-most, quiet, recovery-grace, report, shell, signal,
+    /// store-timeout, tls-ca, tls-cert, tls-insecure, tls-key, tls-server-name, ttl, url, verbose, wait, wait-log,
+    /// wait-replicas, warn-held.
+    /// accept is for `doctor`. Options of `run` apply only to `run` and `hold`, but `acquire` takes label, no-reenter,
+    /// nonblock, ttl, wait, wait-log and wait-replicas too. A table such as `[keys."job:*"]` has the settings of a job;
+    /// see rlock-configuration(7). The command line overrides the environment, which overrides the file. There is no
+    /// per-user file, so a manual run uses the same store as cron.
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath, env = "RLOCK_CONFIG", hide_env_values = true)]
     pub config: Option<PathBuf>,
     /// Whether the config path came from the environment.
     #[arg(skip)]
     pub config_from_environment: bool,
+    /// The long names of the options on the command line.
+    #[arg(skip)]
+    pub given: Vec<String>,
     /// Exit 69 if the store does not respond for this long [default: 30s]
     ///
     /// It also bounds the password command, and the reading of TLS and password files. At startup, a config or password

@@ -26,7 +26,7 @@ type Section = (Option<&'static str>, &'static [&'static str]);
 /// The sections of `run`, `hold` and `acquire`, commonest first.
 const LOCKING_SECTIONS: &[Section] = &[
     (None, &["keys", "nonblock", "wait", "skip", "ttl", "format", "unlock", "shell", "shell_path"]),
-    (Some("Lock options"), &["shared", "permits", "exclusive", "label", "no_reenter"]),
+    (Some("Lock options"), &["shared", "permits", "exclusive", "label", "no_reenter", "unset"]),
     (Some("Once options"), &["once_per", "once", "once_name", "attempts", "again"]),
     (
         Some("Waiting options"),
@@ -35,7 +35,7 @@ const LOCKING_SECTIONS: &[Section] = &[
     (Some("Waiting options"), &["give_up_with_parent"]),
     (Some("Command options"), &["max_runtime", "hold_at_least", "hold_tree", "die_with_parent", "no_forward"]),
     (Some("Lost lease options"), &["on_lost", "signal", "kill_after", "pause_at_most"]),
-    (Some("Output options"), &["quiet", "verbose", "json", "report", "metrics", "keep_stderr"]),
+    (Some("Output options"), &["quiet", "verbose", "json", "report", "metrics", "keep_stderr", "expect"]),
     (Some("Store options"), STORE),
     (Some("Store options"), &["wait_replicas"]),
     (Some("Store options"), WRITING),
@@ -69,12 +69,12 @@ fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
     }
     let help = match (id, subcommand) {
         ("json", "acquire" | "hold") => "Same as --format json",
-        ("json", "inspect" | "ttl" | "check" | "force-release") => "Print one JSON object per key",
+        ("json", "status" | "inspect" | "ttl" | "check" | "force-release") => "Print one JSON object per key",
         ("json", "renew" | "release") => "Print one JSON object per claim",
         ("json", "doctor") => "Print one JSON object",
-        ("log_entries", "check") => "The number of log entries that runs keep [default: 64]",
+        ("log_entries", "check" | "status") => "The number of log entries that runs keep [default: 64]",
         ("log_max_age", "check") => "The time for which runs keep log entries [default: 7d]",
-        ("quiet", "check") => "Print only the keys that are not in order",
+        ("quiet", "check" | "status") => "Print only the keys that are not in order",
         ("quiet", "list" | "stats" | "metrics") => "Do not show the progress of a long search",
         ("quiet", "release" | "force-release") => "Suppress messages about waiting",
         ("verbose", "inspect") => "Also show what only this kind of store has",
@@ -90,13 +90,14 @@ fn affects(id: &str, subcommand: &str) -> bool {
     let changes_claims = matches!(subcommand, "run" | "hold" | "acquire" | "renew" | "release" | "force-release");
     match id {
         _ if subcommand == "completions" => false,
-        "quiet" => !matches!(subcommand, "renew" | "inspect" | "ttl" | "history" | "doctor"),
+        "quiet" => !matches!(subcommand, "renew" | "inspect" | "ttl" | "history" | "retire" | "doctor"),
         _ if subcommand == "fence" => false,
         "verbose" => matches!(subcommand, "run" | "hold" | "acquire" | "inspect" | "ttl" | "force-release"),
-        "json" => !matches!(subcommand, "run" | "metrics"),
+        "json" => !matches!(subcommand, "run" | "metrics" | "retire"),
         "recovery_grace" => changes_claims || matches!(subcommand, "doctor" | "inspect"),
+        "log_entries" if subcommand == "status" => true,
         // `check --max-age` needs to know how long a success is remembered.
-        "log_entries" | "log_max_age" => changes_claims || subcommand == "check",
+        "log_entries" | "log_max_age" => changes_claims || matches!(subcommand, "check" | "retire"),
         _ => true,
     }
 }

@@ -14,6 +14,7 @@ pub(super) fn add(subcommand: Command) -> Command {
     if !subcommand.get_positionals().any(|arg| arg.get_id() == OPERANDS) {
         return subcommand;
     }
+    let needs_key = !matches!(subcommand.get_name(), "history" | "check");
     let option = Arg::new(OPTION)
         .short('k')
         .long("key")
@@ -23,7 +24,9 @@ pub(super) fn add(subcommand: Command) -> Command {
         .action(ArgAction::Append)
         .display_order(0)
         .help("Same as giving KEY");
-    subcommand.arg(option).mut_arg(OPERANDS, |operands| operands.required(false).required_unless_present(OPTION))
+    subcommand.arg(option).mut_arg(OPERANDS, |operands| {
+        if needs_key { operands.required(false).required_unless_present(OPTION) } else { operands }
+    })
 }
 
 /// Puts the keys of both forms into `task`, in the order in which they were given. `matches` are the subcommand's.
@@ -31,7 +34,7 @@ pub(super) fn merge(task: &mut TaskArgs, matches: &ArgMatches) {
     let keys = match task {
         TaskArgs::Inspect { keys, .. }
         | TaskArgs::Ttl { keys, .. }
-        | TaskArgs::Monitor(MonitorArgs::History { keys, .. }) => keys,
+        | TaskArgs::Monitor(MonitorArgs::History { keys, .. } | MonitorArgs::Retire { keys }) => keys,
         TaskArgs::Monitor(MonitorArgs::Check(args)) => &mut args.keys,
         TaskArgs::ForceRelease(args) => &mut args.keys,
         _ => return,

@@ -67,4 +67,7 @@ pub struct LockArgs {
     /// Usually 512 bytes are kept, and `inspect` shows them all. A note that was cut ends in an ellipsis.
     #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
     pub label: Option<OsString>,
+    /// Ignore these settings of the config file, as in --unset once-per,skip
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_hint = ValueHint::Other)]
+    pub unset: Vec<String>,
 }

@@ -9,14 +9,28 @@ use clap::{Args, Subcommand, ValueHint};
 /// The subcommands that read the log.
 #[derive(Debug, Subcommand)]
 pub enum MonitorArgs {
+    /// Show the state of every job, problems first.
+    ///
+    /// A job is a key. It is failing until a success follows its last failure, overdue without the success that --expect
+    /// or --once-per announced, and missing if the config file expects it and it has never run. RECENT has its last ten
+    /// runs: a tick or + for a success, a cross or x for a failure, and a dot for a lock that was released.
+    #[command(after_long_help = AFTER_STATUS)]
+    Status {
+        /// Include only keys that match this glob: * ? [a-z]
+        #[arg(value_hint = ValueHint::Other)]
+        pattern: Option<OsString>,
+        /// Redraw every second until q; if not on a terminal or with --json, print a line per change
+        #[arg(long)]
+        watch: bool,
+    },
     /// Show what happened to a key.
     ///
     /// Prints the key's log, oldest first and in the local time zone: grants, how each run ended, losses, and who
     /// force-released whom. The logs of several keys are merged. The last failure stays until a success has followed.
     #[command(after_long_help = AFTER_HISTORY)]
     History {
-        /// The keys
-        #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
+        /// The keys; all by default
+        #[arg(value_name = "KEY", value_hint = ValueHint::Other)]
         keys: Vec<OsString>,
         /// Show only entries newer than this
         #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
@@ -46,7 +60,7 @@ pub enum MonitorArgs {
     /// Check that a job still succeeds and is not stuck.
     ///
     /// Prints one line per key, problems first, in the form of a monitoring plugin. With -q, prints only the problems,
-    /// so that cron sends mail only for those.
+    /// so that cron sends mail only for those. Without a threshold, it judges as `rlock status` does.
     Check(CheckArgs),
     /// Print metrics in the Prometheus text format.
     ///
@@ -60,14 +74,24 @@ pub enum MonitorArgs {
         #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
         output: Option<OsString>,
     },
+    /// Stop expecting a job, and leave it out of the status.
+    ///
+    /// The job is no longer overdue or failing. Its lock, tokens, done IDs and log stay as they are. Its next run brings
+    /// it back.
+    #[command(after_long_help = AFTER_RETIRE)]
+    Retire {
+        /// The keys
+        #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
+        keys: Vec<OsString>,
+    },
 }
 
 /// The arguments of `check`.
 #[derive(Debug, Args)]
 #[command(after_long_help = AFTER_CHECK)]
 pub struct CheckArgs {
-    /// The keys
-    #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
+    /// The keys; all by default
+    #[arg(value_name = "KEY", value_hint = ValueHint::Other)]
     pub keys: Vec<OsString>,
     /// Fail unless a run has succeeded within this time
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
@@ -95,7 +119,7 @@ Exit codes:
 
 Examples:
   rlock history job:backup
-  rlock history --failed --since 24h job:backup";
+  rlock history --failed --since 24h";
 
 const AFTER_STATS: &str = "\
 Exit codes:
@@ -138,5 +162,35 @@ Exit codes:
   78   unknown: bad configuration, or the store does not keep what is checked, or not that long
 
 Examples:
+  rlock check
   rlock check job:backup --max-age 25h --max-held 2h
   rlock check -q job:deploy --max-queue 5";
+
+const AFTER_STATUS: &str = "\
+Exit codes:
+  0    no job has a problem
+  1    at least one has, or there is no job
+  64   a usage error
+  69   the store is unreachable or failing
+  70   an internal error in rlock
+  71   the operating system refused something that rlock needs
+  77   refused by the store: login or permission
+  78   bad configuration, or a log that is turned off or damaged
+
+Examples:
+  rlock status
+  rlock status -q 'job:*'";
+
+const AFTER_RETIRE: &str = "\
+Exit codes:
+  0    every job is retired
+  1    at least one is unknown, or is still expected
+  64   a usage error
+  69   the store is unreachable or failing
+  70   an internal error in rlock
+  71   the operating system refused something that rlock needs
+  77   refused by the store: login or permission
+  78   bad configuration, or a log that is turned off or damaged
+
+Examples:
+  rlock retire job:backup";

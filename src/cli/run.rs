@@ -52,6 +52,12 @@ pub struct RunArgs {
     /// With --supersede=N, give way to nobody. Once the run holds, N replaces the numbers of the past.
     #[arg(long)]
     pub again: bool,
+    /// Count the job as overdue after this long without a success [default: by --once-per]
+    ///
+    /// From 1s to a year. The store keeps it for `status`, `check` and `metrics` on every host, until `rlock retire`.
+    /// Allow for the job's own duration. With --once-per, a job is overdue once a whole period has had no success.
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub expect: Option<String>,
     /// What to do when the lease is about to be lost [default: terminate]
     #[arg(long, value_name = "WHAT", ignore_case = true)]
     pub on_lost: Option<OnLostArg>,

@@ -159,6 +159,7 @@ Every subcommand accepts the global options. Its own help shows those that affec
 const EXAMPLES: &str = "\
 Examples:
   rlock run --key job:backup --ttl 30s -- pg_dump -Fc app -f app.dump
+  rlock status
   rlock inspect job:backup
   rlock list 'job:*'
   rlock force-release job:backup";

@@ -9,6 +9,12 @@ use strsim::damerau_levenshtein;
 use super::{Cli, ParseExit};
 use crate::text::quoted;
 
+/// The man pages of section 7.
+const TOPICS: &str = "\
+    ci configuration consul cron etcd exit-codes fencing guarantees hosts input install local locks migrating \
+    monitoring once pausing queues redis redis-failover redis-hosted redis-quorum redis-recovery remote scripts \
+    steps stores troubleshooting upgrading zookeeper";
+
 /// The short subcommand one typo away from the first word. clap's own similarity measure is too strict for these.
 pub(super) fn similar_subcommand(command: &clap::Command, args: &[OsString]) -> Option<String> {
     let typed = args.get(1)?.to_str()?;
@@ -92,7 +98,10 @@ pub(super) fn explain(error: &clap::Error, help: &str) -> ParseExit {
         }
         ErrorKind::InvalidSubcommand => {
             if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
-                && let Some(hint) = synonym_hint(word)
+                && let Some(hint) = [synonym_hint(word).map(String::from), topic_hint(word)]
+                    .into_iter()
+                    .flatten()
+                    .reduce(|one, other| one + "; " + &other)
             {
                 return ParseExit::Usage(format!("unrecognized subcommand '{word}'; {hint}; try: rlock --help"));
             }
@@ -100,9 +109,10 @@ pub(super) fn explain(error: &clap::Error, help: &str) -> ParseExit {
         _ => {}
     }
     // clap's tip to put the word after `--` is right for a key, but in `run` it would pass an option to the command.
-    let takes_key = ["history", "stats", "check", "metrics", "inspect", "list", "ttl", "force-release"]
-        .iter()
-        .any(|sub| help == format!("rlock {sub} --help"));
+    let takes_key =
+        ["status", "retire", "history", "stats", "check", "metrics", "inspect", "list", "ttl", "force-release"]
+            .iter()
+            .any(|sub| help == format!("rlock {sub} --help"));
     let marks = ["\nUsage:", "\nFor more information", "\n  tip: to pass"];
     let end = marks[..if takes_key { 2 } else { 3 }].iter().filter_map(|mark| text.find(mark)).min();
     let message = text[..end.unwrap_or(text.len())].trim_start_matches("error: ").replace("\n  tip: ", "; ");
@@ -131,7 +141,7 @@ fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
     match (option, subcommand) {
         ("-k" | "--key", _) => instead_of_a_key(subcommand),
         ("--skip", "hold") => Some("after exit code 0 the script would go on unlocked; give -n -qq, and test for 75"),
-        ("--once" | "--once-per" | "--metrics" | "--keep-stderr", "hold") => {
+        ("--once" | "--once-per" | "--expect" | "--metrics" | "--keep-stderr", "hold") => {
             Some("it needs the script's exit code, so start the script with `rlock run`")
         }
         _ => None,
@@ -141,7 +151,7 @@ fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
 /// Advice for `-k` in a subcommand that takes something else.
 fn instead_of_a_key(subcommand: &str) -> Option<&'static str> {
     Some(match subcommand {
-        "list" | "stats" | "metrics" => "give the key, or a pattern such as 'job:*', without it",
+        "list" | "status" | "stats" | "metrics" => "give the key, or a pattern such as 'job:*', without it",
         "renew" => "give the claim that acquire printed",
         "release" => "give the claim that acquire printed, or free the key with `rlock force-release KEY`",
         _ => return None,
@@ -151,7 +161,7 @@ fn instead_of_a_key(subcommand: &str) -> Option<&'static str> {
 /// Advice for a subcommand that other tools have.
 fn synonym_hint(word: &str) -> Option<&'static str> {
     Some(match word.to_lowercase().as_str() {
-        "status" | "ls" | "ps" | "locks" | "show" | "info" | "get" | "who" | "describe" => {
+        "ls" | "ps" | "locks" | "show" | "info" | "get" | "who" | "describe" => {
             "`rlock list` shows the keys in use, and `rlock inspect KEY` one of them"
         }
         "unlock" | "force-unlock" | "break" | "clear" | "free" | "kill" | "stop" | "rm" | "remove" | "del"
@@ -159,10 +169,27 @@ fn synonym_hint(word: &str) -> Option<&'static str> {
         "lock" | "exec" => {
             "`rlock run -k KEY -- COMMAND` locks for one command, and `rlock acquire -k KEY` for several"
         }
+        "freeze" | "unfreeze" | "thaw" => {
+            "`rlock acquire --next` freezes a key, and `rlock release` ends that (man rlock-queues)"
+        }
         "log" | "logs" => "`rlock history KEY` shows the log of a key",
         "extend" | "refresh" => "`rlock renew CLAIM` extends a lease",
         "watch" | "top" => "`rlock list --watch` keeps showing the keys in use",
         "version" => "`rlock --version` prints the version",
         _ => return None,
     })
+}
+
+/// The page of the manual that is about `word`.
+fn topic_hint(word: &str) -> Option<String> {
+    let word = word.to_lowercase();
+    let topic = match word.as_str() {
+        "once-per" => "once",
+        "config" => "configuration",
+        "queue" | "supersede" => "queues",
+        "flock" => "migrating",
+        "expect" => "monitoring",
+        word => TOPICS.split(' ').find(|topic| *topic == word)?,
+    };
+    Some(format!("it is a topic of the manual (man rlock-{topic})"))
 }

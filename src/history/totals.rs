@@ -1,10 +1,15 @@
 //! What is known of all runs of a key. `store/redis/lua/log.lua` keeps the same totals on Redis.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, Earlier, KEPT_FAILURES, LogEntry, LogEvent, RunResult, RunVerdict, STDERR, Skips, is_default};
+use super::expectation::Expectation;
+use super::{
+    Cause, Earlier, FAILURE_KEPT_FOR, KEPT_FAILURES, LogEntry, LogEvent, RunResult, RunVerdict, STDERR, Skips,
+    is_default,
+};
 use crate::claim::{ClaimId, Limit};
 
 /// The upper bounds of a [`Histogram`]'s buckets: 0.1 s, 1 s, 10 s, 1, 5 and 15 minutes, 1, 4 and 24 hours.
@@ -86,12 +91,19 @@ pub struct Totals {
     /// The last failures, oldest first. Redis has them in a stream of their own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     failed: Vec<LogEntry>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) expected: Expectation,
 }
 
 impl Totals {
-    /// Takes an entry that has a result, or a step. `is_open`: the claim was granted, and this is the first report of its
-    /// end. Returns the entry as it is to be logged, or `None` for a repeated note.
+    /// Takes an entry that has a result, a step or a retirement. `is_open`: the claim was granted, and this is the first
+    /// report of its end. Returns the entry as it is to be logged, or `None` for a repeated note.
     pub fn add(&mut self, mut entry: LogEntry, is_open: bool) -> Option<LogEntry> {
+        if entry.is_retirement() {
+            self.expected = Expectation::retired_at(entry.at_ms);
+            self.set_failures(&[]);
+            return Some(entry);
+        }
         let stderr = entry.unknown.remove(STDERR);
         let entry = if entry.is_step() { self.add_step(entry) } else { self.add_run(entry, is_open)? };
         if entry.is_failure() {
@@ -148,6 +160,7 @@ impl Totals {
     }
 
     fn count_run(&mut self, entry: &mut LogEntry, result: RunResult) {
+        self.expected = self.expected.after(entry);
         if !entry.is_skip() {
             entry.set_earlier(self.earlier());
             self.last_run_ms = Some(entry.at_ms);
@@ -182,6 +195,12 @@ impl Totals {
         }
         if entry.is_failure() {
             self.keep_failure(entry);
+        }
+        if result == RunResult::Released {
+            // Nothing better can follow the loss of such a lock.
+            let is_mended =
+                |text: &mut String| serde_json::from_str(text).is_ok_and(|it: LogEntry| it.cannot_succeed());
+            self.failure_like(entry).take_if(is_mended);
         }
         if result != RunResult::Succeeded {
             return;
@@ -260,6 +279,8 @@ impl Totals {
         // A success under version 0.1 leaves them in place. The run before a failure tells if the clock was set back.
         let latest_ms = |failure: &LogEntry| failure.at_ms.max(failure.earlier().unwrap_or_default().run_ms);
         failures.retain(|failure| Some(latest_ms(failure)) >= self.last_success_ms);
+        // Those of an earlier release, which a retirement has not reached.
+        failures.retain(|failure| !self.expected.retired || failure.at_ms > self.expected.at_ms);
         failures.sort_by_key(|failure| failure.at_ms);
         failures
     }
@@ -291,6 +312,18 @@ impl Totals {
     /// When the last run failed, unless a success has followed.
     pub(crate) fn last_failure_ms(&self) -> Option<u64> {
         self.failures().last().map(|failure| failure.at_ms)
+    }
+
+    /// When the job is overdue, if its runs have said how often it should succeed.
+    pub(crate) fn overdue_at_ms(&self) -> Option<u64> {
+        self.expected.overdue_at_ms(self.last_success_ms)
+    }
+
+    /// How long they outlive the last run, given the `usual` time.
+    pub(crate) fn kept_for(&self, usual: Duration, has_open_run: bool) -> Duration {
+        let every = Duration::from_millis(self.expected.every_ms);
+        let is_awaited = has_open_run || !every.is_zero() || self.last_failure_ms().is_some();
+        if is_awaited { usual.max(FAILURE_KEPT_FOR).saturating_add(every) } else { usual }
     }
 
     /// The number of runs.

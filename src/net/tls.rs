@@ -226,8 +226,11 @@ fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>
     })
 }
 
+/// Removes any indentation, such as a YAML file leaves.
 fn read(option: &str, path: &Path) -> Result<Vec<u8>, LoadError> {
-    read_text(path, LARGEST_PEM).map_err(|err| {
+    let unindented =
+        |text: Vec<u8>| text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).collect::<Vec<_>>().join(&b'\n');
+    read_text(path, LARGEST_PEM).map(unindented).map_err(|err| {
         let advice = if err.kind() == ErrorKind::FileTooLarge {
             "name a PEM file"
         } else {

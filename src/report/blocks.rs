@@ -7,6 +7,8 @@ use serde::Serialize;
 use super::Owner;
 use super::phrases::{MOST_SHOWN, and_more, held_by};
 use crate::clock::ms;
+use crate::key::Key;
+use crate::lock::inherited::ClaimList;
 use crate::once::job::StoredId;
 use crate::once::{self, JobRecord};
 use crate::store::{Foreign, KeyStatus, Obstacle};
@@ -86,7 +88,7 @@ impl Blocks<'_> {
             return Some(self.view(BlockKind::Foreign, shown(&found.what, MOST_SHOWN), status.left(), command));
         }
         if !status.is_free() {
-            return Some(self.view(BlockKind::Holder, held_by(status), status.left(), force("")));
+            return Some(self.view(BlockKind::Holder, held_by(status), status.left(), self.release().or(force(""))));
         }
         let first = status.queue.first()?;
         let reason = "later runs: the first waiter keeps its place while it responds".into();
@@ -96,6 +98,13 @@ impl Blocks<'_> {
             Some(self.left_until(first.until_ms)),
             force(&format!(" --claim {}", first.id)),
         ))
+    }
+
+    /// The command that ends a freeze from any host, unless a run has adopted its claim.
+    fn release(&self) -> Option<String> {
+        let [held] = &self.status.holders[..] else { return None };
+        let claim = ClaimList(vec![(held.id, Key::parse(self.key).ok()?)]).to_string();
+        (Owner::from_members(&held.record).acquired && !held.process).then(|| suggestion::command("release", &[&claim]))
     }
 
     pub(crate) fn obstacle(&self, obstacle: &Obstacle) -> BlockView {

@@ -33,6 +33,8 @@ pub struct DoctorView {
     findings: Vec<FindingView>,
     /// What happens when renewals fail, counted from the last one that succeeded.
     timeline: TimelineView,
+    /// With --key, the settings of its runs that are no defaults, each with `name`, `value` and `source`.
+    settings: Vec<SettingView>,
     #[serde(skip)]
     accepted: Vec<String>,
 }
@@ -50,6 +52,13 @@ struct NodeView {
 }
 
 struct FactsView(Vec<(&'static str, Value)>);
+
+#[derive(Serialize)]
+struct SettingView {
+    name: String,
+    value: String,
+    source: String,
+}
 
 impl Serialize for FactsView {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -132,7 +141,18 @@ impl DoctorView {
         let safe = complete && !report.findings.iter().any(|finding| finding.is_problem);
         let nodes = report.nodes.iter().map(NodeView::new).collect();
         let findings = report.findings.iter().map(FindingView::new).collect();
-        Self { v: 1, store, safe, complete, nodes, findings, timeline, accepted: Vec::new() }
+        Self { v: 1, store, safe, complete, nodes, findings, timeline, settings: Vec::new(), accepted: Vec::new() }
+    }
+
+    pub(crate) fn with_settings(self, settings: &[[String; 3]]) -> Self {
+        let settings = settings.iter().cloned().map(|[name, value, source]| SettingView { name, value, source });
+        Self { settings: settings.collect(), ..self }
+    }
+
+    fn settings_text(&self) -> String {
+        let row = |it: &SettingView| ["", &it.name, &it.value, &it.source].map(|cell| shown(cell, LONGEST_FACT)).into();
+        let rows: Vec<_> = self.settings.iter().map(row).collect();
+        format!("Runs on the key have these settings, and otherwise the defaults:\n{}", aligned(&rows))
     }
 
     /// Makes notes of the findings of these checks.
@@ -163,6 +183,7 @@ impl DoctorView {
             count => format!("{count} problems"),
         };
         let mut parts: Vec<_> = self.nodes.iter().map(NodeView::text).collect();
+        parts.extend((!self.settings.is_empty()).then(|| self.settings_text()));
         parts.extend(with_timeline.then(|| self.timeline.text()));
         parts.extend(self.findings.iter().map(|finding| finding.text(self.nodes.len())));
         if !self.safe {

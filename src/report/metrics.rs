@@ -86,6 +86,10 @@ pub fn of_keys(keys: &[(KeyView, Totals)], has_log: bool) -> String {
     out.gauge("last_success_timestamp_seconds", "When a run last succeeded; 0 if none is known.", successes);
     let failures = totals().map(|(key, totals)| (key, Some(seconds(totals.last_failure_ms().unwrap_or(0)))));
     out.gauge("last_failure_timestamp_seconds", "When a run last failed; 0 if a success has followed.", failures);
+    let due = totals().map(|(key, totals)| (key, totals.overdue_at_ms().map(seconds)));
+    out.gauge("due_timestamp_seconds", "When the job is overdue without another success.", due);
+    let every = totals().map(|(key, totals)| (key, totals.overdue_at_ms().map(|_| seconds(totals.expected.every_ms))));
+    out.gauge("expected_interval_seconds", "How often the job should succeed.", every);
     out.begin("runs_total", "counter", "Number of runs that have ended.");
     for (key, totals) in totals() {
         out.by_result(key, |result| totals.count_of(result));

@@ -13,6 +13,8 @@ use serde_json::{Map, Value};
 use super::within;
 use crate::child::shell_line;
 use crate::claim::ClaimOptions;
+use crate::history::expectation::{DUE_MEMBER, EXPECT_MEMBER};
+use crate::history::{ACQUIRE, HOLD};
 use crate::settings::{Command, RunSettings};
 use crate::store::{LONGEST_RECORD, PAUSE_MEMBER};
 use crate::text::{cut_marked, shown};
@@ -65,6 +67,11 @@ pub struct Owner {
     pub again: bool,
     /// Whether it has --next.
     pub next: bool,
+    /// How often its job should succeed, by --expect or --once-per.
+    pub expect_ms: Option<u64>,
+    /// If that is by --once-per, when the next period ends.
+    #[serde(skip)]
+    pub due_ms: Option<u64>,
 }
 
 impl Owner {
@@ -73,7 +80,7 @@ impl Owner {
         let set: Vec<String> =
             if run.keys.len() > 1 { run.keys.iter().map(ToString::to_string).collect() } else { Vec::new() };
         Self {
-            cmd: Some(run.command.as_ref().map_or("rlock acquire".into(), program)),
+            cmd: Some(run.command.as_ref().map_or(ACQUIRE.into(), program)),
             acquired: run.command.is_none(),
             pause_at_most_ms: run.on_lost.pause_at_most().map(crate::clock::ms),
             once: run.once.as_ref().map(|once| once.id.clone()),
@@ -82,6 +89,8 @@ impl Owner {
             build: run.build,
             again: run.resets_build,
             next: run.next,
+            expect_ms: run.expect.map(crate::clock::ms),
+            due_ms: run.next_period_ends_ms,
             set_size: set.len(),
             set,
             ..Self::this_process(run.label.clone())
@@ -137,6 +146,8 @@ impl Owner {
             label: text("label"),
             acquired: members.get("acquired") == Some(&Value::Bool(true)),
             pause_at_most_ms: members.get(PAUSE_MEMBER).and_then(Value::as_u64),
+            expect_ms: members.get(EXPECT_MEMBER).and_then(Value::as_u64),
+            due_ms: members.get(DUE_MEMBER).and_then(Value::as_u64),
             once: text("once"),
             once_name: text("once_name"),
             set: members.get("set").and_then(|set| Vec::deserialize(set).ok()).unwrap_or_default(),
@@ -194,6 +205,8 @@ impl Owner {
             ("user", text(&self.user).map(Value::from)),
             ("cmd", text(&self.cmd).map(Value::from)),
             ("label", text(&self.label).map(Value::from)),
+            (EXPECT_MEMBER, self.expect_ms.map(Value::from)),
+            (DUE_MEMBER, self.due_ms.map(Value::from)),
             ("acquired", self.acquired.then_some(Value::Bool(true))),
             (PAUSE_MEMBER, self.pause_at_most_ms.map(Value::from)),
             ("once", text(&self.once).map(Value::from)),
@@ -214,7 +227,7 @@ fn program(command: &Command) -> String {
     let first = match command {
         Command::Shell(line) => OsStr::new(shell_line::program_in(line).unwrap_or("sh")),
         Command::Argv(args) => args.first().map_or(OsStr::new(""), |first| first),
-        Command::Descriptor(_) => OsStr::new("rlock hold"),
+        Command::Descriptor(_) => OsStr::new(HOLD),
     };
     lossy(Path::new(first).file_name().unwrap_or(first))
 }

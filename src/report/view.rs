@@ -61,6 +61,8 @@ pub struct KeyView {
     /// From `inspect`: what makes runs wait or refuses them. Each has its `kind` (holder, foreign, waiter, grace,
     /// `sit_out`, build, done or attempts), `reason`, `left_ms`, `until_at`, and the `command` that clears it.
     pub(crate) blocks: Vec<BlockView>,
+    /// In inspect of a free key: when, where and how a run has failed, unless a success has followed.
+    pub(crate) failure: Option<String>,
     /// Whose keys these are, if the store keeps them per user.
     #[serde(skip)]
     whose: Option<String>,
@@ -304,6 +306,7 @@ impl KeyView {
             facts: Vec::new(),
             servers: status.servers.iter().map(ServerView::new).collect(),
             blocks: Vec::new(),
+            failure: None,
             whose: status.whose.clone(),
             is_unordered: status.is_unordered,
         }
@@ -319,6 +322,9 @@ impl KeyView {
         if self.free {
             let whose = self.whose.as_ref().map(|whose| format!("in {}", escape(whose)));
             line("free", &whose.unwrap_or_default());
+        }
+        if let Some(failure) = &self.failure {
+            line("failed", failure);
         }
         if let Some(limit) = self.limit.map(Limit::of) {
             let count = if limit.is_exclusive() { String::new() } else { format!(", {} holding", self.holders.len()) };

@@ -227,7 +227,7 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
     WorkerClaim { member: id, key: member.key.clone(), claimant }
 }
 
-pub(super) fn new_claim_id() -> Result<ClaimId, Error> {
+pub(crate) fn new_claim_id() -> Result<ClaimId, Error> {
     Ok(ClaimId::from_bits(u128::from_ne_bytes(random()?)))
 }
 

@@ -1,5 +1,7 @@
 //! The config file: TOML keyed by long option names. Errors, including unknown keys, name the file and line.
 
+mod tables;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
@@ -8,6 +10,7 @@ use std::time::Duration;
 
 use toml::de::{DeTable, DeValue};
 
+use self::tables::Table;
 use crate::exit::{Error, ExitKind};
 use crate::file::{HUNG, LoadError, read_text, read_within};
 use crate::registry;
@@ -33,8 +36,7 @@ enum Kind {
 }
 
 /// Every long option that can have a default, with an example value. That excludes `--key` (required), `--config`
-/// (names this file), the kind of lock, `--supersede`, `--next` and the options of `--once` (each job must state them)
-/// and `--skip` (shorthand for three others).
+/// (names this file), [`JOB_KEYS`] and [`PER_RUN`].
 const KEYS: &[(&str, Kind, &str)] = &[
     ("accept", Kind::List, "[\"persistence\"]"),
     ("conflict-exit-code", Kind::Number, "75"),
@@ -79,20 +81,58 @@ const KEYS: &[(&str, Kind, &str)] = &[
     ("warn-held", Kind::Duration, "\"2h\""),
 ];
 
+/// The options that only the table of a key takes, since no default suits all jobs.
+const JOB_KEYS: &[(&str, Kind, &str)] = &[
+    ("attempts", Kind::Number, "3"),
+    ("expect", Kind::Duration, "\"26h\""),
+    ("once-name", Kind::Text, "\"backup\""),
+    ("once-per", Kind::Duration, "\"day\""),
+    ("permits", Kind::Number, "4"),
+    ("skip", Kind::Switch, "true"),
+];
+
+/// The options that differ between the runs on one key.
+const PER_RUN: [&str; 6] = ["again", "exclusive", "next", "once", "shared", "supersede"];
+
+/// Where in the file an option can stand.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// It concerns the store, or subcommands that take no lock.
+    TopLevel,
+    Table,
+    Both,
+}
+
+pub(super) fn scope_of(name: &str) -> Option<Scope> {
+    lookup(name)?;
+    let starts = ["accept", "json", "log-", "password-", "recovery-grace", "store-", "tls-", "url", "wait-replicas"];
+    Some(if JOB_KEYS.iter().any(|(known, ..)| *known == name) {
+        Scope::Table
+    } else if starts.iter().any(|start| name.starts_with(start)) {
+        Scope::TopLevel
+    } else {
+        Scope::Both
+    })
+}
+
 /// The options that the file accepts, each with an example value in TOML.
 pub fn file_keys() -> impl Iterator<Item = (&'static str, &'static str)> {
     KEYS.iter().map(|(name, _, example)| (*name, *example))
 }
 
 fn lookup(name: &str) -> Option<(Kind, &'static str)> {
-    KEYS.iter().find(|(known, ..)| *known == name).map(|(_, kind, example)| (*kind, *example))
+    KEYS.iter().chain(JOB_KEYS).find(|(known, ..)| *known == name).map(|(_, kind, example)| (*kind, *example))
 }
 
-/// The file's values as text, each with its line number.
+/// Values as text, each with its line number.
+type Values = BTreeMap<String, (String, usize)>;
+
+/// The file's values: those of its top level, or those in force for a run.
 #[derive(Debug, Default)]
 pub(super) struct File {
     path: PathBuf,
-    values: BTreeMap<String, (String, usize)>,
+    values: Values,
+    tables: Vec<Table>,
 }
 
 impl From<LoadError> for Error {
@@ -148,16 +188,12 @@ impl File {
             let remedy = remedy(text.lines().nth(line - 1).unwrap_or_default(), &why);
             at(line, &(abridged(&why, 200) + &remedy))
         })?;
-        let mut values = BTreeMap::new();
-        for (name, value) in table.get_ref() {
-            let line = line_of(text, name.span().start);
-            let name = name.get_ref().as_ref();
-            let (kind, example) = lookup(name).ok_or_else(|| at(line, &unknown(name)))?;
-            let wrong = |want| at(line, &format!("`{name}` must be {want}; write for example: {name} = {example}"));
-            let value = text_of(kind, value.get_ref()).map_err(wrong)?;
-            values.insert(name.to_owned(), (value, line));
-        }
-        Ok(Self { path: path.to_owned(), values })
+        let mut table = table.into_inner();
+        let located = |(offset, why): (usize, String)| at(line_of(text, offset), &why);
+        let newlines: Vec<_> = text.match_indices('\n').map(|(offset, _)| offset).collect();
+        let tables = table.remove("keys").map(|keys| tables::parse(&keys, &newlines)).transpose().map_err(located)?;
+        let values = values_of(&table, Scope::TopLevel, &newlines).map_err(located)?;
+        Ok(Self { path: path.to_owned(), values, tables: tables.unwrap_or_default() })
     }
 
     /// A value's text, and its location for error messages.
@@ -171,6 +207,28 @@ impl File {
     pub(super) fn is_on(&self, name: &str) -> bool {
         self.get(name).is_some_and(|(text, _)| text == "true")
     }
+}
+
+/// The values of the top level or of a table. An error has its offset in the text.
+fn values_of(table: &DeTable<'_>, scope: Scope, newlines: &[usize]) -> Result<Values, (usize, String)> {
+    let mut values = Values::new();
+    for (name, value) in table {
+        let offset = name.span().start;
+        let name = name.get_ref().as_ref();
+        let (kind, example) = lookup(name).ok_or_else(|| (offset, unknown(name)))?;
+        let misplaced = match scope_of(name).filter(|own| *own != scope) {
+            Some(Scope::Table) => Some("belongs to one job; put it in that job's table, below [keys.\"KEY\"]"),
+            Some(Scope::TopLevel) => Some("cannot be chosen by key; put it at the top, above the first table"),
+            _ => None,
+        };
+        if let Some(why) = misplaced {
+            return Err((offset, format!("`{name}` {why}")));
+        }
+        let wrong = |want| (offset, format!("`{name}` must be {want}; write for example: {name} = {example}"));
+        let line = newlines.partition_point(|newline| *newline < offset) + 1;
+        values.insert(name.to_owned(), (text_of(kind, value.get_ref()).map_err(wrong)?, line));
+    }
+    Ok(values)
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
@@ -224,6 +282,9 @@ fn remedy(line: &str, why: &str) -> String {
 }
 
 fn unknown(name: &str) -> String {
+    if PER_RUN.contains(&name) {
+        return format!("`{name}` differs between the runs on a key; give --{name} on the command line");
+    }
     let hyphens = name.replace('_', "-");
     if lookup(&hyphens).is_some() {
         return format!("unknown key `{name}`; write `{hyphens}`");
@@ -233,7 +294,7 @@ fn unknown(name: &str) -> String {
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_ ".contains(&byte));
     let name =
         if is_plain { &format!(" `{}`", abridged(name, 60)) } else { ", which is not shown since it may be a URL" };
-    format!("unknown key{name}; the file takes these long options: {known}")
+    format!("unknown key{name}; the file takes these long options: {known}; and tables such as [keys.\"job:backup\"]")
 }
 
 /// The value as text, or a description of the expected type.
@@ -350,6 +411,8 @@ mod tests {
         let run = command.find_subcommand("run").unwrap();
         let options = command.get_arguments().chain(run.get_arguments()).filter_map(clap::Arg::get_long);
         let has_none = [
+            "expect",
+            "unset",
             "again",
             "attempts",
             "config",

@@ -55,6 +55,7 @@ pub(super) fn as_run(args: &HoldArgs) -> RunArgs {
             supersede: lock.supersede.clone(),
             conflict_exit_code: lock.conflict_exit_code.clone(),
             label: lock.label.clone(),
+            unset: lock.unset.clone(),
             ..*lock
         },
         ttl: args.ttl.clone(),
@@ -76,6 +77,7 @@ pub(super) fn as_run(args: &HoldArgs) -> RunArgs {
         die_with_parent: false,
         keep_stderr: false,
         once: None,
+        expect: None,
         once_per: None,
         once_name: None,
         attempts: None,

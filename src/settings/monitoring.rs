@@ -29,6 +29,12 @@ pub enum Monitor {
     Check(Vec<Key>, Thresholds),
     /// Export the keys that match the glob, to this file or to stdout.
     Metrics(Option<String>, Option<PathBuf>),
+    /// Judge the jobs that match the glob.
+    Status(Option<String>),
+    /// Likewise, until interrupted.
+    WatchStatus(Option<String>),
+    /// Retire these jobs.
+    Retire(Vec<Key>),
 }
 
 /// Which entries `history` shows.
@@ -42,7 +48,7 @@ pub struct Selection {
     pub failed: bool,
 }
 
-/// What `check` tolerates; at least one is set.
+/// What `check` tolerates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Thresholds {
     /// The age of the last success.
@@ -62,6 +68,9 @@ pub(super) fn task(
     let age = |name, text: &Option<String>| text.as_ref().map(|it| Setting::from_cli(name, it).age(&AGE)).transpose();
     let number = |name, text: &Option<String>| count(text.as_ref().map(|text| Setting::from_cli(name, text)));
     Ok(match args {
+        MonitorArgs::Status { pattern, watch: false } => Monitor::Status(glob(pattern.as_ref())?),
+        MonitorArgs::Status { pattern, watch: true } => Monitor::WatchStatus(glob(pattern.as_ref())?),
+        MonitorArgs::Retire { keys } => Monitor::Retire(parse_keys(keys)?),
         MonitorArgs::History { keys, since, lines, failed } => {
             let selection = Selection { since: age("--since", since)?, lines: number("-n", lines)?, failed: *failed };
             Monitor::History(parse_keys(keys)?, selection)
@@ -77,9 +86,6 @@ pub(super) fn task(
             };
             if most.is_shared && most.age.is_none() {
                 return Err(ExitKind::Usage.error("--shared would have no effect; add --max-age"));
-            }
-            if most == Thresholds::default() {
-                return Err(ExitKind::Usage.error("nothing to check; give --max-age, --max-held or --max-queue"));
             }
             Monitor::Check(parse_keys(&args.keys)?, most)
         }

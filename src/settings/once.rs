@@ -1,4 +1,4 @@
-//! Resolves `--once` and `--once-per`, and the options that go with them.
+//! Resolves `--once`, `--once-per` and `--expect`, and the options that go with them.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::RunSettings;
-use super::duration::has_capital_m;
-use super::sources::Setting;
+use super::duration::{YEAR, has_capital_m};
+use super::sources::{Setting, Sources};
 use super::zone::Zone;
 use crate::cli::RunArgs;
 use crate::exit::{Error, ExitKind};
@@ -20,18 +20,33 @@ use crate::text::{short, shown, unseen};
 
 /// A record is kept for two periods.
 const FIXED_PERIOD: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(KEPT_FOR.as_secs() / 2);
+const EXPECTED: RangeInclusive<Duration> = Duration::from_secs(1)..=YEAR;
+
+/// The longest time between two successes that the config file allows at `now`. With `once-per` that is two periods.
+pub(super) fn longest_gap(sources: Sources<'_>, now: Duration) -> Result<Option<Duration>, Error> {
+    let period = sources.in_file("once-per").as_ref().map(period).transpose()?;
+    let two_periods = || {
+        let at = |instant| period.as_ref()?.at(instant, &TimeZone::UTC);
+        let present = at(Timestamp::UNIX_EPOCH.checked_add(now).ok()?)?;
+        let previous = at(present.start.checked_sub(Duration::from_secs(1)).ok()?)?;
+        Some(present.end.duration_since(previous.start).unsigned_abs())
+    };
+    Ok(sources.duration("expect", None, &EXPECTED)?.or_else(two_periods))
+}
 
 /// Adds the options to `run`. `started` is the wall clock at rlock's start.
 pub(super) fn resolve(
     args: &RunArgs,
+    sources: Sources<'_>,
     run: &mut RunSettings,
     started: Duration,
     warnings: &mut Vec<String>,
 ) -> Result<(), Error> {
-    let (id, keep) = match (&args.once, &args.once_per) {
+    run.expect = sources.duration("expect", args.expect.as_ref(), &EXPECTED)?;
+    let (id, keep) = match (&args.once, sources.get("once-per", args.once_per.as_ref())) {
         (Some(text), _) => (id(&Setting::from_cli("--once", text))?, Duration::ZERO),
-        (_, Some(text)) => {
-            let period = period(&Setting::from_cli("--once-per", text))?;
+        (_, Some(given)) => {
+            let period = period(&given)?;
             let now = Timestamp::UNIX_EPOCH.checked_add(started).unwrap_or(Timestamp::MAX);
             let zone =
                 if matches!(period, Period::Fixed(_)) { TimeZone::UTC } else { Zone::local().or_guess(now, warnings) };
@@ -39,6 +54,10 @@ pub(super) fn resolve(
             let interval = period.at(now, &zone).ok_or_else(beyond)?;
             run.period_begins_ms = interval.start.as_millisecond().try_into().ok();
             run.period_doubt = doubt(&period, &interval, &zone, now);
+            if let Some(next) = period.at(interval.end, &zone).filter(|_| run.expect.is_none()) {
+                run.expect = Some(next.end.duration_since(next.start).unsigned_abs());
+                run.next_period_ends_ms = next.end.as_millisecond().try_into().ok();
+            }
             (interval.id.clone(), period.kept_for(&interval))
         }
         _ if args.again && !matches!(args.lock.supersede, Some(Some(_))) => {
@@ -52,7 +71,7 @@ pub(super) fn resolve(
         }
         _ => return Ok(()),
     };
-    if args.lock.shared || args.lock.permits.is_some() {
+    if args.lock.shared || run.has_permits {
         let option = if args.once.is_some() { "--once" } else { "--once-per" };
         let kind = if args.lock.shared { "--shared" } else { "--permits" };
         return Err(ExitKind::Usage
@@ -60,9 +79,9 @@ pub(super) fn resolve(
     }
     let parse = |text: &str| text.parse().ok().filter(|attempts| *attempts > 0);
     let why = "is not a number of starts; give 1 or more, or omit the option for no limit";
-    let attempts = args.attempts.as_ref().map(|text| Setting::from_cli("--attempts", text).parse(parse, why));
-    let name = |text| name_or_id(&Setting::from_cli("--once-name", text), LONGEST_NAME, "a name, such as backup");
-    run.once_name = args.once_name.as_ref().map(name).transpose()?;
+    let attempts = sources.get("attempts", args.attempts.as_ref()).map(|given| given.parse(parse, why));
+    let name = |given| name_or_id(&given, LONGEST_NAME, "a name, such as backup");
+    run.once_name = sources.get("once-name", args.once_name.as_ref()).map(name).transpose()?;
     if Schedule::parse(&id).is_ok() {
         warnings.push(
             "the ID of --once is a cron expression, so the job runs once and never again; write --once-per".into(),

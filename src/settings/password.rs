@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::sources::{Setting, Sources};
 use crate::cli::Global;
 use crate::exit::{Error, ExitKind};
-use crate::file::{HUNG, open_regular, read_within, unreadable_password};
+use crate::file::{HUNG, LoadError, open_regular, read_within, unreadable_password};
 use crate::registry::Url;
 use crate::text::short;
 
@@ -78,10 +78,11 @@ fn line(given: &Setting<'_>) -> Result<OsString, Error> {
     Ok(given.text.into())
 }
 
-/// Rejects an unreadable or empty file (78), and returns a warning if the file is world-readable.
-pub(super) fn check(path: &Path, limit: Duration) -> Result<Option<String>, Error> {
+/// Rejects an unreadable or empty file (78), and returns a warning if the file is world-readable. `source` is the
+/// place in the config file that names it.
+pub(super) fn check(path: &Path, source: Option<String>, limit: Duration) -> Result<Option<String>, Error> {
     let owned = path.to_owned();
-    read_within(limit, move || check_file(&owned)).ok_or_else(|| {
+    read_within(limit, move || check_file(&owned, source.as_deref())).ok_or_else(|| {
         ExitKind::Config.error(format!(
             "cannot read the password file {} within {}; {HUNG}",
             path.display(),
@@ -90,10 +91,14 @@ pub(super) fn check(path: &Path, limit: Duration) -> Result<Option<String>, Erro
     })?
 }
 
-fn check_file(path: &Path) -> Result<Option<String>, Error> {
-    let unreadable = |error| unreadable_password(path, &error);
-    let metadata = open_regular(path).and_then(|file| file.metadata()).map_err(unreadable)?;
+fn check_file(path: &Path, source: Option<&str>) -> Result<Option<String>, Error> {
     let file = format!("the password file {}", path.display());
+    let hint = if path.is_relative() { ", whose path counts from the current directory" } else { "" };
+    let unreadable = |error| match source {
+        Some(source) => LoadError::unreadable(&file, &error, &format!("correct {source}{hint}")),
+        None => unreadable_password(path, &error),
+    };
+    let metadata = open_regular(path).and_then(|file| file.metadata()).map_err(unreadable)?;
     let mode = metadata.mode() & 0o7777;
     if metadata.len() == 0 {
         let advice = "write the password into it, or name another with --password-file";

@@ -1,6 +1,8 @@
 //! Interprets the options: every default, and every rule that involves more than one option.
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
+use std::io::{self, IsTerminal as _};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,8 +14,8 @@ use super::file::File;
 use super::monitoring::LONGEST_PATTERN;
 use super::sources::{Setting, Sources};
 use super::{
-    Command, DoctorSettings, Output, ReportTarget, RunSettings, Settings, Task, Watched, claims, hold, monitoring,
-    once, order, store, warnings,
+    Command, DoctorSettings, Monitor, Output, ReportTarget, RunSettings, Settings, Task, Watched, claims, hold, jobs,
+    monitoring, once, order, store, warnings,
 };
 use crate::claim::Limit;
 use crate::cli::{AcquireArgs, Cli, DoctorArgs, Format, LockArgs, OnLostArg, RunArgs, TaskArgs};
@@ -44,8 +46,14 @@ const MOST_KEYS: usize = 64;
 
 /// Resolves every setting from the parsed command line and config file. `started` is the wall clock at rlock's start.
 pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Settings, Task), Error> {
-    // Whoever adds `--again` to a line from a crontab must learn that it has not run.
-    let skip = matches!(&cli.task, TaskArgs::Run(run) if run.skip && !run.again);
+    // A mistake in the options is reported before one in the store.
+    let store = store::store(cli, Sources { file });
+    let canonical = |key: &Key| store.as_ref().ok()?.url.backend().canonical(key);
+    let whole = file.respelled(canonical);
+    let file = &jobs::in_force(cli, &whole, canonical)?;
+    // Whoever runs a job by hand, or adds `--again` to a line from a crontab, must learn that it has not run.
+    let is_skipped_by_file = file.is_on("skip") && !io::stderr().is_terminal();
+    let skip = matches!(&cli.task, TaskArgs::Run(run) if (run.skip || is_skipped_by_file) && !run.again);
     let output = Output {
         // `renew` and `release` are steps of a script, whose own output the file must not change.
         json: cli.global.json || file.is_on("json") && !matches!(cli.task, TaskArgs::Renew(_) | TaskArgs::Release(_)),
@@ -53,11 +61,33 @@ pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Sett
         verbose: cli.global.verbose || file.is_on("verbose"),
     };
     let mut input_warnings = Vec::new();
-    let mut task = match &cli.task {
-        TaskArgs::Run(args) => Task::Run(Box::new(run(args, Sources { file }, started, &mut input_warnings)?)),
+    let mut task = task(cli, file, started, &mut input_warnings)?;
+    let store = store?;
+    // Under two spellings of a key a run would wait for itself, or take its keys in another order than others do.
+    if let Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) = &mut task {
+        run.keys = run.keys.drain(..).map(|key| store.url.backend().canonical(&key).unwrap_or(key)).collect();
+        run.keys.sort();
+        run.keys.dedup();
+    }
+    input_warnings.extend(warnings::about(cli, Sources { file }, &task));
+    if matches!(&cli.task, TaskArgs::Run(run) if run.keep_stderr) && store.options.log.entries == 0 {
+        input_warnings.push("--keep-stderr has no effect without a log; raise --log-entries".into());
+    }
+    let expected = match task {
+        Task::Monitor(Monitor::Status(_) | Monitor::WatchStatus(_) | Monitor::Check(..) | Monitor::Retire(_)) => {
+            jobs::expected(&whole, started)?
+        }
+        _ => BTreeMap::new(),
+    };
+    Ok((Settings { store, output, warning: None, input_warnings, expected }, task))
+}
+
+fn task(cli: &Cli, file: &File, started: Duration, warnings: &mut Vec<String>) -> Result<Task, Error> {
+    Ok(match &cli.task {
+        TaskArgs::Run(args) => Task::Run(Box::new(run(args, Sources { file }, started, warnings)?)),
         TaskArgs::Acquire(args) => acquire(args, cli.global.json, Sources { file })?,
         TaskArgs::Hold(args) => {
-            hold::task(args, &cli.global, run(&hold::as_run(args), Sources { file }, started, &mut input_warnings)?)?
+            hold::task(args, &cli.global, run(&hold::as_run(args), Sources { file }, started, warnings)?)?
         }
         TaskArgs::Doctor(args) => doctor(args, Sources { file })?,
         TaskArgs::Renew(args) => {
@@ -80,19 +110,7 @@ pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Sett
         TaskArgs::Completions { .. } | TaskArgs::Fence(_) => {
             return Err(ExitKind::Software.error("this subcommand has no settings"));
         }
-    };
-    let store = store::store(cli, Sources { file })?;
-    // Under two spellings of a key a run would wait for itself, or take its keys in another order than others do.
-    if let Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) = &mut task {
-        run.keys = run.keys.drain(..).map(|key| store.url.backend().canonical(&key).unwrap_or(key)).collect();
-        run.keys.sort();
-        run.keys.dedup();
-    }
-    input_warnings.extend(warnings::about(cli, Sources { file }, &task));
-    if matches!(&cli.task, TaskArgs::Run(run) if run.keep_stderr) && store.options.log.entries == 0 {
-        input_warnings.push("--keep-stderr has no effect without a log; raise --log-entries".into());
-    }
-    Ok((Settings { store, output, warning: None, input_warnings }, task))
+    })
 }
 
 /// The settings of a lock without a command.
@@ -105,10 +123,11 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: Sources<'_>) -> Res
             format!("{} keys are too many; give at most {MOST_KEYS}, or one key that stands for them all", keys.len());
         return Err(ExitKind::Usage.error(why));
     }
+    let permits = sources.get("permits", args.permits.as_ref());
     Ok(RunSettings {
         keys,
-        limit: limit(args)?,
-        has_permits: args.permits.is_some(),
+        limit: limit(permits.as_ref(), args.shared)?,
+        has_permits: permits.is_some(),
         supersede: args.supersede.is_some(),
         build: order::build(args)?,
         resets_build: false,
@@ -142,18 +161,19 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: Sources<'_>) -> Res
         once_name: None,
         period_begins_ms: None,
         period_doubt: None,
+        expect: None,
+        next_period_ends_ms: None,
         forward: false,
         shell: None,
         command: None,
     })
 }
 
-fn limit(args: &LockArgs) -> Result<Limit, Error> {
+fn limit(permits: Option<&Setting<'_>>, is_shared: bool) -> Result<Limit, Error> {
     let parse = |text: &str| text.parse().ok().filter(|permits| *permits > 0).map(Limit::of);
-    match &args.permits {
-        Some(text) => Setting::from_cli("--permits", text)
-            .parse(parse, "is not a number of holders; give 1 or more, or --shared for any number"),
-        None if args.shared => Ok(Limit::SHARED),
+    match permits {
+        Some(given) => given.parse(parse, "is not a number of holders; give 1 or more, or --shared for any number"),
+        None if is_shared => Ok(Limit::SHARED),
         None => Ok(Limit::EXCLUSIVE),
     }
 }
@@ -176,7 +196,7 @@ fn run(
     warnings: &mut Vec<String>,
 ) -> Result<RunSettings, Error> {
     let ttl = sources.duration("ttl", args.ttl.as_ref(), &TTL)?.unwrap_or(DEFAULT_TTL);
-    let lock = lock(&args.lock, ttl, args.skip, sources)?;
+    let lock = lock(&args.lock, ttl, args.skip || sources.file.is_on("skip"), sources)?;
     // Zero disables a bound, as in timeout(1).
     let is_set = |bound: &Duration| !bound.is_zero();
     let bound = |name, on_cli| sources.get(name, on_cli).map_or(Ok(None), |given| given.limit(NO_BOUND));
@@ -208,7 +228,7 @@ fn run(
         command: Some(args.shell.clone().map_or_else(|| Command::Argv(args.command.clone()), Command::Shell)),
         ..lock
     };
-    once::resolve(args, &mut run, started, warnings)?;
+    once::resolve(args, sources, &mut run, started, warnings)?;
     order::reconcile(args, run)
 }
 
@@ -318,7 +338,13 @@ fn doctor(args: &DoctorArgs, sources: Sources<'_>) -> Result<Task, Error> {
         return Ok(Task::Acl(glob, args.subcommands.iter().flat_map(|list| list.split(',')).map(Into::into).collect()));
     }
     let ttl = sources.duration("ttl", args.ttl.as_ref(), &TTL)?.unwrap_or(DEFAULT_TTL);
+    let mut in_force: Vec<_> = sources.file.of_job().collect();
+    for (name, value) in [("ttl", &args.ttl), ("kill-after", &args.kill_after)] {
+        in_force.retain(|[other, ..]| other != name || value.is_none());
+        in_force.extend(value.iter().map(|value| [name, value, "the command line"].map(String::from)));
+    }
     Ok(Task::Doctor(DoctorSettings {
+        in_force: if args.key.is_some() { in_force } else { Vec::new() },
         key: args.key.as_deref().map(key).transpose()?,
         ttl,
         grace: grace(args.kill_after.as_ref(), sources, ttl, args.ttl.is_some())?,

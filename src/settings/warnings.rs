@@ -1,6 +1,7 @@
 //! Warnings about input that is valid, and is used as it stands, but was probably meant otherwise.
 
 use super::duration::months_warning;
+use super::file;
 use super::sources::{Setting, Sources};
 use super::store::given_url;
 use super::{Command, Monitor, Task, Watched};
@@ -23,10 +24,25 @@ pub(super) fn about(cli: &Cli, sources: Sources<'_>, task: &Task) -> Vec<String>
             warnings.extend(shell_syntax::warning(line));
         }
     }
+    warnings
+        .extend(about_variables(&cli.global.given, matches!(task, Task::Run(_) | Task::Hold(..) | Task::Acquire(..))));
     if cli.global.json {
         warnings.extend(about_json(task).map(|advice| format!("--json has no effect here; {advice}")));
     }
     warnings
+}
+
+/// Variables that look like options, but that rlock does not read. If the option is `given`, they may be the caller's
+/// own way to fill it in.
+fn about_variables(given: &[String], takes_lock: bool) -> Vec<String> {
+    let warning = |variable: &str| {
+        let option = variable.strip_prefix("RLOCK_")?.to_lowercase().replace('_', "-");
+        let is_ignored = file::scope_of(&option).is_some_and(|scope| takes_lock || scope == file::Scope::TopLevel);
+        let is_read = ["url", "recovery-grace"].contains(&option.as_str());
+        (is_ignored && !is_read && !given.contains(&option))
+            .then(|| format!("{variable} is ignored; give --{option}, or set `{option}` in the config file"))
+    };
+    std::env::vars_os().filter(|(_, value)| !value.is_empty()).filter_map(|(name, _)| warning(name.to_str()?)).collect()
 }
 
 /// What the task compares byte by byte, each with the word for its kind.
@@ -43,14 +59,17 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
         Task::Inspect(keys)
         | Task::Ttl { keys, .. }
         | Task::Watch(Watched::Keys(keys))
-        | Task::Monitor(Monitor::History(keys, _) | Monitor::Check(keys, _)) => of_keys(keys),
+        | Task::Monitor(Monitor::History(keys, _) | Monitor::Check(keys, _) | Monitor::Retire(keys)) => of_keys(keys),
         Task::ForceRelease(force) => of_keys(&force.keys),
         Task::Doctor(doctor) => of_keys(&doctor.key),
         Task::List(pattern)
         | Task::Watch(Watched::Matching(pattern))
-        | Task::Monitor(Monitor::Stats(pattern, _) | Monitor::Metrics(pattern, _)) => {
-            pattern.iter().map(|pattern| ("pattern", pattern.as_str())).collect()
-        }
+        | Task::Monitor(
+            Monitor::Stats(pattern, _)
+            | Monitor::Metrics(pattern, _)
+            | Monitor::Status(pattern)
+            | Monitor::WatchStatus(pattern),
+        ) => pattern.iter().map(|pattern| ("pattern", pattern.as_str())).collect(),
         Task::Acl(pattern, _) => vec![("pattern", pattern)],
         // Their keys come from `acquire`, which has warned.
         Task::Renew(..) | Task::Release(_) | Task::ReleaseWithin(..) => Vec::new(),
@@ -97,6 +116,7 @@ fn about_age(given: &Setting<'_>) -> Option<String> {
 fn about_json(task: &Task) -> Option<&'static str> {
     match task {
         Task::Run(run) if run.report.is_none() => Some("--report - prints the outcome as JSON"),
+        Task::Monitor(Monitor::Retire(_)) => Some("the exit code tells the outcome"),
         Task::Monitor(Monitor::Metrics(..)) => Some("`stats` and `list` print the same figures as JSON"),
         _ => None,
     }

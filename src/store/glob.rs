@@ -1,7 +1,7 @@
 //! The glob patterns of `list`, the same for every store.
 
 /// Whether a search for `pattern` reports `key`. Without a pattern it reports every key.
-pub(super) fn selects(pattern: Option<&str>, key: &str) -> bool {
+pub(crate) fn selects(pattern: Option<&str>, key: &str) -> bool {
     pattern.is_none_or(|pattern| matches(pattern.as_bytes(), key.as_bytes()))
 }
 

@@ -6,18 +6,17 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::client::Client;
+use super::jobs;
 use crate::clock::ms;
 use crate::exit::{Exit, ExitKind};
 use crate::history::{History, Retention, word};
 use crate::key::Key;
 use crate::registry;
+use crate::report::job::{self, JobView, MOST_AHEAD_MS, RECENT_ENTRIES};
 use crate::report::{HolderView, KeyView, Notice};
 use crate::settings::{Settings, Thresholds};
-use crate::store::{KeyStatus, Requirement};
+use crate::store::{Inspection, KeyStatus, Requirement};
 use crate::text::{escape, short, short_ms};
-
-/// How far ahead of the store's clock a success may be dated: the servers of a quorum, or of a failover, differ a little.
-const MOST_AHEAD_MS: u64 = 60_000;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -30,20 +29,20 @@ enum Health {
 }
 
 #[derive(Default, Serialize)]
-struct CheckView<'a> {
+struct CheckView {
     /// The format version.
     v: u8,
     /// The key.
-    key: &'a str,
+    key: String,
     /// ok, warning or unknown.
     status: Health,
     /// The exit code for this key.
     code: u8,
     /// What was found, as a message.
     why: String,
-    /// With --max-age, the time since the last success.
+    /// With --max-age or without thresholds, the time since the last success.
     last_success_age_ms: Option<u64>,
-    /// With --max-age, the time since the last failure, unless a success has followed.
+    /// Likewise the time since the last failure, unless a success has followed.
     last_failure_age_ms: Option<u64>,
     /// The time since the grant of the oldest holder whose run has not ended.
     held_ms: Option<u64>,
@@ -51,21 +50,14 @@ struct CheckView<'a> {
     waiters: Option<usize>,
 }
 
-/// Prints a line per key, the worst first, and exits with the highest code of any.
+/// Prints a line per key, the worst first, and exits with the highest code of any. No key means all, and no threshold
+/// the judgement of `status`.
 pub fn check(settings: &Settings, keys: &[Key], most: Thresholds) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let mut views = Vec::<CheckView<'_>>::new();
-    for key in keys {
-        let mut view = CheckView { v: 1, key: key.as_str(), ..CheckView::default() };
-        // Wait for a dead store once, not once per key.
-        if let Some(last) = views.last().filter(|last| last.code == ExitKind::Unavailable.number()) {
-            view.add(ExitKind::Unavailable, &last.why);
-        } else if let Err(error) = view.read(&mut client, key, most) {
-            view.why.clear();
-            view.add(ExitKind::of(&error), &format!("{error:#}"));
-        }
-        views.push(view);
-    }
+    let mut views = match keys {
+        [] => check_all(&mut client, settings, most),
+        _ => check_each(&mut client, settings, keys, most),
+    };
     client.note_default_store();
     views.sort_by_key(|view| Reverse(view.code));
     views.retain(|view| view.status != Health::Ok || settings.output.quiet == 0);
@@ -73,23 +65,96 @@ pub fn check(settings: &Settings, keys: &[Key], most: Thresholds) -> anyhow::Res
     Ok(Exit::Code(views.first().map_or(0, |worst| worst.code)))
 }
 
-impl CheckView<'_> {
+/// What concerns no single key is said of `*`.
+fn check_all(client: &mut Client<'_>, settings: &Settings, most: Thresholds) -> Vec<CheckView> {
+    let finding = |key: &str, code, why: &str| {
+        let mut view = CheckView::new(key);
+        view.add(code, why);
+        view
+    };
+    let (jobs, damage) = match jobs::read(client, None, &settings.expected) {
+        Ok(found) => found,
+        Err(error) => return vec![finding("*", ExitKind::of(&error), &format!("{error:#}"))],
+    };
+    let mut views = if most == Thresholds::default() {
+        jobs.iter().map(CheckView::of_job).collect()
+    } else {
+        let keys: Vec<_> = jobs.iter().flat_map(|job| Key::parse(&job.key)).collect();
+        check_each(client, settings, &keys, most)
+    };
+    views.extend(damage.keys().map(|(key, why)| finding(key.as_str(), ExitKind::Config, why)));
+    if views.is_empty() {
+        views.push(finding("*", ExitKind::No, &jobs::none_found(&client.store.name(), None)));
+    }
+    views
+}
+
+fn check_each(client: &mut Client<'_>, settings: &Settings, keys: &[Key], most: Thresholds) -> Vec<CheckView> {
+    let mut views = Vec::<CheckView>::new();
+    for key in keys {
+        let mut view = CheckView::new(key.as_str());
+        // Wait for a dead store once, not once per key.
+        let read = match views.last().filter(|last| last.code == ExitKind::Unavailable.number()) {
+            Some(last) => Err(ExitKind::Unavailable.error(last.why.clone()).into()),
+            None if most == Thresholds::default() => view.read_job(client, key, settings.expected.get(key).copied()),
+            None => view.read(client, key, most),
+        };
+        if let Err(error) = read {
+            view.why.clear();
+            view.add(ExitKind::of(&error), &format!("{error:#}"));
+        }
+        views.push(view);
+    }
+    views
+}
+
+fn inspect_literal(client: &mut Client<'_>, key: &Key) -> anyhow::Result<Inspection> {
+    let state = client.inspect(key)?;
+    // A glob would be free, and so in order, for ever.
+    let is_glob = key.as_str().contains('*') && state.is_unknown() && state.number == 0;
+    if is_glob && !client.history(key, 0).is_ok_and(|log| log.totals.count() > 0) {
+        return Err(ExitKind::Usage.error(Notice::NotAPattern(key.as_str()).to_string()).into());
+    }
+    Ok(state)
+}
+
+impl CheckView {
+    fn new(key: &str) -> Self {
+        Self { v: 1, key: key.into(), ..Self::default() }
+    }
+
+    fn of_job(job: &JobView) -> Self {
+        let JobView { last_success_age_ms, last_failure_age_ms, held_ms, waiters, .. } = *job;
+        let mut view =
+            Self { last_success_age_ms, last_failure_age_ms, held_ms, waiters: Some(waiters), ..Self::new(&job.key) };
+        let state = word(job.state);
+        let finding = if job.detail.is_empty() { state } else { format!("{state}: {}", job.detail) };
+        view.add(if job.problem { ExitKind::No } else { ExitKind::Ok }, &finding);
+        if let Some(age) = last_success_age_ms {
+            view.add(ExitKind::Ok, &format!("last success {} ago", short_ms(age)));
+        }
+        view
+    }
+
+    fn read_job(&mut self, client: &mut Client<'_>, key: &Key, configured: Option<Duration>) -> anyhow::Result<()> {
+        jobs::require_log(client)?;
+        let state = inspect_literal(client, key)?;
+        let log = client.history(key, RECENT_ENTRIES)?;
+        *self = Self::of_job(&JobView::new(key.as_str(), &log, Some(&client.view(key, &state)), configured));
+        Ok(())
+    }
+
     fn read(&mut self, client: &mut Client<'_>, key: &Key, most: Thresholds) -> anyhow::Result<()> {
         if let Some(age) = most.age {
             let mut log = client.history(key, 0)?;
-            let failure_ms = log.totals.last_failure_ms();
+            let failure = log.totals.last_failure_ms().zip(job::failure(&log));
             if most.is_shared {
                 log.totals.last_success_ms = log.totals.reader_success_ms;
             }
             self.judge_age(&log, age, client.settings.options.log);
-            self.add_context(&log, failure_ms);
+            self.add_context(&log, failure);
         }
-        let state = client.inspect(key)?;
-        // A glob would be free, and so in order, for ever.
-        let is_glob = key.as_str().contains('*') && state.is_unknown() && state.number == 0;
-        if is_glob && !client.history(key, 0).is_ok_and(|log| log.totals.count() > 0) {
-            return Err(ExitKind::Usage.error(Notice::NotAPattern(key.as_str()).to_string()).into());
-        }
+        let state = inspect_literal(client, key)?;
         let view = client.view(key, &state);
         // Consul has no queue, but counts its waiters.
         if most.queue.is_some() && !(state.is_unordered && view.waiters.is_some()) {
@@ -122,13 +187,7 @@ impl CheckView<'_> {
         let kept_ms = log.totals.kept_ms.unwrap_or(ms(ours.of_totals()));
         let ahead_ms = log.totals.last_success_ms.unwrap_or(0).saturating_sub(log.now_ms);
         match self.last_success_age_ms {
-            // Its age would stay 0 until the clock has caught up.
-            Some(_) if ahead_ms > MOST_AHEAD_MS => {
-                self.add(
-                    ExitKind::No,
-                    &format!("last success dated {} ahead: check the store's clock", short_ms(ahead_ms)),
-                );
-            }
+            Some(_) if ahead_ms > MOST_AHEAD_MS => self.add(ExitKind::No, &job::dated_ahead(ahead_ms)),
             None if ours.entries == 0 => self.add(ExitKind::Config, "the log is turned off: raise log-entries"),
             Some(age) if age > ms(most) || ms(most) <= kept_ms => {
                 self.compare(&format!("last success {} ago", short_ms(age)), (age > ms(most)).then(|| short(most)));
@@ -146,10 +205,11 @@ impl CheckView<'_> {
     }
 
     /// A failure is no alarm while a success is recent enough, but it is not left out.
-    fn add_context(&mut self, log: &History, failure_ms: Option<u64>) {
-        self.last_failure_age_ms = failure_ms.map(|at_ms| log.now_ms.saturating_sub(at_ms));
-        if let Some(age) = self.last_failure_age_ms {
-            self.add(ExitKind::Ok, &format!("last failure {} ago", short_ms(age)));
+    fn add_context(&mut self, log: &History, failure: Option<(u64, String)>) {
+        if let Some((at_ms, how)) = failure {
+            let age = log.now_ms.saturating_sub(at_ms);
+            self.last_failure_age_ms = Some(age);
+            self.add(ExitKind::Ok, &format!("last failure {} ago: {how}", short_ms(age)));
         }
         if self.status == Health::Warning && log.totals.reader_success_ms > log.totals.last_success_ms {
             self.add(ExitKind::Ok, "shared runs have succeeded since, but count only with --shared");

@@ -40,6 +40,8 @@ pub(super) struct Client<'a> {
     pub(super) logger: Logger,
     /// `--store-timeout`, until [`Client::failed`] shortens it.
     timeout: Duration,
+    /// If set, a request is tried once, for this long.
+    pub(super) single_try: Option<Duration>,
     /// What the store has warned of in [`Client::apply_forced`].
     pub(super) warning: Option<String>,
 }
@@ -50,19 +52,34 @@ impl<'a> Client<'a> {
         sys::set_disposition(libc::SIGXFSZ, true)
             .map_err(|e| ExitKind::Os.error(format!("cannot ignore SIGXFSZ: {e}")))?;
         let cancel = Cancel::new().map_err(|error| ExitKind::Os.error(format!("cannot create an eventfd: {error}")))?;
+        Ok(Self::with_cancel(settings, cancel))
+    }
+
+    pub(super) fn with_cancel(settings: &'a Settings, cancel: Cancel) -> Self {
         let logger = Logger::new(settings.output);
         for warning in settings.warnings() {
             logger.log(&Notice::Warning(warning));
         }
         let store = settings.store.open_backend(&cancel);
-        Ok(Self { store, settings: &settings.store, cancel, logger, timeout: settings.store.timeout, warning: None })
+        Self {
+            store,
+            settings: &settings.store,
+            cancel,
+            logger,
+            timeout: settings.store.timeout,
+            single_try: None,
+            warning: None,
+        }
     }
 
     pub(super) fn request<T>(
         &mut self,
-        send: impl FnMut(&mut dyn Backend, BootInstant) -> StoreResult<T>,
+        mut send: impl FnMut(&mut dyn Backend, BootInstant) -> StoreResult<T>,
     ) -> anyhow::Result<T> {
-        self.request_within(self.timeout, send)
+        match self.single_try {
+            Some(limit) => Ok(send(self.store.as_mut(), BootInstant::now() + limit).map_err(Error::from)?),
+            None => self.request_within(self.timeout, send),
+        }
     }
 
     /// Logs that `subcommand` failed for `key` and returns the code, so that the caller can go on with its other keys.

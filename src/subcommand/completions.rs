@@ -1,4 +1,4 @@
-//! `rlock completions`: shell scripts that complete rlock's options, held keys and the wrapped command.
+//! `rlock completions`: shell scripts that complete rlock's options, keys and the wrapped command.
 
 use clap::{Command, CommandFactory as _};
 use clap_complete::shells::{Bash, Fish, Zsh};
@@ -10,6 +10,7 @@ use crate::report;
 /// A sed script that extracts one key per line from `list --json`. It avoids double backslashes, which fish would
 /// collapse, and skips keys that contain a `\u` escape, which nobody could type.
 const KEYS: &str = r#"s/^[{]"v":1,"key":"(([^"\]|[\]["\])*)".*/\1/; t key; d; :key; s/[\](["\])/\1/g; p"#;
+const PERIODS: &str = "hour day week month";
 
 /// Prints the completion script for `shell`.
 pub fn completions(shell: Shell) -> anyhow::Result<Exit> {
@@ -27,13 +28,17 @@ pub fn script(shell: Shell) -> String {
         Shell::Fish => clap_complete::generate(Fish, &mut command, "rlock", &mut out),
     }
     let generated = String::from_utf8_lossy(&out);
-    let filled_in = |text: &str| text.replace("@KEYS@", KEYS).replace("@VALUED@", &valued(&command).join(" "));
+    let filled_in = |text: &str| {
+        text.replace("@KEYS@", KEYS).replace("@PERIODS@", PERIODS).replace("@VALUED@", &valued(&command).join(" "))
+    };
     match shell {
         Shell::Bash => generated.into_owned() + &filled_in(include_str!("completions/dynamic.bash")),
         Shell::Zsh => {
             let keyed = generated
                 .replace(":KEY:' \\", ":KEY:_rlock_keys' \\")
                 .replace(" -- The keys:' \\", " -- The keys:_rlock_keys' \\")
+                .replace("; all by default:' \\", "; all by default:_rlock_keys' \\")
+                .replace(":PERIOD:' \\", &format!(":PERIOD:({PERIODS})' \\"))
                 // Its value is never the next word, which `clap_complete` ignores.
                 .replace("'--supersede=[", "'--supersede=-[")
                 .replace(":SIGNAL:' \\", ":SIGNAL:_signals' \\")
@@ -51,6 +56,7 @@ pub fn script(shell: Shell) -> String {
                 let values = match line {
                     _ if line.contains(" -l key ") => " -a \"(__rlock_keys)\"\n",
                     _ if line.contains(" -l signal ") => " -a \"(string split ' ' (kill -l))\"\n",
+                    _ if line.contains(" -l once-per ") => &format!(" -a \"{PERIODS}\"\n"),
                     _ => "\n",
                 };
                 line + values

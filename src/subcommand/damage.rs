@@ -44,6 +44,11 @@ impl Damage {
         self.0.contains_key(key)
     }
 
+    /// Each key with the store's message.
+    pub(super) fn keys(&self) -> impl Iterator<Item = (&Key, &String)> {
+        self.0.iter()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

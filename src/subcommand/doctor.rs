@@ -58,7 +58,7 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
     debug_assert!(diagnosis.findings.iter().all(|finding| CHECKS.split(' ').any(|name| name == finding.check)));
     let slowest = diagnosis.nodes.iter().filter_map(|node| node.round_trip).max();
     let view = DoctorView::new(client.store.name(), &diagnosis, TimelineView::new(doctor.ttl, doctor.grace, slowest));
-    let view = view.accepting(&doctor.accepted);
+    let view = view.accepting(&doctor.accepted).with_settings(&doctor.in_force);
     client.print([&view], || view.text(doctor.shows_timeline))?;
     let code = if view.safe { ExitKind::Ok } else { ExitKind::No };
     let blind = diagnosis.blind.filter(|_| !doctor.accepted.iter().any(|name| name == INCOMPLETE));

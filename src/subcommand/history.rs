@@ -7,13 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use self::fold::Line;
 use self::table::{table, token};
 use super::client::Client;
 use super::damage::{Damage, why_damaged};
+use super::search::search;
 use crate::claim::ClaimId;
 use crate::clock::ms;
 use crate::exit::{Exit, ExitKind};
-use crate::history::{Cause, LogEntry, LogEvent, MOST_ENTRIES, RunVerdict, Span};
+use crate::history::{Cause, History, LogEntry, LogEvent, MOST_ENTRIES, RunVerdict, Span};
 use crate::key::Key;
 use crate::report::{Notice, Owner, Screen};
 use crate::settings::{Selection, Settings};
@@ -27,7 +29,7 @@ struct EntryView<'a> {
     key: &'a str,
     /// When the entry was written, by the store's clock.
     logged_at: String,
-    /// acquired, finished, released, restored, lost, condemned, or step for a run that has adopted an `acquire`.
+    /// acquired, finished, released, restored, lost, condemned, retired, or step for a run under an `acquire`.
     event: &'a LogEvent,
     /// What the run counts as, in the one entry that counts it; see rlock-monitoring(7).
     result: Option<RunVerdict>,
@@ -69,40 +71,78 @@ struct EntryView<'a> {
     owner: Owner,
 }
 
-/// Prints the selected entries of all keys, oldest first.
+/// Prints the selected entries of the keys, oldest first. No key means all that have a log.
 pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let mut has_log = false;
     let width = Screen::width();
     let is_folded = width.is_some() && !settings.output.json;
-    let (lines, damage) = Damage::read_each(BTreeSet::from_iter(keys), why_damaged, |key| {
-        let log = client.history(key, MOST_ENTRIES)?;
-        has_log |= !log.entries.is_empty();
-        let span = log.span(selection.since.map_or(0, |since| log.now_ms.saturating_sub(ms(since))));
-        let cut_runs = span.cut_runs;
-        let cut_skips = if selection.failed { 0 } else { span.unlisted_skips() };
-        let entries = select(span, selection.failed);
-        let lines =
-            if is_folded { fold::folded(key.as_str(), &entries) } else { fold::unfolded(key.as_str(), entries) };
-        let is_enough = selection.lines.is_some_and(|most| most <= lines.len());
-        if log.entries.is_empty() && lines.is_empty() {
-            client.logger.log(&Notice::EmptyLog(key.as_str(), log.totals.last_success_ms));
+    let (excerpts, damage) = read(&mut client, keys, selection)?;
+    let mut all = Vec::<Line<'_>>::new();
+    let mut cut_logs = 0;
+    for Excerpt { key, entries, cut_runs, cut_skips, is_log_empty, last_success_ms } in &excerpts {
+        let key = key.as_str();
+        let lines = if is_folded { fold::folded(key, entries) } else { fold::unfolded(key, entries.clone()) };
+        let is_cut = (*cut_runs > 0 || *cut_skips > 0) && selection.lines.is_none_or(|most| most > lines.len());
+        if keys.is_empty() {
+            cut_logs += usize::from(is_cut);
+        } else if *is_log_empty && lines.is_empty() {
+            client.logger.log(&Notice::EmptyLog(key, *last_success_ms));
             client.note_default_store();
-            client.hint_at_list(key.as_str());
-        } else if (cut_runs > 0 || cut_skips > 0) && !is_enough {
-            client.logger.log(&Notice::LogCut(key.as_str(), cut_runs, cut_skips));
+            client.hint_at_list(key);
+        } else if is_cut {
+            client.logger.log(&Notice::LogCut(key, *cut_runs, *cut_skips));
         }
-        Ok(lines)
-    })?;
-    let mut all: Vec<_> = lines.into_iter().flatten().collect();
+        all.extend(lines);
+    }
+    if cut_logs > 0 {
+        let text = format!("{cut_logs} of {} logs no longer have all runs; name a key to see how many", excerpts.len());
+        client.logger.log(&Notice::Warning(&text));
+    }
     all.sort_by_key(|line| line.entry.at_ms);
     let all = &all[selection.lines.map_or(0, |lines| all.len().saturating_sub(lines))..];
     if !all.is_empty() {
         client.print(all.iter().map(|line| view(line.key, &line.entry)), || table(all, width))?;
-    } else if has_log {
+    } else if excerpts.iter().any(|excerpt| !excerpt.is_log_empty) {
         client.note_nothing_found("no entry matches the options");
+    } else if keys.is_empty() {
+        client.note_default_store();
+        client.note_nothing_found("no key has entries");
     }
     Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
+}
+
+/// The selected entries of a key's log, and what that lacks.
+struct Excerpt {
+    key: Key,
+    entries: Vec<LogEntry>,
+    cut_runs: u64,
+    cut_skips: u64,
+    is_log_empty: bool,
+    last_success_ms: Option<u64>,
+}
+
+fn read(client: &mut Client<'_>, keys: &[Key], selection: Selection) -> anyhow::Result<(Vec<Excerpt>, Damage)> {
+    let excerpt = |key: &Key, log: History| {
+        let span = log.span(selection.since.map_or(0, |since| log.now_ms.saturating_sub(ms(since))));
+        Excerpt {
+            key: key.clone(),
+            cut_runs: span.cut_runs,
+            cut_skips: if selection.failed { 0 } else { span.unlisted_skips() },
+            // A copy, which has no room left over from the entries that were dropped.
+            entries: select(span, selection.failed).as_slice().into(),
+            is_log_empty: log.entries.is_empty(),
+            last_success_ms: log.totals.last_success_ms,
+        }
+    };
+    if !keys.is_empty() {
+        return Damage::read_each(BTreeSet::from_iter(keys), why_damaged, |key| {
+            Ok(excerpt(key, client.history(key, MOST_ENTRIES)?))
+        });
+    }
+    let mut all = Vec::new();
+    let ((), damage) =
+        search(client, None, |search| search.logs(MOST_ENTRIES, |key, log| all.push(excerpt(key, log))))?;
+    Ok((all, damage))
 }
 
 fn select(Span { mut entries, .. }: Span, only_failed: bool) -> Vec<LogEntry> {

@@ -11,10 +11,10 @@ use crate::history::MOST_ENTRIES;
 use crate::key::Key;
 use crate::report::blocks::Blocks;
 use crate::report::table::wrapped;
-use crate::report::{KeyView, Notice, OnceView, Owner, PauseNotice, PausedView, RunNotice, Screen};
+use crate::report::{KeyView, Notice, OnceView, Owner, PauseNotice, PausedView, RunNotice, Screen, job};
 use crate::settings::{Settings, StoreSettings};
 use crate::store::{Backend, Inspection, StoreError};
-use crate::text::columns;
+use crate::text::{columns, short_ms};
 use crate::{once, timing};
 
 /// Puts the rest of a wrapped line below its value.
@@ -57,6 +57,9 @@ pub(super) fn full_view(
     let mut view = KeyView::of(key.as_str(), &store.name(), status);
     view.paused = paused(store, key, status);
     add_revocations(store, key, &mut view);
+    if view.free {
+        view.failure = last_failure(store, key);
+    }
     let deadline = || BootInstant::now() + timing::LONGEST_TRY;
     let records = once::current(store.once_records(key, deadline()).inspect_err(&mut warn).unwrap_or_default());
     let obstacles = store.obstacles(key, deadline()).inspect_err(&mut warn).unwrap_or_default();
@@ -97,6 +100,13 @@ fn wrapped_command(line: &str, width: usize) -> String {
         text.extend(if fits { [" ", "", word] } else { [" \\\n", CONTINUATION, word] });
     }
     text + "\n"
+}
+
+/// If the log can be read.
+fn last_failure(store: &mut dyn Backend, key: &Key) -> Option<String> {
+    let log = store.history(slice::from_ref(key), 0, BootInstant::now() + timing::LONGEST_TRY).ok()?.pop()?;
+    let age_ms = log.now_ms.saturating_sub(log.totals.last_failure_ms()?);
+    Some(format!("{} ago: {}", short_ms(age_ms), job::failure(&log)?))
 }
 
 /// Adds who has told a holder to stop, and why, if the log can be read.

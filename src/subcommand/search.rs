@@ -31,7 +31,7 @@ struct ProgressLine {
 impl ProgressLine {
     /// Returns false after Ctrl-C.
     fn show(&mut self, notice: &Notice<'_>) -> bool {
-        if BootInstant::now() >= self.redraw_at && self.logger.can_be_live() {
+        if BootInstant::now() >= self.redraw_at && self.logger.output().quiet == 0 && self.logger.can_be_live() {
             if !self.is_drawn {
                 // Ctrl-C must now erase the line. If the handler cannot be installed, the line just stays.
                 let _ = catch_sigint(&self.cancel);
@@ -91,8 +91,13 @@ impl KeySearch<'_, '_> {
 
     /// [`Self::read_logs`] for all keys that have a log, in their order.
     pub(super) fn logs(&mut self, newest: usize, each: impl FnMut(&Key, History)) -> anyhow::Result<()> {
-        let found = self.find(Scope::Logged, |_, _| ())?;
-        self.read_logs(&found.into_keys().collect::<Vec<_>>(), newest, each)
+        let keys = self.logged()?;
+        self.read_logs(&keys, newest, each)
+    }
+
+    /// The keys that have a log, in their order.
+    pub(super) fn logged(&mut self) -> anyhow::Result<Vec<Key>> {
+        Ok(self.find(Scope::Logged, |_, _| ())?.into_keys().collect())
     }
 
     /// Calls `each` with the `newest` entries of each key's log. Skips those that are damaged. Skips those that this

@@ -17,6 +17,8 @@ use crate::text::{instant, short_ms, shown};
 
 /// The width of the bar, in columns.
 const BAR: u64 = 10;
+/// The width of a terminal that takes two groups of columns side by side.
+const WIDE: usize = 120;
 /// The key's column, and the three groups of the others.
 const COLUMNS: [&[&str]; 4] = [
     &["KEY"],
@@ -98,16 +100,23 @@ pub fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>
     Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
 }
 
-/// On a terminal of `width` columns there is a bar, and a table that would wrap is split into three.
+/// On a terminal of `width` columns there is a bar, and a table that would wrap is split into three. Given the
+/// room, the last part joins the first, so that the last failure stands beside the last success.
 fn table(views: &[StatsView], width: Option<usize>) -> String {
     let mut rows = vec![COLUMNS.concat().into_iter().map(Into::into).collect()];
     rows.extend(views.iter().map(|view| view.row(width.is_some())));
     let Some(width) = width.filter(|width| !fits(&rows, *width)) else { return aligned(&rows) };
-    let part = |names: &&[&str]| {
-        let cells = |row: &mut Vec<String>| [row[0].clone()].into_iter().chain(row.drain(1..=names.len())).collect();
-        aligned_within(rows.iter_mut().map(cells).collect(), width, &[Shrink::middle(0, 7)])
+    let part = |names: &[&str]| -> Vec<Vec<String>> {
+        let is_wanted = |at: &usize| *at == 0 || names.contains(&rows[0][*at].as_str());
+        rows.iter().map(|row| (0..row.len()).filter(is_wanted).map(|at| row[at].clone()).collect()).collect()
     };
-    COLUMNS[1..].iter().map(part).collect::<Vec<_>>().join("\n")
+    let [_, counts, times, later] = COLUMNS;
+    let parts = if width >= WIDE {
+        vec![part(&[counts, later].concat()), part(times)]
+    } else {
+        [counts, times, later].map(part).into()
+    };
+    parts.into_iter().map(|rows| aligned_within(rows, width, &[Shrink::middle(0, 7)])).collect::<Vec<_>>().join("\n")
 }
 
 impl StatsView {

@@ -15,10 +15,12 @@ const SUBCOMMANDS: &[(&str, &str, &str)] = &[
     ("list", "json quiet", "0 64 69 70 71 77 78"),
     ("ttl k", "json verbose", "0 1 64 69 70 71 77 78"),
     ("force-release k", "json quiet verbose WRITING", "0 1 64 69 70 71 75 77 78"),
+    ("status", "json quiet log_entries", "0 1 64 69 70 71 77 78"),
     ("history k", "json", "0 64 69 70 71 77 78"),
     ("stats", "json quiet", "0 64 69 70 71 77 78"),
     ("check k", "json quiet log_entries log_max_age", "0 1 64 69 70 71 77 78"),
     ("metrics", "quiet", "0 64 69 70 71 73 77 78"),
+    ("retire k", "log_entries log_max_age", "0 1 64 69 70 71 77 78"),
     ("fence --state s --token 1 true", "quiet", "64 70 71 75 76 78 79 126 127"),
     ("doctor", "json recovery_grace", "0 1 64 69 70 71 77 78"),
     ("completions bash", "", "0 64 70 71"),
@@ -97,7 +99,10 @@ fn is_long(name: &str) -> bool {
 
 #[test]
 fn a_hidden_option_is_accepted_on_both_sides_of_the_subcommand() {
-    let global = |line: String| format!("{:?}", parse(line.split(' ')).expect(&line).global);
+    let global = |line: String| {
+        // Each subcommand adds options of its own to that list.
+        format!("{:?}", crate::cli::Global { given: Vec::new(), ..parse(line.split(' ')).expect(&line).global })
+    };
     for arg in Cli::command().get_arguments() {
         let value = if arg.get_action().takes_values() { " 7" } else { "" };
         let option = format!("--{}{value}", arg.get_long().unwrap());

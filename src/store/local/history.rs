@@ -96,7 +96,7 @@ impl Snapshot {
             }
             self.open.insert(id, entry.clone());
         }
-        let is_counted = entry.result.is_some() || entry.is_step();
+        let is_counted = entry.result.is_some() || entry.is_step() || entry.is_retirement();
         self.entries.extend(if is_counted { self.totals.add(entry, is_open) } else { Some(entry) });
     }
 

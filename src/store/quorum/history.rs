@@ -119,6 +119,9 @@ fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
     totals.last_success_ms = latest(&|own| if own.has_writer == has_writer { own.last_success_ms } else { None });
     totals.reader_success_ms = latest(&|own| own.reader_success_ms);
     totals.last_run_ms = latest(&|own| own.last_run_ms);
+    let expectations = logs.iter().filter(|log| log.totals.expected.at_ms > 0);
+    let newest = expectations.max_by_key(|log| shift(log.totals.expected.at_ms, log, now_ms));
+    totals.expected = newest.map(|log| log.totals.expected).unwrap_or_default();
     totals
 }
 

@@ -21,7 +21,7 @@ pub(super) use self::stream::{Part, Stream};
 use super::envelope::Content;
 use crate::claim::{ClaimId, Entry};
 use crate::clock::ms;
-use crate::history::{FAILURE_KEPT_FOR, History, LogEntry, LogEvent, RunResult, Totals, keep_newest};
+use crate::history::{History, LogEntry, LogEvent, RunResult, Totals, keep_newest};
 
 /// A log with its runs counted, and its latest entries.
 #[derive(Default, Serialize, Deserialize)]
@@ -173,9 +173,8 @@ impl Head {
 
     /// When nothing of the log is to be kept any more.
     pub(super) fn expires_ms(&self) -> u64 {
-        let has_failure = self.has_open_runs() || self.totals.last_failure_ms().is_some();
         let usual = self.bounds.retention().of_totals();
-        self.last_ms.saturating_add(ms(if has_failure { usual.max(FAILURE_KEPT_FOR) } else { usual }))
+        self.last_ms.saturating_add(ms(self.totals.kept_for(usual, self.has_open_runs())))
     }
 
     /// Removes the entries that are too old at `now_ms`. Returns the time of the oldest that may stay.

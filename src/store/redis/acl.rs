@@ -38,6 +38,8 @@ const NEEDS: &Rights = &[
     ("inspect", &[INSPECT, HISTORY]),
     ("ttl", &[INSPECT]),
     ("list", &[INSPECT, "scan"]),
+    ("status", &[INSPECT, HISTORY, "scan"]),
+    ("retire", &[EVAL, SCRIPT, HISTORY]),
     ("history", &[HISTORY]),
     ("stats", &[HISTORY, "scan"]),
     ("check", &[INSPECT, HISTORY]),
@@ -56,6 +58,7 @@ const PROTECTIONS: &Rights = &[
     ("release", &[INFO, SWEEP]),
     ("force-release", &[INFO, SWEEP]),
     ("inspect", &[INFO, "evalsha"]),
+    ("retire", &[INFO, SWEEP]),
     ("history", &[LOSSES]),
     ("stats", &[LOSSES]),
 ];

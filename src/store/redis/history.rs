@@ -34,7 +34,18 @@ pub(super) fn history(
         if first.as_ref().is_err_and(|err| err.code().is_some()) && mode.is_refused(&first) {
             return exchange(connection, mode.other(), keys, most).inspect(|_| *mode = mode.other());
         }
-        first
+        let first = first?;
+        // A proxy that ignores hash tags sends a plain read to another shard than the script that wrote the log.
+        let counted = |logs: &[History]| logs.iter().filter(|log| log.totals.count() > 0).count();
+        if *mode == ReadMode::Multi && counted(&first) < keys.len() {
+            match exchange(connection, ReadMode::Script, keys, most) {
+                Ok(second) if counted(&second) > counted(&first) => return Ok(second),
+                // A user who only reads may not run scripts.
+                Err(err) if err.code().is_none() => return Err(err),
+                _ => {}
+            }
+        }
+        Ok(first)
     })?;
     for (key, one) in keys.iter().zip(&mut all).filter(|(_, one)| most < newest && one.entries.len() >= most) {
         *one = history(store, slice::from_ref(key), newest, deadline)?.remove(0);

@@ -32,7 +32,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "3b7ef1a01aa5ac579bf5876b1252c5b625d3a8d3";
+pub const SHA1: &str = "3bd52647561a978f98ae850a9bb40aca0b312069";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

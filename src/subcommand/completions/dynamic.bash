@@ -1,12 +1,15 @@
 
-# The generated part above completes options and their values. The rest completes held keys and the wrapped command.
+# The generated part above completes options and their values. The rest completes keys and the wrapped command.
 
-# Prints the keys that have a holder or a waiter, one per line. The arguments are options that select the store.
+# Prints the keys that have a holder, a waiter or a log, one per line. The arguments are options that select the store.
 _rlock_keys() {
-    timeout --foreground 2 rlock --store-timeout 1s "$@" list --json 2>/dev/null | sed -En '@KEYS@'
+    {
+        timeout --foreground 2 rlock --store-timeout 1s "$@" list --json &&
+            timeout --foreground 2 rlock --store-timeout 1s "$@" stats --json
+    } 2>/dev/null | sed -En '@KEYS@' | sort -u
 }
 
-# Offers the held keys that begin with the word at the cursor, quoted for the shell.
+# Offers the keys that begin with the word at the cursor, quoted for the shell.
 _rlock_offer_keys() {
     local cur=$1 typed key char head=''
     shift
@@ -105,9 +108,11 @@ _rlock_words() {
         _rlock_offer_keys "$cur" "${store[@]}"
     elif [[ $cur == --key=* ]]; then
         _rlock_offer_keys "${cur#*=}" "${store[@]}"
+    elif [[ $takes == --once-per || $cur == --once-per=* ]]; then
+        mapfile -t COMPREPLY < <(compgen -W '@PERIODS@' -- "${cur#*=}")
     elif [[ $takes == --signal ]]; then
         mapfile -t COMPREPLY < <(compgen -W "$(compgen -A signal SIG | sed p\;s/SIG//)" -- "$cur")
-    elif [[ ! $takes && $cur != -* && $sub =~ ^(inspect|ttl|history|check|force-release)$ ]]; then
+    elif [[ ! $takes && $cur != -* && $sub =~ ^(inspect|ttl|history|check|retire|force-release)$ ]]; then
         _rlock_offer_keys "$cur" "${store[@]}"
     elif [[ $cur == --*=* ]]; then
         _rlock "$1" "${cur#*=}" "${cur%%=*}"

@@ -1,5 +1,5 @@
 
-# The generated part above completes options and their values. The rest completes held keys and the wrapped command.
+# The generated part above completes options and their values. The rest completes keys and the wrapped command.
 
 # Prints the words of the wrapped command before the cursor; fails if there is no command yet.
 function __rlock_command
@@ -48,7 +48,7 @@ function __rlock_complete_command
     complete -C (string join ' ' -- (string escape -- (__rlock_command)) (commandline -ct))
 end
 
-# Prints the keys that have a holder or a waiter, one per line.
+# Prints the keys that have a holder, a waiter or a log, one per line.
 function __rlock_keys
     set -l words (commandline -opc)
     set -l store (string match -r -- '^--(?:url|config|password-file|tls-ca|tls-cert|tls-key)=.*' $words)
@@ -57,10 +57,12 @@ function __rlock_keys
             set -a store $option $words[(math $at + 1)]
         end
     end
-    timeout --foreground 2 rlock --store-timeout 1s $store list --json 2>/dev/null | sed -En '@KEYS@'
+    for subcommand in list stats
+        timeout --foreground 2 rlock --store-timeout 1s $store $subcommand --json 2>/dev/null; or break
+    end | sed -En '@KEYS@'
 end
 
-complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl history check force-release" -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand list stats metrics acquire renew release" -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl history check retire force-release" -f -a "(__rlock_keys)"
+complete -c rlock -n "__fish_rlock_using_subcommand list status stats metrics hold acquire renew release" -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -f -a "bash zsh fish"
 complete -c rlock -n __rlock_in_command -f -a "(__rlock_complete_command)"

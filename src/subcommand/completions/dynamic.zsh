@@ -1,7 +1,7 @@
-# Completes the keys that have a holder or a waiter. The generated part below completes the options.
+# Completes the keys that have a holder, a waiter or a log. The generated part below completes the options.
 (( $+functions[_rlock_keys] )) ||
 _rlock_keys() {
-    local option value
+    local option value subcommand
     local -a expl keys store
     for option in --url --config --password-file --tls-ca --tls-cert --tls-key; do
         # The option may come after or before the subcommand.
@@ -10,6 +10,9 @@ _rlock_keys() {
             store+=($option ${(Q)value})
         fi
     done
-    keys=(${(f)"$(timeout --foreground 2 rlock --store-timeout 1s $store list --json 2>/dev/null | sed -En '@KEYS@')"})
-    _wanted keys expl 'held key' compadd -a keys
+    for subcommand in list stats; do
+        value=$(timeout --foreground 2 rlock --store-timeout 1s $store $subcommand --json 2>/dev/null) || [[ -n $value ]] || break
+        keys+=(${(f)"$(print -r -- $value | sed -En '@KEYS@')"})
+    done
+    _wanted keys expl key compadd -a keys
 }

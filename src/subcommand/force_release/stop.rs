@@ -15,6 +15,8 @@ use crate::timing;
 
 /// How long past the lease's expiry to wait by default.
 const PAST_EXPIRY: Duration = Duration::from_secs(2);
+/// How long to wait by default for a claim that only its expiry can end.
+const LONGEST_BLIND_WAIT: Duration = Duration::from_secs(60);
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
@@ -84,9 +86,17 @@ fn wait(
         let was_late = removal.view.holders.iter().any(|held| held.claim == first.id && held.not_renewed_ms.is_some());
         let holder = HolderView::new(first, true, status.now_ms);
         let waited = BootInstant::now().since(start);
-        if !is_advised && holder.who.acquired && waited >= FIRST_LINE && ClaimFile::find(first.id).is_none() {
+        let is_too_long = removal.force.wait.is_none() && end.left() > LONGEST_BLIND_WAIT;
+        if !is_advised
+            && holder.who.acquired
+            && (is_too_long || waited >= FIRST_LINE)
+            && ClaimFile::find(first.id).is_none()
+        {
             is_advised = true;
             client.logger.log(&removal.notice(ForceReleaseNotice::Adopted));
+            if is_too_long {
+                return Ok(None);
+            }
         }
         let line = removal.notice(ForceReleaseNotice::Waiting { holder: &holder, waited, not_renewed: was_late });
         if waited >= FIRST_LIVE && client.logger.can_be_live() {

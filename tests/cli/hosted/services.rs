@@ -197,3 +197,18 @@ fn a_proxy_with_a_scan_for_each_shard() {
     assert_eq!(rlock(&fixture, "list --json a").done().code(0).json().len(), 1);
     finds(&fixture.url(), "", 1, "persistence fsync");
 }
+
+/// A plain read of a side key reaches another shard, and SCAN has a list for each.
+#[test]
+fn a_proxy_that_ignores_hash_tags() {
+    let server = Server::start();
+    let inner = Proxy::rewriting(server.port(), &[("*2\r\n$3\r\nGET\r\n$18\r\na:", "*2\r\n$3\r\nGET\r\n$18\r\nb:")]);
+    let outer = Proxy::on_requests(inner.port(), |_, request| {
+        let is_scan = String::from_utf8_lossy(request).contains("\r\nSCAN\r\n");
+        if is_scan { Fate::Reply("*2\r\n*2\r\n$1\r\n0\r\n*0\r\n*2\r\n$1\r\n0\r\n*0\r\n") } else { Fate::Pass }
+    });
+    let fixture = serving(outer.url(), (server, inner, outer));
+    rlock(&fixture, "run -k a true").done().code(0);
+    rlock(&fixture, "check a --max-age 1h").done().code(0);
+    rlock(&fixture, "status --store-timeout 5").done().assert_message(78, &["SCAN", "shards"]);
+}

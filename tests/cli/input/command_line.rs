@@ -101,7 +101,7 @@ fn every_subcommand_that_takes_keys_takes_the_option() {
 #[test]
 fn the_words_of_other_tools_lead_to_the_right_subcommand() {
     let fixture = Fixture::new();
-    typed(&fixture, "status").assert_only_message(64, "`rlock list`");
+    typed(&fixture, "locks").assert_only_message(64, "`rlock list`");
     typed(&fixture, "unlock job").assert_only_message(64, "`rlock force-release KEY`");
     typed(&fixture, "release job").assert_only_message(64, &format!("rlock force-release --url {} job", fixture.url()));
     typed(&fixture, &format!("renew {}", "a".repeat(32))).assert_only_message(64, "add @ and the key");

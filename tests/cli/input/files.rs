@@ -70,7 +70,10 @@ fn a_config_file_is_read_however_it_was_saved() {
 fn certificates_are_read_however_they_were_saved() {
     let tls = kit::Fixture::<Tls>::new();
     let files = ["ca.pem", "client.pem", "client.key"];
-    let forms = files.map(|file| saved(&fs::read_to_string(tls.store.certificates.path(file)).unwrap()));
+    let forms = files.map(|file| {
+        let text = fs::read_to_string(tls.store.certificates.path(file)).unwrap();
+        [saved(&text), saved(&format!("  {}", text.replace('\n', "\n  ")))].concat()
+    });
     let url = format!("rediss://localhost:{}", tls.store.port());
     for form in 0..forms[0].len() {
         for (file, forms) in files.iter().zip(&forms) {

@@ -2,6 +2,7 @@
 
 mod command_line;
 mod files;
+mod job_tables;
 mod limits;
 mod names;
 mod queue_options;

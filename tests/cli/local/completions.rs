@@ -13,6 +13,7 @@ use crate::support::tmux::Terminal;
 const KEYS: [&str; 5] = ["job:backup", "job:my key", "it's", r#"q"uo\te"#, "鍵"];
 
 fn held(fixture: &Fixture) -> [Running; 5] {
+    fixture.run("past:job", &["true"]).done().is(0, "");
     KEYS.map(|key| fixture.holder(key, &["--", "sleep", "100"]))
 }
 
@@ -89,6 +90,7 @@ fn bash_completes_options_held_keys_and_the_command() {
         format!("bind 'set show-all-if-ambiguous on'; bind 'set bell-style none'; . '{}/rlock.bash'", completions());
     let terminal = shell(&fixture, "bash --norc --noprofile", &load);
     complete(&terminal, &IN_EACH);
+    complete(&terminal, &[("rlock history pas", "past:job"), ("rlock run --once-per we", "--once-per week")]);
     complete(
         &terminal,
         &[
@@ -119,6 +121,7 @@ fn zsh_completes_options_held_keys_and_the_command() {
     );
     let terminal = shell(&fixture, "zsh -f", &load);
     complete(&terminal, &IN_EACH);
+    complete(&terminal, &[("rlock history pas", "past:job"), ("rlock run --once-per we", "--once-per week")]);
     complete(
         &terminal,
         &[
@@ -149,7 +152,8 @@ fn fish_completes_options_held_keys_and_the_command() {
         assert_eq!(done.stderr, "", "{line}");
         done.stdout.lines().map(|line| line.split('\t').next().unwrap().to_owned()).collect::<Vec<_>>()
     };
-    let all = "acquire check completions doctor fence force-release history hold inspect list metrics release renew run stats ttl";
+    let all = "acquire check completions doctor fence force-release history hold inspect list metrics release renew \
+         retire run stats status ttl";
     for (typed, wanted) in [
         ("rlock ", &all.split(' ').collect::<Vec<_>>()[..]),
         ("rlock run --on-", &["--on-lost"]),
@@ -157,6 +161,8 @@ fn fish_completes_options_held_keys_and_the_command() {
         ("rlock run --signal WIN", &["WINCH"]),
         ("rlock completions ", &["bash", "fish", "zsh"]),
         ("rlock list ", &[]),
+        ("rlock history past", &["past:job"]),
+        ("rlock run --once-per ", &["day", "hour", "month", "week"]),
         ("rlock release ", &[]),
         ("rlock renew --tt", &["--ttl"]),
         ("rlock acquire -k a -k job:b", &["job:backup"]),

@@ -10,5 +10,6 @@ mod force_release;
 mod hold;
 mod inspect;
 mod monitoring;
+mod status;
 
 use super::Fixture;

@@ -107,7 +107,7 @@ fn related(command: &clap::Command) -> Vec<(String, u8)> {
         "hold" => &["scripts", "locks", "guarantees", "migrating"],
         "acquire" | "renew" | "release" => &["steps", "ci", "queues"],
         "inspect" | "list" | "ttl" | "force-release" => &["troubleshooting"],
-        "history" | "stats" | "check" | "metrics" => &["monitoring"],
+        "status" | "retire" | "history" | "stats" | "check" | "metrics" => &["monitoring"],
         "doctor" => &["stores", "redis"],
         "fence" => &["fencing", "remote"],
         _ => &["install"],
@@ -188,6 +188,10 @@ fn json(page: &mut String, name: &str) {
             part("With --acl, instead:", fields::ACL);
         }
         "acquire" | "hold" => part(&format!("{JSON} --format json prints one."), fields::ACQUIRED),
+        "status" => {
+            part(&format!("{JSON} With --json there is one object per job."), fields::JOB);
+            part("The states:", fields::STATES);
+        }
         "history" => part(&format!("{JSON} With --json there is one object per entry."), fields::ENTRY),
         "stats" => part(&format!("{JSON} With --json there is one object per key."), fields::STATS),
         "check" => part(&format!("{JSON} With --json there is one object per key."), fields::CHECK),

@@ -154,8 +154,8 @@ fn scan(store: &mut Redis, cursor: &str, glob: &str, step: Duration) -> StoreRes
         }
         let found = cmd("SCAN").arg(cursor).arg("MATCH").arg(glob).arg("COUNT").arg(STEP).query(connection);
         let found: Value = found.inspect_err(|err| is_closed = err.is_connection_dropped())?;
-        // Envoy passes one cursor to all its shards, and returns a cursor and names for each.
-        let is_per_shard = items(&found).len() > 2;
+        // Envoy passes one cursor to all its shards, and returns a cursor and names for each, in one list or in several.
+        let is_per_shard = matches!(items(&found), [Value::Array(_), ..] | [_, _, _, ..]);
         Ok(if is_per_shard { None } else { Some(redis::from_redis_value(found)?) })
     });
     store.scans_closed = if found.is_ok() { 0 } else { before + u32::from(is_closed) };

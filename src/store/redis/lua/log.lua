@@ -61,8 +61,11 @@ do
   end
 
   local function write_totals(totals)
-    local has_failure = totals.reader_failure or totals.writer_failure
-    redis.call('SET', TOTALS, cjson.encode(totals), 'PX', has_failure and LONGEST_AGE or TOTALS_AGE)
+    -- Totals::kept_for.
+    local every = totals.expected and totals.expected.every_ms or 0
+    local is_awaited = every > 0 or totals.reader_failure or totals.writer_failure
+    local age = is_awaited and string.format('%.0f', LONGEST_AGE + every) or TOTALS_AGE
+    redis.call('SET', TOTALS, cjson.encode(totals), 'PX', age)
   end
 
   local function with_members(json, ...)
@@ -73,8 +76,29 @@ do
     return entry.result == 'busy' and entry.cause ~= 'timed_out'
   end
 
+  -- Expectation::after.
+  local function expected_after(old, entry, now)
+    local every = tonumber(string.match(entry.record, ',"expect_ms":(%d+)') or '')
+    if not every then
+      return old and old.retired and { at_ms = now } or old
+    end
+    local due = tonumber(string.match(entry.record, ',"due_ms":(%d+)') or '')
+    local old_due = old and old.due_ms
+    if due and old_due and entry.result ~= 'succeeded' and entry.outcome ~= 'already_done' then
+      return old
+    end
+    return { at_ms = now, every_ms = every, due_ms = due or math.min(now + every, old_due or math.huge) }
+  end
+
+  -- LogEntry::cannot_succeed.
+  local function cannot_succeed(entry)
+    return string.find(entry.record, ',"cmd":"rlock acquire"', 1, true)
+      or string.find(entry.record, ',"cmd":"rlock hold"', 1, true)
+  end
+
   -- Totals::count_run. Returns the entry as it is to be logged.
   local function add_to_counts(totals, entry, json, now)
+    totals.expected = expected_after(totals.expected, entry, now)
     if not is_skip(entry) then
       local busy = (totals.runs.busy or 0) - (totals.timeouts or 0)
       json = with_members(json, '"earlier":{"busy":%.0f,"already_done":%.0f,"run_ms":%.0f}',
@@ -97,7 +121,11 @@ do
   -- Totals::track_health.
   local function track_health(totals, entry, json, now)
     local is_reader = entry.limit == 0
+    local slot = is_reader and 'reader_failure' or 'writer_failure'
     if entry.result == 'released' then
+      if totals[slot] and cannot_succeed(cjson.decode(totals[slot])) then
+        totals[slot] = nil
+      end
       return
     elseif not is_reader and not totals.has_writer then
       totals.has_writer = true
@@ -116,7 +144,7 @@ do
         totals.last_success_ms = now
       end
     elseif not is_skip(entry) then
-      totals[is_reader and 'reader_failure' or 'writer_failure'] = with_members(json, '"at_ms":%.0f', now)
+      totals[slot] = with_members(json, '"at_ms":%.0f', now)
     end
   end
 
@@ -185,6 +213,11 @@ do
     if entry.event == 'step' then
       json = without_result(json)
       has_failed = add_step(totals, entry, json, now)
+    elseif entry.event == 'retired' then
+      json = without_result(json)
+      totals.expected = { at_ms = now, retired = true }
+      totals.reader_failure = nil
+      totals.writer_failure = nil
     else
       json, has_failed = add_run(totals, entry, json, now)
     end

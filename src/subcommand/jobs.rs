@@ -1,0 +1,53 @@
+//! Reads and judges the jobs of a store, for `status` and `check`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::client::Client;
+use super::damage::Damage;
+use super::search::search;
+use crate::exit::{Error, ExitKind};
+use crate::key::Key;
+use crate::report::job::{JobState, JobView, RECENT_ENTRIES};
+use crate::report::ticked;
+use crate::store::glob;
+
+/// Without a log, a failure would pass for silence.
+pub(super) fn require_log(client: &Client<'_>) -> Result<(), Error> {
+    if client.settings.options.log.entries > 0 {
+        return Ok(());
+    }
+    Err(ExitKind::Config.error("the log is turned off, so nothing is known of any job; raise log-entries"))
+}
+
+/// The jobs that match `pattern` and are not retired, the worst first. Those that are `expected` count even if the store
+/// knows nothing of them.
+pub(super) fn read(
+    client: &mut Client<'_>,
+    pattern: Option<&str>,
+    expected: &BTreeMap<Key, Duration>,
+) -> anyhow::Result<(Vec<JobView>, Damage)> {
+    require_log(client)?;
+    let mut jobs = Vec::new();
+    let ((), damage) = search(client, pattern, |search| {
+        let in_use = search.held_as(Box::new)?;
+        let mut keys: BTreeSet<_> = search.logged()?.into_iter().chain(in_use.keys().cloned()).collect();
+        keys.extend(expected.keys().filter(|key| glob::selects(pattern, key.as_str())).cloned());
+        search.read_logs(&Vec::from_iter(keys), RECENT_ENTRIES, |key, log| {
+            let job = JobView::new(key.as_str(), &log, in_use.get(key).map(Box::as_ref), expected.get(key).copied());
+            // A first run may have begun between the two searches.
+            let is_unknown = job.state == JobState::Missing && job.expect_ms.is_none();
+            if job.state != JobState::Retired && !is_unknown {
+                jobs.push(job);
+            }
+        })
+    })?;
+    jobs.sort_by_key(|job| job.state);
+    Ok((jobs, damage))
+}
+
+/// What it means that there is no job.
+pub(super) fn none_found(store: &str, pattern: Option<&str>) -> String {
+    let which = pattern.map(|pattern| format!(" that matches {}", ticked(pattern))).unwrap_or_default();
+    format!("no job{which} is on record in {store}; check the store, and that its runs keep a log")
+}

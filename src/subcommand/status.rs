@@ -1,0 +1,75 @@
+//! `rlock status`: the state of every job, problems first.
+
+use std::env;
+
+use super::client::Client;
+use super::jobs;
+use crate::exit::{Exit, ExitKind};
+use crate::history::{RunResult, word};
+use crate::report::job::JobView;
+use crate::report::table::{Shrink, aligned, aligned_within, wrapped};
+use crate::report::{Notice, Screen};
+use crate::settings::Settings;
+use crate::text::{columns, short_ms, shown};
+
+const HEAD: [&str; 5] = ["JOB", "STATE", "LAST OK", "RECENT", "DETAIL"];
+/// The columns that a long key leaves to the detail.
+const LEAST_DETAIL: usize = 20;
+
+/// Exits 1 if there is a problem, or no job.
+pub(crate) fn status(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
+    let mut client = Client::open(settings)?;
+    let (mut jobs, damage) = jobs::read(&mut client, pattern, &settings.expected)?;
+    client.note_default_store();
+    if jobs.is_empty() && damage.is_empty() {
+        client.logger.log(&Notice::Warning(&jobs::none_found(&client.store.name(), pattern)));
+    }
+    let code = if jobs.first().is_none_or(|worst| worst.problem) { ExitKind::No } else { ExitKind::Ok };
+    jobs.retain(|job| job.problem || settings.output.quiet == 0);
+    if !jobs.is_empty() {
+        client.print(&jobs, || table(&jobs, Screen::width()))?;
+    }
+    Ok(damage.report(&client.logger, code.exit()))
+}
+
+/// For a pipe, each job is one line. On a terminal of `width` columns, a long detail continues below itself.
+pub(super) fn table(jobs: &[JobView], width: Option<usize>) -> String {
+    let has_symbols = width.is_some() && is_locale_utf8();
+    let mut rows = vec![HEAD.map(String::from).to_vec()];
+    rows.extend(jobs.iter().map(|job| row(job, has_symbols)));
+    let Some(width) = width else { return aligned(&rows) };
+    let details: Vec<_> = rows.iter_mut().filter_map(Vec::pop).collect();
+    let starts = aligned_within(rows, width.saturating_sub(LEAST_DETAIL), &[Shrink::middle(0, 7)]);
+    let starts = if has_symbols { starts } else { starts.replace('…', "~") };
+    let margin = starts.lines().map(columns).max().unwrap_or(0) + 2;
+    let mut text = String::new();
+    for (mut start, detail) in starts.lines().zip(details) {
+        for part in wrapped(&detail, width.saturating_sub(margin).max(LEAST_DETAIL / 2), "").lines() {
+            let line = format!("{start}{}{part}", " ".repeat(margin - columns(start)));
+            text.extend([line.trim_end(), "\n"]);
+            start = "";
+        }
+    }
+    text
+}
+
+fn is_locale_utf8() -> bool {
+    let locale = ["LC_ALL", "LC_CTYPE", "LANG"].into_iter().flat_map(env::var).find(|name| !name.is_empty());
+    locale.is_some_and(|name| name.to_lowercase().replace('-', "").contains("utf8"))
+}
+
+fn row(job: &JobView, has_symbols: bool) -> Vec<String> {
+    let [succeeded, released, failed] = if has_symbols { ['✓', '·', '✗'] } else { ['+', '.', 'x'] };
+    let symbol = |result: &RunResult| match result {
+        RunResult::Succeeded => succeeded,
+        RunResult::Released => released,
+        _ => failed,
+    };
+    vec![
+        shown(&job.key, 120),
+        word(job.state),
+        job.last_success_age_ms.map_or("never".into(), |age| short_ms(age) + " ago"),
+        if job.recent.is_empty() { "-".into() } else { job.recent.iter().map(symbol).collect() },
+        job.detail.clone(),
+    ]
+}

@@ -1,0 +1,74 @@
+//! `status --watch`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::subject::{Reading, Subject};
+use crate::exit::ExitKind;
+use crate::history::word;
+use crate::key::Key;
+use crate::report::job::JobView;
+use crate::settings::Settings;
+use crate::store::StoreError;
+use crate::subcommand::client::Client;
+use crate::subcommand::damage::Damage;
+use crate::subcommand::{jobs, status};
+use crate::text::shown;
+
+#[derive(Clone)]
+pub(super) struct Jobs {
+    pattern: Option<String>,
+    expected: BTreeMap<Key, Duration>,
+    shows_only_problems: bool,
+}
+
+impl Jobs {
+    pub(super) fn new(settings: &Settings, pattern: Option<String>) -> Self {
+        Self { pattern, expected: settings.expected.clone(), shows_only_problems: settings.output.quiet > 0 }
+    }
+
+    fn is_shown(&self, job: &JobView) -> bool {
+        job.problem || !self.shows_only_problems
+    }
+}
+
+impl Subject for Jobs {
+    type View = JobView;
+
+    fn read(&self, client: &mut Client<'_>, step: Duration) -> Reading<JobView> {
+        client.single_try = Some(step);
+        let pattern = self.pattern.as_deref();
+        let (jobs, damage) =
+            jobs::read(client, pattern, &self.expected).map_err(|error| match ExitKind::of(&error) {
+                ExitKind::Config | ExitKind::Usage => StoreError::Config(format!("{error:#}")),
+                ExitKind::Refused => StoreError::Refused(format!("{error:#}")),
+                _ => StoreError::Unavailable(format!("{error:#}")),
+            })?;
+        if jobs.is_empty() && damage.is_empty() {
+            return Err(StoreError::Unavailable(jobs::none_found(&client.store.name(), pattern)));
+        }
+        Ok((jobs, damage))
+    }
+
+    fn summary(jobs: &[JobView]) -> String {
+        format!("problems: {} of {}", jobs.iter().filter(|job| job.problem).count(), jobs.len())
+    }
+
+    fn body(&self, jobs: &[JobView], width: usize) -> String {
+        status::table(&jobs.iter().filter(|job| self.is_shown(job)).cloned().collect::<Vec<_>>(), Some(width))
+    }
+
+    fn changes(&self, _: &Client<'_>, known: &[JobView], latest: &[JobView], _: &Damage) -> Vec<JobView> {
+        let known: BTreeMap<_, _> = known.iter().map(|job| (&job.key, job)).collect();
+        let is_news = |job: &&JobView| match known.get(&job.key) {
+            // The end of a problem is shown too.
+            Some(old) => (old.state, &old.failure) != (job.state, &job.failure) && (old.problem || self.is_shown(job)),
+            None => self.is_shown(job),
+        };
+        latest.iter().filter(is_news).cloned().collect()
+    }
+
+    fn line(job: &JobView) -> String {
+        format!("{}  {}  {}", shown(&job.key, 120), word(job.state), job.detail).trim_end().into()
+    }
+}

@@ -1,0 +1,91 @@
+//! `list --watch` and `inspect --watch`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::subject::{Reading, Subject};
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::report::{KeyView, and_more};
+use crate::settings::{StoreSettings, Watched};
+use crate::store::{Backend, Found, Inspection, Query, Scope, StoreError};
+use crate::subcommand::client::Client;
+use crate::subcommand::damage::Damage;
+use crate::subcommand::inspect::{blocks, full_view};
+use crate::subcommand::list::{Row, nothing_in_use, table};
+use crate::text::shown;
+
+impl Subject for Watched {
+    type View = KeyView;
+
+    fn read(&self, client: &mut Client<'_>, step: Duration) -> Reading<KeyView> {
+        match self {
+            Self::Keys(keys) => read_keys(client.store.as_mut(), client.settings, keys, step),
+            Self::Matching(pattern) => read_matching(client.store.as_mut(), pattern.as_deref(), step),
+        }
+    }
+
+    fn summary(views: &[KeyView]) -> String {
+        format!("{} held", views.iter().filter(|view| !view.free).count())
+    }
+
+    fn body(&self, views: &[KeyView], width: usize) -> String {
+        match self {
+            Self::Keys(_) => blocks(views, Some(width)),
+            Self::Matching(pattern) if views.is_empty() => nothing_in_use(pattern.as_deref()),
+            Self::Matching(_) => table(views.iter().cloned().map(Row::of).collect(), Some(width)),
+        }
+    }
+
+    fn changes(&self, client: &Client<'_>, known: &[KeyView], latest: &[KeyView], damage: &Damage) -> Vec<KeyView> {
+        let mut known: BTreeMap<_, _> = known.iter().map(|view| (&view.key, change_signature(view))).collect();
+        let mut changed = Vec::new();
+        for view in latest {
+            let before = known.remove(&view.key);
+            changed.extend((before != Some(change_signature(view))).then(|| view.clone()));
+        }
+        let gone = known.into_keys().flat_map(|key| Key::parse(key)).filter(|key| !damage.has(key));
+        gone.map(|key| client.view(&key, &Inspection::default())).chain(changed).collect()
+    }
+
+    fn line(view: &KeyView) -> String {
+        let state = match (&view.holders[..], &view.foreign) {
+            ([first, more @ ..], _) => format!("held by {}{}", first.line(), and_more(more.len())),
+            ([], Some(foreign)) => format!("held by {}", foreign.line),
+            ([], None) => "free".into(),
+        };
+        let counted = |count, what| if count == 0 { String::new() } else { format!("; {count} {what}") };
+        let others = counted(view.waiting(), "waiting") + &counted(view.paused.len(), "paused");
+        format!("{}  {state}{others}", shown(&view.key, 120))
+    }
+}
+
+fn read_keys(store: &mut dyn Backend, settings: &StoreSettings, keys: &[Key], step: Duration) -> Reading<KeyView> {
+    let why_damaged = |error: &StoreError| matches!(error, StoreError::Config(_)).then(|| error.to_string());
+    Damage::read_each(BTreeSet::from_iter(keys), why_damaged, |key| {
+        let status = store.inspect(key, BootInstant::now() + step)?;
+        Ok(full_view(store, settings, key, &status, false, |_| {}))
+    })
+}
+
+fn read_matching(store: &mut dyn Backend, pattern: Option<&str>, step: Duration) -> Reading<KeyView> {
+    let mut views = BTreeMap::new();
+    let mut damage = Damage::default();
+    let name = store.name();
+    store.search(Query { scope: Scope::InUse, pattern, request_timeout: step }, &mut |found| {
+        match found {
+            Found::Key(key, status) => _ = views.insert(key.clone(), KeyView::of(key.as_str(), &name, &status)),
+            Found::Damaged(key, why) => damage.add(&key, why),
+            Found::Progress(..) => {}
+        }
+        true
+    })?;
+    Ok((views.into_values().collect(), damage))
+}
+
+fn change_signature(view: &KeyView) -> impl PartialEq {
+    let holders: Vec<_> = view.holders.iter().map(|holder| (holder.claim, holder.condemned, holder.ended)).collect();
+    let waiters: Vec<_> = view.queue.iter().map(|waiter| waiter.claim).collect();
+    let paused: Vec<_> = view.paused.iter().map(|run| run.claim).collect();
+    (holders, waiters, paused, view.waiting(), view.foreign.as_ref().map(|foreign| &foreign.value))
+}

@@ -1,0 +1,112 @@
+//! The tables of the config file, and settings in the wrong place.
+
+use kit::{Directory, Done, Fixture};
+
+const CONFIG: &str = r#"label = "top"
+wait = "1h"
+[keys."job*"]
+label = "glob"
+max-runtime = "1h"
+[keys.job]
+label = "exact"
+once-per = "200d"
+skip = true
+[keys.other]
+max-runtime = "2h"
+"#;
+
+fn configured(text: &str) -> Fixture<Directory> {
+    let fixture = Fixture::new();
+    fixture.write("config", text);
+    fixture
+}
+
+fn rlock(fixture: &Fixture<Directory>, line: &str) -> Done {
+    fixture.rlock(line.split(' ')).env("RLOCK_CONFIG", "config").done()
+}
+
+#[test]
+fn the_command_line_overrides_the_key_its_glob_and_the_top_level() {
+    let fixture = configured(CONFIG);
+    for (options, label) in [
+        ("x", Some("top")),
+        ("job2", Some("glob")),
+        ("job", Some("exact")),
+        ("job --label own", Some("own")),
+        ("job --unset label", None),
+    ] {
+        assert_eq!(rlock(&fixture, &format!("run --report - -k {options} true")).json()[0]["label"].as_str(), label);
+    }
+    let doctor = rlock(&fixture, "doctor -k job --ttl 1m").stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+    for row in ["label exact config:7", "max-runtime 1h config:5", "ttl 1m the command line"] {
+        assert!(doctor.contains(row) && !doctor.contains("wait 1h"), "{doctor}");
+    }
+}
+
+#[test]
+fn a_job_runs_once_and_skips_unless_the_command_line_says_otherwise() {
+    let fixture = configured(CONFIG);
+    for (options, out) in
+        [("-q", "ran\n"), ("-q", ""), ("--unset once-per", "ran\n"), ("--again", "ran\n"), ("-s", "ran\n")]
+    {
+        rlock(&fixture, &format!("run -k job {options} echo ran")).is(0, out);
+    }
+    let _holder = fixture.holder_until_go(&[]);
+    rlock(&fixture, "run -k job --once v1 true").is(0, "");
+    rlock(&fixture, "run -k job --once v1 -w 0.1 true").assert_only_message(75, "is held");
+    // With exit code 0 their callers would go on.
+    fixture.write("config", "nonblock = true\n[keys.job]\nskip = true");
+    rlock(&fixture, "acquire -k job").assert_only_message(75, "is held");
+    fixture.through("sh", &["-c", "exec 9> file; $R hold --config config -k job 9; exit"]).done().code(75);
+}
+
+#[test]
+fn keys_that_disagree_are_both_named() {
+    let fixture = configured(CONFIG);
+    rlock(&fixture, "run -k job2 -k other true").assert_message(78, &["`job2`", "line 5", "`other`", "line 11"]);
+    for line in [
+        "run --max-runtime 1m -k job2 -k other true",
+        "run --unset max-runtime -k job2 -k other true",
+        "acquire -k job2 -k other",
+    ] {
+        rlock(&fixture, line).code(0);
+    }
+}
+
+#[test]
+fn an_expected_job_shows_before_its_first_run() {
+    let fixture = configured(CONFIG);
+    let jobs = rlock(&fixture, "status --json").code(1).json();
+    assert_eq!((jobs.len(), jobs[0]["state"].as_str()), (1, Some("missing")));
+    rlock(&fixture, "run -k job true").is(0, "");
+    rlock(&fixture, "status -q").is(0, "");
+    rlock(&fixture, "retire job").assert_only_message(1, "the config file expects it");
+}
+
+#[test]
+fn a_setting_in_the_wrong_place_is_told_the_right_one() {
+    for (text, part) in [
+        ("skip = true", "config:1: `skip` belongs to one job"),
+        ("[keys.job]\nurl = 'local:'", "config:2: `url` cannot be chosen by key"),
+        ("[keys.job]\nonce = 'v1'", "on the command line"),
+        ("[keys.example.org]\nttl = 5", "in quotes"),
+        ("[keys.job]\nexpect = 'soon'", "config:2: `expect`"),
+        ("url = 'unix:///proc/none'\npassword-file = 'secret'", "correct config:2: `password-file`"),
+    ] {
+        rlock(&configured(text), "run --url unix:///proc/none -k job true").assert_only_message(78, part);
+    }
+    let fixture = configured("");
+    rlock(&fixture, "run -k job --unset url true").assert_only_message(64, "no setting of a job");
+    fixture.run("job", &["true"]).env("RLOCK_MAX_RUNTIME", "1s").done().assert_only_message(0, "give --max-runtime");
+    fixture.run("job", &["-w1", "true"]).env("RLOCK_WAIT", "1").done().is(0, "");
+}
+
+#[test]
+fn a_topic_leads_to_its_page() {
+    let fixture = configured("");
+    rlock(&fixture, "freeze").assert_only_message(64, "man rlock-queues");
+    let pages = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/man")).unwrap();
+    for page in pages.filter_map(|page| Some(page.ok()?.file_name().to_str()?.strip_suffix(".7")?.to_owned())) {
+        rlock(&fixture, &page.replace("rlock-", "help ")).assert_only_message(64, &format!("man {page}"));
+    }
+}
