@@ -160,7 +160,9 @@ impl Totals {
     }
 
     fn count_run(&mut self, entry: &mut LogEntry, result: RunResult) {
-        self.expected = self.expected.after(entry);
+        if entry.limit != Some(Limit::SHARED) || !self.has_writer || self.expected.retired {
+            self.expected = self.expected.after(entry);
+        }
         if !entry.is_skip() {
             entry.set_earlier(self.earlier());
             self.last_run_ms = Some(entry.at_ms);

@@ -80,12 +80,7 @@ impl JobView {
     /// `lock` is needed if the key is in use. `configured` is how often this host's config file expects a success.
     pub(crate) fn new(key: &str, log: &History, lock: Option<&KeyView>, configured: Option<Duration>) -> Self {
         let totals = &log.totals;
-        let expected = match configured {
-            Some(every) if totals.expected.every_ms == 0 => {
-                Expectation { every_ms: ms(every), ..Expectation::default() }
-            }
-            _ => totals.expected,
-        };
+        let expected = expectation(log, lock, configured);
         let due_ms = expected.overdue_at_ms(totals.last_success_ms);
         let failure = failure(log);
         let mut findings = Vec::from_iter(failure.clone().map(|text| (JobState::Failing, text)));
@@ -95,8 +90,7 @@ impl JobView {
         let every = format!("expected every {}", short_ms(expected.every_ms));
         let ahead_ms = totals.last_success_ms.unwrap_or(0).saturating_sub(log.now_ms);
         match due_ms {
-            Some(_) if is_first_run => {}
-            Some(_) if totals.count() == 0 => {
+            Some(_) if totals.count() == 0 && !is_first_run => {
                 findings.push((JobState::Missing, "in the config file, but no run on record".into()));
             }
             Some(_) if ahead_ms > MOST_AHEAD_MS => findings.push((JobState::Overdue, dated_ahead(ahead_ms))),
@@ -134,6 +128,17 @@ impl JobView {
     }
 }
 
+/// What the log expects. Until a run has ended with that, its word as a holder counts, or else the config file's.
+pub(crate) fn expectation(log: &History, lock: Option<&KeyView>, configured: Option<Duration>) -> Expectation {
+    let stored = log.totals.expected;
+    let run = lock.and_then(KeyView::oldest_running).filter(|holder| !holder.who.acquired);
+    let every_ms = run.and_then(|run| run.who.expect_ms).or(configured.map(ms));
+    let Some(every_ms) = every_ms.filter(|_| stored.every_ms == 0) else { return stored };
+    let due_ms =
+        |run: &HolderView| run.who.due_ms.unwrap_or(log.now_ms.saturating_sub(run.held_ms).saturating_add(every_ms));
+    Expectation { every_ms, due_ms: run.map_or(0, due_ms), ..Expectation::default() }
+}
+
 /// The age of such a success would stay 0 until the clock has caught up.
 pub(crate) fn dated_ahead(ahead_ms: u64) -> String {
     format!("last success dated {} ahead: check the store's clock", short_ms(ahead_ms))
@@ -158,6 +163,7 @@ pub(crate) fn failure(log: &History) -> Option<String> {
         (_, Some(Cause::TimedOut), ..) => "timed out waiting".into(),
         _ if run.outcome == Some(word(ExitKind::MaxRuntime)) => "exceeded --max-runtime".into(),
         _ if run.outcome == Some(word(ExitKind::NotFound)) => "command not found".into(),
+        _ if run.outcome == Some(word(ExitKind::Interrupted)) => "interrupted while waiting".into(),
         (_, _, Some(number), _) => format!("killed by {}", signal::name(number)),
         (_, _, _, Some(code @ 1..)) => format!("exit {code}"),
         _ => "told to stop".into(),
@@ -172,8 +178,11 @@ fn in_use(lock: &KeyView, log: &History) -> Option<(JobState, String)> {
     let waiting = if lock.waiting() > 0 { format!("; {} waiting", lock.waiting()) } else { String::new() };
     let (state, text) = match (lock.oldest_running(), &lock.foreign) {
         (Some(holder), _) if holder.who.acquired => {
-            let who =
-                holder.who.label.as_ref().map_or_else(|| host(holder.who.clone()), |label| shown(label, MOST_SHOWN));
+            let who = holder
+                .who
+                .label
+                .as_ref()
+                .map_or_else(|| format!("acquired on {}", host(holder.who.clone())), |label| shown(label, MOST_SHOWN));
             let until = local_time(log.now_ms.saturating_add(holder.left_ms));
             (JobState::Held, format!("{who}, until {}", until.rsplit_once(':').map_or(&*until, |(minute, _)| minute)))
         }

@@ -182,6 +182,12 @@ impl Reporter {
         {
             self.logger.log(&Notice::Run(&claim.key, RunNotice::AdopterCannotKeep));
         }
+        if let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted)
+            && context.run.expect.is_some()
+            && context.run.next_period_ends_ms.is_none()
+        {
+            self.logger.log(&Notice::Run(&claim.key, RunNotice::AdopterCannotExpect));
+        }
         if self.progress.was_shown() {
             self.log(context, RunNotice::Obtained(Duration::from_millis(self.report.waited_ms)));
         }

@@ -270,6 +270,9 @@ fn remedy(line: &str, why: &str) -> String {
     let once = if why.contains("duplicate") { " it once" } else { "" };
     let example = match lookup(name) {
         Some((_, example)) => format!("at `{name}`: write{once}, for example: {name} = {example}"),
+        None if name.starts_with("[keys") => {
+            "give each table once, with its key in quotes: [keys.\"job:backup\"]".into()
+        }
         None => "a line is a key and a value, for example: url = \"redis://db1\"".into(),
     };
     // The line itself is not shown, since it may have a password.

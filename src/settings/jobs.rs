@@ -10,14 +10,15 @@ use super::sources::{Setting, Sources};
 use crate::cli::{Cli, TaskArgs};
 use crate::exit::Error;
 use crate::key::Key;
+use crate::lock::claim_file::ClaimFile;
+use crate::lock::inherited::{self, ClaimList};
 
 const FOR_ACQUIRE: [&str; 9] =
     ["label", "no-reenter", "nonblock", "permits", "quiet", "ttl", "verbose", "wait", "wait-log"];
 
 /// Options, and the other settings of a table that each of them overrides.
-const OVERRIDES: [(&[&str], &[&str]); 6] = [
+const OVERRIDES: [(&[&str], &[&str]); 5] = [
     (&["wait", "nonblock", "skip"], &["wait", "nonblock", "skip"]),
-    (&["conflict-exit-code"], &["skip"]),
     (&["once"], &["once-per"]),
     (&["exclusive", "once", "once-per"], &["permits"]),
     (&["permits"], &["once-per"]),
@@ -52,14 +53,22 @@ pub(super) fn in_force(cli: &Cli, file: &File, canonical: impl Fn(&Key) -> Optio
     // A bad key is refused later.
     let keys = names.iter().filter_map(|name| Key::parse(name.to_str()?).ok());
     let keys: Vec<_> = keys.map(|key| canonical(&key).unwrap_or(key)).collect();
-    file.for_keys(&keys, |name| is_taken(name) && !is_overridden(name), unset)
+    // The run around this one has applied the table, or was told not to. The kind of lock must still match.
+    let is_own = |key: &Key, name: &str| name == "permits" || !is_inside_run_on(key);
+    file.for_keys(&keys, |key, name| is_taken(name) && !is_overridden(name) && is_own(key, name), unset)
+}
+
+fn is_inside_run_on(key: &Key) -> bool {
+    ClaimList::inherited()
+        .on(key)
+        .any(|id| inherited::enclosing_runs().iter().any(|run| ClaimFile::is_used_by(id, *run)))
 }
 
 /// The keys with a table of their own that should succeed, each with the longest time between two successes.
 pub(super) fn expected(file: &File, now: Duration) -> Result<BTreeMap<Key, Duration>, Error> {
     let mut expected = BTreeMap::new();
     for key in file.named_keys() {
-        let file = &file.for_keys(slice::from_ref(key), |_| true, &[])?;
+        let file = &file.for_keys(slice::from_ref(key), |_, _| true, &[])?;
         expected.extend(once::longest_gap(Sources { file }, now)?.map(|gap| (key.clone(), gap)));
     }
     Ok(expected)

@@ -26,8 +26,12 @@ const EXPECTED: RangeInclusive<Duration> = Duration::from_secs(1)..=YEAR;
 pub(super) fn longest_gap(sources: Sources<'_>, now: Duration) -> Result<Option<Duration>, Error> {
     let period = sources.in_file("once-per").as_ref().map(period).transpose()?;
     let two_periods = || {
-        let at = |instant| period.as_ref()?.at(instant, &TimeZone::UTC);
-        let present = at(Timestamp::UNIX_EPOCH.checked_add(now).ok()?)?;
+        let period = period?;
+        let now = Timestamp::UNIX_EPOCH.checked_add(now).ok()?;
+        // The job's runs warn of an unknown zone.
+        let zone = Zone::local().or_guess(now, &mut Vec::new());
+        let at = |instant| period.at(instant, &zone);
+        let present = at(now)?;
         let previous = at(present.start.checked_sub(Duration::from_secs(1)).ok()?)?;
         Some(present.end.duration_since(previous.start).unsigned_abs())
     };

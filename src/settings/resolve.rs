@@ -74,9 +74,13 @@ pub(super) fn resolve(cli: &Cli, file: &File, started: Duration) -> Result<(Sett
         input_warnings.push("--keep-stderr has no effect without a log; raise --log-entries".into());
     }
     let expected = match task {
-        Task::Monitor(Monitor::Status(_) | Monitor::WatchStatus(_) | Monitor::Check(..) | Monitor::Retire(_)) => {
-            jobs::expected(&whole, started)?
-        }
+        Task::Monitor(
+            Monitor::Status(_)
+            | Monitor::WatchStatus(_)
+            | Monitor::Check(..)
+            | Monitor::Metrics(..)
+            | Monitor::Retire(_),
+        ) => jobs::expected(&whole, started)?,
         _ => BTreeMap::new(),
     };
     Ok((Settings { store, output, warning: None, input_warnings, expected }, task))
@@ -89,7 +93,7 @@ fn task(cli: &Cli, file: &File, started: Duration, warnings: &mut Vec<String>) -
         TaskArgs::Hold(args) => {
             hold::task(args, &cli.global, run(&hold::as_run(args), Sources { file }, started, warnings)?)?
         }
-        TaskArgs::Doctor(args) => doctor(args, Sources { file })?,
+        TaskArgs::Doctor(args) => once::longest_gap(Sources { file }, started).and(doctor(args, Sources { file }))?,
         TaskArgs::Renew(args) => {
             let ttl = args.ttl.as_ref().map(|ttl| Setting::from_cli("--ttl", ttl).duration(&ACQUIRED_TTL));
             Task::Renew(claims::to_renew(&args.claim)?, ttl.transpose()?)
@@ -138,7 +142,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: Sources<'_>) -> Res
         wait: if skip { Some(Duration::ZERO) } else { wait(args, sources)? },
         wait_log: sources.duration("wait-log", args.wait_log.as_ref(), &WAIT_LOG)?,
         busy_code: match sources.get("conflict-exit-code", args.conflict_exit_code.as_ref()) {
-            _ if skip => ExitKind::Ok.number(),
+            _ if skip && args.conflict_exit_code.is_none() => ExitKind::Ok.number(),
             Some(code) => code.parse(|text| text.parse().ok(), "is not an exit code; give 0 to 255")?,
             None => ExitKind::Busy.number(),
         },

@@ -29,11 +29,13 @@ pub(super) fn read(
 ) -> anyhow::Result<(Vec<JobView>, Damage)> {
     require_log(client)?;
     let mut jobs = Vec::new();
+    let mut unread: BTreeSet<_> = expected.keys().filter(|key| glob::selects(pattern, key.as_str())).cloned().collect();
     let ((), damage) = search(client, pattern, |search| {
         let in_use = search.held_as(Box::new)?;
         let mut keys: BTreeSet<_> = search.logged()?.into_iter().chain(in_use.keys().cloned()).collect();
-        keys.extend(expected.keys().filter(|key| glob::selects(pattern, key.as_str())).cloned());
+        keys.extend(unread.clone());
         search.read_logs(&Vec::from_iter(keys), RECENT_ENTRIES, |key, log| {
+            unread.remove(key);
             let job = JobView::new(key.as_str(), &log, in_use.get(key).map(Box::as_ref), expected.get(key).copied());
             // A first run may have begun between the two searches.
             let is_unknown = job.state == JobState::Missing && job.expect_ms.is_none();
@@ -42,6 +44,14 @@ pub(super) fn read(
             }
         })
     })?;
+    // The search leaves out what this user may not read.
+    if let Some(key) = unread.iter().find(|key| !damage.has(key)) {
+        let why = format!(
+            "the config file expects {}, but this user may not read its log; give a pattern without it",
+            ticked(key.as_str())
+        );
+        return Err(ExitKind::Refused.error(why).into());
+    }
     jobs.sort_by_key(|job| job.state);
     Ok((jobs, damage))
 }

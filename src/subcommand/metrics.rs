@@ -6,21 +6,27 @@ use std::path::Path;
 use super::client::Client;
 use super::search::search;
 use crate::exit::{Exit, ExitKind};
-use crate::report::{self, Notice, metrics};
+use crate::history::History;
+use crate::report::{self, Notice, job, metrics};
 use crate::settings::Settings;
-use crate::store::LogKind;
+use crate::store::{LogKind, glob};
 
 /// Prints the metrics, or replaces `output` with them (73 if that fails). If the store fails, the old file stays.
 pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let mut totals = BTreeMap::new();
+    let mut logs = BTreeMap::new();
     let keeps_log = client.store.features().log != LogKind::None;
     // The permissions that were enough for the present state of keys must stay enough.
     let is_optional = client.store.features().log == LogKind::Separate;
     let ((mut found, has_log), damage) = search(&mut client, pattern, |search| {
-        let found = search.known()?;
+        let mut found = search.known()?;
+        for key in settings.expected.keys().filter(|key| glob::selects(pattern, key.as_str())) {
+            found.entry(key.clone()).or_default();
+        }
         let keys: Vec<_> = found.keys().cloned().collect();
-        match search.read_logs(&keys, 0, |key, log| totals.extend([(key.clone(), log.totals)])) {
+        match search
+            .read_logs(&keys, 0, |key, log| logs.extend([(key.clone(), History { entries: Vec::new(), ..log })]))
+        {
             // The store, or this server, keeps no log.
             Err(error) if ExitKind::of(&error) == ExitKind::Config => Ok((found, false)),
             Err(error) if ExitKind::of(&error) == ExitKind::Refused && is_optional => Ok((found, false)),
@@ -29,7 +35,12 @@ pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>
     })?;
     // Zeros would say that the key is free, or that it never ran.
     found.retain(|key, _| !damage.has(key));
-    let with_totals = |(key, status)| (client.view(&key, &status), totals.remove(&key).unwrap_or_default());
+    let with_totals = |(key, status)| {
+        let view = client.view(&key, &status);
+        let mut log = logs.remove(&key).unwrap_or_default();
+        log.totals.expected = job::expectation(&log, Some(&view), settings.expected.get(&key).copied());
+        (view, log.totals)
+    };
     let keys: Vec<_> = found.into_iter().map(with_totals).collect();
     if keys.is_empty() {
         client.note_default_store();

@@ -14,6 +14,8 @@ use crate::sys;
 use crate::sys::proc::{self, Stat, listed_children};
 use crate::sys::reaper::ProcessHandle;
 
+const SHELLS: &str = "ash bash busybox csh dash fish ksh ksh93 mksh nu oksh rbash sh tcsh yash zsh";
+
 /// A process, told apart from a later owner of its pid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Process {
@@ -40,7 +42,7 @@ impl Process {
 
     /// Whether it is a shell that was given `-i`, or that does job control and therefore ignores Ctrl-Z.
     pub(crate) fn is_interactive_shell(self) -> bool {
-        let is_shell = |name: &str| name == "busybox" || name.ends_with("sh") && !name.contains('.') && name != "ssh";
+        let is_shell = |name: &str| SHELLS.split(' ').any(|shell| shell == name);
         let Some(stat) = self.stat().filter(|stat| is_shell(&stat.comm) && !stat.is_fork()) else { return false };
         if stat.has_terminal && stat.group == self.pid && stat.ignored & sys::bit(libc::SIGTSTP) != 0 {
             return true;

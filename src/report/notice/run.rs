@@ -12,6 +12,7 @@ use crate::text::{instant, short};
 use crate::{signal, suggestion};
 
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
+const NOT_EXPECTED: &str = "this run does not count for --expect: its claim is adopted; give that to the outer run";
 const LEFT_IN_BACKGROUND: &str = "the line has started its work in the background, where it outlives the lock; add \
                                   --hold-tree to hold the lock until it ends";
 
@@ -51,6 +52,7 @@ pub enum RunNotice<'a> {
     ScriptStopped(i32),
     ClientStopped(&'a str),
     LeftInBackground,
+    AdopterCannotExpect,
 }
 
 impl RunNotice<'_> {
@@ -97,6 +99,7 @@ impl RunNotice<'_> {
             Self::TreeStopped(number) => format!("{} stops what the command left running", signal::name(number)),
             Self::ScriptStopped(number) => format!("{} to rlock stops the script", signal::name(number)),
             Self::ClientStopped(client) => may_go_on(client),
+            Self::AdopterCannotExpect => NOT_EXPECTED.into(),
             Self::LeftInBackground => LEFT_IN_BACKGROUND.into(),
             Self::ParentDied(signal) => parent_died(signal),
             Self::Kept { until_ms } => format!("kept until {}, as --hold-at-least asks", instant(until_ms)),

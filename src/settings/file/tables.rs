@@ -31,6 +31,9 @@ pub(super) fn parse(keys: &Spanned<DeValue<'_>>, newlines: &[usize]) -> Result<V
         // Without quotes, a dot in the key begins another table.
         let table = table.get_ref().as_table().filter(|table| !table.values().any(|value| value.get_ref().is_table()));
         let values = values_of(table.ok_or_else(|| misnamed(offset))?, Scope::Table, newlines)?;
+        if let [one, other, ..] = ways_to_wait(&values)[..] {
+            return Err((offset, format!("this table has both `{one}` and `{other}`; keep one")));
+        }
         let name = name.get_ref().as_ref();
         let unusable = |why: &dyn std::fmt::Display| (offset, format!("the name `{}` {why}", abridged(name, 60)));
         if let Some(what) = lookalike(name) {
@@ -42,8 +45,12 @@ pub(super) fn parse(keys: &Spanned<DeValue<'_>>, newlines: &[usize]) -> Result<V
     Ok(tables.into_iter().map(|(_, table)| table).collect())
 }
 
+fn ways_to_wait(values: &Values) -> Vec<&'static str> {
+    WAITING.into_iter().filter(|name| values.get(*name).is_some_and(|(text, _)| text != "false")).collect()
+}
+
 fn override_with(values: &mut Values, higher: &Values) {
-    if WAITING.iter().any(|name| higher.get(*name).is_some_and(|(text, _)| text != "false")) {
+    if !ways_to_wait(higher).is_empty() {
         values.retain(|name, _| !WAITING.contains(&name.as_str()));
     }
     values.extend(higher.clone());
@@ -81,14 +88,14 @@ impl File {
     pub(in crate::settings) fn for_keys(
         &self,
         keys: &[Key],
-        applies: impl Fn(&str) -> bool,
+        applies: impl Fn(&Key, &str) -> bool,
         unset: &[String],
     ) -> Result<Self, Error> {
         let mut chosen = Values::new();
         let mut setters = BTreeMap::new();
         for key in keys {
             for (name, (text, line)) in
-                self.tables_for(key).into_iter().filter(|(name, _)| applies(name) && !unset.contains(name))
+                self.tables_for(key).into_iter().filter(|(name, _)| applies(key, name) && !unset.contains(name))
             {
                 let subject = if WAITING.contains(&name.as_str()) && text != "false" { WAITING[0] } else { &name };
                 let own = (key, format!("`{name} = {}`", abridged(&text, 60)), line);
@@ -135,7 +142,7 @@ mod tests {
         fn the_closest_table_wins_in_any_order(names in subsequence(&RANKED[..], 0..=5).prop_shuffle()) {
             let tables = names.iter().map(|name| format!("[keys.'{name}']\nlabel = '{name}'\n")).collect::<Vec<_>>();
             let file = File::parse(Path::new("f"), &format!("label = 'top'\n{}", tables.concat())).unwrap();
-            let file = file.for_keys(&[Key::parse("job:a").unwrap()], |_| true, &[]).unwrap();
+            let file = file.for_keys(&[Key::parse("job:a").unwrap()], |_, _| true, &[]).unwrap();
             let closest = RANKED[1..].iter().rfind(|name| names.contains(name));
             prop_assert_eq!(file.get("label").unwrap().0, *closest.unwrap_or(&"top"));
         }

@@ -32,7 +32,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "3bd52647561a978f98ae850a9bb40aca0b312069";
+pub const SHA1: &str = "0cf69b85ebc0cf2def35af8a48956ef32a5b3725";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Explained, Removal, Verdict};
 use crate::claim::{Entry, Op, OpResult, RevokeResult};
-use crate::clock::BootInstant;
+use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
 use crate::lock::claim_file::ClaimFile;
 use crate::report::{ForceReleaseNotice, HolderView, Owner};
@@ -38,8 +38,17 @@ pub(super) fn stop_and_wait<'a>(
     if released.as_ref().is_err_and(|error| ExitKind::of(error) == ExitKind::Interrupted) {
         client.logger.log(&removal.notice(ForceReleaseNotice::Interrupted { told }));
     }
-    let Some(status) = released? else { return Ok((Verdict::NotPassed, ForceReleaseNotice::NotPassed { was })) };
+    let Some(status) = released? else {
+        let has_given_up = removal.force.wait.is_none() && targets.iter().any(is_out_of_sight);
+        let notice = if has_given_up { ForceReleaseNotice::Adopted } else { ForceReleaseNotice::NotPassed { was } };
+        return Ok((Verdict::NotPassed, notice));
+    };
     Ok((Verdict::Passed, ForceReleaseNotice::Passed { was, before: &removal.view.holders, now: Box::new(status) }))
+}
+
+/// Whether only another host or user can see when the runs under this claim have ended.
+fn is_out_of_sight(held: &Entry) -> bool {
+    Owner::from_members(&held.record).acquired && ClaimFile::find(held.id).is_none()
 }
 
 /// Returns the first status without any target, or `None` on timeout. Sets `told` once the store acknowledges a revoke.
@@ -86,17 +95,12 @@ fn wait(
         let was_late = removal.view.holders.iter().any(|held| held.claim == first.id && held.not_renewed_ms.is_some());
         let holder = HolderView::new(first, true, status.now_ms);
         let waited = BootInstant::now().since(start);
-        let is_too_long = removal.force.wait.is_none() && end.left() > LONGEST_BLIND_WAIT;
-        if !is_advised
-            && holder.who.acquired
-            && (is_too_long || waited >= FIRST_LINE)
-            && ClaimFile::find(first.id).is_none()
-        {
+        if holder.left_ms > ms(LONGEST_BLIND_WAIT) && removal.force.wait.is_none() && is_out_of_sight(first) {
+            return Ok(None);
+        }
+        if !is_advised && waited >= FIRST_LINE && is_out_of_sight(first) {
             is_advised = true;
             client.logger.log(&removal.notice(ForceReleaseNotice::Adopted));
-            if is_too_long {
-                return Ok(None);
-            }
         }
         let line = removal.notice(ForceReleaseNotice::Waiting { holder: &holder, waited, not_renewed: was_late });
         if waited >= FIRST_LIVE && client.logger.can_be_live() {

@@ -202,7 +202,7 @@ fn a_proxy_with_a_scan_for_each_shard() {
 #[test]
 fn a_proxy_that_ignores_hash_tags() {
     let server = Server::start();
-    let inner = Proxy::rewriting(server.port(), &[("*2\r\n$3\r\nGET\r\n$18\r\na:", "*2\r\n$3\r\nGET\r\n$18\r\nb:")]);
+    let inner = Proxy::rewriting(server.port(), &[("*2\r\n$3\r\nGET\r\n$23\r\na:", "*2\r\n$3\r\nGET\r\n$23\r\nb:")]);
     let outer = Proxy::on_requests(inner.port(), |_, request| {
         let is_scan = String::from_utf8_lossy(request).contains("\r\nSCAN\r\n");
         if is_scan { Fate::Reply("*2\r\n*2\r\n$1\r\n0\r\n*0\r\n*2\r\n$1\r\n0\r\n*0\r\n") } else { Fate::Pass }

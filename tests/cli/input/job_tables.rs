@@ -51,7 +51,11 @@ fn a_job_runs_once_and_skips_unless_the_command_line_says_otherwise() {
     {
         rlock(&fixture, &format!("run -k job {options} echo ran")).is(0, out);
     }
+    let nested = format!("run -k job --unset once-per {} run -k job", crate::program());
+    rlock(&fixture, &format!("{nested} echo ran")).is(0, "ran\n");
+    rlock(&fixture, &format!("{nested} --expect 1h true")).assert_only_message(0, "does not count for --expect");
     let _holder = fixture.holder_until_go(&[]);
+    rlock(&fixture, "run -k job --once v1 -E 9 true").is(9, "");
     rlock(&fixture, "run -k job --once v1 true").is(0, "");
     rlock(&fixture, "run -k job --once v1 -w 0.1 true").assert_only_message(75, "is held");
     // With exit code 0 their callers would go on.
@@ -78,9 +82,18 @@ fn an_expected_job_shows_before_its_first_run() {
     let fixture = configured(CONFIG);
     let jobs = rlock(&fixture, "status --json").code(1).json();
     assert_eq!((jobs.len(), jobs[0]["state"].as_str()), (1, Some("missing")));
+    assert!(rlock(&fixture, "metrics").stdout.contains("rlock_due_timestamp_seconds{key=\"job\"} 0.0\n"));
     rlock(&fixture, "run -k job true").is(0, "");
     rlock(&fixture, "status -q").is(0, "");
     rlock(&fixture, "retire job").assert_only_message(1, "the config file expects it");
+}
+
+#[test]
+fn an_expected_job_that_cannot_be_read_is_not_left_out() {
+    let server = kit::Server::with(&["user default on nopass ~other* +@all"]);
+    let fixture = configured(CONFIG);
+    rlock(&fixture, &format!("run --url {} -k other true", server.url())).code(0);
+    rlock(&fixture, &format!("status --url {}", server.url())).assert_only_message(77, "`job`");
 }
 
 #[test]
@@ -89,6 +102,8 @@ fn a_setting_in_the_wrong_place_is_told_the_right_one() {
         ("skip = true", "config:1: `skip` belongs to one job"),
         ("[keys.job]\nurl = 'local:'", "config:2: `url` cannot be chosen by key"),
         ("[keys.job]\nonce = 'v1'", "on the command line"),
+        ("[keys.job]\nskip = true\nwait = 5", "keep one"),
+        ("[keys.job:a]", "in quotes"),
         ("[keys.example.org]\nttl = 5", "in quotes"),
         ("[keys.job]\nexpect = 'soon'", "config:2: `expect`"),
         ("url = 'unix:///proc/none'\npassword-file = 'secret'", "correct config:2: `password-file`"),

@@ -173,7 +173,7 @@ fn fish_completes_options_held_keys_and_the_command() {
         ("rlock run -k job:", &["job:backup", "job:my key"]),
         ("rlock run -nk 'job:m", &["job:my key"]),
         ("rlock run --key=i", &["--key=it's"]),
-        ("rlock inspect ", &["it's", "job:backup", "job:my key", r#"q"uo\te"#, "鍵"]),
+        ("rlock inspect ", &["it's", "job:backup", "job:my key", "past:job", r#"q"uo\te"#, "鍵"]),
         ("rlock ttl job:backup q", &[r#"q"uo\te"#]),
         ("rlock force-release -y i", &["it's"]),
         ("rlock run -k a -w 3 -- whoam", &["whoami"]),

@@ -56,11 +56,12 @@ fn another_boot_id_cannot_take_the_key_during_a_hand_over() {
 fn a_reboot_frees_held_and_kept_keys() {
     let script = "hold here & is_in; rlock=$(pgrep -P $! rlock || echo $!); keeper=$(pgrep -P $rlock); \
                   kill -9 $rlock; wait; while grep -qs '^State:.[^ZX]' /proc/$keeper/status; do sleep 0.01; done; \
-                  other ./rlock inspect job; n other next; \
+                  other ./rlock inspect job | sed 's/[^ ]* ago: //; s/ on .*//'; n other next; \
                   ./rlock run -k job --hold-at-least 1h -- true; n here WRONG; n other next";
     let (out, err) = run(TWO_BOOTS, script);
     assert_eq!(
-        out, "job\n  store   local:/locks\n  free    in root's directory /locks\nnext\n0\n75\nnext\n0\n",
+        out,
+        "job\n  store   local:/locks\n  free    in root's directory /locks\n  failed  lost the lock\nnext\n0\n75\nnext\n0\n",
         "{err}"
     );
 }

@@ -245,7 +245,6 @@ fn metrics_files_are_valid_and_replaced_in_one_step() {
 fn bad_options_are_named() {
     let fixture = Fixture::new();
     for (line, part) in [
-        ("check job", "give --max-age"),
         ("check job --shared --max-held=1h", "add --max-age"),
         ("check job --max-queue -1", "--max-queue `-1`"),
         ("history job -n x", "-n `x`"),

@@ -73,14 +73,18 @@ fn a_job_is_overdue_by_its_own_word_even_if_it_is_only_skipped() {
         rlock(&fixture, &format!("run {options} true")).is(0, "");
     }
     rlock(&fixture, "run -k a true").is(0, "");
-    until("three are overdue", || {
+    if fixture.takes("-s") {
+        rlock(&fixture, "run -k a -s --expect 1d true").is(0, "");
+    }
+    let _hung = fixture.holder("hung", &["--expect=1s", "sleep", "600"]);
+    until("four are overdue", || {
         rlock(&fixture, "run -k job --skip --expect 2s true").is(0, "");
-        states(&fixture) == "a=overdue b=overdue job=overdue c=ok d=ok"
+        states(&fixture) == "a=overdue b=overdue hung=overdue job=overdue c=ok d=ok"
     });
     assert!(rlock(&fixture, "check a").code(1).stdout.contains("overdue: expected every 1s"));
     let metrics = rlock(&fixture, "metrics").stdout;
     assert!(metrics.contains("rlock_expected_interval_seconds{key=\"d\"} 3600.0\n"), "{metrics}");
-    assert_eq!(metrics.matches("\nrlock_due_timestamp_seconds{").count(), 5);
+    assert_eq!(metrics.matches("\nrlock_due_timestamp_seconds{").count(), 6);
     fixture.run("utc", &["--once-per", "1d", "true"]).done().is(0, "");
     assert!(job(&fixture, "utc")["due_at"].as_str().unwrap().contains("T00:00:00"));
 }
@@ -184,11 +188,12 @@ fn the_tables_fit_their_terminal() {
     let terminal = Terminal::open(&fixture);
     terminal.resize(80, 24);
     terminal.line("clear; LC_ALL=C $R status --watch");
-    let screen = terminal.shows("device");
+    terminal.shows("device");
+    let screen = terminal.screen();
     assert!(screen.contains("problems: 1 of 1") && screen.lines().skip(1).all(str::is_ascii), "{screen}");
     terminal.key("q");
     until("the watch ends", || !terminal.screen().contains("problems"));
     terminal.resize(120, 24);
     terminal.line("clear; $R stats");
-    assert!(terminal.shows("SHARE").lines().any(|line| line.contains("LAST OK") && line.contains("LAST FAILURE")));
+    assert!(terminal.shows("LAST FAILURE").contains("LAST OK"));
 }

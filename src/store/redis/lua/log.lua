@@ -98,7 +98,9 @@ do
 
   -- Totals::count_run. Returns the entry as it is to be logged.
   local function add_to_counts(totals, entry, json, now)
-    totals.expected = expected_after(totals.expected, entry, now)
+    if entry.limit ~= 0 or not totals.has_writer or totals.expected and totals.expected.retired then
+      totals.expected = expected_after(totals.expected, entry, now)
+    end
     if not is_skip(entry) then
       local busy = (totals.runs.busy or 0) - (totals.timeouts or 0)
       json = with_members(json, '"earlier":{"busy":%.0f,"already_done":%.0f,"run_ms":%.0f}',
