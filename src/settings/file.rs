@@ -183,7 +183,8 @@ impl File {
     pub(super) fn parse(path: &Path, text: &str) -> Result<Self, Error> {
         let at = |line: usize, why: &str| ExitKind::Config.error(format!("{}:{line}: {why}", path.display()));
         let table = DeTable::parse(text).map_err(|error| {
-            let line = error.span().map_or(1, |span| line_of(text, span.start));
+            // An open string is noticed at the very end, which is past the last line.
+            let line = error.span().map_or(1, |span| line_of(text.trim_end_matches('\n'), span.start));
             let why = error.message().split_whitespace().collect::<Vec<_>>().join(" ");
             let remedy = remedy(text.lines().nth(line - 1).unwrap_or_default(), &why);
             at(line, &(abridged(&why, 200) + &remedy))
@@ -297,7 +298,7 @@ fn unknown(name: &str) -> String {
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_ ".contains(&byte));
     let name =
         if is_plain { &format!(" `{}`", abridged(name, 60)) } else { ", which is not shown since it may be a URL" };
-    format!("unknown key{name}; the file takes these long options: {known}; and tables such as [keys.\"job:backup\"]")
+    format!("unknown key{name}; the file takes tables such as [keys.\"KEY\"], and these long options: {known}")
 }
 
 /// The value as text, or a description of the expected type.
@@ -373,7 +374,7 @@ mod tests {
         for (text, error) in [
             (
                 "url = 'x'\n\ntll = 3\n",
-                "/f.toml:3: unknown key `tll`; the file takes these long options: accept, conflict-exit-code,",
+                "/f.toml:3: unknown key `tll`; the file takes tables such as [keys.\"KEY\"], and these long options: accept,",
             ),
             ("store_timeout = 3\n", "/f.toml:1: unknown key `store_timeout`; write `store-timeout`"),
             ("ttl = true\n", "/f.toml:1: `ttl` must be a duration"),

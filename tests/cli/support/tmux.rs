@@ -68,6 +68,10 @@ impl<'a, P: TestStore> Terminal<'a, P> {
         let columns = columns.to_string();
         let lines = lines.to_string();
         self.tmux(&["resize-window", "-x", &columns, "-y", &lines]).code(0);
+        // tmux holds back a resize that closely follows another.
+        let device = self.tmux(&["display-message", "-p", "#{pane_tty}"]).stdout;
+        let size = || self.fixture.through("stty", &["-F", device.trim(), "size"]).done().stdout;
+        until("the terminal has its new width", || size().ends_with(&format!(" {columns}\n")));
     }
 
     /// Waits for a screen line that contains `text`, and returns it.
