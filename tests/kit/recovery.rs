@@ -68,7 +68,7 @@ pub enum Flaw {
     TombstonesIgnored,
     /// A holder that has expired counts as missing.
     ExpiryIsLoss,
-    /// A holder may have renewed before every loss, not only the first.
+    /// A holder's entry is extended after every loss, not only the first.
     AlwaysExtended,
     /// A holder is taken not to have renewed since the waiter saw it.
     NeverExtended,
@@ -485,11 +485,12 @@ impl Script<'_> {
             return false;
         }
         let is_first = witness.kind != WitnessKind::Recovering || self.has(Flaw::AlwaysExtended);
-        let mut until_ms = seen.until_ms;
-        if seen.process && is_first && !self.has(Flaw::NeverExtended) {
-            until_ms = until_ms.max(self.now + seen.ttl_ms);
+        let mut awaited_ms = seen.until_ms;
+        if seen.process && !self.has(Flaw::NeverExtended) {
+            awaited_ms = awaited_ms.max(self.now + seen.ttl_ms);
         }
-        if until_ms <= self.now {
+        let until_ms = if is_first { awaited_ms } else { seen.until_ms };
+        if awaited_ms <= self.now {
             return false;
         }
         if !self.withdraw_grant(seen) {
@@ -507,9 +508,9 @@ impl Script<'_> {
             return true;
         }
         if is_running && !seen.process && self.find(seen.id).is_some() {
-            until_ms = until_ms.min(self.end_of_grace());
+            awaited_ms = awaited_ms.min(self.end_of_grace());
         }
-        self.await_until(Awaited::Claim(seen.id), until_ms);
+        self.await_until(Awaited::Claim(seen.id), awaited_ms);
         true
     }
 

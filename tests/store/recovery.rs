@@ -282,6 +282,26 @@ fn a_peer_that_comes_first_does_not_hide_a_flush_from_a_waiter() {
 }
 
 #[test]
+fn a_lease_that_was_renewed_unseen_between_two_losses_is_awaited() {
+    let server = Server::with_own_clock(&[]);
+    let store = &mut *open(&server, Duration::ZERO);
+    let ttl_ms = i64::try_from(TTL.as_millis()).unwrap();
+    share(store, 1, 1);
+    expect!(acquire_with(store, 2, 1, true), AcquireResult::Waiting { .. });
+    run(&server, &["FLUSHALL"]);
+    expect!(acquire_with(store, 2, 1, true), AcquireResult::Waiting { count: 1, .. });
+    server.step_clock(ttl_ms / 2);
+    reclaims(store, 1);
+    run(&server, &["FLUSHALL"]);
+    expect!(acquire_with(store, 2, 1, true), AcquireResult::Waiting { count: 1, .. });
+    // The entry that the waiter saw is over, but the renewed lease is not.
+    server.step_clock(ttl_ms);
+    expect!(acquire_with(store, 2, 1, true), AcquireResult::Waiting { .. });
+    server.step_clock(ttl_ms * 2);
+    expect!(acquire_with(store, 2, 1, true), AcquireResult::Granted { .. });
+}
+
+#[test]
 fn the_first_use_of_a_key_is_no_loss_after_the_clock_is_set_back() {
     let server = Server::with_own_clock(&[]);
     let store = &mut *open(&server, Duration::ZERO);

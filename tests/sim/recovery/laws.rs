@@ -193,7 +193,7 @@ impl Laws {
             let mut until = CLOCK.when_wall_ms(seen.until_ms);
             // The holder may have renewed since. A loss is evident if the lease that was seen lasts, or after a flush.
             let is_evident = !is_stored(keys, at) && (self.now < until || is_flushed);
-            if is_evident && seen.process && *kind == WitnessKind::Seen {
+            if is_evident && seen.process {
                 until = until.max(self.now + self.claims[at].ttl - MS);
             }
             self.claims[at].named_until = self.claims[at].named_until.max(until);

@@ -253,19 +253,19 @@ do
     if not (is_running or has_forgotten) or is_accounted_for(e) or is_released(e) then
       return false
     end
-    -- The holder may have renewed just before the loss. That is allowed for only once, or a dead one could stay for
-    -- ever.
-    if e.process and KIND ~= 'recovering' then
-      e.ends = math.max(e.ends, now + e.ttl)
+    -- The holder may have renewed just before the loss, so it is awaited for a ttl. Its entry is extended only once,
+    -- or waiters could put a dead one back for ever.
+    local ends = e.process and math.max(e.ends, now + e.ttl) or e.ends
+    if KIND ~= 'recovering' then
+      e.ends = ends
     end
-    if e.ends <= now then
+    if ends <= now then
       return false
     elseif not withdraw_grant(e) then
       return true
     end
     -- A lease that may have run out is not put back: its holder may be paused, and must not resume beside a later one.
     local held = find(e.id)
-    local ends = e.ends
     local may_be_behind = has_forgotten or server.began() == 0 or server.began() > SEEN
     if is_running then
       replace_lost_hash()
