@@ -21,7 +21,7 @@ pub(super) use self::stream::{Part, Stream};
 use super::envelope::Content;
 use crate::claim::{ClaimId, Entry};
 use crate::clock::ms;
-use crate::history::{History, LogEntry, LogEvent, RunResult, Totals, keep_newest};
+use crate::history::{History, LogEntry, LogEvent, Totals, keep_newest};
 
 /// A log with its runs counted, and its latest entries.
 #[derive(Default, Serialize, Deserialize)]
@@ -136,8 +136,11 @@ impl Head {
     fn close(&mut self, id: ClaimId, at_ms: u64, old: &OldLog) {
         let Some(run) = self.take_open(id, at_ms, old) else { return };
         let loss = run.loss(at_ms);
-        let release = LogEntry { event: LogEvent::Finished, result: Some(RunResult::Released), ..loss.clone() };
-        self.count_run(if old.has_finished(id) { release } else { loss }, true);
+        let end = match old.result_of(id) {
+            None => loss,
+            result => LogEntry { event: LogEvent::Finished, result, ..loss },
+        };
+        self.count_run(end, true);
     }
 
     /// The runs of both logs whose end is in neither.

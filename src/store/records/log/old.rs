@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::OpenRun;
 use crate::claim::ClaimId;
-use crate::history::{History, LogEntry, LogEvent, Totals};
+use crate::history::{History, LogEntry, LogEvent, RunResult, Totals};
 use crate::store::records::envelope::Content;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -47,8 +47,12 @@ impl OldLog {
         self.open.keys().copied()
     }
 
-    pub(super) fn has_finished(&self, id: ClaimId) -> bool {
-        self.totals.has_finished(id)
+    /// How release 0.2.0 has ended a claim that began in the new log, if it has.
+    pub(super) fn result_of(&self, id: ClaimId) -> Option<RunResult> {
+        if self.entries.iter().any(|entry| entry.id == Some(id) && entry.event == LogEvent::Condemned) {
+            return Some(RunResult::ForceReleased);
+        }
+        self.totals.has_finished(id).then_some(RunResult::Released)
     }
 
     /// Counts those of these runs as lost that are open.

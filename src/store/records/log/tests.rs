@@ -6,6 +6,7 @@ use serde_json::json;
 use super::*;
 use crate::claim::Limit;
 use crate::exit::ExitKind;
+use crate::history::RunResult;
 use crate::store::records::envelope;
 
 fn id(claim: u64) -> ClaimId {
@@ -75,6 +76,14 @@ fn a_claim_that_one_version_acquires_and_the_other_releases_counts_once() {
     totals.add(end(1, RunResult::Released).note.unwrap(), false);
     let released_there = old(json!({}), json!(totals));
     assert_eq!(runs(head_of(&[grant(1, Limit::EXCLUSIVE)], &released_there), released_there), released);
+}
+
+#[test]
+fn a_claim_that_only_the_old_log_shows_as_force_released_is_not_lost() {
+    let revocation = LogEntry { at_ms: 2, event: LogEvent::Condemned, id: Some(id(1)), ..LogEntry::default() };
+    let old = serde_json::from_value(json!({"age_ms": 99, "totals": {}, "open": {}, "entries": [revocation]})).unwrap();
+    let head = head_of(&[grant(1, Limit::EXCLUSIVE), grant(3, Limit::EXCLUSIVE)], &old);
+    assert_eq!(runs(head, old), [(RunResult::ForceReleased, 1), (RunResult::Lost, 1)].into());
 }
 
 #[test]
