@@ -340,7 +340,6 @@ impl<'a> Removal<'a> {
     }
 }
 
-/// Whether any target still has a command. `--hold-at-least` keeps a key after its command has exited.
 fn passed_at_once<'a>(was: &'a str, targets: &[Entry]) -> ForceReleaseNotice<'a> {
     if !may_run(targets) && targets.iter().any(|held| Owner::from_members(&held.record).acquired) {
         return ForceReleaseNotice::AcquiredPassedAtOnce { was };
@@ -348,6 +347,7 @@ fn passed_at_once<'a>(was: &'a str, targets: &[Entry]) -> ForceReleaseNotice<'a>
     ForceReleaseNotice::PassedAtOnce { was, may_run: may_run(targets) }
 }
 
+/// Whether any target still has a command. `--hold-at-least` keeps a key after its command has exited.
 fn may_run(targets: &[Entry]) -> bool {
     targets.iter().any(|held| held.process)
 }

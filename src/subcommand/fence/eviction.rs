@@ -4,8 +4,7 @@
 //! waiter. A running fence looks for such a lock above its own token, and stops its command. What no fence stops, the
 //! waiter kills: the command of a stopped or older rlock, or what a command has left in the background.
 
-use std::fs::File;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use super::event_loop::GRACE;
@@ -15,12 +14,14 @@ use crate::clock::BootInstant;
 use crate::exit::{Error, ExitKind};
 use crate::sys::byte_locks::{self, Found};
 use crate::sys::descriptors::Descriptor;
-use crate::sys::proc;
+use crate::sys::{fs, proc};
 
 /// A lock on the next byte would count as one without end.
 const GREATEST_TOKEN: i64 = i64::MAX - 1;
 /// How long a running fence has to stop its command.
 const PATIENCE: Duration = GRACE.saturating_add(Duration::from_secs(1));
+/// Where an flock is a lock on all bytes, for which the waiter's own byte would make it wait for ever.
+const WITHOUT_REAL_FLOCK: [&str; 3] = ["NFS", "SMB", "CIFS"];
 
 /// The token of a waiter that evicts `token`.
 pub(super) fn higher_than(token: u64, state: impl AsFd) -> Option<i64> {
@@ -44,7 +45,7 @@ pub(super) fn offset_of(token: u64, wait: Option<Duration>) -> Result<i64, Error
 
 /// A waiter's demand, until it is dropped.
 pub(super) struct Eviction {
-    _lock: File,
+    _lock: OwnedFd,
     token: u64,
     /// The processes that had the state file locked at the last look, and when the next is due.
     holders: Vec<Process>,
@@ -55,7 +56,13 @@ pub(super) struct Eviction {
 impl Eviction {
     pub(super) fn begin(state: &StateFile<'_>, offset: i64) -> Result<Self, Error> {
         let failed = |error| ExitKind::Os.error(format!("cannot evict on {}: {error}; not run", state.name()));
-        let lock = Descriptor::own(state.descriptor()).reopen().map_err(failed)?;
+        let lock = Descriptor::own(state.descriptor()).reopen().map_err(failed)?.into();
+        if let Ok(Some(kind)) = fs::shared_file_system(&lock)
+            && WITHOUT_REAL_FLOCK.contains(&kind.as_str())
+        {
+            let why = format!("--evict does not work on {kind}; not run: keep {} on a local disk", state.name());
+            return Err(ExitKind::Usage.error(why));
+        }
         byte_locks::lock(&lock, offset).map_err(|errno| failed(errno.into()))?;
         let token = offset.unsigned_abs();
         Ok(Self { _lock: lock, token, holders: Vec::new(), look_at: BootInstant::now(), killed: Vec::new() })
