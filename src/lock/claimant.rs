@@ -7,6 +7,7 @@
 mod acquire;
 mod admission;
 mod adopt;
+mod leave;
 mod log_entry;
 mod release;
 mod renew;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 pub(crate) use self::admission::Clearance;
 pub use self::adopt::Adoption;
+use self::leave::Leaving;
 use super::lease::Loss;
 use super::message::{AcquireFailure, ClaimCommand, ClaimEvent};
 use super::renewal_schedule::RenewalSchedule;
@@ -94,12 +96,7 @@ enum Phase {
         began: BootInstant,
         then: AfterInspect,
     },
-    /// The wait is over; the release times out at `deadline`.
-    Leaving {
-        failure: AcquireFailure,
-        deadline: BootInstant,
-        is_repeated: bool,
-    },
+    Leaving(Leaving),
     Holding {
         token: u64,
     },
@@ -240,7 +237,7 @@ impl Claimant {
             Phase::Acquiring if self.is_held_back => ClaimAction::Await,
             Phase::Acquiring => self.next_acquire(now, connection),
             Phase::InspectingHolders { .. } => ClaimAction::Send(Request::Look, self.try_deadline(now, connection)),
-            Phase::Leaving { deadline, .. } => ClaimAction::Send(Request::Op(self.release_op(None)), deadline),
+            Phase::Leaving(Leaving { deadline, .. }) => ClaimAction::Send(Request::Op(self.release_op(None)), deadline),
             Phase::Holding { token } => self.next_renewal(token, now, connection),
             Phase::InspectingLoss(_) => {
                 ClaimAction::Send(Request::Look, now + self.try_limit(connection).min(timing::FIRST_PAUSE * 4))
@@ -306,15 +303,7 @@ impl Claimant {
                 }
             }
             Phase::InspectingHolders { .. } => self.on_holders_inspected(now, connection, response),
-            Phase::Leaving { is_repeated, .. } => {
-                // If a command interrupts the release, send it once more.
-                let is_first = !*is_repeated;
-                *is_repeated = true;
-                let error = response.err();
-                if !is_first || error != Some(StoreError::Cancelled) {
-                    self.on_leave_response(now, error);
-                }
-            }
+            Phase::Leaving(_) => self.on_leave_response(now, response.err()),
             Phase::Holding { .. } => match response {
                 Ok(Response::Said(OpResult::Renew(result))) => self.on_renew_result(sent, connection, result),
                 Ok(_) | Err(StoreError::Cancelled) => {}
@@ -370,10 +359,10 @@ impl Claimant {
             (Phase::Acquiring | Phase::InspectingHolders { .. }, ClaimCommand::Leave) => {
                 self.fail(AcquireFailure::GivenUp);
             }
-            (Phase::Acquiring | Phase::InspectingHolders { .. }, ClaimCommand::Release { .. }) => {
+            (Phase::Acquiring | Phase::InspectingHolders { .. }, ClaimCommand::Release { by, .. }) => {
                 // The interrupted request may have reached the store.
                 self.may_be_queued = self.has_requested;
-                self.leave(AcquireFailure::GivenUp, now);
+                self.leave_by(AcquireFailure::GivenUp, now, by);
             }
             (Phase::Pending, _)
             | (Phase::Holding { .. } | Phase::InspectingLoss(_) | Phase::Lost, ClaimCommand::Leave) => {
@@ -383,10 +372,13 @@ impl Claimant {
                 Phase::Holding { .. } | Phase::InspectingLoss(_) | Phase::Lost,
                 ClaimCommand::Release { by: deadline, keep_until },
             ) => self.begin_release(deadline, keep_until, now),
-            (Phase::Releasing { deadline, .. }, ClaimCommand::Release { by: sooner, .. }) => {
+            (
+                Phase::Releasing { deadline, .. } | Phase::Leaving(Leaving { retry_until: deadline, .. }),
+                ClaimCommand::Release { by: sooner, .. },
+            ) => {
                 *deadline = sooner.min(*deadline);
             }
-            (Phase::Leaving { .. } | Phase::Releasing { .. } | Phase::Over, _) | (_, ClaimCommand::Ask) => {}
+            (Phase::Leaving(_) | Phase::Releasing { .. } | Phase::Over, _) | (_, ClaimCommand::Ask) => {}
         }
     }
 }

@@ -161,7 +161,7 @@ impl Admission {
         // As for an acquire request, only `--store-timeout` applies to a run that does not wait, or whose store
         // answers but has yet to be confirmed.
         let (began, wait) = self.terms.wait;
-        let wait = wait.filter(|_| !self.last_error.to_string().starts_with(StoreError::UNCONFIRMED));
+        let wait = wait.filter(|_| !self.last_error.is_unconfirmed());
         if let Some(wait) = wait.filter(|wait| self.phase == Phase::BeforeLock && !wait.is_zero()) {
             self.hurry(began + wait);
         }

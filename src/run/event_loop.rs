@@ -287,7 +287,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     /// Performs `action` and returns its immediate result, if it has one.
     fn perform(&mut self, action: Action) -> Option<Input> {
         match action {
-            Action::GiveUp => self.end_claims(ClaimCommand::give_up(BootInstant::now())),
+            Action::GiveUp => self.give_up(),
             Action::Spawn => return self.spawn(),
             Action::ArmKeeper(deadlines) => {
                 let keeper = self.keeper()?;
@@ -485,6 +485,16 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         }
         self.is_releasing = true;
         self.end_claims(ClaimCommand::release(retry_until, now, keep_until));
+    }
+
+    /// A run that is skipped before its lock has time to get that into the log.
+    fn give_up(&mut self) {
+        let now = BootInstant::now();
+        if self.is_hurried || self.context.clearance.is_some() {
+            return self.end_claims(ClaimCommand::give_up(now));
+        }
+        self.is_releasing = true;
+        self.end_claims(ClaimCommand::release(now + self.context.settings.store.timeout, now, None));
     }
 
     /// Notes that rlock should end soon, and leaves a release that is under way only one more try.

@@ -41,6 +41,10 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
     if store.features().log == LogKind::None {
         return;
     }
+    // The wait for a frozen replica would use up the time of the other keys.
+    if let Some(store) = store.recovers() {
+        store.set_confirms(false);
+    }
     let deadline = BootInstant::now() + TIMEOUT;
     for (key, id, note) in notes {
         let release = Op::Drop { id, ttl_ms: 0 };

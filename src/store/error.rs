@@ -41,6 +41,10 @@ impl StoreError {
         matches!(self, Self::Indeterminate(_) | Self::Unavailable(_) | Self::HostExhausted(_))
     }
 
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.to_string().starts_with(Self::UNCONFIRMED)
+    }
+
     /// How rlock ends if this error is final.
     pub fn code(&self) -> ExitKind {
         match self {

@@ -1,4 +1,4 @@
-use kit::{Cluster, Fixture, Sentinel, Server, TestStore};
+use kit::{Cluster, Fixture, Sentinel, Server, TestStore, until};
 
 use crate::in_parallel;
 
@@ -109,4 +109,31 @@ fn a_refusal_that_is_logged_stands_while_it_is_confirmed() {
     std::thread::sleep(std::time::Duration::from_secs(2));
     fixture.store.servers()[2].thaw();
     run.done().code(75);
+}
+
+#[test]
+fn a_skipped_run_stays_until_its_log_entry_is_confirmed() {
+    let cases = [("--supersede=2", "--supersede=1", 75), ("--once=v1", "--once=v1", 0)];
+    in_parallel(cases, |(first, skipped, code)| {
+        let fixture = Fixture::at(Sentinel::start());
+        let servers = fixture.store.servers();
+        fixture.run("job", &["-q", first, "true"]).done().is(0, "");
+        // From now on only rlock writes, so the replicas have all that the refusal rests on.
+        servers[0].query::<()>(&["ACL", "SETUSER", "default", "-publish", "-wait"]);
+        servers[0].query::<()>(&["CONFIG", "SET", "repl-ping-replica-period", "3600"]);
+        until("both replicas have reported", || {
+            let info: String = servers[0].query(&["INFO", "replication"]);
+            let offset = info.lines().find_map(|line| line.strip_prefix("master_repl_offset:")).unwrap();
+            info.matches(&format!(",offset={offset},")).count() == 2
+        });
+        fixture.store.sentinels()[1..].iter().for_each(Server::freeze);
+        servers[2].freeze();
+        let mut run = fixture.run("job", &[skipped, "true"]).start();
+        std::thread::sleep(std::time::Duration::from_secs(3));
+        assert!(!run.is_over(), "{:?}", run.done());
+        servers[2].thaw();
+        run.done().code(code);
+        let history = fixture.rlock(["history", "--json", "job"]).done().json();
+        assert_eq!(history.iter().filter(|entry| entry["event"] == "finished").count(), 2, "{history:?}");
+    });
 }

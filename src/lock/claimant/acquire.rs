@@ -1,4 +1,4 @@
-//! Acquires a claim: requests it until it is granted, or gives up and leaves the queue.
+//! Acquires a claim: requests it until it is granted, or gives up.
 
 use std::mem;
 use std::time::Duration;
@@ -296,45 +296,5 @@ impl Claimant {
         let next = (sent + self.backoff).min(until);
         self.not_before = if self.config.ask.wait { self.within_wait(next) } else { next };
         self.backoff = timing::backoff(self.backoff, timing::waiter_try_limit(None, true));
-    }
-
-    /// The end of a wait sends a release: a frozen store must not run the acquire request later and leave a claim that
-    /// nobody owns.
-    pub(super) fn leave(&mut self, failure: AcquireFailure, now: BootInstant) {
-        if !self.may_be_queued || self.adoption.is_some() {
-            return self.fail(failure);
-        }
-        // A store that has timed out still gets the release, but rlock does not wait for the reply.
-        let limit = match failure {
-            AcquireFailure::Silent { .. } => Duration::ZERO,
-            AcquireFailure::GivenUp => timing::SIGNALLED_RELEASE_TIMEOUT,
-            _ => timing::FINAL_RELEASE_TIMEOUT,
-        };
-        self.listen_until = None;
-        self.not_before = now;
-        self.phase = Phase::Leaving { failure, deadline: now + limit, is_repeated: false };
-    }
-
-    /// If the release after `--wait` goes unanswered, the result is not *busy*: the key may be free by now.
-    pub(super) fn on_leave_response(&mut self, now: BootInstant, error: Option<StoreError>) {
-        let Phase::Leaving { failure, .. } = mem::replace(&mut self.phase, Phase::Over) else { return };
-        let silence = now.since(self.responded_at);
-        self.fail(match (failure, error) {
-            (AcquireFailure::Busy { waited: Some(_), .. }, Some(error @ StoreError::Config(_))) => {
-                AcquireFailure::Failed(error)
-            }
-            (AcquireFailure::Busy { waited: Some(_), .. }, Some(last)) => {
-                AcquireFailure::Silent { after: silence, last }
-            }
-            (AcquireFailure::Silent { after, last }, Some(_)) => {
-                AcquireFailure::Silent { after: after.max(silence), last }
-            }
-            (failure, _) => failure,
-        });
-    }
-
-    pub(super) fn fail(&mut self, failure: AcquireFailure) {
-        self.events.push(ClaimEvent::NotObtained(failure));
-        self.phase = Phase::Over;
     }
 }

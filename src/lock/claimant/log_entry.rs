@@ -24,7 +24,7 @@ impl Claimant {
         let request = &self.config.ask;
         let entry = match &self.phase {
             Phase::Acquiring if !request.wait && self.adoption.is_none() => not_obtained(ExitKind::Busy),
-            Phase::Leaving { failure, .. } => match failure {
+            Phase::Leaving(leaving) => match &leaving.failure {
                 AcquireFailure::Busy { waited: Some(_), .. } => {
                     not_obtained(ExitKind::Busy).with_cause(Some(Cause::TimedOut))
                 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::discovery::Discovery;
 use super::vote::{NO_CONTACT, NO_PING_YET, Question, view_of_node, view_of_sentinel};
 use super::{Router, Trust};
-use crate::claim::{AcquireResult, ClaimId, Op, OpResult, ReleaseResult, RenewResult};
+use crate::claim::{AcquireResult, ClaimId, Op, OpResult, RenewResult};
 use crate::clock::BootInstant;
 use crate::net::dial::Endpoint;
 use crate::store::redis::Redis;
@@ -49,21 +49,19 @@ impl Doubt {
 
 impl Router {
     /// Whether somebody will act on `result`. To wait, or to stop a command, is safe on the word of any server.
-    pub(super) fn is_relied_on(&self, op: &Op, result: &OpResult) -> bool {
+    pub(super) fn is_relied_on(result: &OpResult) -> bool {
         match result {
             OpResult::Ask(result) => !matches!(result, AcquireResult::Waiting { .. }),
             OpResult::Renew(result) => matches!(result, RenewResult::Renewed { .. }),
-            // A release that is repeated no longer finds its claim.
-            OpResult::Drop(result) => {
-                matches!(result, ReleaseResult::Held(_)) || self.doubts.contains_key(&Some(op.id()))
-            }
+            // Even that of a claim which never held carries its run's log entry.
+            OpResult::Drop(_) => true,
             OpResult::Condemn(_) => false,
         }
     }
 
     /// Returns the `answer` to `op`, once it is confirmed if it needs to be.
     pub(super) fn confirmed(&mut self, op: &Op, answer: OpResult, deadline: BootInstant) -> StoreResult<OpResult> {
-        if !self.is_relied_on(op, &answer) {
+        if !Self::is_relied_on(&answer) {
             self.doubts.remove(&Some(op.id()));
         } else if let Err(error) = self.confirm(Some(op), deadline) {
             if let Some(doubt) = self.doubts.get_mut(&Some(op.id())) {

@@ -170,7 +170,7 @@ impl Batches for Router {
         let mut outcomes = self.route(first.key, deadline, |node| node.operate_together(batch, deadline))?;
         let mut evidence = None;
         for Outcome { result, .. } in outcomes.iter_mut().flatten() {
-            if result.as_ref().is_ok_and(|answer| self.is_relied_on(first.op, answer))
+            if result.as_ref().is_ok_and(Self::is_relied_on)
                 && let Err(error) = evidence.get_or_insert_with(|| self.confirm(Some(first.op), deadline))
             {
                 *result = Err(error.clone());

@@ -1,0 +1,87 @@
+//! Ends a claim that was not obtained. Its release leaves the queue, and carries the run's log entry.
+
+use std::mem;
+use std::time::Duration;
+
+use super::{Claimant, Phase};
+use crate::clock::BootInstant;
+use crate::lock::message::{AcquireFailure, ClaimEvent};
+use crate::store::StoreError;
+use crate::timing;
+
+#[derive(Debug)]
+pub(super) struct Leaving {
+    pub(super) failure: AcquireFailure,
+    /// When the present try times out.
+    pub(super) deadline: BootInstant,
+    /// A master that may have been replaced has taken the release. It is then repeated until `retry_until`.
+    is_in_doubt: bool,
+    pub(super) retry_until: BootInstant,
+    was_interrupted: bool,
+}
+
+impl Claimant {
+    pub(super) fn leave(&mut self, failure: AcquireFailure, now: BootInstant) {
+        let has_store_failed = matches!(failure, AcquireFailure::Silent { .. } | AcquireFailure::Failed(_));
+        self.leave_by(failure, now, if has_store_failed { now } else { now + self.config.store_timeout });
+    }
+
+    /// The end of a wait sends a release: a frozen store must not run the acquire request later and leave a claim that
+    /// nobody owns.
+    pub(super) fn leave_by(&mut self, failure: AcquireFailure, now: BootInstant, retry_until: BootInstant) {
+        if !self.may_be_queued || self.adoption.is_some() {
+            return self.fail(failure);
+        }
+        // A store that has timed out still gets the release, but rlock does not wait for the reply.
+        let limit = match failure {
+            AcquireFailure::Silent { .. } => Duration::ZERO,
+            AcquireFailure::GivenUp => timing::SIGNALLED_RELEASE_TIMEOUT,
+            _ => timing::FINAL_RELEASE_TIMEOUT,
+        };
+        self.listen_until = None;
+        self.not_before = now;
+        let deadline = now + limit;
+        self.phase =
+            Phase::Leaving(Leaving { failure, deadline, is_in_doubt: false, retry_until, was_interrupted: false });
+    }
+
+    pub(super) fn on_leave_response(&mut self, now: BootInstant, error: Option<StoreError>) {
+        let Phase::Leaving(leaving) = &mut self.phase else { return };
+        leaving.is_in_doubt |= error.as_ref().is_some_and(StoreError::is_unconfirmed);
+        let next = now + timing::FIRST_PAUSE;
+        match error {
+            // If a command interrupts the release, send it once more.
+            Some(StoreError::Cancelled) if !leaving.was_interrupted => leaving.was_interrupted = true,
+            Some(error) if error.is_transient() && leaving.is_in_doubt && next < leaving.retry_until => {
+                let until = leaving.retry_until;
+                leaving.deadline = until.min(next + timing::SIGNALLED_RELEASE_TIMEOUT);
+                self.not_before = next;
+                self.events.push(ClaimEvent::Silent { error: error.to_string(), since: self.responded_at, until });
+            }
+            error => self.end_leaving(now, error),
+        }
+    }
+
+    /// If the release after `--wait` goes unanswered, the result is not *busy*: the key may be free by now.
+    fn end_leaving(&mut self, now: BootInstant, error: Option<StoreError>) {
+        let Phase::Leaving(leaving) = mem::replace(&mut self.phase, Phase::Over) else { return };
+        let silence = now.since(self.responded_at);
+        self.fail(match (leaving.failure, error) {
+            (AcquireFailure::Busy { waited: Some(_), .. }, Some(error @ StoreError::Config(_))) => {
+                AcquireFailure::Failed(error)
+            }
+            (AcquireFailure::Busy { waited: Some(_), .. }, Some(last)) => {
+                AcquireFailure::Silent { after: silence, last }
+            }
+            (AcquireFailure::Silent { after, last }, Some(_)) => {
+                AcquireFailure::Silent { after: after.max(silence), last }
+            }
+            (failure, _) => failure,
+        });
+    }
+
+    pub(super) fn fail(&mut self, failure: AcquireFailure) {
+        self.events.push(ClaimEvent::NotObtained(failure));
+        self.phase = Phase::Over;
+    }
+}
