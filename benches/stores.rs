@@ -2,6 +2,8 @@
 //! after `--`. The servers are on this host and do not sync to disk, so the ratios show work, not distance. flock(1)
 //! shows what it takes to end one command and start the next with no server at all.
 //!
+//! `postgres` compares with psql, and a long queue with a short one. That server does sync.
+//!
 //! `growth` shows what runs add to the database of an etcd that is not compacted.
 //!
 //! Curator is a library, so it hands over between the sessions of one warm JVM. `zk-cold` starts a JVM for each command
@@ -15,7 +17,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use kit::{Cmd, Etcd, Fixture, Killed, TestStore, ZooKeeper, until};
+use kit::{Cmd, Etcd, Fixture, Killed, PgServer, TestStore, ZooKeeper, until};
 use rlock::clock::BootInstant;
 
 const RUNS: usize = 15;
@@ -41,7 +43,7 @@ type Contender<'a> = &'a dyn Fn(&[&str]) -> Join<'a>;
 
 fn main() {
     let named: Vec<_> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
-    let all = ["consul", "etcd", "zk", "growth"].map(String::from);
+    let all = ["consul", "etcd", "zk", "growth", "postgres"].map(String::from);
     println!("| median | flock | own client | rlock | ratio |\n|---|---|---|---|---|");
     for name in if named.is_empty() { &all[..] } else { &named } {
         match name.as_str() {
@@ -57,8 +59,9 @@ fn main() {
                 });
             }
             "zk" | "zk-cold" => curator(name == "zk-cold"),
+            "postgres" => postgres(),
             "growth" => growth(),
-            _ => panic!("no part is called {name}; name etcd, zk, zk-cold, consul or growth"),
+            _ => panic!("no part is called {name}; name etcd, zk, zk-cold, consul, postgres or growth"),
         }
     }
 }
@@ -84,6 +87,35 @@ fn growth() {
         });
         println!("| {entries} | {skip} | {run} |");
     }
+}
+
+/// Both clients log in by SCRAM over TLS.
+fn postgres() {
+    let fixture = Fixture::at(PgServer::with("fsync = on"));
+    let certificates = kit::Certificates::new();
+    fixture.store.encrypt(&certificates, "server", "");
+    fixture.store.sql("CREATE USER secure IN ROLE app PASSWORD 'secret'");
+    rlock(&fixture, &["true"]).done().code(0);
+    let url = fixture.url().replace("app@", "secure:secret@");
+    let ours = |args: &[&str]| rlock(&fixture, args).env("RLOCK_URL", &url);
+    let psql = || fixture.through(kit::postgres_program("psql").to_str().unwrap(), &["-Xc", "select 1", &url]);
+    println!("\n| median | flock | baseline | rlock | ratio |\n|---|---|---|---|---|");
+    row("`true`, against psql", RUNS, || [flock(&fixture, &["true"]), psql(), ours(&["true"])].map(seconds));
+    let queues = || {
+        let [short, long] = [WAITERS, 5 * WAITERS].map(|waiters| {
+            hand_overs(&fixture, waiters, &|args| start(&fixture, ours(args)), || fixture.waiting("job", waiters))
+        });
+        [hand_overs(&fixture, WAITERS, &|args| start(&fixture, flock(&fixture, args)), || ()), short, long]
+    };
+    row("hand-over among 100, against 20", ROUNDS, queues);
+    let mean = |gaps: Vec<f64>| vec![gaps.iter().sum::<f64>() / f64::from(u32::try_from(gaps.len()).unwrap())];
+    row("the same, by each queue's mean", ROUNDS, || queues().map(mean));
+}
+
+fn seconds(mut command: Cmd) -> Vec<f64> {
+    let began = BootInstant::now();
+    assert!(command.0.output().unwrap().status.success());
+    vec![BootInstant::now().since(began).as_secs_f64()]
 }
 
 fn compare<P: TestStore>(fixture: &Fixture<P>, name: &str, theirs: Wrapper<'_>) {
@@ -136,11 +168,7 @@ fn start<P: TestStore>(fixture: &Fixture<P>, mut command: Cmd) -> Join<'static> 
 
 fn uncontended<P: TestStore>(fixture: &Fixture<P>, name: &str, runs: usize, theirs: Wrapper<'_>) {
     row(&format!("{name}: `true`"), runs, || {
-        [flock(fixture, &["true"]), theirs(&["true"]), rlock(fixture, &["true"])].map(|mut command| {
-            let began = BootInstant::now();
-            assert!(command.0.output().unwrap().status.success());
-            vec![BootInstant::now().since(began).as_secs_f64()]
-        })
+        [flock(fixture, &["true"]), theirs(&["true"]), rlock(fixture, &["true"])].map(seconds)
     });
 }
 
@@ -156,9 +184,9 @@ fn contended<P: TestStore>(fixture: &Fixture<P>, name: &str, rounds: usize, thei
     };
     row(&format!("{name}: hand-over, {WAITERS} waiters"), rounds, || {
         [
-            hand_overs(fixture, &|args| start(fixture, flock(fixture, args)), || ()),
-            hand_overs(fixture, theirs, arrive),
-            hand_overs(fixture, &|args| start(fixture, rlock(fixture, args)), arrive),
+            hand_overs(fixture, WAITERS, &|args| start(fixture, flock(fixture, args)), || ()),
+            hand_overs(fixture, WAITERS, theirs, arrive),
+            hand_overs(fixture, WAITERS, &|args| start(fixture, rlock(fixture, args)), arrive),
         ]
     });
 }
@@ -175,13 +203,18 @@ fn row(title: &str, rounds: usize, round: impl Fn() -> [Vec<f64>; 3]) {
 }
 
 /// The seconds from the end of each command to the start of the next.
-fn hand_overs<P: TestStore>(fixture: &Fixture<P>, contender: Contender<'_>, arrive: impl Fn()) -> Vec<f64> {
+fn hand_overs<P: TestStore>(
+    fixture: &Fixture<P>,
+    waiters: usize,
+    contender: Contender<'_>,
+    arrive: impl Fn(),
+) -> Vec<f64> {
     let start = |role| contender(&["bash", "-c", SECTION, role]);
     fixture.fifo("go");
     fixture.write("times", "");
     let mut runs = vec![start("first")];
     fixture.written("times");
-    runs.extend((0..WAITERS).map(|_| start("next")));
+    runs.extend((0..waiters).map(|_| start("next")));
     arrive();
     thread::sleep(SETTLING);
     fixture.go();

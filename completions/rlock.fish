@@ -24,10 +24,10 @@ function __fish_rlock_using_subcommand
     contains -- $cmd[1] $argv
 end
 
-complete -c rlock -n "__fish_rlock_needs_command" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_needs_command" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_needs_command" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_needs_command" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_needs_command" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_needs_command" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_needs_command" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
 complete -c rlock -n "__fish_rlock_needs_command" -l password-command -d 'Get the password from this shell line for each login' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n "__fish_rlock_needs_command" -l tls-ca -d 'For TLS, trust only the CAs or server certificates in this PEM file' -r -F
@@ -90,7 +90,7 @@ complete -c rlock -n "__rlock_in_options run" -l pause-at-most -d 'Kill a comman
 complete -c rlock -n "__rlock_in_options run" -l report -d 'Append the outcome as one line of JSON to a file, an open descriptor, or stdout (-)' -r -F
 complete -c rlock -n "__rlock_in_options run" -l metrics -d 'Replace this file with the run\'s Prometheus metrics at the end, unless rlock is killed; - is stdout' -r -F
 complete -c rlock -n "__rlock_in_options run" -l expect -d 'Count the job as overdue after this long without a success [default: by --once-per]' -r -f
-complete -c rlock -n "__rlock_in_options run" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__rlock_in_options run" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -100,7 +100,7 @@ complete -c rlock -n "__rlock_in_options run" -l tls-cert -d 'For TLS, present t
 complete -c rlock -n "__rlock_in_options run" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__rlock_in_options run" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
 complete -c rlock -n "__rlock_in_options run" -l wait-replicas -d 'Require this many replicas to acknowledge the lock, or exit 69' -r
-complete -c rlock -n "__rlock_in_options run" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__rlock_in_options run" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
@@ -144,7 +144,7 @@ warn\t'Print a warning and let the command continue without the lock'"
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l signal -d 'The signal that --on-lost terminate sends first [default: TERM]' -r -f -a "(string split ' ' (kill -l))"
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l kill-after -d 'The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l report -d 'Append the outcome as one line of JSON to a file, when the lock ends' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -154,7 +154,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-cert -d 'For TL
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l wait-replicas -d 'Require this many replicas to acknowledge the lock, or exit 69' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
@@ -183,7 +183,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l unset -d 'Ignore
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -192,7 +192,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-ca -d 'For T
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
@@ -207,7 +207,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l json -d 'Same as
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l ttl -d 'Make the lease last this long from now, 2s to 30d; it never gets shorter [default: the claim\'s ttl]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -216,14 +216,14 @@ complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-ca -d 'For TLS
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l json -d 'Print one JSON object per claim'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s w -l wait -d 'Wait at most this long for such runs to end, then exit 75 [default: forever]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -232,7 +232,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-ca -d 'For T
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand release" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s n -l nonblock -d 'Exit 75 at once if a run has adopted the claim, and leave it held'
@@ -241,7 +241,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand release" -s q -l quiet -d 'S
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -250,13 +250,13 @@ complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-ca -d 'For T
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l watch -d 'Redraw every second until q; if not on a terminal or with --json, print a line per change'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l json -d 'Print one JSON object per key'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s v -l verbose -d 'Also show what only this kind of store has'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand list" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -271,7 +271,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand list" -s q -l quiet -d 'Do n
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -290,7 +290,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l reason -d 
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l label -d 'A note shown next to your user and host' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s w -l wait -d 'How long to wait for the release, or forever [default: until 2s after the lease expires]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -299,7 +299,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-ca -d 
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s y -l yes -d 'Do not ask for confirmation'
@@ -309,7 +309,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s q -l quiet
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s v -l verbose -d 'Also report the holder\'s lease, and each server of a quorum'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand status" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -327,7 +327,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand status" -s h -l help -d 'Pri
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l lines -d 'Show only the last N entries' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -341,7 +341,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand history" -l json -d 'Print o
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l since -d 'Count only runs that ended within this time' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -358,7 +358,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-age -d 'Fail u
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-held -d 'Fail if a holder has had the key for longer than this' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-queue -d 'Fail if more than N are waiting' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand check" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -375,7 +375,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand check" -s q -l quiet -d 'Pri
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l output -d 'Replace this file atomically instead, for node_exporter\'s textfile collector; - is stdout' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -388,7 +388,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s q -l quiet -d 'D
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand retire" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -415,9 +415,9 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l ttl -d 'Check for
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l kill-after -d 'The --kill-after of your runs, for the timeline' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l wait-replicas -d 'The --wait-replicas of your runs' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l accept -d 'Do not count these known findings, as in persistence,fsync' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l acl -d 'Only print the Redis command that lets a user use the keys that match this glob' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l acl -d 'Only print the Redis command or the SQL that lets a user use the keys that match this glob [default: *]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l for -d 'With --acl, grant only what these subcommands need, as in run,inspect [default: all]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l url -d 'The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -426,7 +426,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-ca -d 'For TL
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l recovery-grace -d 'How long a Redis server that has just started or been promoted grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l json -d 'Print one JSON object'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s h -l help -d 'Print help'

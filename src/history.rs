@@ -228,6 +228,9 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
+    /// The outcome of a reclaim before which somebody else may have held the key.
+    pub(crate) const UNPROVEN: &str = "unproven";
+
     /// An entry about `claim`, without durations.
     pub fn about(event: LogEvent, claim: &Entry) -> Self {
         let id = Some(claim.id);
@@ -389,7 +392,7 @@ impl LogEntry {
 
     /// Whether a claim was restored although somebody else may have held the key meanwhile.
     pub(crate) fn is_unproven(&self) -> bool {
-        self.event == LogEvent::Restored && self.outcome.as_deref() == Some("unproven")
+        self.event == LogEvent::Restored && self.outcome.as_deref() == Some(Self::UNPROVEN)
     }
 
     /// Compact JSON, without the fields that are not set.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::claim::{ClaimOptions, Limit};
 use crate::exit::{Error, ExitKind};
 use crate::store::etcd::EtcdUrl;
+use crate::store::postgres::PostgresUrl;
 use crate::store::redis::Deployment;
 use crate::store::{Access, Backend, BackendUrl, LogKind, Requirement, consul, local, quorum, redis, zk};
 
@@ -33,6 +34,7 @@ const STORES: &[(&[&str], Parse)] = &[
     }),
     (&["redis+cluster://", "valkey+cluster://"], |rest| Deployment::parse_cluster(rest, false).map(Url::new)),
     (&["rediss+cluster://", "valkeys+cluster://"], |rest| Deployment::parse_cluster(rest, true).map(Url::new)),
+    (&["postgres://", "postgresql://"], |rest| PostgresUrl::parse(rest).map(Url::new)),
     (&["etcd://"], |rest| EtcdUrl::parse(rest, false).map(Url::new)),
     (&["etcds://"], |rest| EtcdUrl::parse(rest, true).map(Url::new)),
     (&["etcd:"], |rest| EtcdUrl::parse_bare(only_query(rest)?, false).map(Url::new)),
@@ -42,7 +44,8 @@ const STORES: &[(&[&str], Parse)] = &[
     (&["unix://", "redis+unix://", "valkey+unix://"], |rest| redis::RedisUrl::parse_unix(rest).map(Url::new)),
 ];
 
-const FORMS: &str = "write local:, redis://host:6379, unix:///path, etcd://host, zk://host or consul://host";
+const FORMS: &str =
+    "write local:, redis://host:6379, unix:///path, postgres://host/db, etcd://host, zk://host or consul://host";
 
 /// The URL of any store.
 #[derive(Clone, Debug)]
@@ -198,7 +201,8 @@ pub(crate) fn check_options(store: &dyn Backend, options: ClaimOptions) -> Resul
     } else {
         "keeps no order among waiters"
     };
-    let advice = format!("omit {option}, or use a local store, {others}one Redis server, Sentinel or Cluster");
+    let advice =
+        format!("omit {option}, or use a local store, PostgreSQL, {others}one Redis server, Sentinel or Cluster");
     Err(ExitKind::Config.error(format!("{}: this store {why}; {advice}", store.name())))
 }
 

@@ -6,7 +6,7 @@
 //! Each store has a folder, with the same file for the same role: `url` parses its URL, `client` talks to the server,
 //! `layout` says what is stored, `ops` acquires, renews and releases, `wait` wakes waiters, `inspect` reads the status
 //! of keys, `history` reads their past, `once` keeps the records of `--once`, and `doctor` checks the deployment.
-//! etcd, ZooKeeper and Consul share their log and `--once`, which `records` keeps.
+//! PostgreSQL, etcd, ZooKeeper and Consul share their log and `--once`, which `records` keeps.
 
 mod access;
 mod backend;
@@ -21,6 +21,7 @@ pub(crate) mod glob;
 pub mod local;
 mod own_client;
 mod policy;
+pub(crate) mod postgres;
 pub mod quorum;
 pub(crate) mod records;
 pub mod redis;

@@ -25,7 +25,7 @@ run() {
 
 run_everything() {
     case $name in
-    etcd | zk | consul)
+    etcd | zk | consul | postgres*)
         run cli "$ANY_STORE" $CROWD
         run cli "^redis::.*$CROWD"
         ;;
@@ -65,11 +65,11 @@ export RLOCK_TEST_BINARY=$bin/rlock
 
 logs=${CARGO_TARGET_DIR:-target}/deployments
 mkdir -p "$logs"
-(($# > 0)) || set -- unix tls sentinel cluster quorum3 quorum5 group etcd zk consul
+(($# > 0)) || set -- unix tls sentinel cluster quorum3 quorum5 group etcd zk consul postgres postgres_pooled
 failed=()
 for name; do
     case $name in
-    tcp | unix | tls | sentinel | cluster | quorum[35] | etcd | zk | consul) half=redis ;;
+    tcp | unix | tls | sentinel | cluster | quorum[35] | etcd | zk | consul | postgres | postgres_pooled) half=redis ;;
     local | group) half=local ;;
     *) die "no deployment is called '$name'" ;;
     esac

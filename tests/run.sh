@@ -67,6 +67,7 @@ need_everything() {
     need tmux tmux
     need zsh zsh
     need /usr/lib/python3/dist-packages/kazoo python3-kazoo
+    need /usr/sbin/pgbouncer pgbouncer
     need /usr/sbin/sshd openssh-server
     need /usr/share/java/curator-recipes.jar libcurator-recipes-java
     need /usr/share/java/zookeeper.jar libzookeeper-java
@@ -134,7 +135,7 @@ run_long_scripts() {
     for store in etcd zk consul; do
         RLOCK_ENSEMBLE=$store RLOCK_SECONDS=600 RLOCK_LANES=2 step "chaos $store" cargo_test chaos --include-ignored whatever
     done
-    for script in deployments servers upgrades etcd zookeeper consul static aarch64; do
+    for script in deployments servers upgrades etcd zookeeper consul postgres static aarch64; do
         step "$script.sh" "tests/$script.sh"
     done
 }

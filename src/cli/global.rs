@@ -17,14 +17,17 @@ use clap::{ArgAction, Args, ValueHint};
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// The store: a redis://, etcd://, zk://, consul:// or local: URL [default: local:]
+    /// The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]
     ///
     /// Redis and Valkey are redis[s]://[USER@]HOST[:PORT][/DB] or unix:///PATH[?db=N&user=USER]. Redis Sentinel is
     /// redis[s]+sentinel://[USER@]HOST,HOST,HOST/SERVICE[/DB], and Redis Cluster is
     /// redis[s]+cluster://[USER@]HOST,HOST; see rlock-redis(7), rlock-redis-failover(7) and rlock-redis-hosted(7).
     ///
+    /// PostgreSQL is postgres://[USER@]HOST[:PORT]/DATABASE, with the parameters and variables of psql; see
+    /// rlock-postgres(7).
+    ///
     /// etcd is etcd[s]://HOST,HOST,HOST, ZooKeeper is zk[s]://HOST,HOST,HOST[/CHROOT], and Consul is consul[s]://HOST;
-    /// see rlock-etcd(7), rlock-zookeeper(7) and rlock-consul(7). In every scheme, the s means TLS. A bare etcd: or
+    /// see rlock-etcd(7), rlock-zookeeper(7) and rlock-consul(7). In these schemes, the s means TLS. A bare etcd: or
     /// consul: takes the address from ETCDCTL_ENDPOINTS or CONSUL_HTTP_ADDR. The variables that etcdctl and consul have
     /// for logins and TLS serve where rlock has no setting of its own, unless that address is another store's.
     ///
@@ -68,7 +71,7 @@ pub struct Global {
     /// file that cannot be read within this time (at least 2s) is exit 78.
     #[arg(long, global = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub store_timeout: Option<String>,
-    /// How long a Redis server that has just started or been promoted grants nothing new [default: 3s]
+    /// How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]
     ///
     /// The server may have lost locks, and their holders get this long to reclaim them. The time counts against
     /// --store-timeout, not --wait. From 0 to 24h; with the longest ttl in use, even a holder that cannot reach the

@@ -12,7 +12,7 @@ use crate::text::quoted;
 /// The man pages of section 7.
 const TOPICS: &str = "\
     ci configuration consul cron etcd exit-codes fencing guarantees hosts input install local locks migrating \
-    monitoring once pausing queues redis redis-failover redis-hosted redis-quorum redis-recovery remote scripts \
+    monitoring once pausing postgres queues redis redis-failover redis-hosted redis-quorum redis-recovery remote scripts \
     steps stores troubleshooting upgrading zookeeper";
 
 /// The short subcommand one typo away from the first word. clap's own similarity measure is too strict for these.

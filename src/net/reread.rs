@@ -41,7 +41,7 @@ impl<T: Clone + Send + 'static> Rereader<T> {
 
     /// The result of `load`, or the last good one if that takes long. The error is `InvalidInput` or
     /// `QuotaExceeded` if `load` fails and `TimedOut` at `deadline`, or carries a cancel. `what` names the files.
-    pub(super) fn read(
+    pub(crate) fn read(
         &mut self,
         what: &str,
         deadline: BootInstant,

@@ -63,6 +63,11 @@ impl Stream {
         self.tls.as_ref()?.borrow().failure.clone()
     }
 
+    /// The server's certificate, if the connection is encrypted.
+    pub(crate) fn certificate(&self) -> Option<Vec<u8>> {
+        self.tls.as_ref()?.borrow().certificate()
+    }
+
     /// The peer's address; `None` on a unix socket.
     pub(crate) fn peer(&self) -> Option<IpAddr> {
         Some(self.socket.peer_addr().ok()?.as_socket()?.ip().to_canonical())

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use super::Options;
-use super::PAUSE_MEMBER;
 use super::StoreError::{self, Cancelled, Config, HostExhausted, Refused, Unavailable};
-use crate::claim::Entry;
+use super::{Foreign, Options, PAUSE_MEMBER};
+use crate::claim::{AcquireResult, Entry, Op, OpResult, ReleaseResult, RenewResult, RevokeResult};
+use crate::clock::ms;
+use crate::exit::{Error, ExitKind};
 use crate::history::{LogEntry, LogEvent, RunResult};
 use crate::net::stream::Abort;
 use crate::net::tls::TlsFailure;
@@ -50,6 +51,37 @@ pub(super) fn file_error(error: &io::Error, has_answered: bool) -> StoreError {
     }
 }
 
+/// The result of `op` on a key that a `newer` rlock holds. Nothing can be written, so there is no queue: every waiter
+/// polls as if it were the first.
+pub(super) fn result_beside(newer: &Foreign, op: &Op) -> OpResult {
+    let lapse_ms = newer.left.map(ms);
+    let holders = Vec::new();
+    match op {
+        Op::Ask(request) if request.wait => {
+            OpResult::Ask(AcquireResult::Waiting { position: 1, lapse_ms, count: 0, holders })
+        }
+        Op::Ask(_) => OpResult::Ask(AcquireResult::Busy { count: 0, holders }),
+        Op::Renew(_) | Op::Finish { .. } => OpResult::Renew(RenewResult::Gone),
+        Op::Drop { .. } => OpResult::Drop(ReleaseResult::Unknown),
+        Op::Condemn { .. } => OpResult::Condemn(RevokeResult::Unknown),
+    }
+}
+
+/// The error for a request that is put off while `left` of the grace remains.
+pub(super) fn in_grace(name: &impl Display, left: Duration) -> StoreError {
+    let why = "has just started, been promoted or lost data, so holders get to reclaim their locks first";
+    let hint = "--recovery-grace, which must fit in --store-timeout";
+    Unavailable(format!("{name} {why}, for another {} ({hint})", text::short(left)))
+}
+
+/// Refuses a name after `doctor --acl --for` that is not `known`.
+pub(super) fn check_subcommands(subcommands: &[String], known: &[&str]) -> Result<(), Error> {
+    let Some(unknown) = subcommands.iter().find(|name| !known.contains(&name.as_str())) else { return Ok(()) };
+    let unknown = text::shown(unknown, 40);
+    let known = known.join(",");
+    Err(ExitKind::Usage.error(format!("--for `{unknown}` is not a subcommand that uses a store; give any of {known}")))
+}
+
 /// For the end of the message about a missing login: which settings were left out.
 pub(super) fn login_hint(options: &Options) -> String {
     options.login_hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default()
@@ -67,8 +99,12 @@ pub(super) fn may_pause(record: &str) -> bool {
 
 /// Whether the holder's lease has expired by `now_ms`, and its owner cannot be paused any more.
 pub(super) fn is_lost(held: &Entry, now_ms: u64) -> bool {
+    lost_at_ms(held) <= now_ms
+}
+
+pub(super) fn lost_at_ms(held: &Entry) -> u64 {
     let pause_ms = member(&held.record, PAUSE_MEMBER).and_then(|ms| ms.as_u64()).unwrap_or(0);
-    held.until_ms.saturating_add(pause_ms) <= now_ms
+    held.until_ms.saturating_add(pause_ms)
 }
 
 /// The log entry for the expiry of a holder's lease.

@@ -1,4 +1,4 @@
-//! The log, `--once` and `--supersede` for stores that run no logic of rlock's: etcd, ZooKeeper and Consul.
+//! The log, `--once` and `--supersede` for stores that run no logic of rlock's: PostgreSQL, etcd, ZooKeeper and Consul.
 //!
 //! Such a store only reads, writes and lists *records*: small values with a version. They lie under a root of their own,
 //! where no other client takes them for a lock or for its data. [`Recorded`] wraps the store, and does the rest.
@@ -18,7 +18,8 @@ mod writer;
 
 pub(crate) use self::name::RecordName;
 pub(crate) use self::recorded::Recorded;
-use super::{ClaimOutcome, Locking, PastClaim, Query, StoreResult, Visit};
+use super::{ClaimOutcome, Locking, Obstacle, PastClaim, Query, Recovers, StoreResult, Visit};
+use crate::claim::Entry;
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
 
@@ -83,6 +84,11 @@ pub(crate) trait RecordStore: Locking {
         self.commit(&[Change::put(name.clone(), NO_VERSION, Vec::new())], deadline).map(drop)
     }
 
+    /// Fails unless the server is still in charge, in a store whose reads do not show that.
+    fn confirm(&mut self, _deadline: BootInstant) -> StoreResult<()> {
+        Ok(())
+    }
+
     /// The clock of the server that has answered.
     fn clock(&self) -> ServerClock;
 
@@ -97,6 +103,20 @@ pub(crate) trait RecordStore: Locking {
 
     /// The record's name in the store, for messages.
     fn record_path(&self, name: &RecordName) -> String;
+
+    /// Those of a store that supersedes by itself, or recovers.
+    fn obstacles(&mut self, _key: &Key, _deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
+        Ok(Vec::new())
+    }
+
+    /// The holders that the last operation has found expired, in a store that tells.
+    fn take_losses(&mut self) -> Vec<Entry> {
+        Vec::new()
+    }
+
+    fn recovers(&mut self) -> Option<&mut dyn Recovers> {
+        None
+    }
 
     /// As [`BackendUrl::canonical`](super::BackendUrl::canonical).
     fn canonical(&self, _key: &Key) -> Option<Key> {

@@ -67,7 +67,7 @@ pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
 
     /// The server's command that grants what `subcommands` (all, if empty) need on the keys that match the glob.
     fn acl(&self, _pattern: &str, _subcommands: &[String], _options: &Options) -> Result<String, Error> {
-        Err(ExitKind::Config.error(format!("{self} has no ACL that rlock prints; name a Redis server with --url")))
+        Err(ExitKind::Config.error(format!("{self} has no ACL that rlock prints; name Redis or PostgreSQL with --url")))
     }
 
     /// A shell command that deletes a foreign key which rlock will not remove.

@@ -3,6 +3,7 @@
 //! The commands and this harness append to one journal. `RLOCK_WORLDS` sets the number of worlds for each store, and
 //! `RLOCK_TEST_BINARY` lets an earlier release show that it breaks the laws.
 
+mod crashes;
 mod deployments;
 mod evidence;
 pub(crate) mod partitions;
@@ -19,6 +20,8 @@ use kit::{Clocks, Cmd, Done, Fate, Fixture, Proxy, Random, Running, TestStore};
 use nix::sys::signal::Signal;
 use rlock::clock::{BootInstant, ms, wall_ms};
 use rlock::report::Owner;
+
+pub(crate) use self::crashes::CrashingPostgres;
 
 const DAY_MS: u64 = 86_400_000;
 /// Enough for a busy machine, since a run without a fault must not lose its lease.
@@ -111,7 +114,9 @@ impl<P: TestStore> World<P> {
             let next = processes.len() + ends.len();
             processes
                 .extend(plan.get(next).filter(|job| job.at_ms <= now_ms).map(|job| self.launch(next, job, now_ms)));
-            let waiters = KEYS.iter().flat_map(|key| self.fixture.inspect(key).queue);
+            let waiters = KEYS
+                .iter()
+                .flat_map(|key| kit::until("the store answers", || self.fixture.try_inspect(key).ok()).queue);
             let labels: Vec<_> = waiters.filter_map(|waiter| Owner::from_members(&waiter.record).label).collect();
             for process in &mut processes {
                 if !process.is_queued && labels.contains(&process.index.to_string()) {

@@ -144,6 +144,7 @@ fn main() -> ExitCode {
         ignored("slow: takes 30 s", "the_right_job_runs_on_a_cluster", jobs::hold_on::<kit::Cluster>),
         ignored("slow: takes 30 s", "the_right_job_runs_on_a_quorum", jobs::hold_on::<kit::Quorum<3>>),
         ignored("needs etcd", "the_right_job_runs_on_etcd", jobs::hold_on::<kit::Etcd>),
+        ignored("needs PostgreSQL", "the_right_job_runs_on_postgres", jobs::hold_on::<kit::Postgres>),
         ignored("needs ZooKeeper", "the_right_job_runs_on_zk", jobs::hold_on::<kit::ZooKeeper>),
         ignored("needs Consul", "the_right_job_runs_on_consul", jobs::hold_on::<kit::ConsulPrefix>),
         ignored("needs root", "partitions_of_sentinel_break_nothing", || partitions::hold_on(Kind::Sentinel)),
@@ -152,6 +153,14 @@ fn main() -> ExitCode {
             partitions::hold_on(Kind::Quorum);
         }),
         ignored("long: takes a minute", "long_partitions_of_etcd_break_nothing", || partitions::hold_on(Kind::Etcd)),
+        ignored("long: takes a minute", "long_partitions_of_postgres_break_nothing", || {
+            partitions::hold_on(Kind::Postgres)
+        }),
+        ignored(
+            "long: takes a minute",
+            "long_the_right_job_runs_while_postgres_crashes",
+            jobs::hold_on::<jobs::CrashingPostgres>,
+        ),
         ignored("long: takes a minute", "long_partitions_of_zk_break_nothing", || partitions::hold_on(Kind::Zk)),
         ignored("long: takes a minute", "long_partitions_of_consul_break_nothing", || {
             partitions::hold_on(Kind::Consul);

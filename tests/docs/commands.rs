@@ -35,6 +35,7 @@ const NOT_RUN: &[(&str, &[&str])] = &[
     ("docs/redis.md", &["Commands by subcommand"]),
     // tests/static.sh, tests/deb.sh and tests/store do the same with commands of their own.
     ("docs/install.md", &["Static binary", "Debian package"]),
+    ("docs/postgres.md", &["PostgreSQL", "Rights"]),
     ("docs/etcd.md", &["Permissions"]),
     ("docs/consul.md", &["Sessions and the lock delay", "Access"]),
     // Run by no test.

@@ -8,10 +8,11 @@ use crate::{assert_current, read};
 pub(crate) const STORES_PAGE: &str = "docs/stores.md";
 
 /// Opening a store makes no connection.
-const STORES: [(&str, &str); 6] = [
+const STORES: [(&str, &str); 7] = [
     ("local", "local:/unused"),
     ("Redis", "redis://a"),
     ("quorum", "redis://a redis://b redis://c"),
+    ("PostgreSQL", "postgres://a@a"),
     ("etcd", "etcd://a"),
     ("ZooKeeper", "zk://a"),
     ("Consul", "consul://a"),
@@ -42,7 +43,7 @@ pub(crate) fn stores_page() -> String {
     let (before, rest) = page.split_once(begin).expect(begin);
     let (_, after) = rest.split_once(end).expect(end);
     let columns = STORES.map(|(_, url)| column(kit::open(url).0.as_ref()));
-    let row = |name: &str, cells: [&str; 6]| format!("| {name} | {} |\n", cells.join(" | "));
+    let row = |name: &str, cells: [&str; STORES.len()]| format!("| {name} | {} |\n", cells.join(" | "));
     let mut table = row("feature", STORES.map(|(name, _)| name)) + &"|---".repeat(STORES.len() + 1) + "|\n";
     for (at, (name, _)) in columns[0].iter().enumerate() {
         table += &row(name, columns.each_ref().map(|column| column[at].1.as_str()));

@@ -66,6 +66,8 @@ impl Deployment {
             "cluster" => Self::Cluster(Cluster::start()),
             "etcd" => Self::Other(Box::new(crate::Etcd::start())),
             "zk" => Self::Other(Box::new(crate::ZooKeeper::start())),
+            "postgres" => Self::Other(Box::new(<crate::Postgres>::start())),
+            "postgres_pooled" => Self::Other(Box::new(crate::Postgres::<true>::start())),
             "quorum3" => Self::Three(Box::new(Quorum::start())),
             "quorum5" => Self::Five(Box::new(Quorum::start())),
             "consul" => Self::Other(Box::new(crate::ConsulPrefix::alone())),
@@ -189,6 +191,9 @@ impl Fixture<Redis> {
     pub fn alone() -> Self {
         match std::env::var("RLOCK_DEPLOYMENT").as_deref() {
             Ok("zk") => Self::at(Redis::new(Deployment::Other(Box::new(crate::ZooKeeper::alone())))),
+            Ok("postgres" | "postgres_pooled") => {
+                Self::at(Redis::new(Deployment::Other(Box::new(crate::PgServer::start()))))
+            }
             _ => Self::new(),
         }
     }
@@ -200,7 +205,7 @@ impl Fixture<Redis> {
 
     fn signal_other(&self, signal: Signal) {
         if let Deployment::Other(place) = &self.store.deployment {
-            crate::send(&place.any_server(), signal);
+            crate::signal_family(&place.any_server(), signal);
         }
     }
 
@@ -224,6 +229,7 @@ impl Fixture<Redis> {
         if let Deployment::Other(place) = &self.store.deployment {
             crate::freeze_server(&place.any_server());
         }
+        self.signal_other(Signal::SIGSTOP);
     }
 
     pub fn thaw(&self) {

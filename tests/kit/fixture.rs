@@ -15,7 +15,7 @@ use rlock::claim::{Entry, Limit};
 use rlock::clock::BootInstant;
 use rlock::key::Key;
 use rlock::report::Owner;
-use rlock::store::{Capabilities, KeyStatus, OptionSupport, Requirement, SearchEvent, Store};
+use rlock::store::{Capabilities, KeyStatus, OptionSupport, Requirement, SearchEvent, Store, StoreResult};
 use serde_json::Value;
 
 use crate::{Cmd, PATIENCE, Running, binary, json_lines, open, rlock, until};
@@ -248,7 +248,11 @@ impl<P: TestStore> Fixture<P> {
 
     /// The state of `key` in the store.
     pub fn inspect(&self, key: &str) -> KeyStatus {
-        self.client.borrow_mut().look(&Key::parse(key).unwrap(), BootInstant::now() + PATIENCE).unwrap()
+        self.try_inspect(key).unwrap()
+    }
+
+    pub fn try_inspect(&self, key: &str) -> StoreResult<KeyStatus> {
+        self.client.borrow_mut().look(&Key::parse(key).unwrap(), BootInstant::now() + PATIENCE)
     }
 
     /// The keys that somebody holds or waits for.

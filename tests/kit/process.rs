@@ -61,7 +61,7 @@ pub fn rlock<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Cmd {
         command.env_remove(name);
     }
     for (name, _) in std::env::vars_os() {
-        if ["ETCDCTL_", "CONSUL_"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
+        if ["ETCDCTL_", "CONSUL_", "PG", "DATABASE_URL"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
             command.env_remove(name);
         }
     }
@@ -401,6 +401,16 @@ pub fn freeze_server(pid: &str) {
         let mut threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the server exists").flatten();
         threads.all(|thread| matches!(state(&thread.file_name().to_string_lossy()), None | Some('T' | 'Z')))
     });
+}
+
+/// Signals a server and its children, any of which may have ended.
+pub fn signal_family(pid: &str, signal: Signal) {
+    let before = children(pid);
+    let send = |pid: &str| nix::sys::signal::kill(Pid::from_raw(pid.parse().unwrap()), signal);
+    let _ = send(pid);
+    for child in before.into_iter().chain(children(pid)) {
+        let _ = send(&child);
+    }
 }
 
 /// The pids of the direct children of a process.

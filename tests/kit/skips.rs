@@ -6,6 +6,7 @@ use std::io::{self, Write as _};
 /// and the local store must meet all.
 const MAY_LACK: &[(&str, &[&str])] = &[
     ("quorum", &["ordered", "has_permits", "Limits::Any", "takes(kind)", "options()"]),
+    ("postgres", &["speaks_redis"]),
     ("etcd", &["grant_window", "remembers", "speaks_redis", "options().slots", "options().next"]),
     (
         "zk",

@@ -1,6 +1,6 @@
-//! The stores. `suite` runs on every store, and `local`, `etcd`, `zk` and `consul` on the store of that name.
-//! `crowds`, `neighbours` and `records` run on the last three. The other modules are about Redis, and some about the
-//! local store too.
+//! The stores. `suite` runs on every store, and `local`, `postgres`, `etcd`, `zk` and `consul` on the store of that
+//! name. `records` runs on the last four, and `crowds` and `neighbours` on the last three. The other modules are about
+//! Redis, and some about the local store too.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -17,6 +17,7 @@ mod lua_parity;
 mod neighbours;
 mod once;
 mod other_client;
+mod postgres;
 mod quorum;
 mod records;
 mod recovery;

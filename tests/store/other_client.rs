@@ -1,9 +1,9 @@
-//! etcd, ZooKeeper and Consul as another application uses them.
+//! PostgreSQL, etcd, ZooKeeper and Consul as another application uses them.
 
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use kit::{ConsulPrefix, Etcd, TestStore, ZooKeeper};
+use kit::{ConsulPrefix, Etcd, PgServer, TestStore, ZooKeeper};
 use rlock::net::http::{HttpClient, HttpRequest};
 use rlock::store::Cancel;
 use serde_json::json;
@@ -122,5 +122,31 @@ impl OtherClient for ConsulPrefix {
         let all = self.agent.call("GET", &format!("kv/{}/?recurse", self.prefix), "");
         let path = |pair: &serde_json::Value| pair["Key"].as_str().unwrap()[self.prefix.len() + 1..].to_owned();
         all.as_array().into_iter().flatten().map(|pair| (path(pair), decoded(&pair["Value"]))).collect()
+    }
+}
+
+impl OtherClient for PgServer {
+    const RECORDS: &str = "";
+
+    fn write(&self, items: &[Item]) {
+        self.create_many(&items.iter().map(|(path, value, _)| (path.clone(), value.clone())).collect::<Vec<_>>());
+    }
+
+    fn create_many(&self, items: &[(String, String)]) {
+        let tables = kit::rlock(["doctor", "--url", &self.url(), "--acl"]).done().code(0).stdout;
+        let insert = format!(
+            "INSERT INTO rlock.rlock_records (name, version, value) \
+             SELECT item->>0, 2, convert_to(item->>1, 'UTF8') FROM json_array_elements($${}$$) item \
+             ON CONFLICT (name) DO UPDATE SET version = 2, value = excluded.value",
+            json!(items)
+        );
+        let file = self.dir.path().join("items.sql");
+        std::fs::write(&file, tables + &insert).unwrap();
+        self.psql("app", &format!("\\i {}", file.display())).done().is(0, "");
+    }
+
+    fn read(&self) -> BTreeMap<String, String> {
+        let all = "SELECT coalesce(json_object_agg(name, convert_from(value, 'UTF8')), '{}') FROM rlock.rlock_records";
+        serde_json::from_slice(&self.psql("app", all).0.output().unwrap().stdout).unwrap()
     }
 }

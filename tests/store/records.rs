@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::once::{offer, record};
 use crate::other_client::OtherClient;
 
-on_consensus_stores!(
+on_record_stores!(
     a_queue_and_a_crowd_of_skips_are_counted_exactly
     a_holder_that_has_waited_is_logged_while_it_runs
     a_reason_without_the_log_gets_a_warning

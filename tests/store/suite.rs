@@ -46,6 +46,8 @@ suite!(local, kit::Directory);
 suite!(zk, kit::ZooKeeper, ignore = "needs ZooKeeper");
 suite!(redis, kit::Redis);
 suite!(etcd, kit::Etcd, ignore = "needs etcd");
+suite!(postgres, kit::Postgres, ignore = "needs PostgreSQL");
+suite!(postgres_pooled, kit::Postgres<true>, ignore = "needs PgBouncer");
 suite!(sentinel, kit::Sentinel);
 suite!(cluster, kit::Cluster);
 suite!(quorum_of_3, kit::Quorum<3>);

@@ -160,3 +160,11 @@ macro_rules! on_consensus_stores {
         )*}
     };
 }
+
+/// The same for PostgreSQL too.
+macro_rules! on_record_stores {
+    ($($test:ident)*) => {
+        on_consensus_stores!($($test)*);
+        on_consensus_stores!(@each postgres, kit::PgServer, "needs PostgreSQL"; $($test)*);
+    };
+}

@@ -12,6 +12,9 @@ pub(crate) struct TlsChecks {
     pub(crate) server_name: Option<String>,
     /// Whether any certificate is accepted; `None` if nothing says.
     pub(crate) is_insecure: Option<bool>,
+    /// Whether a trusted issuer is enough.
+    pub(crate) accepts_any_name: bool,
+    pub(crate) needs_tls13: bool,
     /// Further names to accept: for a server that another has announced, those in the URL.
     pub(crate) aliases: Vec<String>,
     /// For the message if either side refuses the other: which settings were left out, and why.
@@ -48,8 +51,8 @@ impl TlsChecks {
         Self {
             server_name: self.server_name.clone().or(defaults.server_name.clone()),
             is_insecure: self.is_insecure.or(defaults.is_insecure),
-            aliases: self.aliases.clone(),
             left_out: defaults.left_out.clone(),
+            ..self.clone()
         }
     }
 

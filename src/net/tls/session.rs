@@ -28,6 +28,10 @@ impl TlsSession {
         self.connection.is_handshaking()
     }
 
+    pub(crate) fn certificate(&self) -> Option<Vec<u8>> {
+        Some(self.connection.peer_certificates()?.first()?.to_vec())
+    }
+
     /// Encrypts some of `bytes` for [`Self::send`], and returns how many.
     pub(crate) fn encrypt(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.connection.writer().write(bytes)

@@ -29,6 +29,7 @@ pub(super) struct Verifier {
     pub(super) trusted: Option<Arc<Trusted>>,
     /// The names that are accepted beside the one that is asked for.
     pub(super) names: Vec<ServerName<'static>>,
+    pub(super) accepts_any_name: bool,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -43,7 +44,7 @@ impl Verifier {
         let leaf = ParsedCertificate::try_from(leaf)?;
         verify_server_cert_signed_by_trust_anchor(&leaf, roots, intermediates, now, self.algorithms.all)?;
         let has_other_name = self.names.iter().any(|other| verify_server_name(&leaf, other).is_ok());
-        if has_other_name { Ok(()) } else { verify_server_name(&leaf, name) }
+        if has_other_name || self.accepts_any_name { Ok(()) } else { verify_server_name(&leaf, name) }
     }
 }
 

@@ -19,7 +19,7 @@ use crate::claim::{
 use crate::clock::{self, BootInstant};
 use crate::history::{LogEntry, RunResult};
 use crate::key::Key;
-use crate::store::{Foreign, OpRequest, StoreResult};
+use crate::store::{Foreign, OpRequest, StoreResult, policy};
 
 /// One release in this many, chosen by its random claim id, also cleans up the store.
 const SWEEP_EVERY: u128 = 256;
@@ -126,7 +126,7 @@ impl Local {
         note: Option<&LogEntry>,
         claim: &mut ClaimState,
     ) -> OpResult {
-        let result = newer.result_of(op);
+        let result = policy::result_beside(&newer.foreign, op);
         self.log(key_dir, key, history::entries(op, &result, note, &[], 0));
         fifos.remove((claim.fifo.is_some() && ends_claim(op, &result)).then(|| op.id()));
         claim.forget_position();

@@ -3,7 +3,7 @@
 //! A run only appends [`Item`]s, each a record of its own, so it neither reads the log nor meets other writers. Readers
 //! add the items to the [`Head`], in the order of their creation. Now and then a run stores that result in their place.
 //!
-//! The store does not report an expiry. Instead a run logs its end before it releases the key, so one that is still open
+//! A store need not report an expiry. A run logs its end before it releases the key, so one that is still open
 //! in the log but no longer holds was lost.
 
 mod item;
@@ -78,7 +78,8 @@ impl Head {
         let id =
             item.release.map(|release| release.id).or(note.filter(|note| !note.is_step()).and_then(|note| note.id));
         let run = id.and_then(|id| self.take_open(id, item.at_ms(), old));
-        if let Some(note) = note {
+        // A reported loss may have been inferred already, or be that of a claim whose command never began.
+        if let Some(note) = note.filter(|note| note.event != LogEvent::Lost || run.is_some()) {
             self.count_run(note.clone(), run.is_some());
         }
         if let Some((OpenRun { grant, .. }, Release { at_ms, kept_ms, .. })) = run.zip(item.release) {
@@ -129,6 +130,7 @@ impl Head {
         }
         self.missing.remove(&id);
         self.open.insert(id, run.clone());
+        self.totals.unproven_reclaims = self.totals.unproven_reclaims.saturating_add(run.grant.is_unproven().into());
         self.push(run.grant.clone());
     }
 

@@ -35,6 +35,7 @@ pub(super) fn find(
 ) -> StoreResult<Option<JobRecord>> {
     let name = name_of(store, key, id);
     envelope::check_memory(envelope::WORKING_MEMORY)?;
+    store.confirm(deadline)?;
     let (_, records): (_, Vec<JobRecord>) = read(store, &name, deadline)?;
     Ok(records.into_iter().find(|record| record.id == id))
 }
@@ -51,7 +52,7 @@ pub(super) fn offer(
     loop {
         let (part, mut records): (_, Vec<JobRecord>) = read(store, &name, deadline)?;
         if let Some(stored) = records.iter().find(|stored| stored.id == offer.id && !offer.replaces(stored)) {
-            return Ok(stored.clone());
+            return store.confirm(deadline).map(|()| stored.clone());
         }
         let now = Now::of(store, deadline)?;
         let record = offer.dated(time::now_ms(store));

@@ -24,8 +24,8 @@ use crate::once::JobRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Intent, Liveness, Locking, LogKind,
-    Obstacle, OpRequest, OptionSupport, Options, Outcome, PastClaim, Query, Records, Recovers, Scope, StoreError,
-    StoreResult, Visit, Voter,
+    Obstacle, OpRequest, OptionSupport, Options, Outcome, PastClaim, Query, Records, Recovers, Recovery, Scope,
+    StoreError, StoreResult, Visit, Voter, policy,
 };
 use crate::timing;
 
@@ -91,10 +91,14 @@ impl<S: RecordStore> Recorded<S> {
         Self { store, retention: options.log, claims: HashMap::new(), arrivals: HashMap::new() }
     }
 
+    fn store_supersedes(&self) -> bool {
+        self.store.features().options.supersede
+    }
+
     /// Sends an acquire request, and ends it as gone if the claim is superseded. Its owner then releases it.
     fn contend(&mut self, request: OpRequest<'_>, acquire: &AcquireRequest, deadline: BootInstant) -> Outcome {
         let options = ClaimOptions::of(&acquire.record);
-        if !options.supersede {
+        if !options.supersede || self.store_supersedes() {
             return self.store.apply(request, deadline);
         }
         let arrival = self.arrivals.entry(acquire.id).or_default();
@@ -158,6 +162,16 @@ impl<S: RecordStore> Recorded<S> {
         })
     }
 
+    /// Best effort. Readers infer any other loss, but not its time.
+    fn log_losses(&mut self, key: &Key, deadline: BootInstant) {
+        let deadline = BootInstant::now() + deadline.left() / 2;
+        for held in self.store.take_losses() {
+            let mut writer = LogWriter::new(key, self.retention);
+            writer.unlogged.note = Some(policy::loss(&held));
+            writer.flush(&mut self.store, deadline);
+        }
+    }
+
     fn is_holding(&self) -> bool {
         self.claims.values().any(|claim| claim.is_granted)
     }
@@ -191,6 +205,7 @@ impl<S: RecordStore> Recorded<S> {
         let key = request.key;
         let mut claim = self.take_claim(key, acquire.id);
         let outcome = self.contend(request, acquire, deadline);
+        self.log_losses(key, deadline);
         let now_ms = time::now_ms(&self.store);
         match outcome.result {
             Ok(OpResult::Ask(AcquireResult::Granted { number: token, left_ms })) if !claim.is_granted => {
@@ -220,10 +235,12 @@ impl<S: RecordStore> Recorded<S> {
 
     fn renew(&mut self, request: OpRequest<'_>, renew: &RenewRequest, deadline: BootInstant) -> Outcome {
         let outcome = self.store.apply(request, deadline);
+        self.log_losses(request.key, deadline);
         if let Ok(OpResult::Renew(RenewResult::Renewed { left_ms, restored: true })) = outcome.result {
             let mut claim = self.take_claim(request.key, renew.id);
             let entry = entry(LogEvent::Restored, renew.id, renew.limit, renew.number, &renew.record);
-            claim.grant(entry, left_ms, time::now_ms(&self.store));
+            let unproven = (outcome.recovery == Some(Recovery::UnprovenReclaim)).then(|| LogEntry::UNPROVEN.into());
+            claim.grant(LogEntry { outcome: unproven, ..entry }, left_ms, time::now_ms(&self.store));
             self.claims.insert((request.key.clone(), renew.id), claim);
         }
         outcome
@@ -240,6 +257,7 @@ impl<S: RecordStore> Recorded<S> {
             claim.flush_ahead(&mut self.store, BootInstant::now() + deadline.left() / 2);
         }
         let mut outcome = self.store.apply(request, deadline);
+        self.log_losses(key, deadline);
         // Otherwise only now, since the reply may be the first to show the store's time.
         claim.end(request, false, time::now_ms(&self.store));
         match &outcome.result {
@@ -279,7 +297,9 @@ impl<S: RecordStore> Locking for Recorded<S> {
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
         match request.op {
             Op::Ask(acquire) if self.retention.entries == 0 => self.contend(request, acquire, deadline),
-            Op::Renew(renew) if renew.is_announcement() => self.announce(request, &renew.record, deadline),
+            Op::Renew(renew) if renew.is_announcement() && !self.store_supersedes() => {
+                self.announce(request, &renew.record, deadline)
+            }
             _ if self.retention.entries == 0 => self.store.apply(request, deadline),
             Op::Ask(acquire) => self.acquire(request, acquire, deadline),
             Op::Renew(renew) => self.renew(request, renew, deadline),
@@ -363,8 +383,8 @@ impl<S: RecordStore> Backend for Recorded<S> {
     }
 
     fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
-        if !self.features().options.supersede {
-            return Ok(Vec::new());
+        if !self.features().options.supersede || self.store_supersedes() {
+            return self.store.obstacles(key, deadline);
         }
         supersede::highest_build(&mut self.store, key, deadline).map(Vec::from_iter)
     }
@@ -378,7 +398,7 @@ impl<S: RecordStore> Backend for Recorded<S> {
     }
 
     fn recovers(&mut self) -> Option<&mut dyn Recovers> {
-        None
+        self.store.recovers()
     }
 
     fn voter(&mut self) -> Option<&mut dyn Voter> {

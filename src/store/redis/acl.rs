@@ -5,9 +5,9 @@ pub(super) mod rights;
 use std::collections::BTreeSet;
 
 use self::rights::{INSPECT, SCRIPT, glob_rule};
-use crate::exit::{Error, ExitKind};
-use crate::store::Options;
-use crate::text::{quoted, shown};
+use crate::exit::Error;
+use crate::store::{Options, policy};
+use crate::text::quoted;
 
 const EVAL: &str = "eval evalsha";
 const HISTORY: &str = "time get xrevrange";
@@ -83,12 +83,7 @@ pub(super) fn command(
     options: &Options,
 ) -> Result<String, Error> {
     let known: Vec<_> = NEEDS.iter().map(|(name, _)| *name).collect();
-    if let Some(unknown) = subcommands.iter().find(|name| !known.contains(&name.as_str())) {
-        let unknown = shown(unknown, 40);
-        let known = known.join(",");
-        return Err(ExitKind::Usage
-            .error(format!("--for `{unknown}` is not a subcommand that uses a store; give any of {known}")));
-    }
+    policy::check_subcommands(subcommands, &known)?;
     let is_wanted = |name: &str| subcommands.is_empty() || subcommands.iter().any(|wanted| wanted == name);
     let mut names = needed_by(is_wanted);
     names.extend(listed_in(PROTECTIONS, is_wanted));

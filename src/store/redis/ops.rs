@@ -21,7 +21,7 @@ use super::wait::watch::Watch;
 use crate::claim::{AcquireResult, ClaimId, Detail, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
-use crate::store::{OpRequest, Outcome, Recovery, StoreError, StoreResult};
+use crate::store::{OpRequest, Outcome, Recovery, StoreError, StoreResult, policy};
 use crate::text::short_ms;
 use crate::timing;
 
@@ -122,10 +122,7 @@ impl Redis {
     ) -> StoreResult<OpResult> {
         let name = self.name();
         if envelope.put_off_ms > 0 {
-            let left = short_ms(envelope.put_off_ms);
-            let why = "has just started, been promoted or lost data, so holders get to reclaim their locks first";
-            let hint = "--recovery-grace, which must fit in --store-timeout";
-            return Err(StoreError::Unavailable(format!("{name} {why}, for another {left} ({hint})")));
+            return Err(policy::in_grace(&name, Duration::from_millis(envelope.put_off_ms)));
         }
         let was_recovering = self.witness(key, op, sent).is_some_and(|it| it.kind == WitnessKind::Recovering);
         if envelope.awaited_ms > 0 && !was_recovering {

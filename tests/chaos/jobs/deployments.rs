@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 use std::time::Duration;
 
-use kit::{Cmd, Killed, Network, TestStore, until};
+use kit::{Cmd, Killed, Network, PgServer, TestStore, until};
 
 /// The hosts of the clients: beside the leader, beside the others, and one that reaches all.
 pub(super) const NEAR: usize = 6;
@@ -26,11 +26,14 @@ pub(crate) enum Kind {
     Etcd,
     Zk,
     Consul,
+    /// A primary and a synchronous standby, which the test promotes.
+    Postgres,
 }
 
 pub(super) struct Deployment {
     pub(super) kind: Kind,
     servers: Vec<Killed>,
+    databases: Vec<PgServer>,
     pub(super) network: Network,
     dir: tempfile::TempDir,
     pub(super) leader: usize,
@@ -54,6 +57,7 @@ impl TestStore for Deployment {
             Kind::Quorum => format!("redis://{}?quorum-max-ttl=0", list(members, " redis://")),
             Kind::Etcd => format!("etcd://{}", list(members, ",")),
             Kind::Zk => format!("zk://{}/locks", list(members, ",")),
+            Kind::Postgres => format!("postgres://app@{}/app", list(members, ",")),
             Kind::Consul => format!("consul://{}", list(members, ",")),
         }
     }
@@ -63,7 +67,14 @@ impl Deployment {
     pub(super) fn of(kind: Kind) -> Self {
         let dir = tempfile::tempdir().unwrap();
         kit::clock_library(dir.path());
-        let mut new = Self { kind, servers: Vec::new(), network: Network::of(BETWEEN + 1), dir, leader: 0 };
+        let mut new = Self {
+            kind,
+            servers: Vec::new(),
+            databases: Vec::new(),
+            network: Network::of(BETWEEN + 1),
+            dir,
+            leader: 0,
+        };
         for host in 0..=BETWEEN {
             fs::create_dir(new.dir.path().join(host.to_string())).unwrap();
             new.write(host, "clock", "\0\0\0\0\0\0\0\0");
@@ -71,12 +82,31 @@ impl Deployment {
         let hosts: &[usize] = match kind {
             Kind::Sentinel => &[0, 1, 2, 3, 4, 5],
             Kind::Cluster => &[0, 1, 2, 4, 5],
+            Kind::Postgres => return new.with_databases(),
             _ => &[0, 1, 2],
         };
         new.servers = hosts.iter().map(|host| new.spawn(*host)).collect();
         until("all serve", || hosts.iter().all(|host| new.serves(*host)));
         new.leader = until("one leads", || (0..3).find(|host| new.leads(*host)));
         new
+    }
+
+    fn with_databases(mut self) -> Self {
+        let primary = PgServer::placed(PORT, "listen_addresses = '*'", |command| self.network.on(0, command));
+        let standby = primary.placed_standby(PORT, &Network::address(0), |command| self.network.on(1, command));
+        primary.set("synchronous_standby_names", "*");
+        self.databases = vec![primary, standby];
+        self
+    }
+
+    /// PostgreSQL leaves this and [`Self::heal`] to a program beside it.
+    pub(super) fn fail_over(&self) {
+        self.databases.iter().skip(1).for_each(PgServer::promote);
+    }
+
+    pub(super) fn heal(&self) {
+        self.databases.iter().take(1).for_each(|replaced| replaced.signal(nix::sys::signal::Signal::SIGQUIT));
+        self.network.heal();
     }
 
     fn write(&self, host: usize, name: &str, text: &str) {
@@ -121,6 +151,7 @@ impl Deployment {
             }
             Kind::Sentinel if host > 0 => format!("{data} --replicaof {first} {PORT}"),
             Kind::Sentinel | Kind::Quorum => data,
+            Kind::Postgres => unreachable!("PgServer configures it"),
             Kind::Cluster => {
                 self.write(host, "nodes.conf", &cluster_nodes(host));
                 format!("{data} --cluster-enabled yes --cluster-node-timeout 3000 --cluster-migration-barrier 9")
@@ -157,6 +188,7 @@ impl Deployment {
             Kind::Etcd => http(host, "metrics").contains("etcd_server_has_leader 1"),
             Kind::Zk => ask(host, "srvr").contains("Mode"),
             Kind::Consul => http(host, &format!("v1/health/node/host{host}")).contains("passing"),
+            Kind::Postgres => host < self.databases.len(),
         }
     }
 
@@ -166,6 +198,7 @@ impl Deployment {
             Kind::Etcd => http(host, "metrics").contains("etcd_server_is_leader 1"),
             Kind::Zk => ask(host, "srvr").contains("Mode: leader"),
             Kind::Consul => http(host, "v1/status/leader").contains(&Network::address(host)),
+            Kind::Postgres => host == 1 && self.databases[host].sql("SELECT pg_is_in_recovery()") == "f",
         }
     }
 

@@ -168,6 +168,7 @@ impl Partition {
         let world = &self.world;
         let began = BootInstant::now();
         let mut cut_at = Some(CUT_AT_MS);
+        let mut fail_over_at = Some(CUT_AT_MS + 3000);
         let mut heal_at = Some(CUT_AT_MS + ms(TTL));
         let mut running = Vec::new();
         let mut ends = Vec::new();
@@ -177,8 +178,11 @@ impl Partition {
             if cut_at.take_if(|at| *at <= now_ms).is_some() {
                 self.cut(holders);
             }
+            if fail_over_at.take_if(|at| *at <= now_ms).is_some() {
+                world.fixture.store.fail_over();
+            }
             if heal_at.take_if(|at| *at <= now_ms).is_some() {
-                world.fixture.store.network.heal();
+                world.fixture.store.heal();
                 world.fixture.write("over", "");
             }
             let next = running.len() + ends.len();

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::{counts, records, tidy};
 use crate::other_client::OtherClient;
 
-on_consensus_stores!(
+on_record_stores!(
     a_run_only_appends_and_the_log_keeps_to_its_bounds
     a_log_of_any_size_stops_no_run_under_a_memory_limit
     a_record_that_unpacks_to_a_million_entries_is_refused

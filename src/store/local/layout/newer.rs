@@ -11,8 +11,7 @@ use serde::Deserialize;
 
 use super::record::Frame;
 use super::saved::GREATEST;
-use crate::claim::{AcquireResult, Op, OpResult, ReleaseResult, RenewResult, RevokeResult};
-use crate::clock::{ms, wall_ms};
+use crate::clock::wall_ms;
 use crate::store::Foreign;
 use crate::store::local::client::host::Host;
 
@@ -61,20 +60,5 @@ impl NewerRecord {
 
     pub(super) fn has_expired(&self) -> bool {
         self.foreign.left == Some(Duration::ZERO)
-    }
-
-    /// The result of `op`. Nothing can be written, so there is no queue: every waiter polls as if it were the first.
-    pub(in crate::store::local) fn result_of(&self, op: &Op) -> OpResult {
-        let lapse_ms = self.foreign.left.map(ms);
-        let holders = Vec::new();
-        match op {
-            Op::Ask(request) if request.wait => {
-                OpResult::Ask(AcquireResult::Waiting { position: 1, lapse_ms, count: 0, holders })
-            }
-            Op::Ask(_) => OpResult::Ask(AcquireResult::Busy { count: 0, holders }),
-            Op::Renew(_) | Op::Finish { .. } => OpResult::Renew(RenewResult::Gone),
-            Op::Drop { .. } => OpResult::Drop(ReleaseResult::Unknown),
-            Op::Condemn { .. } => OpResult::Condemn(RevokeResult::Unknown),
-        }
     }
 }

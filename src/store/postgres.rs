@@ -1,0 +1,136 @@
+//! PostgreSQL, with a row for each key and for each claim.
+//!
+//! An operation takes two requests. The first reads an excerpt of the key's rows, and the locking rule runs on that in
+//! the client. The second writes the difference, provided that nothing which it rests on has changed. No transaction or
+//! session state is needed between them, so a frozen client blocks nobody, and a pooler may stand in between.
+
+mod acl;
+mod client;
+mod doctor;
+mod inspect;
+mod layout;
+mod ops;
+mod plan;
+mod records;
+mod recovery;
+mod sql;
+mod url;
+mod wait;
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use self::client::Client;
+use self::recovery::Witness;
+pub(crate) use self::url::PostgresUrl;
+use self::wait::Place;
+use super::doctor::{DoctorReport, DoctorRequest};
+use super::{
+    Capabilities, ConnectionState, Features, Foreign, Inspection, Lack, Limits, Locking, OpRequest, OptionSupport,
+    Outcome, Recovers, StoreResult,
+};
+use crate::claim::{ClaimId, Entry};
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::timing;
+
+/// What this process remembers of a claim that holds or waits.
+struct ClaimState {
+    /// The version of its row.
+    version: u64,
+    witness: Option<Witness>,
+    place: Option<Place>,
+}
+
+struct Postgres {
+    client: Client,
+    grace: Duration,
+    claims: HashMap<(Key, ClaimId), ClaimState>,
+    /// The holders that the last operation has found expired.
+    losses: Vec<Entry>,
+}
+
+impl Postgres {
+    fn new(client: Client) -> Self {
+        Self { client, grace: Duration::ZERO, claims: HashMap::new(), losses: Vec::new() }
+    }
+
+    fn schema(&self) -> &layout::Schema {
+        &self.client.url.schema
+    }
+}
+
+impl Locking for Postgres {
+    fn name(&self) -> String {
+        self.client.url.to_string()
+    }
+
+    fn features(&self) -> Features {
+        let locks = Capabilities {
+            least_ttl: timing::LEAST_TTL,
+            greatest_ttl: timing::GREATEST_ACQUIRED_TTL,
+            limits: Limits::Any,
+            ordered: true,
+            grant_window: true,
+            condemn: true,
+            detached: true,
+            remembers: true,
+            replicas: false,
+            other_hosts: true,
+        };
+        let replicas = "the server's synchronous_standby_names says which replicas to wait for; omit --wait-replicas";
+        Features {
+            options: OptionSupport { slots: true, supersede: true, next: true },
+            reasons: vec![(Lack::Replicas, replicas.into())],
+            ..Features::of(locks)
+        }
+    }
+
+    fn connection(&self) -> ConnectionState {
+        self.client.state()
+    }
+
+    fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
+        self.operate(request.key, request.op, deadline).unwrap_or_else(|error| Outcome::of(Err(error), self))
+    }
+
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
+        self.await_change(claims, until)
+    }
+
+    fn refresh_interval(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
+        wait::rest(position, next_expiry)
+    }
+
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+        self.key_status(key, deadline).map(Inspection::from)
+    }
+
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+        let Some(version) = shown.seen.first() else { return Ok(false) };
+        let statement = sql::remove_newer(self.schema(), key, &String::from_utf8_lossy(version));
+        Ok(!self.client.write(&statement, deadline)?.is_empty())
+    }
+
+    fn diagnose(&mut self, _: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+        doctor::diagnose(&mut self.client, request_timeout)
+    }
+
+    fn take_warning(&mut self) -> Option<String> {
+        None
+    }
+}
+
+impl Recovers for Postgres {
+    fn set_grace(&mut self, grace: Duration) {
+        self.grace = grace;
+    }
+
+    /// The server's synchronous standbys confirm it.
+    fn set_confirms(&mut self, _: bool) {}
+
+    /// Only a holder puts back its own claim.
+    fn forget_lost(&mut self, _: &Key, _: BootInstant) -> StoreResult<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,37 @@
+//! The least rights that a role needs.
+
+use postgres_protocol::escape::escape_identifier;
+
+use super::PostgresUrl;
+use crate::exit::Error;
+use crate::store::policy;
+use crate::text::escape;
+
+/// What a role that locks needs on each table. One that only reads needs SELECT.
+pub(super) const RIGHTS: [(&str, &str); 5] = [
+    ("rlock_format", "SELECT"),
+    ("rlock_epoch", "SELECT, INSERT, UPDATE"),
+    ("rlock_keys", "SELECT, INSERT, UPDATE, DELETE"),
+    ("rlock_claims", "SELECT, INSERT, UPDATE, DELETE"),
+    ("rlock_records", "SELECT, INSERT, UPDATE, DELETE"),
+];
+const WRITERS: [&str; 7] = ["run", "hold", "acquire", "renew", "release", "force-release", "retire"];
+const READERS: [&str; 9] = ["inspect", "ttl", "list", "status", "history", "stats", "check", "metrics", "doctor"];
+
+/// The SQL that creates the tables and lets the URL's user run `subcommands`, or all if there are none.
+pub(super) fn statements(url: &PostgresUrl, pattern: &str, subcommands: &[String]) -> Result<String, Error> {
+    policy::check_subcommands(subcommands, &[&WRITERS[..], &READERS].concat())?;
+    let writes = subcommands.is_empty() || subcommands.iter().any(|name| WRITERS.contains(&name.as_str()));
+    let schema = &url.schema;
+    let role = escape_identifier(&url.user);
+    let mut lines = vec![format!("-- Run this as an administrator in the database {}.", escape(&url.database))];
+    if pattern != "*" {
+        lines.push("-- These rights cover all keys. To keep some apart, give their URL another rlock-schema.".into());
+    }
+    lines.push(schema.creation() + ";");
+    lines.push(format!("GRANT USAGE ON SCHEMA {schema} TO {role};"));
+    for (table, rights) in RIGHTS {
+        lines.push(format!("GRANT {} ON {schema}.{table} TO {role};", if writes { rights } else { "SELECT" }));
+    }
+    Ok(lines.join("\n"))
+}

@@ -1,0 +1,252 @@
+//! Sends each request to the primary, as one message that is one transaction.
+
+mod connection;
+mod connector;
+mod errors;
+mod login;
+
+use std::time::Duration;
+
+pub(super) use self::connection::Row;
+use self::connection::{Connection, Reply};
+use self::connector::Connector;
+use self::errors::Failure;
+use super::layout::FORMAT;
+use super::{PostgresUrl, sql};
+use crate::claim::ClaimId;
+use crate::clock::{BootInstant, ServerClock, ms, wall_ms};
+use crate::net::cancel::Cancel;
+use crate::net::stream::ready;
+use crate::store::{ConnectionState, Options, StoreError, StoreResult};
+
+/// A role's own settings could hide a row, fail a race or lose a commit. A pooler would leak any that are not local.
+const SETTINGS: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; \
+    SET LOCAL row_security = off; SET LOCAL search_path = pg_catalog; SET LOCAL client_min_messages = warning";
+/// The server gives up a request this long after its client, which keeps most timeouts out of its log.
+const SERVER_PATIENCE: Duration = Duration::from_millis(500);
+/// The most that timeouts alone make a round trip seem to take.
+const LONGEST_GUESS: Duration = Duration::from_millis(500);
+
+pub(super) struct Client {
+    pub(super) url: PostgresUrl,
+    options: Options,
+    cancel: Cancel,
+    connector: Connector,
+    connection: Option<Connection>,
+    /// How long the last read and the last write took, which may wait for a disk and a standby.
+    read_time: Option<Duration>,
+    write_time: Duration,
+    /// What timeouts suggest for a round trip, until a write succeeds.
+    guess: Duration,
+    pub(super) clock: ServerClock,
+    /// See [`ConnectionState::clock`].
+    last_reading: Option<(u64, BootInstant)>,
+}
+
+impl Client {
+    pub(super) fn new(url: PostgresUrl, options: &Options, cancel: &Cancel) -> Self {
+        Self {
+            connector: Connector::new(&url, options, cancel),
+            url,
+            options: options.clone(),
+            cancel: cancel.clone(),
+            connection: None,
+            read_time: None,
+            write_time: Duration::ZERO,
+            guess: Duration::ZERO,
+            clock: ServerClock::default(),
+            last_reading: None,
+        }
+    }
+
+    /// A client for each of the URL's hosts.
+    pub(super) fn for_each_host(&self) -> Vec<Self> {
+        let urls = self.url.hosts.iter().map(|host| PostgresUrl { hosts: vec![host.clone()], ..self.url.clone() });
+        urls.map(|url| Self::new(url, &self.options, &self.cancel)).collect()
+    }
+
+    pub(super) fn state(&self) -> ConnectionState {
+        ConnectionState {
+            round_trip: self.read_time.map(|read| read.max(self.write_time / 2).max(self.guess)),
+            is_up: self.connection.is_some(),
+            clock: self.last_reading,
+            now_ms: self.clock.now_ms().unwrap_or_else(wall_ms),
+            ttl: None,
+        }
+    }
+
+    pub(super) fn connection(&self) -> Option<&Connection> {
+        self.connection.as_ref()
+    }
+
+    pub(super) fn disconnect(&mut self) {
+        self.connection = None;
+    }
+
+    pub(super) fn sleep(&self, until: BootInstant) -> StoreResult<()> {
+        ready(&[], &self.cancel, until).map(drop).map_err(|_| StoreError::Cancelled)
+    }
+
+    /// The rows of `statements`; `None` if there are no tables yet.
+    pub(super) fn read(&mut self, statements: &str, deadline: BootInstant) -> StoreResult<Option<Vec<Row>>> {
+        self.on_tables(statements, false, deadline)
+    }
+
+    /// The rows of `statements`, once they are committed; none if another writer was faster to insert a row.
+    pub(super) fn write(&mut self, statements: &str, deadline: BootInstant) -> StoreResult<Vec<Row>> {
+        loop {
+            match self.on_tables(statements, true, deadline)? {
+                Some(rows) => return Ok(rows),
+                None => self.create_tables(deadline)?,
+            }
+        }
+    }
+
+    pub(super) fn create_tables(&mut self, deadline: BootInstant) -> StoreResult<()> {
+        let reply = self.on_primary(&self.url.schema.creation(), true, deadline)?;
+        self.rows_of(reply).map(drop)
+    }
+
+    /// The rows of `statements`, which need no tables, even from a standby.
+    pub(super) fn survey(&mut self, statements: &str, deadline: BootInstant) -> StoreResult<Vec<Row>> {
+        self.connect(deadline)?;
+        let reply = self.exchange(statements, false, deadline)?;
+        self.rows_of(reply)
+    }
+
+    fn rows_of(&self, reply: Reply) -> StoreResult<Vec<Row>> {
+        reply.error.map_or(Ok(reply.rows), |error| Err(error.of_request(&self.url)))
+    }
+
+    fn on_tables(&mut self, statements: &str, writes: bool, deadline: BootInstant) -> StoreResult<Option<Vec<Row>>> {
+        // In another format the division fails, so nothing is written.
+        let check = format!(
+            "SELECT max(version) FROM {0}.rlock_format; SELECT 1 / (max(version) = {FORMAT})::int FROM {0}.rlock_format",
+            self.url.schema
+        );
+        let reply = self.on_primary(&format!("{check}; {statements}"), writes, deadline)?;
+        match (reply.rows.first(), reply.error.as_ref().map(|error| error.code.as_str())) {
+            (None, Some(errors::NO_TABLE)) => Ok(None),
+            (Some(format), _) if format.parse(0) != Ok(FORMAT) => Err(errors::other_format(&self.url, format.text(0))),
+            (_, Some(errors::DUPLICATE)) => Ok(Some(Vec::new())),
+            _ => Ok(Some(self.rows_of(reply)?.into_iter().skip(2).collect())),
+        }
+    }
+
+    /// Passes over the hosts that decline at once. After a timeout, the next request begins with the next host.
+    fn on_primary(&mut self, statements: &str, writes: bool, deadline: BootInstant) -> StoreResult<Reply> {
+        let mut errors = Vec::new();
+        loop {
+            let error = if let Err(error) = self.connect(deadline) {
+                error
+            } else {
+                let reply = self.exchange(statements, writes, deadline)?;
+                let is_read_only = reply.error.as_ref().is_some_and(|error| error.code == errors::READ_ONLY);
+                if !reply.is_from_standby && !is_read_only {
+                    return Ok(reply);
+                }
+                let error = errors::no_primary(&self.connector.name(), reply.is_from_standby);
+                self.leave_host();
+                error
+            };
+            if !matches!(error, StoreError::Unavailable(_)) {
+                return Err(error);
+            }
+            errors.push(error.to_string());
+            if errors.len() == self.url.hosts.len() || deadline.left().is_zero() {
+                return Err(StoreError::Unavailable(errors.join("; ")));
+            }
+        }
+    }
+
+    fn leave_host(&mut self) {
+        self.connection = None;
+        self.connector.next_host();
+    }
+
+    fn connect(&mut self, deadline: BootInstant) -> StoreResult<()> {
+        if self.cancel.is_fired() {
+            return Err(StoreError::Cancelled);
+        }
+        self.connection.take_if(|connection| connection.take_in(deadline).is_err());
+        if self.connection.is_none() {
+            let began = BootInstant::now();
+            let connection = self.connector.connect(deadline);
+            if deadline.left().is_zero() && self.connector.has_reached {
+                self.note_timeout(began);
+            }
+            self.connection = Some(connection?);
+        }
+        Ok(())
+    }
+
+    /// A try on a new connection gets 8 round trips, so this doubles its time.
+    fn note_timeout(&mut self, began: BootInstant) {
+        let assumed = self.state().round_trip.unwrap_or_default();
+        self.guess = (BootInstant::now().since(began) / 4).max(assumed * 2).min(LONGEST_GUESS);
+    }
+
+    fn exchange(&mut self, statements: &str, writes: bool, deadline: BootInstant) -> StoreResult<Reply> {
+        let timeout_ms = ms(deadline.left() + SERVER_PATIENCE).min(i32::MAX as u64);
+        let settings = format!("{SETTINGS}; SET LOCAL statement_timeout = {timeout_ms}");
+        let sent = BootInstant::now();
+        let reply = self.with_connection(writes, |connection| connection.request(&settings, statements, deadline));
+        if reply.is_err() && deadline.left().is_zero() {
+            self.note_timeout(sent);
+        }
+        let reply = reply?;
+        let now = BootInstant::now();
+        if writes {
+            self.write_time = now.since(sent);
+            self.guess = Duration::ZERO;
+        } else {
+            self.read_time = Some(now.since(sent));
+        }
+        if let Some(now_ms) = reply.now_ms.filter(|_| !reply.is_from_standby) {
+            self.clock.note(now_ms, now.since(sent), now);
+            self.last_reading = Some((now_ms, now));
+        }
+        Ok(reply)
+    }
+
+    fn with_connection<T>(
+        &mut self,
+        writes: bool,
+        action: impl FnOnce(&mut Connection) -> Result<T, Failure>,
+    ) -> StoreResult<T> {
+        self.connection.as_mut().ok_or_else(Failure::closed).and_then(action).map_err(|failure| {
+            let error = failure.of_request(&self.connector.name(), writes);
+            if error == StoreError::Cancelled {
+                self.disconnect();
+            } else {
+                self.leave_host();
+            }
+            error
+        })
+    }
+
+    /// Whether notifications for all these claims will arrive.
+    pub(super) fn hears(&self, ids: &[ClaimId]) -> bool {
+        self.connection().is_some_and(|connection| ids.iter().all(|id| connection.listens_for.contains(id)))
+    }
+
+    /// Does nothing through a pooler, where another client would get the notifications.
+    pub(super) fn listen(&mut self, ids: impl Iterator<Item = ClaimId>, deadline: BootInstant) -> StoreResult<()> {
+        let Some(connection) = self.connection.as_mut().filter(|connection| connection.is_direct) else {
+            return Ok(());
+        };
+        let new = ids.filter(|id| connection.listens_for.insert(*id));
+        let statements: Vec<_> = new.map(|id| format!("LISTEN {}", sql::channel(id))).collect();
+        if !statements.is_empty() {
+            // A server that refuses only makes waiters late by a refresh.
+            self.exchange(&statements.join("; "), false, deadline)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn await_notification(&mut self, ids: &[ClaimId], until: BootInstant) -> StoreResult<Option<ClaimId>> {
+        let cancel = self.cancel.clone();
+        let woken = self.with_connection(false, |connection| connection.await_notification(ids, &cancel, until))?;
+        if woken.is_none() && cancel.is_fired() { Err(StoreError::Cancelled) } else { Ok(woken) }
+    }
+}

@@ -1,0 +1,173 @@
+//! Opens connections to the URL's hosts in turn, encrypted as `sslmode` says.
+
+use std::io::{Read as _, Write as _};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use nix::sys::socket::{getsockopt, sockopt};
+use nix::unistd::User;
+use postgres_protocol::message::frontend;
+
+use super::connection::Connection;
+use super::errors::{Failure, NOT_ADMITTED};
+use super::login::log_in;
+use crate::clock::BootInstant;
+use crate::net::cancel::Cancel;
+use crate::net::dial::{Dialer, Endpoint};
+use crate::net::reread::Rereader;
+use crate::net::stream::Stream;
+use crate::net::tls::{TlsClient, TlsFailure};
+use crate::store::access::PasswordSource;
+use crate::store::postgres::PostgresUrl;
+use crate::store::postgres::url::passfile::{self, Passfile};
+use crate::store::postgres::url::security::SslMode;
+use crate::store::{Options, StoreError, StoreResult, policy};
+
+/// A waiter logs in every few seconds, which is too often for a password command.
+const PASSWORD_KEPT_FOR: Duration = Duration::from_secs(60);
+/// How long a silent host keeps the others from being tried.
+const DIAL_AMONG_SEVERAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Connector {
+    url: PostgresUrl,
+    dialers: Vec<Dialer>,
+    /// The index of the host in use.
+    current: usize,
+    tls: TlsClient,
+    passwords: PasswordSource,
+    kept_password: Option<(String, BootInstant)>,
+    passfile: Rereader<Passfile>,
+    login_hint: String,
+    has_logged_in: bool,
+    /// The last try got as far as a socket.
+    pub(super) has_reached: bool,
+}
+
+impl Connector {
+    pub(super) fn new(url: &PostgresUrl, options: &Options, cancel: &Cancel) -> Self {
+        Self {
+            url: url.clone(),
+            dialers: url.hosts.iter().map(|host| Dialer::new(host.endpoint(), cancel.clone())).collect(),
+            current: 0,
+            tls: TlsClient::new(url.security.files(&options.tls), url.security.checks(&url.access.tls), cancel),
+            passwords: PasswordSource::new(url.password.as_deref(), options, &url.access, cancel),
+            kept_password: None,
+            passfile: Rereader::new(cancel),
+            login_hint: policy::login_hint(options),
+            has_logged_in: false,
+            has_reached: false,
+        }
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.url.name_of(&self.url.hosts[self.current..=self.current])
+    }
+
+    pub(super) fn next_host(&mut self) {
+        self.dialers[self.current].next_address();
+        self.current = (self.current + 1) % self.dialers.len();
+    }
+
+    /// After a failure, the next call tries the next host.
+    pub(super) fn connect(&mut self, deadline: BootInstant) -> StoreResult<Connection> {
+        self.has_reached = false;
+        let (password, advice) = self.password(deadline)?;
+        let is_tcp = matches!(self.url.hosts[self.current].endpoint(), Endpoint::Tcp { .. });
+        let mode = if is_tcp { self.url.security.mode } else { SslMode::Disable };
+        let mut result = self.open(mode >= SslMode::Prefer, password.as_deref(), deadline);
+        let may_suit_otherwise = match &result {
+            Err(Failure::Server(error)) => error.code == NOT_ADMITTED || mode == SslMode::Allow,
+            Err(Failure::Io(error)) => TlsFailure::of(error).is_some(),
+            _ => false,
+        };
+        if may_suit_otherwise && matches!(mode, SslMode::Allow | SslMode::Prefer) {
+            result = self.open(mode == SslMode::Allow, password.as_deref(), deadline);
+        }
+        self.has_logged_in |= result.is_ok();
+        result.map_err(|failure| {
+            let error = failure.of_login(&self.name(), &advice);
+            if matches!(error, StoreError::Refused(_)) {
+                self.kept_password = None;
+                self.passwords.refused();
+            }
+            if error != StoreError::Cancelled {
+                self.next_host();
+            }
+            policy::transient_once_answered(error, self.has_logged_in, StoreError::Unavailable)
+        })
+    }
+
+    /// The password, and what to do if the server refuses that.
+    fn password(&mut self, deadline: BootInstant) -> StoreResult<(Option<String>, String)> {
+        self.kept_password.take_if(|(_, until)| until.left().is_zero());
+        if self.kept_password.is_none() || !matches!(self.passwords, PasswordSource::Command(_)) {
+            let password = self.passwords.read(self.has_logged_in, deadline)?;
+            self.kept_password = password.map(|password| (password, BootInstant::now() + PASSWORD_KEPT_FOR));
+        }
+        let with_advice = |password: &str, source: &str| {
+            (Some(password.into()), format!("check the user and {source}{}", policy::password_hint(Some(password))))
+        };
+        if let Some((password, _)) = &self.kept_password {
+            return Ok(with_advice(password, self.passwords.name()));
+        }
+        let path = self.url.passfile.clone();
+        let shown = path.display().to_string();
+        let file = self.passfile.read(&shown, deadline, move || Ok(passfile::read(&path)));
+        let advice = match file.map_err(|error| policy::file_error(&error, self.has_logged_in))? {
+            Passfile::Exposed => format!("{shown} is ignored since others have access to it: chmod 600"),
+            Passfile::Text(text) => match passfile::find(&text, &self.url.passfile_fields(self.current)) {
+                Some(password) => return Ok(with_advice(&password, &shown)),
+                None => format!("give --password-file, or add a line to {shown}"),
+            },
+        };
+        Ok((None, advice + &self.login_hint))
+    }
+
+    fn open(
+        &mut self,
+        asks_for_tls: bool,
+        password: Option<&str>,
+        deadline: BootInstant,
+    ) -> Result<Connection, Failure> {
+        let soon = if self.dialers.len() > 1 { BootInstant::now() + DIAL_AMONG_SEVERAL } else { deadline };
+        let mut stream = self.dialers[self.current].dial(deadline.min(soon))?;
+        self.has_reached = true;
+        stream.set_deadline(deadline);
+        self.check_peer(&stream)?;
+        if asks_for_tls {
+            self.encrypt(&mut stream, deadline)?;
+        }
+        log_in(Connection::new(stream), &self.url, password)
+    }
+
+    fn check_peer(&self, stream: &Stream) -> Result<(), Failure> {
+        let Some(wanted) = self.url.security.peer.as_ref().filter(|_| stream.peer().is_none()) else { return Ok(()) };
+        let user = getsockopt(stream, sockopt::PeerCredentials).and_then(|peer| User::from_uid(peer.uid().into()));
+        if user.ok().flatten().is_some_and(|user| user.name == *wanted) {
+            Ok(())
+        } else {
+            Err(Failure::Unfit("runs as another user than requirepeer names; check the socket".into()))
+        }
+    }
+
+    fn encrypt(&mut self, stream: &mut Stream, deadline: BootInstant) -> Result<(), Failure> {
+        let mut request = BytesMut::new();
+        frontend::ssl_request(&mut request);
+        stream.write_all(&request)?;
+        // Only one byte, so that nothing unencrypted passes for a part of the session.
+        let mut answer = [0];
+        match (stream.read(&mut answer)?, &answer) {
+            // An error here means that the server could not start a process.
+            (0, _) | (_, b"E") => Err(Failure::closed()),
+            (_, b"S") => {
+                let session = self.tls.session(&self.url.hosts[self.current].name, deadline);
+                stream
+                    .start_tls(session.map_err(|error| Failure::Own(policy::file_error(&error, self.has_logged_in)))?);
+                Ok(stream.handshake(deadline)?)
+            }
+            (_, b"N") if self.url.security.mode < SslMode::Require => Ok(()),
+            (_, b"N") => Err(Failure::Unfit("offers no TLS; turn its ssl on, or give sslmode=disable".into())),
+            _ => Err(Failure::not_postgres()),
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! What the failures of a server, a pooler and a connection mean for a run.
+
+use std::fmt::Display;
+use std::io::{self, ErrorKind};
+
+use fallible_iterator::FallibleIterator as _;
+use postgres_protocol::message::backend::ErrorFields;
+
+use crate::net::stream::Abort;
+use crate::net::tls::TlsFailure;
+use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
+use crate::store::policy;
+use crate::sys;
+use crate::text::{shown, shown_bytes};
+
+pub(super) const NO_TABLE: &str = "42P01";
+pub(super) const DUPLICATE: &str = "23505";
+pub(super) const READ_ONLY: &str = "25006";
+/// `pg_hba.conf` has no line for this connection, or there is no such role.
+pub(super) const NOT_ADMITTED: &str = "28000";
+const DENIED: &str = "42501";
+const TOO_MANY_CONNECTIONS: &str = "53300";
+
+/// Poolers have one code for all errors. These words are in their lasting ones.
+const POOLER_REFUSALS: [&str; 5] =
+    ["authentication failed", "no such user", "login rejected", "SSL required", "user not found"];
+const POOLER_MISTAKES: [&str; 3] = ["no such database", "unsupported startup parameter", "does not exist"];
+
+/// An error or a notice.
+#[derive(Default)]
+pub(super) struct ServerError {
+    pub(super) code: String,
+    message: String,
+    pub(super) is_fatal: bool,
+    /// Somebody has ended a commit's wait for its standby. The server then reports a success.
+    pub(super) is_about_standby: bool,
+}
+
+impl ServerError {
+    pub(super) fn of(mut fields: ErrorFields<'_>) -> io::Result<Self> {
+        let mut error = Self::default();
+        while let Some(field) = fields.next()? {
+            let value = field.value_bytes();
+            match field.type_() {
+                b'C' => error.code = shown_bytes(value, 10),
+                b'M' => error.message = shown_bytes(value, 300),
+                b'S' | b'V' => error.is_fatal |= value == b"FATAL" || value == b"PANIC",
+                b'R' => error.is_about_standby = value == b"SyncRepWaitForLSN",
+                _ => {}
+            }
+        }
+        Ok(error)
+    }
+
+    fn is_in(&self, classes: &[&str]) -> bool {
+        classes.iter().any(|class| self.code.starts_with(class))
+    }
+
+    fn says(&self, phrases: &[&str]) -> bool {
+        phrases.iter().any(|phrase| self.message.contains(phrase))
+    }
+
+    /// The request was rolled back.
+    pub(super) fn of_request(&self, name: &impl Display) -> StoreError {
+        let text = format!("{name}: {}", self.message);
+        if self.code == DENIED && self.says(&["row-level security"]) {
+            Refused(format!("{text}; disable that on rlock's tables, since it could hide a holder"))
+        } else if self.code == DENIED {
+            Refused(format!("{text}; have an administrator run the SQL that `rlock doctor --acl` prints"))
+        } else if self.is_in(&["0A", "22", "23", "3F", "42"]) {
+            Config(format!("{text}; rlock needs PostgreSQL 14 or later, and its tables as it has made them"))
+        } else {
+            Unavailable(text)
+        }
+    }
+
+    fn of_login(&self, name: &str, advice: &str) -> StoreError {
+        let text = format!("{name}: {}", self.message);
+        if self.code == NOT_ADMITTED || self.code == DENIED {
+            Refused(format!("{text}; check the URL's user and sslmode, the role's rights, and pg_hba.conf"))
+        } else if self.is_in(&["28"]) || self.says(&POOLER_REFUSALS) {
+            Refused(format!("{text}; {advice}"))
+        } else if self.is_in(&["0A", "22", "3D", "42"]) || self.says(&POOLER_MISTAKES) {
+            Config(format!("{text}; correct the URL or the PG variables"))
+        } else if self.code == TOO_MANY_CONNECTIONS {
+            Unavailable(format!("{text} (each holder needs a connection)"))
+        } else {
+            Unavailable(text)
+        }
+    }
+}
+
+/// Why a connection is of no further use.
+pub(super) enum Failure {
+    Io(io::Error),
+    Server(ServerError),
+    NotReplicated,
+    /// The server does not meet the URL's demands. The text follows its name.
+    Unfit(String),
+    NoPassword,
+    /// A file or a command of this host has failed.
+    Own(StoreError),
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+impl Failure {
+    pub(super) fn closed() -> Self {
+        Self::Io(io::Error::new(ErrorKind::UnexpectedEof, "the connection was closed"))
+    }
+
+    pub(super) fn not_postgres() -> Self {
+        Self::Unfit("does not answer as PostgreSQL does; check the port".into())
+    }
+
+    pub(super) fn of_request(self, name: &str, writes: bool) -> StoreError {
+        let unconfirmed = |why| Indeterminate(format!("{} {name}: {why}", StoreError::UNCONFIRMED));
+        match self {
+            Self::Io(error) => match Abort::of(&error) {
+                Some(Abort::Cancelled) => Cancelled,
+                Some(Abort::Late) if writes => {
+                    unconfirmed("it did not answer a commit, which waits for any synchronous standby")
+                }
+                Some(Abort::Late) => Indeterminate(format!("{name} did not answer")),
+                None => Indeterminate(format!("{name}: {error}")),
+            },
+            Self::NotReplicated => unconfirmed("its wait for a synchronous standby was cancelled"),
+            Self::Server(error) => Indeterminate(format!("{name}: {}", error.message)),
+            other => other.of_login(name, ""),
+        }
+    }
+
+    /// `advice` is for a password that is wrong or missing.
+    pub(super) fn of_login(self, name: &str, advice: &str) -> StoreError {
+        match self {
+            Self::Io(error) => match (Abort::of(&error), TlsFailure::of(&error)) {
+                (Some(Abort::Cancelled), _) => Cancelled,
+                (Some(Abort::Late), _) => Unavailable(format!("{name} did not answer")),
+                (_, Some(failure)) => policy::tls_error(&name, failure, "give sslmode=disable"),
+                _ => StoreError::of_os(&name, "cannot connect", sys::errno_of(&error))
+                    .unwrap_or_else(|| Unavailable(format!("cannot connect to {name}: {error}"))),
+            },
+            Self::Server(error) => error.of_login(name, advice),
+            Self::NotReplicated => self.of_request(name, true),
+            Self::Unfit(why) => Config(format!("{name} {why}")),
+            Self::NoPassword => Refused(format!("{name} wants a password; {advice}")),
+            Self::Own(error) => error,
+        }
+    }
+}
+
+pub(super) fn no_primary(name: &str, is_standby: bool) -> StoreError {
+    let what = if is_standby { "is a standby" } else { "is read-only" };
+    Unavailable(format!("{name} {what}, and rlock needs the primary"))
+}
+
+pub(super) fn other_format(name: &impl Display, format: &str) -> StoreError {
+    Config(format!(
+        "{name}: the tables have format `{}`, which needs a newer rlock; upgrade this host",
+        shown(format, 20)
+    ))
+}

@@ -1,0 +1,105 @@
+//! Logs in: by SCRAM with or without channel binding, by MD5, or by a plain password as the tokens of clouds need.
+
+use fallible_iterator::FallibleIterator as _;
+use postgres_protocol::authentication::md5_hash;
+use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256};
+use postgres_protocol::message::backend::Message;
+use postgres_protocol::message::frontend;
+use ring::digest::{Algorithm, SHA256, SHA384, SHA512, digest};
+
+use super::connection::Connection;
+use super::errors::{Failure, ServerError};
+use crate::store::postgres::PostgresUrl;
+use crate::store::postgres::url::security::Binding;
+
+/// The object identifiers that call for another hash than SHA-256: of RSA, of ECDSA, and in the parameters of RSA-PSS.
+const HASHES: [(&[u8], &Algorithm); 6] = [
+    (b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0c", &SHA384),
+    (b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0d", &SHA512),
+    (b"\x2a\x86\x48\xce\x3d\x04\x03\x03", &SHA384),
+    (b"\x2a\x86\x48\xce\x3d\x04\x03\x04", &SHA512),
+    (b"\x60\x86\x48\x01\x65\x03\x04\x02\x02", &SHA384),
+    (b"\x60\x86\x48\x01\x65\x03\x04\x02\x03", &SHA512),
+];
+/// A certificate names its signature within so many bytes, right after its serial number.
+const SIGNATURE_WITHIN: usize = 80;
+
+pub(super) fn log_in(
+    mut connection: Connection,
+    url: &PostgresUrl,
+    password: Option<&str>,
+) -> Result<Connection, Failure> {
+    connection.send(|message| frontend::startup_message(url.startup_parameters(), message))?;
+    let request = next(&mut connection)?;
+    let certificate = connection.stream.certificate().filter(|_| url.security.binding != Binding::Disable);
+    let (method, binds) = match &request {
+        Message::AuthenticationOk => ("none", false),
+        Message::AuthenticationCleartextPassword => ("password", false),
+        Message::AuthenticationMd5Password(_) => ("md5", false),
+        Message::AuthenticationSasl(body) if body.mechanisms().any(|name| Ok(name == SCRAM_SHA_256))? => {
+            ("scram-sha-256", certificate.is_some() && body.mechanisms().any(|name| Ok(name == SCRAM_SHA_256_PLUS))?)
+        }
+        _ => {
+            let why = "wants a login that rlock lacks, such as GSSAPI or OAuth; allow scram-sha-256 in pg_hba.conf";
+            return Err(Failure::Unfit(why.into()));
+        }
+    };
+    url.security.check_login(method, binds).map_err(Failure::Unfit)?;
+    let password = password.map(str::as_bytes).ok_or(Failure::NoPassword);
+    match request {
+        Message::AuthenticationCleartextPassword => send_password(&mut connection, password?)?,
+        Message::AuthenticationMd5Password(body) => {
+            send_password(&mut connection, md5_hash(url.user.as_bytes(), password?, body.salt()).as_bytes())?;
+        }
+        Message::AuthenticationSasl(_) => {
+            let (mechanism, binding) = match certificate {
+                Some(certificate) if binds => {
+                    (SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(hash(&certificate)))
+                }
+                Some(_) => (SCRAM_SHA_256, ChannelBinding::unrequested()),
+                None => (SCRAM_SHA_256, ChannelBinding::unsupported()),
+            };
+            prove(&mut connection, mechanism, ScramSha256::new(password?, binding))?;
+        }
+        _ => {}
+    }
+    loop {
+        match next(&mut connection)? {
+            Message::BackendKeyData(body) => connection.pid = Some(body.process_id()),
+            Message::ReadyForQuery(_) => return Ok(connection),
+            _ => {}
+        }
+    }
+}
+
+fn next(connection: &mut Connection) -> Result<Message, Failure> {
+    loop {
+        match connection.receive()? {
+            Message::ErrorResponse(body) => return Err(Failure::Server(ServerError::of(body.fields())?)),
+            Message::NoticeResponse(_) => {}
+            message => return Ok(message),
+        }
+    }
+}
+
+fn send_password(connection: &mut Connection, password: &[u8]) -> Result<(), Failure> {
+    Ok(connection.send(|message| frontend::password_message(password, message))?)
+}
+
+/// Both sides prove that they know the password. A server that skips its part is refused.
+fn prove(connection: &mut Connection, mechanism: &str, mut scram: ScramSha256) -> Result<(), Failure> {
+    let unproven = || Failure::Unfit("has not proven that it knows the password; check who answers there".into());
+    connection.send(|message| frontend::sasl_initial_response(mechanism, scram.message(), message))?;
+    let Message::AuthenticationSaslContinue(challenge) = next(connection)? else { return Err(unproven()) };
+    scram.update(challenge.data())?;
+    connection.send(|message| frontend::sasl_response(scram.message(), message))?;
+    let Message::AuthenticationSaslFinal(proof) = next(connection)? else { return Err(unproven()) };
+    scram.finish(proof.data()).map_err(|_| unproven())
+}
+
+/// Channel binding hashes the certificate as its signature does (RFC 5929).
+fn hash(certificate: &[u8]) -> Vec<u8> {
+    let names = |id: &[u8]| certificate.windows(id.len()).take(SIGNATURE_WITHIN).any(|bytes| bytes == id);
+    let algorithm = HASHES.iter().find(|(id, _)| names(id)).map_or(&SHA256, |(_, algorithm)| algorithm);
+    digest(algorithm, certificate).as_ref().into()
+}

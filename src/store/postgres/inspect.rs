@@ -1,0 +1,114 @@
+//! Reads the rows of one key, and finds the keys that are in use.
+
+use std::time::Duration;
+
+use super::client::Row;
+use super::layout::{Claim, ClaimRow, Excerpt, Header, NUMBER_LIMIT};
+use super::{Postgres, recovery, sql};
+use crate::claim::{ClaimId, Op, State};
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::{Foreign, Found, KeyStatus, Obstacle, Query, StoreError, StoreResult, Visit, glob};
+use crate::timing;
+
+/// Adds a row of [`sql::excerpt`], where the clock comes first. `None` if it is damaged.
+fn add(excerpt: &mut Excerpt, row: &Row) -> Option<()> {
+    let number = row.parse(2).ok()?;
+    let value = row.bytes(5).ok()?;
+    match row.text(0) {
+        "clock" => excerpt.now_us = number,
+        "epoch" => excerpt.epoch = Some(number).filter(|began_ms| *began_ms <= excerpt.now_ms()),
+        "key" => {
+            excerpt.version = number;
+            excerpt.header = serde_json::from_slice(&value).ok().filter(|it: &Header| it.token < NUMBER_LIMIT)?;
+        }
+        "newer" => {
+            let until_ms: u64 = row.parse(4).ok()?;
+            let newer = until_ms.checked_sub(excerpt.now_ms()).map(|left_ms| Foreign {
+                kind: "row".into(),
+                what: "a newer rlock's lock".into(),
+                value: Vec::new(),
+                left: (until_ms < NUMBER_LIMIT).then(|| Duration::from_millis(left_ms)),
+                seen: vec![row.text(2).into()],
+            });
+            excerpt.newer = newer.or(excerpt.newer.take());
+        }
+        role => {
+            let id = ClaimId::parse(row.text(1))?;
+            let claim =
+                serde_json::from_slice(&value).ok().filter(|it: &Claim| it.is_valid(id) && it.role() == role)?;
+            excerpt.rows.push(ClaimRow { id, version: number, arrival: row.parse(3).ok()?, claim });
+        }
+    }
+    Some(())
+}
+
+impl Postgres {
+    /// The rows that `op` needs, with `reach` waiters. `None` if there are no tables.
+    pub(super) fn excerpt(
+        &mut self,
+        key: &Key,
+        op: Option<&Op>,
+        reach: usize,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<Excerpt>> {
+        // Whoever adds a tombstone removes some that have expired.
+        let with_ended = matches!(op, Some(Op::Drop { .. } | Op::Finish { .. } | Op::Condemn { .. }));
+        let statement = sql::excerpt(self.schema(), key, op.map(Op::id), reach, with_ended);
+        let Some(rows) = self.client.read(&statement, deadline)? else { return Ok(None) };
+        let mut excerpt = Excerpt::default();
+        for row in rows {
+            add(&mut excerpt, &row).ok_or_else(|| {
+                let removal = sql::remove_damaged(self.schema(), key, row.text(1));
+                let name = &self.client.url;
+                StoreError::Config(format!(
+                    "{name}: a row of `{key}` is damaged; once no job has the key, run: {removal}"
+                ))
+            })?;
+        }
+        Ok(Some(excerpt))
+    }
+
+    pub(super) fn key_status(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        let Some(excerpt) = self.excerpt(key, None, sql::ALL, deadline)? else {
+            return Ok(KeyStatus { now_ms: self.client.state().now_ms, ..KeyStatus::default() });
+        };
+        let now_ms = excerpt.now_ms();
+        let State { number, mut holders, mut queue, traces: marks } = excerpt.state();
+        holders.retain(|held| held.until_ms > now_ms);
+        queue.retain(|waiter| waiter.until_ms > now_ms);
+        let revoked = marks.iter().filter(|mark| mark.condemned).map(|mark| mark.id);
+        let condemned = revoked.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
+        Ok(KeyStatus { holders, queue, condemned, number, foreign: excerpt.newer, now_ms, ..KeyStatus::default() })
+    }
+
+    pub(super) fn key_obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
+        let Some(excerpt) = self.excerpt(key, None, 0, deadline)? else { return Ok(Vec::new()) };
+        let now_ms = excerpt.now_ms();
+        let left = Some(recovery::grace_left(&excerpt, self.grace)).filter(|left| !left.is_zero());
+        let grace = left.map(if excerpt.epoch.is_some() { Obstacle::Grace } else { Obstacle::PendingGrace });
+        let build = excerpt.header.memory.highest.map(|highest| {
+            let age = Duration::from_millis(now_ms.saturating_sub(highest.at_ms));
+            Obstacle::Build(highest.record, Some(timing::BUILD_KEPT_FOR.saturating_sub(age)))
+        });
+        Ok(grace.into_iter().chain(build).collect())
+    }
+
+    pub(super) fn find_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+        let deadline = || BootInstant::now() + query.request_timeout;
+        let rows = self.client.read(&sql::keys_in_use(self.schema()), deadline())?.unwrap_or_default();
+        let keys = rows.iter().filter_map(|row| Key::parse(&String::from_utf8(row.bytes(0).ok()?).ok()?).ok());
+        for key in keys.filter(|key| glob::selects(query.pattern, key.as_str())) {
+            let found = match self.key_status(&key, deadline()) {
+                Ok(status) if status.is_unknown() => continue,
+                Ok(status) => Found::Key(key, status.into()),
+                Err(StoreError::Config(why)) => Found::Damaged(key, why),
+                Err(error) => return Err(error),
+            };
+            if !visit(found) {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,166 @@
+//! The tables, and what their rows hold. No I/O.
+//!
+//! | table | a row for |
+//! |---|---|
+//! | `rlock_format` | the version of this layout |
+//! | `rlock_keys` | each key, with its [`Header`]; every write to the key locks it |
+//! | `rlock_claims` | each holder, waiter and tombstone, with its [`Claim`] |
+//! | `rlock_records` | each record of the log and of `--once` |
+//! | `rlock_epoch` | the time since which the server has lost nothing; a crash or a promotion empties an unlogged table |
+//!
+//! Versions are random, since a counter would repeat itself after a promotion.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::claim::{ClaimId, ClaimOptions, Entry, Memory, State, Tombstone};
+use crate::store::Foreign;
+
+pub(super) const FORMAT: u32 = 1;
+/// Stored numbers and versions are below this, so that their sums fit in a `bigint`.
+pub(super) const NUMBER_LIMIT: u64 = 1 << 60;
+
+/// The name of a schema. `Display` quotes it for SQL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Schema(String);
+
+impl Default for Schema {
+    fn default() -> Self {
+        Self("rlock".into())
+    }
+}
+
+impl fmt::Display for Schema {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\"{}\"", self.0)
+    }
+}
+
+impl Schema {
+    /// Each connection would have its own `pg_temp`.
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let is_plain = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
+        (is_plain && (1..64).contains(&name.len()) && !name.starts_with("pg_")).then(|| Self(name.into()))
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.0
+    }
+
+    /// The statement that creates what is missing. `IF NOT EXISTS` would fail in a race, and without the right to create.
+    pub(super) fn creation(&self) -> String {
+        let name = self.name();
+        format!(
+            "DO $$ BEGIN
+  PERFORM pg_advisory_xact_lock(x'726c6f636b'::bigint);
+  IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = '{name}') THEN
+    CREATE SCHEMA {self};
+  END IF;
+  IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{name}' AND tablename = 'rlock_format') THEN
+    CREATE TABLE {self}.rlock_format (version integer PRIMARY KEY);
+    INSERT INTO {self}.rlock_format VALUES ({FORMAT});
+    CREATE TABLE {self}.rlock_keys (key bytea PRIMARY KEY, version bigint NOT NULL,
+      kept_until_ms bigint NOT NULL, value bytea NOT NULL);
+    CREATE INDEX ON {self}.rlock_keys (kept_until_ms);
+    CREATE TABLE {self}.rlock_claims (key bytea, claim text, version bigint NOT NULL, role text NOT NULL,
+      arrival bigint NOT NULL, until_ms bigint NOT NULL, value bytea NOT NULL, PRIMARY KEY (key, claim));
+    CREATE TABLE {self}.rlock_records (name text COLLATE \"C\" PRIMARY KEY, version bigint NOT NULL,
+      created bigint GENERATED ALWAYS AS IDENTITY, value bytea NOT NULL);
+    CREATE UNLOGGED TABLE {self}.rlock_epoch (id integer PRIMARY KEY, began_ms bigint NOT NULL);
+    INSERT INTO {self}.rlock_epoch VALUES (1, 0);
+  END IF;
+END $$"
+        )
+    }
+}
+
+/// What a key has besides its claims.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Header {
+    pub(super) token: u64,
+    pub(super) memory: Memory,
+}
+
+/// All that the locking rule knows of one claim.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Claim {
+    pub(super) holds: Option<Entry>,
+    pub(super) waits: Option<Entry>,
+    pub(super) mark: Option<Tombstone>,
+    /// The epoch in which it last got a lease.
+    pub(super) epoch: u64,
+}
+
+impl Claim {
+    pub(super) fn entry(&self) -> Option<&Entry> {
+        self.holds.as_ref().or(self.waits.as_ref())
+    }
+
+    /// The queue is in the order of these words, and then of arrival. A later rlock may block a key with `newer`.
+    pub(super) fn role(&self) -> &'static str {
+        match (&self.holds, &self.waits) {
+            (Some(_), _) => "holder",
+            (_, Some(waiter)) if ClaimOptions::of(&waiter.record).next => "next",
+            (_, Some(_)) => "waiter",
+            _ => "ended",
+        }
+    }
+
+    pub(super) fn until_ms(&self) -> u64 {
+        self.entry().map(|entry| entry.until_ms).or(self.mark.as_ref().map(|mark| mark.until_ms)).unwrap_or(0)
+    }
+
+    /// Whether the rule can work with it as claim `id`.
+    pub(super) fn is_valid(&self, id: ClaimId) -> bool {
+        let is_valid = |it: &Entry| it.id == id && it.number.max(it.until_ms).max(it.ttl_ms) < NUMBER_LIMIT;
+        self.holds.iter().chain(&self.waits).all(is_valid)
+            && self.mark.iter().all(|mark| mark.id == id && mark.until_ms < NUMBER_LIMIT)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct ClaimRow {
+    pub(super) id: ClaimId,
+    pub(super) version: u64,
+    pub(super) arrival: u64,
+    pub(super) claim: Claim,
+}
+
+/// Some rows of a key at one instant: all holders, the first waiters and tombstones, and one claim's own.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Excerpt {
+    pub(super) now_us: u64,
+    /// `None` after a crash or a promotion, until somebody has begun a new one.
+    pub(super) epoch: Option<u64>,
+    pub(super) version: u64,
+    pub(super) header: Header,
+    pub(super) rows: Vec<ClaimRow>,
+    pub(super) newer: Option<Foreign>,
+}
+
+impl Excerpt {
+    pub(super) fn now_ms(&self) -> u64 {
+        self.now_us / 1000
+    }
+
+    pub(super) fn row(&self, id: ClaimId) -> Option<&ClaimRow> {
+        self.rows.iter().find(|row| row.id == id)
+    }
+
+    /// Whether the claim has had no lease since the last crash or promotion.
+    pub(super) fn is_old(&self, id: ClaimId) -> bool {
+        self.row(id).map(|row| row.claim.epoch) != self.epoch
+    }
+
+    pub(super) fn state(&self) -> State {
+        let claims = || self.rows.iter().map(|row| &row.claim);
+        State {
+            number: self.header.token,
+            holders: claims().filter_map(|claim| claim.holds.clone()).collect(),
+            queue: claims().filter_map(|claim| claim.waits.clone()).collect(),
+            traces: claims().filter_map(|claim| claim.mark.clone()).collect(),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Records on PostgreSQL: the rows of one table, by their names.
+
+use postgres_protocol::escape::escape_literal;
+
+use super::client::Row;
+use super::ops::new_version;
+use super::{Postgres, sql};
+use crate::claim::Entry;
+use crate::clock::{BootInstant, ServerClock};
+use crate::key::Key;
+use crate::store::records::{ABSENT, Change, Record, RecordName, RecordStore};
+use crate::store::{ClaimOutcome, Obstacle, PastClaim, Query, Recovers, StoreResult, Visit};
+
+/// How many names one request of a sweep reads.
+const PAGE: usize = 10_000;
+/// Sorts behind every character of a name.
+const LAST: char = '~';
+
+/// A name has only letters, digits and `-_./`, whatever its key.
+fn literal(name: &RecordName) -> String {
+    escape_literal(&name.to_string())
+}
+
+fn record(row: &Row) -> StoreResult<Record> {
+    Ok(Record { version: row.parse(0)?, created: row.parse(1)?, value: row.bytes(2)? })
+}
+
+impl Postgres {
+    /// The leaves in `folder` of the first `most` names between two, and how many names there were.
+    fn leaves(
+        &mut self,
+        folder: &str,
+        between: [&str; 2],
+        most: usize,
+        deadline: BootInstant,
+    ) -> StoreResult<(Vec<String>, usize)> {
+        let [first, last] = between.map(|leaf| escape_literal(&format!("{folder}/{leaf}")));
+        let statement = format!(
+            "SELECT split_part(rest, '/', 1) || left('/', strpos(rest, '/')), count(*) FROM ( \
+               SELECT substr(name, {}) AS rest FROM {}.rlock_records \
+               WHERE name BETWEEN {first} AND {last} ORDER BY name LIMIT {most} \
+             ) page GROUP BY 1 ORDER BY 1",
+            folder.len() + 2,
+            self.schema()
+        );
+        let rows = self.client.read(&statement, deadline)?.unwrap_or_default();
+        let names = rows.iter().map(|row| row.parse::<usize>(1)).sum::<StoreResult<_>>()?;
+        Ok((rows.iter().map(|row| row.text(0).into()).collect(), names))
+    }
+}
+
+impl RecordStore for Postgres {
+    fn read_record(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<Record> {
+        Ok(self.read_records(std::slice::from_ref(name), deadline)?.and_then(|mut one| one.pop()).unwrap_or_default())
+    }
+
+    fn read_records(&mut self, names: &[RecordName], deadline: BootInstant) -> StoreResult<Option<Vec<Record>>> {
+        let statement = format!(
+            "SELECT version, created, encode(value, 'base64') FROM {}.rlock_records \
+             WHERE name = ANY (ARRAY[{}]::text[]) ORDER BY name",
+            self.schema(),
+            sql::list(names.iter().map(literal))
+        );
+        let rows = self.client.read(&statement, deadline)?.unwrap_or_default();
+        (rows.len() == names.len()).then(|| rows.iter().map(record).collect()).transpose()
+    }
+
+    /// A row that does not exist cannot be locked. Of two who insert it, one fails on the primary key.
+    fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool> {
+        if changes.is_empty() {
+            return Ok(true);
+        }
+        let records = format!("{}.rlock_records", self.schema());
+        let version = new_version()?;
+        let values = sql::list(changes.iter().map(|Change { name, version, value }| {
+            format!("({}, {version}, {})", literal(name), value.as_deref().map_or("NULL::bytea".into(), sql::bytes))
+        }));
+        let is_named = format!("name IN ({})", sql::list(changes.iter().map(|change| literal(&change.name))));
+        let statement = format!(
+            "SELECT count(*) FROM (SELECT FROM {records} WHERE {is_named} ORDER BY name FOR UPDATE) locked; \
+             WITH wanted (id, was, content) AS (VALUES {values}), \
+             ok AS (SELECT * FROM wanted WHERE NOT EXISTS (SELECT FROM wanted \
+               WHERE was <> coalesce((SELECT version FROM {records} WHERE name = id), {ABSENT}))), \
+             deleted AS (DELETE FROM {records} USING ok WHERE {is_named} AND name = id AND content IS NULL), \
+             updated AS (UPDATE {records} SET version = {version}, value = content FROM ok \
+               WHERE {is_named} AND name = id AND content IS NOT NULL), \
+             inserted AS (INSERT INTO {records} (name, version, value) \
+               SELECT id, {version}, content FROM ok WHERE was = {ABSENT} AND content IS NOT NULL) \
+             SELECT 1 FROM ok LIMIT 1"
+        );
+        Ok(self.client.write(&statement, deadline)?.len() == 2)
+    }
+
+    fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {
+        Ok(self.leaves(&start.folder, [&start.leaf, &format!("{}{LAST}", start.leaf)], sql::ALL, deadline)?.0)
+    }
+
+    fn list_after(&mut self, after: &RecordName, deadline: BootInstant) -> StoreResult<(Vec<String>, bool)> {
+        let first = format!("{}{}", after.leaf, if after.leaf.ends_with('/') { LAST } else { ' ' });
+        let (leaves, names) = self.leaves(&after.folder, [&first, &LAST.to_string()], PAGE, deadline)?;
+        Ok((leaves, names == PAGE))
+    }
+
+    /// `doctor` reads the role's rights instead, which creates no tables.
+    fn check_record(&mut self, _: &RecordName, _: BootInstant) -> StoreResult<()> {
+        Ok(())
+    }
+
+    /// Only a commit that has written something waits for the synchronous standbys.
+    fn confirm(&mut self, deadline: BootInstant) -> StoreResult<()> {
+        let records = format!("{}.rlock_records", self.schema());
+        let name = format!("'probe/{}'", new_version()?);
+        let statements = format!(
+            "INSERT INTO {records} (name, version, value) VALUES ({name}, 1, ''); DELETE FROM {records} WHERE name = {name}"
+        );
+        self.client.write(&statements, deadline).map(drop)
+    }
+
+    fn clock(&self) -> ServerClock {
+        self.client.clock
+    }
+
+    fn may_share_clock(&self) -> bool {
+        false
+    }
+
+    fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+        self.find_keys(query, visit)
+    }
+
+    fn trace(&mut self, _: PastClaim<'_>, _: BootInstant) -> StoreResult<Option<ClaimOutcome>> {
+        Ok(None)
+    }
+
+    fn record_path(&self, name: &RecordName) -> String {
+        format!("in {}.rlock_records, {name}", self.schema().name())
+    }
+
+    fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
+        self.key_obstacles(key, deadline)
+    }
+
+    fn take_losses(&mut self) -> Vec<Entry> {
+        std::mem::take(&mut self.losses)
+    }
+
+    fn recovers(&mut self) -> Option<&mut dyn Recovers> {
+        Some(self)
+    }
+}

@@ -1,0 +1,176 @@
+//! The statements about keys and claims. No I/O. Whatever a user has written travels as base64.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use postgres_protocol::escape::escape_literal;
+use serde::Serialize;
+
+use super::layout::Schema;
+use super::plan::{Conditions, Plan, Put};
+use crate::claim::{ClaimId, MANY_TRACES};
+use crate::key::Key;
+
+pub(super) const NOW_US: &str = "(extract(epoch FROM clock_timestamp()) * 1000000)::bigint";
+/// A `LIMIT` that no queue reaches.
+pub(super) const ALL: usize = i32::MAX as usize;
+const WAITS: &str = "role IN ('next', 'waiter')";
+const HOLDS: &str = "role = 'holder'";
+/// The most keys that one sweep deletes.
+const SWEPT: usize = 1000;
+
+pub(super) fn bytes(value: &[u8]) -> String {
+    format!("decode('{}', 'base64')", STANDARD.encode(value))
+}
+
+fn key_of(key: &Key) -> String {
+    bytes(key.as_str().as_bytes())
+}
+
+fn json(value: &impl Serialize) -> String {
+    bytes(&serde_json::to_vec(value).unwrap_or_default())
+}
+
+pub(super) fn list(items: impl IntoIterator<Item = String>) -> String {
+    Vec::from_iter(items).join(", ")
+}
+
+pub(super) fn channel(id: ClaimId) -> String {
+    format!("rlock_{id}")
+}
+
+/// Reads an excerpt with `reach` waiters. It is one statement, and so one snapshot.
+pub(super) fn excerpt(schema: &Schema, key: &Key, own: Option<ClaimId>, reach: usize, with_ended: bool) -> String {
+    let key = key_of(key);
+    let own = own.map(|id| id.to_string()).unwrap_or_default();
+    let ended = if with_ended { MANY_TRACES } else { 0 };
+    format!(
+        "WITH claims AS (SELECT role, claim, version, arrival, until_ms, value FROM {schema}.rlock_claims WHERE key = {key}) \
+         SELECT role, claim, version, arrival, until_ms, encode(value, 'base64') FROM ( \
+           SELECT * FROM claims WHERE role IN ('holder', 'newer') OR claim = '{own}' \
+           UNION (SELECT * FROM claims WHERE {WAITS} ORDER BY role, arrival LIMIT {reach}) \
+           UNION (SELECT * FROM claims WHERE role = 'ended' ORDER BY until_ms LIMIT {ended}) \
+           UNION ALL SELECT 'key', '', version, 0, kept_until_ms, value FROM {schema}.rlock_keys WHERE key = {key} \
+           UNION ALL SELECT 'epoch', '', began_ms, 0, 0, '' FROM {schema}.rlock_epoch \
+           UNION ALL SELECT 'clock', '', {NOW_US}, 0, 0, '' \
+         ) excerpt ORDER BY role COLLATE \"C\", arrival"
+    )
+}
+
+/// Carries out `plan` unless it is too late. Returns a row if it has, and then one with the position of claim `own`.
+///
+/// The first statement locks the key, so the second sees all that came before. A conflict raises no error, which the
+/// server would log.
+pub(super) fn commit(schema: &Schema, key: &Key, plan: &Plan, own: ClaimId, woken: &[ClaimId], by_us: u64) -> String {
+    let key = key_of(key);
+    let claims = format!("{schema}.rlock_claims WHERE key = {key}");
+    let mut parts =
+        vec![format!("ok AS (SELECT WHERE {NOW_US} <= {by_us} AND {})", conditions(schema, &key, &plan.conditions))];
+    if let Some((version, header)) = &plan.header {
+        let value = json(header);
+        parts.push(format!(
+            "header AS (UPDATE {schema}.rlock_keys SET version = {version}, value = {value} FROM ok WHERE key = {key})"
+        ));
+    }
+    if !plan.deletions.is_empty() {
+        let rows = versions(&plan.deletions);
+        parts.push(format!("deleted AS (DELETE FROM {claims} AND (claim, version) IN ({rows}) AND EXISTS (TABLE ok))"));
+    }
+    if !plan.puts.is_empty() {
+        parts.push(format!(
+            "put AS (INSERT INTO {schema}.rlock_claims (key, claim, version, role, arrival, until_ms, value) \
+               SELECT {key}, claim, version, role, \
+                 coalesce(nullif(kept, 0), (SELECT coalesce(max(arrival), 0) FROM {claims}) + nth), until_ms, value \
+               FROM ok, (VALUES {}) put (claim, version, role, kept, nth, until_ms, value) \
+               ON CONFLICT (key, claim) DO UPDATE SET version = excluded.version, role = excluded.role, \
+                 arrival = excluded.arrival, until_ms = excluded.until_ms, value = excluded.value)",
+            list(plan.puts.iter().zip(1..).map(|(put, nth)| values(put, nth)))
+        ));
+    }
+    format!(
+        "{}INSERT INTO {schema}.rlock_keys AS stored VALUES ({key}, 0, {kept}, '{{}}') \
+           ON CONFLICT (key) DO UPDATE SET kept_until_ms = {kept} WHERE stored.kept_until_ms < {kept}; \
+         WITH {} SELECT (SELECT count(pg_notify(name, '')) FROM unnest('{{{}}}'::text[]) name) FROM ok; \
+         SELECT count(*) FROM {claims} AND {WAITS} \
+           AND (role, arrival) <= (SELECT role, arrival FROM {claims} AND claim = '{own}')",
+        if plan.is_durable { "" } else { "SET LOCAL synchronous_commit = off; " },
+        list(parts),
+        list(woken.iter().copied().map(channel)),
+        kept = plan.kept_until_ms,
+    )
+}
+
+fn values(Put { id, version, arrival, claim }: &Put, nth: u32) -> String {
+    let arrival = arrival.unwrap_or(0);
+    format!("('{id}', {version}, '{}', {arrival}, {nth}, {}, {})", claim.role(), claim.until_ms(), json(claim))
+}
+
+fn versions(rows: &[(ClaimId, u64)]) -> String {
+    format!("VALUES {}", list(rows.iter().map(|(id, version)| format!("('{id}', {version})"))))
+}
+
+fn conditions(schema: &Schema, key: &str, conditions: &Conditions) -> String {
+    let claims = format!("{schema}.rlock_claims WHERE key = {key}");
+    let count = |role, relation, bound| format!("(SELECT count(*) FROM {claims} AND {role}) {relation} {bound}");
+    let all = [
+        Some(format!("(SELECT began_ms FROM {schema}.rlock_epoch) = {}", conditions.epoch)),
+        conditions.key_version.map(|it| format!("(SELECT version FROM {schema}.rlock_keys WHERE key = {key}) = {it}")),
+        (!conditions.row_versions.is_empty()).then(|| {
+            format!(
+                "NOT EXISTS (SELECT FROM ({}) seen (id, was) \
+                   WHERE was <> coalesce((SELECT version FROM {claims} AND claim = id), 0))",
+                versions(&conditions.row_versions)
+            )
+        }),
+        conditions.most_holders.map(|most| count(HOLDS, "<=", most)),
+        conditions.least_holders.map(|least| count(HOLDS, ">=", least)),
+        conditions.most_waiters.map(|most| count(WAITS, "<=", most)),
+    ];
+    all.into_iter().flatten().collect::<Vec<_>>().join(" AND ")
+}
+
+/// An epoch that lies ahead begins again, since the clock was set back.
+pub(super) fn begin_epoch(schema: &Schema) -> String {
+    format!(
+        "INSERT INTO {schema}.rlock_epoch AS stored VALUES (1, {NOW_US} / 1000) \
+         ON CONFLICT (id) DO UPDATE SET began_ms = excluded.began_ms WHERE stored.began_ms > {NOW_US} / 1000"
+    )
+}
+
+/// Reads the id and the version of those claims that have a row.
+pub(super) fn row_versions(schema: &Schema, claims: &[(&Key, ClaimId)]) -> String {
+    let rows = list(claims.iter().map(|(key, id)| format!("({}, '{id}')", key_of(key))));
+    format!("SELECT claim, version FROM {schema}.rlock_claims WHERE (key, claim) IN ({rows})")
+}
+
+pub(super) fn keys_in_use(schema: &Schema) -> String {
+    format!(
+        "SELECT DISTINCT encode(key, 'base64') FROM {schema}.rlock_claims \
+         WHERE role <> 'ended' AND until_ms > (SELECT {NOW_US} / 1000)"
+    )
+}
+
+pub(super) fn remove_newer(schema: &Schema, key: &Key, version: &str) -> String {
+    format!(
+        "DELETE FROM {schema}.rlock_claims WHERE key = {} AND role = 'newer' AND version = {} RETURNING 1",
+        key_of(key),
+        escape_literal(version)
+    )
+}
+
+/// For an operator: deletes a row that cannot be read, which is the key's own or else that of `claim`.
+pub(super) fn remove_damaged(schema: &Schema, key: &Key, claim: &str) -> String {
+    let key = key_of(key);
+    if claim.is_empty() {
+        format!("DELETE FROM {schema}.rlock_keys WHERE key = {key}")
+    } else {
+        format!("DELETE FROM {schema}.rlock_claims WHERE key = {key} AND claim = {}", escape_literal(claim))
+    }
+}
+
+pub(super) fn sweep(schema: &Schema, now_ms: u64) -> String {
+    format!(
+        "WITH swept AS (DELETE FROM {schema}.rlock_keys WHERE key IN (SELECT key FROM {schema}.rlock_keys \
+           WHERE kept_until_ms < {now_ms} LIMIT {SWEPT} FOR UPDATE SKIP LOCKED) RETURNING key) \
+         DELETE FROM {schema}.rlock_claims WHERE key IN (TABLE swept) AND until_ms < {now_ms}"
+    )
+}

@@ -1,0 +1,223 @@
+//! The URL `postgres://[user[:password]@][host[:port],…][/database][?name=value&…]`, as libpq understands it.
+
+mod parameters;
+pub(super) mod passfile;
+pub(super) mod security;
+
+use std::fmt;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use nix::unistd::{User, geteuid};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+use self::parameters::Parameters;
+use self::security::{Security, SslMode};
+use super::client::Client;
+use super::layout::Schema;
+use super::{Postgres, acl};
+use crate::exit::Error;
+use crate::net::cancel::Cancel;
+use crate::net::dial::Endpoint;
+use crate::net::servers::Server;
+use crate::net::tls::{TlsChecks, TlsFiles};
+use crate::net::url::digits;
+use crate::store::own_client::Login;
+use crate::store::records::Recorded;
+use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
+
+const PORT: u16 = 5432;
+const MOST_HOSTS: usize = 32;
+/// In bytes, the limit of DNS.
+const LONGEST_HOST: usize = 255;
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+
+#[derive(Clone)]
+pub(super) struct Host {
+    /// A name, an address, or the directory of a socket.
+    pub(super) name: String,
+    /// Where to connect instead.
+    address: Option<IpAddr>,
+    port: u16,
+}
+
+impl Host {
+    pub(super) fn endpoint(&self) -> Endpoint {
+        let socket = |directory: &str| Endpoint::Unix(format!("{directory}/.s.PGSQL.{}", self.port).into());
+        match (self.address, self.name.strip_prefix('@')) {
+            (Some(address), _) => Endpoint::Tcp { host: address.to_string(), port: self.port },
+            (_, Some(name)) => socket(&format!("\0{name}")),
+            _ if self.name.starts_with('/') => socket(&self.name),
+            _ => Endpoint::Tcp { host: self.name.clone(), port: self.port },
+        }
+    }
+}
+
+/// The URL of a database, with all that the environment adds to it.
+#[derive(Clone)]
+pub(crate) struct PostgresUrl {
+    pub(super) hosts: Vec<Host>,
+    pub(super) database: String,
+    /// The host, the port or the database depend on who runs rlock.
+    pub(super) is_partial: bool,
+    pub(super) schema: Schema,
+    pub(super) user: String,
+    pub(super) password: Option<String>,
+    pub(super) passfile: PathBuf,
+    pub(super) security: Security,
+    pub(super) access: Access,
+    pub(super) application: String,
+    pub(super) server_options: Option<String>,
+}
+
+impl PostgresUrl {
+    /// Parses the part after the scheme. The error completes the sentence "the URL …".
+    pub(crate) fn parse(rest: &str) -> Result<Self, String> {
+        let home = std::env::home_dir().unwrap_or_else(|| "/".into());
+        let given = Parameters::of_url(rest)?.with_environment(&home)?;
+        let own_name = || Some(User::from_uid(geteuid()).ok()??.name);
+        let user = given.get("user").map(String::from).or_else(own_name);
+        let user = user.ok_or("has no user, and this process has no user name; write postgres://USER@HOST")?;
+        let schema = given.get("rlock-schema").map_or(Some(Schema::default()), Schema::parse);
+        let writable = ["any", "read-write", "primary", "prefer-standby"];
+        given.choice("target_session_attrs", &writable.map(|word| (word, ())))?;
+        given.choice("replication", &["0", "false", "off", "no"].map(|word| (word, ())))?;
+        let fallback = given.get("password").map(String::from).zip(given.outside_source("password"));
+        Ok(Self {
+            hosts: hosts(&given)?,
+            database: given.get("dbname").unwrap_or(&user).into(),
+            is_partial: given.get("dbname").is_none()
+                || ["host", "hostaddr", "port", "dbname"].iter().any(|name| given.outside_source(name).is_some()),
+            schema: schema
+                .ok_or("has an unusable rlock-schema; give up to 63 of a-z, 0-9 and _, without pg_ in front")?,
+            user,
+            password: given.get("password").filter(|_| fallback.is_none()).map(Into::into),
+            passfile: given.get("passfile").map_or_else(|| home.join(".pgpass"), Into::into),
+            security: Security::of(&given, &home.join(".postgresql"))?,
+            access: Access { fallback: Login { user: None, password: fallback }, ..Access::default() },
+            application: given.get("application_name").unwrap_or("rlock").into(),
+            server_options: given.get("options").map(Into::into),
+        })
+    }
+
+    pub(super) fn startup_parameters(&self) -> impl Iterator<Item = (&str, &str)> {
+        let always = [
+            ("user", self.user.as_str()),
+            ("database", &self.database),
+            ("application_name", &self.application),
+            ("client_encoding", "UTF8"),
+        ];
+        always.into_iter().chain(self.server_options.as_deref().map(|options| ("options", options)))
+    }
+
+    /// What a line of the password file must match, for the host at this index.
+    pub(super) fn passfile_fields(&self, at: usize) -> [String; 4] {
+        let Host { name, port, .. } = &self.hosts[at];
+        let name = if name == socket_directory() { "localhost" } else { name };
+        [name.into(), port.to_string(), self.database.clone(), self.user.clone()]
+    }
+
+    pub(super) fn name_of(&self, hosts: &[Host]) -> String {
+        let written = |Host { name, address, port }: &Host| match address.or(name.parse().ok()) {
+            Some(IpAddr::V6(address)) => format!("[{address}]:{port}"),
+            Some(address) => format!("{address}:{port}"),
+            None => format!("{}:{port}", utf8_percent_encode(name, ESCAPED)),
+        };
+        let hosts: Vec<_> = hosts.iter().map(written).collect();
+        let name = format!("postgres://{}/{}", hosts.join(","), utf8_percent_encode(&self.database, ESCAPED));
+        if self.schema == Schema::default() { name } else { format!("{name}?rlock-schema={}", self.schema.name()) }
+    }
+
+    fn may_encrypt(&self) -> bool {
+        self.security.mode != SslMode::Disable
+            && self.hosts.iter().any(|host| matches!(host.endpoint(), Endpoint::Tcp { .. }))
+    }
+}
+
+/// Distributions build libpq with the first, and its makers with the second.
+fn socket_directory() -> &'static str {
+    Some("/var/run/postgresql").filter(|path| Path::new(path).is_dir()).unwrap_or("/tmp")
+}
+
+fn hosts(given: &Parameters) -> Result<Vec<Host>, String> {
+    let [names, addresses, ports] =
+        ["host", "hostaddr", "port"].map(|name| given.get(name).map_or(Vec::new(), |list| list.split(',').collect()));
+    let count = names.len().max(addresses.len()).max(1);
+    if count > MOST_HOSTS {
+        return Err(format!("has {count} hosts; name at most {MOST_HOSTS}"));
+    }
+    if ![0, 1, count].contains(&ports.len()) || [&names, &addresses].iter().any(|it| ![0, count].contains(&it.len())) {
+        return Err("has lists of different lengths for host, hostaddr and port; give each host its own".into());
+    }
+    let host = |at: usize| {
+        let [name, address, port] = [&names, &addresses, &ports]
+            .map(|list| list.get(at).or(list.first()).copied().filter(|text| !text.is_empty()));
+        let name = name.or(address).unwrap_or_else(|| socket_directory());
+        let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:%".contains(c));
+        if name.len() > LONGEST_HOST || !(is_plain || name.starts_with(['/', '@'])) {
+            return Err(given.error("host", "is not valid; in a user or a password, write `@` as %40"));
+        }
+        let port = port.map_or(Some(PORT), |port| digits(port.trim())?.try_into().ok()).filter(|port| *port != 0);
+        Ok(Host {
+            name: name.into(),
+            address: address.map(str::parse).transpose().map_err(|_| given.error("hostaddr", "is no IP address"))?,
+            port: port.ok_or_else(|| given.error("port", "is not a number from 1 to 65535"))?,
+        })
+    };
+    (0..count).map(host).collect()
+}
+
+impl fmt::Display for PostgresUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name_of(&self.hosts))
+    }
+}
+
+impl fmt::Debug for PostgresUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl BackendUrl for PostgresUrl {
+    fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend> {
+        let url = Self { security: self.security.raised_by(&options.tls, &self.access.tls), ..self.clone() };
+        Box::new(Recorded::new(Postgres::new(Client::new(url, options, cancel)), options))
+    }
+
+    fn servers(&self) -> Vec<Server> {
+        let is_tls = self.may_encrypt();
+        self.hosts.iter().map(|host| Server { endpoint: host.endpoint(), is_tls, service: None }).collect()
+    }
+
+    fn login(&self) -> Option<String> {
+        Some(format!("postgres {:?} {:?} {:?}", self.servers(), self.user, self.security.mode))
+    }
+
+    fn has_password(&self) -> bool {
+        self.password.is_some()
+    }
+
+    fn tls(&self) -> Vec<TlsFiles> {
+        Vec::from_iter(self.may_encrypt().then(|| self.security.in_url.clone()))
+    }
+
+    fn tls_access(&self) -> Vec<Access> {
+        let tls = TlsChecks { is_insecure: self.security.verifies().then_some(false), ..TlsChecks::default() };
+        Vec::from_iter(self.may_encrypt().then(|| Access { tls, ..Access::default() }))
+    }
+
+    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
+        let access = Access { fallback: self.access.fallback.clone(), ..defaults.clone() };
+        Some(Arc::new(Self { access, ..self.clone() }))
+    }
+
+    fn advice(&self, error: &StoreError) -> Option<&'static str> {
+        matches!(error, StoreError::Indeterminate(_) | StoreError::Unavailable(_)).then_some("check the server")
+    }
+
+    fn acl(&self, pattern: &str, subcommands: &[String], _: &Options) -> Result<String, Error> {
+        acl::statements(self, pattern, subcommands)
+    }
+}

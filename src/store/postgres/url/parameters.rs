@@ -1,0 +1,196 @@
+//! libpq's parameters: from the URL, or else a service file, or else a variable. No error repeats a value.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::file::read_text;
+use crate::net::url::{pairs, unknown};
+use crate::store::own_client;
+use crate::text::decode;
+
+/// The parameters that rlock acts on, with their variables.
+const VARIABLES: [(&str, &str); 25] = [
+    ("application_name", "PGAPPNAME"),
+    ("channel_binding", "PGCHANNELBINDING"),
+    ("dbname", "PGDATABASE"),
+    ("gssencmode", "PGGSSENCMODE"),
+    ("host", "PGHOST"),
+    ("hostaddr", "PGHOSTADDR"),
+    ("options", "PGOPTIONS"),
+    ("passfile", "PGPASSFILE"),
+    ("password", "PGPASSWORD"),
+    ("port", "PGPORT"),
+    ("require_auth", "PGREQUIREAUTH"),
+    ("requirepeer", "PGREQUIREPEER"),
+    ("requiressl", "PGREQUIRESSL"),
+    ("service", "PGSERVICE"),
+    ("ssl_max_protocol_version", "PGSSLMAXPROTOCOLVERSION"),
+    ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION"),
+    ("sslcert", "PGSSLCERT"),
+    ("sslcertmode", "PGSSLCERTMODE"),
+    ("sslcrl", "PGSSLCRL"),
+    ("sslcrldir", "PGSSLCRLDIR"),
+    ("sslkey", "PGSSLKEY"),
+    ("sslmode", "PGSSLMODE"),
+    ("sslrootcert", "PGSSLROOTCERT"),
+    ("target_session_attrs", "PGTARGETSESSIONATTRS"),
+    ("user", "PGUSER"),
+];
+const WITHOUT_VARIABLE: &str = "replication rlock-schema sslaccept";
+/// Those that change neither the database nor its protection: libpq's, and then those of Prisma and Supabase. Prisma's
+/// `schema` is the application's; if it moved the locks, two URLs of one database would not exclude each other.
+const IGNORED: &str = "client_encoding connect_timeout fallback_application_name gssdelegation gsslib keepalives \
+    keepalives_count keepalives_idle keepalives_interval krbsrvname load_balance_hosts max_protocol_version \
+    min_protocol_version sslcompression sslkeylogfile sslnegotiation sslpassword sslsni tcp_user_timeout \
+    connection_limit max_connection_lifetime max_idle_connection_lifetime pgbouncer pool pool_timeout schema \
+    socket_timeout statement_cache_size supa uselibpqcompat workaround";
+const SERVICE_FILE: &str = "the service file";
+/// In bytes.
+const LARGEST_SERVICE_FILE: u64 = 1 << 20;
+
+/// Each value, with its source unless that is the URL.
+#[derive(Default)]
+pub(super) struct Parameters(BTreeMap<String, (String, Option<&'static str>)>);
+
+fn is_known(name: &str) -> bool {
+    let others = WITHOUT_VARIABLE.split(' ').chain(IGNORED.split(' '));
+    VARIABLES.iter().map(|(name, _)| *name).chain(others).any(|known| known == name)
+}
+
+fn decoded(text: &str) -> Result<String, String> {
+    decode(text).ok_or_else(|| "has a bad percent-encoding; write `%` as %25".into())
+}
+
+impl Parameters {
+    pub(super) fn of_url(rest: &str) -> Result<Self, String> {
+        let (login, rest) = rest.split_once('@').filter(|(login, _)| !login.contains('/')).unwrap_or(("", rest));
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
+        // Messages show the host and the database, which would then be parts of a password.
+        if rest.contains('@') {
+            return Err("has an `@` after its login; in a password or a name, write `@` as %40 and `/` as %2F".into());
+        }
+        let (hosts, ports): (Vec<_>, Vec<_>) = authority.split(',').map(host_and_port).collect::<Result<_, _>>()?;
+        let [hosts, ports] = [hosts, ports].map(|list| list.join(","));
+        let fields = [("user", user), ("password", password), ("host", &hosts), ("port", &ports), ("dbname", database)];
+        let mut all = Self::default();
+        for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_empty()).chain(pairs(query)) {
+            let (name, value) = if (name, value) == ("ssl", "true") { ("sslmode", "require") } else { (name, value) };
+            let name = decoded(name)?;
+            if !is_known(&name) {
+                return Err(unknown(&name));
+            }
+            all.0.insert(name, (decoded(value)?, None));
+        }
+        Ok(all)
+    }
+
+    pub(super) fn with_environment(mut self, home: &Path) -> Result<Self, String> {
+        let variable = |name| own_client::text(name).map_err(|why| format!("cannot be completed: {why}"));
+        if let Some(service) = self.get("service").map(String::from).or(variable("PGSERVICE")?) {
+            self.add_service(&service, home)?;
+        }
+        for (name, source) in VARIABLES {
+            if let Some(value) = variable(source)? {
+                self.0.entry(name.into()).or_insert((value, Some(source)));
+            }
+        }
+        Ok(self)
+    }
+
+    fn add_service(&mut self, service: &str, home: &Path) -> Result<(), String> {
+        let own = own_client::path("PGSERVICEFILE").unwrap_or_else(|| home.join(".pg_service.conf"));
+        let common = own_client::path("PGSYSCONFDIR").unwrap_or_else(|| "/etc/postgresql-common".into());
+        for path in [&own, &common.join("pg_service.conf")] {
+            let text = match read_text(path, LARGEST_SERVICE_FILE) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+                text => {
+                    text.map_err(|error| format!("has a service, but {} cannot be read: {error}", path.display()))?
+                }
+            };
+            let text = String::from_utf8_lossy(&text);
+            let Some(lines) = section(&text, service) else { continue };
+            for (number, line) in lines {
+                let (name, value) = line.split_once('=').filter(|(name, _)| is_known(name)).ok_or_else(|| {
+                    format!(
+                        "has a service whose line {number} in {} is no known NAME=VALUE; correct it",
+                        path.display()
+                    )
+                })?;
+                self.0.entry(name.into()).or_insert((value.into(), Some(SERVICE_FILE)));
+            }
+            return Ok(());
+        }
+        Err(format!("or PGSERVICE names a service that is not in {}; define it there", own.display()))
+    }
+
+    /// An empty value stands for the default.
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(|(value, _)| value.as_str()).filter(|value| !value.is_empty())
+    }
+
+    /// Where the parameter is set, if that is outside the URL.
+    pub(super) fn outside_source(&self, name: &str) -> Option<&'static str> {
+        self.0.get(name)?.1
+    }
+
+    /// Completes the sentence "the URL …".
+    pub(super) fn error(&self, name: &str, what: &str) -> String {
+        let source = self.outside_source(name).map(|source| format!(" (from {source})")).unwrap_or_default();
+        format!("has a value for {name}{source} that {what}")
+    }
+
+    pub(super) fn choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, String> {
+        let Some(value) = self.get(name) else { return Ok(None) };
+        choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(value)).map(|(_, it)| Some(*it)).ok_or_else(|| {
+            let words: Vec<_> = choices.iter().map(|(word, _)| *word).collect();
+            self.error(name, &format!("rlock cannot use; give one of {}", words.join(", ")))
+        })
+    }
+}
+
+fn host_and_port(text: &str) -> Result<(&str, &str), &'static str> {
+    let Some(rest) = text.strip_prefix('[') else { return Ok(text.split_once(':').unwrap_or((text, ""))) };
+    let parts = rest.split_once("]:").or_else(|| Some((rest.strip_suffix(']')?, "")));
+    parts.filter(|(host, _)| !host.is_empty()).ok_or("has a malformed IPv6 address; write it as [::1]:5432")
+}
+
+/// The numbered lines under `[name]`.
+fn section<'a>(text: &'a str, name: &str) -> Option<impl Iterator<Item = (usize, &'a str)>> {
+    let mut lines =
+        (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    let heading = format!("[{name}]");
+    lines.find(|(_, line)| line.starts_with(&heading))?;
+    Some(lines.take_while(|(_, line)| !line.starts_with('[')))
+}
+
+#[cfg(test)]
+mod tests {
+    use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn any_text_survives_in_any_part(text in "[^\0]{1,20}") {
+            let it = utf8_percent_encode(&text, NON_ALPHANUMERIC);
+            let given = Parameters::of_url(&format!("{it}:{it}@[::1]:7,b/{it}?options={it}")).unwrap();
+            prop_assert_eq!(["user", "password", "dbname", "options"].map(|name| given.get(name)), [Some(&*text); 4]);
+            prop_assert_eq!([given.get("host"), given.get("port")], [Some("::1,b"), Some("7,")]);
+        }
+
+        #[test]
+        fn a_password_that_is_not_encoded_is_never_shown(before in "[@/:,%#\\[1]{0,4}", after in "[@/:,%#\\]1]{0,4}") {
+            let said = format!("{:?}", super::super::PostgresUrl::parse(&format!("me:{before}secret{after}@host/db")));
+            prop_assert!(!said.contains("secret"), "{said}");
+        }
+
+        #[test]
+        fn a_service_has_only_its_own_lines(other in "[a-z=# \r\n]{0,40}") {
+            let text = format!("{other}\n[ab]\n{other}\n[a]\r\n# note\n port=1\n[b]\n{other}");
+            prop_assert_eq!(section(&text, "a").unwrap().map(|(_, line)| line).collect::<Vec<_>>(), ["port=1"]);
+        }
+    }
+}

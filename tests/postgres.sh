@@ -1,0 +1,25 @@
+#!/usr/bin/env bash
+# Runs the tests of PostgreSQL on other versions, from conda-forge.
+#
+#   tests/postgres.sh         the oldest that rlock supports, and the newest
+#   tests/postgres.sh 16 17   those named
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# shellcheck source=tests/common.sh
+source tests/common.sh
+
+command -v micromamba >/dev/null || die "the servers come from conda-forge; install micromamba"
+# The user postgres must be able to run them, wherever the project is.
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+chmod 755 "$work"
+
+(($# > 0)) || set -- 14 newest
+for version; do
+    micromamba create -q -y -p "$work/$version" --override-channels -c conda-forge "postgresql=${version/newest/*}"
+    export RLOCK_POSTGRES=$work/$version/bin
+    "$RLOCK_POSTGRES/postgres" --version
+    run_matching store postgres "$LONG" --include-ignored
+    run_matching chaos postgres "$LONG" --include-ignored
+    tests/deployments.sh --short postgres postgres_pooled
+done

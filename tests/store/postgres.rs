@@ -1,0 +1,31 @@
+//! What only PostgreSQL has: libpq's URLs, roles, poolers and standbys.
+
+mod failover;
+mod guest;
+mod tables;
+mod urls;
+
+use kit::{Done, PgServer};
+
+type Fixture = kit::Fixture<PgServer>;
+
+/// A server with these settings, on which the tables exist.
+fn used(settings: &str) -> Fixture {
+    let fixture = Fixture::at(PgServer::with(settings));
+    fixture.run("first", &["-q", "true"]).done().is(0, "");
+    fixture
+}
+
+fn doctor(fixture: &Fixture, url: &str) -> Done {
+    fixture.rlock(["doctor", "--accept=fsync,ttl"]).env("RLOCK_URL", url).done()
+}
+
+/// How many of rlock's connections meet this condition.
+fn connections(server: &PgServer, condition: &str) -> usize {
+    let query = format!("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'rlock' AND {condition}");
+    server.sql(&query).parse().unwrap()
+}
+
+fn has(bytes: &[u8], text: &str) -> bool {
+    String::from_utf8_lossy(bytes).contains(text)
+}

@@ -1,0 +1,209 @@
+//! URLs, variables and files mean what they mean to psql.
+
+use std::fs;
+
+use kit::{Certificates, Cmd, Fate, LOOPBACK_NAMES, PgServer, Proxy, postgres_program};
+
+use super::{Fixture, doctor};
+
+const ACCESS: &str = "hostnossl all onlytls all reject\nhostssl all notls all reject\nhostssl all client all cert\n\
+    host all plain all password\nlocal all secure md5";
+
+/// Whether it connects, the URL after its scheme, and variables. `$AT` is the server's address and port.
+const CASES: &str = "\
+    yes app@$AT/app
+    yes app@$AT
+    yes ? PGHOST=127.0.0.1 PGPORT=$PORT PGUSER=app PGDATABASE=postgres
+    yes app@$AT/app PGHOST=/none PGPORT=$CLOSED PGUSER=none PGDATABASE=none
+    yes none@127.0.0.1:$CLOSED/none?user=app&port=$PORT&dbname=postgres
+    yes app@/app?host=$DIR&port=$PORT&sslmode=verify-full
+    yes app@$ESCAPED:$PORT/app
+    no  app@$ESCAPED:$PORT/app?requirepeer=nobody
+    yes app@127.0.0.1:$CLOSED,$AT/app?target_session_attrs=read-write&connect_timeout=9&keepalives=1
+    no  app@/app?host=127.0.0.1,127.0.0.1,127.0.0.1&port=$PORT,$PORT
+    yes app@$AT/%61pp?application_name=a+b%20c&options=-c%20work_mem%3D8MB
+    no  app@$AT/app PGOPTIONS=--nothing=1
+    no  app@$AT/none
+    no  app@$AT/app?nothing=1
+    yes secure:secret@$AT/app PGPASSWORD=wrong
+    no  secure:wrong@$AT/app PGPASSWORD=secret
+    yes secure@$AT/app?password=secret
+    yes odd:a#b?c:%40%2F%C3%BC@$AT/app
+    yes plain:secret@$AT/app
+    yes old:secret@$AT/app
+    no  secure@$AT/app
+    yes secure@$AT/app HOME=home
+    yes secure@$ESCAPED:$PORT/postgres HOME=home
+    no  secure@$AT/postgres HOME=home
+    no  secure@$AT/app HOME=home PGPASSWORD=wrong
+    yes odd@$AT/app?passfile=home/.pgpass
+    no  secure@$AT/app PGPASSFILE=exposed
+    yes ?service=locks HOME=home PGDATABASE=none
+    yes /app PGSERVICE=locks PGSERVICEFILE=home/.pg_service.conf
+    no  app@$AT/app?service=none HOME=home
+    yes app@$AT/app?sslmode=disable PGSSLMODE=require
+    yes app@$AT/app?sslmode=allow
+    yes onlytls:secret@$AT/app?sslmode=allow
+    no  onlytls:secret@$AT/app PGSSLMODE=disable
+    yes notls:secret@$AT/app
+    no  notls:secret@$AT/app?ssl=true
+    yes app@$AT/app?sslmode=require&sslrootcert=missing&ssl_min_protocol_version=TLSv1.3
+    no  app@$AT/app?sslmode=require&sslrootcert=$OTHER/ca.pem
+    yes app@$AT/app?sslrootcert=$OTHER/ca.pem
+    no  app@$AT/app?sslmode=verify-full
+    no  app@$AT/app?sslmode=verify-ca&sslrootcert=missing
+    yes app@$AT/app?sslmode=verify-full HOME=home
+    yes app@db.invalid:$PORT/app?hostaddr=127.0.0.1&sslmode=verify-ca PGSSLROOTCERT=$OWN/ca.pem
+    no  app@db.invalid:$PORT/app?hostaddr=127.0.0.1&sslmode=verify-full PGSSLROOTCERT=$OWN/ca.pem
+    yes client@$AT/app?sslcert=$OWN/client.pem&sslkey=key
+    no  client@$AT/app?sslmode=require
+    yes secure:secret@$AT/app?sslmode=require&channel_binding=require
+    no  secure:secret@$AT/app?sslmode=disable&channel_binding=require
+    no  plain:secret@$AT/app?channel_binding=require
+    no  app@$AT/app PGCHANNELBINDING=require
+    no  app@$AT/app?sslmode=always";
+
+fn encrypted() -> (Fixture, Certificates) {
+    let fixture = Fixture::at(PgServer::with("log_connections = on"));
+    let certificates = Certificates::new();
+    fixture.store.encrypt(&certificates, "server", ACCESS);
+    let roles = ["secure", "plain", "onlytls", "notls", "client"];
+    fixture.store.sql(&roles.map(|role| format!("CREATE USER {role} IN ROLE app PASSWORD 'secret';")).concat());
+    fixture
+        .store
+        .sql("CREATE USER odd PASSWORD 'a#b?c:@/ü'; SET password_encryption = md5; CREATE USER old PASSWORD 'secret'");
+    (fixture, certificates)
+}
+
+fn list(fixture: &Fixture, url: &str) -> Cmd {
+    fixture.rlock(["list"]).env("RLOCK_URL", url).env("HOME", fixture.dir.path())
+}
+
+fn write_home(fixture: &Fixture, certificates: &Certificates) {
+    let port = fixture.store.port;
+    let socket = fixture.store.dir.path().display();
+    let passwords = format!("127.0.0.1:{port}:app:secure:secret\r\n{socket}:*:*:*:secret\n*:*:*:odd:a#b?c\\:@/ü\n");
+    fs::create_dir_all(fixture.path("home/.postgresql")).unwrap();
+    fs::copy(certificates.path("ca.pem"), fixture.path("home/.postgresql/root.crt")).unwrap();
+    fixture.secret("home/.pgpass", &passwords);
+    fixture.secret("key", &fs::read_to_string(certificates.path("client.key")).unwrap());
+    fixture.write("exposed", &passwords);
+    fixture.through("chmod", &["644", "exposed"]).done().code(0);
+    let service = format!("[locks]\nhost=127.0.0.1\nport={port}\nuser=secure\npassword=secret\ndbname=postgres\n");
+    fixture.write("home/.pg_service.conf", service);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_url_connects_as_it_does_in_psql() {
+    let (fixture, own) = encrypted();
+    let other = Certificates::new();
+    write_home(&fixture, &own);
+    let socket = fixture.store.dir.path().to_str().unwrap();
+    let values = [
+        ("$AT", "127.0.0.1:$PORT".into()),
+        ("$PORT", fixture.store.port.to_string()),
+        ("$CLOSED", kit::free_port().to_string()),
+        ("$DIR", socket.into()),
+        ("$ESCAPED", socket.replace('/', "%2F")),
+        ("$OWN", own.path("")),
+        ("$OTHER", other.path("")),
+    ];
+    for case in values.iter().fold(CASES.to_owned(), |text, (name, value)| text.replace(name, value)).lines() {
+        let words: Vec<_> = case.split_whitespace().collect();
+        let url = format!("postgresql://{}", words[1]);
+        let psql = fixture.through(postgres_program("psql").to_str().unwrap(), &["-Xw", "-cSELECT", &url]);
+        // The server's log has the user, the database, the application and whether there was TLS.
+        let [theirs, ours] = [psql, list(&fixture, &url)].map(|mut command| {
+            command.0.env("HOME", fixture.dir.path()).env("PGAPPNAME", "same");
+            command.0.envs(words[2..].iter().map(|variable| variable.split_once('=').unwrap()));
+            let done = command.done();
+            let codes: &[_] = if words[0] == "yes" { &[0] } else { &[2, 77, 78] };
+            assert!(codes.contains(&done.status.code().unwrap()), "{case}: {done:?}");
+            let log = fixture.store.log();
+            log.rsplit("connection authorized").next().unwrap().split(['(', '\n']).next().unwrap().to_owned()
+        });
+        assert!(words[0] == "no" || ours == theirs, "{case}: {ours} is not {theirs}");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_parameters_of_providers_lead_to_the_same_locks() {
+    let (fixture, certificates) = encrypted();
+    let (_pooler, pooled) = fixture.store.pooler();
+    let direct = fixture.store.port;
+    fixture.rlock(["acquire", "-k", "job", "--ttl=1h"]).done().code(0);
+    let ca = certificates.path("ca.pem");
+    let cases = [
+        (direct, "sslmode=require&channel_binding=require", 75),
+        (direct, "sslmode=require&supa=base-pooler.x", 75),
+        (direct, &format!("sslmode=verify-full&sslrootcert={ca}"), 75),
+        (pooled, "schema=public&pgbouncer=true&connection_limit=1&pool_timeout=9", 75),
+        (direct, "require_auth=scram-sha-256", 75),
+        (direct, "require_auth=!scram-sha-256", 78),
+        (direct, "sslaccept=strict", 78),
+        (direct, &format!("sslrootcert={ca}&sslcrl={ca}"), 78),
+        (direct, "target_session_attrs=standby", 78),
+        (pooled, "sslmode=require", 78),
+        (pooled, "channel_binding=require", 78),
+        (pooled, "password=wrong", 77),
+        (direct, "rlock-schema=other", 0),
+        (direct, "rlock-schema=pg_temp", 78),
+    ];
+    for (port, query, code) in cases {
+        let url = format!("postgres://secure:secret@127.0.0.1:{port}/app?{query}");
+        let done = fixture.run("job", &["-n", "true"]).env("RLOCK_URL", url).done();
+        assert!(done.status.code() == Some(code) && !done.stderr.contains("secret"), "{query}: {done:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_options_of_rlock_log_in_and_verify() {
+    let (fixture, own) = encrypted();
+    let url = fixture.url().replace("app@", "secure@");
+    let run = |options: &[&str]| {
+        fixture.run("job", &[options, &["true"]].concat()).env("RLOCK_URL", &url).env("PGPASSWORD", "wrong").done()
+    };
+    fixture.secret("password", "secret\n");
+    run(&[]).assert_message(77, &["PGPASSWORD"]);
+    run(&["--password-command=echo secret"]).code(0);
+    run(&["--password-file=password", "--tls-ca", &own.path("ca.pem")]).code(0);
+    run(&["--password-file=password", "--tls-ca", &Certificates::new().path("ca.pem")]).assert_message(78, &["issuer"]);
+    for (query, says) in [("require", true), (&format!("verify-full&sslrootcert={}", own.path("ca.pem")), false)] {
+        let report = doctor(&fixture, &format!("{url}?password=secret&sslmode={query}")).code(0).stdout;
+        assert_eq!(report.contains("not verified"), says, "{report}");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn channel_binding_follows_the_hash_of_the_certificate() {
+    let (fixture, certificates) = encrypted();
+    let url = fixture.url().replace("app@", "secure:secret@") + "?channel_binding=require";
+    for (name, key) in [("a", "rsa:2048 -sha512"), ("b", "ec -pkeyopt ec_paramgen_curve:P-384 -sha384")] {
+        let subject = format!("-subj /CN=db -addext subjectAltName={LOOPBACK_NAMES}");
+        certificates.openssl(&format!("req -x509 -nodes -newkey {key} -keyout {name}.key -out {name}.pem {subject}"));
+        fixture.store.encrypt(&certificates, name, "");
+        list(&fixture, &format!("{url}&sslrootcert={}", certificates.path(&format!("{name}.pem")))).done().code(0);
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_server_that_skips_its_proof_is_refused() {
+    let (fixture, _certificates) = encrypted();
+    let admit = |_, request: &[u8]| {
+        if request[0] == b'p' { Fate::Reply("R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I") } else { Fate::Pass }
+    };
+    let proxy = Proxy::on_requests(fixture.store.port, admit);
+    let url = format!("postgres://secure:secret@127.0.0.1:{}/app?sslmode=disable", proxy.port());
+    list(&fixture, &url).done().assert_message(78, &["not proven"]);
+}
+
+#[test]
+fn database_url_does_not_choose_the_store() {
+    let done = kit::rlock(["inspect", "unused"]).env("DATABASE_URL", kit::postgres_url(&[kit::free_port()])).done();
+    assert!(done.stderr.contains("DATABASE_URL is set, but is used only with"), "{done:?}");
+}
