@@ -415,7 +415,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l ttl -d 'Check for
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l kill-after -d 'The --kill-after of your runs, for the timeline' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l wait-replicas -d 'The --wait-replicas of your runs' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l accept -d 'Do not count these known findings, as in persistence,fsync' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l acl -d 'Only print the Redis command or the SQL that lets a user use the keys that match this glob [default: *]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l acl -d 'Only print the Redis command or the SQL that lets a user use the keys that match this glob' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l for -d 'With --acl, grant only what these subcommands need, as in run,inspect [default: all]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F

@@ -71,7 +71,7 @@ pub struct StoreSettings {
     pub options: Options,
     /// How long the store may fail to respond.
     pub timeout: Duration,
-    /// How long a Redis server that has just started or been promoted grants nothing new.
+    /// How long a server that has just started or been promoted grants nothing new.
     pub recovery_grace: Duration,
     /// Under Sentinel and in a cluster, an answer counts only with evidence that it came from the current master.
     pub confirms_master: bool,

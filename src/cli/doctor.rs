@@ -36,8 +36,8 @@ pub struct DoctorArgs {
     /// Do not count these known findings, as in persistence,fsync
     #[arg(long, value_name = "LIST", value_hint = ValueHint::Other)]
     pub accept: Option<String>,
-    /// Only print the Redis command or the SQL that lets a user use the keys that match this glob [default: *]
-    #[arg(long, value_name = "PATTERN", num_args = 0..=1, default_missing_value = "*", value_hint = ValueHint::Other, conflicts_with_all = ["key", "ttl", "kill_after", "accept"])]
+    /// Only print the Redis command or the SQL that lets a user use the keys that match this glob
+    #[arg(long, value_name = "PATTERN", value_hint = ValueHint::Other, conflicts_with_all = ["key", "ttl", "kill_after", "accept"])]
     pub acl: Option<OsString>,
     /// With --acl, grant only what these subcommands need, as in run,inspect [default: all]
     #[arg(long = "for", value_name = "LIST", value_hint = ValueHint::Other, requires = "acl")]

@@ -14,8 +14,9 @@ use super::run::RunArgs;
 /// Run a command while holding a lock that other hosts respect.
 ///
 /// rlock acquires a lock in a store (Redis, PostgreSQL, etcd, ZooKeeper, Consul, or a directory on this host), runs a
-/// command, and releases the lock. The lock is a lease that rlock keeps renewing; if renewal fails, the command is dead before anyone
-/// else can get the lock. rlock's own messages go to stderr, one line per event, and its errors have their own exit codes.
+/// command, and releases the lock. The lock is a lease that rlock keeps renewing; if renewal fails, the command is dead
+/// before anyone else can get the lock. rlock's own messages go to stderr, one line per event, and its errors have
+/// their own exit codes.
 #[derive(Debug, Parser)]
 #[command(name = "rlock", version, disable_help_subcommand = true, args_override_self = true, next_line_help = false)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{AFTER_HELP}\n\n{EXAMPLES}"))]

@@ -33,8 +33,8 @@ impl StoreError {
     /// Is in the text of an error about a command that the server lacks.
     pub(crate) const LACKS_COMMAND: &str = "have it enabled under its own name";
 
-    /// Begins the text of an error about an answer that may have come from a replaced master.
-    pub(crate) const UNCONFIRMED: &str = "cannot confirm the master";
+    /// Begins the text of an error about an answer that may have come from a replaced master or primary.
+    pub(crate) const UNCONFIRMED: &str = "cannot confirm the";
 
     /// Whether a retry may succeed.
     pub fn is_transient(&self) -> bool {

@@ -154,7 +154,7 @@ fn main() -> ExitCode {
         }),
         ignored("long: takes a minute", "long_partitions_of_etcd_break_nothing", || partitions::hold_on(Kind::Etcd)),
         ignored("long: takes a minute", "long_partitions_of_postgres_break_nothing", || {
-            partitions::hold_on(Kind::Postgres)
+            partitions::hold_on(Kind::Postgres);
         }),
         ignored(
             "long: takes a minute",

@@ -133,7 +133,7 @@ impl OtherClient for PgServer {
     }
 
     fn create_many(&self, items: &[(String, String)]) {
-        let tables = kit::rlock(["doctor", "--url", &self.url(), "--acl"]).done().code(0).stdout;
+        let tables = kit::rlock(["doctor", "--url", &self.url(), "--acl=*"]).done().code(0).stdout;
         let insert = format!(
             "INSERT INTO rlock.rlock_records (name, version, value) \
              SELECT item->>0, 2, convert_to(item->>1, 'UTF8') FROM json_array_elements($${}$$) item \

@@ -13,6 +13,9 @@ use crate::clock::{BootInstant, ms, wall_ms};
 use crate::store::doctor::{DoctorReport, Finding, Offset, ServerReport};
 use crate::store::{StoreError, StoreResult};
 
+/// What one long queue takes, and a few other jobs.
+const LEAST_CONNECTIONS: u32 = 20;
+
 /// What a server says of itself and of the role.
 #[derive(Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
@@ -28,7 +31,7 @@ struct Survey {
     /// All that are connected, and those of them that could be promoted.
     receivers: u32,
     standbys: u32,
-    limits_connections: bool,
+    connection_limit: Option<u32>,
     may_lock: bool,
 }
 
@@ -43,7 +46,8 @@ fn survey_statement(schema: &Schema) -> String {
            current_setting('synchronous_standby_names') AS synchronous_names, \
            (SELECT count(*) FROM pg_stat_replication) AS receivers, \
            (SELECT count(*) FROM pg_stat_replication JOIN pg_stat_activity USING (pid) WHERE datid IS NULL) AS standbys, \
-           (SELECT rolconnlimit >= 0 AND NOT rolsuper FROM pg_roles WHERE rolname = session_user) AS limits_connections, \
+           (SELECT nullif(rolconnlimit, -1) FROM pg_roles WHERE rolname = session_user AND NOT rolsuper) \
+             AS connection_limit, \
            coalesce(has_schema_privilege({namespace}, 'USAGE') AND coalesce( \
              (SELECT bool_and(has_table_privilege(oid, needed) AND NOT row_security_active(oid)) FROM pg_class \
                JOIN (VALUES {}) rights (name, needed) ON relname = name AND relnamespace = {namespace}), \
@@ -64,7 +68,9 @@ pub(super) fn diagnose(client: &mut Client, request_timeout: Duration) -> StoreR
     for mut host in client.for_each_host() {
         match examine(&mut host, BootInstant::now() + request_timeout) {
             Ok((survey, node)) => {
-                report.findings.extend(verification(&host).map(|finding| finding.on(&node.name)));
+                report
+                    .findings
+                    .extend(verification(&host).into_iter().chain(pooler(&host)).map(|finding| finding.on(&node.name)));
                 surveys.push((survey, node.name.clone()));
                 report.nodes.push(node);
             }
@@ -120,6 +126,14 @@ fn verification(client: &Client) -> Option<Finding> {
     (!is_verified).then(|| Finding { is_problem: !address.is_loopback(), ..finding })
 }
 
+/// Only its administrator can read a pooler's settings.
+fn pooler(client: &Client) -> Option<Finding> {
+    let what = "after a restart or a failover, PgBouncer by default refuses all clients for 15s";
+    let why = "holders may lose their leases in that time, and cannot reclaim them within the grace";
+    let fix = "set its server_login_retry = 1, or else give --ttl 60s and --recovery-grace 20s";
+    (!client.connection()?.is_direct).then(|| Finding::note("failover_time", what, why, fix))
+}
+
 fn durability(survey: &Survey, names_standby: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !survey.fsync {
@@ -145,14 +159,20 @@ fn durability(survey: &Survey, names_standby: bool) -> Vec<Finding> {
 fn role(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !survey.may_lock {
-        let fix = "have an administrator run the SQL that `rlock doctor --acl` prints, and leave row security off";
+        let fix = "have an administrator run the SQL that `rlock doctor --acl '*'` prints, and leave row security off";
         findings.push(Finding::problem("permissions", "this role cannot lock", "every run exits 77", fix));
     }
     if survey.is_read_only {
         let fix = "set default_transaction_read_only = off";
         findings.push(Finding::problem("writes", "transactions are read-only", "every run exits 69", fix));
     }
-    if !survey.limits_connections {
+    if let Some(limit) = survey.connection_limit.filter(|limit| *limit < LEAST_CONNECTIONS) {
+        let what = format!("this role may have only {limit} connections");
+        let why = "without a pooler, the waiters of one key can keep all other runs out";
+        let fix = "allow one for each job that runs, and 12 for each key with a long queue";
+        findings.push(Finding::note("clients", what, why, fix));
+    }
+    if survey.connection_limit.is_none() {
         let why = "many runs that start at once can take the connections that the application needs";
         let fix = "give rlock a role of its own with a CONNECTION LIMIT, or use a pooler";
         findings.push(Finding::note("clients", "this role has no connection limit", why, fix));

@@ -59,7 +59,7 @@ impl Postgres {
             let plan = Plan::of(&excerpt, op, &decision, new_version()?);
             // A frozen server must not grant what its client has given up. A release may come at any time.
             let by_us =
-                if matches!(op, Op::Ask(_)) { excerpt.now_us + ms(deadline.since(sent)) * 1000 } else { NUMBER_LIMIT };
+                if matches!(op, Op::Ask(_)) { excerpt.now_us + ms(deadline.left()) * 1000 } else { NUMBER_LIMIT };
             let woken = self.to_wake(key, op, &excerpt, &decision);
             let rows = self.client.write(&sql::commit(self.schema(), key, &plan, op.id(), &woken, by_us), deadline)?;
             if let [_, counted] = &rows[..] {

@@ -44,7 +44,8 @@ pub(super) fn excerpt(schema: &Schema, key: &Key, own: Option<ClaimId>, reach: u
     let own = own.map(|id| id.to_string()).unwrap_or_default();
     let ended = if with_ended { MANY_TRACES } else { 0 };
     format!(
-        "WITH claims AS (SELECT role, claim, version, arrival, until_ms, value FROM {schema}.rlock_claims WHERE key = {key}) \
+        "WITH claims AS (SELECT role, claim, version, arrival, until_ms, value \
+           FROM {schema}.rlock_claims WHERE key = {key}) \
          SELECT role, claim, version, arrival, until_ms, encode(value, 'base64') FROM ( \
            SELECT * FROM claims WHERE role IN ('holder', 'newer') OR claim = '{own}' \
            UNION (SELECT * FROM claims WHERE {WAITS} ORDER BY role, arrival LIMIT {reach}) \

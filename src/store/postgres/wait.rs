@@ -76,8 +76,11 @@ impl Postgres {
         // What came before the first LISTEN shows only in a poll.
         let mut is_due = !self.client.hears(&ids);
         loop {
-            if is_due && let Some(id) = self.poll(claims, until)? {
-                return Ok(Some(id));
+            match if is_due { self.poll(claims, until) } else { Ok(None) } {
+                Ok(None) => {}
+                // The request that is due now finds out more.
+                Err(error) if error.is_transient() && until.left().is_zero() => return Ok(None),
+                woken => return woken,
             }
             // A holder polls in any case, to notice a failover within the grace. A waiter's refresh does that.
             let now = BootInstant::now();

@@ -15,7 +15,7 @@ use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::records::{Change, Record, RecordName, RecordStore, Recorded};
 use crate::store::{
     Backend as _, Cancel, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, KeyStatus, Locking, Obstacle,
-    OpRequest, Options, Outcome, PastClaim, Query, Records as _, StoreError, StoreResult, Visit,
+    OpRequest, OptionSupport, Options, Outcome, PastClaim, Query, Records as _, StoreError, StoreResult, Visit,
 };
 use crate::{claim, once, registry};
 
@@ -90,7 +90,8 @@ impl Locking for Client {
     }
 
     fn features(&self) -> Features {
-        registry::Url::local().0.backend().open(&Options::default(), &Cancel::new().unwrap()).features()
+        let local = registry::Url::local().0.backend().open(&Options::default(), &Cancel::new().unwrap()).features();
+        Features { options: OptionSupport::default(), ..local }
     }
 
     fn connection(&self) -> ConnectionState {

@@ -56,8 +56,9 @@ fn a_standby_answers_nothing_and_a_holder_reclaims_from_it_once_promoted() {
     fixture.rlock(["release", stale.trim()]).done().code(0);
     fixture.written("began");
     let token = fixture.held("job").number;
-    let skip = fixture.run("job", &["--url", &standby.url(), "--skip", "--store-timeout=2s", "true"]).done().code(69);
-    assert!(skip.stderr.contains("is a standby"), "{skip:?}");
+    fixture.run("job", &["--url", &standby.url(), "--skip", "--store-timeout=2s", "true"]).done().code(69);
+    let refusal = kit::open(&standby.url()).0.try_acquire("job", 9);
+    expect!(refusal, Err(StoreError::Unavailable(why)) if why.contains("is a standby"));
 
     fixture.store.crash();
     standby.promote();

@@ -64,14 +64,16 @@ fn a_pooler_gets_no_session_state_even_after_an_error() {
     holder.acquire("job", 1);
     waiter.enqueue("job", 2);
     waiter.stays_asleep("job", 2);
-    assert_eq!(connections(&fixture.store, "xact_start IS NOT NULL"), 0);
+    until("no transaction is open", || connections(&fixture.store, "xact_start IS NOT NULL") == 0);
     let shown =
         ["-XAt", "-cSHOW statement_timeout", "-cSHOW synchronous_commit", "-cTABLE pg_prepared_statements", &url];
     fixture.through(psql.to_str().unwrap(), &shown).done().is(0, "0\non\n");
     assert!(!fixture.store.log().split_once("\"new\"").unwrap().1.contains("LISTEN"));
     holder.release("job", 1);
     waiter.is_woken("job", 2);
-    assert!(doctor(&fixture, &url).code(0).stdout.contains("pooler"));
+    fixture.store.sql("ALTER ROLE app CONNECTION LIMIT 15");
+    let report = doctor(&fixture, &url).code(0).stdout;
+    assert!(report.contains("server_login_retry") && report.contains("only 15 connections"), "{report}");
 }
 
 #[test]
@@ -98,7 +100,7 @@ fn a_hundred_waiters_keep_eight_connections() {
     stores[0].acquire("job", 1);
     for (claim, store) in (2..).zip(&mut stores[1..]) {
         store.enqueue("job", claim);
-        store.wait_for(&key("job"), kit::id(claim), after(1)).ok();
+        store.wait_for(&key("job"), kit::id(claim), after(1)).unwrap();
     }
     until("the others have left", || connections(&fixture.store, "true") <= 9);
 }

@@ -38,14 +38,14 @@ fn the_printed_rights_are_enough_and_roles_exclude_each_other() {
     for role in ["o'%22ne", "two"] {
         by(role, "run -k job true").assert_message(77, &["doctor --acl"]);
         assert!(doctor(&fixture, &url(role)).code(1).stdout.contains("cannot lock"));
-        fixture.store.sql(&by(role, "doctor --acl").code(0).stdout);
+        fixture.store.sql(&by(role, "doctor --acl *").code(0).stdout);
         doctor(&fixture, &url(role)).code(0);
         fixture.store.sql("DELETE FROM rlock.rlock_epoch");
         by(role, "run -k job --once v1 --supersede=1 --again true").code(0);
     }
     by("o'%22ne", "acquire -k job --ttl=1h").code(0);
     by("two", "run -n -k job true").code(75);
-    fixture.store.sql(&by("reader", "doctor --acl --for status,inspect").code(0).stdout);
+    fixture.store.sql(&by("reader", "doctor --acl * --for status,inspect").code(0).stdout);
     for line in ["inspect -v job", "list", "history job", "stats", "metrics"] {
         assert!(!by("reader", line).code(0).stdout.is_empty());
     }

@@ -66,7 +66,7 @@ impl ServerError {
         if self.code == DENIED && self.says(&["row-level security"]) {
             Refused(format!("{text}; disable that on rlock's tables, since it could hide a holder"))
         } else if self.code == DENIED {
-            Refused(format!("{text}; have an administrator run the SQL that `rlock doctor --acl` prints"))
+            Refused(format!("{text}; have an administrator run the SQL that `rlock doctor --acl '*'` prints"))
         } else if self.is_in(&["0A", "22", "23", "3F", "42"]) {
             Config(format!("{text}; rlock needs PostgreSQL 14 or later, and its tables as it has made them"))
         } else {
@@ -83,7 +83,7 @@ impl ServerError {
         } else if self.is_in(&["0A", "22", "3D", "42"]) || self.says(&POOLER_MISTAKES) {
             Config(format!("{text}; correct the URL or the PG variables"))
         } else if self.code == TOO_MANY_CONNECTIONS {
-            Unavailable(format!("{text} (each holder needs a connection)"))
+            Unavailable(format!("{text} (each holder keeps one, as do eight waiters of each key)"))
         } else {
             Unavailable(text)
         }
@@ -118,7 +118,7 @@ impl Failure {
     }
 
     pub(super) fn of_request(self, name: &str, writes: bool) -> StoreError {
-        let unconfirmed = |why| Indeterminate(format!("{} {name}: {why}", StoreError::UNCONFIRMED));
+        let unconfirmed = |why| Indeterminate(format!("{} primary {name}: {why}", StoreError::UNCONFIRMED));
         match self {
             Self::Io(error) => match Abort::of(&error) {
                 Some(Abort::Cancelled) => Cancelled,
@@ -154,8 +154,9 @@ impl Failure {
 }
 
 pub(super) fn no_primary(name: &str, is_standby: bool) -> StoreError {
-    let what = if is_standby { "is a standby" } else { "is read-only" };
-    Unavailable(format!("{name} {what}, and rlock needs the primary"))
+    let what =
+        if is_standby { "is a standby, and rlock needs the primary" } else { "has default_transaction_read_only on" };
+    Unavailable(format!("{name} {what}"))
 }
 
 pub(super) fn other_format(name: &impl Display, format: &str) -> StoreError {

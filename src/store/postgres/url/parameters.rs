@@ -114,7 +114,7 @@ impl Parameters {
             for (number, line) in lines {
                 let (name, value) = line.split_once('=').filter(|(name, _)| is_known(name)).ok_or_else(|| {
                     format!(
-                        "has a service whose line {number} in {} is no known NAME=VALUE; correct it",
+                        "names a service with an unknown setting in line {number} of {}; correct it",
                         path.display()
                     )
                 })?;
@@ -122,7 +122,8 @@ impl Parameters {
             }
             return Ok(());
         }
-        Err(format!("or PGSERVICE names a service that is not in {}; define it there", own.display()))
+        let why = if own.exists() { "lacks it" } else { "does not exist" };
+        Err(format!("or PGSERVICE names a service, but {} {why}; define it there", own.display()))
     }
 
     /// An empty value stands for the default.

@@ -94,7 +94,7 @@ impl Router {
                 self.trust = Trust::Suspect;
                 let master = self.nodes[0].name();
                 let advice = "rlock doctor shows which servers are away";
-                Err(StoreError::Indeterminate(format!("{} {master}: {why} ({advice})", StoreError::UNCONFIRMED)))
+                Err(StoreError::Indeterminate(format!("{} master {master}: {why} ({advice})", StoreError::UNCONFIRMED)))
             }
         }
     }
