@@ -143,7 +143,10 @@ impl ZooKeeper {
         );
         let mut python = Command::new("/usr/bin/python3");
         python.args(["-c", &script]);
-        crate::Cmd(python).done().code(0).stdout
+        // It may print more than a pipe holds, so read while it runs.
+        let done = crate::Cmd(python).under(&["timeout", "60"]).0.output().unwrap();
+        assert!(done.status.success(), "{done:?}");
+        String::from_utf8(done.stdout).unwrap()
     }
 
     /// Compiles `tests/store/zk/Locker.java` into `dir`, and returns the arguments with which `java` runs it.
