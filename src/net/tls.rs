@@ -138,7 +138,7 @@ impl TlsClient {
         let algorithms = provider.signature_verification_algorithms;
         let verifier =
             Verifier { trusted: loaded.trusted, names, accepts_any_name: self.checks.accepts_any_name, algorithms };
-        let connection = config(provider, verifier, loaded.identity, self.checks.needs_tls13)
+        let connection = config(provider, verifier, loaded.identity, &self.checks)
             .and_then(|config| ClientConnection::new(Arc::new(config), name))
             .map_err(|err| unusable(format!("cannot set up TLS: {err}")))?;
         Ok(TlsSession::new(connection, self.files.clone(), self.checks.left_out.clone()))
@@ -157,11 +157,11 @@ fn config(
     provider: CryptoProvider,
     verifier: Verifier,
     identity: Option<Arc<SingleCertAndKey>>,
-    needs_tls13: bool,
+    checks: &TlsChecks,
 ) -> Result<ClientConfig, rustls::Error> {
     let only_tls13 = [&rustls::version::TLS13];
     let builder = ClientConfig::builder_with_provider(Arc::new(provider))
-        .with_protocol_versions(if needs_tls13 { &only_tls13 } else { rustls::DEFAULT_VERSIONS })?
+        .with_protocol_versions(if checks.needs_tls13 { &only_tls13 } else { rustls::DEFAULT_VERSIONS })?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match identity {
@@ -170,6 +170,7 @@ fn config(
     };
     // A configuration serves one connection, so no ticket would ever be used.
     config.resumption = Resumption::disabled();
+    config.enable_sni = !checks.omits_sni;
     Ok(config)
 }
 

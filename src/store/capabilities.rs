@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::claim::Limit;
 use crate::text::short;
+use crate::timing;
 
 /// What a store can do.
 #[derive(Clone, Copy, Debug)]
@@ -91,6 +92,19 @@ pub(crate) enum Lack {
 }
 
 impl Capabilities {
+    pub(super) const ALL: Self = Self {
+        least_ttl: timing::LEAST_TTL,
+        greatest_ttl: timing::GREATEST_ACQUIRED_TTL,
+        limits: Limits::Any,
+        ordered: true,
+        grant_window: true,
+        condemn: true,
+        detached: true,
+        remembers: true,
+        replicas: true,
+        other_hosts: true,
+    };
+
     /// Why the store cannot meet `requirement`, and what to do instead; `None` if it can.
     pub fn refusal(&self, requirement: Requirement) -> Option<String> {
         Some(match self.lacks(requirement).first()? {

@@ -36,9 +36,9 @@ use self::client::root::Root;
 pub(crate) use self::url::LocalUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Limits, Liveness,
-    Locking, LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Query, Records, Recovers, Scope,
-    StoreResult, Visit, Voter,
+    Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Liveness, Locking,
+    LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Query, Records, Recovers, Scope, StoreResult,
+    Visit, Voter,
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
@@ -46,7 +46,6 @@ use crate::history::{History, Retention};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::once::JobRecord;
-use crate::timing;
 
 /// How soon a claim notices that its directory was deleted, or a revocation that its FIFO could not report.
 const RECHECK: Duration = Duration::from_secs(1);
@@ -89,18 +88,7 @@ impl Local {
 
 impl Locking for Local {
     fn features(&self) -> Features {
-        let locks = Capabilities {
-            least_ttl: timing::LEAST_TTL,
-            greatest_ttl: timing::GREATEST_ACQUIRED_TTL,
-            limits: Limits::Any,
-            ordered: true,
-            grant_window: true,
-            condemn: true,
-            detached: true,
-            remembers: true,
-            replicas: false,
-            other_hosts: false,
-        };
+        let locks = Capabilities { replicas: false, other_hosts: false, ..Capabilities::ALL };
         let options = OptionSupport { slots: true, supersede: true, next: true };
         Features { locks, options, log: LogKind::WithLocks, reasons: Vec::new() }
     }

@@ -26,13 +26,12 @@ pub(crate) use self::url::PostgresUrl;
 use self::wait::Place;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Capabilities, ConnectionState, Features, Foreign, Inspection, Lack, Limits, Locking, OpRequest, OptionSupport,
-    Outcome, Recovers, StoreResult,
+    Capabilities, ConnectionState, Features, Foreign, Inspection, Lack, Locking, OpRequest, OptionSupport, Outcome,
+    Recovers, StoreResult,
 };
 use crate::claim::{ClaimId, Entry};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::timing;
 
 /// What this process remembers of a claim that holds or waits.
 struct ClaimState {
@@ -66,18 +65,7 @@ impl Locking for Postgres {
     }
 
     fn features(&self) -> Features {
-        let locks = Capabilities {
-            least_ttl: timing::LEAST_TTL,
-            greatest_ttl: timing::GREATEST_ACQUIRED_TTL,
-            limits: Limits::Any,
-            ordered: true,
-            grant_window: true,
-            condemn: true,
-            detached: true,
-            remembers: true,
-            replicas: false,
-            other_hosts: true,
-        };
+        let locks = Capabilities { replicas: false, ..Capabilities::ALL };
         let replicas = "the server's synchronous_standby_names says which replicas to wait for; omit --wait-replicas";
         Features {
             options: OptionSupport { slots: true, supersede: true, next: true },

@@ -17,6 +17,7 @@ pub(super) struct Leaving {
     /// A master that may have been replaced has taken the release. It is then repeated until `retry_until`.
     is_in_doubt: bool,
     pub(super) retry_until: BootInstant,
+    pause: Duration,
     was_interrupted: bool,
 }
 
@@ -41,20 +42,27 @@ impl Claimant {
         self.listen_until = None;
         self.not_before = now;
         let deadline = now + limit;
-        self.phase =
-            Phase::Leaving(Leaving { failure, deadline, is_in_doubt: false, retry_until, was_interrupted: false });
+        self.phase = Phase::Leaving(Leaving {
+            failure,
+            deadline,
+            is_in_doubt: false,
+            retry_until,
+            pause: timing::FIRST_PAUSE,
+            was_interrupted: false,
+        });
     }
 
     pub(super) fn on_leave_response(&mut self, now: BootInstant, error: Option<StoreError>) {
         let Phase::Leaving(leaving) = &mut self.phase else { return };
         leaving.is_in_doubt |= error.as_ref().is_some_and(StoreError::is_unconfirmed);
-        let next = now + timing::FIRST_PAUSE;
+        let next = now + leaving.pause;
         match error {
             // If a command interrupts the release, send it once more.
             Some(StoreError::Cancelled) if !leaving.was_interrupted => leaving.was_interrupted = true,
             Some(error) if error.is_transient() && leaving.is_in_doubt && next < leaving.retry_until => {
                 let until = leaving.retry_until;
                 leaving.deadline = until.min(next + timing::SIGNALLED_RELEASE_TIMEOUT);
+                leaving.pause = timing::backoff(leaving.pause, timing::REFRESH);
                 self.not_before = next;
                 self.events.push(ClaimEvent::Silent { error: error.to_string(), since: self.responded_at, until });
             }

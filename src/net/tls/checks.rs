@@ -15,6 +15,7 @@ pub(crate) struct TlsChecks {
     /// Whether a trusted issuer is enough.
     pub(crate) accepts_any_name: bool,
     pub(crate) needs_tls13: bool,
+    pub(crate) omits_sni: bool,
     /// Further names to accept: for a server that another has announced, those in the URL.
     pub(crate) aliases: Vec<String>,
     /// For the message if either side refuses the other: which settings were left out, and why.

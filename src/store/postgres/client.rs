@@ -121,7 +121,8 @@ impl Client {
     fn on_tables(&mut self, statements: &str, writes: bool, deadline: BootInstant) -> StoreResult<Option<Vec<Row>>> {
         // In another format the division fails, so nothing is written.
         let check = format!(
-            "SELECT max(version) FROM {0}.rlock_format; SELECT 1 / (max(version) = {FORMAT})::int FROM {0}.rlock_format",
+            "SELECT max(version) FROM {0}.rlock_format; \
+             SELECT 1 / (max(version) IS NOT DISTINCT FROM {FORMAT})::int FROM {0}.rlock_format",
             self.url.schema
         );
         let reply = self.on_primary(&format!("{check}; {statements}"), writes, deadline)?;

@@ -35,15 +35,16 @@ fn losses(excerpt: &Excerpt, op: &Op, decision: &Decision) -> Vec<Entry> {
 
 impl Postgres {
     pub(super) fn operate(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<Outcome> {
-        if matches!(op, Op::Ask(_)) && !policy::has_memory(WORKING_MEMORY) {
-            return Err(StoreError::ProcessLimit("out of memory for the store's requests (see ulimit -v)".into()));
-        }
         let witness = self.claims.get(&(key.clone(), op.id())).and_then(|claim| claim.witness.clone());
         let mut reach = FIRST_REACH;
         let mut conflicts = 0;
         loop {
             let sent = BootInstant::now();
             let excerpt = self.prepared_excerpt(key, op, reach, deadline)?;
+            // Only now, since a login may start threads, whose stacks stay mapped.
+            if matches!(op, Op::Ask(_)) && !policy::has_memory(WORKING_MEMORY) {
+                return Err(StoreError::ProcessLimit("out of memory for the store's requests (see ulimit -v)".into()));
+            }
             if let Some(newer) = &excerpt.newer {
                 return Ok(Outcome::of(Ok(policy::result_beside(newer, op)), self));
             }
@@ -92,7 +93,11 @@ impl Postgres {
     fn back_off(&self, key: &Key, took: Duration, conflicts: u32, deadline: BootInstant) -> StoreResult<()> {
         let pause = policy::jittered(took * conflicts);
         if deadline.left() < pause + took {
-            return Err(StoreError::Unavailable(format!("{}: other runs keep changing `{key}`", self.client.url)));
+            let why = "the server is slow, or other runs keep changing that key; raise --store-timeout";
+            return Err(StoreError::Unavailable(format!(
+                "{}: no change of `{key}` came in time: {why}",
+                self.client.url
+            )));
         }
         self.client.sleep(BootInstant::now() + pause)
     }

@@ -8,6 +8,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use nix::unistd::{User, geteuid};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -18,6 +19,7 @@ use super::client::Client;
 use super::layout::Schema;
 use super::{Postgres, acl};
 use crate::exit::Error;
+use crate::file::{HUNG, read_within};
 use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
 use crate::net::servers::Server;
@@ -26,11 +28,14 @@ use crate::net::url::digits;
 use crate::store::own_client::Login;
 use crate::store::records::Recorded;
 use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
+use crate::text::short;
 
 const PORT: u16 = 5432;
 const MOST_HOSTS: usize = 32;
 /// In bytes, the limit of DNS.
 const LONGEST_HOST: usize = 255;
+/// For the files and the user name that complete a URL. Either may come over a network.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 #[derive(Clone)]
@@ -74,8 +79,18 @@ pub(crate) struct PostgresUrl {
 impl PostgresUrl {
     /// Parses the part after the scheme. The error completes the sentence "the URL …".
     pub(crate) fn parse(rest: &str) -> Result<Self, String> {
+        let given = Parameters::of_url(rest)?;
+        read_within(LOOKUP_TIMEOUT, move || Self::completed(given)).ok_or_else(|| {
+            format!(
+                "needs psql's files in the home directory, which were not read in {}; {HUNG}",
+                short(LOOKUP_TIMEOUT)
+            )
+        })?
+    }
+
+    fn completed(given: Parameters) -> Result<Self, String> {
         let home = std::env::home_dir().unwrap_or_else(|| "/".into());
-        let given = Parameters::of_url(rest)?.with_environment(&home)?;
+        let given = given.with_environment(&home)?;
         let own_name = || Some(User::from_uid(geteuid()).ok()??.name);
         let user = given.get("user").map(String::from).or_else(own_name);
         let user = user.ok_or("has no user, and this process has no user name; write postgres://USER@HOST")?;

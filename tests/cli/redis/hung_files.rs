@@ -40,6 +40,16 @@ fn a_file_that_hangs_at_startup_is_78() {
 }
 
 #[test]
+#[ignore = "needs root"]
+fn a_file_of_psql_that_hangs_is_78() {
+    let fixture = super::Fixture::single();
+    let run = |url| hung(&fixture, "run -kjob echo").env("RLOCK_URL", url).env("HOME", "hung").start();
+    for run in ["postgres:///app?host=/unused", "postgres://?service=app"].map(run) {
+        run.done().assert_only_message(78, "check whether its file system hangs");
+    }
+}
+
+#[test]
 #[ignore = "needs root and openssl"]
 fn a_tls_file_that_hangs_is_69_on_every_store() {
     let fixture = Fixture::<Tls>::new();

@@ -47,7 +47,8 @@ fn requests_that_are_given_up_end_and_grant_nothing() {
     give_up();
     until("the server has given up too", || connections(server, "true") == 0);
     give_up();
-    sleep(Duration::from_millis(100));
+    let in_time = "state = 'active' AND clock_timestamp() < query_start + '500 ms'";
+    until("its time is up by the server's clock", || connections(server, in_time) == 0);
     of_blocker("pg_terminate_backend(pid)");
     until("the request is over", || connections(server, "state = 'active'") == 0);
     assert!(!fixture.is_held("job"));

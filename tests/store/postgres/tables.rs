@@ -87,6 +87,16 @@ fn what_cannot_be_read_is_refused_and_left_alone() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn tables_without_a_format_are_not_written() {
+    let fixture = used("");
+    fixture.store.sql("TRUNCATE rlock.rlock_format, rlock.rlock_records");
+    fixture.run("job", &["no-such-program"]).done().code(127);
+    fixture.run("job", &["true"]).done().assert_message(78, &["rlock_format is empty"]);
+    assert_eq!(fixture.store.sql("SELECT count(*) FROM rlock.rlock_records"), "0");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn tombstones_and_unused_keys_do_not_pile_up() {
     let fixture = used("");
     let mut store = kit::open_unlogged(&fixture.url());

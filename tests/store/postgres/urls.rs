@@ -1,6 +1,8 @@
 //! URLs, variables and files mean what they mean to psql.
 
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
 
 use kit::{Certificates, Cmd, Fate, LOOPBACK_NAMES, PgServer, Proxy, postgres_program};
 
@@ -206,4 +208,24 @@ fn a_server_that_skips_its_proof_is_refused() {
 fn database_url_does_not_choose_the_store() {
     let done = kit::rlock(["inspect", "unused"]).env("DATABASE_URL", kit::postgres_url(&[kit::free_port()])).done();
     assert!(done.stderr.contains("DATABASE_URL is set, but is used only with"), "{done:?}");
+}
+
+#[test]
+fn sslsni_decides_whether_the_host_name_is_sent() {
+    let sends_name = |parameter| {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let _run =
+            kit::rlock(["list", "--url", &format!("postgres://app@private:{port}/app?hostaddr=127.0.0.1{parameter}")])
+                .start();
+        let (mut client, _) = listener.accept().unwrap();
+        client.read_exact(&mut [0; 8]).unwrap();
+        client.write_all(b"S").unwrap();
+        let mut header = [0; 5];
+        client.read_exact(&mut header).unwrap();
+        let mut hello = vec![0; u16::from_be_bytes([header[3], header[4]]).into()];
+        client.read_exact(&mut hello).unwrap();
+        String::from_utf8_lossy(&hello).contains("private")
+    };
+    assert_eq!(["", "&sslsni=1", "&sslsni=0"].map(sends_name), [true, true, false]);
 }

@@ -160,6 +160,11 @@ pub(super) fn no_primary(name: &str, is_standby: bool) -> StoreError {
 }
 
 pub(super) fn other_format(name: &impl Display, format: &str) -> StoreError {
+    if format.is_empty() {
+        return Config(format!(
+            "{name}: the table rlock_format is empty; restore its row, or drop rlock's five tables"
+        ));
+    }
     Config(format!(
         "{name}: the tables have format `{}`, which needs a newer rlock; upgrade this host",
         shown(format, 20)

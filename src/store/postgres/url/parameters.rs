@@ -9,7 +9,7 @@ use crate::store::own_client;
 use crate::text::decode;
 
 /// The parameters that rlock acts on, with their variables.
-const VARIABLES: [(&str, &str); 25] = [
+const VARIABLES: [(&str, &str); 26] = [
     ("application_name", "PGAPPNAME"),
     ("channel_binding", "PGCHANNELBINDING"),
     ("dbname", "PGDATABASE"),
@@ -33,6 +33,7 @@ const VARIABLES: [(&str, &str); 25] = [
     ("sslkey", "PGSSLKEY"),
     ("sslmode", "PGSSLMODE"),
     ("sslrootcert", "PGSSLROOTCERT"),
+    ("sslsni", "PGSSLSNI"),
     ("target_session_attrs", "PGTARGETSESSIONATTRS"),
     ("user", "PGUSER"),
 ];
@@ -41,7 +42,7 @@ const WITHOUT_VARIABLE: &str = "replication rlock-schema sslaccept";
 /// `schema` is the application's; if it moved the locks, two URLs of one database would not exclude each other.
 const IGNORED: &str = "client_encoding connect_timeout fallback_application_name gssdelegation gsslib keepalives \
     keepalives_count keepalives_idle keepalives_interval krbsrvname load_balance_hosts max_protocol_version \
-    min_protocol_version sslcompression sslkeylogfile sslnegotiation sslpassword sslsni tcp_user_timeout \
+    min_protocol_version sslcompression sslkeylogfile sslnegotiation sslpassword tcp_user_timeout \
     connection_limit max_connection_lifetime max_idle_connection_lifetime pgbouncer pool pool_timeout schema \
     socket_timeout statement_cache_size supa uselibpqcompat workaround";
 const SERVICE_FILE: &str = "the service file";
@@ -49,7 +50,7 @@ const SERVICE_FILE: &str = "the service file";
 const LARGEST_SERVICE_FILE: u64 = 1 << 20;
 
 /// Each value, with its source unless that is the URL.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Parameters(BTreeMap<String, (String, Option<&'static str>)>);
 
 fn is_known(name: &str) -> bool {

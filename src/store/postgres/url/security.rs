@@ -45,6 +45,7 @@ pub(in crate::store::postgres) struct Security {
     /// Those that psql would use. They serve where rlock's own options name none.
     of_libpq: TlsFiles,
     needs_tls13: bool,
+    omits_sni: bool,
     logins: Vec<&'static str>,
 }
 
@@ -84,6 +85,7 @@ impl Security {
             in_url: TlsFiles { ca: own("sslrootcert", &ca), cert: own("sslcert", &cert), key: own("sslkey", &key) },
             of_libpq: TlsFiles { ca, cert, key },
             needs_tls13: given.choice("ssl_min_protocol_version", &versions)? == Some(true),
+            omits_sni: given.get("sslsni").is_some_and(|value| !value.starts_with('1')),
             logins: logins(given)?,
         })
     }
@@ -118,6 +120,7 @@ impl Security {
             is_insecure: Some(!self.verifies()),
             accepts_any_name: self.mode != SslMode::VerifyFull,
             needs_tls13: self.needs_tls13,
+            omits_sni: self.omits_sni,
             ..options.clone()
         }
     }

@@ -13,9 +13,9 @@ use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::redis::Redis;
 use crate::store::redis::history::history;
 use crate::store::{
-    Backend, Ballot, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Limits,
-    Liveness, Locking, LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Query, Records, Recovers,
-    Recovery, StoreError, StoreResult, Visit, Voter,
+    Backend, Ballot, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Liveness,
+    Locking, LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Query, Records, Recovers, Recovery,
+    StoreError, StoreResult, Visit, Voter,
 };
 use crate::timing;
 
@@ -25,20 +25,8 @@ impl Locking for Router {
     }
 
     fn features(&self) -> Features {
-        let locks = Capabilities {
-            least_ttl: timing::LEAST_TTL,
-            greatest_ttl: timing::GREATEST_ACQUIRED_TTL,
-            limits: Limits::Any,
-            ordered: true,
-            grant_window: true,
-            condemn: true,
-            detached: true,
-            remembers: true,
-            replicas: true,
-            other_hosts: true,
-        };
         let options = OptionSupport { slots: true, supersede: true, next: true };
-        Features { locks, options, log: LogKind::WithLocks, reasons: Vec::new() }
+        Features { locks: Capabilities::ALL, options, log: LogKind::WithLocks, reasons: Vec::new() }
     }
 
     fn connection(&self) -> ConnectionState {
