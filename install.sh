@@ -1,13 +1,13 @@
 #!/bin/sh
-# Builds rlock from this checkout and installs it. See ./install.sh --help.
+# Builds rlock from a checkout, or takes that of a release's archive, and installs it. See ./install.sh --help.
 set -eu
 
 usage() {
     cat <<'END'
 usage: [PREFIX=DIR] ./install.sh [--static | --binary FILE] [--uninstall]
 
-Builds rlock and installs the binary, man pages and completions under PREFIX (default: /usr/local for root, otherwise
-~/.local). Files are replaced atomically, so a running rlock is not disturbed.
+Installs the binary, man pages, completions and examples under PREFIX (default: /usr/local for root, otherwise ~/.local).
+In a checkout, it builds rlock first. Files are replaced atomically, so a running rlock is not disturbed.
 
   --static       build a binary that needs no libraries, to copy to any Linux host with the same kind of processor
   --binary FILE  install this prebuilt binary instead of building one
@@ -29,6 +29,9 @@ fail() {
 files() {
     for page in man/*.[1-8]; do
         printf '%s %s\n' "$page" "share/man/man${page##*.}/${page##*/}"
+    done
+    for example in examples/*; do
+        printf '%s %s\n' "$example" "share/doc/rlock/$example"
     done
     printf '%s %s\n' completions/rlock.bash share/bash-completion/completions/rlock
     printf '%s %s\n' completions/_rlock share/zsh/site-functions/_rlock
@@ -69,7 +72,9 @@ put() {
 }
 
 install_all() {
-    if [ -z "$binary" ]; then
+    if [ -z "$binary" ] && [ ! -e Cargo.toml ] && [ -f rlock ]; then
+        binary=rlock
+    elif [ -z "$binary" ]; then
         build
     fi
     [ -f "$binary" ] || fail "there is no program $binary"

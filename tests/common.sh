@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What the scripts in this folder share. They source it from the root of the project.
+# What the scripts of the project share. They source it from the root of the project.
 
 # The user's own lock settings must not affect the tests.
 unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN RLOCK_SLOT
@@ -11,7 +11,7 @@ export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((2 * $(nproc)))}
 LONG='(^|::)long_'
 
 die() {
-    echo "tests/${0##*/}: $*" >&2
+    echo "$0: $*" >&2
     exit 1
 }
 
@@ -82,10 +82,22 @@ need() {
 install_missing() {
     ((${#missing[@]} > 0)) || return 0
     if ((EUID != 0)) || ! command -v apt-get >/dev/null; then
-        die "install what the tests need first; on Debian: sudo apt-get install ${missing[*]}"
+        die "install what it needs first; on Debian: sudo apt-get install ${missing[*]}"
     fi
-    echo "tests/${0##*/}: installing ${missing[*]}"
+    echo "$0: installing ${missing[*]}"
     apt-get update -q
     DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${missing[@]}"
     missing=()
+}
+
+rlock_version() {
+    sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml
+}
+
+# use_musl TARGET: puts a rustc that has this target into PATH.
+use_musl() {
+    local bin
+    [[ ! -d $(rustc --print target-libdir --target "$1") ]] || return 0
+    bin=$(tests/musl.sh "$1")
+    export PATH=$bin:$PATH RUSTC=$bin/rustc
 }

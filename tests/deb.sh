@@ -1,25 +1,15 @@
 #!/bin/sh
-# usage: tests/deb.sh BINARY | --tools
+# usage: tests/deb.sh PACKAGE
 #
-# Packages BINARY, checks the package with lintian, then installs, runs and removes it in a root that holds nothing but
-# its dependencies. --tools only installs what that takes. Needs root, on Debian or a derivative.
+# Installs, runs and removes the package in a root that holds nothing but its dependencies. Needs root, on Debian or a
+# derivative.
 set -eu
-[ "${1:?give a release build of rlock}" = --tools ] || binary=$(realpath -e "$1")
+deb=$(realpath -e "${1:?give what packaging/deb.sh has made}")
 cd "$(dirname "$0")/.."
-
-PATH=$PATH:$PWD/target/tools/bin
-command -v lintian >/dev/null || DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends lintian
-command -v cargo-deb >/dev/null ||
-    cargo install -q --locked --debug --no-default-features --config profile.dev.debug=0 --root target/tools cargo-deb@3.8.0
-[ "$1" != --tools ] || exit 0
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-root=$work/root deb=$work/rlock.deb
-
-install -D "$binary" "$work/release/rlock"
-CARGO_TARGET_DIR=$work cargo deb --locked --no-build --output "$deb"
-lintian --allow-root --fail-on error "$deb"
+root=$work/root
 
 # The dependencies are only unpacked: configuring them would take a whole base system. apt checks their versions.
 apt-get install --simulate -qq "$deb"
@@ -52,6 +42,7 @@ cmp completions/rlock.bash "$share/bash-completion/completions/rlock"
 cmp completions/_rlock "$share/zsh/vendor-completions/_rlock"
 cmp completions/rlock.fish "$share/fish/vendor_completions.d/rlock.fish"
 cmp examples/config.toml "$share/doc/rlock/examples/config.toml"
+grep -q '^==== ring ' "$share/doc/rlock/THIRD-PARTY-NOTICES"
 zcat "$share/doc/rlock/changelog.gz" | cmp CHANGELOG.md
 zgrep -F "rlock ($(dpkg-deb --field "$deb" Version))" "$share/doc/rlock/changelog.Debian.gz"
 # `ttl` fails unless the key is held.

@@ -9,18 +9,18 @@ usage() {
     cat <<END
 usage: tests/run.sh [--all | --ignored | --long | --install] [TARGET...]
 
-Without an option it runs the tests that need only Rust, its C compiler, Perl and Redis, in about five minutes after the
+Without an option it runs the tests that need only Rust, its C compiler, Perl and Redis, in about ten minutes after the
 build. Any user can run them. For root on Debian it installs Redis. The others are shown as ignored, with the reason.
 
   --all       also run the tests that are slow, or need root or another program
   --ignored   run only those
   --long      run the long forms: measurements, assertions on speed, longer random tests, every deployment, other
-              versions of the servers, upgrades, the static build and aarch64. They take hours, and want a quiet machine.
+              versions of the servers, upgrades, other builds and the oldest Rust. They take hours, and want a quiet machine.
   --install   only install what --all needs
   --help      print this help
 
-These options need root on Debian, and micromamba. They install some 40 Debian packages, and Consul, Kvrocks and
-actionlint under target. --long also needs Go, Maven, pip and the git history. A test that lacks what it needs fails.
+These options need root on Debian, and micromamba. They install some 40 Debian packages, and Consul and other
+tools under target. --long also needs Go, Maven, pip and the git history. A test that lacks what it needs fails.
 
 A TARGET is one of: ${all_targets[*]}
 With a TARGET, --long leaves out the long scripts. The logs are kept in $logs.
@@ -39,6 +39,7 @@ need_everything() {
     ((EUID == 0)) || die "$mode needs root, since it creates namespaces and acts as other users"
     need busybox busybox-static
     need crontab cron
+    need curl curl
     need dash dash
     need etcd etcd-server
     need etcdctl etcd-client
@@ -48,6 +49,7 @@ need_everything() {
     need hostname hostname
     need ip iproute2
     need javac default-jdk-headless
+    need jq jq
     need less less
     need make make
     need man man-db
@@ -135,7 +137,7 @@ run_long_scripts() {
     for store in etcd zk consul; do
         RLOCK_ENSEMBLE=$store RLOCK_SECONDS=600 RLOCK_LANES=2 step "chaos $store" cargo_test chaos --include-ignored whatever
     done
-    for script in deployments servers upgrades etcd zookeeper consul postgres static aarch64; do
+    for script in deployments servers upgrades etcd zookeeper consul postgres static aarch64 oldest-rust; do
         step "$script.sh" "tests/$script.sh"
     done
 }
@@ -171,7 +173,8 @@ need_basics
 install_missing
 [[ -z $mode ]] || tests/consul.sh --path >/dev/null
 [[ -z $mode ]] || tests/kvrocks.sh >/dev/null
-[[ -z $mode ]] || tests/actionlint.sh >/dev/null
+[[ -z $mode ]] || tests/tool.sh actionlint >/dev/null
+[[ -z $mode ]] || tests/tool.sh kubernetes-server >/dev/null
 [[ $mode != --install ]] || exit 0
 [[ $mode == --long ]] || export RLOCK_TEST_LIMIT=${RLOCK_TEST_LIMIT:-20m}
 

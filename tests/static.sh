@@ -20,10 +20,7 @@ build() (
     need musl-gcc musl-tools
     install_missing
     host=$(rustc --print host-tuple)
-    if [[ ! -d $(rustc --print target-libdir --target "${host/-gnu/-musl}") ]]; then
-        bin=$(tests/musl.sh)
-        export PATH=$bin:$PATH RUSTC=$bin/rustc
-    fi
+    use_musl "${host/-gnu/-musl}"
     if [[ $1 == --short ]]; then
         export CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
     fi

@@ -46,6 +46,7 @@ fn it_installs_replaces_and_removes() {
         "share/man/man7/rlock-redis.7",
         "share/man/man7/rlock-steps.7",
         "share/bash-completion/completions/rlock",
+        "share/doc/rlock/examples/crontab",
         "share/zsh/site-functions/_rlock",
         "share/fish/vendor_completions.d/rlock.fish",
     ] {

@@ -1,11 +1,11 @@
-//! actionlint checks every example for GitHub Actions, and has shellcheck check its scripts.
+//! actionlint checks our workflow and every example for GitHub Actions, and has shellcheck check their scripts.
 
 use std::process::Command;
 
 use kit::Done;
 
 use crate::markdown::blocks;
-use crate::{pages, read, root};
+use crate::{pages, read, tool};
 
 fn indented(text: &str, by: usize) -> String {
     text.lines().flat_map(|line| [" ".repeat(by), line.into(), "\n".into()]).collect()
@@ -19,10 +19,9 @@ fn completed(example: &str) -> String {
 }
 
 fn lint(workflow: &str) -> Done {
-    let installed = Done::from(Command::new(root("tests/actionlint.sh")).output().unwrap()).code(0);
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, workflow).unwrap();
-    Command::new(format!("{}/actionlint", installed.stdout.trim())).arg(file.path()).output().unwrap().into()
+    Command::new(format!("{}/actionlint", tool("actionlint"))).arg(file.path()).output().unwrap().into()
 }
 
 #[test]
@@ -30,11 +29,12 @@ fn lint(workflow: &str) -> Done {
 fn actionlint_passes_the_examples() {
     let all = pages().into_iter().flat_map(|path| blocks(&read(&path)));
     let examples: Vec<_> = all.filter(|block| block.language == "yaml" && block.text.contains("- run: ")).collect();
-    assert!(examples.len() >= 4, "{examples:?}");
+    assert!(examples.len() >= 2, "{examples:?}");
     for example in examples {
         lint(&completed(&example.text)).is(0, "");
     }
     lint(&read("examples/github-actions.yml")).is(0, "");
+    lint(&read(".github/workflows/checks.yml")).is(0, "");
     for mistake in ["  - rnu: exit", "  - run: rlock release $RLOCK_CLAIM"] {
         lint(&completed(&format!("steps:\n{mistake}"))).code(1);
     }

@@ -1,0 +1,13 @@
+#!/usr/bin/env bash
+# Builds rlock with the rust-version of Cargo.toml, and runs a command with it.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# shellcheck source=tests/common.sh
+source tests/common.sh
+
+PATH=$(tests/tool.sh rust):$PATH
+rustc --version
+store=$(mktemp -d)
+trap 'rm -rf "$store"' EXIT
+cargo run --locked --target-dir "${CARGO_TARGET_DIR:-target}/oldest-rust" -- \
+    run --url "local:$store" --key job:hello -- echo hi | grep -x hi
