@@ -63,13 +63,13 @@ complete -c rlock -n "__fish_rlock_needs_command" -f -a "completions" -d 'Print 
 complete -c rlock -n "__rlock_in_options run" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__rlock_in_options run" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l ttl -d 'How long the lease lasts unless renewed, 2s to 24h [default: 30s]' -r -f
-complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with the shell' -r -f -a "(__fish_complete_command)"
-complete -c rlock -n "__rlock_in_options run" -l shell -d 'The shell for -c, such as bash [default: /bin/sh]' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__rlock_in_options run" -l max-runtime -d 'Stop the command after this long and exit 124 [default: never]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l once-per -d 'Succeed once per hour, day, week, month, DUR or cron time, on any host' -r -f -a "hour day week month"
+complete -c rlock -n "__rlock_in_options run" -l once -d 'Succeed once for this ID, such as a commit' -r -f
 complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
+complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with the shell' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n "__rlock_in_options run" -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n "__rlock_in_options run" -l unset -d 'Ignore these settings of the config file, as in --unset once-per,skip' -r -f
-complete -c rlock -n "__rlock_in_options run" -l once-per -d 'Like --once, for each hour, day, week, month, DUR or time of a cron expression' -r -f -a "hour day week month"
-complete -c rlock -n "__rlock_in_options run" -l once -d 'Run only if the job has no success under this ID, such as a commit; otherwise exit 0 without the lock' -r -f
 complete -c rlock -n "__rlock_in_options run" -l once-name -d 'Give the job IDs of its own, apart from other jobs on its keys' -r -f
 complete -c rlock -n "__rlock_in_options run" -l attempts -d 'Start the command at most N times for one ID, then end as if the lock were busy [default: no limit]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins'
@@ -78,7 +78,7 @@ complete -c rlock -n "__rlock_in_options run" -l warn-held -d 'If the lock is bu
 complete -c rlock -n "__rlock_in_options run" -l max-queue -d 'Exit 75 at once if more than N are already waiting' -r -f
 complete -c rlock -n "__rlock_in_options run" -l jitter -d 'Sleep for a random time up to this long before requesting the lock [default: 0]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
-complete -c rlock -n "__rlock_in_options run" -l max-runtime -d 'Stop the command after this long and exit 124 [default: never]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l shell -d 'The shell for -c, such as bash [default: /bin/sh]' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n "__rlock_in_options run" -l hold-at-least -d 'Keep the lock this long after the command starts, even if it exits sooner [default: 0]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l on-lost -d 'What to do when the lease is about to be lost [default: terminate]' -r -f -a "terminate\t'Send --signal, then KILL: the command is dead before anyone else gets the lock'
 pause\t'Stop the command with SIGSTOP, and continue it if the lease can be renewed after all'
@@ -90,7 +90,7 @@ complete -c rlock -n "__rlock_in_options run" -l pause-at-most -d 'Kill a comman
 complete -c rlock -n "__rlock_in_options run" -l report -d 'Append the outcome as one line of JSON to a file, an open descriptor, or stdout (-)' -r -F
 complete -c rlock -n "__rlock_in_options run" -l metrics -d 'Replace this file with the run\'s Prometheus metrics at the end, unless rlock is killed; - is stdout' -r -F
 complete -c rlock -n "__rlock_in_options run" -l expect -d 'Count the job as overdue after this long without a success [default: by --once-per]' -r -f
-complete -c rlock -n "__rlock_in_options run" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__rlock_in_options run" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__rlock_in_options run" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -105,7 +105,7 @@ complete -c rlock -n "__rlock_in_options run" -l log-entries -d 'Keep this many 
 complete -c rlock -n "__rlock_in_options run" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__rlock_in_options run" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
 complete -c rlock -n "__rlock_in_options run" -l skip -d 'Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0'
-complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
+complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__rlock_in_options run" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__rlock_in_options run" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
 complete -c rlock -n "__rlock_in_options run" -l again -d 'Forget the success and the attempts of this ID, and run it'
@@ -122,11 +122,12 @@ complete -c rlock -n "__rlock_in_options run" -s h -l help -d 'Print help (see m
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l ttl -d 'How long the lease lasts unless renewed, 2s to 24h [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l max-runtime -d 'Stop the script once it has held the lock for this long [default: never]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l format -d 'Print the claim, as acquire does [default: print nothing]' -r -f -a "word\t'One word, for renew, release and RLOCK_CLAIM'
 env\t'Lines for a CI env file: RLOCK_CLAIM and, with one key, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT'
 sh\t'The same variables as shell commands, for eval'
 json\t'One JSON object'"
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l unset -d 'Ignore these settings of the config file, as in --unset once-per,skip' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins'
@@ -135,7 +136,6 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -l warn-held -d 'If th
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l max-queue -d 'Exit 75 at once if more than N are already waiting' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l jitter -d 'Sleep for a random time up to this long before requesting the lock [default: 0]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -l max-runtime -d 'Stop the script once it has held the lock for this long [default: never]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l hold-at-least -d 'Keep the lock this long, even if the script ends sooner [default: 0]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l on-lost -d 'What to do when the lease is about to be lost: terminate, kill or warn [default: terminate]' -r -f -a "terminate\t'Send --signal, then KILL: the command is dead before anyone else gets the lock'
 pause\t'Stop the command with SIGSTOP, and continue it if the lease can be renewed after all'
@@ -144,7 +144,7 @@ warn\t'Print a warning and let the command continue without the lock'"
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l signal -d 'The signal that --on-lost terminate sends first [default: TERM]' -r -f -a "(string split ' ' (kill -l))"
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l kill-after -d 'The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l report -d 'Append the outcome as one line of JSON to a file, when the lock ends' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -158,8 +158,8 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -l recovery-grace -d '
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s u -l unlock -d 'Release the descriptor\'s locks now'
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l next -d 'Go to the head of the queue, behind only earlier waiters that have this option too'
@@ -173,17 +173,17 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -s h -l help -d 'Print
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l ttl -d 'How long the lease lasts unless renewed, 2s to 30d [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l format -d 'How to print the claim [default: word]' -r -f -a "word\t'One word, for renew, release and RLOCK_CLAIM'
 env\t'Lines for a CI env file: RLOCK_CLAIM and, with one key, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT'
 sh\t'The same variables as shell commands, for eval'
 json\t'One JSON object'"
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l unset -d 'Ignore these settings of the config file, as in --unset once-per,skip' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -196,7 +196,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l recovery-grace -
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s s -l shared -d 'Take a shared lock: any number may hold it, but never beside an exclusive one'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l next -d 'Go to the head of the queue, behind only earlier waiters that have this option too'
@@ -207,7 +207,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l json -d 'Same as
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l ttl -d 'Make the lease last this long from now, 2s to 30d; it never gets shorter [default: the claim\'s ttl]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -223,7 +223,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand renew" -l json -d 'Print one
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s w -l wait -d 'Wait at most this long for such runs to end, then exit 75 [default: forever]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -241,7 +241,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand release" -s q -l quiet -d 'S
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -256,7 +256,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l json -d 'Print o
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s v -l verbose -d 'Also show what only this kind of store has'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand list" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -271,7 +271,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand list" -s q -l quiet -d 'Do n
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -290,7 +290,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l reason -d 
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l label -d 'A note shown next to your user and host' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s w -l wait -d 'How long to wait for the release, or forever [default: until 2s after the lease expires]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -309,7 +309,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s q -l quiet
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s v -l verbose -d 'Also report the holder\'s lease, and each server of a quorum'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand status" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -327,7 +327,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand status" -s h -l help -d 'Pri
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l lines -d 'Show only the last N entries' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -341,7 +341,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand history" -l json -d 'Print o
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l since -d 'Count only runs that ended within this time' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -358,7 +358,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-age -d 'Fail u
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-held -d 'Fail if a holder has had the key for longer than this' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-queue -d 'Fail if more than N are waiting' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand check" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -375,7 +375,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand check" -s q -l quiet -d 'Pri
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l output -d 'Replace this file atomically instead, for node_exporter\'s textfile collector; - is stdout' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -388,7 +388,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s q -l quiet -d 'D
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand retire" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -417,7 +417,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l wait-replicas -d 
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l accept -d 'Do not count these known findings, as in persistence,fsync' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l acl -d 'Only print the Redis command or the SQL that lets a user use the keys that match this glob' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l for -d 'With --acl, grant only what these subcommands need, as in run,inspect [default: all]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F

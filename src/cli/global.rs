@@ -87,7 +87,7 @@ pub struct Global {
     /// Get the password from this shell line for each login
     ///
     /// It is for short-lived tokens. It has no terminal and no input, is killed after --store-timeout, and its output
-    /// is never shown. See rlock-redis-hosted(7).
+    /// is never shown. See rlock-logins(7).
     #[arg(long, global = true, value_name = "CMD", value_hint = ValueHint::CommandString)]
     pub password_command: Option<OsString>,
     /// For TLS, trust only the CAs or server certificates in this PEM file

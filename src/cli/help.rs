@@ -2,7 +2,11 @@
 //!
 //! The man pages and the completions follow it. Parsing does not: every subcommand accepts every global option.
 
+use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command};
+
+/// The examples are clap's `before-help`.
+pub(super) const TEMPLATE: &str = "{about}\n\n{usage-heading} {usage}\n\n{before-help}{all-args}{after-help}";
 
 /// The options that select and reach the store.
 const STORE: &[&str] = &[
@@ -23,17 +27,34 @@ const WRITING: &[&str] = &["recovery_grace", "log_entries", "log_max_age"];
 /// A heading, or `None` for clap's "Options", and the ids of the options below it.
 type Section = (Option<&'static str>, &'static [&'static str]);
 
-/// The sections of `run`, `hold` and `acquire`, commonest first.
+/// What `-h` shows of `run`, `hold` and `acquire`, besides `--url`.
+const EVERYDAY: &[&str] = &[
+    "keys",
+    "nonblock",
+    "wait",
+    "skip",
+    "ttl",
+    "max_runtime",
+    "once_per",
+    "once",
+    "shared",
+    "permits",
+    "format",
+    "unlock",
+    "shell",
+];
+
+/// The sections of those three, commonest first.
 const LOCKING_SECTIONS: &[Section] = &[
-    (None, &["keys", "nonblock", "wait", "skip", "ttl", "format", "unlock", "shell", "shell_path"]),
-    (Some("Lock options"), &["shared", "permits", "exclusive", "label", "no_reenter", "unset"]),
-    (Some("Once options"), &["once_per", "once", "once_name", "attempts", "again"]),
+    (None, EVERYDAY),
+    (Some("Lock options"), &["exclusive", "label", "no_reenter", "unset"]),
+    (Some("Once options"), &["once_name", "attempts", "again"]),
     (
         Some("Waiting options"),
         &["supersede", "next", "conflict_exit_code", "warn_held", "max_queue", "jitter", "wait_log", "local_first"],
     ),
     (Some("Waiting options"), &["give_up_with_parent"]),
-    (Some("Command options"), &["max_runtime", "hold_at_least", "hold_tree", "die_with_parent", "no_forward"]),
+    (Some("Command options"), &["shell_path", "hold_at_least", "hold_tree", "die_with_parent", "no_forward"]),
     (Some("Lost lease options"), &["on_lost", "signal", "kill_after", "pause_at_most"]),
     (Some("Output options"), &["quiet", "verbose", "json", "report", "metrics", "keep_stderr", "expect"]),
     (Some("Store options"), STORE),
@@ -55,19 +76,22 @@ fn lay_out(subcommand: Command) -> Command {
     let name = subcommand.get_name().to_owned();
     let subcommand = subcommand.mut_args(|arg| if arg.is_global_set() { adapt_global(&name, arg) } else { arg });
     match name.as_str() {
-        "run" | "hold" | "acquire" => with_short_examples(in_sections(subcommand, LOCKING_SECTIONS)),
-        "completions" => subcommand,
+        "run" | "hold" | "acquire" => on_two_pages(in_sections(subcommand, LOCKING_SECTIONS)),
+        "completions" => with_examples_first(subcommand),
         _ => on_one_page(in_sections(subcommand, OTHER_SECTIONS)),
     }
 }
 
-/// Hides a global option that does nothing in `subcommand`, and rewords one that does something particular.
+/// Hides a global option that does nothing in `subcommand`, and rewords one that does something particular. Only
+/// `rlock --help` describes these options in full.
 fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
+    let arg = arg.long_help(None);
     let id = arg.get_id().as_str();
     if !affects(id, subcommand) {
         return arg.hide(true);
     }
     let help = match (id, subcommand) {
+        ("url", _) => "The store; see rlock --help",
         ("json", "acquire" | "hold") => "Same as --format json",
         ("json", "status" | "inspect" | "ttl" | "check" | "force-release") => "Print one JSON object per key",
         ("json", "renew" | "release") => "Print one JSON object per claim",
@@ -116,26 +140,44 @@ fn in_sections(mut subcommand: Command, sections: &[Section]) -> Command {
     subcommand
 }
 
-/// Ends `-h` with the examples of `--help`.
-fn with_short_examples(subcommand: Command) -> Command {
-    let after = subcommand.get_after_long_help().map(ToString::to_string).unwrap_or_default();
-    let Some(start) = after.find("Examples:") else { return subcommand };
-    subcommand.after_help(after[start..].to_owned())
+/// Orders the help: the summary, the usage, the examples, the description, the options and the exit codes.
+fn with_examples_first(subcommand: Command) -> Command {
+    let summary = text(subcommand.get_about());
+    let about = text(subcommand.get_long_about());
+    let description = about.find("\n\n").map_or("", |at| &about[at..]);
+    let after = text(subcommand.get_after_long_help());
+    let (codes, examples) = after.split_at(after.find("Examples:").unwrap_or(after.len()));
+    let more = format!("More: man rlock-{}", subcommand.get_name());
+    subcommand
+        .before_help(examples.to_owned())
+        .before_long_help(format!("{examples}{description}"))
+        .after_long_help(format!("{codes}{more}"))
+        .help_template(TEMPLATE.replace("{about}", &summary))
 }
 
-/// Makes `-h` and `--help` the same page: the whole description, a line for each option, exit codes and examples.
+fn text(styled: Option<&StyledStr>) -> String {
+    styled.map(ToString::to_string).unwrap_or_default()
+}
+
+/// Keeps `-h` to one screen.
+fn on_two_pages(subcommand: Command) -> Command {
+    with_examples_first(subcommand).mut_args(|arg| {
+        let is_shown = EVERYDAY.contains(&arg.get_id().as_str()) || arg.get_id() == "url" || arg.is_positional();
+        arg.hide_short_help(!is_shown)
+    })
+}
+
+/// Makes `-h` and `--help` the same page, with a line for each option.
 fn on_one_page(subcommand: Command) -> Command {
-    let description = subcommand.get_long_about().or(subcommand.get_about()).cloned().unwrap_or_default();
-    let after = subcommand.get_after_long_help().cloned().unwrap_or_default();
-    let after = format!("{after}\n\nMore: man rlock-{}", subcommand.get_name());
-    let subcommand = subcommand.mut_args(|arg| arg.hide_short_help(false));
+    let subcommand = with_examples_first(subcommand).mut_args(|arg| arg.hide_short_help(false));
+    let before = text(subcommand.get_before_long_help());
+    let after = text(subcommand.get_after_long_help());
     let help = Arg::new("help").short('h').long("help").action(ArgAction::HelpShort).help("Print help");
     subcommand
         .disable_help_flag(true)
         .arg(help.help_heading(None).display_order(usize::MAX))
-        .before_help(description)
+        .before_help(before)
         .after_help(after)
-        .help_template("{before-help}{usage-heading} {usage}\n\n{all-args}{after-help}")
 }
 
 #[cfg(test)]

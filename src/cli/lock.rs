@@ -31,7 +31,7 @@ pub struct LockArgs {
     /// Take an exclusive lock (the default)
     #[arg(short = 'x', long, short_alias = 'e', conflicts_with_all = ["shared", "permits"])]
     pub exclusive: bool,
-    /// Take a shared lock: any number may hold it, but never beside an exclusive one
+    /// Share the lock with any number of other shared runs
     ///
     /// Shared claims queue behind a waiting exclusive one, so readers cannot starve a writer. They get no fencing token.
     #[arg(short, long, conflicts_with = "permits")]
@@ -39,7 +39,7 @@ pub struct LockArgs {
     /// Let at most N hold the key at once, this one included
     ///
     /// If holders give different numbers, the smallest applies. 1 is an exclusive lock; more gets no fencing token.
-    /// RLOCK_SLOT has the lowest number from 1 to N that no other holder has, on the local store and on Redis.
+    /// RLOCK_SLOT has the lowest number from 1 to N that no other holder has, if the store has slots.
     #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub permits: Option<String>,
     /// Displace earlier waiters that have this option too; with =N, the highest build number wins

@@ -26,13 +26,14 @@ pub struct RunArgs {
     /// Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0
     #[arg(long, conflicts_with_all = ["wait", "conflict_exit_code"])]
     pub skip: bool,
-    /// Run only if the job has no success under this ID, such as a commit; otherwise exit 0 without the lock
+    /// Succeed once for this ID, such as a commit
     ///
+    /// If the job already has a success under the ID, rlock exits 0 without the lock.
     /// A job is a set of keys, and its lock must be exclusive. Only a command that exits with 0, without having been
     /// told to stop, is recorded as done. It gets the ID in RLOCK_ONCE. An ID has 1 to 256 bytes. See rlock-once(7).
     #[arg(long, value_name = "ID", conflicts_with = "once_per", value_hint = ValueHint::Other)]
     pub once: Option<OsString>,
-    /// Like --once, for each hour, day, week, month, DUR or time of a cron expression
+    /// Succeed once per hour, day, week, month, DUR or cron time, on any host
     ///
     /// The ID comes from this host's clock when rlock starts. Day, ISO week and month are those of the local calendar.
     /// Hours and durations (1s to 200d) count from the epoch. With a cron expression of five fields, such as
@@ -188,7 +189,6 @@ Exit codes:
 Examples:
   rlock run -k job:backup -- pg_dump -Fc app -f app.dump
   rlock run -k job:deploy -w 10m -- ./deploy.sh
-  rlock run -k job:deploy --supersede=42 -- ./deploy.sh
   rlock run -k job:report --skip -c 'make report > report.txt'
   rlock run -k job:backup --skip --once-per day -- backup
   rlock run -k job:build --permits 4 --max-runtime 1h -- make";

@@ -19,7 +19,7 @@ use super::run::RunArgs;
 /// their own exit codes.
 #[derive(Debug, Parser)]
 #[command(name = "rlock", version, disable_help_subcommand = true, args_override_self = true, next_line_help = false)]
-#[command(after_help = EXAMPLES, after_long_help = format!("{AFTER_HELP}\n\n{EXAMPLES}"))]
+#[command(help_template = super::help::TEMPLATE, before_help = EXAMPLES, after_long_help = AFTER_HELP)]
 #[command(mut_subcommands = super::key_option::add)]
 #[command(mut_subcommands = super::help::lay_out_when_built)]
 pub struct Cli {
@@ -37,23 +37,10 @@ pub enum TaskArgs {
     /// Run a command while holding the lock.
     ///
     /// Waits for the lock unless -n is given, runs the command, and releases the lock. The command keeps its stdin, stdout,
-    /// stderr, terminal and exit code. Its environment gains RLOCK_KEY, RLOCK_CLAIM and RLOCK_TOKEN (a fencing token: it
-    /// only increases for a key, so a resource can reject an older one). With several keys, RLOCK_KEY and RLOCK_TOKEN
-    /// have one line per key, in sorted order. With --once or --once-per, RLOCK_ONCE has the ID, and with --permits
-    /// RLOCK_SLOT has the slot. With one key on etcd it also gets ETCD_LOCK_KEY and ETCD_LOCK_REV, and on Consul
-    /// CONSUL_LOCK_HELD.
+    /// stderr, terminal and exit code. Its environment gains RLOCK_KEY, RLOCK_TOKEN and others; see rlock-hosts(7).
     ///
-    /// A run inside another run's command, on the same key, adopts the outer claim and starts at once. It takes that
-    /// claim's ttl, unless that is over a day. The key stays held until the last adopter has ended. An adopter never
-    /// releases, so --hold-at-least has no effect on it.
-    ///
-    /// If the store is out of reach when the command ends, the release is retried while the lease lasts, within
-    /// --store-timeout. A stop signal cuts that short. The exit code remains the command's.
-    ///
-    /// If rlock is killed, a helper process named lease-keeper kills the command and releases the lock. If both are
-    /// killed, the kernel kills the command's first process (unless it has changed user) but none of its descendants. They
-    /// all die with rlock if it is the main process of a systemd service, or PID 1: in a container, or under
-    /// `unshare --pid --fork --mount-proc rlock run`.
+    /// If the lease cannot be renewed, or rlock is killed, the command is dead before the lock passes on; see
+    /// rlock-guarantees(7). A run inside another run on the same key starts at once; see rlock-locks(7).
     Run(Box<RunArgs>),
     /// Hold a lock for the calling script, until a descriptor is closed.
     ///
@@ -155,7 +142,9 @@ pub enum Shell {
 const AFTER_HELP: &str = "\
 Durations are a number of seconds (30, 0.5) or have units (30s, 1m30s, 2h).
 
-Every subcommand accepts the global options. Its own help shows those that affect it, and its exit codes.";
+Every subcommand accepts the global options. Its own help shows those that affect it, and its exit codes.
+
+Start with: man rlock-guide";
 
 const EXAMPLES: &str = "\
 Examples:

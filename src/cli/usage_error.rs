@@ -11,9 +11,9 @@ use crate::text::quoted;
 
 /// The man pages of section 7.
 const TOPICS: &str = "\
-    ci configuration consul cron etcd exit-codes fencing guarantees hosts input install local locks migrating \
-    monitoring once pausing postgres queues redis redis-failover redis-hosted redis-quorum redis-recovery remote scripts \
-    steps stores troubleshooting upgrading zookeeper";
+    changing-stores ci configuration consul cron etcd exit-codes fencing guarantees guide hosts input install local \
+    locks logins migrating monitoring once pausing postgres queues redis redis-failover redis-hosted redis-quorum \
+    redis-recovery remote scripts steps stores terms troubleshooting upgrading zookeeper";
 
 /// The short subcommand one typo away from the first word. clap's own similarity measure is too strict for these.
 pub(super) fn similar_subcommand(command: &clap::Command, args: &[OsString]) -> Option<String> {
@@ -187,6 +187,7 @@ fn topic_hint(word: &str) -> Option<String> {
         "once-per" => "once",
         "config" => "configuration",
         "queue" | "supersede" => "queues",
+        "tls" => "logins",
         "flock" => "migrating",
         "expect" => "monitoring",
         word => TOPICS.split(' ').find(|topic| *topic == word)?,

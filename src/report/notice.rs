@@ -157,7 +157,9 @@ impl fmt::Display for Notice<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&match *self {
             Self::Error(error) => format!("{error:#}"),
-            Self::Panic { place, what } => format!("internal error at {place}: {what}; please report it"),
+            Self::Panic { place, what } => {
+                format!("internal error at {place}: {what}; please report it where you got rlock")
+            }
             Self::Warning(text) => text.into(),
             Self::Unconfigured(store) => format!(
                 "no store is configured: locking on this host only, in {store}; name a server, or silence this with \

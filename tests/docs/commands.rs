@@ -1,8 +1,8 @@
 //! Runs every command in the README and in docs/, and checks the result. Each section runs verbatim, top to bottom, on
-//! a fresh host. A block that is neither run nor listed here is an error.
+//! a fresh host with the login of docs/redis.md. A block that is neither run nor listed here is an error.
 
 pub(crate) mod host;
-mod steps;
+pub(crate) mod steps;
 
 use std::thread;
 
@@ -10,7 +10,7 @@ use rlock::cli::{self, ParseExit};
 
 use self::host::{Step, Workdir};
 use crate::markdown::{Block, Section, blocks, inline_code, sections};
-use crate::{pages, read};
+use crate::{pages, read, stores};
 
 /// The section of the README that begins in a checkout.
 const IN_CHECKOUT: &str = "Try it";
@@ -18,8 +18,11 @@ const IN_CHECKOUT: &str = "Try it";
 /// The README's test command. It runs this test, and CI runs it.
 const TEST_COMMAND: &str = "tests/run.sh";
 
-/// The README's install command, whose URL is a placeholder. CI installs with `--path`.
-const GIT_INSTALL: &str = "cargo install --locked --git URL rlock";
+/// The page whose sections build on each other, from a host without a config file.
+const GUIDE: &str = "docs/guide.md";
+
+/// The section of docs/redis.md that creates the login.
+const LOGIN: &str = "Setting up a server";
 
 /// The pages and headings whose blocks are not run here.
 const NOT_RUN: &[(&str, &[&str])] = &[
@@ -27,28 +30,25 @@ const NOT_RUN: &[(&str, &[&str])] = &[
     ("docs/fencing.md", &["A host", "SQLite", "PostgreSQL", "etcd"]),
     // Run by tests/docs/remote.rs.
     ("docs/remote.md", &["ssh", "docker run", "docker exec", "psql", "sudo"]),
-    // Run by tests/docs/fleet.rs.
-    ("docs/once.md", &["A fleet"]),
     // Run or compared with the program by tests/cli.
     ("docs/ci.md", &["GitHub Actions", "GitLab CI", "Jenkins"]),
-    ("docs/monitoring.md", &["cron", "Prometheus", "How much is kept"]),
     ("docs/redis.md", &["Commands by subcommand"]),
-    // tests/static.sh, tests/deb.sh and tests/store do the same with commands of their own.
+    // tests/archive.sh, tests/deb.sh and tests/store do the same with commands of their own.
     ("docs/install.md", &["Static binary", "Debian package"]),
-    ("docs/postgres.md", &["PostgreSQL", "Rights"]),
+    ("docs/postgres.md", &["Rights"]),
     ("docs/etcd.md", &["Permissions"]),
     ("docs/consul.md", &["Sessions and the lock delay", "Access"]),
     // Run by no test.
     ("docs/fencing.md", &["MariaDB", "An object store", "ZooKeeper"]),
     ("docs/benchmarks.md", &["Running it"]),
-    ("docs/redis-hosted.md", &["Short-lived tokens"]),
+    ("docs/redis-hosted.md", &["Hosted Redis", "Short-lived tokens"]),
     // A diagram.
     ("docs/architecture.md", &["Processes and threads"]),
 ];
 
 fn is_run(path: &str, block: &Block) -> bool {
     let is_listed = NOT_RUN.iter().any(|(page, headings)| *page == path && headings.contains(&block.heading.as_str()));
-    !is_listed && ![TEST_COMMAND, GIT_INSTALL].contains(&block.text.trim())
+    !is_listed && !stores::runs(path, block) && block.text.trim() != TEST_COMMAND
 }
 
 fn steps_of(path: &str, mut section: Section) -> Result<Vec<Step>, String> {
@@ -60,12 +60,37 @@ fn workdir_of(section: &Section) -> Workdir {
     if section.title == IN_CHECKOUT { Workdir::Checkout } else { Workdir::Stubs }
 }
 
+/// What a reader has done by the end of the guide.
+fn without_login() -> Vec<Step> {
+    let config = blocks(&read(GUIDE)).into_iter().find(|block| block.language == "toml").unwrap();
+    vec![Step::new(0, steps::write_file(&config).unwrap())]
+}
+
+/// What a reader has done by the end of docs/redis.md, but without the jobs that try the config file.
+pub(crate) fn with_login() -> Vec<Step> {
+    let mut all = without_login();
+    for block in blocks(&read("docs/redis.md")).iter().filter(|block| block.heading == LOGIN) {
+        all.push(match block.language.as_str() {
+            "toml" => Step::new(0, steps::write_file(block).unwrap()),
+            "console" => Step::new(0, steps::console(block).script),
+            _ => Step::new(0, block.text.clone()),
+        });
+    }
+    all
+}
+
 /// Runs the sections of a page that begin in `workdir`, all at once, and returns their failures.
 fn failures(path: &str, page: &str, workdir: Workdir) -> Vec<String> {
+    let page = if path == GUIDE { &page.replace("\n## ", "\n### ") } else { page };
     let sections = sections(page).into_iter().filter(|section| workdir_of(section) == workdir);
-    let run = |section| {
+    let run = |section: Section| {
+        let before = match (path, section.title.as_str()) {
+            (GUIDE, _) | (_, IN_CHECKOUT) => Vec::new(),
+            (_, LOGIN) => without_login(),
+            _ => with_login(),
+        };
         let steps = steps_of(path, section)?;
-        if steps.is_empty() { Ok(()) } else { host::run(workdir, &steps) }
+        if steps.is_empty() { Ok(()) } else { host::run(workdir, &Vec::from_iter(before.into_iter().chain(steps))) }
     };
     thread::scope(|scope| {
         let threads: Vec<_> = sections.map(|section| scope.spawn(move || run(section))).collect();
@@ -74,7 +99,7 @@ fn failures(path: &str, page: &str, workdir: Workdir) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "needs root, iproute2, sqlite3 and systemd"]
+#[ignore = "needs root, iproute2, jq and systemd"]
 fn every_command_does_what_its_page_says() {
     let mut found = Vec::new();
     for path in pages() {
@@ -135,17 +160,20 @@ fn every_inline_command_parses() {
 #[ignore = "needs root, iproute2 and systemd"]
 fn planted_mistakes_are_caught() {
     for (mistake, part) in [
-        ("```sh\nrlock rnu -k job -- true\n```", "rlock rnu"),
-        ("```sh\ntrue\nrlock run -k job -- echo $UNSET\n```", "UNSET"),
+        ("```sh\nrlock rnu -k job:a -- true\n```", "rlock rnu"),
+        ("```sh\ntrue\nrlock run -k job:a -- echo $UNSET\n```", "UNSET"),
         ("```sh\nredis-cli -h db1 CONFIG STE appendonly yes\n```", "an error of Redis"),
         ("```console\n$ rlock ttl job\nheld\n```", "the page says otherwise"),
         ("```console\n$ echo one\n```", "the page says otherwise"),
+        ("```console\n$ echo 75\n1\n```", "the page says otherwise"),
+        ("```console\n$ seq 3\n1\n...\n2\n```", "the page says otherwise"),
+        ("```crontab\nRLOCK_URL=redis://db1\n* * * * * /usr/local/bin/rlock run -k job:a -- true\n```", "77"),
         ("```toml /etc/rlock/config.toml\nurll = \"redis://db1\"\n```", "urll"),
-        ("```crontab\n*/5 * * *  rlock run -k job -- report\n```", "five fields"),
-        ("```crontab\n* * * * *  /usr/bin/rlock run -k job -- report\n```", "it failed"),
+        ("```crontab\n*/5 * * *  rlock run -k job:a -- report\n```", "five fields"),
+        ("```crontab\n* * * * *  /usr/bin/rlock run -k job:a -- report\n```", "it failed"),
         ("```ini /etc/systemd/system/x.service\n[Service]\nType=oneshot\nExecStart=/usr/bin/rlok\n```", "it failed"),
         ("```ini /etc/systemd/system/x.service\n[Service]\nTipe=oneshot\nExecStart=/usr/bin/true\n```", "Tipe"),
-        ("```yaml\nsteps:\n  - run: rlock run -k job -- ./deploy\n```", "it failed"),
+        ("```yaml\nsteps:\n  - run: rlock run -k job:a -- ./deploy\n```", "it failed"),
         ("```text\nnobody makes this\n```", "no test"),
         ("```python\nprint()\n```", "no test"),
         (

@@ -1,23 +1,23 @@
-//! The fleet example of docs/once.md, under real cron daemons and with its alert rules.
+//! The fleet example of docs/once.md, under real cron daemons and with the alert rules of examples/.
 
 use crate::commands::host::{self, Step, Workdir};
+use crate::commands::with_login;
 use crate::markdown::blocks;
 use crate::read;
 
 /// `tick HOST…` lets the cron daemon of each host reach a tenth minute, and waits until its run is in the log.
-/// `alerts` checks which alerts fire if the metrics stay as they are for 27 hours.
+/// `alerts TIME NAME…` checks which alerts fire if the metrics stay as they are. promtool's clock begins an hour ago.
 const SCRIPT: &str = r#"
 mount -t tmpfs none /var/spool
 rm -f /etc/crontab /etc/cron.d/*
-mkdir -p /var/spool/cron/crontabs /var/lib/prometheus/node-exporter
+mkdir -p /var/spool/cron/crontabs
 # A zone in which it is about noon, so that the day does not change.
-{ echo "TZ=X$(($(date -u +%-H) - 12))"; echo RLOCK_RECOVERY_GRACE=0; cat table; } | crontab -
+{ echo "TZ=NOON$(($(date -u +%-H) - 12))"; echo RLOCK_RECOVERY_GRACE=0; cat table; } | crontab -
 cat > /usr/local/bin/backup <<END
 #!/bin/sh
 echo \$(hostname) >> $PWD/starts
 test -e $PWD/repaired
 END
-export RLOCK_URL=redis://db1
 runs=0
 has_runs() { rlock stats --json job:backup | grep -q "\"runs\":$runs,"; }
 tick() {
@@ -35,26 +35,31 @@ tick() {
     kill $daemons
 }
 alerts() {
+    after=$1
+    shift
     {
         echo 'rule_files: [rules.yml]'
         echo 'tests:'
         echo '- interval: 1m'
         echo '  input_series:'
-        rlock metrics | sed -n "s/^\(rlock_last.*}\) \(.*\)/  - {series: '\1', values: '\2+0x1700'}/p"
+        rlock metrics | awk -v zero=$(($(date +%s) - 3600)) '$1 ~ /timestamp/ && $2 > 0 { $2 -= zero } 1' |
+            sed -n "s/^\(rlock_.*}\) \(.*\)/  - {series: '\1', values: '\2+0x2500'}/p"
         echo '  promql_expr_test:'
-        echo '  - {expr: "count by (alertname) (ALERTS{alertstate=\"firing\"})", eval_time: 27h, exp_samples: ['
+        echo '  - {expr: "count by (alertname) (ALERTS{alertstate=\"firing\"})", eval_time: '$after', exp_samples: ['
         for name; do echo "      {labels: '{alertname=\"$name\"}', value: 1},"; done
         echo '    ]}'
     } > test.yml
     promtool test rules test.yml
 }
 promtool check rules rules.yml
+alerts 3h JobMissing
 tick web1
-alerts BackupFailing BackupOverdue
+alerts 3h JobFailing
 touch repaired
 tick web2
 tick web1 web2
-alerts
+alerts 27h
+alerts 40h JobOverdue
 promtool check metrics < /var/lib/prometheus/node-exporter/rlock.prom
 test "$(echo $(cat starts))" = 'web1 web2'
 rlock check job:backup --max-age 26h
@@ -63,15 +68,16 @@ rlock check job:backup --max-age 26h
 #[test]
 #[ignore = "needs root, iproute2, cron and promtool"]
 fn a_second_host_retries_and_then_no_host_runs_it_again() {
-    let blocks = blocks(&read("docs/once.md"));
-    let [table, rules] = &blocks.iter().filter(|block| block.heading == "A fleet").collect::<Vec<_>>()[..] else {
-        panic!("the example is not a crontab and a file of rules")
-    };
+    let block = |page, heading| blocks(&read(page)).into_iter().find(|block| block.heading == heading).unwrap().text;
+    let table = block("docs/once.md", "A fleet") + &block("docs/monitoring.md", "Prometheus");
+    let rules = read("examples/alerts.yml");
     let dir = tempfile::tempdir().unwrap();
     let library = kit::clock_library(dir.path());
-    let files = format!("cat > table <<'END'\n{}END\ncat > rules.yml <<'END'\n{}END\n", table.text, rules.text);
+    let files = format!("cat > table <<'END'\n{table}END\ncat > rules.yml <<'END'\n{rules}END\n");
     let script = format!("LIBRARY={}\n{files}{SCRIPT}", library.display());
-    if let Err(failure) = host::run(Workdir::Stubs, &[Step::new(table.line, script)]) {
+    let mut steps = with_login();
+    steps.push(Step::new(0, script));
+    if let Err(failure) = host::run(Workdir::Stubs, &steps) {
         panic!("{failure}");
     }
 }

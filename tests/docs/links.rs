@@ -45,7 +45,19 @@ fn a_missing_file_or_heading_does_not_resolve() {
 
 #[test]
 fn every_path_of_the_repository_that_a_page_names_exists() {
-    let folders = ["src/", "tests/", "benches/", "docs/", "examples/", "man/", "completions/", ".ci/"];
+    let folders = [
+        "src/",
+        "tests/",
+        "benches/",
+        "docs/",
+        "examples/",
+        "man/",
+        "completions/",
+        ".ci/",
+        ".github/",
+        "assets/",
+        "packaging/",
+    ];
     let mut missing = Vec::new();
     for path in pages() {
         for (line, code) in inline_code(&read(&path)) {

@@ -4,8 +4,10 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod acl;
+mod changing_stores;
 mod commands;
 mod completions;
+mod examples;
 mod features;
 mod fencing;
 mod fields;
@@ -16,11 +18,13 @@ mod links;
 mod man;
 mod markdown;
 mod remote;
+mod stores;
 mod tidy;
 mod workflows;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 fn root(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
@@ -40,9 +44,15 @@ fn files_in(path: &str) -> Vec<String> {
     paths
 }
 
+/// The directory with the programs of a tool, which is installed if need be.
+fn tool(name: &str) -> String {
+    let installed = Command::new(root("tests/tool.sh")).arg(name).output().unwrap();
+    kit::Done::from(installed).code(0).stdout.trim().to_owned()
+}
+
 /// The paths of all Markdown pages.
 fn pages() -> Vec<String> {
-    ["README.md", "CHANGELOG.md", "docs"].into_iter().flat_map(files_in).collect()
+    ["README.md", "CHANGELOG.md", "SECURITY.md", "docs"].into_iter().flat_map(files_in).collect()
 }
 
 /// Asserts that the file contains `text`, after writing it if `RLOCK_BLESS` is set.

@@ -48,7 +48,10 @@ fn the_pages_of_section_7_are_current() {
 
 #[test]
 fn the_pages_that_were_released_still_exist() {
-    for topic in ["fencing", "hosts", "monitoring", "redis", "steps", "stores", "upgrading"] {
+    let topics = "ci configuration consul cron etcd exit-codes fencing guarantees hosts input install local locks \
+        migrating monitoring once pausing queues redis-failover redis-hosted redis-quorum redis-recovery \
+        redis steps stores troubleshooting upgrading zookeeper";
+    for topic in topics.split(' ') {
         assert!(root(&format!("man/rlock-{topic}.7")).exists(), "{topic}");
     }
 }

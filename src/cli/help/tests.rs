@@ -57,8 +57,7 @@ fn the_options_of_run_and_acquire_are_grouped() {
                Output options, Store options";
     let acquire = "Options, Lock options, Waiting options, Output options, Store options";
     for (name, expected) in [("run", run), ("acquire", acquire)] {
-        assert_eq!(headings(&help(name, "-h")).join(", "), format!("{expected}, Examples"));
-        assert_eq!(headings(&help(name, "--help")).join(", "), format!("{expected}, Exit codes, Examples"));
+        assert_eq!(headings(&help(name, "--help")).join(", "), format!("Examples, {expected}, Exit codes"));
         assert!(help(name, "-h").contains("\nOptions:\n  -k, --key <KEY>"));
     }
 }
@@ -152,12 +151,20 @@ fn the_help_names_every_store() {
 
 /// A wrapped example would be two commands when it is pasted.
 #[test]
-fn no_example_is_wrapped() {
+fn the_examples_come_first_and_are_not_wrapped() {
     for name in Cli::command().get_subcommands().map(Command::get_name) {
         let help = help(name, "--help");
-        let examples = subcommand(name).get_after_long_help().map(ToString::to_string).unwrap_or_default();
-        for example in examples.lines().skip_while(|line| *line != "Examples:") {
+        let examples = text(subcommand(name).get_before_help());
+        assert_eq!(headings(&help)[0], "Examples", "{name}");
+        for example in examples.lines().take_while(|line| !line.is_empty()) {
             assert!(help.lines().any(|line| line == example), "{name}: {example}");
         }
+    }
+}
+
+#[test]
+fn the_short_help_fits_a_screen() {
+    for help in ["run", "hold", "acquire"].map(|name| help(name, "-h")) {
+        assert!(help.lines().count() <= 35, "{help}");
     }
 }

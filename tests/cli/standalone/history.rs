@@ -271,29 +271,28 @@ fn a_watch_without_a_terminal_prints_each_change_once_and_ends_with_its_reader()
 }
 
 #[test]
-#[ignore = "needs promtool"]
 fn the_examples_of_the_manual_work() {
     let fixture = on_a_server();
     let page = manual::read("docs/monitoring.md");
     let [config] = manual::blocks(&page, "toml")[..] else { panic!("a config file has no test") };
     let [switch, export] = manual::blocks(&page, "crontab")[..] else { panic!("a crontab has no test") };
-    let [rules] = manual::blocks(&page, "yaml")[..] else { panic!("a file of rules has no test") };
     fixture.write("config", config);
-    fixture.write("rules.yml", rules);
     let mut script = "set -e; ln -s $R rlock; ln -s /bin/true backup; PATH=$PWD:$PATH\n".to_owned();
     for line in switch.lines().chain(export.lines()).filter(|line| !line.contains('=')) {
         let command = line.split_whitespace().skip(5).collect::<Vec<_>>().join(" ");
         writeln!(script, "{}", command.replace("/var/lib/prometheus/node-exporter/", "")).unwrap();
     }
     fixture.through("sh", &["-c", &script]).env("RLOCK_CONFIG", "config").done().is(0, "");
-    fixture.through("promtool", &["check", "rules", "rules.yml"]).done().code(0);
     fixture.run("job", &["--metrics=run.prom", "true"]).done().is(0, "");
     let exported = fixture.written("rlock.prom") + "\n" + &fixture.written("run.prom");
     let names = |text: &str| -> std::collections::BTreeSet<String> {
         let words = text.split(|c: char| !c.is_ascii_lowercase() && c != '_');
         words.filter(|word| word.starts_with("rlock_")).map(Into::into).collect()
     };
-    assert_eq!(names(&page), exported.lines().filter(|line| line.starts_with("# TYPE")).flat_map(names).collect());
+    assert_eq!(
+        names(&(page + &manual::read("examples/alerts.yml"))),
+        exported.lines().filter(|line| line.starts_with("# TYPE")).flat_map(names).collect()
+    );
 }
 
 #[test]

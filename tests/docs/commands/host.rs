@@ -1,5 +1,5 @@
 //! A throwaway host for the manual's commands, with its own host name, network, processes, `/run`, `/etc` and
-//! `/usr/local/bin`, and a Redis server called db1.
+//! `/usr/local/bin`, and Redis servers at db1 and db2:6380.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -20,9 +20,10 @@ cp -a /etc/. /run/etc
 rm -rf /run/etc/rlock
 mount --bind /run/etc /etc
 mount --bind $AT/bin /usr/local/bin
-echo "127.0.0.1 localhost web1 db1" > /etc/hosts
+echo "127.0.0.1 localhost web1 db1 db2" > /etc/hosts
 grep -q ^deploy: /etc/group || echo deploy:x:4711: >> /etc/group
 redis-server --port 6379 --save '' --dir $AT/redis > $AT/redis/log 2>&1 < /dev/null &
+redis-server --port 6380 --save '' --dir $AT/redis > /dev/null 2>&1 < /dev/null &
 PATH="/usr/local/bin:$PATH"
 retry redis-cli -h db1 PING > $AT/ping
 "#;
@@ -69,7 +70,9 @@ pub(crate) fn run(workdir: Workdir, steps: &[Step]) -> Result<(), String> {
     install(at);
     let enter = match workdir {
         // Only here, because a checkout may itself be under /var/lib.
-        Workdir::Stubs => "mount -t tmpfs -o mode=755 none /var/lib\ncd $AT/work",
+        Workdir::Stubs => {
+            "mount -t tmpfs -o mode=755 none /var/lib\nmkdir -p /var/lib/prometheus/node-exporter\ncd $AT/work"
+        }
         Workdir::Checkout => concat!("cd '", env!("CARGO_MANIFEST_DIR"), "'"),
     };
     let mut driver = format!("set -e\nAT={}\n{SET_UP}\n{enter}\n", at.display());
@@ -125,7 +128,7 @@ fn environment<'a>(command: &'a mut Command, at: &Path) -> &'a mut Command {
         command.env_remove(name);
     }
     // The manual's server has been running for a while.
-    command.env("RLOCK_RECOVERY_GRACE", "0");
+    command.env("RLOCK_RECOVERY_GRACE", "0").env("TZ", "UTC");
     // Cargo sets these for a test. The build script of ring watches them, so they would cause a whole release build.
     let is_cargos =
         |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") || name == "OUT_DIR";

@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use rlock::settings::DEFAULT_PATH;
+
 use super::host::Step;
 use crate::markdown::{Block, Section};
 
@@ -15,6 +17,7 @@ retry sh -c 'rlock list | grep -q [1-9]$'
 rlock ttl job:all
 rlock force-release --yes job:all
 wait $!
+rlock retire job:all
 ";
 
 /// The steps of a section, in order.
@@ -58,43 +61,62 @@ fn ran(times: usize) -> impl Fn(&str) -> Result<(), String> {
     }
 }
 
-/// Replays the `$` lines and compares the transcript. After a background command, waits until it holds its lock.
-fn console(block: &Block) -> Step {
+/// Replays the lines with a prompt, and compares the transcript. It waits where a reader would be slower than rlock.
+pub(crate) fn console(block: &Block) -> Step {
     let mut script = "set +eu\nlast=0\n".to_owned();
-    for line in block.text.lines().filter_map(|line| line.strip_prefix("$ ")) {
-        let shown = line.replace('\'', "'\\''");
-        let _ = writeln!(script, "printf '%s\\n' '$ {shown}'\n(exit $last)\n{line}\nlast=$?");
-        if line.ends_with('&') {
-            script.push_str("retry sh -c 'rlock list | grep -q pid'\n");
+    for line in block.text.lines() {
+        let command = match line.split_once("$ ") {
+            Some(("", command)) => command.to_owned(),
+            Some(("web2", command)) => format!("unshare --uts sh -c {}", quoted(&format!("hostname web2; {command}"))),
+            _ => continue,
+        };
+        let _ = writeln!(script, "printf '%s\\n' {}\n(exit $last)\n{command}\nlast=$?", quoted(line));
+        if command.ends_with('&') {
+            script.push_str("retry pgrep -x sleep -P \"$(retry pgrep -P $!)\" > /dev/null\n");
+        } else if command.starts_with("kill ") {
+            script.push_str("wait 2> /dev/null\n");
         }
     }
     let page = masked(&block.text);
     Step::new(block.line, script).checked(move |out| {
         let out = masked(out);
-        if out == page { Ok(()) } else { Err(format!("the page says otherwise:\n{page}--- but it is\n{out}")) }
+        if shows(&page, &out) { Ok(()) } else { Err(format!("the page says otherwise:\n{page}--- but it is\n{out}")) }
     })
 }
 
-/// Masks the parts that vary between runs: numbers, units, claims and column widths.
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "'\\''"))
+}
+
+/// On a page, the line `...` stands for any lines.
+fn shows(page: &str, out: &str) -> bool {
+    let Some((first, rest)) = page.split_once("\n...") else { return page == out };
+    out.strip_prefix(first).is_some_and(|out| out.match_indices('\n').any(|(at, _)| shows(rest, &out[at..])))
+}
+
+/// Masks the parts that vary between runs: numbers, units, claims and column widths. An exit code does not vary.
 fn masked(text: &str) -> String {
     let mut out = String::new();
     for line in text.lines() {
+        let is_code = line.parse::<u8>().is_ok();
+        let line = line.replace('=', "= ").replace(';', " ; ").replace('/', "/ ");
         let words = line.split_whitespace().map(|word| {
             let inner = word.trim_matches(|c: char| !c.is_alphanumeric());
             let has_digit = inner.contains(|c: char| c.is_ascii_digit());
             let is_varying = inner.chars().all(|c| c.is_ascii_hexdigit() || "TZhms.:-".contains(c));
-            if has_digit && is_varying { word.replace(inner, "#") } else { word.to_owned() }
+            if has_digit && is_varying && !is_code { word.replace(inner, "#") } else { word.to_owned() }
         });
         out.extend([words.collect::<Vec<_>>().join(" "), "\n".into()]);
     }
     out
 }
 
-/// A script that writes the block to its file.
-fn write_file(block: &Block) -> Result<String, String> {
-    let file = &block.file;
+/// A script that writes the block to its file. Settings without a file are added to the config file.
+pub(super) fn write_file(block: &Block) -> Result<String, String> {
+    let is_added = block.language == "toml" && block.file.is_empty();
+    let (redirect, file) = if is_added { (">>", DEFAULT_PATH) } else { (">", block.file.as_str()) };
     let (folder, _) = file.rsplit_once('/').ok_or(format!("line {}: the file has no name", block.line))?;
-    Ok(format!("mkdir -p {folder}\ncat > {file} <<'END OF FILE'\n{}END OF FILE\n", block.text))
+    Ok(format!("mkdir -p {folder}\ncat {redirect} {file} <<'END OF FILE'\n{}END OF FILE\n", block.text))
 }
 
 /// Every job, run as cron does.
@@ -103,16 +125,16 @@ fn crontab(block: &Block) -> Result<Step, String> {
     let mut settings = String::new();
     let mut script = String::new();
     let mut jobs = 0;
-    for line in block.text.lines() {
+    for line in block.text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let words: Vec<&str> = line.split_whitespace().collect();
         let fields = words.iter().take_while(|word| is_field(word)).count();
         if fields == 5 && !line.contains('%') {
-            jobs += 1;
+            jobs += usize::from(line.contains("rlock run "));
             let at = line.find(words[5]).ok_or("a job")?;
-            let job = line[at..].replace('\'', "'\\''");
+            let job = quoted(&line[at..]);
             let _ = writeln!(
                 script,
-                "env -i HOME=/root LOGNAME=root SHELL=/bin/sh PATH=/usr/bin:/bin{settings} /bin/sh -c '{job}'"
+                "env -i HOME=/root LOGNAME=root SHELL=/bin/sh PATH=/usr/bin:/bin{settings} /bin/sh -c {job}"
             );
         } else if words.len() == 1 && line.contains('=') {
             let _ = write!(settings, " {line}");

@@ -15,7 +15,7 @@ use crate::help::exit_codes;
 const ENVIRONMENT: [(&str, &str); 14] = [
     ("RLOCK_URL", "The store, unless --url is given. May contain a password."),
     ("RLOCK_CONFIG", "The config file, unless --config is given."),
-    ("RLOCK_RECOVERY_GRACE", "The grace after a restart or failover of Redis, unless --recovery-grace is given."),
+    ("RLOCK_RECOVERY_GRACE", "The grace after a restart or a failover, unless --recovery-grace is given."),
     ("RLOCK_KEY", "Set for the command: the locked key."),
     (
         "RLOCK_TOKEN",
@@ -26,14 +26,17 @@ const ENVIRONMENT: [(&str, &str); 14] = [
     ("RLOCK_CLAIM", "Set for the command: the held claims, outermost first, each as id@key."),
     ("RLOCK_ONCE", "Set for the command: the ID of --once or --once-per."),
     ("RLOCK_AGAIN", "Set for the command, to 1, if --again has forgotten that ID."),
-    ("ETCDCTL_*, CONSUL_*", "Fallbacks for those stores; see rlock-etcd(7) and rlock-consul(7)."),
+    (
+        "PG*, ETCDCTL_*, CONSUL_*",
+        "Fallbacks for those stores; see rlock-postgres(7), rlock-etcd(7) and rlock-consul(7).",
+    ),
     ("TERM", "If dumb or unset, progress is printed as plain lines, without colour."),
     ("NO_COLOR", "If set and not empty, disables colour."),
     ("COLUMNS", "The width of the help if the output is not a terminal."),
     ("PATH", "The search path for the command."),
 ];
 
-/// The DURATIONS section of the man pages.
+/// The DURATIONS section of rlock(1).
 const DURATIONS: &str = "A duration is a number of seconds (30, 0.5) or a sum of numbers with units (500ms, 90s, \
     1m30s, 2h, 1d12h). The units are us, ms, s, m, h, d, w and months, in either case. Only M is refused, since it could \
     mean minutes or months; --log-max-age, --max-age and --since read it as months, with a warning. Quote a duration \
@@ -56,30 +59,41 @@ pub(super) fn pages() -> Vec<(String, String)> {
     pages
 }
 
-/// The page of a command, in the order of flock(1).
+/// The page of a command, with its examples first. What all have in common stands only in rlock(1).
 fn page(command: &clap::Command) -> String {
     let mut out = Vec::new();
     let after = command.get_after_long_help().map(ToString::to_string).unwrap_or_default();
-    let man =
-        Man::new(command.clone().after_long_help("").mut_args(with_aliases)).date("").source("rlock").manual("rlock");
+    let before = command.get_before_help().unwrap().to_string();
+    let is_main = command.get_name() == "rlock";
+    let is_shared = |arg: &clap::Arg| arg.is_global_set() && arg.get_help_heading() == Some("Store options");
+    let own = command.clone().mut_args(|arg| if is_shared(&arg) { arg.hide(true) } else { with_aliases(arg) });
+    let man = Man::new(own).date("").source("rlock").manual("rlock");
     man.render_title(&mut out).unwrap();
     man.render_name_section(&mut out).unwrap();
-    out.extend(synopsis(command).into_bytes());
+    let mut opening = synopsis(command);
+    verbatim(&mut opening, "EXAMPLES", part(&before, "Examples:").unwrap());
+    out.extend(opening.into_bytes());
     man.render_description_section(&mut out).unwrap();
-    if command.get_subcommands().next().is_some() {
+    if is_main {
         man.render_subcommands_section(&mut out).unwrap();
     }
     man.render_options_section(&mut out).unwrap();
     let mut page = String::from_utf8(out).unwrap();
-    if !matches!(command.get_name(), "completions" | "fence") {
-        let _ = writeln!(page, ".SH \"DURATIONS\"\n{}", roff(DURATIONS));
+    let shared = command.get_arguments().filter(|arg| is_shared(arg) && !arg.is_hide_set());
+    let names: Vec<_> = shared.map(|arg| styled(&format!("--{}", arg.get_long().unwrap()))).collect();
+    if !names.is_empty() {
+        let text = "rlock(1) describes these, and also durations, the environment and the config file";
+        let _ = writeln!(page, ".SH \"GLOBAL OPTIONS\"\n.nh\n.ad l\n{text}: {}.", names.join(", "));
     }
     json(&mut page, command.get_name());
     match part(&after, "Exit codes:") {
         Some(codes) => verbatim(&mut page, "EXIT STATUS", codes),
-        None => table(&mut page, "EXIT STATUS", &codes(command.get_name())),
+        None => {
+            table(&mut page, "EXIT STATUS", &Vec::from_iter(exit_codes().map(|(code, text)| (code.to_string(), text))))
+        }
     }
-    if command.get_name() != "fence" {
+    if is_main {
+        let _ = writeln!(page, ".SH \"DURATIONS\"\n{}", roff(DURATIONS));
         table(&mut page, "ENVIRONMENT", &ENVIRONMENT.map(|(name, text)| (name.to_owned(), text)));
         let keys: Vec<_> = file_keys().map(|(name, example)| format!("{name} = {example}")).collect();
         let file = format!(
@@ -87,9 +101,6 @@ fn page(command: &clap::Command) -> String {
             keys.join("; ")
         );
         table(&mut page, "FILES", &[(DEFAULT_PATH.to_owned(), &file)]);
-    }
-    if let Some(examples) = part(&after, "Examples:") {
-        verbatim(&mut page, "EXAMPLES", examples);
     }
     page += &see_also(&related(command));
     page
@@ -226,17 +237,6 @@ fn outcomes(page: &mut String) {
     for (outcome, texts) in meanings {
         let _ = writeln!(page, ".TP\n.B {outcome}\n{}", roff(&texts.join("; ")));
     }
-}
-
-/// The exit codes of a subcommand whose help does not list them.
-fn codes(name: &str) -> Vec<(String, &'static str)> {
-    let applies = |code: u8| match name {
-        "rlock" => true,
-        "inspect" | "ttl" => matches!(code, 0 | 1 | 64 | 69..=71 | 77 | 78),
-        "list" | "history" | "stats" => matches!(code, 0 | 64 | 69..=71 | 77 | 78),
-        _ => matches!(code, 0 | 64 | 71),
-    };
-    exit_codes().filter(|(code, _)| applies(*code)).map(|(code, text)| (code.to_string(), text)).collect()
 }
 
 /// The lines below a heading, to the next empty line.

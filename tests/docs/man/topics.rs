@@ -12,9 +12,9 @@ use crate::markdown::{cells, links, sections};
 use crate::{files_in, read};
 
 /// Pages about the repository, which are of no use on a host.
-const NOT_INSTALLED: [&str; 3] = ["architecture", "benchmarks", "contributing"];
+const NOT_INSTALLED: [&str; 5] = ["architecture", "benchmarks", "contributing", "formats", "mechanisms"];
 
-/// A row of the README's table of pages.
+/// A row of the README's tables of pages.
 pub(super) struct Topic {
     name: String,
     /// Becomes the NAME section, which apropos(1) searches.
@@ -27,7 +27,7 @@ fn listed_in_readme() -> Vec<Topic> {
         name: links(&cells[0])[0].text.to_owned(),
         summary: cells[1].clone(),
     };
-    section.rows.iter().skip(2).map(topic).collect()
+    section.rows.iter().filter(|(_, cells)| cells[0].starts_with('[')).map(topic).collect()
 }
 
 /// The topics that have a man page.

@@ -1,0 +1,24 @@
+# Prometheus rules for the file that `rlock metrics --output` writes.
+groups:
+  - name: rlock
+    rules:
+      - alert: JobFailing
+        expr: rlock_last_failure_timestamp_seconds > 0
+        for: 1h
+      - alert: JobOverdue
+        expr: time() > rlock_due_timestamp_seconds
+        for: 5m
+      # A store that has lost its data expects nothing, so name a job that must be there.
+      - alert: JobMissing
+        expr: absent(rlock_last_success_timestamp_seconds{key="job:backup"})
+        for: 1h
+      - alert: LockHeldTooLong
+        expr: rlock_holder_age_seconds > 3 * 3600
+      - alert: LockQueueLong
+        expr: rlock_waiters > 10
+        for: 15m
+      - alert: LockLost
+        expr: increase(rlock_runs_total{result=~"lost|force_released"}[1h]) > 0
+      # While the store is down, the old file stays.
+      - alert: LockMetricsStale
+        expr: time() - node_textfile_mtime_seconds{file=~".*rlock.prom"} > 600
