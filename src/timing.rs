@@ -37,6 +37,9 @@ pub const FINAL_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The same after a signal. If the server refuses new connections, the waiter's BLPOP has to end first.
 pub const SIGNALLED_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a run waits for its workers to log out. That needs no reply, only their turn on a processor.
+pub(crate) const LOGOUT_TIMEOUT: Duration = Duration::from_millis(250);
+
 /// How long a release is retried if rlock was asked to stop, or has no lease.
 pub(crate) const BRIEF_RELEASE: Duration = Duration::from_secs(3);
 

@@ -28,7 +28,7 @@ impl Locking for FromStore {
             (true, false) => LogKind::WithLocks,
             (true, true) => LogKind::Separate,
         };
-        Features { locks: self.0.can(), options: self.0.option_support(), log, reasons: Vec::new() }
+        Features { locks: self.0.can(), options: self.0.option_support(), log, logs_out: false, reasons: Vec::new() }
     }
 
     fn connection(&self) -> ConnectionState {

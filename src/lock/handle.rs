@@ -17,6 +17,7 @@ use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::net::cancel::Cancel;
 use crate::store::{Backend, StoreResult};
+use crate::timing;
 
 /// What one worker is started with.
 pub(crate) struct WorkerSpec {
@@ -41,6 +42,7 @@ pub(crate) struct LockHandle {
     /// The lock set's unread events.
     unread: VecDeque<(MemberId, ClaimEvent)>,
     is_over: bool,
+    awaits_logout: bool,
 }
 
 /// The link to one worker's thread.
@@ -66,6 +68,7 @@ impl LockHandle {
     /// Starts one worker for each spec; their claims are the members of `lock_set`. `notifier` fires on an event.
     pub(crate) fn start(lock_set: LockSet, specs: Vec<WorkerSpec>, notifier: Cancel) -> io::Result<Self> {
         let (messages, inbox) = channel();
+        let awaits_logout = specs.iter().any(|spec| spec.store.features().logs_out);
         let mut workers = Vec::new();
         // The first level starts last, so that a thread that fails does so before its first request.
         for WorkerSpec { store, cancel, claims } in specs.into_iter().rev() {
@@ -86,6 +89,7 @@ impl LockHandle {
             details: BTreeMap::new(),
             unread: VecDeque::new(),
             is_over: false,
+            awaits_logout,
         })
     }
 
@@ -249,5 +253,20 @@ impl LockHandle {
     /// The descriptor that becomes readable when there is an event; `None` after the last.
     pub(crate) fn fd(&self) -> Option<BorrowedFd<'_>> {
         (!self.is_over).then(|| self.notifier.as_fd())
+    }
+}
+
+impl Drop for LockHandle {
+    /// Lets the workers end before the process does. A claim that is still held stays in the store.
+    fn drop(&mut self) {
+        if !self.awaits_logout {
+            return;
+        }
+        for WorkerHandle { commands, cancel, .. } in self.workers.drain(..) {
+            drop(commands);
+            cancel.fire();
+        }
+        let deadline = BootInstant::now() + timing::LOGOUT_TIMEOUT;
+        while self.inbox.recv_timeout(deadline.left()).is_ok() {}
     }
 }

@@ -79,6 +79,7 @@ pub(super) struct StoreWorker {
     summary: Option<Box<LogEntry>>,
     /// The query to send next, and the index of its claim.
     query: Option<(usize, Box<Query>)>,
+    /// Dropped after `store`, so the end of its channel shows that the store has logged out.
     outbox: Outbox,
 }
 

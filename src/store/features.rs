@@ -6,6 +6,8 @@ pub(crate) struct Features {
     pub(crate) locks: Capabilities,
     pub(crate) options: OptionSupport,
     pub(crate) log: LogKind,
+    /// It must be dropped before the process ends, or its server logs an error.
+    pub(crate) logs_out: bool,
     /// The store's own words for what it lacks, with the way out. They never decide what is refused.
     pub(crate) reasons: Vec<(Lack, String)>,
 }
@@ -22,7 +24,7 @@ pub(crate) enum LogKind {
 impl Features {
     /// Those of a store that has only `locks`.
     pub(super) fn of(locks: Capabilities) -> Self {
-        Self { locks, options: OptionSupport::default(), log: LogKind::None, reasons: Vec::new() }
+        Self { locks, options: OptionSupport::default(), log: LogKind::None, logs_out: false, reasons: Vec::new() }
     }
 
     /// Why the store cannot meet `requirement`, and what to do instead; `None` if it can.

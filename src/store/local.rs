@@ -90,7 +90,7 @@ impl Locking for Local {
     fn features(&self) -> Features {
         let locks = Capabilities { replicas: false, other_hosts: false, ..Capabilities::ALL };
         let options = OptionSupport { slots: true, supersede: true, next: true };
-        Features { locks, options, log: LogKind::WithLocks, reasons: Vec::new() }
+        Features { locks, options, log: LogKind::WithLocks, logs_out: false, reasons: Vec::new() }
     }
 
     fn name(&self) -> String {

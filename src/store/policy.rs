@@ -33,7 +33,7 @@ pub(super) fn transient_once_answered(
 pub(super) fn tls_error(name: &impl Display, failure: &TlsFailure, without_tls: &str) -> StoreError {
     match failure {
         TlsFailure::Refused(_) => Refused(format!("{name} {failure}")),
-        TlsFailure::Untrusted(_) => Config(format!("{name} {failure}")),
+        TlsFailure::Untrusted(_) | TlsFailure::Unsupported(_) => Config(format!("{name} {failure}")),
         TlsFailure::NotTls => Config(format!("{name} {failure}; name its TLS port, or {without_tls} for plain text")),
     }
 }

@@ -69,6 +69,7 @@ impl Locking for Postgres {
         let replicas = "the server's synchronous_standby_names says which replicas to wait for; omit --wait-replicas";
         Features {
             options: OptionSupport { slots: true, supersede: true, next: true },
+            logs_out: true,
             reasons: vec![(Lack::Replicas, replicas.into())],
             ..Features::of(locks)
         }

@@ -15,6 +15,8 @@ const TRUST_IT: &str = "give that very certificate with --tls-ca";
 pub(crate) enum TlsFailure {
     /// We do not accept the server.
     Untrusted(String),
+    /// The server has a key or a certificate of a kind that other clients may accept.
+    Unsupported(String),
     /// The server does not accept us.
     Refused(String),
     /// The server speaks another protocol.
@@ -29,7 +31,7 @@ impl TlsFailure {
     /// Explains `err`; `None` if it may be an accident of one connection.
     pub(super) fn explain(err: &Error, files: &TlsFiles, is_handshaking: bool) -> Option<Self> {
         match err {
-            Error::InvalidCertificate(flaw) => Some(Self::Untrusted(untrusted(flaw, files))),
+            Error::InvalidCertificate(flaw) => Some(of_certificate(flaw, files)),
             Error::InvalidMessage(_) if is_handshaking => Some(Self::NotTls),
             Error::PeerIncompatible(_) | Error::AlertReceived(Alert::ProtocolVersion | Alert::InsufficientSecurity) => {
                 Some(Self::incompatible())
@@ -45,14 +47,14 @@ impl TlsFailure {
     pub(super) fn incompatible() -> Self {
         let what = "shares no TLS version or cipher with rlock, or has a key of another type, such as P-521";
         let advice = "enable TLS 1.3, or 1.2 with ECDHE and GCM, and use a key of RSA, P-256, P-384 or Ed25519";
-        Self::Untrusted(format!("{what}; {advice}"))
+        Self::Unsupported(format!("{what}; {advice}"))
     }
 }
 
 impl fmt::Display for TlsFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Untrusted(text) | Self::Refused(text) => f.write_str(text),
+            Self::Untrusted(text) | Self::Unsupported(text) | Self::Refused(text) => f.write_str(text),
             Self::NotTls => f.write_str("does not speak TLS"),
         }
     }
@@ -60,7 +62,8 @@ impl fmt::Display for TlsFailure {
 
 impl std::error::Error for TlsFailure {}
 
-fn untrusted(flaw: &CertificateError, files: &TlsFiles) -> String {
+fn of_certificate(flaw: &CertificateError, files: &TlsFiles) -> TlsFailure {
+    let unsupported = |what: &str| TlsFailure::Unsupported(format!("has a certificate {what}, or {TRUST_IT}"));
     let date = |at: &UnixTime| humantime::format_rfc3339(SystemTime::UNIX_EPOCH + Duration::from_secs(at.as_secs()));
     let what = match flaw {
         // The signature is bad if another CA has the same name.
@@ -84,11 +87,15 @@ fn untrusted(flaw: &CertificateError, files: &TlsFiles) -> String {
         }
         CertificateError::Other(why) => {
             let reissue = "reissue it as version 3, with CA:FALSE and a subjectAltName";
-            format!("that is unfit for a server ({why}); {reissue}, or {TRUST_IT}")
+            return unsupported(&format!("that is unfit for a server ({why}); {reissue}"));
+        }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            return unsupported("whose signature rlock cannot check; sign it by plain RSA or P-256, with SHA-256");
         }
         other => format!("that is not valid: {other}; reissue it"),
     };
-    format!("has a certificate {what}")
+    TlsFailure::Untrusted(format!("has a certificate {what}"))
 }
 
 /// `db1` for `DnsName("db1")`, which is how rustls lists a name.

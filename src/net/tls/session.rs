@@ -59,8 +59,10 @@ impl TlsSession {
             }
             _ => TlsFailure::explain(&err, &self.files, self.is_handshaking()),
         };
-        if let (Some(TlsFailure::Untrusted(text) | TlsFailure::Refused(text)), Some(left_out)) =
-            (&mut self.failure, &self.left_out)
+        if let (
+            Some(TlsFailure::Untrusted(text) | TlsFailure::Unsupported(text) | TlsFailure::Refused(text)),
+            Some(left_out),
+        ) = (&mut self.failure, &self.left_out)
         {
             text.extend(["; ", left_out]);
         }

@@ -130,3 +130,18 @@ fn long_five_hundred_waiters_cost_a_distant_holder_no_renewal() {
     }
     assert!(fixture.lines("tokens").is_sorted());
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn runs_log_out() {
+    let fixture = used("log_min_messages = debug1");
+    for round in 0..10 {
+        fixture.rlock(["acquire", "-k", &format!("job{round}")]).done().code(0);
+        fixture.run(&format!("job{round}"), &["--skip", "true"]).done().code(0);
+        fixture.run("free", &["true"]).done().code(0);
+    }
+    until("all have gone", || connections(&fixture.store, "true") == 0);
+    // A run that ends in the middle of a poll still just closes its connection.
+    let unannounced = fixture.store.log().matches("unexpected EOF").count();
+    assert!(unannounced < 5, "{unannounced} of 30");
+}

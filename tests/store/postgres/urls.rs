@@ -63,6 +63,11 @@ const CASES: &str = "\
     no  secure:secret@$AT/app?sslmode=disable&channel_binding=require
     no  plain:secret@$AT/app?channel_binding=require
     no  app@$AT/app PGCHANNELBINDING=require
+    no  app@$AT/app?channel_binding= PGCHANNELBINDING=require
+    no  app@$AT/app?sslmode= PGSSLMODE=verify-full
+    yes app@$AT/app?ssl_min_protocol_version=&replication=
+    no  ?service=locks PGSYSCONFDIR=. PGSERVICEFILE=missing
+    yes ?service=locks PGSYSCONFDIR=.
     no  app@$AT/app?sslmode=always";
 
 fn encrypted() -> (Fixture, Certificates) {
@@ -101,6 +106,7 @@ fn a_url_connects_as_it_does_in_psql() {
     let (fixture, own) = encrypted();
     let other = Certificates::new();
     write_home(&fixture, &own);
+    fs::copy(fixture.path("home/.pg_service.conf"), fixture.path("pg_service.conf")).unwrap();
     let socket = fixture.store.dir.path().to_str().unwrap();
     let values = [
         ("$AT", "127.0.0.1:$PORT".into()),
@@ -184,7 +190,9 @@ fn the_options_of_rlock_log_in_and_verify() {
 fn channel_binding_follows_the_hash_of_the_certificate() {
     let (fixture, certificates) = encrypted();
     let url = fixture.url().replace("app@", "secure:secret@") + "?channel_binding=require";
-    for (name, key) in [("a", "rsa:2048 -sha512"), ("b", "ec -pkeyopt ec_paramgen_curve:P-384 -sha384")] {
+    for (name, key) in
+        [("a", "rsa:2048 -sha512"), ("b", "ec -pkeyopt ec_paramgen_curve:P-384 -sha384"), ("c", "rsa:2048 -sha224")]
+    {
         let subject = format!("-subj /CN=db -addext subjectAltName={LOOPBACK_NAMES}");
         certificates.openssl(&format!("req -x509 -nodes -newkey {key} -keyout {name}.key -out {name}.pem {subject}"));
         fixture.store.encrypt(&certificates, name, "");
@@ -228,4 +236,19 @@ fn sslsni_decides_whether_the_host_name_is_sent() {
         String::from_utf8_lossy(&hello).contains("private")
     };
     assert_eq!(["", "&sslsni=1", "&sslsni=0"].map(sends_name), [true, true, false]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_certificate_that_only_psql_can_use_does_not_turn_encryption_off() {
+    let (fixture, certificates) = encrypted();
+    let trusting = |issuer: &Certificates| format!("{}?sslrootcert={}", fixture.url(), issuer.path("ca.pem"));
+    let other = Certificates::new();
+    list(&fixture, &(trusting(&other) + "&channel_binding=require")).done().assert_message(78, &["unknown issuer"]);
+    for (name, key) in [("P-521", "ec -pkeyopt ec_paramgen_curve:P-521"), ("signature", "rsa:2048 -sha224")] {
+        let issue = "req -x509 -nodes -subj /CN=db -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE";
+        certificates.openssl(&format!("{issue} -newkey {key} -keyout {name}.key -out {name}.pem"));
+        fixture.store.encrypt(&certificates, name, "");
+        list(&fixture, &trusting(&certificates)).done().assert_message(78, &[name]);
+    }
 }

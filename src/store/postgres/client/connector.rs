@@ -20,7 +20,7 @@ use crate::net::tls::{TlsClient, TlsFailure};
 use crate::store::access::PasswordSource;
 use crate::store::postgres::PostgresUrl;
 use crate::store::postgres::url::passfile::{self, Passfile};
-use crate::store::postgres::url::security::SslMode;
+use crate::store::postgres::url::security::{Binding, SslMode};
 use crate::store::{Options, StoreError, StoreResult, policy};
 
 /// A waiter logs in every few seconds, which is too often for a password command.
@@ -77,10 +77,12 @@ impl Connector {
         let mut result = self.open(mode >= SslMode::Prefer, password.as_deref(), deadline);
         let may_suit_otherwise = match &result {
             Err(Failure::Server(error)) => error.code == NOT_ADMITTED || mode == SslMode::Allow,
-            Err(Failure::Io(error)) => TlsFailure::of(error).is_some(),
+            // What only rlock lacks is no reason to go unencrypted: psql would not.
+            Err(Failure::Io(error)) => !matches!(TlsFailure::of(error), None | Some(TlsFailure::Unsupported(_))),
             _ => false,
         };
-        if may_suit_otherwise && matches!(mode, SslMode::Allow | SslMode::Prefer) {
+        let may_drop_tls = mode == SslMode::Prefer && self.url.security.binding != Binding::Require;
+        if may_suit_otherwise && (mode == SslMode::Allow || may_drop_tls) {
             result = self.open(mode == SslMode::Allow, password.as_deref(), deadline);
         }
         self.has_logged_in |= result.is_ok();

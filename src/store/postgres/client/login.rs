@@ -5,21 +5,26 @@ use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256};
 use postgres_protocol::message::backend::Message;
 use postgres_protocol::message::frontend;
-use ring::digest::{Algorithm, SHA256, SHA384, SHA512, digest};
+use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 
 use super::connection::Connection;
 use super::errors::{Failure, ServerError};
 use crate::store::postgres::PostgresUrl;
 use crate::store::postgres::url::security::Binding;
 
+type Hash = fn(&[u8]) -> Vec<u8>;
+
 /// The object identifiers that call for another hash than SHA-256: of RSA, of ECDSA, and in the parameters of RSA-PSS.
-const HASHES: [(&[u8], &Algorithm); 6] = [
-    (b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0c", &SHA384),
-    (b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0d", &SHA512),
-    (b"\x2a\x86\x48\xce\x3d\x04\x03\x03", &SHA384),
-    (b"\x2a\x86\x48\xce\x3d\x04\x03\x04", &SHA512),
-    (b"\x60\x86\x48\x01\x65\x03\x04\x02\x02", &SHA384),
-    (b"\x60\x86\x48\x01\x65\x03\x04\x02\x03", &SHA512),
+const HASHES: [(&[u8], Hash); 9] = [
+    (b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0e", digest::<Sha224>),
+    (b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0c", digest::<Sha384>),
+    (b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0d", digest::<Sha512>),
+    (b"\x2a\x86\x48\xce\x3d\x04\x03\x01", digest::<Sha224>),
+    (b"\x2a\x86\x48\xce\x3d\x04\x03\x03", digest::<Sha384>),
+    (b"\x2a\x86\x48\xce\x3d\x04\x03\x04", digest::<Sha512>),
+    (b"\x60\x86\x48\x01\x65\x03\x04\x02\x02", digest::<Sha384>),
+    (b"\x60\x86\x48\x01\x65\x03\x04\x02\x03", digest::<Sha512>),
+    (b"\x60\x86\x48\x01\x65\x03\x04\x02\x04", digest::<Sha224>),
 ];
 /// A certificate names its signature within so many bytes, right after its serial number.
 const SIGNATURE_WITHIN: usize = 80;
@@ -100,6 +105,9 @@ fn prove(connection: &mut Connection, mechanism: &str, mut scram: ScramSha256) -
 /// Channel binding hashes the certificate as its signature does (RFC 5929).
 fn hash(certificate: &[u8]) -> Vec<u8> {
     let names = |id: &[u8]| certificate.windows(id.len()).take(SIGNATURE_WITHIN).any(|bytes| bytes == id);
-    let algorithm = HASHES.iter().find(|(id, _)| names(id)).map_or(&SHA256, |(_, algorithm)| algorithm);
-    digest(algorithm, certificate).as_ref().into()
+    HASHES.iter().find(|(id, _)| names(id)).map_or_else(|| digest::<Sha256>(certificate), |(_, hash)| hash(certificate))
+}
+
+fn digest<D: Digest>(bytes: &[u8]) -> Vec<u8> {
+    D::digest(bytes).to_vec()
 }

@@ -101,11 +101,12 @@ impl Parameters {
     }
 
     fn add_service(&mut self, service: &str, home: &Path) -> Result<(), String> {
-        let own = own_client::path("PGSERVICEFILE").unwrap_or_else(|| home.join(".pg_service.conf"));
+        let chosen = own_client::path("PGSERVICEFILE");
+        let own = chosen.clone().unwrap_or_else(|| home.join(".pg_service.conf"));
         let common = own_client::path("PGSYSCONFDIR").unwrap_or_else(|| "/etc/postgresql-common".into());
         for path in [&own, &common.join("pg_service.conf")] {
             let text = match read_text(path, LARGEST_SERVICE_FILE) {
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound && chosen.as_ref() != Some(path) => continue,
                 text => {
                     text.map_err(|error| format!("has a service, but {} cannot be read: {error}", path.display()))?
                 }
@@ -144,7 +145,11 @@ impl Parameters {
     }
 
     pub(super) fn choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, String> {
-        let Some(value) = self.get(name) else { return Ok(None) };
+        // As in libpq. An empty sslmode would hide what a variable demands.
+        let may_be_empty = name.ends_with("_protocol_version") || name == "replication";
+        let Some((value, _)) = self.0.get(name).filter(|(value, _)| !(may_be_empty && value.is_empty())) else {
+            return Ok(None);
+        };
         choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(value)).map(|(_, it)| Some(*it)).ok_or_else(|| {
             let words: Vec<_> = choices.iter().map(|(word, _)| *word).collect();
             self.error(name, &format!("rlock cannot use; give one of {}", words.join(", ")))

@@ -26,7 +26,7 @@ impl Locking for Router {
 
     fn features(&self) -> Features {
         let options = OptionSupport { slots: true, supersede: true, next: true };
-        Features { locks: Capabilities::ALL, options, log: LogKind::WithLocks, reasons: Vec::new() }
+        Features { locks: Capabilities::ALL, options, log: LogKind::WithLocks, logs_out: false, reasons: Vec::new() }
     }
 
     fn connection(&self) -> ConnectionState {
