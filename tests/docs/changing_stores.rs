@@ -1,71 +1,81 @@
-//! The lines of docs/changing-stores.md, on two hosts that are one step apart.
+//! examples/copy-records.sh, between real stores. `commands.rs` runs the steps around it.
 
-use kit::{Cmd, Directory, Etcd, Fixture, PgServer, Redis, TestStore, until};
+use kit::{Directory, Done, Etcd, Fixture, PgServer, Redis, TestStore, binary};
 
-use crate::read;
+use crate::root;
 
-/// It lasts until the file `go` exists.
-const DUMP: &str = "echo start >> log; until [ -e go ]; do sleep 0.02; done; echo end >> log; exit ${CODE:-0}";
+/// Runs that have succeeded on the old store.
+const DONE: [&str; 6] = [
+    "-k a --once v1",
+    "-k b --once v1",
+    "-k a -k b --once v2",
+    "-k a --once v3 --once-name n",
+    "--key=-$(x)' --once=v`y`\"",
+    "-k table --once v1",
+];
 
-struct Fleet<Old: TestStore, New: TestStore> {
-    old: Fixture<Old>,
-    new: Fixture<New>,
+/// None of these may apply to the copying.
+const TABLE: &str = "[keys.table]\nonce-per = 'day'\nonce-name = 'own'\nskip = true\nattempts = 1\n";
+
+fn configured<S: TestStore>() -> Fixture<S> {
+    let fixture = Fixture::new();
+    fixture.write("config", format!("url = '{}'\n{TABLE}", fixture.url()));
+    fixture
 }
 
-impl<Old: TestStore, New: TestStore> Fleet<Old, New> {
-    /// The job's line before the move (0), with both locks (1) or after it (2). Each `day` has an ID of its own.
-    fn tick(&self, form: usize, day: usize) -> Cmd {
-        let page = read("docs/changing-stores.md");
-        let line = page.lines().filter(|line| line.starts_with("$ rlock run ")).nth(form).unwrap();
-        let line = line["$ ".len()..]
-            .replace("redis://db2:6380", &self.new.url())
-            .replace("--once-per day", &format!("--once day{day}"));
-        let line = line.replace("rlock", "\"$R\"").replace("./dump.sh", "sh dump");
-        self.old.through("sh", &["-c", &line]).env("RLOCK_CONFIG", "config")
-    }
+fn run(fixture: &Fixture<impl TestStore>, options: &str, command: &str) -> Done {
+    fixture.rlock(format!("run --config config {options} -- {command}").split(' ')).done()
+}
 
-    /// While `first` runs, `second` ticks for `other_day`. Then both tick again. Returns the log of the dumps.
-    fn race(&self, [first, second]: [usize; 2], [day, other_day]: [usize; 2], code: i32) -> String {
-        self.old.through("rm", &["-f", "go", "log"]).done().code(0);
-        let holder = self.tick(first, day).env("CODE", code.to_string()).start();
-        self.old.written("log");
-        let mut other = self.tick(second, other_day).start();
-        until("the other waits or has skipped", || {
-            assert_eq!(self.old.lines("log"), ["start"], "form {second} overlaps with form {first}");
-            other.is_over() || !self.old.inspect("job:dump").queue.is_empty()
-        });
-        self.old.write("go", "");
-        holder.done().code(code);
-        other.done().code(0);
-        for form in [second, first] {
-            self.tick(form, other_day).done().code(0);
-        }
-        self.old.lines("log").join(" ")
-    }
+fn copy(old: &Fixture<impl TestStore>, new: &Fixture<impl TestStore>) -> Done {
+    let path = format!("{}:{}", binary().parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let mut script = old.through("sh", &[]).env("PATH", path);
+    script.0.arg(root("examples/copy-records.sh")).arg(old.path("config")).arg(new.path("config"));
+    script.done()
 }
 
 fn moves<Old: TestStore, New: TestStore>() {
-    let fleet = Fleet::<Old, New> { old: Fixture::new(), new: Fixture::new() };
-    fleet.old.write("dump", DUMP);
-    fleet.old.write("config", "[keys.'job:dump']\nskip = true\nonce-per = 'day'\n");
-    for (forms, day) in [[0, 1], [1, 0], [1, 2], [2, 1]].into_iter().zip((0..).step_by(4)) {
-        assert_eq!(fleet.race(forms, [day; 2], 0), "start end", "{forms:?}: a success is not repeated");
-        fleet.tick(2, day).done().code(0);
-        assert_eq!(fleet.old.lines("log").len(), 2, "{forms:?}: the new store has the ID");
-        assert_eq!(fleet.race(forms, [day + 1; 2], 1), "start end start end", "{forms:?}: a failure is retried");
-        assert_eq!(fleet.race(forms, [day + 2, day + 3], 0), "start end start end", "{forms:?}: days take turns");
+    let old = configured::<Old>();
+    let new = configured::<New>();
+    for options in DONE.into_iter().chain(["-k table --supersede=42 --unset once-per,once-name,attempts"]) {
+        run(&old, options, "echo ran").is(0, "ran\n");
+    }
+    for _ in 0..2 {
+        run(&old, "-k a --once failed", "false").code(1);
+    }
+    for _ in 0..2 {
+        copy(&old, &new).code(0);
+    }
+    new.rlock(["history"]).done().is(0, "");
+    for options in DONE {
+        assert_eq!(run(&new, options, "echo ran").code(0).stdout, "", "{options}");
+    }
+    run(&new, "-k a --once failed --attempts 2", "true").code(75);
+    run(&new, "-k table --supersede=41 --unset skip", "true").code(75);
+    for open in ["-k a --once failed --attempts 3", "-k a --once v2", "-k a --once v3", "-k table"] {
+        assert_eq!(run(&new, open, "echo ran").code(0).stdout, "ran\n", "{open}");
     }
 }
 
 #[test]
-fn from_a_directory_to_redis() {
+#[ignore = "needs etcd, jq and PostgreSQL"]
+fn what_was_done_stays_done_and_nothing_else() {
     moves::<Directory, Redis>();
-}
-
-#[test]
-#[ignore = "needs etcd and PostgreSQL"]
-fn between_servers() {
     moves::<Redis, PgServer>();
     moves::<PgServer, Etcd>();
     moves::<Etcd, Redis>();
+}
+
+#[test]
+#[ignore = "needs jq"]
+fn it_fails_rather_than_guess() {
+    let [old, new] = [(); 2].map(|()| configured::<Directory>());
+    let fails_with = |text| assert!(copy(&old, &new).code(1).stderr.contains(text), "{text}");
+    fails_with("name the keys");
+    for options in ["-k a -k b --once v1", "-k c -k d --once v1"] {
+        run(&old, options, "true").code(0);
+    }
+    fails_with("unclear which keys");
+    old.rlock(["acquire", "-k", "a", "--ttl=1h"]).done().code(0);
+    fails_with("still in use");
 }

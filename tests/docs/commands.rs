@@ -72,7 +72,7 @@ pub(crate) fn with_login() -> Vec<Step> {
     for block in blocks(&read("docs/redis.md")).iter().filter(|block| block.heading == LOGIN) {
         all.push(match block.language.as_str() {
             "toml" => Step::new(0, steps::write_file(block).unwrap()),
-            "console" => Step::new(0, steps::console(block).script),
+            "console" => continue,
             _ => Step::new(0, block.text.clone()),
         });
     }

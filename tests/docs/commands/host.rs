@@ -7,6 +7,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::{files_in, root};
+
 /// The timeout for a host, in seconds; long enough for a build.
 const TIMEOUT: &str = "1200";
 
@@ -27,6 +29,14 @@ redis-server --port 6380 --save '' --dir $AT/redis > /dev/null 2>&1 < /dev/null 
 PATH="/usr/local/bin:$PATH"
 retry redis-cli -h db1 PING > $AT/ping
 "#;
+
+/// Not for a checkout, which may itself be under one of these.
+const AMONG_STUBS: &str = "
+mount -t tmpfs -o mode=755 none /var/lib
+mkdir -p /var/lib/prometheus/node-exporter
+mount --bind $AT/share /usr/local/share
+cd $AT/work
+";
 
 /// Retries a command until it succeeds.
 const RETRY: &str = "end=$(($(date +%s) + 60))
@@ -69,10 +79,7 @@ pub(crate) fn run(workdir: Workdir, steps: &[Step]) -> Result<(), String> {
     let at = dir.path();
     install(at);
     let enter = match workdir {
-        // Only here, because a checkout may itself be under /var/lib.
-        Workdir::Stubs => {
-            "mount -t tmpfs -o mode=755 none /var/lib\nmkdir -p /var/lib/prometheus/node-exporter\ncd $AT/work"
-        }
+        Workdir::Stubs => AMONG_STUBS,
         Workdir::Checkout => concat!("cd '", env!("CARGO_MANIFEST_DIR"), "'"),
     };
     let mut driver = format!("set -e\nAT={}\n{SET_UP}\n{enter}\n", at.display());
@@ -101,10 +108,13 @@ pub(crate) fn run(workdir: Workdir, steps: &[Step]) -> Result<(), String> {
 
 /// Installs rlock and the stubs.
 fn install(at: &Path) {
-    for folder in ["bin", "home", "redis", "work"] {
-        fs::create_dir(at.join(folder)).unwrap();
+    for folder in ["bin", "home", "redis", "share/doc/rlock/examples", "work"] {
+        fs::create_dir_all(at.join(folder)).unwrap();
     }
     fs::copy(env!("CARGO_BIN_EXE_rlock"), at.join("bin/rlock")).unwrap();
+    for example in files_in("examples") {
+        fs::copy(root(&example), at.join("share/doc/rlock").join(&example)).unwrap();
+    }
     program(&at.join("bin/retry"), RETRY);
     for name in
         ["bin/cmd", "bin/report", "bin/backup", "work/deploy.sh", "work/report.sh", "work/dump.sh", "work/migrate.sh"]

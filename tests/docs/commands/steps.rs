@@ -66,6 +66,8 @@ pub(crate) fn console(block: &Block) -> Step {
     let mut script = "set +eu\nlast=0\n".to_owned();
     for line in block.text.lines() {
         let command = match line.split_once("$ ") {
+            // What it says depends on the grace, which the host turns off.
+            Some(("", command)) if command.contains("doctor") => format!("env -u RLOCK_RECOVERY_GRACE {command}"),
             Some(("", command)) => command.to_owned(),
             Some(("web2", command)) => format!("unshare --uts sh -c {}", quoted(&format!("hostname web2; {command}"))),
             _ => continue,
