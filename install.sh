@@ -74,6 +74,7 @@ put() {
 install_all() {
     if [ -z "$binary" ] && [ ! -e Cargo.toml ] && [ -f rlock ]; then
         binary=rlock
+        ./rlock --version >/dev/null 2>&1 || fail "this archive's rlock does not run here; take the one for $(uname -m)"
     elif [ -z "$binary" ]; then
         build
     fi

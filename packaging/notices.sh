@@ -21,6 +21,7 @@ done
 
 printf "\n==== Rust's standard library ====\n\n"
 w3m -dump -cols 120 -O UTF-8 "$(rustc --print sysroot)/share/doc/rust/COPYRIGHT-library.html"
+printf '\nIts backtraces also use addr2line, adler2, memchr, miniz_oxide and object. For those not above, see LICENSE-APACHE.\n'
 if [[ $target == *-musl ]]; then
     printf '\n==== musl ====\n\n'
     cat /usr/share/doc/musl/copyright

@@ -21,5 +21,8 @@ cmp completions/rlock.bash "$root/share/bash-completion/completions/rlock"
 RLOCK_URL=local: unshare --mount-proc="$root/proc" chroot "$root" /bin/rlock run -k job -- /bin/rlock ttl job
 
 PREFIX=$root "$work/unpacked/install.sh" --uninstall >/dev/null
+# As if it were for another processor.
+echo false >"$work/unpacked/rlock"
+(PREFIX=$root "$work/unpacked/install.sh" 2>&1 || true) | grep -q 'does not run here'
 [[ -z $(find "$root"/{bin,share} -type f) ]]
 echo "tests/archive.sh: ok"

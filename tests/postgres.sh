@@ -18,6 +18,8 @@ chmod 755 "$work"
 for version; do
     micromamba create -q -y -p "$work/$version" --override-channels -c conda-forge "postgresql=${version/newest/*}"
     export RLOCK_POSTGRES=$work/$version/bin
+    # That psql ignores HOME, and prints only the last of several results.
+    [[ $version != 14 ]] || ln -sf "$(find /usr/lib/postgresql -name psql | sort -V | tail -n 1)" "$RLOCK_POSTGRES/psql"
     "$RLOCK_POSTGRES/postgres" --version
     run_matching store postgres "$LONG" --include-ignored
     run_matching chaos postgres "$LONG" --include-ignored

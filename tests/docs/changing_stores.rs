@@ -75,7 +75,14 @@ fn it_fails_rather_than_guess() {
     for options in ["-k a -k b --once v1", "-k c -k d --once v1"] {
         run(&old, options, "true").code(0);
     }
-    fails_with("unclear which keys");
+    fails_with("'--once=v1' -- true");
+    for options in ["-k a -k b", "-k c -k d"] {
+        run(&old, &format!("{options} --once v2 --once-name n"), "false").code(1);
+    }
+    fails_with("'--once=v2' '--once-name=n' -- false");
+    run(&old, "-k frozen --supersede=1", "true").code(0);
+    new.rlock(["acquire", "-k", "frozen", "--ttl=1h"]).done().code(0);
+    fails_with("not recorded: --key=frozen");
     old.rlock(["acquire", "-k", "a", "--ttl=1h"]).done().code(0);
     fails_with("still in use");
 }

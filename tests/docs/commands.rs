@@ -60,15 +60,9 @@ fn workdir_of(section: &Section) -> Workdir {
     if section.title == IN_CHECKOUT { Workdir::Checkout } else { Workdir::Stubs }
 }
 
-/// What a reader has done by the end of the guide.
-fn without_login() -> Vec<Step> {
-    let config = blocks(&read(GUIDE)).into_iter().find(|block| block.language == "toml").unwrap();
-    vec![Step::new(0, steps::write_file(&config).unwrap())]
-}
-
 /// What a reader has done by the end of docs/redis.md, but without the jobs that try the config file.
 pub(crate) fn with_login() -> Vec<Step> {
-    let mut all = without_login();
+    let mut all = Vec::new();
     for block in blocks(&read("docs/redis.md")).iter().filter(|block| block.heading == LOGIN) {
         all.push(match block.language.as_str() {
             "toml" => Step::new(0, steps::write_file(block).unwrap()),
@@ -85,12 +79,11 @@ fn failures(path: &str, page: &str, workdir: Workdir) -> Vec<String> {
     let sections = sections(page).into_iter().filter(|section| workdir_of(section) == workdir);
     let run = |section: Section| {
         let before = match (path, section.title.as_str()) {
-            (GUIDE, _) | (_, IN_CHECKOUT) => Vec::new(),
-            (_, LOGIN) => without_login(),
+            (GUIDE, _) | (_, IN_CHECKOUT | LOGIN) => Vec::new(),
             _ => with_login(),
         };
         let steps = steps_of(path, section)?;
-        if steps.is_empty() { Ok(()) } else { host::run(workdir, &Vec::from_iter(before.into_iter().chain(steps))) }
+        if steps.is_empty() { Ok(()) } else { host::run(workdir, &before.into_iter().chain(steps).collect::<Vec<_>>()) }
     };
     thread::scope(|scope| {
         let threads: Vec<_> = sections.map(|section| scope.spawn(move || run(section))).collect();

@@ -28,7 +28,11 @@ pub(crate) fn of(section: &Section) -> Result<Vec<Step>, String> {
         match block.language.as_str() {
             "sh" => steps.push(shell(block)),
             "console" => steps.push(console(block)),
-            "toml" => steps.push(Step::new(line, write_file(block)? + ALL_OPERATIONS).checked(ran(1))),
+            "toml" => {
+                let file = if block.file.is_empty() { DEFAULT_PATH } else { &block.file };
+                let script = format!("{}export RLOCK_CONFIG={file}{ALL_OPERATIONS}", write_file(block)?);
+                steps.push(Step::new(line, script).checked(ran(1)));
+            }
             "crontab" => steps.push(crontab(block)?),
             "ini" => steps.extend(unit(block)?),
             "yaml" => steps.push(yaml(block)?),

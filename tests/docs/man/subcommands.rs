@@ -86,11 +86,10 @@ fn page(command: &clap::Command) -> String {
         let _ = writeln!(page, ".SH \"GLOBAL OPTIONS\"\n.nh\n.ad l\n{text}: {}.", names.join(", "));
     }
     json(&mut page, command.get_name());
+    let all_codes: Vec<_> = exit_codes().map(|(code, text)| (code.to_string(), text)).collect();
     match part(&after, "Exit codes:") {
         Some(codes) => verbatim(&mut page, "EXIT STATUS", codes),
-        None => {
-            table(&mut page, "EXIT STATUS", &Vec::from_iter(exit_codes().map(|(code, text)| (code.to_string(), text))))
-        }
+        None => table(&mut page, "EXIT STATUS", &all_codes),
     }
     if is_main {
         let _ = writeln!(page, ".SH \"DURATIONS\"\n{}", roff(DURATIONS));

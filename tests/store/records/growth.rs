@@ -79,7 +79,9 @@ fn a_run_only_appends_and_the_log_keeps_to_its_bounds<P: OtherClient>(fixture: &
 }
 
 fn a_log_of_any_size_stops_no_run_under_a_memory_limit<P: OtherClient>(fixture: &Fixture<P>) {
-    let run = |mib: u64| fixture.run("job", &["true"]).under(&["prlimit", &format!("--as={}", mib << 20)]).done();
+    // The thread that reads ~/.pgpass starts only if there is room, so its stack would take half of the margin.
+    let job = || fixture.run("job", &["true"]).env("PGPASSWORD", "unused");
+    let run = |mib: u64| job().under(&["prlimit", &format!("--as={}", mib << 20)]).done();
     let enough = (8..200).find(|mib| run(*mib).status.success()).unwrap() + 4;
     let entry = |claim| {
         let note = LogEntry { at_ms: wall_ms(), id: Some(id(claim)), ..LogEntry::finished(ExitKind::Ok, 0) };
