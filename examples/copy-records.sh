@@ -52,6 +52,7 @@ leave_out() {
 }
 
 [ $# -ge 2 ] || fail 'give the config files of the old store and of the new one'
+command -v jq >/dev/null || fail 'jq is not in PATH; install it'
 old=$1
 new=$2
 shift 2
@@ -82,12 +83,13 @@ calls=$(printf '%s' "$states" | jq -rs '
         else ["copy_attempts", .[0].attempts, "--key=\(.[].key)", id] end;
     def builds: .blocks[] | select(.kind == "build") | .reason | capture("build (?<n>[0-9]+)").n;
 
+    (.[] | select(any(.ids[]; .key_count == null))
+        | ["warn", "\(.key) has IDs of rlock 0.2.0; if their job has several keys, run for each done ID on the new store: "
+            + "rlock run -k KEY -k KEY --once ID -- true"]),
     (jobs | call),
     (.[] | {key, build: builds} | ["copy_build", "--key=\(.key)", "--supersede=\(.build)"]),
-    (.[] | select(.ids == [] and [builds] == []) | ["printf", "nothing to copy: %s\\n", .key]),
-    (.[] | select(any(.ids[]; .key_count == null))
-        | ["warn", "\(.key) has IDs of rlock 0.2.0; if their job has several keys, record them by hand"])
+    (.[] | select(.ids == [] and [builds] == []) | ["printf", "nothing to copy: %s\\n", .key])
     | @sh')
 is_whole=true
 eval "$calls"
-$is_whole || fail 'the rest is copied'
+$is_whole || fail 'all else is copied; record the jobs above by hand before you open the new store'

@@ -160,7 +160,10 @@ fn planted_mistakes_are_caught() {
         ("```console\n$ echo one\n```", "the page says otherwise"),
         ("```console\n$ echo 75\n1\n```", "the page says otherwise"),
         ("```console\n$ seq 3\n1\n...\n2\n```", "the page says otherwise"),
-        ("```crontab\nRLOCK_URL=redis://db1\n* * * * * /usr/local/bin/rlock run -k job:a -- true\n```", "77"),
+        (
+            "```crontab\nRLOCK_URL=redis://db1\n* * * * * /usr/local/bin/rlock run -k job:a -- true\n```",
+            "exit status: 77",
+        ),
         ("```toml /etc/rlock/config.toml\nurll = \"redis://db1\"\n```", "urll"),
         ("```crontab\n*/5 * * *  rlock run -k job:a -- report\n```", "five fields"),
         ("```crontab\n* * * * *  /usr/bin/rlock run -k job:a -- report\n```", "it failed"),

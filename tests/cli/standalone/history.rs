@@ -289,10 +289,8 @@ fn the_examples_of_the_manual_work() {
         let words = text.split(|c: char| !c.is_ascii_lowercase() && c != '_');
         words.filter(|word| word.starts_with("rlock_")).map(Into::into).collect()
     };
-    assert_eq!(
-        names(&(page + &manual::read("examples/alerts.yml"))),
-        exported.lines().filter(|line| line.starts_with("# TYPE")).flat_map(names).collect()
-    );
+    assert_eq!(names(&page), exported.lines().filter(|line| line.starts_with("# TYPE")).flat_map(names).collect());
+    assert!(names(&manual::read("examples/alerts.yml")).is_subset(&names(&page)));
 }
 
 #[test]

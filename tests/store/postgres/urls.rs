@@ -226,7 +226,9 @@ fn sslsni_decides_whether_the_host_name_is_sent() {
         let _run =
             kit::rlock(["list", "--url", &format!("postgres://app@private:{port}/app?hostaddr=127.0.0.1{parameter}")])
                 .start();
-        let (mut client, _) = listener.accept().unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let (mut client, _) = kit::until("rlock connects", || listener.accept().ok());
+        client.set_read_timeout(Some(kit::PATIENCE)).unwrap();
         client.read_exact(&mut [0; 8]).unwrap();
         client.write_all(b"S").unwrap();
         let mut header = [0; 5];
