@@ -59,6 +59,8 @@ complete -c rlock -n "__fish_rlock_needs_command" -f -a "metrics" -d 'Print metr
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "retire" -d 'Stop expecting a job, and leave it out of the status'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "fence" -d 'Run a command unless a newer fencing token has been seen'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "doctor" -d 'Check whether the store is safe to lock with'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "export" -d 'Print a store\'s records, for a move or a backup'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "import" -d 'Merge an export into a store'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "completions" -d 'Print a shell completion script'
 complete -c rlock -n "__rlock_in_options run" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__rlock_in_options run" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
@@ -66,7 +68,7 @@ complete -c rlock -n "__rlock_in_options run" -l ttl -d 'How long the lease last
 complete -c rlock -n "__rlock_in_options run" -l max-runtime -d 'Stop the command after this long and exit 124 [default: never]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l once-per -d 'Succeed once per hour, day, week, month, DUR or cron time, on any host' -r -f -a "hour day week month"
 complete -c rlock -n "__rlock_in_options run" -l once -d 'Succeed once for this ID, such as a commit' -r -f
-complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
+complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let at most N hold the key at once, this run included' -r -f
 complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with the shell' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n "__rlock_in_options run" -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n "__rlock_in_options run" -l unset -d 'Ignore these settings of the config file, as in --unset once-per,skip' -r -f
@@ -79,17 +81,19 @@ complete -c rlock -n "__rlock_in_options run" -l max-queue -d 'Exit 75 at once i
 complete -c rlock -n "__rlock_in_options run" -l jitter -d 'Sleep for a random time up to this long before requesting the lock [default: 0]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l shell -d 'The shell for -c, such as bash [default: /bin/sh]' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__rlock_in_options run" -l success-codes -d 'Count these exit codes of the command as 0, as in 24 or 1,3' -r -f
 complete -c rlock -n "__rlock_in_options run" -l hold-at-least -d 'Keep the lock this long after the command starts, even if it exits sooner [default: 0]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l on-lost -d 'What to do when the lease is about to be lost [default: terminate]' -r -f -a "terminate\t'Send --signal, then KILL: the command is dead before anyone else gets the lock'
 pause\t'Stop the command with SIGSTOP, and continue it if the lease can be renewed after all'
 kill\t'Send KILL immediately'
 warn\t'Print a warning and let the command continue without the lock'"
 complete -c rlock -n "__rlock_in_options run" -l signal -d 'The signal that --on-lost terminate sends first [default: TERM]' -r -f -a "(string split ' ' (kill -l))"
-complete -c rlock -n "__rlock_in_options run" -l kill-after -d 'The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l kill-after -d 'The time between --signal and KILL [default: a sixth of the ttl, at most 5s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l pause-at-most -d 'Kill a command that has been paused for this long, 1s to 24h [default: 1h]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l report -d 'Append the outcome as one line of JSON to a file, an open descriptor, or stdout (-)' -r -F
 complete -c rlock -n "__rlock_in_options run" -l metrics -d 'Replace this file with the run\'s Prometheus metrics at the end, unless rlock is killed; - is stdout' -r -F
-complete -c rlock -n "__rlock_in_options run" -l expect -d 'Count the job as overdue after this long without a success [default: by --once-per]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l expect -d 'Expect a success this often, or at the times of a cron expression [default: by --once-per]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l overdue-after -d 'Count the job as overdue this long after a scheduled time, or the start of a period, without a success' -r -f
 complete -c rlock -n "__rlock_in_options run" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__rlock_in_options run" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__rlock_in_options run" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -123,7 +127,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -s k -l key -d 'The ke
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l ttl -d 'How long the lease lasts unless renewed, 2s to 24h [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l max-runtime -d 'Stop the script once it has held the lock for this long [default: never]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l permits -d 'Let at most N hold the key at once, this run included' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l format -d 'Print the claim, as acquire does [default: print nothing]' -r -f -a "word\t'One word, for renew, release and RLOCK_CLAIM'
 env\t'Lines for a CI env file: RLOCK_CLAIM and, with one key, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT'
 sh\t'The same variables as shell commands, for eval'
@@ -142,7 +146,7 @@ pause\t'Stop the command with SIGSTOP, and continue it if the lease can be renew
 kill\t'Send KILL immediately'
 warn\t'Print a warning and let the command continue without the lock'"
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l signal -d 'The signal that --on-lost terminate sends first [default: TERM]' -r -f -a "(string split ' ' (kill -l))"
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -l kill-after -d 'The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l kill-after -d 'The time between --signal and KILL [default: a sixth of the ttl, at most 5s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l report -d 'Append the outcome as one line of JSON to a file, when the lock ends' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
@@ -173,7 +177,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -s h -l help -d 'Print
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Wait at most this long for the lock, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l ttl -d 'How long the lease lasts unless renewed, 2s to 30d [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this one included' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this run included' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l format -d 'How to print the claim [default: word]' -r -f -a "word\t'One word, for renew, release and RLOCK_CLAIM'
 env\t'Lines for a CI env file: RLOCK_CLAIM and, with one key, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT'
 sh\t'The same variables as shell commands, for eval'
@@ -222,7 +226,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand renew" -l log-max-age -d 'Re
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l json -d 'Print one JSON object per claim'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand release" -s w -l wait -d 'Wait at most this long for such runs to end, then exit 75 [default: forever]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand release" -s w -l wait -d 'Wait at most this long for the claim\'s runs, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -321,10 +325,10 @@ complete -c rlock -n "__fish_rlock_using_subcommand status" -l tls-server-name -
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l log-entries -d 'The number of log entries that runs keep [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l watch -d 'Redraw every second until q; if not on a terminal or with --json, print a line per change'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l json -d 'Print one JSON object per key'
-complete -c rlock -n "__fish_rlock_using_subcommand status" -s q -l quiet -d 'Print only the keys that are not in order'
+complete -c rlock -n "__fish_rlock_using_subcommand status" -s q -l quiet -d 'Print only the jobs that have a problem'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this, such as 24h, 2026-12-29 or \'2026-12-29 14:05\' in local time' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l lines -d 'Show only the last N entries' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store; see rlock --help' -r -f
@@ -340,7 +344,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand history" -l failed -d 'Show 
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -l since -d 'Count only runs that ended within this time' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l since -d 'Count only runs that ended since then, such as 24h, 2026-12-29 or \'2026-12-29 14:05\' in local time' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -371,7 +375,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand check" -l log-entries -d 'Th
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l log-max-age -d 'The time for which runs keep log entries [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l shared -d 'Apply --max-age to the shared runs, which otherwise count only on a key without other runs'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l json -d 'Print one JSON object per key'
-complete -c rlock -n "__fish_rlock_using_subcommand check" -s q -l quiet -d 'Print only the keys that are not in order'
+complete -c rlock -n "__fish_rlock_using_subcommand check" -s q -l quiet -d 'Print only the jobs that have a problem'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l output -d 'Replace this file atomically instead, for node_exporter\'s textfile collector; - is stdout' -r -F
@@ -410,7 +414,7 @@ complete -c rlock -n "__rlock_in_options fence" -s n -l nonblock -d 'Exit 75 at 
 complete -c rlock -n "__rlock_in_options fence" -l evict -d 'Stop a command that runs under a lower token, instead of waiting for its end'
 complete -c rlock -n "__rlock_in_options fence" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__rlock_in_options fence" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s k -l key -d 'Check the permissions for this key, which may be held meanwhile' -r -f -a "(__rlock_keys)"
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s k -l key -d 'Check the permissions for this key, even while it is held' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l ttl -d 'Check for this lease, and print its timeline' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l kill-after -d 'The --kill-after of your runs, for the timeline' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l wait-replicas -d 'The --wait-replicas of your runs' -r -f
@@ -430,6 +434,34 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l recovery-grace -d
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l json -d 'Print one JSON object'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand export" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand export" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand export" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand export" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand export" -l password-command -d 'Get the password from this shell line for each login' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__fish_rlock_using_subcommand export" -l tls-ca -d 'For TLS, trust only the CAs or server certificates in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand export" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand export" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand export" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand export" -s q -l quiet -d 'Print only errors on stderr, as for a backup from cron'
+complete -c rlock -n "__fish_rlock_using_subcommand export" -s v -l verbose -d 'Name every key that a message is about'
+complete -c rlock -n "__fish_rlock_using_subcommand export" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
+complete -c rlock -n "__fish_rlock_using_subcommand export" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand import" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand import" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand import" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand import" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand import" -l password-command -d 'Get the password from this shell line for each login' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__fish_rlock_using_subcommand import" -l tls-ca -d 'For TLS, trust only the CAs or server certificates in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand import" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand import" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand import" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand import" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand import" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand import" -s q -l quiet -d 'Print neither the progress nor the summary'
+complete -c rlock -n "__fish_rlock_using_subcommand import" -s v -l verbose -d 'Name every key that a message is about'
+complete -c rlock -n "__fish_rlock_using_subcommand import" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
+complete -c rlock -n "__fish_rlock_using_subcommand import" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -s h -l help -d 'Print help (see more with \'--help\')'
 
 # The generated part above completes options and their values. The rest completes keys and the wrapped command.
@@ -451,7 +483,7 @@ function __rlock_command
                 contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --accept --acl --attempts --claim --config --conflict-exit-code --expect --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --once --once-name --once-per --output --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --shell --signal --since --state --store-timeout --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --unset --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
+            case --accept --acl --attempts --claim --config --conflict-exit-code --expect --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --once --once-name --once-per --output --overdue-after --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --shell --signal --since --state --store-timeout --success-codes --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --unset --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]

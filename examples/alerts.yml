@@ -5,9 +5,19 @@ groups:
       - alert: JobFailing
         expr: rlock_last_failure_timestamp_seconds > 0
         for: 1h
+        # The host and the reason may change with each retry. As labels of the alert, they would restart its hour.
+        annotations: &reason
+          summary: >-
+            {{ $labels.key }}{{ range printf "rlock_problem{key=%q}" $labels.key | query }}
+            is {{ .Labels.state }}: {{ .Labels.reason }}{{ end }}
       - alert: JobOverdue
         expr: time() > rlock_due_timestamp_seconds
         for: 5m
+        annotations: *reason
+      - alert: JobStuckOrMisconfigured
+        expr: max by (key) (rlock_problem{state=~"stuck|misconfigured"})
+        for: 5m
+        annotations: *reason
       # A store that has lost its data expects nothing, so name a job that must be there.
       - alert: JobMissing
         expr: absent(rlock_last_success_timestamp_seconds{key="job:backup"})

@@ -19,7 +19,7 @@ spec:
               # Your image, with rlock in its PATH.
               image: backup
               # No --skip: a pod that replaces a dead one must wait for its lease to expire.
-              command: [rlock, run, '--key=job:backup', --once-per=day, --max-runtime=2h, --, backup]
+              command: [rlock, run, '--key=job:backup', --once-per=day, --overdue-after=7h, --max-runtime=2h, --, backup]
               env:
                 - name: TZ
                   value: UTC0

@@ -1,6 +1,7 @@
 //! The command: its lookup in PATH, its exit status, and its process tree.
 
 pub(crate) mod mark;
+pub(crate) mod script_stderr;
 pub(crate) mod shell_line;
 pub(crate) mod shell_syntax;
 mod tree;
@@ -22,7 +23,7 @@ use crate::text::{abridged, lookalike};
 
 pub(crate) use tree::family::{Family, Process};
 pub use tree::freeze::{BlockReason, FreezeStatus, Freezer, PauseBlocker};
-pub(crate) use tree::script::Script;
+pub(crate) use tree::script::{Origin, Script};
 pub(crate) use tree::survey::remote_client;
 pub(crate) use tree::{HIDDEN, signal};
 pub use tree::{SurvivalReason, Survivor, Tree};

@@ -15,6 +15,7 @@ mod op;
 mod options;
 pub mod order;
 mod queue;
+pub(crate) mod record;
 mod slots;
 
 use serde::{Deserialize, Serialize};
@@ -26,7 +27,7 @@ pub use self::op::{
     AcquireRequest, AcquireResult, Op, OpResult, ReleaseResult, RenewRequest, RenewResult, RevokeResult,
 };
 
-pub(crate) use self::options::{counts_at_grant, with_slot, without_supersede};
+pub(crate) use self::record::{counts_at_grant, with_slot, without_supersede};
 // Public for the simulator.
 #[doc(hidden)]
 pub use self::{

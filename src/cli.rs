@@ -13,6 +13,7 @@ mod lock;
 mod monitoring;
 mod run;
 mod subcommands;
+mod transfer;
 mod usage_error;
 
 use std::ffi::OsString;
@@ -30,6 +31,7 @@ pub use self::lock::LockArgs;
 pub use self::monitoring::MonitorArgs;
 pub use self::run::{OnLostArg, RunArgs};
 pub use self::subcommands::{Cli, Shell, TaskArgs};
+pub(crate) use self::transfer::TransferArgs;
 pub(crate) use self::usage_error::takes_next_word;
 use self::usage_error::{explain, explain_dashed_value, similar_subcommand, wants_value};
 use crate::registry;

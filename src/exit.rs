@@ -35,7 +35,7 @@ pub const TABLE: &[(ExitKind, &str, &str)] = &[
     (
         ExitKind::No,
         "ran",
-        "`inspect`, `ttl`: one of the keys is free; `check`: not in order; `force-release`: left alone; `doctor`: problems",
+        "`inspect`, `ttl`: one of the keys is free; `status`, `check`, `doctor`: there is a problem; `force-release`, `retire`: a key is left as it was; `export`: nothing was found; `import`: some records are left out",
     ),
     (
         ExitKind::Usage,
@@ -53,7 +53,11 @@ pub const TABLE: &[(ExitKind, &str, &str)] = &[
     ),
     (ExitKind::Stale, "stale", "`fence`: the token is too old"),
     (ExitKind::Refused, "refused", "refused by the store: login or permission"),
-    (ExitKind::Config, "config", "bad configuration, or a store that cannot do what was asked"),
+    (
+        ExitKind::Config,
+        "config",
+        "bad configuration, or a store that cannot do what was asked; `import`: a damaged export",
+    ),
     (ExitKind::Lost, "lost", "the lease was lost; the command was stopped or not run"),
     (ExitKind::MaxRuntime, "max_runtime", "--max-runtime expired, and the command was stopped"),
     (ExitKind::CannotRun, "cannot_run", "the command cannot be run"),

@@ -10,9 +10,13 @@
 //!
 //! A *step* is a run that has adopted the claim of an `acquire`. Its entry has no result: the claim counts, once.
 
+pub(crate) mod due;
 pub(crate) mod expectation;
+pub(crate) mod jobs;
 mod join;
+mod mended;
 mod span;
+pub(crate) mod timetable;
 mod totals;
 
 use std::collections::BTreeMap;
@@ -21,9 +25,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use self::due::Due;
+pub(crate) use self::mended::Mended;
 pub(crate) use self::span::Span;
 pub use self::totals::{BUCKETS_MS, Histogram, Totals};
-use crate::claim::{ClaimId, Entry, Limit};
+use crate::claim::{ClaimId, Entry, Limit, record};
 use crate::exit::ExitKind;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -33,6 +39,8 @@ pub const MOST_ENTRIES: usize = 10_000;
 pub(crate) const MOST_MINOR_ENTRIES: usize = 500;
 /// How many of its last failures a log keeps, however many entries follow them.
 pub(crate) const KEPT_FAILURES: usize = 20;
+/// Of how many runs the totals keep the result, however old they are.
+pub(crate) const RECENT_RUNS: usize = 10;
 /// How long the totals outlive the last run, at least, if a success is expected or a failure awaits one.
 pub(crate) const FAILURE_KEPT_FOR: Duration = DAY.saturating_mul(400);
 /// The outcome of a run that found its ID done.
@@ -41,11 +49,10 @@ pub(crate) const ALREADY_DONE: &str = "already_done";
 const STEP: &str = "step";
 /// The event of `rlock retire`.
 const RETIRED: &str = "retired";
-/// The programs of the runs that can only be released, and never succeed.
-pub(crate) const ACQUIRE: &str = "rlock acquire";
-pub(crate) const HOLD: &str = "rlock hold";
 /// The names of rlock's own fields in [`LogEntry::unknown`].
 const CAUSE: &str = "cause";
+const COMMAND_CODE: &str = "command_code";
+const DUE: &str = "due";
 const EARLIER: &str = "earlier";
 const KILLED_LATE_MS: &str = "killed_late_ms";
 const RELEASED_BY: &str = "released_by";
@@ -271,6 +278,15 @@ impl LogEntry {
         self.with_field(CAUSE, cause)
     }
 
+    /// The command's own exit code, if `--success-codes` has made `code` 0.
+    pub(crate) fn command_code(&self) -> Option<u8> {
+        self.field(COMMAND_CODE)
+    }
+
+    pub(crate) fn with_command_code(self, code: Option<u8>) -> Self {
+        self.with_field(COMMAND_CODE, code)
+    }
+
     /// The signal that killed the command, or ended the wait.
     pub(crate) fn signal(&self) -> Option<i32> {
         self.field(SIGNAL)
@@ -307,6 +323,15 @@ impl LogEntry {
         self.with_field(STDERR, text)
     }
 
+    /// Where the run leaves its job in its timetable.
+    fn due(&self) -> Option<Due> {
+        self.field(DUE)
+    }
+
+    pub(crate) fn with_due(self, due: Option<Due>) -> Self {
+        self.with_field(DUE, due)
+    }
+
     /// What came before. The store sets it when it counts a run that was no skip.
     fn earlier(&self) -> Option<Earlier> {
         self.field(EARLIER)
@@ -320,7 +345,9 @@ impl LogEntry {
     pub(crate) fn newer_fields(&self) -> BTreeMap<&str, &serde_json::Value> {
         let fields = self.unknown.iter().map(|(name, value)| (name.as_str(), value));
         fields
-            .filter(|(name, _)| ![CAUSE, EARLIER, KILLED_LATE_MS, RELEASED_BY, SIGNAL, STDERR].contains(name))
+            .filter(|(name, _)| {
+                ![CAUSE, COMMAND_CODE, DUE, EARLIER, KILLED_LATE_MS, RELEASED_BY, SIGNAL, STDERR].contains(name)
+            })
             .collect()
     }
 
@@ -344,12 +371,17 @@ impl LogEntry {
 
     /// Whether it is about an `acquire` or a `hold`.
     fn cannot_succeed(&self) -> bool {
-        [ACQUIRE, HOLD].iter().any(|program| self.record.contains(&format!(r#","cmd":"{program}""#)))
+        record::is_acquire_or_hold(&self.record)
     }
 
     /// Whether it tells of a command that ran to its end and exited with 0.
     pub(crate) fn has_run_well(&self) -> bool {
         self.outcome == Some(word(ExitKind::Ok)) && self.code == Some(0) && self.cause().is_none()
+    }
+
+    /// Whether a stop signal has ended its command or its wait.
+    pub(crate) fn was_told_to_stop(&self) -> bool {
+        self.cause() == Some(Cause::Stopped) || self.outcome == Some(word(ExitKind::Interrupted))
     }
 
     /// Whether both tell of the same end of a run. Two servers may have logged it at different times.
@@ -382,12 +414,11 @@ impl LogEntry {
         }
     }
 
-    /// Whether it is a skip, or may belong to one: a run with `--once` or several keys can be skipped after a grant.
+    /// Whether it is a skip, or may belong to one.
     pub(crate) fn is_minor(&self) -> bool {
-        let has = |member: &str| self.record.contains(&format!(r#","{member}":"#));
         let is_grant_or_release =
             matches!(self.event, LogEvent::Acquired | LogEvent::Released) && self.result.is_none();
-        self.is_skip() || is_grant_or_release && (has("once") || has("set_size") && !has("acquired"))
+        self.is_skip() || is_grant_or_release && record::may_skip_after_grant(&self.record)
     }
 
     /// Whether a claim was restored although somebody else may have held the key meanwhile.

@@ -120,8 +120,8 @@ pub enum KeeperEvent {
 /// A message to the keeper.
 #[derive(Debug, Serialize, Deserialize)]
 enum Instruction {
-    /// Start the command.
-    Spawn(Environment),
+    /// Start the command. The text is that of [`Keeper::speaking_of`].
+    Spawn(Environment, Option<String>),
     /// The deadlines in shared memory have changed.
     Reload,
     /// Exit.
@@ -138,6 +138,7 @@ pub struct Keeper {
     shared: SharedState,
     /// What `hold` guards in place of a command.
     script: Option<Script>,
+    subject: Option<String>,
     /// The command's first process, once it has started.
     first: Option<Pid>,
     /// The first process is dead.
@@ -179,12 +180,18 @@ impl Keeper {
             _liveness_pipe: our_pipe,
             shared,
             script,
+            subject: None,
             first: None,
             has_ended: false,
             unrelated_children: Mutex::new(unrelated_children),
             is_starting: false,
             is_gone: false,
         })
+    }
+
+    /// Has the keeper say why it ends the command, if rlock cannot. `subject` names the lock.
+    pub(crate) fn speaking_of(self, subject: String) -> Self {
+        Self { subject: Some(subject), ..self }
     }
 
     /// Waits until the keeper is ready. Call it before any other method.
@@ -207,7 +214,7 @@ impl Keeper {
     /// Asks the keeper to start the command; [`KeeperEvent::Started`] or [`KeeperEvent::NotStarted`] follows. After
     /// `BrokenPipe` or `ConnectionReset` the keeper is dead and there are no more events.
     pub fn spawn(&mut self, environment: Environment) -> io::Result<()> {
-        let sent = send(&self.socket, &Instruction::Spawn(environment));
+        let sent = send(&self.socket, &Instruction::Spawn(environment, self.subject.clone()));
         self.is_starting = sent.is_ok();
         self.is_gone |= sent.as_ref().is_err_and(|error| matches!(error.kind(), BrokenPipe | ConnectionReset));
         sent
@@ -272,6 +279,11 @@ impl Keeper {
         let _ = send(&self.socket, &Instruction::Done);
         self.resume();
         self.pid
+    }
+
+    /// Closes the socket, which tells the keeper that it is on its own. rlock has said why.
+    pub(crate) fn leave(self) {
+        self.shared.set_left();
     }
 
     /// Whether the keeper has paused the whole tree. Unlike an event, the answer cannot be stale.

@@ -129,6 +129,8 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
         Task::Monitor(Monitor::Status(pattern)) => subcommand::status::status(&settings, pattern.as_deref()),
         Task::Monitor(Monitor::Retire(keys)) => subcommand::retire::retire(&settings, &keys),
         Task::Monitor(Monitor::WatchStatus(pattern)) => subcommand::watch::watch_jobs(&settings, pattern),
+        Task::Export(pattern) => subcommand::transfer::export(&settings, pattern.as_deref()),
+        Task::Import(files) => subcommand::transfer::import(&settings, &files),
         Task::Ttl { keys, ms } => subcommand::ttl::ttl(&settings, &keys, ms),
         Task::ForceRelease(force) => subcommand::force_release::force_release(&settings, &force),
     }

@@ -16,5 +16,5 @@ pub mod message;
 mod pause;
 pub(crate) mod query;
 mod renewal_schedule;
-mod store_clock;
+mod slowness;
 pub(crate) mod worker;

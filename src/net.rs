@@ -4,6 +4,7 @@ pub mod cancel;
 pub(crate) mod dial;
 pub mod http;
 pub(crate) mod password_command;
+pub(crate) mod patience;
 pub mod poll;
 pub(crate) mod reread;
 pub(crate) mod servers;

@@ -5,7 +5,11 @@
 //! `once/attempt.rs` decides what to offer, and `store/redis/lua/once.lua` does on Redis what this file does locally.
 
 pub(crate) mod attempt;
+pub(crate) mod doubt;
+pub(crate) mod edit;
 pub(crate) mod job;
+pub(crate) mod merge;
+pub(crate) mod occasion;
 pub(crate) mod period;
 pub(crate) mod schedule;
 
@@ -13,9 +17,11 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::time::Duration;
 
+use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
 use self::job::{JobNote, StoredId};
+use self::period::Interval;
 use crate::claim::ClaimId;
 
 /// The longest ID, in bytes.
@@ -124,6 +130,15 @@ impl JobRecord {
         self.job.as_ref()?.under
     }
 
+    /// When its period ends, if `--once-per` has made it. Up to 0.3.0 only the ID has the length.
+    pub(crate) fn period_ends_ms(&self) -> Option<u64> {
+        let job = self.job.as_ref()?;
+        job.ends_ms.or_else(|| {
+            let length = Interval::named(StoredId::parse(&self.id).id, &TimeZone::UTC)?.length();
+            job.begins_ms?.checked_add(length.as_millis().try_into().ok()?)
+        })
+    }
+
     /// The offer as a store keeps it at `now_ms`.
     pub(crate) fn dated(&self, now_ms: u64) -> Self {
         let mut dated = self.clone();
@@ -140,6 +155,7 @@ pub(crate) fn current(mut records: Vec<JobRecord>) -> Vec<JobRecord> {
         let stored = StoredId::parse(&record.id);
         StoredId { keys: stored.keys.or(record.job.as_ref().map(|job| job.keys.as_str())), ..stored }.to_string()
     };
+    records.retain(|record| !doubt::is_mark(&record.id));
     records.sort_by_key(JobRecord::rank);
     let by_job: BTreeMap<_, _> = records.into_iter().map(|record| (identity(&record), record)).collect();
     let mut current: Vec<_> = by_job.into_values().collect();

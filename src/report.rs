@@ -5,6 +5,7 @@
 mod append;
 pub(crate) mod blocks;
 mod doctor;
+mod failure;
 pub(crate) mod job;
 mod keyboard;
 pub mod metrics;
@@ -37,6 +38,7 @@ pub use notice::force_release::ForceReleaseNotice;
 pub use notice::once::{NotRecorded, OnceNotice};
 pub use notice::pause::PauseNotice;
 pub use notice::run::RunNotice;
+pub(crate) use notice::run::tree_stopped;
 pub use notice::{Level, Notice};
 pub use once::OnceView;
 pub use outcome::{ClaimView, Report, ReportFile};

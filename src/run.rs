@@ -15,6 +15,7 @@ mod enclosing;
 mod event_loop;
 pub(crate) mod holding;
 pub(crate) mod job;
+mod kept_stderr;
 mod late_log;
 mod members;
 mod parent;
@@ -35,9 +36,9 @@ use crate::store::{Backend, Requirement};
 pub use acquire::acquire;
 use context::RunContext;
 use event_loop::EventLoop;
+use kept_stderr::KeptStderr;
 use reporter::Reporter;
 pub(crate) use setup::new_claim_id;
-use stderr_relay::StderrRelay;
 
 #[doc(hidden)]
 pub use crate::compat::in_run::*;
@@ -53,6 +54,7 @@ pub(crate) fn run_in(
     run: &RunSettings,
     open: impl FnOnce(&Cancel, &[Requirement]) -> Result<Box<dyn Backend>, Error>,
 ) -> anyhow::Result<Exit> {
+    holding::await_releases(run);
     supervise(RunContext::new(settings, run), open)
 }
 
@@ -71,7 +73,7 @@ fn supervise(
     let program = resources.as_ref().ok().map(|resources| resources.program.clone());
     let result = resources.and_then(|resources| EventLoop::new(&mut context, &mut reporter, resources).run());
     context.clean_up();
-    let lagging = context.relay.take().and_then(StderrRelay::flush);
+    let lagging = context.kept_stderr.take().and_then(KeptStderr::flush);
     context.on_end(&result);
     if let (Some(program), Ok(exit), ExitKind::Ok) = (program, &result, context.outcome)
         && let Some(hint) = report::failure_hint(program, *exit)

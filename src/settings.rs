@@ -1,20 +1,29 @@
 //! Merges the command line, the environment, the config file and the defaults, in that order of precedence.
 //!
-//! [`Settings::read`] does the I/O and `resolve` makes the decisions. [`file_keys`] lists the options the file accepts.
+//! [`Settings::read`] does the I/O and `resolve` makes the decisions. `table` describes each setting that the file takes.
 
+mod audit;
 mod claims;
 mod duration;
+mod expected;
 mod file;
+mod filter;
+mod given;
 pub(crate) mod hold;
 mod jobs;
 mod monitoring;
 mod once;
 mod order;
 mod password;
+mod period;
 mod resolve;
+mod run;
 mod sources;
 mod store;
+mod table;
+mod timetable;
 mod tls;
+mod values;
 mod warnings;
 mod zone;
 
@@ -23,24 +32,30 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::claim::{ClaimId, ClaimOptions, EarlierBuilds, Limit};
+use crate::claim::ClaimId;
 use crate::cli::{Cli, Format};
 use crate::clock;
 use crate::exit::Error;
 use crate::key::Key;
 use crate::lock::inherited::ClaimList;
-use crate::lock::lease::OnLost;
 use crate::net::cancel::Cancel;
-use crate::once::Once;
 use crate::registry::Url;
 use crate::store::{Backend, Options};
+pub(crate) use audit::Audit;
+pub use file::DEFAULT_PATH;
 use file::File;
-pub use file::{DEFAULT_PATH, file_keys};
+pub(crate) use filter::Filter;
+use given::Given;
 pub use monitoring::{Monitor, Selection, Thresholds};
 use resolve::resolve;
-pub(crate) use resolve::{check_state_path, chosen_wait, cli_shell, cli_wait};
-use sources::Setting;
+pub(crate) use resolve::{check_state_path, chosen_wait, cli_wait};
+pub use run::RunSettings;
+pub(crate) use run::cli_shell;
+use sources::Sources;
 pub(crate) use store::other_url_hint;
+pub use table::file_keys;
+pub(crate) use table::takers_of;
+pub(crate) use timetable::Configured;
 
 /// A file gets `--store-timeout` at startup, but at least this long: that may be too short for a busy disk.
 const LEAST_FILE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -58,6 +73,10 @@ pub struct Settings {
     pub input_warnings: Vec<String>,
     /// The jobs that the config file expects, each with the longest time between two successes.
     pub expected: BTreeMap<Key, Duration>,
+    /// Finds what is wrong in the config file.
+    pub(crate) audit: Audit,
+    /// Which keys and runs a report covers, beside what its task says.
+    pub(crate) filter: Filter,
 }
 
 /// Which store to use, and how.
@@ -136,6 +155,18 @@ pub enum Task {
     ForceRelease(ForceReleaseSettings),
     /// Hold the lock for the calling script, and print the claim if there is a format.
     Hold(Box<RunSettings>, Option<Format>),
+    /// Print the records of the keys that match the glob.
+    Export(Option<String>),
+    /// Merge these files into the store.
+    Import(Vec<PathBuf>),
+}
+
+impl Task {
+    /// Whether it needs to know what the config file says of every job.
+    fn judges_jobs(&self) -> bool {
+        use Monitor::{Check, Metrics, Retire, Status, WatchStatus};
+        matches!(self, Self::Monitor(Status(_) | WatchStatus(_) | Check(..) | Metrics(..) | Retire(_)))
+    }
 }
 
 /// What `--watch` shows.
@@ -145,94 +176,6 @@ pub enum Watched {
     Keys(Vec<Key>),
     /// The keys that match the glob, as `list` does.
     Matching(Option<String>),
-}
-
-/// The settings of `run`, `hold` and `acquire`.
-#[derive(Clone, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "each is an independent flag")]
-pub struct RunSettings {
-    /// The keys to lock: at least one, sorted and distinct.
-    pub keys: Vec<Key>,
-    /// How many may hold each key at once.
-    pub limit: Limit,
-    /// Whether `--permits` gave that limit, so that the command gets a slot.
-    pub has_permits: bool,
-    /// Whether the claims displace earlier waiters that have this option too.
-    pub supersede: bool,
-    /// The build number of `--supersede=N`.
-    pub build: Option<u64>,
-    /// Whether the claims give way to nobody, and that number replaces any higher one that has held.
-    pub resets_build: bool,
-    /// Whether the claims go to the head of the queue.
-    pub next: bool,
-    /// Whether each key is taken in the user's local store first.
-    pub local_first: bool,
-    /// Whether claims held around this process are adopted.
-    pub reenter: bool,
-    /// The length of the lease.
-    pub ttl: Duration,
-    /// How long to wait for the lock: zero for not at all, `None` for no limit.
-    pub wait: Option<Duration>,
-    /// The interval between lines about a wait; `None` for the default schedule.
-    pub wait_log: Option<Duration>,
-    /// The exit code when the lock is busy.
-    pub busy_code: u8,
-    /// What happens when the lease is about to be lost.
-    pub on_lost: OnLost,
-    /// The first signal of `OnLost::Terminate`.
-    pub signal: i32,
-    /// The time between that signal and KILL.
-    pub grace: Duration,
-    /// Whether the user chose the grace, which then also applies under an adopted claim of another ttl.
-    pub is_grace_chosen: bool,
-    /// How long the command may run.
-    pub max_runtime: Option<Duration>,
-    /// How long after the command's start the lock is kept, if the command ends sooner.
-    pub hold_at_least: Option<Duration>,
-    /// Whether the lock is held until the command's whole tree has ended.
-    pub hold_tree: bool,
-    /// Whether the end of a failed command's stderr goes into the log.
-    pub keep_stderr: bool,
-    /// Whether the death of rlock's parent counts as TERM.
-    pub die_with_parent: bool,
-    /// The longest random delay before the first acquire request.
-    pub jitter: Duration,
-    /// A note shown next to the holder.
-    pub label: Option<String>,
-    /// Where the report goes.
-    pub report: Option<ReportTarget>,
-    /// Where the run's metrics go; `-` is stdout.
-    pub metrics: Option<PathBuf>,
-    /// The age of a holder above which a busy lock is always reported.
-    pub warn_held: Option<Duration>,
-    /// The most waiters to queue behind.
-    pub max_queue: Option<usize>,
-    /// What the command is to do only once.
-    pub once: Option<Once>,
-    /// The name that gives the job IDs of its own.
-    pub once_name: Option<String>,
-    /// When the period of `--once-per` begins, in milliseconds since 1970.
-    pub period_begins_ms: Option<u64>,
-    /// Why the scheduler may have meant another period, which a skip has to say.
-    pub period_doubt: Option<String>,
-    /// How often the job should succeed.
-    pub expect: Option<Duration>,
-    /// If that is by `--once-per`: when the next period ends, in milliseconds since 1970.
-    pub next_period_ends_ms: Option<u64>,
-    /// Whether signals are forwarded to the command.
-    pub forward: bool,
-    /// The shell for a line, if one was chosen.
-    pub shell: Option<PathBuf>,
-    /// The command; `None` for `acquire`.
-    pub command: Option<Command>,
-}
-
-impl RunSettings {
-    /// What its claims ask of the locking rule.
-    pub(crate) fn claim_options(&self) -> ClaimOptions {
-        let Self { has_permits: wants_slot, supersede, build, resets_build, next, .. } = *self;
-        ClaimOptions { wants_slot, slot: None, supersede, build, earlier_builds: EarlierBuilds::of(resets_build), next }
-    }
 }
 
 /// The settings of `doctor`.
@@ -309,15 +252,16 @@ impl Settings {
         // Reading a file may take long, and must not move the run into another period.
         let started = clock::wall();
         if let Some(path) = &cli.global.config {
-            Setting::global("config", path, cli.global.config_from_environment).input_path()?;
+            Given::global("config", path, cli.global.config_from_environment).input_path()?;
         }
-        let limit = store::store_timeout(&cli.global, &File::default())?;
+        let limit = store::store_timeout(&cli.global, &Sources::default())?;
         let file = File::load(cli.global.config.as_deref(), limit.max(LEAST_FILE_TIMEOUT))?;
-        store::choice(&cli.global, &file).install();
-        let (mut settings, task) = resolve(cli, &file, started)?;
+        let top_level = jobs::top_level(cli, &file);
+        store::choice(&cli.global, &top_level).install();
+        let (mut settings, task) = resolve(cli, file, started)?;
         if let Some(path) = &settings.store.options.password_file {
-            let in_file = file.get("password-file").filter(|(text, _)| path == Path::new(text));
-            let source = in_file.filter(|_| cli.global.password_file.is_none()).map(|(_, source)| source);
+            let in_file = top_level.in_file(table::PASSWORD_FILE).filter(|given| path == Path::new(given.text));
+            let source = in_file.filter(|_| cli.global.password_file.is_none()).map(|given| given.name);
             settings.warning = password::check(path, source, settings.store.timeout.max(LEAST_FILE_TIMEOUT))?;
         }
         Ok((settings, task))
@@ -331,3 +275,8 @@ impl Settings {
 
 #[cfg(test)]
 mod tests;
+
+// It drives private items, which a test target cannot reach.
+#[cfg(test)]
+#[path = "../tests/sim/fleet/mod.rs"]
+mod fleet;

@@ -20,12 +20,14 @@ mod features;
 pub(crate) mod glob;
 pub mod local;
 mod own_client;
-mod policy;
+pub(crate) mod policy;
 pub(crate) mod postgres;
 pub mod quorum;
 pub(crate) mod records;
 pub mod redis;
 mod status;
+pub(crate) mod together;
+pub(crate) mod transfer;
 mod url;
 pub mod zk;
 
@@ -35,7 +37,7 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use self::access::Access;
 pub(crate) use self::backend::{
-    Backend, Batches, Found, Intent, Liveness, Locking, OpRequest, Outcome, PastClaim, Query, Records, Recovers,
+    Backend, Batches, Found, Intent, Liveness, Locking, OpRequest, Outcome, Pace, PastClaim, Query, Records, Recovers,
     Repairs, Scope, Visit, Voter,
 };
 use self::capabilities::Lack;
@@ -49,6 +51,7 @@ pub use self::own_client::ClientSettings;
 pub use self::status::{ClaimOutcome, Foreign, KeyStatus};
 pub(crate) use self::status::{Inspection, Obstacle};
 pub(crate) use self::url::BackendUrl;
+pub use crate::claim::record::{LONGEST_RECORD, PAUSE_MEMBER};
 use crate::clock::BootInstant;
 use crate::history::{LogEntry, Retention};
 pub use crate::key::Key;
@@ -57,12 +60,6 @@ use crate::net::tls::TlsFiles;
 
 #[doc(hidden)]
 pub use crate::compat::in_store::*;
-
-/// The maximum length of a claim's record, in bytes.
-pub const LONGEST_RECORD: usize = 1024;
-
-/// The member of a record that says how long its owner may pause. A store must keep the key's last token for that long.
-pub const PAUSE_MEMBER: &str = "pause_at_most_ms";
 
 /// A store's settings other than its URL.
 #[derive(Clone, Debug, Default)]

@@ -25,5 +25,6 @@ pub(crate) mod retire;
 mod search;
 pub mod stats;
 pub(crate) mod status;
+pub(crate) mod transfer;
 pub mod ttl;
 pub mod watch;

@@ -58,10 +58,19 @@ fn is_deceptive(c: char) -> bool {
 
 /// Applies JSON escapes to the characters that [`escape`] covers: safe on a terminal, and unchanged for a parser.
 pub fn safe_json(json: &str) -> String {
+    json_without(json, is_unseen)
+}
+
+/// Applies JSON escapes to all but printable ASCII.
+pub(crate) fn ascii_json(json: &str) -> String {
+    json_without(json, |c| c > '~')
+}
+
+fn json_without(json: &str, is_escaped: fn(char) -> bool) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
         // These occur only inside strings, where the serializer has already escaped those below U+0020.
-        if is_unseen(c) {
+        if is_escaped(c) {
             for unit in c.encode_utf16(&mut [0; 2]) {
                 let _ = write!(out, "\\u{unit:04x}");
             }

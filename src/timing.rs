@@ -18,9 +18,14 @@ pub const GREATEST_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// The maximum `--ttl` of `acquire` and `renew`, with which an operator freezes a key.
 pub(crate) const GREATEST_ACQUIRED_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-/// The lease that `acquire` takes until it has printed its claim, if its `--ttl` is more than twice as long. That is
-/// how long a killed `acquire` can block the key.
+/// The lease that a run takes until it starts its command, and `acquire` until it has printed its claim, if `--ttl` is
+/// more than twice as long. That is how long one that gets no further can block the key.
 pub(crate) const PROVISIONAL_TTL: Duration = Duration::from_secs(30);
+
+/// Whether a renewal that has `left` was for `ttl`, and not for the provisional one before it.
+pub(crate) fn is_full_lease(left: Duration, ttl: Duration) -> bool {
+    left > ttl / 2
+}
 
 /// How long a store remembers the highest build number after that build last held: over a year, so that the retry of an
 /// old pipeline gives way.
@@ -128,7 +133,7 @@ pub const HEARTBEAT: Duration = Duration::from_secs(10);
 /// of waiting, never safety.
 pub const TOMBSTONE: Duration = Duration::from_secs(60);
 
-/// The maximum timeout of one try, whatever the ttl.
+/// The maximum timeout of one try, whatever the ttl. A reply may still count after it: see `net/patience.rs`.
 pub const LONGEST_TRY: Duration = Duration::from_secs(2);
 
 /// A waiter's maximum timeout: a try longer than the window could not confirm a grant. Without this cap, one 4.5 s
@@ -209,7 +214,8 @@ pub fn grace(ttl: Duration) -> Duration {
     (ttl / 6).min(Duration::from_secs(5))
 }
 
-/// The maximum `--kill-after`: above ttl/3, a single late renewal would trigger the first signal.
+/// The most of `--kill-after` that applies when the lease is being lost: above ttl/3, a single late renewal would
+/// trigger the first signal.
 pub fn greatest_grace(ttl: Duration) -> Duration {
     ttl / 3
 }

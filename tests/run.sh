@@ -130,6 +130,8 @@ run_target() {
 # The simulator reads no clock, so it can run on what the other suites leave of the processors.
 run_simulator_beside() {
     renice -n 19 -p $BASHPID >/dev/null
+    # It may have to wait for all of them, so the limit for one program does not suit it.
+    export RLOCK_TEST_LIMIT=1h
     run_target sim
 }
 
@@ -159,6 +161,10 @@ run_long_scripts() {
     step "sim others" cargo_test sim --include-ignored
     RLOCK_SEEDS=50000 step "sim jobs" cargo_test lib run::simulator::the_laws
     RLOCK_SEEDS=100000 step "sim failover" cargo_test lib confirm::simulator::the_laws
+    RLOCK_SEEDS=100000 step "sim postgres" cargo_test lib postgres::simulator
+    RLOCK_SEEDS=100 step "sim fleet" cargo_test lib settings::fleet::a_year
+    RLOCK_SEEDS=10000 step "sim totals" cargo_test lib history::parity::the_totals
+    RLOCK_WORLDS=20 step "store moves" cargo_test store --include-ignored transfers::round_trips
     RLOCK_WORLDS=30 step "chaos jobs" cargo_test chaos --include-ignored the_right_job
     RLOCK_WORLDS=10 step "chaos cuts" run_matching chaos '^(partitions|heals)_of' "$LONG" --ignored
     PROPTEST_CASES=10000 step "lib cases" cargo_test lib

@@ -42,5 +42,5 @@ if [[ ${1-} == --short ]]; then
 else
     begin_long_form
     # The tests of periods set rlock's clock with LD_PRELOAD.
-    run_matching cli . "$LONG|^standalone::once_periods::" --include-ignored
+    run_matching cli . "$LONG|^standalone::(alerts|once_edits|once_periods)::" --include-ignored
 fi

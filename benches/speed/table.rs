@@ -133,6 +133,13 @@ impl<'a> Table<'a> {
             let floor = self.rows.iter().position(|other| other.name == floor)?;
             Some((self.shown(Figure::Wall, row)? / self.shown(Figure::Wall, floor)?, ABOVE_FLOOR))
         });
+        for figure in figures.iter().filter(|figure| matches!(figure, Figure::HandOver(_))) {
+            aim(&format!("{}, times `etcdctl lock`'s", figure.title()), &|contender, row| {
+                let etcdctl = self.rows.iter().position(|other| other.name == "etcdctl")?;
+                let ratio = self.shown(*figure, row)? / self.shown(*figure, etcdctl)?;
+                contender.uses_redis().then_some((ratio, 1.0))
+            });
+        }
     }
 }
 

@@ -10,14 +10,16 @@ use std::os::fd::AsFd;
 use nix::unistd::Pid;
 
 use crate::sys::byte_locks::{self, Found};
-use crate::sys::descriptors::Descriptor;
-use crate::sys::proc;
+use crate::sys::descriptors::{Depth, Descriptor};
+use crate::sys::proc::{self, Stat};
 
 /// The bits that tell a mark's offset from other programs' locks. The three lowest keep neighbours from merging.
 const PATTERN: i64 = 0x726c << 48;
 const RANDOM_BITS: i64 = (1 << 48) - 8;
 /// How far after the mark the background process has its lock.
 const SERVED: i64 = 2;
+/// Where it has another while only other readers keep its shared lock.
+const LEFT_TO_READERS: i64 = 4;
 /// A lock of the background process at this offset plus a pid says that it serves that process, with or without a mark.
 const FOLLOWED: i64 = 0x726d << 48;
 
@@ -39,6 +41,11 @@ impl Mark {
         descriptor.locked_bytes().into_iter().filter_map(Self::at).collect()
     }
 
+    /// The marks of all of this process's descriptors.
+    pub(crate) fn all_inherited() -> Vec<Self> {
+        Descriptor::all_of(Pid::this()).flat_map(Self::all_on).collect()
+    }
+
     /// The mark that `pid` serves, if that is the background process of a `hold`.
     pub(crate) fn served_by(pid: Pid) -> Option<Self> {
         let stdin = Descriptor { pid, number: libc::STDIN_FILENO };
@@ -53,21 +60,34 @@ impl Mark {
         byte_locks::unlock(descriptor, self.0);
     }
 
-    /// Whether `pid` has a copy of the marked descriptor.
-    pub(crate) fn is_in(self, pid: Pid) -> bool {
-        let mut files = Descriptor::all_of(pid).filter(|fd| fd.target().is_some_and(|path| path.is_absolute()));
-        files.any(|fd| Self::all_on(fd).contains(&self))
+    /// Whether `descriptor` is a copy of the marked one.
+    pub(crate) fn is_at(self, descriptor: Descriptor) -> bool {
+        descriptor.has_path() && Self::all_on(descriptor).contains(&self)
     }
 
-    /// Whether this process or one of its ancestors has.
-    pub(crate) fn is_around(self) -> bool {
-        iter::successors(Some(Pid::this()), |pid| proc::parent_of(*pid)).any(|pid| self.is_in(pid))
+    /// Whether `pid` has such a copy.
+    pub(crate) fn is_in(self, pid: Pid, depth: Depth) -> bool {
+        depth.descriptors_of(pid).any(|descriptor| self.is_at(descriptor))
     }
 
-    /// Whether any process has. Here and below, `file` is another description of the marked file.
+    /// Whether the lock lasts as long as this process, so that it must not wait for it. Only a script that has started
+    /// it with `&` can unlock meanwhile, and a shell ignores INT for such a command.
+    pub(crate) fn awaits_this_process(self) -> bool {
+        let lineage = iter::successors(Some(Pid::this()), |pid| proc::parent_of(*pid));
+        let Some(script) = lineage.take_while(|pid| self.is_in(*pid, Depth::All)).last() else { return false };
+        let ignores_int = |pid| Stat::of(pid).is_some_and(|stat| stat.ignores(libc::SIGINT));
+        !ignores_int(Pid::this()) || ignores_int(script)
+    }
+
+    /// Whether any process has a copy. Here and below, `file` is another description of the marked file.
     pub(crate) fn exists(self, file: impl AsFd) -> bool {
-        match byte_locks::find(file, self.0..=self.0) {
-            Found::Unknown => proc::all_pids().any(|pid| self.is_in(pid)),
+        let find = || byte_locks::find(&file, self.0..=self.0);
+        match find() {
+            // The wider lock is usually that of `await_removal`, which ends at once.
+            Found::Unknown => {
+                let mut pids = proc::all_pids().take_while(|_| find() == Found::Unknown);
+                pids.any(|pid| self.is_in(pid, Depth::All)) || matches!(find(), Found::Byte(_))
+            }
             found => found != Found::Nothing,
         }
     }
@@ -83,6 +103,17 @@ impl Mark {
 
     pub(crate) fn end_serving(self, file: impl AsFd) {
         byte_locks::unlock(file, self.0 + SERVED);
+    }
+
+    /// Without that, `hold -u` waits for those readers.
+    pub(crate) fn leave_to_readers(self, file: impl AsFd) {
+        let _ = byte_locks::lock(file, self.0 + LEFT_TO_READERS);
+    }
+
+    /// Whether the lock is not released yet, for the script's own sake.
+    pub(crate) fn is_awaited(self, descriptor: impl AsFd) -> bool {
+        let offset = self.0 + LEFT_TO_READERS;
+        self.is_served(&descriptor) && byte_locks::find(descriptor, offset..=offset) != Found::Byte(offset)
     }
 
     /// `descriptor` is any of the file but the background process's own.
@@ -107,6 +138,8 @@ pub(crate) fn is_following(stdin: Descriptor) -> bool {
 
 /// The background processes of the holds whose descriptors this process has.
 pub(crate) fn enclosing_holds() -> Vec<Pid> {
-    let marks: Vec<_> = Descriptor::all_of(Pid::this()).flat_map(Mark::all_on).collect();
-    marks.into_iter().filter_map(|mark| proc::all_pids().find(|pid| Mark::served_by(*pid) == Some(mark))).collect()
+    Mark::all_inherited()
+        .into_iter()
+        .filter_map(|mark| proc::all_pids().find(|pid| Mark::served_by(*pid) == Some(mark)))
+        .collect()
 }

@@ -17,8 +17,9 @@ pub struct AcquireArgs {
     pub lock: LockArgs,
     /// How long the lease lasts unless renewed, 2s to 30d [default: 30s]
     ///
-    /// Nothing renews the lease between steps. Give a ttl longer than the longest stretch without `rlock renew` or an
-    /// `rlock run` on the key. It is also how long others wait if the script dies before it releases.
+    /// Nothing renews the lease between steps. Give a ttl longer than the longest time without `rlock renew` or an
+    /// `rlock run` on the key. If the script dies before it releases the lock, other runs wait until the ttl has
+    /// passed.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub ttl: Option<String>,
     /// How to print the claim [default: word]
@@ -26,8 +27,9 @@ pub struct AcquireArgs {
     pub format: Option<Format>,
     /// Give up when the process that started rlock dies
     ///
-    /// For a CI runner that cancels a step by signalling only its shell. Otherwise rlock would wait on, and take a lock
-    /// that no later step releases. Only the direct parent counts, so start rlock with exec; see rlock-ci(7).
+    /// Use this if a CI runner cancels a step by signalling only the step's shell. Otherwise rlock would keep waiting,
+    /// and take a lock that no later step releases. Only the direct parent counts, so start rlock with exec; see
+    /// rlock-ci(7).
     #[arg(id = "give_up_with_parent", long = "die-with-parent")]
     pub die_with_parent: bool,
 }
@@ -67,7 +69,7 @@ pub struct ReleaseArgs {
     /// Exit 75 at once if a run has adopted the claim, and leave it held
     #[arg(short, long, conflicts_with = "wait")]
     pub nonblock: bool,
-    /// Wait at most this long for such runs to end, then exit 75 [default: forever]
+    /// Wait at most this long for the claim's runs, then exit 75 [default: forever]
     #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub wait: Option<String>,
 }

@@ -9,19 +9,20 @@ use clap::{Args, ValueHint};
 /// Check whether the store is safe to lock with.
 ///
 /// Shows each server's round trip, clock, version, role, persistence, eviction policy and memory, and tries the
-/// permissions on a scratch key. Each finding says what is wrong, why it matters for a lock, and how to fix it. A problem
-/// puts locks at risk; a note is worth knowing, and leaves the exit code alone. No setting and no job's lock is changed.
+/// permissions on a temporary key. Each finding says what is wrong, why it matters for a lock, and how to fix it. A
+/// problem puts locks at risk. A note is only information, and does not change the exit code. doctor changes no setting
+/// and no job's lock.
 ///
-/// Run it on the hosts that take locks, with their login. It takes ttl, kill-after and wait-replicas from the config
-/// file, as `run` does, and accept. An accepted finding is still shown. The name `incomplete` accepts a store that does
-/// not reveal enough to be judged.
+/// Run doctor on the hosts that take locks, with their login. It reads the settings ttl, kill-after, wait-replicas and
+/// accept from the config file. An accepted finding is still shown. If the store does not reveal enough to be judged,
+/// you can accept the finding `incomplete`.
 ///
 /// With --acl no server is contacted. The printed command adds to the user's permissions; for a new user of
 /// Redis, append: on '>PASSWORD'
 #[derive(Debug, Args)]
 #[command(after_long_help = AFTER_DOCTOR)]
 pub struct DoctorArgs {
-    /// Check the permissions for this key, which may be held meanwhile
+    /// Check the permissions for this key, even while it is held
     #[arg(short, long, value_name = "KEY", value_hint = ValueHint::Other)]
     pub key: Option<OsString>,
     /// Check for this lease, and print its timeline

@@ -9,10 +9,10 @@ use clap::{Args, ValueHint};
 
 /// Run a command unless a newer fencing token has been seen.
 ///
-/// Use this on the host that the lock protects. rlock locks the state file, waiting for any earlier command, and exits 76
-/// if the token is lower than the one in the file. Otherwise it syncs the token to disk and runs the command. It uses no
-/// store and no config file. The command keeps its stdin, stdout, stderr,
-/// terminal, environment and exit code, and rlock forwards signals to it.
+/// Use this on the host that the lock protects. rlock waits for any earlier command, and locks the state file. If the
+/// token is lower than the token in the file, rlock exits 76. Otherwise it syncs the token to disk and runs the
+/// command. It uses no store and no config file. The command keeps its stdin, stdout, stderr, terminal, environment and
+/// exit code, and rlock forwards signals to it.
 ///
 /// The file stays locked while the command runs. If rlock or the command is killed, all the command's processes are dead
 /// before the file is unlocked. After a normal exit, background processes hold the lock through an inherited descriptor,

@@ -27,19 +27,22 @@ pub struct Global {
     /// rlock-postgres(7).
     ///
     /// etcd is etcd[s]://HOST,HOST,HOST, ZooKeeper is zk[s]://HOST,HOST,HOST[/CHROOT], and Consul is consul[s]://HOST;
-    /// see rlock-etcd(7), rlock-zookeeper(7) and rlock-consul(7). In these schemes, the s means TLS. A bare etcd: or
-    /// consul: takes the address from ETCDCTL_ENDPOINTS or CONSUL_HTTP_ADDR. The variables that etcdctl and consul have
-    /// for logins and TLS serve where rlock has no setting of its own, unless that address is another store's.
+    /// see rlock-etcd(7), rlock-zookeeper(7) and rlock-consul(7). In these schemes, the s means TLS. If the URL is only
+    /// etcd: or consul:, rlock takes the address from ETCDCTL_ENDPOINTS or CONSUL_HTTP_ADDR. Where rlock has no setting
+    /// of its own for the login or for TLS, it uses the variables of etcdctl and consul. If those variables name the
+    /// address of another store, rlock ignores them.
     ///
     /// local: is a per-user directory on this host: /run/rlock for root, ~/.local/state/rlock for everyone else. If no
-    /// store is configured, rlock uses it and prints a notice; RLOCK_URL=local: silences the notice. A local:/PATH
-    /// that belongs to root and has mode 2770 is shared by its group: see rlock-local(7).
+    /// store is configured, rlock uses this directory and prints a notice; RLOCK_URL=local: silences the notice. If the
+    /// directory of local:/PATH belongs to root and has mode 2770, the members of its group share the locks: see
+    /// rlock-local(7).
     ///
     /// Put a password in RLOCK_URL or the config file (SCHEME://USER:PASSWORD@HOST), or use --password-file. This option
     /// rejects passwords, because every user of the host can read a command line.
     ///
-    /// Repeat --url, or put blanks between the URLs, for a quorum of 3, 5 or more independent Redis servers. A server has
-    /// no vote for 5 minutes after it starts, unless a URL has ?quorum-max-ttl=DUR; see rlock-redis-quorum(7).
+    /// For a quorum of 3, 5 or more independent Redis servers, repeat --url, or put spaces between the URLs. After a
+    /// server starts, its vote does not count for 5 minutes. To change this time, add ?quorum-max-ttl=DUR to a URL; see
+    /// rlock-redis-quorum(7).
     #[arg(long, global = true, value_name = "URL", value_hint = ValueHint::Other, env = "RLOCK_URL", hide_env_values = true, action = ArgAction::Append)]
     pub url: Option<OsString>,
     /// Whether the URL came from the environment.
@@ -47,16 +50,10 @@ pub struct Global {
     pub url_from_environment: bool,
     /// The config file [default: /etc/rlock/config.toml]
     ///
-    /// A TOML file (for example `url = "redis://db1"`) with defaults for these long options: accept,
-    /// conflict-exit-code, die-with-parent, hold-at-least, hold-tree, jitter, json, keep-stderr, kill-after, label,
-    /// local-first, log-entries, log-max-age, max-queue, max-runtime, metrics, no-forward, no-reenter, nonblock,
-    /// on-lost, password-command, password-file, pause-at-most, quiet, recovery-grace, report, shell, signal,
-    /// store-timeout, tls-ca, tls-cert, tls-insecure, tls-key, tls-server-name, ttl, url, verbose, wait, wait-log,
-    /// wait-replicas, warn-held.
-    /// accept is for `doctor`. Options of `run` apply only to `run` and `hold`, but `acquire` takes label, no-reenter,
-    /// nonblock, ttl, wait, wait-log and wait-replicas too. A table such as `[keys."job:*"]` has the settings of a job;
-    /// see rlock-configuration(7). The command line overrides the environment, which overrides the file. There is no
-    /// per-user file, so a manual run uses the same store as cron.
+    /// A TOML file with defaults for long options, for example `url = "redis://db1"`. A table such as `[keys."job:*"]`
+    /// has the settings of a job. rlock-configuration(7) lists the settings, and the subcommands that use each setting.
+    /// The command line overrides the environment, which overrides the file. There is no per-user file, so a manual run
+    /// uses the same store as cron.
     #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath, env = "RLOCK_CONFIG", hide_env_values = true)]
     pub config: Option<PathBuf>,
     /// Whether the config path came from the environment.
@@ -67,15 +64,16 @@ pub struct Global {
     pub given: Vec<String>,
     /// Exit 69 if the store does not respond for this long [default: 30s]
     ///
-    /// It also bounds the password command, and the reading of TLS and password files. At startup, a config or password
-    /// file that cannot be read within this time (at least 2s) is exit 78.
+    /// This time also limits the password command, and the reading of TLS and password files. If rlock cannot read the
+    /// config file or a password file within this time (at least 2s) at startup, it exits 78.
     #[arg(long, global = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub store_timeout: Option<String>,
     /// How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]
     ///
     /// The server may have lost locks, and their holders get this long to reclaim them. The time counts against
-    /// --store-timeout, not --wait. From 0 to 24h; with the longest ttl in use, even a holder that cannot reach the
-    /// server is safe. See rlock-redis-recovery(7).
+    /// --store-timeout, not --wait. It can be from 0 to 24h. If it is as long as the longest ttl in use, even a holder
+    /// that cannot reach the server is safe. On PostgreSQL with a pooler, any time other than 0 is raised to at least
+    /// 18s. See rlock-redis-recovery(7).
     #[arg(long, global = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, env = "RLOCK_RECOVERY_GRACE", hide_env_values = true)]
     pub recovery_grace: Option<String>,
     /// Whether the grace came from the environment.
@@ -86,8 +84,8 @@ pub struct Global {
     pub password_file: Option<PathBuf>,
     /// Get the password from this shell line for each login
     ///
-    /// It is for short-lived tokens. It has no terminal and no input, is killed after --store-timeout, and its output
-    /// is never shown. See rlock-logins(7).
+    /// Use this for short-lived tokens. The password command has no terminal and no input, and rlock never shows its
+    /// output. If it runs for longer than --store-timeout, rlock kills it. See rlock-logins(7).
     #[arg(long, global = true, value_name = "CMD", value_hint = ValueHint::CommandString)]
     pub password_command: Option<OsString>,
     /// For TLS, trust only the CAs or server certificates in this PEM file
@@ -107,7 +105,8 @@ pub struct Global {
     pub tls_insecure: bool,
     /// Keep this many entries in a key's log, at most 10000; 0 turns the log off [default: 64]
     ///
-    /// A run writes three. Every writer applies its own bounds, so set them in the config file of every host.
+    /// A run writes three entries. Each run trims the log to its own limits, so set the same limits in the config file
+    /// of every host.
     #[arg(long, global = true, hide_short_help = true, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub log_entries: Option<String>,
     /// Remove log entries older than this [default: 7d]

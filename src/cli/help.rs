@@ -6,7 +6,17 @@ use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command};
 
 /// The examples are clap's `before-help`.
-pub(super) const TEMPLATE: &str = "{about}\n\n{usage-heading} {usage}\n\n{before-help}{all-args}{after-help}";
+const TEMPLATE: &str = "{about}\n\n{usage-heading} {usage}\n\n{before-help}{all-args}{after-help}";
+
+/// The subcommands by task, everyday ones first.
+const GROUPS: [(&str, &[&str]); 6] = [
+    ("Everyday", &["run", "status", "history"]),
+    ("Troubleshooting", &["inspect", "list", "ttl", "force-release"]),
+    ("Script and CI", &["hold", "acquire", "renew", "release", "fence"]),
+    ("Monitoring", &["check", "stats", "metrics", "retire"]),
+    ("Store", &["doctor", "export", "import"]),
+    ("Other", &["completions"]),
+];
 
 /// The options that select and reach the store.
 const STORE: &[&str] = &[
@@ -54,9 +64,15 @@ const LOCKING_SECTIONS: &[Section] = &[
         &["supersede", "next", "conflict_exit_code", "warn_held", "max_queue", "jitter", "wait_log", "local_first"],
     ),
     (Some("Waiting options"), &["give_up_with_parent"]),
-    (Some("Command options"), &["shell_path", "hold_at_least", "hold_tree", "die_with_parent", "no_forward"]),
+    (
+        Some("Command options"),
+        &["shell_path", "success_codes", "hold_at_least", "hold_tree", "die_with_parent", "no_forward"],
+    ),
     (Some("Lost lease options"), &["on_lost", "signal", "kill_after", "pause_at_most"]),
-    (Some("Output options"), &["quiet", "verbose", "json", "report", "metrics", "keep_stderr", "expect"]),
+    (
+        Some("Output options"),
+        &["quiet", "verbose", "json", "report", "metrics", "keep_stderr", "expect", "overdue_after"],
+    ),
     (Some("Store options"), STORE),
     (Some("Store options"), &["wait_replicas"]),
     (Some("Store options"), WRITING),
@@ -65,6 +81,19 @@ const LOCKING_SECTIONS: &[Section] = &[
 /// The sections of the other subcommands. Their own options come before these.
 const OTHER_SECTIONS: &[Section] =
     &[(None, &["json", "quiet", "verbose"]), (Some("Store options"), STORE), (Some("Store options"), WRITING)];
+
+/// Lays out the help of rlock itself, since clap has only one heading for subcommands.
+pub(super) fn group_subcommands(command: Command) -> Command {
+    let mut lines = Vec::new();
+    for (task, names) in GROUPS {
+        lines.push(format!("{task} commands:"));
+        let subcommands = names.iter().filter_map(|name| command.find_subcommand(name));
+        lines.extend(subcommands.map(|it| format!("  {:<15}{}", it.get_name(), text(it.get_about()))));
+        lines.push(String::new());
+    }
+    lines.push("Global options:\n{options}".into());
+    command.help_template(TEMPLATE.replace("{all-args}", &lines.join("\n")))
+}
 
 /// Defers the layout until clap builds the subcommand, so that a command line pays only for the one that it names.
 pub(super) fn lay_out_when_built(subcommand: Command) -> Command {
@@ -98,9 +127,12 @@ fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
         ("json", "doctor") => "Print one JSON object",
         ("log_entries", "check" | "status") => "The number of log entries that runs keep [default: 64]",
         ("log_max_age", "check") => "The time for which runs keep log entries [default: 7d]",
-        ("quiet", "check" | "status") => "Print only the keys that are not in order",
+        ("quiet", "check" | "status") => "Print only the jobs that have a problem",
         ("quiet", "list" | "stats" | "metrics") => "Do not show the progress of a long search",
         ("quiet", "release" | "force-release") => "Suppress messages about waiting",
+        ("quiet", "export") => "Print only errors on stderr, as for a backup from cron",
+        ("quiet", "import") => "Print neither the progress nor the summary",
+        ("verbose", "export" | "import") => "Name every key that a message is about",
         ("verbose", "inspect") => "Also show what only this kind of store has",
         ("verbose", "ttl") => "Show what each server of a quorum has, even if they agree",
         ("verbose", "force-release") => "Also report the holder's lease, and each server of a quorum",
@@ -116,12 +148,14 @@ fn affects(id: &str, subcommand: &str) -> bool {
         _ if subcommand == "completions" => false,
         "quiet" => !matches!(subcommand, "renew" | "inspect" | "ttl" | "history" | "retire" | "doctor"),
         _ if subcommand == "fence" => false,
-        "verbose" => matches!(subcommand, "run" | "hold" | "acquire" | "inspect" | "ttl" | "force-release"),
-        "json" => !matches!(subcommand, "run" | "metrics" | "retire"),
+        "verbose" => {
+            matches!(subcommand, "run" | "hold" | "acquire" | "inspect" | "ttl" | "force-release" | "export" | "import")
+        }
+        "json" => !matches!(subcommand, "run" | "metrics" | "retire" | "export" | "import"),
         "recovery_grace" => changes_claims || matches!(subcommand, "doctor" | "inspect"),
         "log_entries" if subcommand == "status" => true,
         // `check --max-age` needs to know how long a success is remembered.
-        "log_entries" | "log_max_age" => changes_claims || matches!(subcommand, "check" | "retire"),
+        "log_entries" | "log_max_age" => changes_claims || matches!(subcommand, "check" | "retire" | "import"),
         _ => true,
     }
 }

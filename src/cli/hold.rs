@@ -8,7 +8,7 @@ use clap::{Args, ValueHint};
 
 use super::acquire_release::Format;
 use super::lock::LockArgs;
-use super::run::OnLostArg;
+use super::run::{OnLostArg, RunArgs};
 
 /// The arguments of `hold`.
 #[derive(Debug, Args)]
@@ -19,7 +19,7 @@ pub(crate) struct HoldArgs {
     pub(crate) lock: LockArgs,
     /// Release the descriptor's locks now
     ///
-    /// Waits until that is done, for a minute or as long as --wait says.
+    /// rlock waits until the locks are released, for at most a minute. --wait changes this limit.
     #[arg(short, long, conflicts_with = "keys")]
     pub(crate) unlock: bool,
     /// How long the lease lasts unless renewed, 2s to 24h [default: 30s]
@@ -34,7 +34,9 @@ pub(crate) struct HoldArgs {
     /// The signal that --on-lost terminate sends first [default: TERM]
     #[arg(long, value_name = "SIGNAL", value_hint = ValueHint::Other)]
     pub(crate) signal: Option<String>,
-    /// The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]
+    /// The time between --signal and KILL [default: a sixth of the ttl, at most 5s]
+    ///
+    /// If the lease is being lost, the script gets at most a third of the ttl.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub(crate) kill_after: Option<String>,
     /// Stop the script once it has held the lock for this long [default: never]
@@ -63,12 +65,35 @@ pub(crate) struct HoldArgs {
     pub(crate) max_queue: Option<String>,
     /// Do not stop the script when the background rlock gets TERM, INT, HUP or QUIT
     ///
-    /// Use this if the sender signals every process, as systemd does.
+    /// Use this if the signal is sent to every process of the script anyway, as systemd does.
     #[arg(long)]
     pub(crate) no_forward: bool,
-    /// The number of a descriptor that the script has opened, 3 or higher
+    /// The number of a descriptor that the script has opened
     #[arg(value_name = "FD", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub(crate) fd: OsString,
+}
+
+impl HoldArgs {
+    /// The same options as those of a run.
+    pub(crate) fn as_run(&self) -> RunArgs {
+        RunArgs {
+            ttl: self.ttl.clone(),
+            signal: self.signal.clone(),
+            kill_after: self.kill_after.clone(),
+            max_runtime: self.max_runtime.clone(),
+            hold_at_least: self.hold_at_least.clone(),
+            jitter: self.jitter.clone(),
+            wait_replicas: self.wait_replicas.clone(),
+            report: self.report.clone(),
+            warn_held: self.warn_held.clone(),
+            max_queue: self.max_queue.clone(),
+            on_lost: self.on_lost,
+            local_first: self.local_first,
+            no_forward: self.no_forward,
+            hold_tree: true,
+            ..RunArgs::with_only(self.lock.copied())
+        }
+    }
 }
 
 const AFTER_HOLD: &str = "\

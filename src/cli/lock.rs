@@ -12,8 +12,8 @@ use clap::{Args, ValueHint};
 pub struct LockArgs {
     /// The key to lock: 1 to 512 bytes of text; repeat to lock several
     ///
-    /// Several keys, at most 64, are taken in sorted order, so two runs cannot deadlock. rlock gets all of them or none,
-    /// one --wait covers the set, and losing one loses all.
+    /// rlock takes up to 64 keys in sorted order, so two runs cannot deadlock. It gets either all the keys or no key.
+    /// --wait limits the total time for all keys. If one key is lost, the whole lock counts as lost.
     #[arg(short, long = "key", value_name = "KEY", required = true, value_hint = ValueHint::Other)]
     pub keys: Vec<OsString>,
     /// Do not wait: exit 75 if the lock is held
@@ -24,8 +24,8 @@ pub struct LockArgs {
     pub wait: Option<String>,
     /// How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]
     ///
-    /// At least 1s. The first line always comes after a second; -q suppresses them all. Use this if a CI system ends jobs
-    /// that print nothing for a while.
+    /// The interval must be at least 1s. The first line always comes after a second, and -q suppresses all these lines.
+    /// Use this if your CI system ends a CI job that prints nothing for a while.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub wait_log: Option<String>,
     /// Take an exclusive lock (the default)
@@ -33,20 +33,22 @@ pub struct LockArgs {
     pub exclusive: bool,
     /// Share the lock with any number of other shared runs
     ///
-    /// Shared claims queue behind a waiting exclusive one, so readers cannot starve a writer. They get no fencing token.
+    /// If an exclusive run is waiting, new shared runs queue behind it, so they cannot keep it waiting for ever. Shared
+    /// runs get no fencing token.
     #[arg(short, long, conflicts_with = "permits")]
     pub shared: bool,
-    /// Let at most N hold the key at once, this one included
+    /// Let at most N hold the key at once, this run included
     ///
-    /// If holders give different numbers, the smallest applies. 1 is an exclusive lock; more gets no fencing token.
-    /// RLOCK_SLOT has the lowest number from 1 to N that no other holder has, if the store has slots.
+    /// If holders give different numbers, the smallest number applies. If N is 1, the lock is exclusive. If N is
+    /// greater, the run gets no fencing token. If the store has slots, RLOCK_SLOT has the lowest number from 1 to N
+    /// that no other holder has.
     #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub permits: Option<String>,
     /// Displace earlier waiters that have this option too; with =N, the highest build number wins
     ///
-    /// A displaced run exits 75 at once, and names its successor. Holders and other waiters are never touched. A run
-    /// also gives way to a higher N that waits, holds or has held the key. Runs with equal numbers, or with a number
-    /// and without, take their turns. See rlock-queues(7).
+    /// A displaced run exits 75 at once, and names the run that replaces it. Holders, and waiters without this option,
+    /// are never displaced. If a run with a higher N waits for the key, holds it or has held it, this run exits 75 too.
+    /// If two runs have equal numbers, or only one of them has a number, both stay in the queue. See rlock-queues(7).
     #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true, value_hint = ValueHint::Other)]
     pub supersede: Option<Option<String>>,
     /// Go to the head of the queue, behind only earlier waiters that have this option too
@@ -59,15 +61,52 @@ pub struct LockArgs {
     pub conflict_exit_code: Option<String>,
     /// Treat an enclosing rlock's claim like any other holder
     ///
-    /// By default a run adopts a claim on the same key that RLOCK_CLAIM names, and a wait that could never end is refused.
+    /// By default, if RLOCK_CLAIM names a claim on the same key, a run adopts this claim: it works under the existing
+    /// lock. If the run would wait for ever for an enclosing rlock, it is refused. This option turns both rules off.
     #[arg(long)]
     pub no_reenter: bool,
     /// A note shown next to the holder
     ///
-    /// Usually 512 bytes are kept, and `inspect` shows them all. A note that was cut ends in an ellipsis.
+    /// rlock usually keeps up to 512 bytes of the note, and `inspect` shows all that was kept. If the note was cut, it
+    /// ends in an ellipsis.
     #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
     pub label: Option<OsString>,
     /// Ignore these settings of the config file, as in --unset once-per,skip
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_hint = ValueHint::Other)]
     pub unset: Vec<String>,
+}
+
+impl LockArgs {
+    /// No key and no option.
+    pub(crate) fn none() -> Self {
+        Self {
+            keys: Vec::new(),
+            nonblock: false,
+            wait: None,
+            wait_log: None,
+            exclusive: false,
+            shared: false,
+            permits: None,
+            supersede: None,
+            next: false,
+            conflict_exit_code: None,
+            no_reenter: false,
+            label: None,
+            unset: Vec::new(),
+        }
+    }
+
+    pub(super) fn copied(&self) -> Self {
+        Self {
+            keys: self.keys.clone(),
+            wait: self.wait.clone(),
+            wait_log: self.wait_log.clone(),
+            permits: self.permits.clone(),
+            supersede: self.supersede.clone(),
+            conflict_exit_code: self.conflict_exit_code.clone(),
+            label: self.label.clone(),
+            unset: self.unset.clone(),
+            ..*self
+        }
+    }
 }

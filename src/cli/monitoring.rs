@@ -11,14 +11,29 @@ use clap::{Args, Subcommand, ValueHint};
 pub enum MonitorArgs {
     /// Show the state of every job, problems first.
     ///
-    /// A job is a key. It is failing until a success follows its last failure, overdue without the success that --expect
-    /// or --once-per announced, and missing if the config file expects it and it has never run. RECENT has its last ten
-    /// runs: a tick or + for a success, a cross or x for a failure, and a dot for a lock that was released.
-    #[command(after_long_help = AFTER_STATUS)]
+    /// A job is the work that is run again and again under a key. Each line shows one key. If several jobs share a key,
+    /// the line shows the worst state. These states are problems:
+    ///
+    /// failing: the job has failed and has not succeeded since, or it keeps failing on one host.
+    ///
+    /// stuck: a run has held the key for longer than its --warn-held.
+    ///
+    /// overdue: the job has not succeeded in the time that --expect, --once-per or --overdue-after allows.
+    ///
+    /// missing: the config file expects the job, but no run is on record.
+    ///
+    /// misconfigured: rlock refuses the job's runs because of a mistake in the config file.
+    ///
+    /// RECENT shows the last ten runs: a check mark or + for a success, a cross or x for a failure, and a dot for a
+    /// lock that was released.
+    #[command(after_long_help = AFTER_STATUS, override_usage = "rlock status [OPTIONS] [PATTERN]...")]
     Status {
-        /// Include only keys that match this glob: * ? [a-z]
+        /// Include only these keys, or those that match these globs: * ? [a-z]
         #[arg(value_hint = ValueHint::Other)]
         pattern: Option<OsString>,
+        /// The patterns after the first
+        #[arg(value_name = "PATTERN", hide = true)]
+        more_patterns: Vec<OsString>,
         /// Redraw every second until q; if not on a terminal or with --json, print a line per change
         #[arg(long)]
         watch: bool,
@@ -26,14 +41,15 @@ pub enum MonitorArgs {
     /// Show what happened to a key.
     ///
     /// Prints the key's log, oldest first and in the local time zone: grants, how each run ended, losses, and who
-    /// force-released whom. The logs of several keys are merged. The last failure stays until a success has followed.
+    /// force-released whom. The logs of several keys are merged. The last failure stays in the log until a success has
+    /// followed.
     #[command(after_long_help = AFTER_HISTORY)]
     History {
         /// The keys; all by default
         #[arg(value_name = "KEY", value_hint = ValueHint::Other)]
         keys: Vec<OsString>,
-        /// Show only entries newer than this
-        #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+        /// Show only entries newer than this, such as 24h, 2026-12-29 or '2026-12-29 14:05' in local time
+        #[arg(long, value_name = "DUR|DATE", value_hint = ValueHint::Other, allow_negative_numbers = true)]
         since: Option<String>,
         /// Show only the last N entries
         #[arg(short = 'n', long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
@@ -44,40 +60,50 @@ pub enum MonitorArgs {
     },
     /// Summarise the runs of each key.
     ///
-    /// Counts the runs in each key's log by result, and shows how long they held and waited. OVER is how far back the
-    /// data goes, and SHARE the part of that time for which these runs held the key. CUT is the number of earlier runs
-    /// that --log-entries or --log-max-age has removed. DONE counts the runs that --once found done, and TIMEOUTS those
-    /// of BUSY that waited in vain. A run counts once it has ended; rlock list shows the others.
-    #[command(after_long_help = AFTER_STATS)]
+    /// Counts the runs in each key's log by result, and shows how long they held and waited. A run counts only after it
+    /// has ended. To see the runs that still hold or wait, use rlock list.
+    ///
+    /// OVER is how far back the data goes. SHARE is the part of that time in which the counted runs held the key. CUT
+    /// counts the earlier runs that were removed from the log because of --log-entries or --log-max-age. DONE counts
+    /// the runs that were skipped because their ID of --once was already done. TIMEOUTS counts the runs in BUSY that
+    /// waited and then gave up.
+    #[command(after_long_help = AFTER_STATS, override_usage = "rlock stats [OPTIONS] [PATTERN]...")]
     Stats {
-        /// Include only keys that match this glob: * ? [a-z]
+        /// Include only these keys, or those that match these globs: * ? [a-z]
         #[arg(value_hint = ValueHint::Other)]
         pattern: Option<OsString>,
-        /// Count only runs that ended within this time
-        #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+        /// The patterns after the first
+        #[arg(value_name = "PATTERN", hide = true)]
+        more_patterns: Vec<OsString>,
+        /// Count only runs that ended since then, such as 24h, 2026-12-29 or '2026-12-29 14:05' in local time
+        #[arg(long, value_name = "DUR|DATE", value_hint = ValueHint::Other, allow_negative_numbers = true)]
         since: Option<String>,
     },
     /// Check that a job still succeeds and is not stuck.
     ///
     /// Prints one line per key, problems first, in the form of a monitoring plugin. With -q, prints only the problems,
-    /// so that cron sends mail only for those. Without a threshold, it judges as `rlock status` does.
+    /// so that cron sends mail only if there is a problem. Without --max-age, --max-held or --max-queue, it reports the
+    /// same problems as `rlock status`.
     Check(CheckArgs),
     /// Print metrics in the Prometheus text format.
     ///
-    /// Covers every key that is held or awaited, or has a log. rlock-monitoring(7) lists the metrics.
-    #[command(after_long_help = AFTER_METRICS)]
+    /// Covers every key that has a holder, a waiter or a log. rlock-monitoring(7) lists the metrics.
+    #[command(after_long_help = AFTER_METRICS, override_usage = "rlock metrics [OPTIONS] [PATTERN]...")]
     Metrics {
-        /// Include only keys that match this glob: * ? [a-z]
+        /// Include only these keys, or those that match these globs: * ? [a-z]
         #[arg(value_hint = ValueHint::Other)]
         pattern: Option<OsString>,
+        /// The patterns after the first
+        #[arg(value_name = "PATTERN", hide = true)]
+        more_patterns: Vec<OsString>,
         /// Replace this file atomically instead, for node_exporter's textfile collector; - is stdout
         #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
         output: Option<OsString>,
     },
     /// Stop expecting a job, and leave it out of the status.
     ///
-    /// The job is no longer overdue or failing. Its lock, tokens, done IDs and log stay as they are. Its next run brings
-    /// it back.
+    /// The job is no longer overdue or failing. Its lock, tokens, done IDs and log stay as they are. After its next run
+    /// that is not skipped, the job appears in the status again.
     #[command(after_long_help = AFTER_RETIRE)]
     Retire {
         /// The keys
@@ -169,7 +195,7 @@ Examples:
 const AFTER_STATUS: &str = "\
 Exit codes:
   0    no job has a problem
-  1    at least one has, or there is no job
+  1    at least one has, or there is no job, or none for one of the patterns
   64   a usage error
   69   the store is unreachable or failing
   70   an internal error in rlock

@@ -18,9 +18,10 @@ pub struct RunArgs {
     pub lock: LockArgs,
     /// How long the lease lasts unless renewed, 2s to 24h [default: 30s]
     ///
-    /// rlock renews the lease every third of the ttl. The ttl bounds how long others wait if this host dies, and how long
-    /// the store can be down before the command is stopped. Use 5s or more. A command with thousands of processes, or
-    /// hundreds of busy ones, takes longer to kill: give it the default or more. rlock says so if KILL came too late.
+    /// rlock renews the lease every third of the ttl. The ttl limits how long other runs wait if this host dies, and
+    /// how long the store can be down before the command is stopped. Use 5s or more. If the command has thousands of
+    /// processes, or hundreds of busy processes, killing it takes longer, so use 30s or more. If KILL came too late,
+    /// rlock says so.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub ttl: Option<String>,
     /// Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0
@@ -28,21 +29,25 @@ pub struct RunArgs {
     pub skip: bool,
     /// Succeed once for this ID, such as a commit
     ///
-    /// If the job already has a success under the ID, rlock exits 0 without the lock.
-    /// A job is a set of keys, and its lock must be exclusive. Only a command that exits with 0, without having been
-    /// told to stop, is recorded as done. It gets the ID in RLOCK_ONCE. An ID has 1 to 256 bytes. See rlock-once(7).
+    /// If the job has already succeeded for this ID, rlock exits 0 without taking the lock or starting the command.
+    /// Runs belong to the same job if they have the same keys and the same --once-name. The lock must be exclusive.
+    ///
+    /// If the command exits with 0 and was not told to stop, rlock records the ID as done. The command gets the ID in
+    /// RLOCK_ONCE. An ID has 1 to 256 bytes. See rlock-once(7).
     #[arg(long, value_name = "ID", conflicts_with = "once_per", value_hint = ValueHint::Other)]
     pub once: Option<OsString>,
     /// Succeed once per hour, day, week, month, DUR or cron time, on any host
     ///
-    /// The ID comes from this host's clock when rlock starts. Day, ISO week and month are those of the local calendar.
-    /// Hours and durations (1s to 200d) count from the epoch. With a cron expression of five fields, such as
-    /// '30 2 * * 1-5', a period runs from one of its local times to the next.
+    /// This is --once with the current period as the ID. The period comes from this host's clock when rlock starts.
+    /// Day, ISO week and month are those of the local calendar. Hours and durations (1s to 200d) count from 1970-01-01
+    /// 00:00 UTC. With a cron expression of five fields, such as '30 2 * * 1-5', a period lasts from one scheduled time
+    /// to the next, in local time.
     #[arg(long, value_name = "PERIOD", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub once_per: Option<String>,
     /// Give the job IDs of its own, apart from other jobs on its keys
     ///
-    /// Without a name, a skip warns if another command has made the record. A name has 1 to 64 bytes.
+    /// Use this if two jobs have the same keys. If a run without a name is skipped because a different command has
+    /// succeeded for its ID, rlock warns. A name has 1 to 64 bytes.
     #[arg(long, value_name = "NAME", value_hint = ValueHint::Other)]
     pub once_name: Option<OsString>,
     /// Start the command at most N times for one ID, then end as if the lock were busy [default: no limit]
@@ -50,54 +55,75 @@ pub struct RunArgs {
     pub attempts: Option<String>,
     /// Forget the success and the attempts of this ID, and run it
     ///
-    /// With --supersede=N, give way to nobody. Once the run holds, N replaces the numbers of the past.
+    /// With --supersede=N, no higher build number displaces this run, so you can use it for a rollback. When the run
+    /// gets the lock, N replaces the highest build number on record.
     #[arg(long)]
     pub again: bool,
-    /// Count the job as overdue after this long without a success [default: by --once-per]
+    /// Expect a success this often, or at the times of a cron expression [default: by --once-per]
     ///
-    /// From 1s to a year. The store keeps it for `status`, `check` and `metrics` on every host, until `rlock retire`.
-    /// Allow for the job's own duration. With --once-per, a job is overdue once a whole period has had no success.
-    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    /// A duration can be from 1s to a year. If the job has no success for this long, it is overdue, so include the time
+    /// that the command takes. The store keeps the expectation for `status`, `check` and `metrics` on every host.
+    /// Removing this option does not end the expectation. To end it, use `rlock retire`.
+    #[arg(long, value_name = "DUR|CRON", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub expect: Option<String>,
+    /// Count the job as overdue this long after a scheduled time, or the start of a period, without a success
+    ///
+    /// The time can be from 1s to a year. The option needs --once-per, or a cron expression for --expect.
+    ///
+    /// Without this option, two rules apply. If a job has a cron expression, last started on time and is not running,
+    /// it is overdue an hour after its next scheduled time. Any other job is overdue after a whole period without a
+    /// success.
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub overdue_after: Option<String>,
+    /// Count these exit codes of the command as 0, as in 24 or 1,3
+    ///
+    /// Use this for a command that ends with a warning when its work is done, such as rsync with 24. rlock exits 0, and
+    /// --once and the log see a success. The log and the report keep the real code as command_code. rlock's own codes
+    /// and a death by signal never count as 0.
+    #[arg(long, value_name = "LIST", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub success_codes: Option<String>,
     /// What to do when the lease is about to be lost [default: terminate]
     #[arg(long, value_name = "WHAT", ignore_case = true)]
     pub on_lost: Option<OnLostArg>,
     /// Kill a command that has been paused for this long, 1s to 24h [default: 1h]
     ///
-    /// With --on-lost pause, the command resumes when the store answers again, unless another has taken the lock. Its
-    /// connections and transactions stay open meanwhile; see rlock-pausing(7).
+    /// With --on-lost pause, the command resumes when the store answers again, unless another run has taken the lock.
+    /// The command's connections and transactions stay open meanwhile; see rlock-pausing(7).
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub pause_at_most: Option<String>,
     /// The signal that --on-lost terminate sends first [default: TERM]
     #[arg(long, value_name = "SIGNAL", value_hint = ValueHint::Other)]
     pub signal: Option<String>,
-    /// The time between that signal and KILL, at most a third of the ttl [default: a sixth of the ttl, at most 5s]
+    /// The time between --signal and KILL [default: a sixth of the ttl, at most 5s]
+    ///
+    /// If the lease is being lost, the command gets at most a third of the ttl.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub kill_after: Option<String>,
     /// Stop the command after this long and exit 124 [default: never]
     ///
-    /// The whole process tree gets --signal, then KILL after --kill-after, and the lock is released. rlock cannot stop a
-    /// process that runs as another user (sudo), and holds the lock until it exits. Use `sudo rlock run` instead.
+    /// The whole process tree gets --signal, then KILL after --kill-after, and the lock is released. If a process runs
+    /// as another user (sudo), rlock cannot stop it, and holds the lock until the process exits. To avoid this, use
+    /// `sudo rlock run`.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub max_runtime: Option<String>,
     /// Keep the lock this long after the command starts, even if it exits sooner [default: 0]
     ///
-    /// rlock exits with the command and leaves the lease to expire, whatever the command's exit code. Use this to space
-    /// runs out. For one success in each period, use --once-per.
+    /// rlock exits when the command exits. The key stays held until the time is over, even if the command has failed.
+    /// Use this to keep a minimum time between the starts of two runs. For one success in each period, use --once-per.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub hold_at_least: Option<String>,
     /// Hold the lock until every process that the command started has ended
     ///
-    /// By default the lock is released when the command's first process exits, and its background processes run on
-    /// unlocked. With this option rlock waits for them, daemons included, then exits with the first process's code.
-    /// A lost lease, --max-runtime, TERM, INT, HUP and QUIT stop them all.
+    /// By default the lock is released when the command's first process exits, and its background processes continue
+    /// without the lock. With this option rlock waits for them, daemons included, then exits with the first process's
+    /// code. A lost lease, --max-runtime, TERM, INT, HUP and QUIT stop them all.
     #[arg(long)]
     pub hold_tree: bool,
     /// Act as on TERM when the process that started rlock dies
     ///
-    /// For a CI runner that cancels a step by signalling only its shell. A waiting rlock leaves the queue. A running
-    /// command gets TERM, even with --no-forward, or KILL if rlock was started with TERM ignored. Only the direct parent
-    /// counts, so start rlock with exec; see rlock-ci(7).
+    /// Use this if a CI runner cancels a step by signalling only the step's shell. A waiting rlock leaves the queue. A
+    /// running command gets TERM, even with --no-forward. If rlock was started with TERM ignored, the command gets KILL
+    /// instead. Only the direct parent counts, so start rlock with exec; see rlock-ci(7).
     #[arg(long)]
     pub die_with_parent: bool,
     /// Sleep for a random time up to this long before requesting the lock [default: 0]
@@ -108,15 +134,16 @@ pub struct RunArgs {
     /// Redis only. A renewal counts only if enough replicas acknowledge it in time; otherwise the command is stopped
     /// before the lease expires. This makes losing a lock in a failover less likely, but not impossible.
     ///
-    /// Under Sentinel and in a cluster, rlock confirms anyway that a master has not been cut off. 0 turns that off, so
-    /// that two commands can run at once in a network partition. See rlock-redis-failover(7).
+    /// Under Sentinel and in a cluster, rlock confirms that a master has not been cut off, even without this option.
+    /// The value 0 turns this confirmation off, and then two commands can run at once in a network partition. See
+    /// rlock-redis-failover(7).
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub wait_replicas: Option<String>,
     /// Queue on this host first, so that only one of its waiters queues in the store
     ///
-    /// Takes each key in the user's `local:` store before the configured one. Waiters on a host keep their order, and
-    /// hosts take turns. If the host's first waiter is suspended, the others wait for its ttl.
-    /// Has no effect if the configured store is local.
+    /// rlock takes each key in the user's `local:` store first, and then in the configured store. Waiters on a host
+    /// keep their order, and hosts take turns. If the host's first waiter is suspended, the host's other waiters wait
+    /// for its ttl. If the configured store is local, this option has no effect.
     #[arg(long)]
     pub local_first: bool,
     /// Append the outcome as one line of JSON to a file, an open descriptor, or stdout (-)
@@ -124,18 +151,19 @@ pub struct RunArgs {
     pub report: Option<OsString>,
     /// Replace this file with the run's Prometheus metrics at the end, unless rlock is killed; - is stdout
     ///
-    /// In a directory, each key gets a file of its own. Use that if several jobs share the setting.
+    /// If you name a directory, each key gets its own file there. If several jobs share this setting, name a directory.
     #[arg(long, value_name = "FILE|DIR", value_hint = ValueHint::FilePath)]
     pub metrics: Option<OsString>,
     /// If the command fails, store the last 2 KiB of its stderr, for `history`
     ///
-    /// The command's stderr becomes a pipe, so it is no terminal, and its lines may change places with those of stdout.
-    /// All of it is still passed on. Whoever can read the store can read what is kept.
+    /// If stderr is not a file, the command gets a pipe in its place, and so sees no terminal there. rlock still passes
+    /// all output on. If stdout goes to the same file or pipe as stderr, the stored text includes stdout. Whoever can
+    /// read the store can read this text.
     #[arg(long)]
     pub keep_stderr: bool,
     /// If the lock is busy and has been held for longer than this, say so even with --skip or -qq
     ///
-    /// The exit code stays the same. cron mails the line, so a stuck job does not go unnoticed.
+    /// The exit code stays the same. Under cron the warning is sent by mail, so you learn of a stuck job.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub warn_held: Option<String>,
     /// Exit 75 at once if more than N are already waiting
@@ -157,6 +185,45 @@ pub struct RunArgs {
     pub command: Vec<OsString>,
 }
 
+impl RunArgs {
+    /// A run without other options than those of `lock`.
+    pub(crate) fn with_only(lock: LockArgs) -> Self {
+        Self {
+            lock,
+            ttl: None,
+            skip: false,
+            once: None,
+            once_per: None,
+            once_name: None,
+            attempts: None,
+            again: false,
+            expect: None,
+            overdue_after: None,
+            success_codes: None,
+            on_lost: None,
+            pause_at_most: None,
+            signal: None,
+            kill_after: None,
+            max_runtime: None,
+            hold_at_least: None,
+            hold_tree: false,
+            die_with_parent: false,
+            jitter: None,
+            wait_replicas: None,
+            local_first: false,
+            report: None,
+            metrics: None,
+            keep_stderr: false,
+            warn_held: None,
+            max_queue: None,
+            no_forward: false,
+            shell_path: None,
+            shell: None,
+            command: Vec::new(),
+        }
+    }
+}
+
 /// What to do when the lease is about to be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum OnLostArg {
@@ -173,7 +240,7 @@ pub enum OnLostArg {
 const AFTER_RUN: &str = "\
 Exit codes:
   the command's own; if a signal killed the command or ended the wait, rlock dies of that signal
-  0    also if the ID of --once is already done, and with --skip if the lock is busy
+  0    also for a code in --success-codes, if the ID of --once is already done, and with --skip if the lock is busy
   64   a usage error, or a wait that could never end
   69   the store is unreachable or failing
   70   an internal error in rlock, or its keeper process was killed
@@ -191,5 +258,5 @@ Examples:
   rlock run -k job:backup -- pg_dump -Fc app -f app.dump
   rlock run -k job:deploy -w 10m -- ./deploy.sh
   rlock run -k job:report --skip -c 'make report > report.txt'
-  rlock run -k job:backup --skip --once-per day -- backup
+  rlock run -k job:report --skip --once-per day -- report
   rlock run -k job:build --permits 4 --max-runtime 1h -- make";

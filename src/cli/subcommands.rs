@@ -19,7 +19,7 @@ use super::run::RunArgs;
 /// their own exit codes.
 #[derive(Debug, Parser)]
 #[command(name = "rlock", version, disable_help_subcommand = true, args_override_self = true, next_line_help = false)]
-#[command(help_template = super::help::TEMPLATE, before_help = EXAMPLES, after_long_help = AFTER_HELP)]
+#[command(defer(super::help::group_subcommands), before_help = EXAMPLES, after_long_help = AFTER_HELP)]
 #[command(mut_subcommands = super::key_option::add)]
 #[command(mut_subcommands = super::help::lay_out_when_built)]
 pub struct Cli {
@@ -120,6 +120,10 @@ pub enum TaskArgs {
     Fence(super::fence::FenceArgs),
     #[expect(missing_docs, reason = "a comment here would replace the help on `DoctorArgs`")]
     Doctor(super::doctor::DoctorArgs),
+    /// The subcommands that move records between stores.
+    #[command(flatten)]
+    #[expect(private_interfaces, reason = "new items are not public")]
+    Transfer(super::TransferArgs),
     /// Print a shell completion script.
     #[command(after_long_help = AFTER_COMPLETIONS)]
     Completions {

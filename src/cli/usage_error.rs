@@ -141,7 +141,8 @@ fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
     match (option, subcommand) {
         ("-k" | "--key", _) => instead_of_a_key(subcommand),
         ("--skip", "hold") => Some("after exit code 0 the script would go on unlocked; give -n -qq, and test for 75"),
-        ("--once" | "--once-per" | "--expect" | "--metrics" | "--keep-stderr", "hold") => {
+        ("--expect" | "--overdue-after", "hold") => Some("put it in the key's table of the config file"),
+        ("--once" | "--once-per" | "--metrics" | "--keep-stderr" | "--success-codes", "hold") => {
             Some("it needs the script's exit code, so start the script with `rlock run`")
         }
         _ => None,
@@ -151,7 +152,7 @@ fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
 /// Advice for `-k` in a subcommand that takes something else.
 fn instead_of_a_key(subcommand: &str) -> Option<&'static str> {
     Some(match subcommand {
-        "list" | "status" | "stats" | "metrics" => "give the key, or a pattern such as 'job:*', without it",
+        "list" | "status" | "stats" | "metrics" | "export" => "give the key, or a pattern such as 'job:*', without it",
         "renew" => "give the claim that acquire printed",
         "release" => "give the claim that acquire printed, or free the key with `rlock force-release KEY`",
         _ => return None,
@@ -189,7 +190,7 @@ fn topic_hint(word: &str) -> Option<String> {
         "queue" | "supersede" => "queues",
         "tls" => "logins",
         "flock" => "migrating",
-        "expect" => "monitoring",
+        "expect" | "overdue-after" => "monitoring",
         word => TOPICS.split(' ').find(|topic| *topic == word)?,
     };
     Some(format!("it is a topic of the manual (man rlock-{topic})"))

@@ -6,13 +6,16 @@ use std::time::Duration;
 use super::store::{Operation, SearchEvent, Store};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
-use crate::history::History;
+use crate::history::{History, Totals};
 use crate::key::Key;
+use crate::net::patience::Scout;
 use crate::once::JobRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
+use crate::store::transfer::{Transfers, Work};
 use crate::store::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Found, Inspection, Liveness, Locking, LogKind,
-    Obstacle, OpRequest, Outcome, PastClaim, Query, Records, Recovers, Repairs, Scope, StoreResult, Visit, Voter,
+    Obstacle, OpRequest, Outcome, PastClaim, Query, Records, Recovers, Repairs, Scope, StoreError, StoreResult, Visit,
+    Voter,
 };
 
 pub(crate) struct FromStore(pub(crate) Box<dyn Store>);
@@ -33,6 +36,10 @@ impl Locking for FromStore {
 
     fn connection(&self) -> ConnectionState {
         self.0.line()
+    }
+
+    fn scout(&self, _: &[&Key]) -> Option<Scout> {
+        None
     }
 
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
@@ -87,11 +94,38 @@ impl Records for FromStore {
     }
 }
 
+/// Only a run uses a program's own store.
+impl Transfers for FromStore {
+    fn read_work(&mut self, _: &Key, _: BootInstant) -> StoreResult<Work> {
+        Err(no_transfers())
+    }
+
+    fn merge_once(&mut self, _: &Key, _: &[JobRecord], _: BootInstant) -> StoreResult<()> {
+        Err(no_transfers())
+    }
+
+    fn merge_build(&mut self, _: &Key, _: &str, _: BootInstant) -> StoreResult<()> {
+        Err(no_transfers())
+    }
+
+    fn merge_totals(&mut self, _: &Key, _: &Totals, _: BootInstant) -> StoreResult<()> {
+        Err(no_transfers())
+    }
+
+    fn has_clock_tokens(&self) -> bool {
+        false
+    }
+}
+
+fn no_transfers() -> StoreError {
+    StoreError::Config("this store can neither export nor import".into())
+}
+
 impl Backend for FromStore {
     fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
         let search = match query.scope {
             Scope::InUse => Store::search,
-            Scope::Logged => Store::search_logs,
+            Scope::Logged | Scope::Recorded => Store::search_logs,
             Scope::Either => Store::search_known,
         };
         search(self.0.as_mut(), query.pattern, query.request_timeout, &mut |event| match event {

@@ -61,7 +61,7 @@ fn request<'a>(key: &'a Key, op: &'a Op, note: Option<&'a LogEntry>) -> OpReques
         Some(LogEntry { event: LogEvent::Finished, .. }) => Intent::EndOfRun,
         _ => Intent::Other,
     };
-    OpRequest { key, op, note, intent }
+    OpRequest { note, intent, ..OpRequest::new(key, op) }
 }
 
 #[deny(clippy::missing_trait_methods)]
@@ -146,7 +146,8 @@ impl Store for ToStore {
     }
 
     fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
-        Ok(self.backend.once_records(key, deadline)?.into_iter().map(|stored| stored.record).collect())
+        let records = self.backend.once_records(key, deadline)?.into_iter().map(|stored| stored.record);
+        Ok(records.filter(|record| !crate::once::doubt::is_mark(&record.id)).collect())
     }
 
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {

@@ -1,14 +1,11 @@
 //! How often a job should succeed. Its runs say so in their records, and the totals keep the latest word.
 //!
-//! `store/redis/lua/log.lua` has the same rule.
+//! `store/redis/lua/jobs.lua` has the same rule.
 
 use serde::{Deserialize, Serialize};
 
 use super::{LogEntry, RunResult, RunVerdict, is_default};
-
-/// The members of a record: the longest time between two successes, and with `--once-per` the end of the next period.
-pub(crate) const EXPECT_MEMBER: &str = "expect_ms";
-pub(crate) const DUE_MEMBER: &str = "due_ms";
+use crate::claim::record;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -19,7 +16,7 @@ pub(crate) struct Expectation {
     pub(crate) every_ms: u64,
     /// The job is not overdue before this, however old its last success is.
     pub(crate) due_ms: u64,
-    /// An operator has retired the job, and no run has ended since.
+    /// An operator has retired the job, and no run but a skip has ended since.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) retired: bool,
 }
@@ -32,11 +29,11 @@ impl Expectation {
     /// After a run that counts. One that says nothing, such as a run by hand, leaves the job as it is.
     pub(super) fn after(self, run: &LogEntry) -> Self {
         let at_ms = run.at_ms;
-        let Some(every_ms) = number_in(&run.record, EXPECT_MEMBER) else {
+        let Some(every_ms) = record::expect_ms(&run.record) else {
             return if self.retired { Self { at_ms, ..Self::default() } } else { self };
         };
         let is_done = matches!(run.verdict(), Some(RunVerdict::AlreadyDone | RunVerdict::Result(RunResult::Succeeded)));
-        let due_ms = match (number_in(&run.record, DUE_MEMBER), self.every_ms) {
+        let due_ms = match (record::due_ms(&run.record), self.every_ms) {
             (Some(_), 1..) if !is_done => return self,
             (Some(due_ms), _) => due_ms,
             (None, 0) => at_ms.saturating_add(every_ms),
@@ -50,11 +47,6 @@ impl Expectation {
         let after_success = last_success_ms.map_or(0, |at_ms| at_ms.saturating_add(self.every_ms));
         (self.every_ms > 0).then(|| self.due_ms.max(after_success))
     }
-}
-
-/// Inside a text the quotes would be escaped, so only a member matches.
-fn number_in(record: &str, member: &str) -> Option<u64> {
-    record.split_once(&format!(r#","{member}":"#))?.1.split(',').next()?.parse().ok()
 }
 
 #[cfg(test)]

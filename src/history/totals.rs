@@ -1,16 +1,20 @@
 //! What is known of all runs of a key. `store/redis/lua/log.lua` keeps the same totals on Redis.
 
+mod merge;
+
 use std::collections::BTreeMap;
+use std::mem;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::expectation::Expectation;
+use super::jobs::{Job, Jobs};
 use super::{
-    Cause, Earlier, FAILURE_KEPT_FOR, KEPT_FAILURES, LogEntry, LogEvent, RunResult, RunVerdict, STDERR, Skips,
-    is_default,
+    Cause, Earlier, FAILURE_KEPT_FOR, KEPT_FAILURES, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict, STDERR,
+    Skips, is_default,
 };
-use crate::claim::{ClaimId, Limit};
+use crate::claim::{ClaimId, Limit, record};
 
 /// The upper bounds of a [`Histogram`]'s buckets: 0.1 s, 1 s, 10 s, 1, 5 and 15 minutes, 1, 4 and 24 hours.
 pub const BUCKETS_MS: [u64; 9] = [100, 1000, 10_000, 60_000, 300_000, 900_000, 3_600_000, 14_400_000, 86_400_000];
@@ -93,6 +97,20 @@ pub struct Totals {
     failed: Vec<LogEntry>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) expected: Expectation,
+    /// When the key was last retired, so that an import brings back nothing older.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retired_ms: Option<u64>,
+    /// The results of the last runs, oldest first and without skips.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) recent: Vec<RunResult>,
+    /// When the last `hold` that was released began and ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) last_hold_ms: Option<[u64; 2]>,
+    #[serde(skip_serializing_if = "is_default")]
+    jobs: Jobs,
+    /// The last success that `jobs` knows of. An earlier release counts its runs without updating either.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    jobs_success_ms: Option<u64>,
 }
 
 impl Totals {
@@ -101,7 +119,9 @@ impl Totals {
     pub fn add(&mut self, mut entry: LogEntry, is_open: bool) -> Option<LogEntry> {
         if entry.is_retirement() {
             self.expected = Expectation::retired_at(entry.at_ms);
+            self.retired_ms = Some(entry.at_ms);
             self.set_failures(&[]);
+            self.set_jobs(Jobs::default());
             return Some(entry);
         }
         let stderr = entry.unknown.remove(STDERR);
@@ -147,12 +167,18 @@ impl Totals {
         let has_ended_itself = matches!(result, RunResult::Succeeded | RunResult::Failed);
         let is_news = entry.held_ms.is_none() || has_ended_itself || entry.renewals.is_some() && !was_lost;
         if is_open || is_finished && is_news {
+            let mut jobs = if self.are_jobs_current() { mem::take(&mut self.jobs) } else { Jobs::default() };
             self.count_run(&mut entry, result);
             // The work of a run that lost its lease came before that of the runs that followed.
             let is_overtaken = was_lost && self.failures().iter().any(|failure| failure.id != entry.id);
-            if !(is_overtaken && result == RunResult::Succeeded) {
+            let is_latest = !(is_overtaken && result == RunResult::Succeeded);
+            if is_latest {
                 self.track_health(&entry, result);
             }
+            if entry.limit != Some(Limit::SHARED) && !self.expected.retired {
+                jobs.add(&entry, is_latest);
+            }
+            self.set_jobs(jobs);
         } else {
             entry.result = None;
         }
@@ -160,12 +186,19 @@ impl Totals {
     }
 
     fn count_run(&mut self, entry: &mut LogEntry, result: RunResult) {
-        if entry.limit != Some(Limit::SHARED) || !self.has_writer || self.expected.retired {
+        let is_heard = if self.expected.retired {
+            !entry.is_skip()
+        } else {
+            entry.limit != Some(Limit::SHARED) || !self.has_writer
+        };
+        if is_heard {
             self.expected = self.expected.after(entry);
         }
         if !entry.is_skip() {
             entry.set_earlier(self.earlier());
             self.last_run_ms = Some(entry.at_ms);
+            self.recent.push(result);
+            self.recent.drain(..self.recent.len().saturating_sub(RECENT_RUNS));
         }
         let is_done = entry.verdict() == Some(RunVerdict::AlreadyDone);
         let count = if is_done { &mut self.already_done } else { self.runs.entry(result).or_default() };
@@ -182,6 +215,28 @@ impl Totals {
         let mut failures = self.failures();
         failures.retain(|failure| failure.id != loss.id);
         self.set_failures(&failures);
+        self.jobs.retain_failures(|failure| failure.id != loss.id);
+        if let Some(at) = self.recent.iter().rposition(|result| *result == RunResult::Lost) {
+            self.recent.remove(at);
+        }
+    }
+
+    fn are_jobs_current(&self) -> bool {
+        self.jobs_success_ms == self.last_success_ms && !self.expected.retired
+    }
+
+    /// The jobs by their names, unless an earlier release has counted a success or a retirement since.
+    pub(crate) fn current_jobs(&self) -> Option<&Jobs> {
+        self.are_jobs_current().then_some(&self.jobs)
+    }
+
+    pub(crate) fn jobs(&self) -> impl Iterator<Item = (&str, &Job)> {
+        self.current_jobs().into_iter().flat_map(Jobs::iter)
+    }
+
+    pub(crate) fn set_jobs(&mut self, jobs: Jobs) {
+        self.jobs = jobs;
+        self.jobs_success_ms = self.last_success_ms;
     }
 
     /// What comes before the next run.
@@ -203,6 +258,9 @@ impl Totals {
             let is_mended =
                 |text: &mut String| serde_json::from_str(text).is_ok_and(|it: LogEntry| it.cannot_succeed());
             self.failure_like(entry).take_if(is_mended);
+            if record::is_hold(&entry.record) {
+                self.last_hold_ms = Some([entry.at_ms.saturating_sub(entry.held_ms.unwrap_or(0)), entry.at_ms]);
+            }
         }
         if result != RunResult::Succeeded {
             return;
@@ -249,12 +307,7 @@ impl Totals {
     /// The totals of these runs and of the `other` ones.
     pub(super) fn joined(mut self, other: Self) -> Self {
         let mut failures = [self.failures(), other.failures()].concat();
-        let has_writer = self.has_writer || other.has_writer;
-        let success_ms = |side: &Self| side.last_success_ms.filter(|_| side.has_writer == has_writer);
-        self.last_success_ms = success_ms(&self).max(success_ms(&other));
-        self.has_writer = has_writer;
-        self.reader_success_ms = self.reader_success_ms.max(other.reader_success_ms);
-        self.last_run_ms = self.last_run_ms.max(other.last_run_ms);
+        self.merge_times(&other);
         failures
             .retain(|failure| failure.limit != Some(Limit::SHARED) || Some(failure.at_ms) >= self.reader_success_ms);
         failures.sort_by_key(|failure| failure.at_ms);

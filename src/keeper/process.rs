@@ -2,6 +2,7 @@
 
 mod kill;
 mod spawn;
+mod voice;
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, OwnedFd};
@@ -14,6 +15,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::WaitPidFlag;
 use nix::unistd::{Pid, getpid, getppid};
 
+use self::voice::Voice;
 use super::pause::PauseDriver;
 use super::{
     Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, Release, SharedState, Spec, receive, send,
@@ -74,6 +76,7 @@ enum FirstState {
 struct KeeperProcess {
     spec: Spec,
     script: Option<Script>,
+    voice: Voice,
     rlock: Pid,
     socket: OwnedFd,
     /// Stays open until we exit.
@@ -131,6 +134,7 @@ impl KeeperProcess {
         Some(Self {
             pause: spec.pause.as_ref().map(|pause| PauseDriver::new(pause, shared)),
             spec,
+            voice: Voice::new(script.clone()),
             rlock: getppid(),
             socket,
             liveness_pipe,
@@ -183,7 +187,8 @@ impl KeeperProcess {
     }
 
     /// rlock is dead and the tree is empty. Work that may go on elsewhere keeps the rest of the lease.
-    fn exit_after(&self, release: Release<'_>) -> ! {
+    fn exit_after(&mut self, release: Release<'_>) -> ! {
+        self.voice.close();
         if !self.may_work_elsewhere && !self.shared.lease_left().is_zero() {
             sys::restore_priority();
             release(self.spawned_at);
@@ -194,7 +199,10 @@ impl KeeperProcess {
     fn read_instructions(&mut self) {
         while !self.is_orphaned {
             match receive(&self.socket) {
-                Incoming::Message(Instruction::Spawn(environment)) => self.to_spawn = Some(environment),
+                Incoming::Message(Instruction::Spawn(environment, subject)) => {
+                    self.to_spawn = Some(environment);
+                    self.voice.set_subject(subject);
+                }
                 Incoming::Message(Instruction::Reload) => {}
                 Incoming::Message(Instruction::Done) => {
                     // What a finished command leaves behind needs no lease.
@@ -253,6 +261,7 @@ impl KeeperProcess {
         // The usual end, for which rlock then needs no scan of /proc.
         if matches!(status, ChildStatus::Code(_)) && !sys::has_live_children() {
             self.shared.set_empty();
+            self.voice.close();
         }
         self.survey_at = None;
         self.first = Some(FirstProcess { pid, state: FirstState::Ended });
@@ -358,13 +367,20 @@ impl KeeperProcess {
         Some(signal_at.unwrap_or(deadlines.kill_at) + timing::KEEPER_LATER)
     }
 
-    /// The timer repeats after its deadline, so a SIGSTOP that arrives before we have acted only delays us.
+    /// The timer repeats while there is work to do, so a SIGSTOP only delays us. Past its deadline it is set anew at
+    /// every call, because a stop may have used up its spares.
     fn arm_timer(&mut self) {
-        let next = if self.kill == KillState::NotDue { self.next_wake_up() } else { None };
-        if next == self.armed_for || matches!(self.kill, KillState::InProgress(_)) {
+        let next = match self.kill {
+            KillState::NotDue => self.next_wake_up(),
+            KillState::InProgress(_) => Some(BootInstant::now()),
+            KillState::Done => None,
+        };
+        let is_overdue = next.is_some_and(|at| at.left().is_zero());
+        if next == self.armed_for && !is_overdue {
             return;
         }
         self.armed_for = next;
+        let next = if is_overdue { Some(BootInstant::now() + REPEAT_INTERVAL) } else { next };
         // Cannot fail: the timer exists and the times are valid.
         let _ = self.timer.set(next.map(BootInstant::since_boot), REPEAT_INTERVAL);
     }

@@ -17,9 +17,10 @@ const IS_EMPTY: usize = 4;
 const IS_SUSPENDED: usize = 5;
 const IS_CUT_SHORT: usize = 6;
 const KILLED_AT: usize = 7;
+const IS_LEFT: usize = 8;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SharedState(&'static [AtomicU64; 8]);
+pub(super) struct SharedState(&'static [AtomicU64; 9]);
 
 impl SharedState {
     pub(super) fn new() -> io::Result<Self> {
@@ -44,6 +45,11 @@ impl SharedState {
     /// Records by when the keeper has sent KILL to the whole tree.
     pub(super) fn set_killed_at(self, at: BootInstant) {
         self.0[KILLED_AT].store(whole_ms(at), Ordering::SeqCst);
+    }
+
+    /// If the first KILL has found nobody, then none was sent.
+    pub(super) fn end_first_kill(self) {
+        let _ = self.0[KILLED_AT].compare_exchange(whole_ms(BootInstant::NEVER), 0, Ordering::SeqCst, Ordering::SeqCst);
     }
 
     pub(super) fn killed_at(self) -> Option<BootInstant> {
@@ -88,6 +94,15 @@ impl SharedState {
 
     pub(super) fn is_cut_short(self) -> bool {
         self.0[IS_CUT_SHORT].load(Ordering::SeqCst) != 0
+    }
+
+    /// Records that rlock closes its socket on purpose, and has said why.
+    pub(super) fn set_left(self) {
+        self.0[IS_LEFT].store(1, Ordering::SeqCst);
+    }
+
+    pub(super) fn is_left(self) -> bool {
+        self.0[IS_LEFT].load(Ordering::SeqCst) != 0
     }
 
     pub(super) fn clear_reload_pending(self) {

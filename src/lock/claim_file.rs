@@ -288,7 +288,12 @@ impl ClaimFile {
 
     /// Whether the process `pid` has the claim's file open. Goes by name, so that it also works across `sudo`.
     pub fn is_used_by(id: ClaimId, pid: Pid) -> bool {
-        proc::has_open(pid, &file_name(id))
+        Self::all_used_by(pid).any(|used| used == id)
+    }
+
+    /// The claims whose files the process `pid` has open.
+    pub(crate) fn all_used_by(pid: Pid) -> impl Iterator<Item = ClaimId> {
+        proc::open_names(pid).filter_map(|name| claim_named(&name))
     }
 
     /// Sets the lock on the whole file without blocking; false if another lock is in the way.
@@ -309,7 +314,11 @@ fn file_name(id: ClaimId) -> String {
 
 /// The claim that a file is named after.
 fn claim_of(entry: &DirEntry) -> Option<ClaimId> {
-    ClaimId::parse(entry.file_name().to_str()?.strip_prefix(PREFIX)?.rsplit('-').next()?)
+    claim_named(entry.file_name().to_str()?)
+}
+
+fn claim_named(name: &str) -> Option<ClaimId> {
+    ClaimId::parse(name.strip_prefix(PREFIX)?.rsplit('-').next()?)
 }
 
 /// Removes this user's old claim files: those of runs that could not release, and those of `acquire`, which outlive

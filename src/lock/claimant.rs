@@ -5,24 +5,33 @@
 //! simulator.
 
 mod acquire;
+mod acquire_schedule;
 mod admission;
 mod adopt;
+mod holders;
+mod lease_checks;
 mod leave;
 mod log_entry;
 mod outcome;
+mod patience;
 mod release;
 mod renew;
+mod requests;
 
 use std::mem;
 use std::time::Duration;
 
+use self::acquire_schedule::AcquireSchedule;
 pub(crate) use self::admission::Clearance;
 pub use self::adopt::Adoption;
+use self::holders::{AfterInspect, Holders};
+use self::lease_checks::LeaseChecks;
 use self::leave::Leaving;
+pub(super) use self::patience::Errand;
+use self::requests::Requests;
 use super::lease::Loss;
 use super::message::{AcquireFailure, ClaimCommand, ClaimEvent};
 use super::renewal_schedule::RenewalSchedule;
-use super::store_clock::StoreClock;
 use crate::claim::{AcquireRequest, ClaimId, Detail, Op, OpResult, with_slot};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
@@ -79,15 +88,6 @@ pub enum ClaimAction {
     Over,
 }
 
-/// The step after inspecting the holders.
-#[derive(Clone, Copy, Debug)]
-enum AfterInspect {
-    /// Keep waiting at this position, and repeat the request at `until`.
-    Wait { position: usize, until: BootInstant },
-    /// Give up.
-    Leave,
-}
-
 #[derive(Debug)]
 enum Phase {
     /// Earlier members of the lock set must be granted first.
@@ -107,105 +107,58 @@ enum Phase {
         deadline: BootInstant,
         keep_until: Option<BootInstant>,
         may_be_done: bool,
+        /// The end of the lease, if that was sound when the release began.
+        lease_ends: Option<BootInstant>,
     },
     Over,
 }
 
 /// The state of one claim.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Claimant {
     config: ClaimConfig,
     adoption: Option<Adoption>,
-    /// The enclosing claim, if the store did not know it.
-    missed_claim: Option<ClaimId>,
     phase: Phase,
     /// See [`Self::held_back`].
     is_held_back: bool,
-    /// The most waiters to queue behind, until the claim has queued.
-    max_queue: Option<usize>,
+    /// See [`Self::provisional`].
+    full_ttl: Option<Duration>,
     /// For the log: the exit code if the key is busy, and the grant's token.
     busy_code: u8,
     token: Option<u64>,
     /// What the store has added to the result of the last acquire request.
     detail: Option<Detail>,
-    /// See [`ClaimCommand::ListHolders`].
-    lists_holders: bool,
     /// Nothing is due before this instant.
     not_before: BootInstant,
-    /// When listening ends and the next acquire request is due.
-    listen_until: Option<BootInstant>,
-    began: BootInstant,
-    /// When the store last responded to an acquire request; the beginning if it never did.
-    responded_at: BootInstant,
-    has_requested: bool,
-    /// The store may know this claim: it is queued there, or a request went unanswered.
-    may_be_queued: bool,
-    /// A request has failed, and may yet reach the store.
-    has_failed: bool,
-    backoff: Duration,
-    /// The timeout of a try until a round trip has been measured. It doubles, so that a slow store gets through.
-    first_try_limit: Duration,
-    /// The store has reported that the key is held.
-    was_busy: bool,
-    /// The last acquire request was put off for a grace, during which `--wait` does not run out.
-    is_in_grace: bool,
-    /// When the acquire requests began to fail because servers of a quorum sit out.
-    sit_out_since: Option<BootInstant>,
     /// What the store reported of a recovery, along with the response that is passed next.
     recovery: Option<Recovery>,
-    /// How many grants arrived too late to be used.
-    late_grants: u32,
-    last_error: StoreError,
-    /// The current holders.
-    held: KeyStatus,
-    /// When a foreign holder was last inspected.
-    inspected_at: Option<BootInstant>,
+    tries: AcquireSchedule,
+    requests: Requests,
+    holders: Holders,
     schedule: RenewalSchedule,
-    /// The timeout of the current try.
-    try_timeout: Duration,
-    /// The first round trips, for the warning about a short ttl.
-    round_trips: Vec<Option<Duration>>,
-    clock: StoreClock,
+    checks: LeaseChecks,
     events: Vec<ClaimEvent>,
 }
 
 impl Claimant {
     /// A claim that is first requested at `began`.
     pub fn new(config: ClaimConfig, began: BootInstant) -> Self {
-        let last_error = StoreError::Indeterminate(format!("{} did not answer", config.store));
         Self {
+            tries: AcquireSchedule::new(&config, began),
             schedule: RenewalSchedule::new(Duration::from_millis(config.ask.ttl_ms), began),
             adoption: None,
-            missed_claim: None,
-            max_queue: None,
             busy_code: ExitKind::Busy.number(),
             token: None,
             detail: None,
-            lists_holders: false,
             config,
             phase: Phase::Acquiring,
             is_held_back: false,
+            full_ttl: None,
             not_before: began,
-            listen_until: None,
-            began,
-            responded_at: began,
-            has_requested: false,
-            may_be_queued: false,
-            has_failed: false,
-            backoff: timing::FIRST_PAUSE,
-            first_try_limit: timing::waiter_try_limit(None, false),
-            was_busy: false,
-            is_in_grace: false,
-            sit_out_since: None,
             recovery: None,
-            late_grants: 0,
-            last_error,
-            held: KeyStatus::default(),
-            inspected_at: None,
-            try_timeout: Duration::ZERO,
-            round_trips: Vec::new(),
-            clock: StoreClock::default(),
+            requests: Requests::default(),
+            holders: Holders::default(),
+            checks: LeaseChecks::default(),
             events: Vec::new(),
         }
     }
@@ -238,7 +191,7 @@ impl Claimant {
             Phase::Acquiring if self.is_held_back => ClaimAction::Await,
             Phase::Acquiring => self.next_acquire(now, connection),
             Phase::InspectingHolders { .. } => ClaimAction::Send(Request::Look, self.try_deadline(now, connection)),
-            Phase::Leaving(Leaving { deadline, .. }) => ClaimAction::Send(Request::Op(self.release_op(None)), deadline),
+            Phase::Leaving(ref leaving) => ClaimAction::Send(Request::Op(self.release_op(None)), leaving.deadline()),
             Phase::Holding { token } => self.next_renewal(token, now, connection),
             Phase::InspectingLoss(_) => {
                 ClaimAction::Send(Request::Look, now + self.try_limit(connection).min(timing::FIRST_PAUSE * 4))
@@ -286,12 +239,14 @@ impl Claimant {
         rest: impl Fn(usize, Option<Duration>) -> Duration,
         response: StoreResult<Response>,
     ) {
-        self.has_failed |= response.is_err();
+        self.requests.note_response(&response);
         let recovery = self.recovery.take();
         match &mut self.phase {
             Phase::Acquiring => {
-                self.has_requested = true;
-                self.note_recovery(recovery, now);
+                self.requests.note_requested();
+                self.requests.note_recovery(recovery);
+                self.tries.note_recovery(recovery, now);
+                self.tries.note_try(now.since(sent));
                 match response {
                     Ok(Response::Said(OpResult::Ask(result))) => {
                         self.on_acquire_result(sent, now, connection, rest, result);
@@ -319,11 +274,12 @@ impl Claimant {
     /// Takes the result of listening, which was to last `until`: whether this claim was woken.
     pub fn listened(&mut self, now: BootInstant, until: BootInstant, woken: StoreResult<bool>) {
         let is_acquiring = matches!(self.phase, Phase::Acquiring);
-        let listened_to = self.listen_until.take().unwrap_or(until);
+        let listened_to = self.tries.listen_until().unwrap_or(until);
+        self.tries.stop_listening();
         match woken {
             Ok(true) if !is_acquiring => self.schedule.renew_now(now),
             // The wake-up or the timeout was another claim's: keep listening.
-            Ok(false) if is_acquiring && now < listened_to => self.listen_until = Some(listened_to),
+            Ok(false) if is_acquiring && now < listened_to => self.tries.listen(listened_to),
             Ok(_) | Err(StoreError::Cancelled) => {}
             Err(error) if is_acquiring && !error.is_transient() => self.leave(AcquireFailure::Failed(error), now),
             Err(_) if is_acquiring => self.not_before = listened_to.min(now + timing::LONGEST_REFRESH),
@@ -339,7 +295,7 @@ impl Claimant {
 
     /// The current request or wait was interrupted, by this command or by none for this claim.
     pub fn interrupted(&mut self, command: Option<ClaimCommand>, now: BootInstant) {
-        let is_delayed = matches!(self.phase, Phase::Acquiring) && !self.has_requested;
+        let is_delayed = matches!(self.phase, Phase::Acquiring) && !self.requests.has_requested();
         let Some(command) = command else {
             if !is_delayed {
                 self.not_before = now;
@@ -350,19 +306,18 @@ impl Claimant {
         match (&mut self.phase, command) {
             (_, ClaimCommand::Renew) => self.schedule.renew_now(now),
             (_, ClaimCommand::ListHolders) => {
-                self.lists_holders = true;
-                self.listen_until = None;
+                self.holders.list_all();
+                self.tries.stop_listening();
             }
             (Phase::Pending, ClaimCommand::Ask) => {
                 self.phase = Phase::Acquiring;
-                self.responded_at = now;
+                self.tries.reset_store_timeout(now);
             }
             (Phase::Acquiring | Phase::InspectingHolders { .. }, ClaimCommand::Leave) => {
                 self.fail(AcquireFailure::GivenUp);
             }
             (Phase::Acquiring | Phase::InspectingHolders { .. }, ClaimCommand::Release { by, .. }) => {
-                // The interrupted request may have reached the store.
-                self.may_be_queued = self.has_requested;
+                self.requests.note_interruption();
                 self.leave_by(AcquireFailure::GivenUp, now, by);
             }
             (Phase::Pending, _)
@@ -373,12 +328,10 @@ impl Claimant {
                 Phase::Holding { .. } | Phase::InspectingLoss(_) | Phase::Lost,
                 ClaimCommand::Release { by: deadline, keep_until },
             ) => self.begin_release(deadline, keep_until, now),
-            (
-                Phase::Releasing { deadline, .. } | Phase::Leaving(Leaving { retry_until: deadline, .. }),
-                ClaimCommand::Release { by: sooner, .. },
-            ) => {
+            (Phase::Releasing { deadline, .. }, ClaimCommand::Release { by: sooner, .. }) => {
                 *deadline = sooner.min(*deadline);
             }
+            (Phase::Leaving(leaving), ClaimCommand::Release { by: sooner, .. }) => leaving.end_retries_by(sooner),
             (Phase::Leaving(_) | Phase::Releasing { .. } | Phase::Over, _) | (_, ClaimCommand::Ask) => {}
         }
     }

@@ -11,12 +11,13 @@ use super::lock_set::{LockSet, LockSetAction};
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
 use super::query::{Answer, Query};
+use super::slowness::Slowness;
 use super::worker::{MemberCommand, Outbox, StoreWorker, WorkerClaim, WorkerCommand, WorkerMessage};
 use crate::claim::Detail;
 use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::net::cancel::Cancel;
-use crate::store::{Backend, StoreResult};
+use crate::store::{Backend, StoreError, StoreResult};
 use crate::timing;
 
 /// What one worker is started with.
@@ -36,6 +37,8 @@ pub(crate) struct LockHandle {
     notifier: Cancel,
     /// What the messages that were read have said besides their events.
     answer: Option<StoreResult<Answer>>,
+    overdue: Option<StoreError>,
+    slowness: Slowness,
     unproven_reclaims: u64,
     removal: Option<Box<LogEntry>>,
     details: BTreeMap<MemberId, Detail>,
@@ -84,6 +87,8 @@ impl LockHandle {
             inbox,
             notifier,
             answer: None,
+            overdue: None,
+            slowness: Slowness::default(),
             unproven_reclaims: 0,
             removal: None,
             details: BTreeMap::new(),
@@ -113,10 +118,20 @@ impl LockHandle {
         self.details.get(&member).cloned()
     }
 
-    /// Has every member renewed now, for the longer `ttl`.
-    pub(crate) fn extend(&self, ttl: Duration) {
-        self.send_to_each(|| MemberCommand::Extend(ttl));
+    /// Has these members renewed now, for the longer `ttl`.
+    pub(crate) fn extend(&mut self, members: impl Iterator<Item = MemberId>, ttl: Duration) {
+        for member in members {
+            self.lock_set.expect_extension(member.index(), ttl);
+            for worker in self.workers.iter().filter(|worker| worker.members.contains(&member)) {
+                worker.send(WorkerCommand::Member(member, MemberCommand::Extend(ttl)));
+            }
+        }
         self.wake_all();
+    }
+
+    /// Whether the store has confirmed all of [`Self::extend`].
+    pub(crate) fn is_extended(&self) -> bool {
+        self.lock_set.is_extended()
     }
 
     /// Ends the wait of members that are held back. [`Clearance::OnlyLog`] takes effect with their final command.
@@ -139,9 +154,9 @@ impl LockHandle {
         }
     }
 
-    /// The shortest lease that the store has last given any member.
-    pub(crate) fn shortest_lease(&self) -> Duration {
-        self.lock_set.shortest_lease()
+    /// The shortest ttl in force, if every member holds.
+    pub(crate) fn ttl(&self) -> Option<Duration> {
+        self.lock_set.ttl()
     }
 
     /// Notes that the command starts. From then on, an expired lease is worth reclaiming even without proof.
@@ -183,6 +198,11 @@ impl LockHandle {
         self.answer.take()
     }
 
+    /// Why the query has no answer yet, if [`Self::next`] has read that. The query is still under way.
+    pub(crate) fn take_overdue(&mut self) -> Option<StoreError> {
+        self.overdue.take()
+    }
+
     /// Tells every member to leave the queue or release, and waits for that until `deadline`.
     pub(crate) fn give_up(&mut self, deadline: BootInstant) {
         self.send_to_all(ClaimCommand::Release { by: deadline, keep_until: None });
@@ -204,6 +224,7 @@ impl LockHandle {
                 Ok(received) => received,
                 Err(_) => self.inbox.recv_timeout(deadline?.left()).ok()?,
             };
+            self.track_slowness(&received);
             match received {
                 WorkerMessage::Event { member, event, detail } => {
                     self.details.extend(detail.map(|detail| (member, detail)));
@@ -213,6 +234,7 @@ impl LockHandle {
                 WorkerMessage::Removed(entry) => self.removal = self.removal.take().or(Some(entry)),
                 WorkerMessage::UnprovenReclaim => self.unproven_reclaims += 1,
                 WorkerMessage::Answered(answer) => self.answer = Some(answer),
+                WorkerMessage::Overdue(error) => self.overdue = Some(error),
                 WorkerMessage::Panicked => {
                     self.is_over = true;
                     return Some(Err(ThreadGone));
@@ -220,6 +242,24 @@ impl LockHandle {
             }
         }
         None
+    }
+
+    fn track_slowness(&mut self, message: &WorkerMessage) {
+        match message {
+            WorkerMessage::Overdue(_) | WorkerMessage::Event { event: ClaimEvent::NotRenewed(_), .. } => {
+                self.slowness.note_overdue();
+            }
+            WorkerMessage::Event { event: ClaimEvent::Renewed { sent, .. }, .. } => {
+                self.slowness.note_renewal(*sent, BootInstant::now());
+            }
+            WorkerMessage::Answered(Ok(_)) => self.slowness.note_answer(),
+            _ => {}
+        }
+    }
+
+    /// Whether the store answers, but late.
+    pub(crate) fn is_store_slow(&self) -> bool {
+        self.slowness.is_slow()
     }
 
     /// Interrupts a worker only once all its commands are sent, so that it sees them together.

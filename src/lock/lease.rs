@@ -144,6 +144,11 @@ impl Lease {
         }
     }
 
+    /// Call it before the renewal that has changed the ttl.
+    pub(crate) fn set_config(&mut self, config: LeaseConfig) {
+        self.config = config;
+    }
+
     /// Whether the keeper may have paused the tree, so that nothing must continue it.
     pub fn is_paused(&self, now: BootInstant) -> bool {
         match self.state {

@@ -1,6 +1,7 @@
 //! Claims that are held together or not at all: acquired in order, all lost if one is lost, released in reverse. The
 //! rest of a run sees one claim, whose lease is the shortest of all.
 
+use std::collections::HashMap;
 use std::mem;
 use std::time::Duration;
 
@@ -73,6 +74,8 @@ pub struct LockSet {
     release: (usize, Release),
     /// Warnings that wait for the grant.
     deferred: Vec<LockSetAction>,
+    /// The members whose provisional lease is yet to get this ttl.
+    extensions: HashMap<usize, Duration>,
 }
 
 impl LockSet {
@@ -93,6 +96,7 @@ impl LockSet {
             is_ending: false,
             release: (0, Release::Done),
             deferred: Vec::new(),
+            extensions: HashMap::new(),
         }
     }
 
@@ -128,9 +132,18 @@ impl LockSet {
         self.grants().map(|grant| grant.token).collect()
     }
 
-    /// The shortest lease that the store has last given any member, whatever the ttl at its grant.
-    pub(super) fn shortest_lease(&self) -> Duration {
-        self.grants().map(|grant| grant.left).min().unwrap_or_default()
+    /// The shortest ttl in force, if every member holds.
+    pub(super) fn ttl(&self) -> Option<Duration> {
+        self.lease().map(|lease| lease.ttl)
+    }
+
+    /// The member at `index` has been told to renew for the longer `ttl`.
+    pub(super) fn expect_extension(&mut self, index: usize, ttl: Duration) {
+        self.extensions.insert(index, ttl);
+    }
+
+    pub(super) fn is_extended(&self) -> bool {
+        self.extensions.is_empty()
     }
 
     /// Takes a member's event.
@@ -145,7 +158,9 @@ impl LockSet {
                 vec![LockSetAction::Order(next, ClaimCommand::Ask)]
             }
             (ClaimEvent::Renewed { sent, left, restored }, MemberState::Held(grant)) => {
-                self.members[index] = MemberState::Held(Grant { sent, left, ..grant });
+                let is_extended = self.extensions.get(&index).is_some_and(|ttl| timing::is_full_lease(left, *ttl));
+                let ttl = if is_extended { self.extensions.remove(&index) } else { None }.unwrap_or(grant.ttl);
+                self.members[index] = MemberState::Held(Grant { sent, left, ttl, ..grant });
                 match self.lease() {
                     Some(Grant { sent, left, .. }) if self.is_granted => {
                         vec![LockSetAction::Tell(index, ClaimEvent::Renewed { sent, left, restored })]

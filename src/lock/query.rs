@@ -16,8 +16,10 @@ pub(crate) enum Query {
 }
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a run has one at a time")]
 pub(crate) enum Answer {
     Record(Option<JobRecord>),
+    Records(Vec<JobRecord>),
     Presence(Presence),
     /// The record of a higher build, if there is one.
     Successor(Option<String>),
@@ -34,6 +36,11 @@ impl Answer {
         Ok(match request {
             Request::Read(id) => Self::Record(store.read_once(key, id, deadline)?),
             Request::Offer(record) => Self::Record(Some(store.offer_once(key, record, deadline)?)),
+            Request::List => Self::Records(match store.list_once(key, deadline) {
+                // Earlier releases have run the job without this right.
+                Err(StoreError::Refused(_) | StoreError::Config(_)) => Vec::new(),
+                records => records?,
+            }),
             Request::Probe(record) => {
                 let claim = record.adopted().unwrap_or(record.claim);
                 Self::Presence(match store.inspect(key, deadline) {

@@ -13,12 +13,36 @@ pub(super) struct RenewalSchedule {
     sent: BootInstant,
     due: BootInstant,
     backoff: Duration,
+    /// The timeout of the current try.
+    try_timeout: Duration,
 }
 
 impl RenewalSchedule {
     /// The schedule of a lease of `ttl` whose grant was requested at `sent`.
     pub(super) fn new(ttl: Duration, sent: BootInstant) -> Self {
-        Self { ttl, sent, due: sent + timing::renew_every(ttl), backoff: timing::FIRST_PAUSE }
+        Self {
+            ttl,
+            sent,
+            due: sent + timing::renew_every(ttl),
+            backoff: timing::FIRST_PAUSE,
+            try_timeout: Duration::ZERO,
+        }
+    }
+
+    /// Begins again, as [`Self::new`] does.
+    pub(super) fn restart(&mut self, ttl: Duration, sent: BootInstant) {
+        *self = Self { try_timeout: self.try_timeout, ..Self::new(ttl, sent) };
+    }
+
+    /// A try to renew or release begins at `now`. Returns when it times out.
+    pub(super) fn begin_try(&mut self, now: BootInstant, timeout: Duration) -> BootInstant {
+        self.try_timeout = timeout;
+        now + timeout
+    }
+
+    /// The length of the lease that the last answered try has got.
+    pub(super) fn ttl(&self) -> Duration {
+        self.ttl
     }
 
     /// When the next try begins.
@@ -47,12 +71,22 @@ impl RenewalSchedule {
 
     /// A try that was sent at `sent` was answered.
     pub(super) fn succeeded(&mut self, sent: BootInstant) {
-        *self = Self::new(self.ttl, sent);
+        self.restart(self.ttl, sent);
+    }
+
+    /// [`Self::failed`], with a backoff of at most the try's timeout.
+    pub(super) fn try_failed(&mut self, began: BootInstant, now: BootInstant) {
+        self.failed(began, now, self.try_timeout);
+    }
+
+    /// The same for a renewal that got an error, whose backoff has a bound of its own.
+    pub(super) fn renewal_failed(&mut self, began: BootInstant, now: BootInstant) {
+        self.failed(began, now, self.try_timeout.min(timing::LONGEST_RENEWAL_BACKOFF));
     }
 
     /// The try started at `began` failed. After a timeout the next follows at once; after a quick failure there is a
     /// backoff that doubles up to `limit`.
-    pub(super) fn failed(&mut self, began: BootInstant, now: BootInstant, limit: Duration) {
+    fn failed(&mut self, began: BootInstant, now: BootInstant, limit: Duration) {
         self.due = now.max(began + self.backoff);
         self.backoff = timing::backoff(self.backoff, limit);
     }

@@ -1,12 +1,13 @@
 //! Sends, listens and sleeps for the claimants of one store, on a thread of its own.
 
 mod batch;
+mod patience;
 
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::time::Duration;
 use std::{mem, thread};
 
-use super::claimant::{ClaimAction, Claimant, Clearance, Request, Response};
+use super::claimant::{ClaimAction, Claimant, Clearance, Errand, Request, Response};
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
 use super::query::{Answer, Query};
@@ -15,9 +16,10 @@ use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::patience::without;
 use crate::net::poll::{self, Woken};
 use crate::store::{Backend, KeyStatus, OpRequest, Outcome, StoreError, StoreResult};
-use crate::suggestion;
+use crate::{suggestion, timing};
 
 /// How many of the latest log entries are searched for who revoked a claim.
 const RECENT_ENTRIES: usize = 64;
@@ -97,10 +99,13 @@ pub(super) enum WorkerMessage {
     UnprovenReclaim,
     /// The response to [`MemberCommand::Query`].
     Answered(StoreResult<Answer>),
+    /// Why there is none yet.
+    Overdue(StoreError),
     Panicked,
 }
 
 /// The channel to the main thread.
+#[derive(Clone)]
 pub(super) struct Outbox {
     pub(super) messages: Sender<WorkerMessage>,
     pub(super) notifier: Cancel,
@@ -205,19 +210,39 @@ impl StoreWorker {
 
     /// Carries out `action` and posts the events.
     fn perform(&mut self, action: WorkerAction) {
+        let patience = match &action {
+            WorkerAction::Query(at, _) => self.patience(Errand::Query, &[*at]),
+            WorkerAction::Send(at, ..) => self.patience(Errand::Request, &[*at]),
+            WorkerAction::SendTogether(ops, _) => {
+                self.patience(Errand::Request, &ops.iter().map(|(at, _)| *at).collect::<Vec<_>>())
+            }
+            WorkerAction::Listen(listeners, _) => self.patience(Errand::Listen, listeners),
+            WorkerAction::Rest(_) => None,
+        };
+        match patience {
+            Some(patience) => patience.during(|| self.carry_out(action)),
+            None => self.carry_out(action),
+        }
+        self.post_events();
+    }
+
+    fn carry_out(&mut self, action: WorkerAction) {
         match action {
             WorkerAction::Query(at, query) => self.send_query(at, *query),
             WorkerAction::Send(at, request, deadline) => self.send(at, &request, deadline),
             WorkerAction::SendTogether(ops, deadline) => self.send_together(&ops, deadline),
             WorkerAction::Listen(listeners, until) => self.listen(&listeners, until),
             WorkerAction::Rest(until) => {
+                // Without a time, the main thread's next command is about to come.
+                if until != BootInstant::at(Duration::MAX) && until.left() > timing::LISTEN_AFTER {
+                    self.store.go_idle();
+                }
                 let woken = poll::wait(&[], &self.cancel, until);
                 if woken == Woken::Cancelled {
                     self.interrupted();
                 }
             }
         }
-        self.post_events();
     }
 
     /// Sends one claim's request. A silent store is silent for all, so the others' due requests fail with it.
@@ -228,7 +253,9 @@ impl StoreWorker {
         let sent = BootInstant::now();
         let outcome = if let Request::Op(op) = request {
             let note = claimant.note(self.summary.as_deref(), sent);
-            store.apply(OpRequest::of_owner(key, op, note.as_ref()), deadline).map(Response::Said)
+            let is_provisional = claimant.is_provisional();
+            let request = OpRequest { is_provisional, ..OpRequest::of_owner(key, op, note.as_ref()) };
+            store.apply(request, deadline).map(Response::Said)
         } else {
             let status = store.inspect(key, deadline).map(|inspection| KeyStatus {
                 revocation: if claimant.is_lost() { revocation(store, key, claimant.id(), deadline) } else { None },
@@ -386,7 +413,7 @@ impl StoreWorker {
 
 /// The entry that says who revoked claim `id`, if the log can be read in the time that the last request has left.
 fn revocation(store: &mut dyn Backend, key: &Key, id: ClaimId, deadline: BootInstant) -> Option<Box<LogEntry>> {
-    let log = store.history(std::slice::from_ref(key), RECENT_ENTRIES, deadline).ok()?.pop()?;
+    let log = without(|| store.history(std::slice::from_ref(key), RECENT_ENTRIES, deadline)).ok()?.pop()?;
     log.revocation(id).cloned().map(Box::new)
 }
 

@@ -12,6 +12,7 @@ use nix::poll::PollFlags;
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::cancel::Cancel;
+use super::patience;
 use super::stream::{Abort, Stream, ready};
 use crate::clock::BootInstant;
 use crate::sys;
@@ -26,6 +27,15 @@ const BACKLOG_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) enum Endpoint {
     Tcp { host: String, port: u16 },
     Unix(PathBuf),
+}
+
+impl Endpoint {
+    /// The very address that `stream` is connected to.
+    pub(crate) fn of_peer(stream: &Stream) -> Option<Self> {
+        let peer = stream.peer_address()?;
+        let tcp = peer.as_socket().map(|address| Self::Tcp { host: address.ip().to_string(), port: address.port() });
+        tcp.or_else(|| Some(Self::Unix(peer.as_pathname()?.into())))
+    }
 }
 
 /// Opens connections to one endpoint.
@@ -54,12 +64,15 @@ impl Dialer {
 
     /// Connects before `deadline`, which also becomes the stream's deadline. The error may carry an [`Abort`].
     pub(crate) fn dial(&mut self, deadline: BootInstant) -> io::Result<Stream> {
+        let deadline = patience::for_dialling(deadline);
         let socket = match self.endpoint.clone() {
             Endpoint::Unix(path) => connect_unix(&path, &self.cancel, deadline)?,
             Endpoint::Tcp { host, port } => {
                 let found = match host.parse() {
                     Ok(ip) => vec![SocketAddr::new(ip, port)],
-                    Err(_) if self.known.is_empty() => self.resolve(host, port, deadline)?,
+                    Err(_) if self.known.is_empty() => {
+                        self.resolve(host, port, deadline).inspect_err(|_| patience::note_failed_lookup())?
+                    }
                     // With addresses to fall back on, a dead resolver costs no more than a silent address.
                     Err(_) => {
                         let soon = BootInstant::now() + HEAD_START.min(deadline.left() / 2);
@@ -74,6 +87,8 @@ impl Dialer {
 
     /// Tries the last good address first, in whatever order the resolver has listed them this time.
     fn connect(&mut self, mut found: Vec<SocketAddr>, deadline: BootInstant) -> io::Result<Socket> {
+        let overdue = patience::overdue_peer();
+        found.sort_by_key(|address| Some(*address) == overdue);
         // A new address ranks behind the one in use, but before those that have failed.
         found.sort_by_key(|address| match self.known.iter().position(|known| known == address) {
             Some(0) if self.is_first_in_use => 0,

@@ -16,6 +16,7 @@ use self::decoder::Decoder;
 pub use self::decoder::HttpResponse;
 use super::cancel::Cancel;
 use super::dial::{Dialer, Endpoint};
+use super::patience;
 use super::stream::{Abort, Stream, ready};
 use super::tls::{TlsChecks, TlsClient, TlsFiles};
 use crate::clock::{BootInstant, ServerClock, ms};
@@ -114,13 +115,24 @@ impl HttpClient {
         self.members.rotate_left(1);
     }
 
+    /// The host and port of the member in use.
+    pub(crate) fn member(&self) -> &str {
+        &self.members[0].authority
+    }
+
+    /// Moves on to the member that follows this one.
+    pub(crate) fn pass(&mut self, member: &str) {
+        let count = self.members.iter().position(|origin| origin.authority == member).map_or(0, |at| at + 1);
+        self.members.rotate_left(count);
+    }
+
     /// Sends a request and reads the whole response before `deadline`. The connection is kept for the next call.
     pub fn call(&mut self, request: &HttpRequest<'_>, deadline: BootInstant) -> Result<HttpResponse, HttpError> {
         let stream = self.idle.take().filter(|idle| !idle.is_stale()).map_or_else(|| self.connect(deadline), Ok)?;
         let sent = BootInstant::now();
         let mut exchange = self.send(stream, request, deadline).map_err(|err| self.failed(err, true))?;
-        let response =
-            exchange.response(deadline).and_then(|whole| whole.ok_or_else(|| exchange.error(Abort::Late.into())));
+        let response = exchange.read(|decoder| Ok(decoder.take_response()));
+        let response = response.and_then(|whole| whole.ok_or_else(|| exchange.error(Abort::Late.into())));
         let response = response.map_err(|error| self.failed(error.cause, true))?;
         let received = BootInstant::now();
         self.round_trip = Some(received.since(sent));
@@ -138,7 +150,8 @@ impl HttpClient {
             return self.send(stream, request, deadline).map_err(|err| self.failed(err, true));
         }
         // A member that takes no more connections may still serve the open one, so it is not given up.
-        let exchange = self.dial(deadline).and_then(|stream| self.send(stream, request, deadline));
+        let exchange =
+            patience::without(|| self.dial(deadline)).and_then(|stream| self.send(stream, request, deadline));
         exchange.map_err(|cause| HttpError { member: self.members[0].authority.clone(), is_sent: true, cause })
     }
 
@@ -211,22 +224,19 @@ pub struct Exchange {
 impl Exchange {
     /// The whole response; `None` if it is not complete at `deadline`.
     pub fn response(&mut self, deadline: BootInstant) -> Result<Option<HttpResponse>, HttpError> {
-        self.read(deadline, |decoder| Ok(decoder.take_response()))
+        self.stream.listen_until(deadline);
+        self.read(|decoder| Ok(decoder.take_response()))
     }
 
     /// The next line of the body, whatever the status; `None` if there is none at `deadline`. The body's end is an
     /// error.
     pub fn line(&mut self, deadline: BootInstant) -> Result<Option<Vec<u8>>, HttpError> {
-        self.read(deadline, Decoder::take_line)
+        self.stream.listen_until(deadline);
+        self.read(Decoder::take_line)
     }
 
-    fn read<T>(
-        &mut self,
-        deadline: BootInstant,
-        take: fn(&mut Decoder) -> io::Result<Option<T>>,
-    ) -> Result<Option<T>, HttpError> {
+    fn read<T>(&mut self, take: fn(&mut Decoder) -> io::Result<Option<T>>) -> Result<Option<T>, HttpError> {
         let mut buffer = [0; 8192];
-        self.stream.set_deadline(deadline);
         loop {
             if let Some(taken) = take(&mut self.decoder).map_err(|err| self.error(err))? {
                 return Ok(Some(taken));

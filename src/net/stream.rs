@@ -1,5 +1,6 @@
 //! A socket whose reads and writes end at an absolute deadline, or at once on a cancel, whatever the peer does. A
-//! timeout per read would not do: a peer that sends one byte at a time never trips it.
+//! timeout per read would not do: a peer that sends one byte at a time never trips it. Only the thread's
+//! [patience](super::patience) lets a reply come later.
 
 use std::cell::RefCell;
 use std::io::ErrorKind::{Interrupted, WouldBlock};
@@ -9,9 +10,10 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use nix::poll::PollFlags;
-use socket2::Socket;
+use socket2::{SockAddr, Socket};
 
 use super::cancel::Cancel;
+use super::patience::Awaited;
 pub(crate) use super::poll::Abort;
 use super::poll::{self, Woken};
 use super::tls::{TlsFailure, TlsSession};
@@ -32,6 +34,10 @@ pub(crate) struct Stream {
     tls: Option<Box<RefCell<TlsSession>>>,
     cancel: Cancel,
     deadline: BootInstant,
+    /// The peer owes nothing, so no patience applies.
+    is_listening: bool,
+    /// Something has come since the last write.
+    has_received: bool,
     /// Why a read or write gave up under the current deadline: for callers whose protocol library hides the error.
     pub(crate) aborted: Option<Abort>,
 }
@@ -39,7 +45,7 @@ pub(crate) struct Stream {
 impl Stream {
     /// Wraps a connected, non-blocking socket.
     pub(crate) fn new(socket: Socket, cancel: Cancel, deadline: BootInstant) -> Self {
-        Self { socket, tls: None, cancel, deadline, aborted: None }
+        Self { socket, tls: None, cancel, deadline, is_listening: false, has_received: false, aborted: None }
     }
 
     /// Encrypts everything from now on. [`Self::handshake`] comes next.
@@ -76,7 +82,19 @@ impl Stream {
     /// Sets the deadline for later reads and writes. Past it, a write still sends as much as fits without waiting.
     pub(crate) fn set_deadline(&mut self, deadline: BootInstant) {
         self.deadline = deadline;
+        self.is_listening = false;
         self.aborted = None;
+    }
+
+    /// Sets the deadline for reading what the peer may or may not send.
+    pub(crate) fn listen_until(&mut self, deadline: BootInstant) {
+        self.set_deadline(deadline);
+        self.is_listening = true;
+    }
+
+    /// The peer's address and port, or its socket.
+    pub(super) fn peer_address(&self) -> Option<SockAddr> {
+        self.socket.peer_addr().ok()
     }
 
     /// Whether the peer has closed the connection or sent data that is still unread. Never blocks.
@@ -96,14 +114,21 @@ impl Stream {
     }
 
     fn wait_for(&mut self, events: PollFlags) -> Result<(), Abort> {
-        match ready(&[(&self.socket, events)], &self.cancel, self.deadline) {
-            Ok(true) => Ok(()),
-            other => {
-                let abort = other.err().unwrap_or(Abort::Late);
-                self.aborted = Some(abort);
-                Err(abort)
-            }
+        let since = BootInstant::now();
+        let mut woken = poll::wait(&[(&self.socket, events)], &self.cancel, self.deadline);
+        if woken == Woken::Late && events == PollFlags::POLLIN && !self.is_listening {
+            let peer = self.peer_address().and_then(|address| address.as_socket());
+            woken =
+                Awaited { fd: &self.socket, cancel: &self.cancel, since, has_begun: self.has_received, peer }.outwait();
         }
+        self.has_received |= woken == Woken::Ready && events == PollFlags::POLLIN;
+        let abort = match woken {
+            Woken::Ready => return Ok(()),
+            Woken::Cancelled => Abort::Cancelled,
+            Woken::Late => Abort::Late,
+        };
+        self.aborted = Some(abort);
+        Err(abort)
     }
 }
 
@@ -133,6 +158,7 @@ impl Read for Stream {
 
 impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.has_received = false;
         if let Some(tls) = &mut self.tls {
             let count = tls.get_mut().encrypt(bytes)?;
             return self.flush().map(|()| count);

@@ -4,9 +4,15 @@
 //! record for them all. That *common* record belongs to the first of them that succeeds, and until then to the last that
 //! has started. The others' are kept *apart*, under an ID that names their keys.
 
+mod doubts;
+mod edits;
+
 use std::collections::BTreeMap;
 
+use super::doubt::is_mark;
+use super::edit::Precedent;
 use super::job::{JobNote, StoredId};
+use super::occasion::Occasion;
 use super::{FORMAT, JobRecord, Once, OnceRecord};
 use crate::claim::ClaimId;
 use crate::clock::ms;
@@ -21,6 +27,13 @@ pub(crate) struct Attempt {
     keys: Vec<KeyState>,
     /// What is known of other attempts, by their claims.
     others: BTreeMap<ClaimId, Presence>,
+    occasion: Option<Occasion>,
+    /// Whether a scheduler has started the run, so that it says only new doubts.
+    is_tick: bool,
+    /// The marks that other runs had left when this one looked.
+    marks_found: BTreeMap<String, JobRecord>,
+    has_listed: bool,
+    precedent: Option<Precedent>,
 }
 
 #[derive(Debug)]
@@ -54,8 +67,20 @@ pub(crate) enum Presence {
 pub(crate) enum Request {
     Read(String),
     Offer(JobRecord),
+    /// All records.
+    List,
     /// The [`Presence`] of this record's attempt.
     Probe(JobRecord),
+}
+
+impl Request {
+    pub(crate) fn is_about_mark(&self) -> bool {
+        match self {
+            Self::Read(id) => is_mark(id),
+            Self::Offer(record) => is_mark(&record.id),
+            Self::List | Self::Probe(_) => false,
+        }
+    }
 }
 
 /// The next step. A number is the index of a key.
@@ -81,12 +106,32 @@ impl Attempt {
     ) -> Self {
         let once = Once { id: StoredId { id: &once.id, name, keys: None }.to_string(), ..once.clone() };
         let keys = claims.map(|(claim, adopted)| KeyState { claim, adopted, answers: BTreeMap::new() }).collect();
-        Self { once, note, host, keys, others: BTreeMap::new() }
+        Self {
+            once,
+            note,
+            host,
+            keys,
+            others: BTreeMap::new(),
+            occasion: None,
+            is_tick: false,
+            marks_found: BTreeMap::new(),
+            has_listed: false,
+            precedent: None,
+        }
+    }
+
+    /// Has the attempt heed other schedules and the doubts of the `occasion`. If it `is_tick`, nobody watches it.
+    pub(crate) fn on(self, occasion: Occasion, is_tick: bool) -> Self {
+        Self { occasion: Some(occasion), is_tick, ..self }
     }
 
     /// Takes the store's answer to a read or an offer.
     pub(crate) fn on_record(&mut self, index: usize, id: String, record: Option<JobRecord>) {
-        self.keys[index].answers.insert(id, record);
+        let answers = &mut self.keys[index].answers;
+        if is_mark(&id) && !answers.contains_key(&id) {
+            self.marks_found.extend(record.clone().map(|found| (id.clone(), found)));
+        }
+        answers.insert(id, record);
     }
 
     pub(crate) fn on_presence(&mut self, claim: ClaimId, presence: Presence) {
@@ -102,8 +147,8 @@ impl Attempt {
         self.others.retain(|_, presence| *presence == Presence::Over);
     }
 
-    /// Finds out, without the lock and without a write, whether there is anything to do. A run that `supersedes` must
-    /// also know whether the ID is running.
+    /// Finds out, without the lock, whether there is anything to do. A run that `supersedes` must also know whether the
+    /// ID is running.
     pub(crate) fn before_lock(&self, supersedes: bool) -> Step {
         if let Some(read) = self.next_read() {
             return read;
@@ -118,13 +163,13 @@ impl Attempt {
                 Some(_) => return Step::Await(index, record.clone()),
             }
         }
-        refusal.unwrap_or(Step::Proceed)
+        refusal.map(|step| self.after_marks(step)).or_else(|| self.inherit_before_lock()).unwrap_or(Step::Proceed)
     }
 
     /// Decides, and counts the start on each key that lacks a success.
     pub(crate) fn under_lock(&self) -> Step {
         let decided = self.next_read().or_else(|| self.beside_adopters()).or_else(|| self.refusal());
-        decided.unwrap_or_else(|| {
+        let step = decided.or_else(|| self.inherit()).unwrap_or_else(|| {
             let is_settled = |key: &KeyState| {
                 self.record_on(key).is_some_and(|record| record.claim == key.claim || record.done && !self.once.again)
             };
@@ -132,7 +177,8 @@ impl Attempt {
                 Some(index) => Step::Ask(index, Request::Offer(self.start(&self.keys[index]))),
                 None => Step::Proceed,
             }
-        })
+        });
+        self.after_marks(step)
     }
 
     fn apart_id(&self, job: &JobNote) -> String {

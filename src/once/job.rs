@@ -17,8 +17,6 @@ const FORMAT: u8 = 1;
 /// Each begins with a tab, which no ID or name has.
 const BEFORE_NAME: &str = "\tname=";
 const BEFORE_KEYS: &str = "\tkeys=";
-/// By how much the clocks of a host and of the store may differ without remark.
-const TOLERATED_SKEW_MS: u64 = 5 * 60 * 1000;
 
 /// The parts of the ID under which a record is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,50 +69,66 @@ pub(crate) struct JobNote {
     /// When its period begins, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) begins_ms: Option<u64>,
+    /// When that ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ends_ms: Option<u64>,
+    /// When the run began in it, by the clock that chose the period.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) began_ms: Option<u64>,
+    /// Like `args` without the date and the time, if the command line has them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) timeless: Option<u16>,
 }
 
-/// Why a record may not stand for the run that it refuses.
-pub(crate) enum Doubt<'a> {
-    OtherProgram(&'a str),
-    OtherArguments(&'a str),
-    /// It was written this many milliseconds before its period.
-    Early(u64),
-    /// A run around this one has `--again`.
-    OuterAgain,
+/// Whether a record is that of the same job.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Likeness {
+    Same,
+    /// It has other arguments, or 0.2.0 has written it.
+    Unsure,
+    Other,
 }
 
 impl JobNote {
     /// `keys` are sorted.
     pub(crate) fn new(keys: &[Key], cmd: &str, args: &[&[u8]], begins_ms: Option<u64>) -> Self {
-        let [high, low, ..] = digest(args.iter().copied());
         Self {
             v: FORMAT,
             keys: format!("{:016x}", u64::from_be_bytes(digest(keys.iter().map(|key| key.as_str().as_bytes())))),
             key_count: keys.len(),
             cmd: cut(cmd, LONGEST_NAME).into(),
-            args: u16::from_be_bytes([high, low]),
+            args: checksum(args.iter().copied()),
             after: (0, 0, false),
             under: None,
             begins_ms,
+            ends_ms: None,
+            began_ms: None,
+            timeless: None,
         }
     }
 
     /// A name says which job it is, whatever the command.
-    pub(crate) fn doubt<'a>(&self, record: &'a JobRecord) -> Option<Doubt<'a>> {
-        let other = record.job.as_ref()?;
-        let is_unnamed = StoredId::parse(&record.id).name.is_none();
-        if is_unnamed && other.cmd != self.cmd {
-            Some(Doubt::OtherProgram(&other.cmd))
-        } else if is_unnamed && other.args != self.args {
-            Some(Doubt::OtherArguments(&other.cmd))
+    pub(super) fn likeness(&self, record: &JobRecord) -> Likeness {
+        let Some(other) = &record.job else { return Likeness::Unsure };
+        let is_named = StoredId::parse(&record.id).name.is_some();
+        let has_same_args = other.args == self.args || other.timeless.is_some() && other.timeless == self.timeless;
+        if other.keys != self.keys || !is_named && other.cmd != self.cmd {
+            Likeness::Other
+        } else if is_named || has_same_args {
+            Likeness::Same
         } else {
-            other.begins_ms?.checked_sub(record.at_ms).filter(|ms| *ms > TOLERATED_SKEW_MS).map(Doubt::Early)
+            Likeness::Unsure
         }
     }
 }
 
-/// No word has a NUL.
-fn digest<'a>(words: impl Iterator<Item = &'a [u8]>) -> [u8; 8] {
+pub(super) fn checksum<'a>(words: impl Iterator<Item = &'a [u8]>) -> u16 {
+    let [high, low, ..] = digest(words);
+    u16::from_be_bytes([high, low])
+}
+
+/// A NUL ends each word.
+pub(super) fn digest<'a>(words: impl Iterator<Item = &'a [u8]>) -> [u8; 8] {
     let mut context = Context::new(&SHA256);
     for word in words {
         context.update(word);

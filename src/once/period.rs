@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jiff::civil::Date;
+use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ToSpan as _};
 
@@ -28,7 +28,7 @@ pub(crate) enum Period {
 }
 
 /// One period.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Interval {
     pub(crate) id: String,
     pub(crate) start: Timestamp,
@@ -58,6 +58,12 @@ impl Period {
         }
     }
 
+    /// Whether one of its periods has this ID in some zone.
+    pub(super) fn has_id(&self, id: &str) -> bool {
+        let utc = TimeZone::UTC;
+        Interval::named(id, &utc).is_some_and(|named| self.at(named.start, &utc).is_some_and(|own| own.id == named.id))
+    }
+
     /// How long the record of `interval` must be kept: two periods, allowing for other zones.
     pub(crate) fn kept_for(&self, interval: &Interval) -> Duration {
         2 * match self {
@@ -70,7 +76,32 @@ impl Period {
 }
 
 impl Interval {
-    fn length(&self) -> SignedDuration {
+    /// The period that `id` names in `zone`. A local time that comes twice counts as the first.
+    pub(super) fn named(id: &str, zone: &TimeZone) -> Option<Self> {
+        let local = |id: String, start: DateTime, end: DateTime| {
+            Some(Self { id, start: zone.to_timestamp(start).ok()?, end: zone.to_timestamp(end).ok()? })
+        };
+        let days = |format: &str, text: String, length: jiff::Span| {
+            let first = Date::strptime(format, text).ok()?;
+            local(id.into(), first.into(), first.checked_add(length).ok()?.into())
+        };
+        match id.split_once('/') {
+            Some((start, length)) if start.ends_with('Z') => {
+                let start: Timestamp = start.parse().ok()?;
+                let end = start.checked_add(humantime::parse_duration(length).ok()?).ok()?;
+                Some(Self { id: id.into(), start, end })
+            }
+            Some((start, end)) => {
+                let start = start.get(..end.len())?;
+                local(format!("{start}/{end}"), start.parse().ok()?, end.parse().ok()?)
+            }
+            None => days("%F", id.into(), 1.day())
+                .or_else(|| days("%G-W%V-%u", format!("{id}-1"), 1.week()))
+                .or_else(|| days("%F", format!("{id}-01"), 1.month())),
+        }
+    }
+
+    pub(super) fn length(&self) -> SignedDuration {
         self.end.duration_since(self.start)
     }
 

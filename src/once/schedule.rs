@@ -1,7 +1,7 @@
 //! A cron expression as the bounds of periods.
 //!
 //! When the clocks change, its times are those of cronie and Debian's cron. A fixed time comes once, if need be just
-//! after the gap. With a wildcard for the minute or the hour, a time comes whenever the clock shows it.
+//! after the gap. If the minute or the hour begins with `*`, a time comes whenever the clock shows it.
 
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
@@ -13,6 +13,15 @@ use super::KEPT_FOR;
 use crate::text::escape;
 
 const FORMAT: &str = "%FT%R";
+const NICKNAMES: [(&str, &str); 7] = [
+    ("@yearly", "0 0 1 1 *"),
+    ("@annually", "0 0 1 1 *"),
+    ("@monthly", "0 0 1 * *"),
+    ("@weekly", "0 0 * * 0"),
+    ("@daily", "0 0 * * *"),
+    ("@midnight", "0 0 * * *"),
+    ("@hourly", "0 * * * *"),
+];
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Schedule(Cron);
@@ -21,19 +30,20 @@ impl Schedule {
     /// The error follows the expression, and has the way out.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let form = "give the minute, hour, day, month and weekday, as in '30 2 * * 1-5'";
+        let text =
+            NICKNAMES.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map_or(text, |(_, fields)| fields);
         let fields: Vec<_> = text.split_whitespace().collect();
-        let [_, _, day, _, weekday] = fields[..] else { return Err(format!("has {} fields; {form}", fields.len())) };
-        let cron = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(text);
-        let schedule = cron.map(Self).map_err(|error| {
+        let [minute, hour, day, _, weekday] = fields[..] else {
+            return Err(format!("has {} fields; {form}", fields.len()));
+        };
+        // Cron looks only at the first character of a field.
+        let has_star = |fields: [&str; 2]| fields.iter().any(|field| field.starts_with('*'));
+        let rule = if has_star([minute, hour]) { FixedTimeRule::NoWildcard } else { FixedTimeRule::All };
+        let parser = CronParser::builder().fixed_time_rule(rule).dom_and_dow(has_star([day, weekday])).build();
+        let schedule = parser.parse(text).map(Self).map_err(|error| {
             let why = escape(&error.to_string().replace("CronPattern", "it"));
             format!("is not a cron expression ({}); {form}", why.trim_end_matches('.'))
         })?;
-        let days = [day, weekday];
-        let is_either = days.iter().all(|field| !matches!(*field, "*" | "?") && !field.starts_with('+'));
-        if is_either && days.iter().any(|field| field.starts_with('*')) {
-            let advice = "write a range for the * to match either, or + before the weekday to match both";
-            return Err(format!("has a day and a weekday that schedulers combine differently; {advice}"));
-        }
         schedule.check_gaps().map(|()| schedule).map_err(Into::into)
     }
 
@@ -68,6 +78,9 @@ impl Schedule {
         Some((id, start.timestamp(), end.timestamp()))
     }
 }
+
+#[cfg(test)]
+mod debian;
 
 #[cfg(test)]
 mod tests {

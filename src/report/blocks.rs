@@ -128,9 +128,11 @@ impl Blocks<'_> {
         }
     }
 
-    /// The IDs of `--once` that are `done`, or else those that have used attempts without a success.
+    /// The IDs of `--once` that are `done`, or else those that have used attempts without a success. No tick asks
+    /// for a period that is over, so its attempts block nothing.
     pub(crate) fn once(&self, records: &[JobRecord], done: bool) -> Option<BlockView> {
-        let alike = records.iter().filter(|record| record.done == done);
+        let is_over = |record: &JobRecord| record.period_ends_ms().is_some_and(|end| end <= self.status.now_ms);
+        let alike = records.iter().filter(|record| record.done == done && (done || !is_over(record)));
         let last = alike.clone().max_by_key(|record| record.at_ms)?;
         let stored = StoredId::parse(&last.id);
         let others = alike.count() - 1;
@@ -141,7 +143,8 @@ impl Blocks<'_> {
             (BlockKind::Attempts, format!("--attempts, if an ID without a success has used them up: {ids}"))
         };
         let changed_ms = records.iter().map(|record| record.at_ms).max()?;
-        let left = self.left_until(changed_ms.saturating_add(ms(once::KEPT_FOR)));
+        let period_ends_ms = last.period_ends_ms().filter(|_| !is_over(last));
+        let left = self.left_until(period_ends_ms.unwrap_or(changed_ms.saturating_add(ms(once::KEPT_FOR))));
         let other_keys = if last.job.as_ref().is_some_and(|job| job.key_count > 1) { "--key=OTHER... " } else { "" };
         let name = stored.name.map(|name| format!(" --once-name={}", quoted(name))).unwrap_or_default();
         let command = self.run_with(&format!("{other_keys}--once={}{name} --again", quoted(stored.id)));

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::table::aligned;
 use crate::clock::{ms, us};
+use crate::settings::takers_of;
 use crate::store::doctor::{DoctorReport, Finding, INCOMPLETE, ServerReport};
 use crate::text::{short_ms, shown, size};
 use crate::timing;
@@ -33,7 +34,8 @@ pub struct DoctorView {
     findings: Vec<FindingView>,
     /// What happens when renewals fail, counted from the last one that succeeded.
     timeline: TimelineView,
-    /// With --key, the settings of its runs that are no defaults, each with `name`, `value` and `source`.
+    /// With --key, the settings of its runs that are no defaults, each with `name`, `value`, `source` and the
+    /// `subcommands` that take it.
     settings: Vec<SettingView>,
     #[serde(skip)]
     accepted: Vec<String>,
@@ -58,6 +60,7 @@ struct SettingView {
     name: String,
     value: String,
     source: String,
+    subcommands: Vec<&'static str>,
 }
 
 impl Serialize for FactsView {
@@ -145,12 +148,17 @@ impl DoctorView {
     }
 
     pub(crate) fn with_settings(self, settings: &[[String; 3]]) -> Self {
-        let settings = settings.iter().cloned().map(|[name, value, source]| SettingView { name, value, source });
+        let view =
+            |[name, value, source]: [String; 3]| SettingView { subcommands: takers_of(&name), name, value, source };
+        let settings = settings.iter().cloned().map(view);
         Self { settings: settings.collect(), ..self }
     }
 
     fn settings_text(&self) -> String {
-        let row = |it: &SettingView| ["", &it.name, &it.value, &it.source].map(|cell| shown(cell, LONGEST_FACT)).into();
+        let row = |it: &SettingView| {
+            let subcommands = format!("for {}", it.subcommands.join(", "));
+            ["", &it.name, &it.value, &it.source, &subcommands].map(|cell| shown(cell, LONGEST_FACT)).into()
+        };
         let rows: Vec<_> = self.settings.iter().map(row).collect();
         format!("Runs on the key have these settings, and otherwise the defaults:\n{}", aligned(&rows))
     }

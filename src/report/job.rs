@@ -1,31 +1,36 @@
 //! The one judgement of a job's state, from its key's log and holders.
 
-use std::time::Duration;
+mod deadline;
+mod failures;
 
 use serde::Serialize;
 
-use super::{HolderView, KeyView, Owner, and_more};
+use self::deadline::Deadline;
+use self::failures::Failure;
+use super::failure::{MOST_SHOWN, describe, host};
+use super::{HolderView, KeyView, and_more};
 use crate::clock::ms;
-use crate::exit::ExitKind;
-use crate::history::expectation::Expectation;
-use crate::history::{Cause, History, LogEntry, RunResult, word};
-use crate::signal;
-use crate::text::{instant, local_time, short_ms, shown};
+use crate::exit::Error;
+use crate::history::{History, LogEntry, RECENT_RUNS, RunResult, word};
+use crate::settings::Configured;
+use crate::suggestion;
+use crate::text::{escape, instant, local_time, short_ms, shown};
 
-/// How many runs are recent, and how many entries of the log they take at most, unless they have steps.
-const RECENT_RUNS: usize = 10;
+/// How many entries of the log the recent runs take at most, unless they have steps.
 pub(crate) const RECENT_ENTRIES: usize = 4 * RECENT_RUNS;
 /// How far ahead of the store's clock a success may be dated: the servers of a quorum, or of a failover, differ a little.
 pub(crate) const MOST_AHEAD_MS: u64 = 60_000;
-/// How many characters of a label or a line of stderr are shown.
-const MOST_SHOWN: usize = 160;
 
 /// The worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum JobState {
-    /// A problem: a run has failed, and no success has followed.
+    /// A problem: its runs are refused for a mistake in the config file of this host.
+    Misconfigured,
+    /// A problem: a run has failed, and no success of its job has followed. Or one host keeps failing.
     Failing,
+    /// A problem: a run has held the key for longer than its --warn-held.
+    Stuck,
     /// A problem: a success was expected by now.
     Overdue,
     /// A problem: the job should have run, and no run is on record.
@@ -74,69 +79,163 @@ pub(crate) struct JobView {
     pub(crate) held_ms: Option<u64>,
     /// The number of waiters, as far as the store counts them.
     pub(crate) waiters: usize,
+    /// The host that the state is about, if that is known.
+    pub(crate) host: Option<String>,
+    /// The first scheduled time that has no success.
+    next_at: Option<String>,
+    /// The first scheduled time of the last series of periods without a success, once a success has followed.
+    last_missed_at: Option<String>,
+    #[serde(skip)]
+    pub(crate) gauges: Gauges,
+}
+
+/// What the metrics say of a job. Times are milliseconds since 1970.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Gauges {
+    /// The part of the detail that explains the state. For a problem, it does not change as time passes.
+    pub(crate) reason: String,
+    pub(crate) failed_ms: Option<u64>,
+    pub(crate) overdue_ms: Option<u64>,
+    pub(crate) missed_ms: Option<u64>,
+}
+
+/// One reason for a state.
+struct Finding {
+    state: JobState,
+    text: String,
+    host: Option<String>,
+}
+
+impl Finding {
+    fn new(state: JobState, text: impl Into<String>, host: Option<String>) -> Self {
+        Self { state, text: text.into(), host }
+    }
 }
 
 impl JobView {
-    /// `lock` is needed if the key is in use. `configured` is how often this host's config file expects a success.
-    pub(crate) fn new(key: &str, log: &History, lock: Option<&KeyView>, configured: Option<Duration>) -> Self {
+    /// `lock` is needed if the key is in use.
+    pub(crate) fn new(key: &str, log: &History, lock: Option<&KeyView>, configured: &Configured) -> Self {
         let totals = &log.totals;
-        let expected = expectation(log, lock, configured);
-        let due_ms = expected.overdue_at_ms(totals.last_success_ms);
-        let failure = failure(log);
-        let mut findings = Vec::from_iter(failure.clone().map(|text| (JobState::Failing, text)));
-        let in_use = lock.and_then(|lock| in_use(lock, log));
-        let is_first_run = totals.count() == 0 && matches!(in_use, Some((JobState::Running, _)));
-        let is_unknown = totals.count() == 0 && failure.is_none() && in_use.is_none() && !expected.retired;
-        let every = format!("expected every {}", short_ms(expected.every_ms));
-        let ahead_ms = totals.last_success_ms.unwrap_or(0).saturating_sub(log.now_ms);
-        match due_ms {
-            Some(_) if totals.count() == 0 && !is_first_run => {
-                findings.push((JobState::Missing, "in the config file, but no run on record".into()));
-            }
-            Some(_) if ahead_ms > MOST_AHEAD_MS => findings.push((JobState::Overdue, dated_ahead(ahead_ms))),
-            Some(due_ms) if log.now_ms > due_ms => findings.push((JobState::Overdue, every.clone())),
-            None if is_unknown => findings.push((JobState::Missing, "no run on record".into())),
-            _ => {}
-        }
-        findings.extend(in_use);
+        let run = lock.and_then(KeyView::oldest_running).filter(|holder| !holder.who.acquired);
+        let deadlines = Deadline::all(log, run, configured);
+        let failures = Failure::all(log, run.is_some());
+        let mut findings = problems(log, run, configured, &failures, &deadlines);
+        findings.extend(lock.and_then(|lock| in_use(lock, log)));
         if findings.is_empty() {
-            let state = match totals.last_success_ms {
-                _ if expected.retired => JobState::Retired,
-                Some(_) => JobState::Ok,
-                None => JobState::Idle,
-            };
-            findings.push((state, due_ms.map(|_| every).unwrap_or_default()));
+            findings.push(at_rest(log, deadlines.first()));
         }
-        let state = findings[0].0;
+        let mut details: Vec<_> = findings.iter().map(|finding| finding.text.clone()).collect();
+        details.extend(failures::remarks(log, &failures));
+        let is_in_use = lock.is_some_and(|lock| !lock.free);
+        let way_out = match findings[0].state {
+            JobState::Failing if failures.iter().all(Failure::is_of_host) => Some("if that host is mended or gone"),
+            JobState::Overdue if !is_in_use => Some("if it is no longer expected"),
+            _ => None,
+        };
+        let way_out = way_out.filter(|_| configured.every.is_none());
+        details.extend(way_out.map(|case| format!("{case}: {}", suggestion::command("retire", &[key]))));
+        details.retain(|detail| !detail.is_empty());
+        let Finding { state, text: reason, host } = findings.swap_remove(0);
+        let deadline = deadlines.first();
+        let gauges = Gauges {
+            reason,
+            failed_ms: failures.first().map(Failure::at_ms),
+            overdue_ms: deadline.map(|deadline| deadline.overdue_at_ms),
+            missed_ms: totals.jobs().filter_map(|(_, job)| job.missed_ms()).max(),
+        };
         Self {
             v: 1,
             key: key.into(),
             state,
             problem: state <= JobState::Missing,
-            detail: findings.into_iter().map(|(_, text)| text).collect::<Vec<_>>().join("; "),
+            detail: details.join("; "),
             last_success_at: totals.last_success_ms.map(instant),
             last_success_age_ms: log.last_success_age_ms(),
-            failure,
-            last_failure_age_ms: totals.last_failure_ms().map(|at_ms| log.now_ms.saturating_sub(at_ms)),
-            expect_ms: due_ms.map(|_| expected.every_ms),
-            due_at: due_ms.filter(|due_ms| *due_ms > 0).map(instant),
-            recent: recent(log).iter().filter_map(|run| run.result).collect(),
+            failure: failures.first().map(|failure| failure.text(log)),
+            last_failure_age_ms: gauges.failed_ms.map(|at_ms| log.now_ms.saturating_sub(at_ms)),
+            expect_ms: deadline.map(|deadline| deadline.every_ms),
+            due_at: gauges.overdue_ms.filter(|due_ms| *due_ms > 0).map(instant),
+            recent: recent_results(log),
             holders: lock.map_or(0, |lock| lock.holders.iter().filter(|holder| !holder.ended).count()),
             held_ms: lock.and_then(KeyView::oldest_running).map(|holder| holder.held_ms),
             waiters: lock.map_or(0, KeyView::waiting),
+            host,
+            next_at: deadline.and_then(|deadline| deadline.next_ms).map(instant),
+            last_missed_at: gauges.missed_ms.map(instant),
+            gauges,
+        }
+    }
+
+    /// Whether nothing is known or expected of it.
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.state == JobState::Missing && self.expect_ms.is_none()
+    }
+
+    /// The same job, given the `refusal` that its runs get from the config file.
+    pub(crate) fn refused_for(self, refusal: Option<Error>) -> Self {
+        let Some(refusal) = refusal.filter(|_| self.state != JobState::Retired) else { return self };
+        let reason = escape(&refusal.to_string());
+        let mut detail = reason.clone();
+        if self.state < JobState::Ok && self.state != JobState::Missing {
+            detail = format!("{detail}; {}: {}", word(self.state), self.detail);
+        }
+        Self {
+            state: JobState::Misconfigured,
+            problem: true,
+            detail,
+            host: None,
+            gauges: Gauges { reason, ..self.gauges },
+            ..self
         }
     }
 }
 
-/// What the log expects. Until a run has ended with that, its word as a holder counts, or else the config file's.
-pub(crate) fn expectation(log: &History, lock: Option<&KeyView>, configured: Option<Duration>) -> Expectation {
-    let stored = log.totals.expected;
-    let run = lock.and_then(KeyView::oldest_running).filter(|holder| !holder.who.acquired);
-    let every_ms = run.and_then(|run| run.who.expect_ms).or(configured.map(ms));
-    let Some(every_ms) = every_ms.filter(|_| stored.every_ms == 0) else { return stored };
-    let due_ms =
-        |run: &HolderView| run.who.due_ms.unwrap_or(log.now_ms.saturating_sub(run.held_ms).saturating_add(every_ms));
-    Expectation { every_ms, due_ms: run.map_or(0, due_ms), ..Expectation::default() }
+/// The worst first.
+fn problems(
+    log: &History,
+    run: Option<&HolderView>,
+    configured: &Configured,
+    failures: &[Failure],
+    deadlines: &[Deadline],
+) -> Vec<Finding> {
+    let failing = |failure: &Failure| Finding::new(JobState::Failing, failure.text(log), failure.host());
+    let mut findings: Vec<_> = failures.iter().map(failing).collect();
+    findings.extend(run.and_then(|run| stuck(run, configured)));
+    if log.totals.count() == 0 && run.is_none() && !deadlines.is_empty() {
+        findings.push(Finding::new(JobState::Missing, "in the config file, but no run on record", None));
+        return findings;
+    }
+    let overdue = |it: &Deadline| Some(Finding::new(JobState::Overdue, it.complaint(log)?, it.host.clone()));
+    findings.extend(deadlines.iter().filter_map(overdue));
+    findings
+}
+
+fn stuck(run: &HolderView, configured: &Configured) -> Option<Finding> {
+    let most_ms = run.who.warn_held_ms.or(configured.warn_held.map(ms)).filter(|most_ms| run.held_ms > *most_ms)?;
+    let text = format!("held for more than {} on {}", short_ms(most_ms), host(run.who.clone()));
+    Some(Finding::new(JobState::Stuck, text, run.who.host.clone()))
+}
+
+/// The state of a job without a problem, whose key is free.
+fn at_rest(log: &History, deadline: Option<&Deadline>) -> Finding {
+    let state = match log.totals.last_success_ms {
+        _ if log.totals.expected.retired => JobState::Retired,
+        _ if log.totals.count() == 0 => return Finding::new(JobState::Missing, "no run on record", None),
+        Some(_) => JobState::Ok,
+        None => JobState::Idle,
+    };
+    Finding::new(state, deadline.map(|deadline| deadline.text(log.now_ms)).unwrap_or_default(), None)
+}
+
+/// `text` about the job with this `--once-name`.
+fn named(name: &str, text: &str) -> String {
+    if name.is_empty() { text.into() } else { format!("{}: {text}", shown(name, MOST_SHOWN)) }
+}
+
+/// `2027-03-01 02:30`, in this host's zone.
+fn minute(at_ms: u64) -> String {
+    let time = local_time(at_ms);
+    time.rsplit_once(':').map_or(&*time, |(minute, _)| minute).into()
 }
 
 /// The age of such a success would stay 0 until the clock has caught up.
@@ -149,32 +248,19 @@ fn recent(log: &History) -> Vec<&LogEntry> {
     runs.split_off(runs.len().saturating_sub(RECENT_RUNS))
 }
 
-fn host(mut owner: Owner) -> String {
-    owner.drop_domain();
-    shown(owner.host.as_deref().unwrap_or("an unknown host"), MOST_SHOWN)
+/// The log may have lost the older runs, and the totals lack those that an earlier release has counted.
+fn recent_results(log: &History) -> Vec<RunResult> {
+    let logged = recent(log);
+    let older = &log.totals.recent[..log.totals.recent.len().saturating_sub(logged.len())];
+    older.iter().copied().chain(logged.iter().filter_map(|run| run.result)).collect()
 }
 
 /// `exit 2 on web3: No space left on device`, unless a success has followed.
 pub(crate) fn failure(log: &History) -> Option<String> {
-    let run = log.totals.failures().pop()?;
-    let how = match (run.result, run.cause(), run.signal(), run.code) {
-        (Some(RunResult::Lost), ..) => "lost the lock".into(),
-        (Some(RunResult::ForceReleased), ..) => "force-released".into(),
-        (_, Some(Cause::TimedOut), ..) => "timed out waiting".into(),
-        _ if run.outcome == Some(word(ExitKind::MaxRuntime)) => "exceeded --max-runtime".into(),
-        _ if run.outcome == Some(word(ExitKind::NotFound)) => "command not found".into(),
-        _ if run.outcome == Some(word(ExitKind::Interrupted)) => "interrupted while waiting".into(),
-        (_, _, Some(number), _) => format!("killed by {}", signal::name(number)),
-        (_, _, _, Some(code @ 1..)) => format!("exit {code}"),
-        _ => "told to stop".into(),
-    };
-    let stderr = log.totals.kept_failures().iter().rfind(|kept| kept.is_same_end(&run)).and_then(LogEntry::stderr);
-    let said =
-        stderr.and_then(|text| text.trim().lines().next_back()).map(|line| format!(": {}", shown(line, MOST_SHOWN)));
-    Some(format!("{how} on {}{}", host(Owner::from_members(&run.record)), said.unwrap_or_default()))
+    Some(describe(&log.totals.failures().pop()?, log))
 }
 
-fn in_use(lock: &KeyView, log: &History) -> Option<(JobState, String)> {
+fn in_use(lock: &KeyView, log: &History) -> Option<Finding> {
     let waiting = if lock.waiting() > 0 { format!("; {} waiting", lock.waiting()) } else { String::new() };
     let (state, text) = match (lock.oldest_running(), &lock.foreign) {
         (Some(holder), _) if holder.who.acquired => {
@@ -183,13 +269,12 @@ fn in_use(lock: &KeyView, log: &History) -> Option<(JobState, String)> {
                 .label
                 .as_ref()
                 .map_or_else(|| format!("acquired on {}", host(holder.who.clone())), |label| shown(label, MOST_SHOWN));
-            let until = local_time(log.now_ms.saturating_add(holder.left_ms));
-            (JobState::Held, format!("{who}, until {}", until.rsplit_once(':').map_or(&*until, |(minute, _)| minute)))
+            (JobState::Held, format!("{who}, until {}", minute(log.now_ms.saturating_add(holder.left_ms))))
         }
         (Some(holder), _) => (JobState::Running, running(holder, lock.holders.len(), log)),
         (None, foreign) => (JobState::Held, foreign.as_ref()?.what.clone()),
     };
-    Some((state, text + &waiting))
+    Some(Finding::new(state, text + &waiting, lock.oldest_running().and_then(|holder| holder.who.host.clone())))
 }
 
 fn running(holder: &HolderView, count: usize, log: &History) -> String {

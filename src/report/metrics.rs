@@ -8,10 +8,12 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use super::job::JobView;
 use super::{KeyView, Report};
 use crate::clock::{self, wall_ms};
-use crate::history::{BUCKETS_MS, Cause, Histogram, RunResult, RunVerdict, Totals, word};
+use crate::history::{BUCKETS_MS, Cause, Histogram, History, RunResult, RunVerdict, Totals, word};
 use crate::key::Key;
+use crate::settings::Configured;
 
 const UNPROVEN_HELP: &str = "How often a lost lock was taken again although another run may have held it meanwhile.";
 
@@ -28,16 +30,34 @@ impl Exposition {
         let _ = writeln!(self.text, "# HELP rlock_{name} {help}\n# TYPE rlock_{name} {kind}");
     }
 
-    /// `labels` is empty or starts with a comma. A key has no newline to escape.
+    /// `labels` is empty or starts with a comma.
     fn sample(&mut self, suffix: &str, key: &str, labels: &str, value: impl Display) {
-        let key = key.replace('\\', r"\\").replace('"', "\\\"");
-        let _ = writeln!(self.text, "rlock_{}{suffix}{{key=\"{key}\"{labels}}} {value}", self.name);
+        let _ = writeln!(self.text, "rlock_{}{suffix}{{key={}{labels}}} {value}", self.name, quoted(key));
     }
 
     fn gauge<'a>(&mut self, name: &'static str, help: &str, values: impl Iterator<Item = (&'a str, Option<String>)>) {
         self.begin(name, "gauge", help);
         for (key, value) in values.filter_map(|(key, value)| Some((key, value?))) {
             self.sample("", key, "", value);
+        }
+    }
+
+    fn judgements(&mut self, jobs: &[JobView]) {
+        let mut gauge = |name, help, value_ms: fn(&JobView) -> Option<u64>| {
+            self.gauge(name, help, jobs.iter().map(|job| (job.key.as_str(), value_ms(job).map(seconds))));
+        };
+        gauge("last_failure_timestamp_seconds", "When a run last failed; 0 if the job is not failing.", |job| {
+            job.gauges.failed_ms.or(Some(0))
+        });
+        gauge("due_timestamp_seconds", "When the job is overdue without another success.", |job| job.gauges.overdue_ms);
+        gauge("expected_interval_seconds", "How often the job should succeed.", |job| job.expect_ms);
+        gauge("last_missed_timestamp_seconds", "When the last series of missed periods began.", |job| {
+            job.gauges.missed_ms
+        });
+        self.begin("problem", "gauge", "1 for a job that needs a person.");
+        for job in jobs.iter().filter(|job| job.problem && !job.is_unknown()) {
+            let [host, reason] = [job.host.as_deref().unwrap_or_default(), &job.gauges.reason].map(quoted);
+            self.sample("", &job.key, &format!(",state=\"{}\",host={host},reason={reason}", word(job.state)), 1);
         }
     }
 
@@ -65,8 +85,22 @@ fn seconds(ms: u64) -> String {
     format!("{}.{:0<1}", ms / 1000, format!("{:03}", ms % 1000).trim_end_matches('0'))
 }
 
+/// A text as the value of a label.
+fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
+}
+
 /// The metrics of keys.
 pub fn of_keys(keys: &[(KeyView, Totals)], has_log: bool) -> String {
+    let job = |(view, totals): &(KeyView, Totals)| {
+        let log = History { entries: Vec::new(), totals: totals.clone(), now_ms: wall_ms() };
+        JobView::new(&view.key, &log, Some(view), &Configured::default())
+    };
+    of_jobs(keys, &keys.iter().map(job).collect::<Vec<_>>(), has_log)
+}
+
+/// Likewise, with the judgement of each key.
+pub(crate) fn of_jobs(keys: &[(KeyView, Totals)], jobs: &[JobView], has_log: bool) -> String {
     let mut out = Exposition::default();
     let totals = || keys.iter().map(|(view, totals)| (view.key.as_str(), totals));
     let mut gauge = |name, help, value: fn(&KeyView) -> Option<String>| {
@@ -84,12 +118,7 @@ pub fn of_keys(keys: &[(KeyView, Totals)], has_log: bool) -> String {
     }
     let successes = totals().map(|(key, totals)| (key, Some(seconds(totals.last_success_ms.unwrap_or(0)))));
     out.gauge("last_success_timestamp_seconds", "When a run last succeeded; 0 if none is known.", successes);
-    let failures = totals().map(|(key, totals)| (key, Some(seconds(totals.last_failure_ms().unwrap_or(0)))));
-    out.gauge("last_failure_timestamp_seconds", "When a run last failed; 0 if a success has followed.", failures);
-    let due = totals().map(|(key, totals)| (key, totals.overdue_at_ms().map(seconds)));
-    out.gauge("due_timestamp_seconds", "When the job is overdue without another success.", due);
-    let every = totals().map(|(key, totals)| (key, totals.overdue_at_ms().map(|_| seconds(totals.expected.every_ms))));
-    out.gauge("expected_interval_seconds", "How often the job should succeed.", every);
+    out.judgements(jobs);
     out.begin("runs_total", "counter", "Number of runs that have ended.");
     for (key, totals) in totals() {
         out.by_result(key, |result| totals.count_of(result));

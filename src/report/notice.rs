@@ -135,9 +135,9 @@ pub enum Notice<'a> {
 impl Notice<'_> {
     /// When this notice is printed.
     pub fn level(&self) -> Level {
-        use RunNotice::{Delayed, HoldingTree, Kept, NotRenewed, Obtained, Restored};
+        use RunNotice::{CountsAsZero, Delayed, HoldingTree, Kept, NotRenewed, Obtained, Restored};
         match self {
-            Self::Run(_, Delayed(_) | HoldingTree(_) | Restored | NotRenewed(_) | Kept { .. })
+            Self::Run(_, CountsAsZero(_) | Delayed(_) | HoldingTree(_) | Restored | NotRenewed(_) | Kept { .. })
             | Self::ForceRelease(_, ForceReleaseNotice::Condemned { .. }) => Level::Verbose,
             Self::Queued { .. }
             | Self::StoreSilent { .. }

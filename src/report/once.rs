@@ -54,6 +54,8 @@ impl OnceView {
         let id = StoredId { id: &self.id, name: self.name.as_deref(), keys: None }.shown();
         let keys = self.key_count.filter(|count| *count > 1).map(|count| format!(", {count} keys")).unwrap_or_default();
         let job = self.cmd.as_ref().map(|cmd| format!(" ({}{keys})", shown(cmd, LONGEST_NAME))).unwrap_or_default();
-        format!("{id}, attempt {} on {} at {}{job}", self.attempts, shown(&self.host, 64), self.recorded_at)
+        let attempt =
+            if self.attempts == 0 { "under another schedule".into() } else { format!("attempt {}", self.attempts) };
+        format!("{id}, {attempt} on {} at {}{job}", shown(&self.host, 64), self.recorded_at)
     }
 }

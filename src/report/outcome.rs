@@ -33,6 +33,8 @@ pub struct Report {
     pub outcome: ExitKind,
     /// The exit code, as a shell shows it.
     pub code: u8,
+    /// The command's own exit code, if --success-codes has made `code` 0.
+    pub command_code: Option<u8>,
     /// What the run counts as, as in `rlock history --json`.
     pub result: Option<RunVerdict>,
     /// What the outcome and the code leave unsaid: `timed_out`, `no_attempts_left`, `superseded` or `stopped`.
@@ -112,6 +114,7 @@ impl Report {
             v: 1,
             outcome: ExitKind::Software,
             code: ExitKind::Software.number(),
+            command_code: None,
             result: None,
             cause: None,
             attempt: None,

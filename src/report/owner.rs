@@ -2,31 +2,25 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use nix::unistd::{Uid, User, gethostname};
-use serde::{Deserialize as _, Serialize};
-use serde_json::{Map, Value};
+use serde::Serialize;
 
 use super::within;
 use crate::child::shell_line;
 use crate::claim::ClaimOptions;
-use crate::history::expectation::{DUE_MEMBER, EXPECT_MEMBER};
-use crate::history::{ACQUIRE, HOLD};
+use crate::claim::record::{ACQUIRE, HOLD, OwnerMembers};
+use crate::once::occasion::command_checksum;
 use crate::settings::{Command, RunSettings};
-use crate::store::{LONGEST_RECORD, PAUSE_MEMBER};
-use crate::text::{cut_marked, shown};
+use crate::text::shown;
 
 /// The local user list nearly always has the name; only other users cost a thread.
 const PASSWD: &str = "/etc/passwd";
 
 /// The timeout for looking up a user, since the directory server may be down.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(300);
-
-/// The most bytes that a claim's options add to its record.
-const LONGEST_OPTIONS: usize = 96;
 
 /// How much of a name is shown.
 const MOST_SHOWN: usize = 64;
@@ -69,9 +63,21 @@ pub struct Owner {
     pub next: bool,
     /// How often its job should succeed, by --expect or --once-per.
     pub expect_ms: Option<u64>,
-    /// If that is by --once-per, when the next period ends.
+    /// If that is by a timetable, when the next period ends.
     #[serde(skip)]
     pub due_ms: Option<u64>,
+    /// A checksum of that timetable.
+    #[serde(skip)]
+    pub timetable: Option<u64>,
+    /// With a timetable, a checksum of its command line, short because that may be secret.
+    #[serde(skip)]
+    pub args: Option<u64>,
+    /// With --overdue-after, when its job is overdue if nothing else is known of the job.
+    #[serde(skip)]
+    pub overdue_ms: Option<u64>,
+    /// Its --warn-held.
+    #[serde(skip)]
+    pub warn_held_ms: Option<u64>,
 }
 
 impl Owner {
@@ -91,6 +97,10 @@ impl Owner {
             next: run.next,
             expect_ms: run.expect.map(crate::clock::ms),
             due_ms: run.next_period_ends_ms,
+            timetable: run.timetable.as_ref().map(|timetable| timetable.checksum().into()),
+            args: run.timetable.as_ref().map(|_| command_checksum(&run.command_line(), run.occasion.as_ref()).into()),
+            overdue_ms: run.timetable.as_ref().and_then(|timetable| timetable.first_limit_ms(run.launched_ms)),
+            warn_held_ms: run.warn_held.map(crate::clock::ms),
             set_size: set.len(),
             set,
             ..Self::this_process(run.label.clone())
@@ -103,35 +113,20 @@ impl Owner {
         Self { host, pid: Some(std::process::id()), user: Some(user()), label, ..Self::default() }
     }
 
-    /// The members of the record, as JSON without the braces, of at most [`LONGEST_RECORD`] bytes.
+    /// The members of the record, as JSON without the braces, of at most
+    /// [`LONGEST_RECORD`](crate::store::LONGEST_RECORD) bytes.
     pub fn to_members(&self) -> String {
-        self.members_within(LONGEST_RECORD)
+        self.stored().to_members()
     }
 
     /// The record of a claim of this owner with these options.
     pub(crate) fn to_record(&self, options: ClaimOptions) -> String {
-        let reserved = if options == ClaimOptions::default() { 0 } else { LONGEST_OPTIONS };
-        options.applied_to(&self.members_within(LONGEST_RECORD - reserved))
-    }
-
-    fn members_within(&self, longest: usize) -> String {
-        let mut most = LONGEST_RECORD;
-        loop {
-            let members = self.members(most);
-            if members.len() <= longest || most == 0 {
-                return members;
-            }
-            most /= 2;
-        }
+        self.stored().to_record(options)
     }
 
     /// Parses a record, ignoring unknown and malformed members.
     pub fn from_members(record: &str) -> Self {
-        let Ok(members) = serde_json::from_str::<Map<String, Value>>(&format!("{{{record}}}")) else {
-            return Self::default();
-        };
-        let text = |name: &str| members.get(name).and_then(Value::as_str).map(str::to_owned);
-        let pid = members.get("pid").and_then(Value::as_u64).and_then(|pid| u32::try_from(pid).ok());
+        let Some(stored) = OwnerMembers::of(record) else { return Self::default() };
         let ClaimOptions { slot, supersede, build, earlier_builds, next, .. } = ClaimOptions::of(record);
         Self {
             slot,
@@ -139,19 +134,23 @@ impl Owner {
             build,
             again: !earlier_builds.count(),
             next,
-            host: text("host"),
-            pid,
-            user: text("user"),
-            cmd: text("cmd"),
-            label: text("label"),
-            acquired: members.get("acquired") == Some(&Value::Bool(true)),
-            pause_at_most_ms: members.get(PAUSE_MEMBER).and_then(Value::as_u64),
-            expect_ms: members.get(EXPECT_MEMBER).and_then(Value::as_u64),
-            due_ms: members.get(DUE_MEMBER).and_then(Value::as_u64),
-            once: text("once"),
-            once_name: text("once_name"),
-            set: members.get("set").and_then(|set| Vec::deserialize(set).ok()).unwrap_or_default(),
-            set_size: members.get("set_size").and_then(|size| usize::deserialize(size).ok()).unwrap_or_default(),
+            host: stored.host,
+            pid: stored.pid,
+            user: stored.user,
+            cmd: stored.cmd,
+            label: stored.label,
+            expect_ms: stored.expect_ms,
+            due_ms: stored.due_ms,
+            timetable: stored.timetable,
+            args: stored.args,
+            overdue_ms: stored.overdue_ms,
+            warn_held_ms: stored.warn_held_ms,
+            acquired: stored.acquired,
+            pause_at_most_ms: stored.pause_at_most_ms,
+            once: stored.once,
+            once_name: stored.once_name,
+            set: stored.set,
+            set_size: stored.set_size,
         }
     }
 
@@ -171,13 +170,6 @@ impl Owner {
         Some(self.once_name.as_ref().map_or_else(|| id.clone(), |name| format!("{id} of {name}")))
     }
 
-    /// Leaves out the domain of the host, to save columns.
-    pub(crate) fn drop_domain(&mut self) {
-        if let Some(host) = self.host.as_mut().filter(|host| host.parse::<IpAddr>().is_err()) {
-            host.truncate(host.find('.').unwrap_or(host.len()));
-        }
-    }
-
     fn shown_up_to(&self, most: usize) -> String {
         let part = |part: &Option<String>| part.as_deref().map(|text| shown(text, most));
         let mut line = part(&self.user).unwrap_or_else(|| "somebody".into());
@@ -191,31 +183,26 @@ impl Owner {
         if about.is_empty() { line } else { format!("{line} ({})", about.join(", ")) }
     }
 
-    fn members(&self, most: usize) -> String {
-        let text = |text: &Option<String>| text.as_deref().map(|text| cut_marked(text, most));
-        // Keys are listed whole or not at all; each also takes two quotes and a comma.
-        let fits = |room: &mut usize, key: &String| {
-            *room = room.checked_sub(key.len() + 3)?;
-            Some(key.clone())
-        };
-        let is_set = self.set_size > 0;
-        let parts = [
-            ("host", text(&self.host).map(Value::from)),
-            ("pid", self.pid.map(Value::from)),
-            ("user", text(&self.user).map(Value::from)),
-            ("cmd", text(&self.cmd).map(Value::from)),
-            ("label", text(&self.label).map(Value::from)),
-            (EXPECT_MEMBER, self.expect_ms.map(Value::from)),
-            (DUE_MEMBER, self.due_ms.map(Value::from)),
-            ("acquired", self.acquired.then_some(Value::Bool(true))),
-            (PAUSE_MEMBER, self.pause_at_most_ms.map(Value::from)),
-            ("once", text(&self.once).map(Value::from)),
-            ("once_name", text(&self.once_name).map(Value::from)),
-            ("set", is_set.then(|| self.set.iter().scan(most, fits).collect())),
-            ("set_size", is_set.then(|| self.set_size.into())),
-        ];
-        let member = |(name, value): (&str, Option<Value>)| value.map(|value| format!("\"{name}\":{value}"));
-        parts.into_iter().filter_map(member).collect::<Vec<_>>().join(",")
+    fn stored(&self) -> OwnerMembers {
+        OwnerMembers {
+            host: self.host.clone(),
+            pid: self.pid,
+            user: self.user.clone(),
+            cmd: self.cmd.clone(),
+            label: self.label.clone(),
+            expect_ms: self.expect_ms,
+            due_ms: self.due_ms,
+            timetable: self.timetable,
+            args: self.args,
+            overdue_ms: self.overdue_ms,
+            warn_held_ms: self.warn_held_ms,
+            acquired: self.acquired,
+            pause_at_most_ms: self.pause_at_most_ms,
+            once: self.once.clone(),
+            once_name: self.once_name.clone(),
+            set: self.set.clone(),
+            set_size: self.set_size,
+        }
     }
 }
 
@@ -262,6 +249,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::store::LONGEST_RECORD;
 
     fn db1() -> Owner {
         let text = |text: &str| Some(text.to_owned());

@@ -1,7 +1,10 @@
 //! Tables, and how they are fitted to the width of a terminal.
 
+mod owners;
+
 use textwrap::{Options, WordSplitter};
 
+pub(crate) use self::owners::drop_domains;
 use crate::text::{columns, fitted};
 
 /// The blanks between two columns.
@@ -12,18 +15,24 @@ const GAP: &str = "  ";
 pub(crate) struct Shrink {
     column: usize,
     least: usize,
-    cut: fn(&str, usize) -> String,
+    cut: Cut,
+}
+
+#[derive(Clone, Copy)]
+enum Cut {
+    Middle,
+    Owner,
 }
 
 impl Shrink {
-    /// Cuts the end off the cells.
-    pub(crate) const fn end(column: usize, least: usize) -> Self {
-        Self { column, least, cut: fitted }
-    }
-
     /// Cuts the middle out of the cells. Keys that share a prefix differ at their ends.
     pub(crate) const fn middle(column: usize, least: usize) -> Self {
-        Self { column, least, cut: without_middle }
+        Self { column, least, cut: Cut::Middle }
+    }
+
+    /// Cuts owners down to their hosts, and those only as far as they stay distinct.
+    pub(crate) const fn owner(column: usize, least: usize) -> Self {
+        Self { column, least, cut: Cut::Owner }
     }
 }
 
@@ -39,17 +48,27 @@ pub fn aligned(rows: &[Vec<String>]) -> String {
 
 /// Whether the aligned `rows` fit into `width` columns.
 pub(crate) fn fits(rows: &[Vec<String>], width: usize) -> bool {
-    total_width(rows) <= width
+    sum_of(&widths(rows)) <= width
 }
 
 /// Like [`aligned`], but takes `steps` in turn for as long as the table is wider than `width`. No number is cut, so a
 /// very narrow terminal still wraps.
 pub(crate) fn aligned_within(mut rows: Vec<Vec<String>>, width: usize, steps: &[Shrink]) -> String {
-    for Shrink { column, least, cut } in steps {
-        let excess = total_width(&rows).saturating_sub(width);
-        let most = widths(&rows)[*column].saturating_sub(excess).max(*least);
+    let mut widths = widths(&rows);
+    for &Shrink { column, least, cut } in steps {
+        let excess = sum_of(&widths).saturating_sub(width);
+        let most = widths[column].saturating_sub(excess).max(least);
+        widths[column] = widths[column].min(match cut {
+            Cut::Middle => most,
+            Cut::Owner => owners::distinct_width(rows.iter().map(|row| row[column].as_str()), most),
+        });
+    }
+    for &Shrink { column, cut, .. } in steps {
         for row in &mut rows {
-            row[*column] = cut(&row[*column], most);
+            row[column] = match cut {
+                Cut::Middle => without_middle(&row[column], widths[column]),
+                Cut::Owner => owners::cut(&row[column], widths[column]),
+            };
         }
     }
     aligned(&rows)
@@ -67,8 +86,8 @@ fn widths(rows: &[Vec<String>]) -> Vec<usize> {
     (0..count).map(|at| width(at).unwrap_or(0)).collect()
 }
 
-fn total_width(rows: &[Vec<String>]) -> usize {
-    widths(rows).iter().map(|width| width + GAP.len()).sum::<usize>().saturating_sub(GAP.len())
+fn sum_of(widths: &[usize]) -> usize {
+    widths.iter().map(|width| width + GAP.len()).sum::<usize>().saturating_sub(GAP.len())
 }
 
 fn without_middle(text: &str, most: usize) -> String {
@@ -87,16 +106,16 @@ mod tests {
 
     use super::*;
 
-    const STEPS: [Shrink; 2] = [Shrink::end(1, 6), Shrink::middle(0, 5)];
+    const STEPS: [Shrink; 2] = [Shrink::owner(1, 6), Shrink::middle(0, 5)];
 
     #[test]
     fn each_step_takes_only_what_is_needed() {
         let rows = vec![["job:eu:web1", "root@db1 pid 7", "21s"].map(String::from).to_vec()];
         let within = |width| aligned_within(rows.clone(), width, &STEPS);
         assert_eq!(within(32), "job:eu:web1  root@db1 pid 7  21s\n");
-        assert_eq!(within(27), "job:eu:web1  root@db1…  21s\n");
-        assert_eq!(within(21), "job…web1  root@…  21s\n");
-        assert_eq!(within(1), "jo…b1  root@…  21s\n");
+        assert_eq!(within(27), "job:eu:web1  root@db1  21s\n");
+        assert_eq!(within(21), "job…web1  db1  21s\n");
+        assert_eq!(within(1), "jo…b1  db1  21s\n");
     }
 
     proptest! {

@@ -13,7 +13,7 @@ use super::event_loop::sleep;
 use super::events::Input;
 use super::parent::Parent;
 use super::reporter::Reporter;
-use super::{claim_events, claim_output, setup};
+use super::{claim_events, claim_output, holding, setup};
 use crate::cli::Format;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
@@ -30,6 +30,7 @@ const GIVE_UP_TIMEOUT_PER_KEY: Duration = Duration::from_millis(200);
 
 /// Waits for the keys as `run` does, and prints the claims in `format`. On failure it releases what it has.
 pub fn acquire(settings: &Settings, run: &RunSettings, format: Format) -> anyhow::Result<Exit> {
+    holding::await_releases(run);
     let mut context = RunContext::new(settings, run);
     let mut reporter = Reporter::new(&context);
     let result = obtain(&mut context, &mut reporter, format);
@@ -41,9 +42,7 @@ pub fn acquire(settings: &Settings, run: &RunSettings, format: Format) -> anyhow
 fn obtain(context: &mut RunContext<'_>, reporter: &mut Reporter, format: Format) -> anyhow::Result<Exit> {
     let signals = Signals::block_all()?;
     let parent = context.run.die_with_parent.then(Parent::watch).transpose()?;
-    if context.ttl > timing::PROVISIONAL_TTL * 2 {
-        context.ttl = timing::PROVISIONAL_TTL;
-    }
+    context.begin_provisionally();
     let store = &context.settings.store;
     let (stores, _) = setup::create_members(context, |cancel, requirements| setup::open(store, cancel, requirements))?;
     let timer = setup::timer()?;
@@ -114,7 +113,7 @@ impl Acquisition {
         if !is_provisional {
             return Ok(WaitResult::Held);
         }
-        self.lock.extend(context.run.ttl);
+        self.lock.extend(context.members.ids(), context.run.ttl);
         self.wait(context, reporter, Goal::FullLease(BootInstant::now()))
     }
 
@@ -176,9 +175,7 @@ impl Acquisition {
     ) -> Option<WaitResult> {
         let is_set = context.members.len() > 1;
         match input {
-            Input::Renewed { .. } if goal != Goal::Grant => {
-                (self.lock.shortest_lease() > timing::PROVISIONAL_TTL).then_some(WaitResult::Held)
-            }
+            Input::Renewed { .. } if goal != Goal::Grant => self.lock.is_extended().then_some(WaitResult::Held),
             // No renewal may follow that would reveal an earlier key's removal, so confirm them all now.
             Input::Granted { .. } if is_set => {
                 self.lock.send_to(context.members.ids(), ClaimCommand::Renew);

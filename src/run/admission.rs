@@ -1,8 +1,8 @@
 //! Decides whether a run has anything to do, before its lock and again under it, and records its success. No clock, no
 //! I/O.
 //!
-//! The worker sends one query at a time, between its renewals. Each is retried within `--store-timeout`, and the main
-//! thread owns that deadline as it does every other.
+//! The worker sends one query at a time, between its renewals. Each is retried within `--store-timeout`, and a success
+//! while the lease lasts. The main thread owns that deadline as it does every other.
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use crate::lock::claimant::Clearance;
 use crate::lock::query::{Answer, Query};
 use crate::once::JobRecord;
 use crate::once::attempt::{Attempt, Request, Step};
+use crate::once::doubt::Doubt;
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
@@ -109,6 +110,11 @@ impl Admission {
         true
     }
 
+    /// See [`Attempt::doubts`].
+    pub(super) fn doubts(&self, refused: Option<&JobRecord>) -> Vec<Doubt> {
+        self.terms.attempt.as_ref().map(|attempt| attempt.doubts(refused)).unwrap_or_default()
+    }
+
     /// Brings the deadline forward.
     pub(super) fn hurry(&mut self, deadline: BootInstant) {
         self.deadline = self.deadline.min(deadline);
@@ -133,6 +139,7 @@ impl Admission {
     ) -> Option<(String, BootInstant, BootInstant)> {
         let (index, query) = self.sent.take().filter(|_| self.phase != Phase::Idle)?;
         match (query, answer, &mut self.terms.attempt) {
+            (Query::Once(request), Err(_), Some(attempt)) if request.is_about_mark() => attempt.forgo_marks(),
             (_, Err(error), _) if error != StoreError::Cancelled => return self.on_error(error, now),
             (_, Ok(Answer::Successor(None)), _) => self.announced += 1,
             (_, Ok(Answer::Successor(successor)), _) => self.successor = successor,
@@ -142,6 +149,7 @@ impl Admission {
             (Query::Once(Request::Offer(offer)), Ok(Answer::Record(record)), Some(attempt)) => {
                 attempt.on_record(index, offer.record.id, record);
             }
+            (_, Ok(Answer::Records(records)), Some(attempt)) => attempt.on_list(records),
             (Query::Once(Request::Probe(record)), Ok(Answer::Presence(presence)), Some(attempt)) => {
                 attempt.on_presence(record.claim, presence);
             }
@@ -150,14 +158,31 @@ impl Admission {
         None
     }
 
+    /// Takes the reason why the query has no answer yet. Returns as [`Self::on_answer`] does.
+    pub(super) fn on_overdue(&mut self, error: StoreError) -> Option<(String, BootInstant, BootInstant)> {
+        self.sent.as_ref().filter(|_| self.phase != Phase::Idle)?;
+        self.last_error = error;
+        Some(self.note_silence())
+    }
+
     fn on_error(&mut self, error: StoreError, now: BootInstant) -> Option<(String, BootInstant, BootInstant)> {
         // Before the command, failing costs nothing. After it, even a refused login may be a password rotation.
         let is_final = self.phase != Phase::Recording && !error.is_transient();
+        // No outage explains a missing right, so that is not worth a whole lease.
+        if matches!(error, StoreError::Refused(_) | StoreError::Config(_) | StoreError::ProcessLimit(_)) {
+            self.hurry(self.began + self.terms.store_timeout);
+        }
         self.last_error = error;
         if is_final {
             self.deadline = now;
             return None;
         }
+        self.not_before = now + self.pause;
+        self.pause = timing::backoff(self.pause, timing::LONGEST_BACKOFF);
+        Some(self.note_silence())
+    }
+
+    fn note_silence(&mut self) -> (String, BootInstant, BootInstant) {
         // As for an acquire request, only `--store-timeout` applies to a run that does not wait, or whose store
         // answers but has yet to be confirmed.
         let (began, wait) = self.terms.wait;
@@ -165,9 +190,7 @@ impl Admission {
         if let Some(wait) = wait.filter(|wait| self.phase == Phase::BeforeLock && !wait.is_zero()) {
             self.hurry(began + wait);
         }
-        self.not_before = now + self.pause;
-        self.pause = timing::backoff(self.pause, timing::LONGEST_BACKOFF);
-        Some((self.last_error.to_string(), self.began, self.deadline))
+        (self.last_error.to_string(), self.began, self.deadline)
     }
 
     /// What is due at `now`.
@@ -223,7 +246,8 @@ impl Admission {
             },
         };
         // A run that is done raises no build, and one that gives way uses no attempt.
-        let has_work = is_locked && matches!(step, Step::Proceed | Step::Ask(_, Request::Offer(_)));
+        let is_start = matches!(&step, Step::Ask(_, Request::Offer(offer)) if !offer.done);
+        let has_work = is_locked && (is_start || step == Step::Proceed);
         if let Some(record) = self.terms.announcements.get(self.announced).filter(|_| has_work) {
             return Some(match self.successor.clone() {
                 Some(successor) => AdmissionAction::GiveWay(self.announced, successor),

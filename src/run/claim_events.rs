@@ -73,7 +73,7 @@ fn apply(
         ClaimEvent::ClockJumped(ms) => reporter.clock_jumped(context, ms),
         ClaimEvent::Warning(text) => reporter.warning(&text),
         ClaimEvent::Renewed { sent, left, restored } => {
-            reporter.renewed(context, restored);
+            reporter.renewed(context, restored, lock.is_store_slow());
             return Some(Input::Renewed { sent, left });
         }
         ClaimEvent::NotRenewed(error) => reporter.not_renewed(context, error),

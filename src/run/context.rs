@@ -5,9 +5,10 @@ use std::time::Duration;
 use nix::unistd::Pid;
 
 use super::enclosing::{Enclosing, OuterClaim};
+use super::kept_stderr::KeptStderr;
 use super::members::{Level, Members};
 use super::script_link::ScriptLink;
-use super::stderr_relay::StderrRelay;
+use crate::child::ChildStatus;
 use crate::child::mark::Mark;
 use crate::claim::{ClaimId, ClaimOptions, Detail, Entry};
 use crate::clock::{BootInstant, ms};
@@ -16,12 +17,13 @@ use crate::history::Cause;
 use crate::keeper::Environment;
 use crate::lock::claim_file::ClaimInfo;
 use crate::lock::claimant::Clearance;
-use crate::lock::inherited;
+use crate::lock::inherited::{self, ClaimList};
 use crate::lock::member::MemberId;
 use crate::lock::message::AcquireFailure;
 use crate::once::job::JobNote;
+use crate::once::occasion::Occasion;
 use crate::report::{Deadlock, Owner};
-use crate::settings::{Command, RunSettings, Settings};
+use crate::settings::{RunSettings, Settings};
 use crate::store::KeyStatus;
 use crate::timing;
 
@@ -38,8 +40,12 @@ pub(super) struct RunContext<'a> {
     pub(super) owner: Owner,
     /// The run's options for the locking rule, as far as the store acts on them.
     pub(super) options: ClaimOptions,
-    /// The ttl in force, which is an adopted claim's own, and for `acquire` may be a provisional one.
+    /// The ttl in force, which is an adopted claim's own, and may be a provisional one.
     pub(super) ttl: Duration,
+    /// The run's own claims are requested for [`timing::PROVISIONAL_TTL`], and extended later.
+    pub(super) is_provisional: bool,
+    /// The full ttl, once that has been requested. The store may have granted it without an answer.
+    pub(super) requested_ttl: Option<Duration>,
     /// When the wait for the key began, after any `--jitter`.
     pub(super) began: BootInstant,
     /// The last member whose holders were too many for the result of an acquire request.
@@ -60,10 +66,12 @@ pub(super) struct RunContext<'a> {
     /// How the run ends, as far as is known.
     pub(super) outcome: ExitKind,
     pub(super) cause: Option<Cause>,
+    /// The command's own exit code, if `--success-codes` has made it 0.
+    pub(super) command_code: Option<u8>,
     /// If `--once` has found its ID done: when that was, by the store's clock.
     pub(super) done_at_ms: Option<u64>,
     /// With `--keep-stderr`, and what it has kept once the command has failed.
-    pub(super) relay: Option<StderrRelay>,
+    pub(super) kept_stderr: Option<KeptStderr>,
     pub(super) stderr: Option<String>,
 }
 
@@ -73,11 +81,13 @@ impl<'a> RunContext<'a> {
             settings,
             run,
             members: Members::default(),
-            enclosing: Enclosing::find(),
+            enclosing: Enclosing::of(ClaimList::inherited()),
             holding: None,
             owner: Owner::default(),
             options: ClaimOptions::default(),
             ttl: run.ttl,
+            is_provisional: false,
+            requested_ttl: None,
             began: BootInstant::now(),
             last_crowded: None,
             has_workers: false,
@@ -89,9 +99,18 @@ impl<'a> RunContext<'a> {
             may_still_hold: false,
             outcome: ExitKind::Software,
             cause: None,
+            command_code: None,
             done_at_ms: None,
-            relay: None,
+            kept_stderr: None,
             stderr: None,
+        }
+    }
+
+    /// Makes a long lease begin as a short one.
+    pub(super) fn begin_provisionally(&mut self) {
+        if self.ttl > timing::PROVISIONAL_TTL * 2 {
+            self.ttl = timing::PROVISIONAL_TTL;
+            self.is_provisional = true;
         }
     }
 
@@ -107,13 +126,10 @@ impl<'a> RunContext<'a> {
     }
 
     /// What the records of `--once` say of this run.
-    pub(super) fn job_note(&self) -> JobNote {
-        let args = match &self.run.command {
-            Some(Command::Shell(line)) => vec![line.as_encoded_bytes()],
-            Some(Command::Argv(args)) => args.iter().map(|arg| arg.as_encoded_bytes()).collect(),
-            Some(Command::Descriptor(_)) | None => Vec::new(),
-        };
+    pub(super) fn job_note(&self, occasion: &Occasion) -> JobNote {
+        let args = self.run.command_line();
         JobNote::new(&self.run.keys, self.owner.cmd.as_deref().unwrap_or_default(), &args, self.run.period_begins_ms)
+            .on(occasion, &args)
     }
 
     /// Takes each member's slot from what the store has added to its grant.
@@ -147,21 +163,28 @@ impl<'a> RunContext<'a> {
 
     /// Why `member` would wait for ever, if one of the holders is waiting for this run to end.
     pub(super) fn find_deadlock(&self, member: MemberId, status: &KeyStatus) -> Option<Deadlock> {
-        if !self.run.reenter {
+        if !self.run.reenter || self.meets_own_lock_as_busy() {
             return None;
         }
         let key = &self.members[member].key;
-        if status.holders.iter().any(|holder| self.is_inside_hold(holder)) {
+        // A skip would hide the mistake. A refused `hold` would let its script go on without the lock.
+        let is_refused = self.holding.is_none() && (self.run.wait.is_none() || self.run.busy_code == 0);
+        if is_refused && status.holders.iter().any(|holder| self.is_inside_hold(holder)) {
             return Some(Deadlock::InsideHold);
         }
         status.holders.iter().find_map(|holder| self.enclosing.deadlock(key, holder, &self.owner))
     }
 
-    /// Whether `holder` is the `hold` of a script around this run.
+    /// As under flock, a `hold` whose wait has a limit takes any lock around it for busy.
+    pub(super) fn meets_own_lock_as_busy(&self) -> bool {
+        self.holding.is_some() && self.run.wait.is_some()
+    }
+
+    /// Whether `holder` is the `hold` of a script that waits for this run.
     fn is_inside_hold(&self, holder: &Entry) -> bool {
         let owner = Owner::from_members(&holder.record);
         let pid = owner.pid.filter(|_| owner.host == self.owner.host).and_then(|pid| pid.try_into().ok());
-        pid.map(Pid::from_raw).and_then(Mark::served_by).is_some_and(Mark::is_around)
+        pid.map(Pid::from_raw).and_then(Mark::served_by).is_some_and(Mark::awaits_this_process)
     }
 
     /// Sets the outcome of a wait that ended without the key, and returns the exit.
@@ -170,6 +193,7 @@ impl<'a> RunContext<'a> {
             // The supervisor gave up, and knows the exit.
             AcquireFailure::GivenUp => return ExitKind::Software.exit(),
             AcquireFailure::Busy { .. } | AcquireFailure::QueueFull { .. } | AcquireFailure::Removed => ExitKind::Busy,
+            AcquireFailure::HeldAround if self.meets_own_lock_as_busy() => ExitKind::Busy,
             AcquireFailure::HeldAround => ExitKind::Usage,
             AcquireFailure::Lost(..) => ExitKind::Lost,
             AcquireFailure::Silent { last, .. } if last.is_transient() => last.code(),
@@ -182,11 +206,19 @@ impl<'a> RunContext<'a> {
         if self.outcome == ExitKind::Busy { Exit::Code(self.run.busy_code) } else { self.outcome.exit() }
     }
 
-    /// The first process ended by itself, or of a signal that rlock forwarded.
-    pub(super) fn on_command_ended(&mut self) {
+    /// The first process ended by itself, or of a signal that rlock forwarded. Returns the status that counts.
+    pub(super) fn on_command_ended(&mut self, status: ChildStatus) -> ChildStatus {
         if self.outcome == ExitKind::Software {
             self.outcome = ExitKind::Ok;
         }
+        let mut listed = self.run.success_codes.iter().copied();
+        self.command_code = listed.find(|code| *code != 0 && status == ChildStatus::Code((*code).into()));
+        if self.command_code.is_some() { ChildStatus::Code(0) } else { status }
+    }
+
+    /// The command's own exit code, if `exit` is 0 only because of `--success-codes`.
+    pub(super) fn code_behind(&self, exit: Exit) -> Option<u8> {
+        self.command_code.filter(|_| exit == Exit::Code(0))
     }
 
     /// Whether the command has run to its end, and exited with 0 under its lock.
@@ -224,9 +256,9 @@ impl<'a> RunContext<'a> {
         self.settings.store.url.backend().blocks_after_outage(self.ttl)
     }
 
-    /// The time between the first signal and KILL under the ttl in force.
+    /// The time between the first signal and KILL while the lease is sound. The default follows the ttl in force.
     pub(super) fn grace(&self) -> Duration {
-        timing::grace_within(self.ttl, self.run.is_grace_chosen.then_some(self.run.grace))
+        if self.run.is_grace_chosen { self.run.grace } else { timing::grace(self.ttl) }
     }
 
     /// The variables that tell a command of its lock.

@@ -33,8 +33,7 @@ pub(super) struct Enclosing {
 }
 
 impl Enclosing {
-    pub(super) fn find() -> Self {
-        let inherited = ClaimList::inherited();
+    pub(super) fn of(inherited: ClaimList) -> Self {
         let is_open = |id| Some(ClaimFile::find(id)?.info().is_some());
         let in_reach = inherited.0.iter().filter_map(|(id, _)| Some((*id, is_open(*id)?))).collect();
         Self { inherited, in_reach, runs: OnceCell::new() }

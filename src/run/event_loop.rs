@@ -1,6 +1,7 @@
 //! The event loop: gathers what happened, asks the [`Supervisor`], and performs its actions.
 
 mod admission;
+mod extension;
 mod hold;
 mod leftovers;
 
@@ -14,6 +15,7 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::Pid;
 
+use self::extension::Extension;
 use super::admission::Admission;
 use super::claim_events;
 use super::context::RunContext;
@@ -67,6 +69,7 @@ pub(super) struct EventLoop<'a, 'b> {
     exit: Option<Exit>,
     /// With `--once` or `--supersede=N`.
     admission: Option<Admission>,
+    extension: Option<Extension>,
     /// rlock should end soon: the sender of a stop signal is waiting, or the store has used up its time.
     is_hurried: bool,
     planned_release: Option<PlannedRelease>,
@@ -93,6 +96,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             supervisor: Supervisor::new(policy),
             exit: None,
             admission: None,
+            extension: None,
             is_hurried: false,
             planned_release: None,
             is_releasing: false,
@@ -127,6 +131,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             }
             self.read_claim_events();
             self.drive_admission();
+            self.drive_extension();
             if let Some(exit) = self.exit {
                 self.reap_keeper();
                 return Ok(exit);
@@ -147,6 +152,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let due = [
             self.supervisor.wake_at(),
             admission_at,
+            self.extension_ends_at(),
             self.count_at,
             self.check_script_at(),
             self.reporter.next_progress_at(),
@@ -172,8 +178,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 self.resources.lock.give_up(now + ABORT_RELEASE_TIMEOUT);
             }
         }
-        // A keeper that was not dismissed sees its socket close, and takes over.
-        self.resources.job.keeper = None;
+        self.resources.job.leave_to_keeper();
         self.command_over();
     }
 
@@ -224,9 +229,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 KeeperEvent::Ended(status) => {
                     // A signal to the whole group may have ended the command while rlock's copy is still unread.
                     self.read_signals();
-                    self.context.on_command_ended();
                     self.resources.job.first = None;
-                    Input::Ended(status)
+                    Input::Ended(self.context.on_command_ended(status))
                 }
                 // rlock's own KILL follows, and finds out who survives.
                 KeeperEvent::Signalled { .. } | KeeperEvent::Killed { .. } => Input::KeeperActed,
@@ -240,9 +244,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.resources.lock.clear();
         while let Some(input) = claim_events::next_input(self.context, self.reporter, &mut self.resources.lock) {
             if matches!(input, Input::Granted { .. }) {
-                self.feed(Input::Ttl(self.context.ttl));
-                self.supervisor.set_grace(self.context.grace());
+                self.apply_ttl();
                 self.check_under_lock();
+            } else if matches!(input, Input::Renewed { .. }) {
+                self.follow_ttl();
             }
             self.feed(input);
             if matches!(input, Input::Renewed { .. }) && self.count_at.is_none() {
@@ -330,8 +335,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::Abandon => self.abandon(),
             Action::LeaveToKeeper => {
                 self.check_late_kill();
-                // Closing the socket tells the keeper that it is on its own.
-                self.resources.job.keeper = None;
+                self.resources.job.leave_to_keeper();
                 self.abandon();
             }
             Action::Finish(exit) => self.exit = Some(exit),
@@ -355,6 +359,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn spawn(&mut self) -> Option<Input> {
         self.reporter.before_spawn(self.context);
         self.context.is_spawned = true;
+        if let Some(kept) = &mut self.context.kept_stderr {
+            kept.begin();
+        }
         self.resources.lock.mark_in_use();
         let keeper = self.resources.job.keeper.as_mut()?;
         let sent = keeper.spawn(self.context.command_environment());
@@ -425,10 +432,12 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         }
     }
 
-    /// Says so if the command had KILL only after its lease. A paused one did no work by then.
+    /// Says so if the command had KILL only after its lease. A paused one did no work by then, and a hidden one had none.
     fn check_late_kill(&mut self) {
         let (Some(killed_at), Some(end)) = (self.resources.job.killed_at(), self.lost_lease_end) else { return };
-        let is_exempt = self.context.run.on_lost == OnLost::Warn || self.keeper().is_some_and(Keeper::has_paused);
+        let is_exempt = self.context.run.on_lost == OnLost::Warn
+            || self.keeper().is_some_and(Keeper::has_paused)
+            || self.reporter.has_reported_hidden();
         if killed_at > end && self.context.is_started && !is_exempt {
             self.reporter.killed_late(self.context, killed_at.since(end));
         }
@@ -457,6 +466,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let is_closed = self.context.members.close_files();
         if !is_closed {
             self.has_awaited_adopter = true;
+            self.leave_to_readers();
             return Some(Input::Adopted);
         }
         self.notice_cut_short();
@@ -476,11 +486,13 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         None
     }
 
-    /// Retries for as long as the lease lasts, within `--store-timeout`: until then a failure blocks the key.
+    /// Retries for as long as the lease lasts, within `--store-timeout`: until then a failure blocks the key. A slow
+    /// store gets all of that time, since a run whose end is not logged counts as lost.
     fn send_release(&mut self) {
         let Some(PlannedRelease { mut retry_until, keep_until }) = self.planned_release.take() else { return };
         let now = BootInstant::now();
-        if self.context.blocks_after_outage().is_none() || self.context.outcome == ExitKind::Lost {
+        let outlasts_lease = self.context.blocks_after_outage().is_some() || self.resources.lock.is_store_slow();
+        if !outlasts_lease || self.context.outcome == ExitKind::Lost {
             retry_until = retry_until.min(self.deadline().unwrap_or(now));
         }
         self.is_releasing = true;
@@ -536,8 +548,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.check_late_kill();
         let exit = self.supervisor.exit();
         let has_failed = self.context.is_started && !self.context.has_succeeded(exit);
-        if let Some(relay) = self.context.relay.as_mut().filter(|_| has_failed) {
-            self.context.stderr = relay.tail().or(self.context.stderr.take());
+        let has_spoken = self.reporter.report().why.is_some();
+        if let Some(kept) = self.context.kept_stderr.as_mut().filter(|_| has_failed) {
+            self.context.stderr = kept.tail(has_spoken).or(self.context.stderr.take());
         }
         let entry = self.reporter.log_entry(self.context, self.context.outcome, exit);
         self.resources.lock.set_log_entry(&entry);

@@ -4,6 +4,8 @@
 //! To the supervisor, the script is a tree that `--hold-tree` waits for.
 
 mod descriptor;
+mod earlier;
+pub(super) mod register;
 
 use std::io::Read as _;
 use std::os::fd::{AsFd as _, RawFd};
@@ -16,19 +18,24 @@ use nix::sys::wait::WaitPidFlag;
 use nix::unistd::Pid;
 
 use self::descriptor::MarkedDescriptor;
+use self::earlier::EarlierHold;
 use super::context::RunContext;
+use super::enclosing::Enclosing;
 use super::event_loop::sleep;
 use super::script_link::{HELD, ScriptLink, Start};
 use super::{claim_output, setup, supervise};
+use crate::child::Process;
 use crate::child::mark::{self, Mark};
+use crate::claim::Limit;
 use crate::cli::Format;
 use crate::clock::BootInstant;
 use crate::exit::{Error, Exit, ExitKind};
+use crate::lock::inherited::ClaimList;
 use crate::report::{Logger, Notice};
 use crate::settings::{Command, RunSettings, Settings};
 use crate::signal::{self, Signals};
 use crate::sys::descriptors::Descriptor;
-use crate::sys::{self, Change, proc};
+use crate::sys::{self, Change};
 use crate::timing;
 
 /// How often a waiting `hold` checks that its script is still there.
@@ -38,44 +45,158 @@ const POLL_EVERY: Duration = Duration::from_millis(2);
 /// How long `--unlock` waits by default: longer than a release is retried by default.
 const UNLOCK_WAIT: Duration = Duration::from_secs(60);
 
+/// How a request ends.
+enum Answer {
+    Granted,
+    /// The descriptor has the lock from another `hold`.
+    Kept,
+    NotGranted(Exit),
+}
+
+/// A `hold` that the script is waiting for.
+struct Request<'a> {
+    settings: &'a Settings,
+    run: RunSettings,
+    format: Option<Format>,
+    descriptor: MarkedDescriptor,
+}
+
 /// Returns once the lock is held, or will not be.
 pub(crate) fn hold(settings: &Settings, run: &RunSettings, format: Option<Format>) -> anyhow::Result<Exit> {
     let Some(Command::Descriptor(fd)) = run.command else { anyhow::bail!("hold needs a descriptor") };
-    let descriptor = MarkedDescriptor::new(fd)?;
-    let result = obtain(settings, run, &descriptor, format);
-    if !matches!(result, Ok(Exit::Code(0))) {
+    let mut request = Request { settings, run: run.clone(), format, descriptor: MarkedDescriptor::new(fd)? };
+    let upgraded: Vec<_> = request.earlier_holds().iter().flat_map(|hold| hold.keys_upgraded_by(run)).collect();
+    request.run.keys.extend(upgraded);
+    request.run.keys.sort();
+    request.run.keys.dedup();
+    let answer = request.obtain();
+    if !matches!(answer, Ok(Answer::Granted)) {
+        let descriptor = &request.descriptor;
         descriptor.unmark();
         // The script may try again at once.
-        wait_until(timing::BRIEF_RELEASE, || !descriptor.mark.is_served(&descriptor));
+        wait_until(timing::BRIEF_RELEASE, || !descriptor.mark.is_served(descriptor));
     }
-    result
+    Ok(match answer? {
+        Answer::Granted | Answer::Kept => ExitKind::Ok.exit(),
+        Answer::NotGranted(exit) => exit,
+    })
 }
 
-fn obtain(
-    settings: &Settings,
-    run: &RunSettings,
-    descriptor: &MarkedDescriptor,
-    format: Option<Format>,
-) -> anyhow::Result<Exit> {
-    let callers = descriptor.checked_callers()?;
-    if run.wait.is_some() || run.max_queue.is_some() {
-        await_releases();
+impl Request<'_> {
+    fn obtain(&self) -> anyhow::Result<Answer> {
+        if self.is_kept() {
+            return Ok(Answer::Kept);
+        }
+        let adopted = self.convert_or_adopt();
+        await_releases(&self.run);
+        let origin = self.descriptor.origin();
+        // Without a caller, the descriptor is for this command alone.
+        let script = if origin.callers.is_empty() { origin.ancestors.last().copied() } else { None };
+        let callers = origin.callers.clone();
+        let is_wanted =
+            || script.and_then(Process::stat).is_some() || callers.iter().any(|it| self.descriptor.is_in(*it));
+        let file = self.descriptor.reopen_to_serve()?;
+        let (ours, theirs) = UnixStream::pair().map_err(|error| cannot_start(&error))?;
+        let signals = Signals::block_all()?;
+        let Some(pid) = sys::fork().map_err(|error| cannot_start(&error))? else {
+            let start = Start { origin, file, to_caller: theirs, format: self.format };
+            run_in_background(self.settings, &self.run, start, adopted)
+        };
+        drop((file, theirs));
+        self.await_grant(pid, &ours, &signals, is_wanted)
     }
-    let file = descriptor.reopen_to_serve()?;
-    let (ours, theirs) = UnixStream::pair().map_err(|error| cannot_start(&error))?;
-    let signals = Signals::block_all()?;
-    let Some(pid) = sys::fork().map_err(|error| cannot_start(&error))? else {
-        run_in_background(settings, run, Start { mark: descriptor.mark, file, callers, to_caller: theirs, format })
-    };
-    drop((file, theirs));
-    await_grant(pid, &ours, &signals, descriptor)
+
+    fn earlier_holds(&self) -> Vec<EarlierHold> {
+        EarlierHold::all(&self.descriptor.other_marks(), &self.run, &self.settings.store.url.name())
+    }
+
+    /// Whether the descriptor has all that is wanted. Only a new process could print the claims.
+    fn is_kept(&self) -> bool {
+        let earlier = self.earlier_holds();
+        self.format.is_none() && self.run.keys.iter().all(|key| earlier.iter().any(|it| it.satisfies(&self.run, key)))
+    }
+
+    /// Ends the earlier holds that this one converts, and returns the claims of the others.
+    fn convert_or_adopt(&self) -> ClaimList {
+        let (converted, others): (Vec<_>, Vec<_>) =
+            self.earlier_holds().into_iter().partition(|hold| hold.is_converted_by(&self.run));
+        for hold in &converted {
+            hold.mark.remove(&self.descriptor);
+        }
+        wait_until(timing::BRIEF_RELEASE, || !converted.iter().any(|hold| hold.mark.is_awaited(&self.descriptor)));
+        ClaimList::default().with(others.iter().chain(&self.shared_holds_around()).flat_map(EarlierHold::references))
+    }
+
+    /// A script that reads must not queue again behind a writer, who waits for that script.
+    fn shared_holds_around(&self) -> Vec<EarlierHold> {
+        let marks = if self.run.limit == Limit::SHARED { Mark::all_inherited() } else { Vec::new() };
+        let mut holds = EarlierHold::all(&marks, &self.run, &self.settings.store.url.name());
+        holds.retain(|hold| self.run.keys.iter().any(|key| hold.satisfies(&self.run, key)));
+        holds
+    }
+
+    /// The background process `pid` gives up when `socket` is closed.
+    fn await_grant(
+        &self,
+        pid: Pid,
+        mut socket: &UnixStream,
+        signals: &Signals,
+        is_wanted: impl Fn() -> bool,
+    ) -> anyhow::Result<Answer> {
+        let timer = setup::timer()?;
+        socket.set_nonblocking(true)?;
+        let mut message = Vec::new();
+        loop {
+            while let Some(received) = signals.read() {
+                if signal::is_deadly(received.signal) {
+                    return Ok(Answer::NotGranted(Exit::Signal(received.signal)));
+                } else if received.signal == libc::SIGTSTP {
+                    signal::stop_self(received.signal);
+                }
+            }
+            let ended = sys::wait_child(Some(pid), WaitPidFlag::WEXITED)?;
+            let is_closed = socket.read_to_end(&mut message).is_ok();
+            if let Some(text) = message.strip_suffix(&[HELD]).filter(|_| ended.is_none()) {
+                claim_output::print(text.to_vec())?;
+                return Ok(Answer::Granted);
+            }
+            // Another process of the script may have asked at the same time, and not have heard of its grant yet.
+            if ended.is_some() {
+                wait_until(timing::BRIEF_RELEASE, || {
+                    !earlier::is_any_asking(&self.descriptor.other_marks(), &self.run)
+                });
+            }
+            if self.is_kept() {
+                return Ok(Answer::Kept);
+            }
+            if let Some((_, change)) = ended {
+                return self.exit_after(change).map(Answer::NotGranted);
+            }
+            if !is_wanted() {
+                return Ok(Answer::NotGranted(Exit::Signal(libc::SIGTERM)));
+            }
+            let fds = [Some(signals.as_fd()), (!is_closed).then(|| socket.as_fd())];
+            sleep(&timer, Some(BootInstant::now() + CHECK_SCRIPT_EVERY), &fds)?;
+        }
+    }
+
+    /// Our exit, once the background process has ended.
+    fn exit_after(&self, change: Change) -> anyhow::Result<Exit> {
+        match change {
+            Change::Killed(number) => Ok(Exit::Signal(number)),
+            Change::Exited(code) if code != 0 || self.run.busy_code == 0 => Ok(Exit::Code(code.try_into()?)),
+            _ => Err(ExitKind::Lost.error("the lock ended before the script had it; try again").into()),
+        }
+    }
 }
 
 /// Runs in the forked child. Never returns, so nothing that it has inherited is dropped.
-fn run_in_background(settings: &Settings, run: &RunSettings, start: Start) -> ! {
+fn run_in_background(settings: &Settings, run: &RunSettings, start: Start, adopted: ClaimList) -> ! {
     let result = catch_unwind(AssertUnwindSafe(|| {
-        let holding = ScriptLink::new(start).map_err(|error| cannot_start(&error))?;
-        let context = RunContext { holding: Some(holding), ..RunContext::new(settings, run) };
+        let holding = Some(ScriptLink::new(start).map_err(|error| cannot_start(&error))?);
+        let _entry = register::enter(&run.keys);
+        let enclosing = Enclosing::of(ClaimList::inherited().with(adopted.0));
+        let context = RunContext { enclosing, holding, ..RunContext::new(settings, run) };
         supervise(context, |cancel, requirements| setup::open(&settings.store, cancel, requirements))
     }));
     // The hook has reported any panic.
@@ -95,58 +216,26 @@ fn cannot_start(error: &io::Error) -> Error {
     ExitKind::Os.error(format!("cannot start the process that renews the lock: {error} (see ulimit -u and -n)"))
 }
 
-/// The background process `pid` gives up when `socket` is closed.
-fn await_grant(
-    pid: Pid,
-    mut socket: &UnixStream,
-    signals: &Signals,
-    descriptor: &MarkedDescriptor,
-) -> anyhow::Result<Exit> {
-    let timer = setup::timer()?;
-    socket.set_nonblocking(true)?;
-    let mut message = Vec::new();
-    loop {
-        while let Some(received) = signals.read() {
-            if signal::is_deadly(received.signal) {
-                return Ok(Exit::Signal(received.signal));
-            } else if received.signal == libc::SIGTSTP {
-                signal::stop_self(received.signal);
-            }
-        }
-        let ended = sys::wait_child(Some(pid), WaitPidFlag::WEXITED)?;
-        match ended {
-            Some((_, Change::Killed(number))) => return Ok(Exit::Signal(number)),
-            Some((_, Change::Exited(code @ 1..))) => return Ok(Exit::Code(code.try_into()?)),
-            Some(_) => return Err(ExitKind::Lost.error("the lock ended before the script had it; try again").into()),
-            None => {}
-        }
-        let is_closed = socket.read_to_end(&mut message).is_ok();
-        if let Some(text) = message.strip_suffix(&[HELD]) {
-            claim_output::print(text.to_vec())?;
-            return Ok(ExitKind::Ok.exit());
-        }
-        if descriptor.callers().is_empty() {
-            return Ok(Exit::Signal(libc::SIGTERM));
-        }
-        let fds = [Some(signals.as_fd()), (!is_closed).then(|| socket.as_fd())];
-        sleep(&timer, Some(BootInstant::now() + CHECK_SCRIPT_EVERY), &fds)?;
+/// Before a `run` that may give up, waits for the releases of this host's scripts that have just ended. Their locks must
+/// not count as busy.
+pub(super) fn await_releases(run: &RunSettings) {
+    if run.wait.is_none() && run.max_queue.is_none() {
+        return;
     }
-}
-
-/// Waits for the releases of this host's scripts that have just ended. Their locks must not count as busy.
-fn await_releases() {
-    let ended = |pid| {
-        let mark = Mark::served_by(pid)?;
-        let stdin = Descriptor { pid, number: libc::STDIN_FILENO };
-        let file = stdin.reopen().ok()?;
-        (!mark.exists(&file) && !mark::is_following(stdin)).then_some((mark, file))
+    let is_releasing = |pid: &Pid| {
+        let stdin = Descriptor { pid: *pid, number: libc::STDIN_FILENO };
+        let Some(mark) = Mark::served_by(*pid) else { return false };
+        stdin.reopen().is_ok_and(|file| !mark.exists(&file)) && !mark::is_following(stdin)
     };
-    let releasing: Vec<_> = proc::all_pids().filter_map(ended).collect();
-    wait_until(timing::BRIEF_RELEASE, || !releasing.iter().any(|(mark, file)| mark.is_served(file)));
+    let mut releasing = register::holds_of(&run.keys);
+    wait_until(timing::BRIEF_RELEASE, || {
+        releasing.retain(is_releasing);
+        releasing.is_empty()
+    });
 }
 
 /// Returns whether it came true within `limit`.
-fn wait_until(limit: Duration, is_done: impl Fn() -> bool) -> bool {
+fn wait_until(limit: Duration, mut is_done: impl FnMut() -> bool) -> bool {
     let began = BootInstant::now();
     while !is_done() {
         if BootInstant::now().since(began) >= limit {
@@ -161,12 +250,12 @@ fn wait_until(limit: Duration, is_done: impl Fn() -> bool) -> bool {
 pub(crate) fn unlock(fd: RawFd, wait: Option<Duration>) -> Result<Exit, Error> {
     let descriptor = descriptor::take(fd)?;
     let marks = Mark::all_on(Descriptor::own(fd));
-    let is_served = |mark: &Mark| mark.is_served(&descriptor);
-    let was_held = marks.iter().all(is_served);
+    let was_held = marks.iter().all(|mark| mark.is_served(&descriptor));
     for mark in &marks {
         mark.remove(&descriptor);
     }
-    let is_released = wait_until(wait.unwrap_or(UNLOCK_WAIT), || !marks.iter().any(is_served));
+    let is_released =
+        wait_until(wait.unwrap_or(UNLOCK_WAIT), || !marks.iter().any(|mark| mark.is_awaited(&descriptor)));
     if !was_held {
         return Err(ExitKind::Lost.error(format!("the lock on descriptor {fd} had already been lost or ended")));
     }

@@ -147,6 +147,13 @@ impl Job {
         }
     }
 
+    /// Lets a keeper that was not dismissed take over.
+    pub(crate) fn leave_to_keeper(&mut self) {
+        if let Some(keeper) = self.keeper.take() {
+            keeper.leave();
+        }
+    }
+
     /// Waits briefly for a dismissed keeper to exit. `sleep` returns on a signal, or at the instant that it is given.
     pub(crate) fn reap_keeper(&self, signals: &Signals, sleep: impl Fn(BootInstant)) {
         let Some(pid) = self.exiting_keeper else { return };

@@ -77,6 +77,11 @@ impl Members {
         (0..self.len()).map(MemberId::from_index)
     }
 
+    /// The members that have not adopted a claim.
+    pub(super) fn own_ids(&self) -> impl Iterator<Item = MemberId> {
+        self.ids().filter(|id| self[*id].outer.is_none())
+    }
+
     /// The members of `level`.
     pub(super) fn ids_at(&self, level: Level) -> impl Iterator<Item = MemberId> {
         self.ids().filter(move |id| self[*id].level == level)

@@ -11,10 +11,12 @@ use std::time::Duration;
 
 use super::context::RunContext;
 use super::members::Level;
-use crate::child::{HIDDEN, Survivor};
+use crate::child::script_stderr::Announcement;
+use crate::child::{HIDDEN, Script, Survivor};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
 use crate::history::LogEntry;
+use crate::history::timetable::Timetable;
 use crate::keeper::PauseEvent;
 use crate::lock::lease::{Loss, OnLost};
 use crate::lock::member::MemberId;
@@ -34,6 +36,7 @@ const BRIEF_FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 /// The output of one run.
 pub(super) struct Reporter {
     logger: Logger,
+    script: Option<Script>,
     report: Report,
     progress: WaitProgress,
     /// The member that the latest event concerns; lines name its key.
@@ -59,6 +62,7 @@ impl Reporter {
         let RunContext { settings, run, .. } = context;
         Self {
             logger: Logger::new(settings.output),
+            script: context.holding.as_ref().map(|holding| holding.script.clone()),
             report: Report { limit: run.limit.into(), ..Report::new(&run.keys[0], settings.store.url.name()) },
             progress: WaitProgress::every(run.wait_log),
             subject: MemberId::from_index(0),
@@ -90,8 +94,16 @@ impl Reporter {
     }
 
     fn explain_with(&mut self, notice: &Notice<'_>) {
-        self.logger.log(notice);
+        self.announce(notice);
         self.report.why = Some(notice.to_string());
+    }
+
+    /// Logs `notice`, also on the stderr that the script of a `hold` has by now.
+    fn announce(&self, notice: &Notice<'_>) {
+        self.logger.log(notice);
+        if let Some(script) = self.script.as_ref().filter(|script| script.is_admitted()) {
+            Announcement::make(&notice.to_string(), Some(script), false);
+        }
     }
 
     pub(super) fn warning(&self, text: &str) {
@@ -184,7 +196,7 @@ impl Reporter {
         }
         if let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted)
             && context.run.expect.is_some()
-            && context.run.next_period_ends_ms.is_none()
+            && context.run.timetable.as_ref().is_none_or(Timetable::is_asked_for)
         {
             self.logger.log(&Notice::Run(&claim.key, RunNotice::AdopterCannotExpect));
         }
@@ -282,9 +294,13 @@ impl Reporter {
         context.members.ids_at(Level::Configured).next() == Some(self.subject)
     }
 
-    pub(super) fn renewed(&mut self, context: &RunContext<'_>, restored: bool) {
+    pub(super) fn renewed(&mut self, context: &RunContext<'_>, restored: bool, is_store_slow: bool) {
         self.report.renewals += 1;
-        self.renewal_errors.remove(&self.subject);
+        if is_store_slow {
+            self.renewal_errors.insert(self.subject, format!("{} answers too slowly; raise --ttl", self.report.store));
+        } else {
+            self.renewal_errors.remove(&self.subject);
+        }
         if restored {
             self.log(context, RunNotice::Restored);
         }
@@ -364,7 +380,8 @@ impl Reporter {
                     RunNotice::NotReleasedInOutage { keep, error, blocks }
                 } else {
                     // A renewal may have reached the store just before the release, and gone unanswered.
-                    let left = (context.ended.unwrap_or_else(BootInstant::now) + context.ttl).left();
+                    let ttl = context.requested_ttl.unwrap_or(context.ttl);
+                    let left = (context.ended.unwrap_or_else(BootInstant::now) + ttl).left();
                     RunNotice::NotReleased { keep, error, left }
                 };
                 self.explain(context, notice);
@@ -400,6 +417,9 @@ impl Reporter {
     }
 
     pub(super) fn tree_stopped(&mut self, context: &RunContext<'_>, signal: i32) {
+        if signal == libc::SIGKILL {
+            return self.announce(&Notice::Run(self.key(context), RunNotice::TreeStopped(signal)));
+        }
         let notice = if context.holding.is_some() { RunNotice::ScriptStopped } else { RunNotice::TreeStopped };
         self.explain(context, notice(signal));
     }
@@ -468,6 +488,10 @@ impl Reporter {
 
     pub(super) fn has_reported(&self, survivor: &Survivor) -> bool {
         self.reported.iter().any(|known| known.pid == survivor.pid && known.why == survivor.why)
+    }
+
+    pub(super) fn has_reported_hidden(&self) -> bool {
+        self.reported.iter().any(|known| known.pid == HIDDEN.as_raw())
     }
 
     pub(super) fn killed_late(&mut self, context: &RunContext<'_>, by: Duration) {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, setsid};
 
-use crate::child::mark::Mark;
-use crate::child::{Process, Script};
+use crate::child::script_stderr::StderrWatch;
+use crate::child::{Origin, Script};
 use crate::cli::Format;
 use crate::clock::BootInstant;
 use crate::sys;
@@ -23,9 +23,8 @@ const CHECK_STDERR_EVERY: Duration = Duration::from_millis(500);
 
 /// What the background process takes over.
 pub(super) struct Start {
-    pub(super) mark: Mark,
+    pub(super) origin: Origin,
     pub(super) file: File,
-    pub(super) callers: Vec<Process>,
     pub(super) to_caller: UnixStream,
     pub(super) format: Option<Format>,
 }
@@ -37,24 +36,30 @@ pub(super) struct ScriptLink {
     /// To the `rlock hold` that the script waits for, until that is answered or gone.
     to_caller: Option<UnixStream>,
     pub(super) check_stderr_at: BootInstant,
-    /// At the last check, the script had our stderr.
-    was_stderr_shared: bool,
+    stderr: StderrWatch,
+    has_named_closer: bool,
 }
 
 impl ScriptLink {
     /// Closes what was inherited: a reader would wait for it, and a lock on it would last as long as we do.
-    pub(super) fn new(Start { mark, file, callers, to_caller, format }: Start) -> io::Result<Self> {
+    pub(super) fn new(Start { origin, file, to_caller, format }: Start) -> io::Result<Self> {
         sys::spawn::close_inherited(&[file.as_raw_fd(), to_caller.as_raw_fd()]);
         dup2_stdin(&file)?;
         dup2_stdout(File::options().write(true).open("/dev/null")?)?;
+        let stderr = Descriptor::own(libc::STDERR_FILENO);
+        // We must have no copy of the script's descriptor.
+        if origin.mark.is_at(stderr) {
+            stderr.reopen_to_append().map_or_else(|_| dup2_stderr(io::stdout()), dup2_stderr)?;
+        }
         to_caller.set_nonblocking(true)?;
-        let script = Script::new(mark, file, callers)?;
+        let script = Script::new(origin, file)?;
         Ok(Self {
             script,
             format,
             to_caller: Some(to_caller),
             check_stderr_at: BootInstant::now(),
-            was_stderr_shared: true,
+            stderr: StderrWatch::new(),
+            has_named_closer: false,
         })
     }
 
@@ -81,31 +86,26 @@ impl ScriptLink {
         }
         // Without a caller, the lock is held until the descriptor is closed, as with one.
         let _ = socket.set_nonblocking(false).and_then(|()| socket.write_all(&[text.as_bytes(), &[HELD]].concat()));
-        let Script { mark, file, .. } = self.script.clone();
+        let script = self.script.clone();
         // It only wakes the loop, which otherwise notices at its next check.
         let _ = thread::Builder::new().name("descriptor".into()).spawn(move || {
-            mark.await_removal(file);
+            script.await_closing();
             sys::kill(Pid::this(), libc::SIGCHLD)
         });
     }
 
-    /// Keeps a pipe or a socket as stderr only while the script itself does, so that no reader waits for us.
+    /// Lets go of our stderr if the script has.
     pub(super) fn check_stderr(&mut self) {
-        if BootInstant::now() < self.check_stderr_at {
-            return;
+        if BootInstant::now() >= self.check_stderr_at {
+            self.check_stderr_at = BootInstant::now() + CHECK_STDERR_EVERY;
+            self.stderr.check(&self.script);
         }
-        self.check_stderr_at = BootInstant::now() + CHECK_STDERR_EVERY;
-        let Some(pipe) = Descriptor::own(libc::STDERR_FILENO).target().filter(|name| name.is_relative()) else {
-            return;
-        };
-        let mut descriptors = self.script.callers.iter().flat_map(|caller| Descriptor::all_of(caller.pid));
-        let is_shared = descriptors.any(|fd| fd.target().as_ref() == Some(&pipe) && fd.is_for_writing());
-        // The release of a script that has just ended may have something to say.
-        let is_kept = is_shared || self.was_stderr_shared && !self.script.wants_lock();
-        self.was_stderr_shared = is_shared;
-        if !is_kept {
-            // Both are open, and stdout is /dev/null.
-            let _ = dup2_stderr(io::stdout());
-        }
+    }
+
+    /// Returns once the name and the pid of a program such as ssh, for which the lock outlasts the script.
+    pub(super) fn take_orphaned_closer(&mut self) -> Option<(String, Pid)> {
+        let closer = self.script.orphaned_closer().filter(|_| !self.has_named_closer)?;
+        self.has_named_closer = true;
+        Some((closer.stat()?.comm, closer.pid))
     }
 }

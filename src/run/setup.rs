@@ -10,10 +10,10 @@ use super::context::RunContext;
 use super::enclosing::OuterClaim;
 use super::event_loop::Resources;
 use super::job::Job;
+use super::kept_stderr::KeptStderr;
 use super::members::{Level, Member};
 use super::parent::Parent;
 use super::reporter::Reporter;
-use super::stderr_relay::StderrRelay;
 use crate::child::Program;
 use crate::claim::{AcquireRequest, ClaimId};
 use crate::clock::{BootInstant, ms};
@@ -26,6 +26,7 @@ use crate::lock::handle::{LockHandle, WorkerSpec};
 use crate::lock::member::MemberId;
 use crate::lock::worker::WorkerClaim;
 use crate::net::cancel::Cancel;
+use crate::report::ticked;
 use crate::settings::{Command, StoreSettings};
 use crate::signal::Signals;
 use crate::store::{Backend, Options, Requirement};
@@ -47,6 +48,11 @@ impl OpenStore {
     fn new(level: Level, open: impl FnOnce(&Cancel) -> Result<Box<dyn Backend>, Error>) -> anyhow::Result<Self> {
         let cancel = new_cancel()?;
         Ok(Self { level, store: open(&cancel)?, cancel })
+    }
+
+    /// A lease that is tied to a session cannot grow, and one that ends with its process blocks nobody.
+    fn suits_provisional_leases(&mut self) -> bool {
+        self.store.features().locks.detached && self.store.liveness().is_none()
     }
 
     /// A new claim on `key`. Adds the descriptor that shows the store that its process lives, if any, to `keep`.
@@ -91,23 +97,27 @@ pub(super) fn start(
     sys::prepare_heap();
     let signals = Signals::block_all()?;
     let parent = run.die_with_parent.then(Parent::watch).transpose()?;
-    let (stores, mut keep) = create_members(context, open)?;
+    let (mut stores, mut keep) = create_members(context, open)?;
+    if stores.last_mut().is_some_and(OpenStore::suits_provisional_leases) {
+        context.begin_provisionally();
+    }
     let script = context.holding.as_ref().map(|holding| holding.script.clone());
-    keep.extend(script.iter().map(|script| script.file.as_raw_fd()));
+    keep.extend(script.iter().map(|script| script.file().as_raw_fd()));
     let pause =
         run.on_lost.pause_at_most().map(|at_most| PauseSpec { at_most, gates: context.members.own_descriptors() });
     let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: run.signal, keep, pause };
     let is_kept = run.keep_stderr && context.settings.store.options.log.entries > 0;
-    let mut relay = is_kept.then(StderrRelay::fork).transpose()?;
+    let mut kept_stderr = is_kept.then(KeptStderr::new).transpose()?;
     let pid = std::process::id();
     let fork = || Keeper::fork_with(spec, script, &|started| after_kill::release(context, pid, started));
-    let keeper = match &mut relay {
-        Some(relay) => relay.lend(fork),
+    let keeper = match &mut kept_stderr {
+        Some(kept) => kept.lend(fork),
         None => fork(),
     };
-    context.relay = relay;
-    let keeper = keeper?;
+    context.kept_stderr = kept_stderr;
+    let keeper = keeper?.speaking_of(ticked(run.keys[0].as_str()));
     let timer = timer()?;
+    warn_of_command(context, reporter);
     let mut lock = start_workers(context, reporter, stores)?;
     // The keeper got ready while the first request was in flight.
     if let Err(error) = keeper.wait_ready() {
@@ -115,6 +125,18 @@ pub(super) fn start(
         return Err(error.into());
     }
     Ok(Resources { program, signals, timer, job: Job::new(keeper), lock, parent })
+}
+
+/// Only after the fork, since a file that hangs leaves a thread.
+fn warn_of_command(context: &RunContext<'_>, reporter: &Reporter) {
+    let words = match &context.run.command {
+        Some(Command::Shell(line)) => std::slice::from_ref(line),
+        Some(Command::Argv(args)) => args,
+        _ => &[],
+    };
+    if let Some(warning) = context.settings.store.url.backend().warning_about(words) {
+        reporter.warning(&warning);
+    }
 }
 
 pub(super) fn timer() -> anyhow::Result<Timer> {
@@ -129,10 +151,7 @@ pub(super) fn create_members(
 ) -> anyhow::Result<(Vec<OpenStore>, Vec<RawFd>)> {
     let run = context.run;
     let options = &context.settings.store.options;
-    let detached = run.hold_at_least.is_some() || run.command.is_none();
-    let mut requirements =
-        vec![Requirement::Claim { limit: run.limit, ttl: run.ttl, detached, replicas: options.replicas }];
-    requirements.extend(run.max_queue.map(|_| Requirement::Queue));
+    let requirements = run.requirements(options.replicas);
     let mut configured = OpenStore::new(Level::Configured, |cancel| open(cancel, &requirements))?;
     if run.once.is_some() {
         registry::check_once(configured.store.as_ref())?;
@@ -211,11 +230,12 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
         wait: run.wait != Some(Duration::ZERO),
         record: context.record(member.level),
     };
+    let own_ttl_ms = if request.process { ms(run.ttl) } else { request.ttl_ms };
     let adoption = member.outer.as_ref().map(|OuterClaim { id, info, .. }| Adoption {
         id: *id,
         number: info.number,
         // The ttl of a freeze would move its end with every renewal.
-        ttl_ms: if info.ttl_ms > ms(timing::GREATEST_TTL) { request.ttl_ms } else { info.ttl_ms },
+        ttl_ms: if info.ttl_ms > ms(timing::GREATEST_TTL) { own_ttl_ms } else { info.ttl_ms },
         has_owner: !info.acquired,
         // `acquire` cannot adopt: its `release` would end the enclosing claim.
         is_enough: request.process && info.limit.stricter(run.limit) == info.limit,
@@ -224,6 +244,7 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
     let claimant = if is_first { Claimant::new(config, context.began) } else { Claimant::ahead(config, context.began) };
     let claimant =
         claimant.adopting(adoption).when_busy(run.max_queue, run.busy_code).held_back(context.clearance.is_none());
+    let claimant = claimant.provisional(context.is_provisional.then_some(run.ttl));
     WorkerClaim { member: id, key: member.key.clone(), claimant }
 }
 

@@ -1,4 +1,4 @@
-//! `--keep-stderr`: a process that passes the command's stderr on, and remembers how it ends.
+//! For `--keep-stderr`: a process that passes the command's stderr on, and remembers how it ends.
 //!
 //! It is a process and not a thread, because it must outlive rlock for as long as a background process has the pipe or
 //! the reader lags. rlock asks it once, when the command is over. It answers with the last bytes, and closes its socket
@@ -14,8 +14,9 @@ use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SigSet};
+use nix::sys::stat::{Mode, fstat};
 use nix::sys::wait::waitpid;
-use nix::unistd::{Pid, close, dup2_stderr, read, write};
+use nix::unistd::{Pid, close, dup2_stderr, dup2_stdout, read, write};
 
 use crate::clock::{BootInstant, poll_timeout};
 use crate::exit::{Error, ExitKind};
@@ -23,13 +24,13 @@ use crate::sys::socket::{message_pair, receive_message, send_message};
 use crate::sys::{self, proc};
 
 /// How many bytes are kept.
-const KEPT: usize = 2048;
+pub(super) const KEPT: usize = 2048;
 /// The most that a pipe holds unless root enlarges it, so one read empties it.
 const LARGEST_PIPE: usize = 1 << 20;
 /// A write of this much does not block once its pipe has been reported writable.
 const AT_ONCE: usize = 4096;
 /// How long the release waits for the answer, which comes at once unless the relay is stopped.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a slow reader may delay rlock's own last lines and its report.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const NAME: &CStr = c"stderr-relay";
@@ -53,6 +54,8 @@ impl StderrRelay {
     pub(super) fn fork() -> Result<Self, Error> {
         let (reader, writer) = sys::spawn::pipe(OFlag::O_CLOEXEC).map_err(cannot_start)?;
         fcntl(&reader, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(cannot_start)?;
+        // A command that becomes another user may still open /dev/stderr.
+        sys::fs::chmod(&writer, Mode::from_bits_truncate(0o622)).map_err(cannot_start)?;
         let (socket, theirs) = message_pair().map_err(cannot_start)?;
         let buffer = vec![0; LARGEST_PIPE];
         let Some(pid) = sys::fork().map_err(cannot_start)? else {
@@ -62,26 +65,30 @@ impl StderrRelay {
         Ok(Self { pid, socket, pipe: Some(writer), is_asked: false })
     }
 
-    /// Calls `fork` with the pipe as stderr.
+    /// Calls `fork` with the pipe as stderr. It is stdout too if both lead to one reader, who would see them out of order.
     pub(super) fn lend<T>(&mut self, fork: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
-        let own = io::stderr().as_fd().try_clone_to_owned().map_err(cannot_start)?;
-        self.pipe.take().map(dup2_stderr).transpose().map_err(cannot_start)?;
+        let Some(pipe) = self.pipe.take() else { return fork() };
+        let stderr = io::stderr().as_fd().try_clone_to_owned().map_err(cannot_start)?;
+        let stdout = has_one_reader().then(|| io::stdout().as_fd().try_clone_to_owned());
+        let stdout = stdout.transpose().map_err(cannot_start)?;
+        if stdout.is_some() {
+            dup2_stdout(&pipe).map_err(cannot_start)?;
+        }
+        dup2_stderr(pipe).map_err(cannot_start)?;
         let forked = fork();
-        dup2_stderr(own).map_err(cannot_start)?;
+        dup2_stderr(stderr).map_err(cannot_start)?;
+        stdout.map(dup2_stdout).transpose().map_err(cannot_start)?;
         forked
     }
 
     /// The end of what the command has written. Only the first call has it.
-    pub(super) fn tail(&mut self) -> Option<String> {
+    pub(super) fn tail(&mut self) -> Option<Vec<u8>> {
         if self.is_asked {
             return None;
         }
         self.ask();
         let answer = self.receive(Some(BootInstant::now() + ANSWER_TIMEOUT))?;
-        let bytes = answer.strip_prefix(&[TAIL])?;
-        // The cut may have gone through a character.
-        let start = bytes.iter().take(3).take_while(|byte| **byte >> 6 == 0b10).count();
-        Some(String::from_utf8_lossy(&bytes[start..]).into_owned()).filter(|text| !text.is_empty())
+        answer.strip_prefix(&[TAIL]).map(Into::into)
     }
 
     /// Waits a moment for the output to reach its reader. Returns the relay if it has not.
@@ -130,6 +137,12 @@ impl StderrRelay {
     }
 }
 
+/// Whether stdout and stderr are the same pipe, socket or file. A terminal must stay the command's stdout.
+fn has_one_reader() -> bool {
+    let (Ok(stdout), Ok(stderr)) = (fstat(io::stdout()), fstat(io::stderr())) else { return false };
+    (stdout.st_dev, stdout.st_ino) == (stderr.st_dev, stderr.st_ino) && stderr.st_mode & libc::S_IFMT != libc::S_IFCHR
+}
+
 fn cannot_start(error: impl Into<io::Error>) -> Error {
     ExitKind::Os.error(format!("cannot start the process for --keep-stderr: {} (see ulimit -u and -n)", error.into()))
 }
@@ -141,6 +154,8 @@ struct Relay {
     pipe: Option<OwnedFd>,
     socket: Option<OwnedFd>,
     is_asked: bool,
+    /// Our stderr is a pipe.
+    is_to_pipe: bool,
     buffer: Vec<u8>,
     unwritten: VecDeque<u8>,
     tail: Vec<u8>,
@@ -155,6 +170,7 @@ impl Relay {
         sys::spawn::close_inherited(&own);
         // Whoever reads rlock's stdout must see it end with the command.
         let _ = [libc::STDIN_FILENO, libc::STDOUT_FILENO].map(close);
+        self.is_to_pipe = fstat(io::stderr()).is_ok_and(|stat| stat.st_mode & libc::S_IFMT == libc::S_IFIFO);
         while self.pipe.is_some() || self.socket.is_some() || !self.unwritten.is_empty() {
             self.step();
         }
@@ -170,14 +186,20 @@ impl Relay {
         };
         let has_data = data.is_some();
         let socket = self.socket.as_ref().map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN));
-        let mut fds: Vec<_> = data.into_iter().chain(socket).collect();
+        // The command's first write after its reader has left must fail, as it would without rlock.
+        let is_watched = self.is_to_pipe && self.pipe.is_some();
+        let reader = is_watched.then(|| PollFd::new(stderr.as_fd(), PollFlags::empty()));
+        let mut fds: Vec<_> = data.into_iter().chain(socket).chain(reader).collect();
         // On error, just loop again.
         let _ = poll(&mut fds, PollTimeout::NONE);
         let is_ready = has_data && fds[0].any() == Some(true);
+        let is_reader_gone = is_watched && fds.last().and_then(PollFd::any) == Some(true);
         if is_ready && self.unwritten.is_empty() {
             self.read();
         } else if is_ready {
             self.write();
+        } else if is_reader_gone {
+            self.pipe = None;
         }
         self.answer();
     }

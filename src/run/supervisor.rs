@@ -28,6 +28,8 @@ const KILL_EVERY: Duration = Duration::from_millis(100);
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Supervisor {
     policy: Policy,
+    /// The time between the first signal and KILL while the lease is sound. The lease has its own, which may be shorter.
+    kill_after: Duration,
     stage: Stage,
     lease: Option<Lease>,
     stopping: Option<Stopping>,
@@ -42,6 +44,8 @@ pub struct Supervisor {
     has_outlived: bool,
     /// Somebody other than the command has asked it to stop, so exit code 0 does not mean that its work is done.
     was_told_to_stop: bool,
+    /// The command has sent its own group a stop signal, and needs no word about what that ends.
+    is_ending_itself: bool,
     exit: Exit,
     /// The actions for the current input.
     actions: Vec<Action>,
@@ -52,6 +56,7 @@ impl Supervisor {
     pub fn new(policy: Policy) -> Self {
         Self {
             policy,
+            kill_after: policy.plan.grace,
             stage: Stage::Acquiring,
             lease: None,
             stopping: None,
@@ -61,14 +66,16 @@ impl Supervisor {
             skip_release: false,
             has_outlived: false,
             was_told_to_stop: false,
+            is_ending_itself: false,
             exit: ExitKind::Software.exit(),
             actions: Vec::new(),
         }
     }
 
-    /// Sets the time between the first signal and KILL. Call it after [`Input::Ttl`], before the grant.
-    pub(super) fn set_grace(&mut self, grace: Duration) {
-        self.policy.plan.grace = grace;
+    /// Sets the time between the first signal and KILL. Call it after [`Input::Ttl`], before the grant or renewal.
+    pub(super) fn set_grace(&mut self, kill_after: Duration) {
+        self.kill_after = kill_after;
+        self.policy.plan.grace = timing::grace_within(self.policy.plan.ttl, Some(kill_after));
     }
 
     /// The lease, once granted.
@@ -156,7 +163,10 @@ impl Supervisor {
                 self.signalled(number, from_terminal, from_command, now);
             }
             Input::ParentDied(number) => self.parent_died(number, now),
-            Input::Ttl(ttl) => self.policy.plan = self.policy.plan.with_ttl(ttl),
+            Input::Ttl(ttl) => {
+                self.policy.plan = self.policy.plan.with_ttl(ttl);
+                self.kill_after = self.policy.plan.grace;
+            }
             // Only on a tick: another input would find the stage `Releasing`, and be ignored.
             Input::Tick if matches!(self.stage, Stage::Lingering { retry_at } if now >= retry_at) => {
                 match self.stopping {
@@ -216,10 +226,11 @@ impl Supervisor {
         if self.overrun_at().is_some_and(|at| now >= at) {
             self.overrun(now);
         } else if self.kill_at().is_some_and(|at| now >= at) {
-            if self.stage == Stage::Starting
-                && let Some(StopCause::Signal(number)) = self.cause()
-            {
-                self.exit = Exit::Signal(number);
+            if let Some(StopCause::Signal(number)) = self.cause().filter(|_| !self.has_outlived) {
+                self.actions.push(Action::SayTreeStopped(libc::SIGKILL));
+                if self.stage == Stage::Starting {
+                    self.exit = Exit::Signal(number);
+                }
             }
             self.kill(now);
         } else if matches!(self.stage, Stage::Draining { count_at } if now >= count_at) {
@@ -247,6 +258,7 @@ impl Supervisor {
 
     fn renewed(&mut self, sent: BootInstant, left: Duration, now: BootInstant) {
         let Some(lease) = &mut self.lease else { return };
+        lease.set_config(self.policy.plan);
         lease.renewed(sent, left);
         if self.stage == Stage::Deferred {
             return;
@@ -353,7 +365,7 @@ impl Supervisor {
 
     /// Signals the whole tree now; KILL follows after the grace.
     fn signal_tree(&mut self, cause: StopCause, number: i32, now: BootInstant) {
-        self.stopping = Some(Stopping { cause, signalled: true, kill_at: Some(now + self.policy.plan.grace) });
+        self.stopping = Some(Stopping { cause, signalled: true, kill_at: Some(now + self.kill_after) });
         // A paused tree could only handle the signal without its lease.
         if self.is_paused(now) { self.kill(now) } else { self.actions.push(Action::SignalTree(number)) }
     }
@@ -366,6 +378,7 @@ impl Supervisor {
     fn signalled(&mut self, number: i32, from_terminal: bool, from_command: bool, now: BootInstant) {
         // A script may signal its own group as it exits, to end its helpers.
         self.was_told_to_stop |= signal::is_stop(number) && !from_command && self.stage.has_command();
+        self.is_ending_itself |= signal::is_stop(number) && from_command;
         if self.is_paused(now) && pause::intercepts(number) {
             self.signalled_in_pause(number, now);
             return;
@@ -430,6 +443,10 @@ impl Supervisor {
             (Stage::Counting, Some(cause)) => {
                 self.stage = Stage::Draining { count_at: now + COUNT_EVERY };
                 if let StopCause::Signal(number) = cause {
+                    if !self.is_ending_itself {
+                        let sent = if self.is_paused(now) { libc::SIGKILL } else { number };
+                        self.actions.push(Action::SayTreeStopped(sent));
+                    }
                     self.signal_tree(cause, number, now);
                 }
             }

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use super::ForceReleaseSettings;
-use super::sources::Setting;
+use super::given::Given;
 use crate::claim::ClaimId;
 use crate::cli::ForceRelease;
 use crate::exit::{Error, ExitKind};
@@ -14,20 +14,20 @@ use crate::suggestion;
 use crate::text::{shown, stray};
 
 pub(super) fn to_renew(word: &OsString) -> Result<ClaimList, Error> {
-    let given = Setting::from_cli("the word", word);
+    let given = Given::from_cli("the word", word);
     let claims = ClaimList::parse(given.utf8()?).filter(|claims| !claims.0.is_empty());
     claims.ok_or_else(|| not_a_claim(&given, |key| format!("see: {}", suggestion::command("inspect", &[key]))))
 }
 
 pub(super) fn to_release(word: &OsString) -> Result<ClaimList, Error> {
-    let given = Setting::from_cli("the word", word);
+    let given = Given::from_cli("the word", word);
     let advice =
         |key: &str| format!("to free a key without its claim: {}", suggestion::command("force-release", &[key]));
     ClaimList::parse(given.utf8()?).ok_or_else(|| not_a_claim(&given, advice))
 }
 
 /// `for_key` gives advice for a word that may be a key.
-fn not_a_claim(given: &Setting<'_>, for_key: impl Fn(&str) -> String) -> Error {
+fn not_a_claim(given: &Given<'_>, for_key: impl Fn(&str) -> String) -> Error {
     let text = given.text.to_string_lossy();
     let hint = match stray(text.trim()) {
         Some(what) => format!("; it {what}"),
@@ -56,7 +56,7 @@ pub(super) fn force_release(
         wait,
     };
     let Some(word) = &args.claim else { return Ok(settings) };
-    let given = Setting::from_cli("--claim", word);
+    let given = Given::from_cli("--claim", word);
     settings.claim = ClaimId::parse(word.trim());
     if settings.claim.is_none() {
         let why = "is not a claim; give the 32 hexadecimal digits that `rlock inspect` shows, or ID@KEY";

@@ -9,8 +9,8 @@ use crate::text::{abridged, stray};
 
 /// How many characters of a value an error repeats.
 pub(super) const MOST_SHOWN: usize = 60;
-/// A year, the longest wait.
-pub(super) const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+/// A leap year, the longest wait. It covers `1y` and `12months`, which are both read as over 365 days.
+pub(super) const YEAR: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 /// Parses a duration within `range`. The error follows the option's name in a message, and states the range.
 pub(super) fn parse(text: &str, range: &RangeInclusive<Duration>) -> Result<Duration, String> {
@@ -73,7 +73,7 @@ fn read(text: &str) -> Result<Duration, DurationError> {
     Ok(Duration::new(format!("0{whole}").parse().map_err(|_| NumberOverflow)?, nanos))
 }
 
-/// Formats a bound as a user would type it: `24h`, not `1day`, and `365d`.
+/// Formats a bound as a user would type it: `24h`, not `1day`, and `366d`.
 fn exact(duration: Duration) -> String {
     let hours = duration.as_secs() / 3600;
     if hours > 0 && duration == Duration::from_secs(hours * 3600) {
@@ -136,6 +136,14 @@ mod tests {
         ] {
             assert_eq!(parse(text, &ANY), Ok(Duration::from_millis(ms)), "{text}");
         }
+    }
+
+    #[test]
+    fn a_limit_of_a_year_takes_a_year_however_it_is_written() {
+        for text in ["1y", "1year", "12months", "52w", "365d", "366d"] {
+            assert!(parse(text, &ANY).is_ok(), "{text}");
+        }
+        assert!(parse_age("2y", &crate::settings::table::AGE).is_ok() && parse("367d", &ANY).is_err());
     }
 
     #[test]

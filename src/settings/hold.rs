@@ -3,13 +3,15 @@
 use std::os::fd::RawFd;
 use std::path::Path;
 
-use super::sources::Setting;
+use super::given::Given;
+use super::sources::Sources;
+use super::table::{self, Spec};
 use super::{Command, ReportTarget, RunSettings, Task};
-use crate::cli::{Format, Global, HoldArgs, LockArgs, OnLostArg, RunArgs};
+use crate::cli::{Format, Global, HoldArgs, OnLostArg};
 use crate::exit::{Error, ExitKind};
 use crate::lock::lease::OnLost;
 
-/// `run` comes from [`as_run`]. As for `acquire`, the config file's `json` and `conflict-exit-code` do not apply.
+/// `run` has the settings that the same options would give a run.
 pub(super) fn task(args: &HoldArgs, global: &Global, run: RunSettings) -> Result<Task, Error> {
     let refuse = |why: &str| Err(ExitKind::Usage.error(why));
     if args.on_lost == Some(OnLostArg::Pause) {
@@ -17,11 +19,9 @@ pub(super) fn task(args: &HoldArgs, global: &Global, run: RunSettings) -> Result
             "hold cannot pause a script; give terminate, kill or warn, or start the script with `rlock run`",
         );
     }
+    // With the code 0 of `skip`, the script would go on without the lock.
     let busy_code = if args.lock.conflict_exit_code.is_some() { run.busy_code } else { ExitKind::Busy.number() };
-    if busy_code == 0 {
-        return refuse("with -E 0 the script would go on without the lock; omit it, and test for exit code 75");
-    }
-    let report = run.report.clone().filter(|to| matches!(to, ReportTarget::File(path) if !is_descriptor(path)));
+    let report = run.report.clone().filter(is_own_file);
     let mut files = [&global.password_file, &global.tls_ca, &global.tls_cert, &global.tls_key].into_iter().flatten();
     if args.report.is_some() && report.is_none() || files.any(|path| is_descriptor(path.as_ref())) {
         return refuse("hold keeps none of the script's descriptors; give each file by its own path");
@@ -30,13 +30,21 @@ pub(super) fn task(args: &HoldArgs, global: &Global, run: RunSettings) -> Result
         busy_code,
         report,
         on_lost: if run.on_lost.pause_at_most().is_some() { OnLost::Terminate } else { run.on_lost },
-        keep_stderr: false,
-        die_with_parent: false,
-        metrics: None,
         command: Some(Command::Descriptor(descriptor(args)?)),
         ..run
     };
     Ok(Task::Hold(Box::new(hold), args.format.or(global.json.then_some(Format::Json))))
+}
+
+/// The settings that `hold` takes, but not with the value that the config file gives them.
+pub(super) fn unusable(sources: &Sources) -> impl Iterator<Item = &'static Spec> {
+    let pauses = sources.value_in_file(table::ON_LOST) == Ok(Some(OnLostArg::Pause));
+    let shares_report = matches!(sources.value_in_file(table::REPORT), Ok(Some(to)) if !is_own_file(&to));
+    pauses.then_some(table::ON_LOST.spec()).into_iter().chain(shares_report.then_some(table::REPORT.spec()))
+}
+
+fn is_own_file(report: &ReportTarget) -> bool {
+    matches!(report, ReportTarget::File(path) if !is_descriptor(path))
 }
 
 fn is_descriptor(path: &Path) -> bool {
@@ -44,53 +52,8 @@ fn is_descriptor(path: &Path) -> bool {
         || path.parent().is_some_and(|folder| folder.ends_with("self/fd"))
 }
 
-pub(super) fn as_run(args: &HoldArgs) -> RunArgs {
-    let lock = &args.lock;
-    RunArgs {
-        lock: LockArgs {
-            keys: lock.keys.clone(),
-            wait: lock.wait.clone(),
-            wait_log: lock.wait_log.clone(),
-            permits: lock.permits.clone(),
-            supersede: lock.supersede.clone(),
-            conflict_exit_code: lock.conflict_exit_code.clone(),
-            label: lock.label.clone(),
-            unset: lock.unset.clone(),
-            ..*lock
-        },
-        ttl: args.ttl.clone(),
-        signal: args.signal.clone(),
-        kill_after: args.kill_after.clone(),
-        max_runtime: args.max_runtime.clone(),
-        hold_at_least: args.hold_at_least.clone(),
-        jitter: args.jitter.clone(),
-        wait_replicas: args.wait_replicas.clone(),
-        report: args.report.clone(),
-        warn_held: args.warn_held.clone(),
-        max_queue: args.max_queue.clone(),
-        on_lost: args.on_lost,
-        local_first: args.local_first,
-        no_forward: args.no_forward,
-        hold_tree: true,
-        skip: false,
-        again: false,
-        die_with_parent: false,
-        keep_stderr: false,
-        once: None,
-        expect: None,
-        once_per: None,
-        once_name: None,
-        attempts: None,
-        pause_at_most: None,
-        metrics: None,
-        shell_path: None,
-        shell: None,
-        command: Vec::new(),
-    }
-}
-
 pub(crate) fn descriptor(args: &HoldArgs) -> Result<RawFd, Error> {
-    let parse = |text: &str| text.parse().ok().filter(|fd| *fd > libc::STDERR_FILENO);
-    let why = "is not a number of 3 or higher; open a file first, as in `exec 9>/run/lock/NAME`, and give 9";
-    Setting::from_cli("the descriptor", &args.fd).parse(parse, why)
+    let parse = |text: &str| text.parse().ok().filter(|fd| *fd >= 0);
+    let why = "is not a descriptor's number; open a file first, as in `exec 9>/run/lock/NAME`, and give 9";
+    Given::from_cli("the descriptor", &args.fd).parse(parse, why)
 }

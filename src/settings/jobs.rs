@@ -1,61 +1,150 @@
-//! Which settings of a job's table apply to a command line, and which jobs the config file expects.
+//! Which values of the config file are in force for a command line.
 
 use std::collections::BTreeMap;
-use std::slice;
-use std::time::Duration;
 
-use super::file::{File, Scope, scope_of};
-use super::once;
-use super::sources::{Setting, Sources};
+use super::file::{File, Level, Section, Value, Values};
+use super::given::Given;
+use super::sources::Sources;
+use super::table::{self, EXPECT, NONBLOCK, ONCE_PER, OVERDUE_AFTER, PERMITS, SKIP, Scope, Spec, Taker, WAIT, WAITING};
 use crate::cli::{Cli, TaskArgs};
-use crate::exit::Error;
+use crate::exit::{Error, ExitKind};
 use crate::key::Key;
 use crate::lock::claim_file::ClaimFile;
 use crate::lock::inherited::{self, ClaimList};
-
-const FOR_ACQUIRE: [&str; 9] =
-    ["label", "no-reenter", "nonblock", "permits", "quiet", "ttl", "verbose", "wait", "wait-log"];
+use crate::text::abridged;
 
 /// Options, and the other settings of a table that each of them overrides.
-const OVERRIDES: [(&[&str], &[&str]); 5] = [
-    (&["wait", "nonblock", "skip"], &["wait", "nonblock", "skip"]),
-    (&["once"], &["once-per"]),
-    (&["exclusive", "once", "once-per"], &["permits"]),
-    (&["permits"], &["once-per"]),
+const OVERRIDES: [(&[&str], &[&Spec]); 5] = [
+    (&WAITING, &[WAIT.spec(), NONBLOCK.spec(), SKIP.spec()]),
+    (&["once"], &[ONCE_PER.spec()]),
+    (&["exclusive", "once", "once-per"], &[PERMITS.spec()]),
+    (&["permits"], &[ONCE_PER.spec()]),
     // A reader is another job than the key's own.
-    (&["shared"], &["permits", "once-per", "expect", "skip"]),
+    (&["shared"], &[PERMITS.spec(), ONCE_PER.spec(), EXPECT.spec(), OVERDUE_AFTER.spec(), SKIP.spec()]),
 ];
 
-/// The file as the subcommand sees it. `canonical` gives the store's own spelling of a key.
-pub(super) fn in_force(cli: &Cli, file: &File, canonical: impl Fn(&Key) -> Option<Key>) -> Result<File, Error> {
+/// What the subcommand takes from the top level.
+pub(super) fn top_level(cli: &Cli, file: &File) -> Sources {
+    let taker = Taker::of(&cli.task);
+    let values = merged([file.top()], |value| value.setting().is_taken_by(taker));
+    Sources::new(values, Values::new()).tolerating(file.top(), taker)
+}
+
+/// What a run on `key` without options takes.
+pub(super) fn of_plain_run(file: &File, key: Option<&Key>) -> Sources {
+    let tables = key.map(|key| file.tables_for(key)).unwrap_or_default();
+    let values = merged([file.top()].into_iter().chain(tables), |value| value.setting().is_taken_by(Taker::Run));
+    Sources::new(values, Values::new())
+}
+
+/// What the subcommand takes from the whole file. `canonical` gives the store's own spelling of a key.
+pub(super) fn in_force(cli: &Cli, file: &File, canonical: impl Fn(&Key) -> Option<Key>) -> Result<Sources, Error> {
     let (names, unset) = match &cli.task {
         TaskArgs::Run(args) => (&args.lock.keys[..], &args.lock.unset[..]),
         TaskArgs::Hold(args) => (&args.lock.keys[..], &args.lock.unset[..]),
         TaskArgs::Acquire(args) => (&args.lock.keys[..], &args.lock.unset[..]),
         TaskArgs::Doctor(args) => (args.key.as_slice(), &[][..]),
-        _ => (&[][..], &[][..]),
+        _ => return Ok(top_level(cli, file)),
     };
-    for name in unset {
-        let is_for_jobs = |name: &str| scope_of(name).filter(|scope| *scope != Scope::TopLevel);
-        Setting::from_cli("--unset", name)
-            .parse(is_for_jobs, "is no setting of a job; `rlock doctor -k KEY` lists those in force")?;
-    }
-    let is_given = |option: &&str| cli.global.given.iter().any(|given| given == option);
-    let is_overridden = |name: &str| {
-        is_given(&name)
-            || OVERRIDES.iter().any(|(options, names)| names.contains(&name) && options.iter().any(is_given))
-    };
-    let is_taken = |name: &str| match cli.task {
-        TaskArgs::Acquire(_) => FOR_ACQUIRE.contains(&name),
-        TaskArgs::Hold(_) => FOR_ACQUIRE.contains(&name) || scope_of(name) == Some(Scope::Both),
-        _ => true,
-    };
+    unset.iter().try_for_each(check_unset)?;
     // A bad key is refused later.
     let keys = names.iter().filter_map(|name| Key::parse(name.to_str()?).ok());
     let keys: Vec<_> = keys.map(|key| canonical(&key).unwrap_or(key)).collect();
-    // The run around this one has applied the table, or was told not to. The kind of lock must still match.
-    let is_own = |key: &Key, name: &str| name == "permits" || !is_inside_run_on(key);
-    file.for_keys(&keys, |key, name| is_taken(name) && !is_overridden(name) && is_own(key, name), unset)
+    let sections: Vec<_> = [file.top()].into_iter().chain(keys.iter().flat_map(|key| file.tables_for(key))).collect();
+    let taker = Taker::of(&cli.task);
+    if let Some(mistake) = sections.iter().flat_map(|section| section.mistakes()).find(|_| taker.takes_lock()) {
+        return Err(mistake.error());
+    }
+    let counts = |value: &Value| {
+        let is_unset = unset.iter().any(|name| name == value.setting().name());
+        !is_unset && (value.level() == Level::Top || !is_overridden(value.setting(), &cli.global.given))
+    };
+    let values = for_keys(file, &keys, |value| counts(value) && value.setting().is_taken_by(taker))?;
+    let not_taken = merged(sections, |value| counts(value) && !value.setting().is_taken_by(taker));
+    Ok(Sources::new(values, not_taken).tolerating(file.top(), taker))
+}
+
+fn check_unset(name: &String) -> Result<(), Error> {
+    let is_for_jobs = |setting: &&Spec| setting.scope() != Scope::Top;
+    let advice = match table::nearest(name).filter(is_for_jobs) {
+        Some(setting) => &format!("write {}", setting.name()),
+        None => "`rlock doctor -k KEY` lists those in force",
+    };
+    let why = format!("is no setting of a job; {advice}");
+    Given::from_cli("--unset", name).parse(|name| table::named(name).filter(is_for_jobs), &why).map(drop)
+}
+
+/// Whether the options that are `given` override a table's `setting`.
+fn is_overridden(setting: &Spec, given: &[String]) -> bool {
+    let is_given = |option: &&str| given.iter().any(|given| given == option);
+    let mut rules = OVERRIDES.iter().filter(|(_, settings)| settings.iter().any(|it| it.name() == setting.name()));
+    is_given(&setting.name()) || rules.any(|(options, _)| options.iter().any(is_given))
+}
+
+/// The values of `sections` that `count`. Later ones override earlier ones.
+fn merged<'a>(sections: impl IntoIterator<Item = &'a Section>, counts: impl Fn(&Value) -> bool) -> Values {
+    let mut ranked = BTreeMap::new();
+    for (rank, section) in sections.into_iter().enumerate() {
+        ranked.extend(
+            section.values().iter().filter(|(_, value)| counts(value)).map(|(name, value)| (*name, (rank, value))),
+        );
+    }
+    let closest_wait = ranked.values().filter(|(_, value)| is_way_to_wait(value)).map(|(rank, _)| *rank).max();
+    ranked.retain(|_, (rank, value)| !is_way_to_wait(value) || Some(*rank) == closest_wait);
+    ranked.into_iter().map(|(name, (_, value))| (name, value.clone())).collect()
+}
+
+fn is_way_to_wait(value: &Value) -> bool {
+    value.is_on() && WAITING.contains(&value.setting().name())
+}
+
+/// The values that `count` of the top level, and of the tables of all `keys`.
+fn for_keys(file: &File, keys: &[Key], counts: impl Fn(&Value) -> bool) -> Result<Values, Error> {
+    let mut values = merged([file.top()], &counts);
+    let mut chosen = Vec::new();
+    for key in keys {
+        let mut own = merged(file.tables_for(key), &counts);
+        if own.values().any(is_way_to_wait) {
+            values.retain(|_, value| value.level() != Level::Top || !is_way_to_wait(value));
+        }
+        if !own.is_empty() && is_inside_run_on(key) {
+            // The run around this one has applied the tables, or was told not to. The kind of lock must still match,
+            // and a value of the top level that they replace must not come back.
+            values.retain(|name, _| !own.contains_key(name));
+            own.retain(|name, _| *name == PERMITS.name());
+        }
+        chosen.extend(own.into_values().map(|value| (key, value)));
+    }
+    check_agreement(file, &chosen)?;
+    if chosen.iter().any(|(_, value)| is_way_to_wait(value)) {
+        values.retain(|_, value| !is_way_to_wait(value));
+    }
+    values.extend(chosen.into_iter().map(|(_, value)| (value.setting().name(), value)));
+    Ok(values)
+}
+
+/// Fails if the tables of two keys say different things about one subject.
+fn check_agreement(file: &File, chosen: &[(&Key, Value)]) -> Result<(), Error> {
+    let said = |value: &Value| format!("`{} = {}`", value.setting().name(), abridged(value.text(), 60));
+    let mut setters = BTreeMap::new();
+    for (key, value) in chosen {
+        let name = value.setting().name();
+        for subject in [if is_way_to_wait(value) { WAIT.name() } else { name }, name] {
+            let (other, earlier) = *setters.entry(subject).or_insert((key, value));
+            if other != key && said(earlier) != said(value) {
+                return Err(ExitKind::Config.error(format!(
+                    "{}: `{other}` has {} (line {}), but `{key}` has {} (line {}); make them agree, or decide on the \
+                     command line",
+                    file.path().display(),
+                    said(earlier),
+                    earlier.line(),
+                    said(value),
+                    value.line()
+                )));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn is_inside_run_on(key: &Key) -> bool {
@@ -64,12 +153,35 @@ fn is_inside_run_on(key: &Key) -> bool {
         .any(|id| inherited::enclosing_runs().iter().any(|run| ClaimFile::is_used_by(id, *run)))
 }
 
-/// The keys with a table of their own that should succeed, each with the longest time between two successes.
-pub(super) fn expected(file: &File, now: Duration) -> Result<BTreeMap<Key, Duration>, Error> {
-    let mut expected = BTreeMap::new();
-    for key in file.named_keys() {
-        let file = &file.for_keys(slice::from_ref(key), |_, _| true, &[])?;
-        expected.extend(once::longest_gap(Sources { file }, now)?.map(|gap| (key.clone(), gap)));
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use proptest::prelude::*;
+    use proptest::sample::subsequence;
+
+    use super::*;
+
+    const RANKED: [&str; 5] = ["other", "*", "job:*", "job:[a-z]*", "job:a"];
+
+    fn in_force(text: &str) -> Sources {
+        let file = File::parse(Path::new("f"), text).unwrap();
+        Sources::new(for_keys(&file, &[Key::parse("job:a").unwrap()], |_| true).unwrap(), Values::new())
     }
-    Ok(expected)
+
+    proptest! {
+        #[test]
+        fn the_closest_table_wins_in_any_order(names in subsequence(&RANKED[..], 0..=5).prop_shuffle()) {
+            let tables = names.iter().map(|name| format!("[keys.'{name}']\nlabel = '{name}'\n")).collect::<Vec<_>>();
+            let sources = in_force(&format!("label = 'top'\n{}", tables.concat()));
+            let closest = RANKED[1..].iter().rfind(|name| names.contains(name));
+            prop_assert_eq!(sources.value_in_file(table::LABEL).unwrap().unwrap(), *closest.unwrap_or(&"top"));
+        }
+    }
+
+    #[test]
+    fn turning_one_way_to_wait_off_leaves_the_closest_other() {
+        let text = "wait = 1\n[keys.'*']\nwait = 2\n[keys.'job:*']\nskip = true\n[keys.'job:a']\nskip = false";
+        assert_eq!(in_force(text).in_file(WAIT).unwrap().text, "2");
+    }
 }

@@ -1,12 +1,13 @@
 //! Resolves the bounds of the log, and the options of the subcommands that read it.
 
 use std::ffi::OsString;
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::duration::YEAR;
-use super::sources::{Setting, Sources};
+use super::given::Given;
+use super::sources::Sources;
+use super::table::{self, AGE};
+use super::values;
 use crate::cli::{Global, MonitorArgs};
 use crate::exit::{Error, ExitKind};
 use crate::file::STDOUT;
@@ -15,8 +16,6 @@ use crate::key::Key;
 
 /// In bytes: enough for the longest key with every character escaped, and wildcards.
 pub(super) const LONGEST_PATTERN: usize = 2048;
-/// Long enough to check a yearly job.
-const AGE: RangeInclusive<Duration> = Duration::from_millis(1)..=YEAR.saturating_mul(2);
 
 /// A subcommand that reads the log.
 #[derive(Clone, Debug)]
@@ -65,19 +64,23 @@ pub(super) fn task(
     args: &MonitorArgs,
     parse_keys: fn(&[OsString]) -> Result<Vec<Key>, Error>,
 ) -> Result<Monitor, Error> {
-    let age = |name, text: &Option<String>| text.as_ref().map(|it| Setting::from_cli(name, it).age(&AGE)).transpose();
-    let number = |name, text: &Option<String>| count(text.as_ref().map(|text| Setting::from_cli(name, text)));
+    let age = |name, text: &Option<String>| text.as_ref().map(|it| Given::from_cli(name, it).age(&AGE)).transpose();
+    let number =
+        |name, text: &Option<String>| text.as_ref().map(|it| values::count(&Given::from_cli(name, it))).transpose();
     Ok(match args {
-        MonitorArgs::Status { pattern, watch: false } => Monitor::Status(glob(pattern.as_ref())?),
-        MonitorArgs::Status { pattern, watch: true } => Monitor::WatchStatus(glob(pattern.as_ref())?),
+        MonitorArgs::Status { pattern, watch: false, .. } => Monitor::Status(glob(pattern.as_ref())?),
+        MonitorArgs::Status { pattern, watch: true, .. } => Monitor::WatchStatus(glob(pattern.as_ref())?),
         MonitorArgs::Retire { keys } => Monitor::Retire(parse_keys(keys)?),
         MonitorArgs::History { keys, since, lines, failed } => {
-            let selection = Selection { since: age("--since", since)?, lines: number("-n", lines)?, failed: *failed };
+            let selection =
+                Selection { since: since_age(since.as_ref())?, lines: number("-n", lines)?, failed: *failed };
             Monitor::History(parse_keys(keys)?, selection)
         }
-        MonitorArgs::Stats { pattern, since } => Monitor::Stats(glob(pattern.as_ref())?, age("--since", since)?),
+        MonitorArgs::Stats { pattern, since, .. } => {
+            Monitor::Stats(glob(pattern.as_ref())?, since_age(since.as_ref())?)
+        }
         MonitorArgs::Check(args) => {
-            let max_held = args.max_held.as_ref().map(|text| Setting::from_cli("--max-held", text).duration(&AGE));
+            let max_held = args.max_held.as_ref().map(|text| Given::from_cli("--max-held", text).duration(&AGE));
             let most = Thresholds {
                 age: age("--max-age", &args.max_age)?,
                 is_shared: args.shared,
@@ -89,30 +92,41 @@ pub(super) fn task(
             }
             Monitor::Check(parse_keys(&args.keys)?, most)
         }
-        MonitorArgs::Metrics { pattern, output } => {
-            let output = output.as_ref().map(|it| Setting::from_cli("--output", it).output_path()).transpose()?;
+        MonitorArgs::Metrics { pattern, output, .. } => {
+            let output = output.as_ref().map(|it| Given::from_cli("--output", it).output_path()).transpose()?;
             Monitor::Metrics(glob(pattern.as_ref())?, output.filter(|path| path.as_os_str() != STDOUT))
         }
     })
 }
 
-pub(super) fn retention(global: &Global, sources: Sources<'_>) -> Result<Retention, Error> {
-    let parse = |text: &str| text.parse().ok().filter(|entries| *entries <= MOST_ENTRIES);
-    let entries = sources.get("log-entries", global.log_entries.as_ref());
-    let entries = entries.map(|it| it.parse(parse, &format!("is not a number of entries; give 0 to {MOST_ENTRIES}")));
-    let age = sources.get("log-max-age", global.log_max_age.as_ref()).map(|it| it.age(&AGE));
+/// No duration has these characters after a digit.
+pub(super) fn is_meant_as_date(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_digit()) && text.contains(['-', '/', ':'])
+}
+
+/// `None` for a date, which the filter has.
+fn since_age(text: Option<&String>) -> Result<Option<Duration>, Error> {
+    let age = text.filter(|text| !is_meant_as_date(text)).map(|text| Given::from_cli("--since", text).age(&AGE));
+    age.transpose().map_err(|error| error.code.error(format!("{error}, or a date such as 2026-12-29")))
+}
+
+pub(super) fn retention(global: &Global, sources: &Sources) -> Result<Retention, Error> {
+    let entries = sources.value(table::LOG_ENTRIES, global.log_entries.as_ref())?;
+    let age = sources.value(table::LOG_MAX_AGE, global.log_max_age.as_ref())?;
+    // Every writer trims the log, so the defaults must not stand in for a bound that has a mistake.
+    let default = Retention::default();
     Ok(Retention {
-        entries: entries.transpose()?.unwrap_or(Retention::default().entries),
-        age: age.transpose()?.unwrap_or(Retention::default().age),
+        entries: entries.unwrap_or(if sources.is_in_doubt(table::LOG_ENTRIES) {
+            MOST_ENTRIES
+        } else {
+            default.entries
+        }),
+        age: age.unwrap_or(if sources.is_in_doubt(table::LOG_MAX_AGE) { *AGE.end() } else { default.age }),
     })
 }
 
 pub(super) fn glob(pattern: Option<&OsString>) -> Result<Option<String>, Error> {
-    let Some(given) = pattern.map(|text| Setting::from_cli("the pattern", text)) else { return Ok(None) };
+    let Some(given) = pattern.map(|text| Given::from_cli("the pattern", text)) else { return Ok(None) };
     given.check_length(LONGEST_PATTERN)?;
     Ok(Some(given.utf8()?.into()))
-}
-
-pub(super) fn count(given: Option<Setting<'_>>) -> Result<Option<usize>, Error> {
-    given.map(|given| given.parse(|text| text.parse().ok(), "is not a count; give 0, 1, 2, …")).transpose()
 }

@@ -1,7 +1,7 @@
 //! Resolves `--supersede`, and the options that it and `--next` rule out.
 
 use super::RunSettings;
-use super::sources::Setting;
+use super::given::Given;
 use crate::claim::ClaimOptions;
 use crate::cli::{LockArgs, RunArgs};
 use crate::exit::{Error, ExitKind};
@@ -9,7 +9,7 @@ use crate::exit::{Error, ExitKind};
 /// The N of `--supersede=N`.
 pub(super) fn build(args: &LockArgs) -> Result<Option<u64>, Error> {
     let Some(Some(text)) = &args.supersede else { return Ok(None) };
-    let given = Setting::from_cli("--supersede", text);
+    let given = Given::from_cli("--supersede", text);
     if text.is_empty() {
         return Err(given.error("has an empty number, perhaps because a variable is unset; give one, or omit the ="));
     }

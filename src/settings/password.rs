@@ -6,7 +6,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::sources::{Setting, Sources};
+use super::given::Given;
+use super::sources::Sources;
+use super::table;
 use crate::cli::Global;
 use crate::exit::{Error, ExitKind};
 use crate::file::{HUNG, LoadError, open_regular, read_within, unreadable_password};
@@ -31,11 +33,11 @@ pub(super) enum Password {
 pub(super) fn resolve(
     global: &Global,
     url: &Url,
-    given_url: Option<&Setting<'_>>,
-    sources: Sources<'_>,
+    given_url: Option<&Given<'_>>,
+    sources: &Sources,
 ) -> Result<Password, Error> {
-    let file = sources.get("password-file", global.password_file.as_ref());
-    let command = sources.get("password-command", global.password_command.as_ref());
+    let file = sources.get(table::PASSWORD_FILE, global.password_file.as_ref());
+    let command = sources.get(table::PASSWORD_COMMAND, global.password_command.as_ref());
     let (given, is_command) = match (file, command) {
         (None, None) => return Ok(Password::None),
         (Some(file), Some(command)) if file.is_from_cli() == command.is_from_cli() => {
@@ -46,8 +48,7 @@ pub(super) fn resolve(
         (None, Some(command)) => (command, true),
     };
     let name = &given.name;
-    if let Some(Setting { name: source, .. }) =
-        given_url.filter(|_| given.is_from_cli() && url.backend().has_password())
+    if let Some(Given { name: source, .. }) = given_url.filter(|_| given.is_from_cli() && url.backend().has_password())
     {
         let why = format!("would not be used: {source} has a password; remove it from the URL, or drop {name}");
         return Err(given.error(&why));
@@ -69,7 +70,7 @@ fn has_same_login(one: &Url, other: &Url) -> bool {
     one.backend().login().is_some() && one.backend().login() == other.backend().login()
 }
 
-fn line(given: &Setting<'_>) -> Result<OsString, Error> {
+fn line(given: &Given<'_>) -> Result<OsString, Error> {
     given.check_length(LONGEST_COMMAND)?;
     let bytes = given.text.as_encoded_bytes();
     if bytes.trim_ascii().is_empty() || bytes.contains(&0) {

@@ -1,141 +1,101 @@
-//! Finds an option's value and remembers its source for error messages.
+//! Looks a setting up on the command line, and then among the values of the config file that are in force.
 
 use std::ffi::OsStr;
-use std::ops::RangeInclusive;
-use std::path::PathBuf;
-use std::time::Duration;
 
-use super::duration;
-use super::file::File;
-use crate::exit::{Error, ExitKind};
-use crate::file::STDOUT;
+use super::file::{Section, Value, Values};
+use super::given::Given;
+use super::table::{self, SETTINGS, Scope, Setting, Spec, Taker};
+use crate::exit::Error;
 use crate::registry::Url;
-use crate::text::{LONGEST_PATH, abridged, wrapping};
 
-/// An unparsed value from the command line, the environment or the config file.
-pub(super) struct Setting<'a> {
-    pub(super) text: &'a OsStr,
-    /// How errors refer to the value: by option, by variable, or by file and line.
-    pub(super) name: String,
-    /// The exit code if the value is invalid: 64 on the command line, otherwise 78.
-    pub(super) code: ExitKind,
+#[derive(Default)]
+pub(super) struct Sources {
+    values: Values,
+    /// Those that would be in force for a run, but that this subcommand does not take.
+    not_taken: Values,
+    /// Why values are left out that this subcommand can do without.
+    mistakes: Vec<Error>,
+    /// The settings that a mistake may have kept out of force.
+    in_doubt: Vec<&'static str>,
 }
 
-impl<'a> Setting<'a> {
-    /// A value from the command line.
-    pub(super) fn from_cli(name: &str, text: &'a impl AsRef<OsStr>) -> Self {
-        Self { text: text.as_ref(), name: name.into(), code: ExitKind::Usage }
+impl Sources {
+    pub(super) fn new(values: Values, not_taken: Values) -> Self {
+        Self { values, not_taken, ..Self::default() }
     }
 
-    /// The value of `--name`, which clap may have taken from `RLOCK_NAME`.
-    pub(super) fn global(name: &str, text: &'a impl AsRef<OsStr>, from_environment: bool) -> Self {
-        if from_environment {
-            return Self {
-                text: text.as_ref(),
-                name: format!("RLOCK_{}", name.to_uppercase().replace('-', "_")),
-                code: ExitKind::Config,
-            };
+    /// A subcommand that takes no lock may be needed in an emergency, so it goes on without the invalid values.
+    pub(super) fn tolerating(mut self, top: &Section, taker: Taker) -> Self {
+        if taker.takes_lock() {
+            return self;
         }
-        Self::from_cli(&format!("--{name}"), text)
-    }
-
-    pub(super) fn is_from_cli(&self) -> bool {
-        self.code == ExitKind::Usage
-    }
-
-    pub(super) fn error(&self, why: &str) -> Error {
-        self.code.error(format!("{} {why}", self.name))
-    }
-
-    /// Rejects blanks or quotes around a URL or path, which would name something that the user did not intend, and a
-    /// value of more than `most` bytes.
-    pub(super) fn checked(&self, most: usize) -> Result<&'a OsStr, Error> {
-        self.check_length(most)?;
-        wrapping(&self.text.to_string_lossy()).map_or(Ok(self.text), |what| Err(self.error(&(what + "; remove it"))))
-    }
-
-    pub(super) fn check_length(&self, most: usize) -> Result<(), Error> {
-        let length = self.text.len();
-        if length > most { Err(self.error(&format!("has {length} bytes; give at most {most}"))) } else { Ok(()) }
-    }
-
-    /// A file to write, or [`STDOUT`].
-    pub(super) fn output_path(&self) -> Result<PathBuf, Error> {
-        let why = match self.checked(LONGEST_PATH)?.as_encoded_bytes() {
-            [] => "is empty; give a file",
-            [b'~', b'/', ..] => "begins with a `~` that no shell has expanded; write the whole path",
-            [b'f', b'd', b':', ..] => "names a descriptor, which only --report takes; give a file",
-            _ => return Ok(self.text.into()),
-        };
-        Err(self.error(why))
-    }
-
-    /// A file to read.
-    pub(super) fn input_path(&self) -> Result<PathBuf, Error> {
-        if self.text == STDOUT {
-            return Err(self.error("is `-`, but cannot use stdin or stdout; give a file, or ./- for one of that name"));
+        let is_meant = |setting: &&&Spec| top.mistakes().iter().any(|mistake| mistake.is_about(setting));
+        self.in_doubt = SETTINGS.iter().filter(is_meant).map(|setting| setting.name()).collect();
+        let invalid: Vec<_> = self.values.iter().filter_map(|(name, value)| Some((*name, value.error()?))).collect();
+        for (name, error) in invalid {
+            self.values.remove(name);
+            self.in_doubt.push(name);
+            self.mistakes.push(error);
         }
-        self.output_path()
+        self
     }
 
-    pub(super) fn utf8(&self) -> Result<&'a str, Error> {
-        self.text.to_str().ok_or_else(|| self.error("is not valid UTF-8; write it in UTF-8"))
+    pub(super) fn get<'a>(&'a self, setting: &Spec, on_cli: Option<&'a impl AsRef<OsStr>>) -> Option<Given<'a>> {
+        on_cli.map(|text| Given::from_cli(&format!("--{}", setting.name()), text)).or_else(|| self.in_file(setting))
     }
 
-    /// The value for a message.
-    pub(super) fn shown(&self) -> String {
-        abridged(&self.text.to_string_lossy(), duration::MOST_SHOWN)
+    pub(super) fn in_file(&self, setting: &Spec) -> Option<Given<'_>> {
+        self.values.get(setting.name())?.given()
     }
 
-    /// Applies `parse`; on failure, the error quotes the value and continues with `why`.
-    pub(super) fn parse<T>(&self, parse: impl Fn(&str) -> Option<T>, why: &str) -> Result<T, Error> {
-        parse(self.utf8()?).ok_or_else(|| self.error(&format!("`{}` {why}", self.shown())))
-    }
-
-    pub(super) fn duration(&self, range: &RangeInclusive<Duration>) -> Result<Duration, Error> {
-        duration::parse(self.utf8()?, range).map_err(|why| self.error(&why))
-    }
-
-    /// Like [`Self::duration`], but `M` means months.
-    pub(super) fn age(&self, range: &RangeInclusive<Duration>) -> Result<Duration, Error> {
-        duration::parse_age(self.utf8()?, range).map_err(|why| self.error(&why))
-    }
-
-    /// A duration of up to a year, or `None` for one of the words that mean no limit.
-    pub(super) fn limit(&self, endless: &[&str]) -> Result<Option<Duration>, Error> {
-        if endless.iter().any(|word| self.text.eq_ignore_ascii_case(word)) {
-            return Ok(None);
+    pub(super) fn value<T>(
+        &self,
+        setting: &Setting<T>,
+        on_cli: Option<&impl AsRef<OsStr>>,
+    ) -> Result<Option<T>, Error> {
+        if on_cli.is_none() {
+            return self.value_in_file(setting);
         }
-        self.duration(&(Duration::ZERO..=duration::YEAR)).map(Some)
-    }
-}
-
-/// Looks options up on the command line first, then in the config file.
-#[derive(Clone, Copy)]
-pub(super) struct Sources<'a> {
-    pub(super) file: &'a File,
-}
-
-impl<'a> Sources<'a> {
-    pub(super) fn get(self, name: &str, on_cli: Option<&'a impl AsRef<OsStr>>) -> Option<Setting<'a>> {
-        on_cli.map(|text| Setting::from_cli(&format!("--{name}"), text)).or_else(|| self.in_file(name))
+        self.get(setting, on_cli).map(|given| setting.read(&given)).transpose()
     }
 
-    pub(super) fn in_file(self, name: &str) -> Option<Setting<'a>> {
-        self.file.get(name).map(|(text, name)| Setting { text: text.as_ref(), name, code: ExitKind::Config })
+    pub(super) fn value_in_file<T>(&self, setting: &Setting<T>) -> Result<Option<T>, Error> {
+        let Some(value) = self.values.get(setting.name()) else { return Ok(None) };
+        value.given().map(|given| setting.read(&given).map_err(|error| value.explained(error))).transpose()
+    }
+
+    /// Whether the file turns a switch on.
+    pub(super) fn is_on(&self, switch: &Setting<()>) -> bool {
+        self.values.get(switch.name()).is_some_and(Value::is_on)
+    }
+
+    pub(super) fn is_in_doubt(&self, setting: &Spec) -> bool {
+        self.in_doubt.contains(&setting.name())
+    }
+
+    pub(super) fn mistakes(&self) -> impl Iterator<Item = Error> {
+        self.mistakes.iter().cloned()
+    }
+
+    /// Why each of the invalid values is so.
+    pub(super) fn errors(&self) -> impl Iterator<Item = Error> {
+        self.values.values().filter_map(Value::error)
+    }
+
+    /// The values for a job that the subcommand does not take, and those of the settings that are `unusable`.
+    pub(super) fn unused(&self, unusable: &[&Spec]) -> impl Iterator<Item = (&'static str, &Value)> {
+        let values = self.not_taken.values().chain(unusable.iter().filter_map(|it| self.values.get(it.name())));
+        values.filter(|it| it.is_on() && it.setting().scope() != Scope::Top).map(|it| (it.setting().name(), it))
+    }
+
+    /// The name, the value and the place of each setting that a job can have. None of those is a secret.
+    pub(super) fn of_job(&self) -> impl Iterator<Item = [String; 3]> {
+        let values = self.values.values().filter(|value| value.setting().scope() != Scope::Top);
+        values.map(|value| [value.setting().name().into(), value.text().into(), value.place()])
     }
 
     /// The store that the config file names, whichever is in use.
-    pub(super) fn own_url(self) -> Option<Url> {
-        Url::parse(self.file.get("url")?.0).ok()
-    }
-
-    pub(super) fn duration(
-        self,
-        name: &str,
-        on_cli: Option<&'a String>,
-        range: &RangeInclusive<Duration>,
-    ) -> Result<Option<Duration>, Error> {
-        self.get(name, on_cli).map(|given| given.duration(range)).transpose()
+    pub(super) fn own_url(&self) -> Option<Url> {
+        Url::parse(self.values.get(table::URL.name())?.text()).ok()
     }
 }

@@ -2,14 +2,13 @@
 
 use std::env;
 use std::ffi::OsStr;
-use std::ops::RangeInclusive;
 use std::path::{self, Path};
 use std::time::Duration;
 
-use super::file::{File, file_keys};
+use super::given::Given;
 use super::password::{self, Password};
-use super::sources::{Setting, Sources};
-use super::{StoreSettings, monitoring, tls};
+use super::sources::Sources;
+use super::{StoreSettings, monitoring, table, tls};
 use crate::cli::{Cli, Global, TaskArgs};
 use crate::exit::{Error, ExitKind};
 use crate::net::password_command::PasswordCommand;
@@ -20,19 +19,17 @@ use crate::suggestion::{StoreChoice, UrlVariable};
 use crate::text::stray;
 use crate::timing;
 
-const STORE_TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(100)..=timing::GREATEST_TTL;
 const DEFAULT_STORE_TIMEOUT: Duration = Duration::from_secs(30);
-const RECOVERY_GRACE: RangeInclusive<Duration> = Duration::ZERO..=timing::GREATEST_TTL;
 /// In bytes: enough for a quorum with a token in each URL.
 const LONGEST_URL: usize = 32 << 10;
 
-pub(super) fn store_timeout(global: &Global, file: &File) -> Result<Duration, Error> {
-    let given = Sources { file }.duration("store-timeout", global.store_timeout.as_ref(), &STORE_TIMEOUT)?;
+pub(super) fn store_timeout(global: &Global, sources: &Sources) -> Result<Duration, Error> {
+    let given = sources.value(table::STORE_TIMEOUT, global.store_timeout.as_ref())?;
     Ok(given.unwrap_or(DEFAULT_STORE_TIMEOUT))
 }
 
-pub(super) fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<StoreSettings, Error> {
-    let timeout = store_timeout(global, sources.file)?;
+pub(super) fn store(Cli { global, task }: &Cli, sources: &Sources) -> Result<StoreSettings, Error> {
+    let timeout = store_timeout(global, sources)?;
     let given = given_url(global, sources);
     let url = given.as_ref().map(|given| url(given, global.url_from_environment)).transpose()?;
     // A user without a lock directory gets an error instead of the notice about locking locally.
@@ -54,18 +51,18 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: Sources<'_>) -> Result<
     let url = url.or_access(&access);
     tls::check_ca_is_used(global, &url)?;
     options.log = monitoring::retention(global, sources)?;
-    let replicas = match task {
-        TaskArgs::Run(run) => sources.get("wait-replicas", run.wait_replicas.as_ref()),
-        TaskArgs::Hold(hold) => sources.get("wait-replicas", hold.wait_replicas.as_ref()),
-        TaskArgs::Doctor(doctor) => sources.get("wait-replicas", doctor.wait_replicas.as_ref()),
-        TaskArgs::Acquire(_) | TaskArgs::Renew(_) => sources.in_file("wait-replicas"),
+    let on_cli = match task {
+        TaskArgs::Run(run) => run.wait_replicas.as_ref(),
+        TaskArgs::Hold(hold) => hold.wait_replicas.as_ref(),
+        TaskArgs::Doctor(doctor) => doctor.wait_replicas.as_ref(),
         _ => None,
     };
-    if let Some(replicas) = &replicas {
-        options.replicas = replicas.parse(|text| text.parse().ok(), "is not a number of replicas; give 0, 1, 2, …")?;
+    let replicas = sources.value(table::WAIT_REPLICAS, on_cli)?;
+    if let TaskArgs::Run(_) | TaskArgs::Hold(_) | TaskArgs::Acquire(_) | TaskArgs::Renew(_) | TaskArgs::Doctor(_) = task
+    {
+        options.replicas = replicas.unwrap_or_default();
     }
-    let is_zero = |given: Setting<'_>| given.utf8().is_ok_and(|text| text.parse() == Ok(0_u32));
-    let confirms_master = !replicas.or_else(|| sources.in_file("wait-replicas")).is_some_and(is_zero);
+    let confirms_master = replicas != Some(0);
     let recovery_grace = recovery_grace(global, sources)?;
     Ok(StoreSettings { url, unconfigured, options, timeout, recovery_grace, confirms_master })
 }
@@ -87,19 +84,20 @@ fn fall_back(client: &ClientSettings, url: &Url, options: &mut Options, access: 
     options.tls = options.tls.or(&TlsFiles { key, ..client.files.clone() });
 }
 
-pub(super) fn given_url<'a>(global: &'a Global, sources: Sources<'a>) -> Option<Setting<'a>> {
-    let given = global.url.as_ref().map(|url| Setting::global("url", url, global.url_from_environment));
-    given.or_else(|| sources.in_file("url"))
+pub(super) fn given_url<'a>(global: &'a Global, sources: &'a Sources) -> Option<Given<'a>> {
+    let given = global.url.as_ref().map(|url| Given::global(table::URL.name(), url, global.url_from_environment));
+    given.or_else(|| sources.in_file(table::URL))
 }
 
-fn recovery_grace(global: &Global, sources: Sources<'_>) -> Result<Duration, Error> {
+fn recovery_grace(global: &Global, sources: &Sources) -> Result<Duration, Error> {
     let from_environment = global.recovery_grace_from_environment;
-    let given = global.recovery_grace.as_ref().map(|text| Setting::global("recovery-grace", text, from_environment));
-    let given = given.or_else(|| sources.in_file("recovery-grace"));
-    given.map_or(Ok(timing::RECOVERY_GRACE), |given| given.duration(&RECOVERY_GRACE))
+    let given =
+        global.recovery_grace.as_ref().map(|text| Given::global(table::RECOVERY_GRACE.name(), text, from_environment));
+    let given = given.or_else(|| sources.in_file(table::RECOVERY_GRACE));
+    given.map_or(Ok(timing::RECOVERY_GRACE), |given| table::RECOVERY_GRACE.read(&given))
 }
 
-fn url(given: &Setting<'_>, from_environment: bool) -> Result<Url, Error> {
+fn url(given: &Given<'_>, from_environment: bool) -> Result<Url, Error> {
     let text = given.utf8()?;
     if given.checked(LONGEST_URL)?.is_empty() {
         let or = if from_environment { ", or unset it to use the file" } else { "" };
@@ -118,7 +116,7 @@ fn url(given: &Setting<'_>, from_environment: bool) -> Result<Url, Error> {
 
 /// What a suggested command needs to reach the same store. The environment counts as well: that of a crontab or a
 /// service is not that of the shell into which the command is pasted.
-pub(super) fn choice(global: &Global, file: &File) -> StoreChoice {
+pub(super) fn choice(global: &Global, sources: &Sources) -> StoreChoice {
     let url = global.url.as_deref().map(OsStr::to_string_lossy);
     let variable = match &url {
         // Every user of the host can read `--url` anyway.
@@ -126,8 +124,8 @@ pub(super) fn choice(global: &Global, file: &File) -> StoreChoice {
         None if global.config.is_some() => UrlVariable::Unset,
         _ => UrlVariable::Any,
     };
-    let has_access_settings = file_keys()
-        .any(|(name, _)| (name.starts_with("password-") || name.starts_with("tls-")) && file.get(name).is_some());
+    let mut access_settings = table::FOR_TLS.iter().chain(table::FOR_PASSWORD);
+    let has_access_settings = access_settings.any(|setting| sources.in_file(setting).is_some());
     let files = [
         ("config", global.config.as_ref().filter(|_| url.is_none() || has_access_settings)),
         ("password-file", global.password_file.as_ref()),

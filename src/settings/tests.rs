@@ -2,10 +2,11 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use super::resolve::key;
+use super::values::key;
 use super::*;
 use crate::cli;
 use crate::exit::ExitKind::{self, Config, Usage};
+use crate::lock::lease::OnLost;
 
 /// Parses the arguments after `rlock`. `RLOCK_URL=…` among them stands in for the environment variable.
 fn parsed(line: &str) -> Cli {
@@ -19,7 +20,7 @@ fn parsed(line: &str) -> Cli {
 }
 
 fn resolved(line: &str, file: &str) -> Result<(Settings, Task), Error> {
-    resolve(&parsed(line), &File::parse(Path::new("/f.toml"), file).expect(file), Duration::ZERO)
+    resolve(&parsed(line), File::parse(Path::new("/f.toml"), file).expect(file), Duration::ZERO)
 }
 
 fn store(options: &str, file: &str) -> StoreSettings {
@@ -82,13 +83,10 @@ fn durations_must_be_in_range() {
 }
 
 #[test]
-fn the_grace_is_at_most_a_third_of_the_ttl() {
-    let graces = ["--kill-after 10", "--kill-after 0", "--ttl 2"].map(|options| run(options, "").grace);
-    assert_eq!(graces, [S(10), S(0), S(2) / 6]);
-    rejected("--kill-after 10.001", "", Usage, "--kill-after of 10s is more than a third of the ttl of 30s; give 10s");
-    let why = "/f.toml:1: `kill-after` of 5s is more than a third of the ttl of 10s; give 3.3s";
-    rejected("--ttl 10", "kill-after = 5", Usage, why);
-    rejected("", "kill-after = 5\nttl = 10", Config, why);
+fn the_time_to_stop_may_exceed_the_ttl() {
+    let graces = ["--kill-after 2m", "--kill-after 0", "--ttl 2"].map(|options| run(options, "").grace);
+    assert_eq!(graces, [S(120), S(0), S(2) / 6]);
+    assert_eq!(run("--ttl 10", "kill-after = 50").grace, S(50));
 }
 
 #[test]

@@ -1,38 +1,40 @@
 //! Resolves the options for TLS. The store reads the files when it connects.
 
-use super::file::{File, file_keys};
-use super::sources::{Setting, Sources};
+use super::given::Given;
+use super::sources::Sources;
+use super::table::{self, Spec};
 use crate::cli::Global;
 use crate::exit::{Error, ExitKind};
 use crate::net::tls::{TlsChecks, TlsFiles, is_server_name};
 use crate::registry::Url;
 
 /// The settings to use where `url` has none. If the config file has a `url`, its own are only for the servers in that.
-pub(super) fn resolve(global: &Global, url: &Url, sources: Sources<'_>) -> Result<(TlsFiles, TlsChecks), Error> {
-    let is_file_for_url = sources.file.get("url").is_none() || sources.own_url().is_some_and(|own| url.is_within(&own));
-    let left_out = if is_file_for_url || url.backend().tls().is_empty() { None } else { left_out(sources.file) };
-    let no_file = File::default();
-    let sources = if is_file_for_url { sources } else { Sources { file: &no_file } };
+pub(super) fn resolve(global: &Global, url: &Url, sources: &Sources) -> Result<(TlsFiles, TlsChecks), Error> {
+    let is_file_for_url =
+        sources.in_file(table::URL).is_none() || sources.own_url().is_some_and(|own| url.is_within(&own));
+    let left_out = if is_file_for_url || url.backend().tls().is_empty() { None } else { left_out(sources) };
+    let no_file = Sources::default();
+    let sources = if is_file_for_url { sources } else { &no_file };
     let files = files(global, url, sources)?;
     let mut checks = TlsChecks { left_out, ..checks(global, url, sources)? };
     checks.verify_if_ca(&files);
     Ok((files, checks))
 }
 
-fn left_out(file: &File) -> Option<String> {
-    let (_, url) = file.get("url")?;
-    let set: Vec<_> =
-        file_keys().map(|(name, _)| name).filter(|name| name.starts_with("tls-") && file.get(name).is_some()).collect();
+fn left_out(sources: &Sources) -> Option<String> {
+    let url = sources.in_file(table::URL)?.name;
+    let set: Vec<_> = table::FOR_TLS.iter().filter(|it| sources.in_file(it).is_some()).map(|it| it.name()).collect();
     let why = format!("{url} names other servers: name these there, or give the options");
     (!set.is_empty()).then(|| format!("rlock left out the config file's {}, since {why}", set.join(", ")))
 }
 
 /// The files to use where `url` names none. An option that would have no effect is refused (64): whoever types it
 /// believes that it protects the connection.
-fn files(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsFiles, Error> {
+fn files(global: &Global, url: &Url, sources: &Sources) -> Result<TlsFiles, Error> {
     let mut in_url = url.backend().tls();
-    let mut file = |name, on_cli| {
-        let Some(given) = sources.get(name, on_cli) else { return Ok(None) };
+    let mut file = |setting: &Spec, on_cli| {
+        let Some(given) = sources.get(setting, on_cli) else { return Ok(None) };
+        let name = setting.name();
         let is_overridden = in_url.iter_mut().all(|files| files.named(name).is_some_and(|file| file.is_some()));
         check_use(&given, name, url, is_overridden)?;
         // A file that is made from a template may have empty settings for a store without TLS.
@@ -42,17 +44,17 @@ fn files(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsFiles, E
         given.input_path().map(Some)
     };
     Ok(TlsFiles {
-        ca: file("tls-ca", global.tls_ca.as_ref())?,
-        cert: file("tls-cert", global.tls_cert.as_ref())?,
-        key: file("tls-key", global.tls_key.as_ref())?,
+        ca: file(table::TLS_CA, global.tls_ca.as_ref())?,
+        cert: file(table::TLS_CERT, global.tls_cert.as_ref())?,
+        key: file(table::TLS_KEY, global.tls_key.as_ref())?,
     })
 }
 
 /// The checks to make where `url` has no setting.
-fn checks(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsChecks, Error> {
+fn checks(global: &Global, url: &Url, sources: &Sources) -> Result<TlsChecks, Error> {
     let in_url = url.backend().tls_access();
     let mut checks = TlsChecks::default();
-    if let Some(given) = sources.get("tls-server-name", global.tls_server_name.as_ref()) {
+    if let Some(given) = sources.get(table::TLS_SERVER_NAME, global.tls_server_name.as_ref()) {
         check_use(&given, "tls-server-name", url, in_url.iter().all(|access| access.tls.server_name.is_some()))?;
         if !in_url.is_empty() {
             let why = "is no DNS name or IP address; give the name in the server's certificate, without a port";
@@ -62,9 +64,9 @@ fn checks(global: &Global, url: &Url, sources: Sources<'_>) -> Result<TlsChecks,
     if global.tls_insecure {
         let is_overridden = in_url.iter().all(|access| access.tls.is_insecure.is_some());
         let name = if url.backend().tls().iter().any(|files| files.ca.is_some()) { "tls-ca" } else { "tls-insecure" };
-        check_use(&Setting::from_cli("--tls-insecure", &""), name, url, is_overridden)?;
+        check_use(&Given::from_cli("--tls-insecure", &""), name, url, is_overridden)?;
     }
-    let is_insecure_by_file = sources.file.is_on("tls-insecure") && global.tls_ca.is_none();
+    let is_insecure_by_file = sources.is_on(table::TLS_INSECURE) && global.tls_ca.is_none();
     checks.is_insecure = (global.tls_insecure || is_insecure_by_file).then_some(true);
     Ok(checks)
 }
@@ -80,7 +82,7 @@ pub(super) fn check_ca_is_used(global: &Global, url: &Url) -> Result<(), Error> 
 }
 
 /// Refuses the option `name` on the command line if `url` is not encrypted, or overrides it for every server.
-fn check_use(given: &Setting<'_>, name: &str, url: &Url, is_overridden: bool) -> Result<(), Error> {
+fn check_use(given: &Given<'_>, name: &str, url: &Url, is_overridden: bool) -> Result<(), Error> {
     let why = if url.backend().tls().is_empty() {
         format!("{} is not encrypted; use a URL with TLS (see: man rlock-logins)", url.name())
     } else {

@@ -1,10 +1,16 @@
 //! Warnings about input that is valid, and is used as it stands, but was probably meant otherwise.
 
+use std::io::{self, IsTerminal as _};
+
+use super::audit::Audit;
 use super::duration::months_warning;
-use super::file;
-use super::sources::{Setting, Sources};
+use super::file::Level;
+use super::filter::Filter;
+use super::given::Given;
+use super::sources::Sources;
 use super::store::given_url;
-use super::{Command, Monitor, Task, Watched};
+use super::table::{self, Scope};
+use super::{Command, Monitor, Task, Watched, hold};
 use crate::child::shell_syntax;
 use crate::cli::{Cli, MonitorArgs, TaskArgs};
 use crate::key::Key;
@@ -14,8 +20,9 @@ use crate::text::{abridged, lookalike, stray};
 const MOST_SHOWN: usize = 120;
 
 /// The warnings about a command line that has been resolved to `task`.
-pub(super) fn about(cli: &Cli, sources: Sources<'_>, task: &Task) -> Vec<String> {
+pub(super) fn about(cli: &Cli, sources: &Sources, task: &Task, filter: &Filter) -> Vec<String> {
     let mut warnings: Vec<_> = names(task).into_iter().filter_map(|(kind, name)| about_name(kind, name)).collect();
+    warnings.extend(filter.patterns(None).filter_map(|pattern| about_name("pattern", pattern?)));
     warnings.extend(ages(cli, sources).iter().filter_map(about_age));
     warnings.extend(given_url(&cli.global, sources).as_ref().and_then(about_url));
     if let Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) = task {
@@ -26,10 +33,43 @@ pub(super) fn about(cli: &Cli, sources: Sources<'_>, task: &Task) -> Vec<String>
     }
     warnings
         .extend(about_variables(&cli.global.given, matches!(task, Task::Run(_) | Task::Hold(..) | Task::Acquire(..))));
+    warnings.extend(about_unused(cli, sources));
     if cli.global.json {
         warnings.extend(about_json(task).map(|advice| format!("--json has no effect here; {advice}")));
     }
     warnings
+}
+
+/// The mistakes in the config file that `task` works in spite of. A job is not told of those of other jobs, or one
+/// mistake would make cron mail for all of them.
+pub(super) fn about_file(audit: &Audit, sources: &Sources, task: &Task) -> Option<String> {
+    let mistakes = match task {
+        Task::Run(_) | Task::Hold(..) | Task::Acquire(..) | Task::Doctor(_) => return None,
+        _ if task.judges_jobs() => audit.mistakes(),
+        _ => audit.unreadable().chain(sources.mistakes()).collect(),
+    };
+    let (first, others) = mistakes.split_first()?;
+    let more = if others.is_empty() { String::new() } else { format!(" (`rlock doctor` shows {} more)", others.len()) };
+    Some(format!("going on despite a mistake in the config file{more}: {first}"))
+}
+
+/// The settings of a job that `hold` or `acquire` does not act on. They may serve the runs on its key, so they must not
+/// make cron mail.
+fn about_unused(cli: &Cli, sources: &Sources) -> Option<String> {
+    let (subcommand, unusable) = match cli.task {
+        TaskArgs::Hold(_) => ("hold", hold::unusable(sources).collect()),
+        TaskArgs::Acquire(_) => ("acquire", Vec::new()),
+        _ => return None,
+    };
+    let is_named = |level| cli.global.verbose || level == Level::Key && io::stderr().is_terminal();
+    // `status` reads these from the key's own table, and judges a `hold` by them.
+    let is_judged = |name| subcommand == "hold" && [table::EXPECT.name(), table::OVERDUE_AFTER.name()].contains(&name);
+    let unused = sources.unused(&unusable).filter(|(_, value)| is_named(value.level()));
+    let unused = unused.filter(|(name, value)| value.level() != Level::Key || !is_judged(*name));
+    let (names, places): (Vec<_>, Vec<_>) =
+        unused.map(|(name, value)| (name, format!("`{name}` ({})", value.place()))).unzip();
+    let advice = format!("use `rlock run` for that, or silence this with --unset {}", names.join(","));
+    (!names.is_empty()).then(|| format!("{subcommand} ignores {}; {advice}", places.join(", ")))
 }
 
 /// Variables that look like options, but that rlock does not read. If the option is `given`, they may be the caller's
@@ -37,8 +77,8 @@ pub(super) fn about(cli: &Cli, sources: Sources<'_>, task: &Task) -> Vec<String>
 fn about_variables(given: &[String], takes_lock: bool) -> Vec<String> {
     let warning = |variable: &str| {
         let option = variable.strip_prefix("RLOCK_")?.to_lowercase().replace('_', "-");
-        let is_ignored = file::scope_of(&option).is_some_and(|scope| takes_lock || scope == file::Scope::TopLevel);
-        let is_read = ["url", "recovery-grace"].contains(&option.as_str());
+        let is_ignored = table::named(&option).is_some_and(|setting| takes_lock || setting.scope() == Scope::Top);
+        let is_read = [table::URL.name(), table::RECOVERY_GRACE.name()].contains(&option.as_str());
         (is_ignored && !is_read && !given.contains(&option))
             .then(|| format!("{variable} is ignored; give --{option}, or set `{option}` in the config file"))
     };
@@ -63,6 +103,7 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
         Task::ForceRelease(force) => of_keys(&force.keys),
         Task::Doctor(doctor) => of_keys(&doctor.key),
         Task::List(pattern)
+        | Task::Export(pattern)
         | Task::Watch(Watched::Matching(pattern))
         | Task::Monitor(
             Monitor::Stats(pattern, _)
@@ -71,8 +112,8 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
             | Monitor::WatchStatus(pattern),
         ) => pattern.iter().map(|pattern| ("pattern", pattern.as_str())).collect(),
         Task::Acl(pattern, _) => vec![("pattern", pattern)],
-        // Their keys come from `acquire`, which has warned.
-        Task::Renew(..) | Task::Release(_) | Task::ReleaseWithin(..) => Vec::new(),
+        // Their keys come from `acquire` or a run, which has warned.
+        Task::Import(_) | Task::Renew(..) | Task::Release(_) | Task::ReleaseWithin(..) => Vec::new(),
     }
 }
 
@@ -83,7 +124,7 @@ fn about_name(kind: &str, name: &str) -> Option<String> {
 }
 
 /// The URL is not repeated, since it may have a password.
-fn about_url(given: &Setting<'_>) -> Option<String> {
+fn about_url(given: &Given<'_>) -> Option<String> {
     let what = stray(given.text.to_str()?)?;
     Some(format!("{} {what}, so it only looks like another URL; remove it, or percent-encode it", given.name))
 }
@@ -95,20 +136,20 @@ fn about_wildcard(key: &Key) -> Option<String> {
 }
 
 /// The values in which `M` means months.
-fn ages<'a>(cli: &'a Cli, sources: Sources<'a>) -> Vec<Setting<'a>> {
+fn ages<'a>(cli: &'a Cli, sources: &'a Sources) -> Vec<Given<'a>> {
     let own = match &cli.task {
         TaskArgs::Monitor(MonitorArgs::History { since, .. } | MonitorArgs::Stats { since, .. }) => {
-            since.as_ref().map(|text| Setting::from_cli("--since", text))
+            since.as_ref().map(|text| Given::from_cli("--since", text))
         }
         TaskArgs::Monitor(MonitorArgs::Check(args)) => {
-            args.max_age.as_ref().map(|text| Setting::from_cli("--max-age", text))
+            args.max_age.as_ref().map(|text| Given::from_cli("--max-age", text))
         }
         _ => None,
     };
-    own.into_iter().chain(sources.get("log-max-age", cli.global.log_max_age.as_ref())).collect()
+    own.into_iter().chain(sources.get(table::LOG_MAX_AGE, cli.global.log_max_age.as_ref())).collect()
 }
 
-fn about_age(given: &Setting<'_>) -> Option<String> {
+fn about_age(given: &Given<'_>) -> Option<String> {
     Some(format!("{} {}", given.name, months_warning(given.text.to_str()?)?))
 }
 
@@ -116,7 +157,7 @@ fn about_age(given: &Setting<'_>) -> Option<String> {
 fn about_json(task: &Task) -> Option<&'static str> {
     match task {
         Task::Run(run) if run.report.is_none() => Some("--report - prints the outcome as JSON"),
-        Task::Monitor(Monitor::Retire(_)) => Some("the exit code tells the outcome"),
+        Task::Monitor(Monitor::Retire(_)) | Task::Import(_) => Some("the exit code tells the outcome"),
         Task::Monitor(Monitor::Metrics(..)) => Some("`stats` and `list` print the same figures as JSON"),
         _ => None,
     }

@@ -3,6 +3,7 @@
 use std::env;
 use std::io::Read as _;
 use std::path::Path;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
@@ -37,6 +38,10 @@ impl Zone {
     }
 
     pub(super) fn of_variable(variable: &str) -> Option<Self> {
+        #[cfg(test)]
+        if super::fleet::zone().is_some() {
+            return None;
+        }
         let value = env::var_os(variable)?.to_string_lossy().into_owned();
         let name = value.strip_prefix(':').unwrap_or(&value);
         if name == HOST_ZONE {
@@ -53,10 +58,20 @@ impl Zone {
 
     /// A host that names no zone is on UTC.
     fn of_host() -> Self {
+        #[cfg(test)]
+        if let rules @ Some(_) = super::fleet::zone() {
+            return Self { source: HOST_ZONE.into(), rules };
+        }
         let path = Path::new(HOST_ZONE);
         let target = path.read_link().unwrap_or_else(|_| path.into());
         let is_utc = path.symlink_metadata().is_err() || target.ends_with("UTC");
         Self { source: shown(&target.to_string_lossy(), 64), rules: read(path).or(is_utc.then_some(TimeZone::UTC)) }
+    }
+
+    /// Without rules, the offset with which rlock prints the local time `now`.
+    pub(super) fn or_fixed_at(self, now: Duration) -> TimeZone {
+        let fixed = || Offset::from_seconds(sys::utc_offset(now.as_secs())).map_or(TimeZone::UTC, TimeZone::fixed);
+        self.rules.unwrap_or_else(fixed)
     }
 
     /// Without rules, the C library's guess keeps the IDs that earlier releases make.
@@ -65,7 +80,7 @@ impl Zone {
             let guess = local_zone([now.as_millisecond().unsigned_abs()]);
             let advice = "correct its name, or install tzdata";
             warnings.push(format!(
-                "the time zone {} is not known here, so --once-per counts in {guess}; {advice}",
+                "the time zone {} is not known here, so the job's periods count in {guess}; {advice}",
                 self.source
             ));
             Offset::from_seconds(sys::utc_offset(now.as_second().unsigned_abs())).map_or(TimeZone::UTC, TimeZone::fixed)

@@ -1,17 +1,20 @@
 //! The interface between the lock and its stores.
 //!
 //! No method has a default, so the compiler finds what a store or a wrapper has left out. A request returns by its
-//! `deadline`, or sooner with [`StoreError::Cancelled`](super::StoreError::Cancelled).
+//! `deadline`, or sooner with [`StoreError::Cancelled`](super::StoreError::Cancelled). Only the caller's
+//! [patience](crate::net::patience) lets it take longer.
 
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use super::doctor::{DoctorReport, DoctorRequest};
+use super::transfer::Transfers;
 use super::{Ballot, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Obstacle, Recovery, StoreResult};
 use crate::claim::{ClaimId, Detail, Limit, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::history::{History, LogEntry};
 use crate::key::Key;
+use crate::net::patience::Scout;
 use crate::once::JobRecord;
 
 /// Keeps the claims on each key: those that hold it under a lease, and those that wait for it.
@@ -22,6 +25,10 @@ pub(crate) trait Locking: Send {
     fn features(&self) -> Features;
 
     fn connection(&self) -> ConnectionState;
+
+    /// What tries another connection beside an overdue request. That is about the last of `keys`, and delays the
+    /// renewals of the others. `None` for a store without connections.
+    fn scout(&self, keys: &[&Key]) -> Option<Scout>;
 
     /// Acquires, renews, releases, finishes or revokes a claim.
     ///
@@ -48,12 +55,16 @@ pub(crate) trait Locking: Send {
 
     /// Returns, once, a warning that no [`Outcome`] has carried: the store works, but less well than it could.
     fn take_warning(&mut self) -> Option<String>;
+
+    /// No request is due for a while. A store gives up what would keep others waiting meanwhile. Most have nothing.
+    fn go_idle(&mut self) {}
 }
 
 /// Keeps the past of each key. Reading it needs no write permission.
 pub(crate) trait Records {
-    /// For each of at most 16 keys, the totals and the `newest` entries of its log, and as many minor ones. A run whose
-    /// lease has expired counts as lost, even if no operation has noticed that yet.
+    /// For each of at most 64 keys, the totals and the `newest` entries of its log, and as many minor ones. A run whose
+    /// lease has expired counts as lost, even if no operation has noticed that yet. A key that cannot be read together
+    /// with the others gets as much time again.
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>>;
 
     /// The record with this stored ID, for a run. One that cannot be read is an error.
@@ -66,12 +77,17 @@ pub(crate) trait Records {
     /// The key's records of `--once`, in any order.
     fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>>;
 
+    /// The same for a run, which may have other rights and another route than `inspect`.
+    fn list_once(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+        self.once_records(key, deadline)
+    }
+
     /// What became of `claim`; `None` if the store knows no more than the log and the key's status say.
     fn trace(&mut self, claim: PastClaim<'_>, deadline: BootInstant) -> StoreResult<Option<ClaimOutcome>>;
 }
 
 /// A whole store. Each thread opens its own.
-pub(crate) trait Backend: Locking + Records {
+pub(crate) trait Backend: Locking + Records + Transfers {
     /// Calls `visit` with each key in any order, and with progress. If a key comes twice, the later status counts.
     fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()>;
 
@@ -140,16 +156,19 @@ pub(crate) struct OpRequest<'a> {
     /// An entry with a result for the key's log, which an acquire adds only if the key is busy. Best effort.
     pub(crate) note: Option<&'a LogEntry>,
     pub(crate) intent: Intent,
+    /// The ttl stands in for a long one.
+    pub(crate) is_provisional: bool,
 }
 
 impl<'a> OpRequest<'a> {
     pub(crate) fn new(key: &'a Key, op: &'a Op) -> Self {
-        Self { key, op, note: None, intent: Intent::Other }
+        Self { key, op, note: None, intent: Intent::Other, is_provisional: false }
     }
 
     /// The request of the claim's owner, which has the `summary` of its run once that is over.
     pub(crate) fn of_owner(key: &'a Key, op: &'a Op, summary: Option<&'a LogEntry>) -> Self {
-        Self { key, op, note: summary, intent: if summary.is_some() { Intent::EndOfRun } else { Intent::Other } }
+        let intent = if summary.is_some() { Intent::EndOfRun } else { Intent::Other };
+        Self { note: summary, intent, ..Self::new(key, op) }
     }
 }
 
@@ -171,12 +190,24 @@ pub(crate) struct Outcome<T = OpResult> {
     pub(crate) connection: ConnectionState,
     pub(crate) detail: Option<Detail>,
     pub(crate) recovery: Option<Recovery>,
+    pub(crate) pace: Option<Pace>,
     pub(crate) warning: Option<String>,
+}
+
+/// What an outcome means for the time of the claim's next requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pace {
+    /// The server is up, but takes no further client. A claim that has been queued waits on for its `--wait`.
+    Full,
+    /// The grace is longer than `--recovery-grace`, so `--store-timeout` was not chosen to cover it.
+    LongGrace,
+    /// The lease is to be renewed after this long, if that is sooner than usual.
+    RenewAfter(Duration),
 }
 
 impl<T> Outcome<T> {
     pub(crate) fn new(result: StoreResult<T>, connection: ConnectionState) -> Self {
-        Self { result, connection, detail: None, recovery: None, warning: None }
+        Self { result, connection, detail: None, recovery: None, pace: None, warning: None }
     }
 
     /// The `result` that `store` has just reached, with its connection and its warning.
@@ -185,8 +216,8 @@ impl<T> Outcome<T> {
     }
 
     pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Outcome<U> {
-        let Self { result, connection, detail, recovery, warning } = self;
-        Outcome { result: result.map(convert), connection, detail, recovery, warning }
+        let Self { result, connection, detail, recovery, pace, warning } = self;
+        Outcome { result: result.map(convert), connection, detail, recovery, pace, warning }
     }
 }
 
@@ -216,6 +247,14 @@ pub(crate) enum Scope {
     /// Those that have a log. Their statuses are empty.
     Logged,
     Either,
+    /// Those that may have a log, records of `--once` or a build. Their statuses are empty.
+    Recorded,
+}
+
+impl Scope {
+    pub(super) fn has_keys_in_use(self) -> bool {
+        matches!(self, Self::InUse | Self::Either)
+    }
 }
 
 /// One result of a search.

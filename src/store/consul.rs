@@ -10,6 +10,7 @@ mod inspect;
 mod layout;
 mod ops;
 mod records;
+mod together;
 mod url;
 mod variables;
 mod wait;
@@ -31,6 +32,7 @@ use crate::claim::{AcquireResult, ClaimId, Limit};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::patience::Scout;
 use crate::timing;
 
 #[doc(hidden)]
@@ -118,6 +120,10 @@ impl Locking for Consul {
         // A try on a new connection gets eight round trips, so this doubles it.
         let round_trip = http.round_trip().map(|measured| measured.max(self.unanswered / 4));
         ConnectionState { round_trip, is_up: http.is_up(), now_ms: wall_ms(), ..ConnectionState::default() }
+    }
+
+    fn scout(&self, keys: &[&Key]) -> Option<Scout> {
+        Some(self.client.scout(self.client.url.dir(keys.last()?).ok()? + layout::LOCK))
     }
 
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {

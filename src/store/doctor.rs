@@ -18,10 +18,10 @@ pub(super) const UNSYNCHRONISED_MS: u64 = 1000;
 pub(crate) const INCOMPLETE: &str = "incomplete";
 
 /// What `--accept` takes: that, and the name of every check.
-pub(crate) const CHECKS: &str = "alarm clients clock commands compaction damage directory disk eviction failover_time \
-    fsync health incomplete independence keys layout lock-delay maintenance members memory min_replicas partition \
-    permissions persistence quorum reachability recovery redundancy replica_clock replication restart restart_clock role \
-    sentinels session settings sweep tls tls_verification tracking ttl version writes";
+pub(crate) const CHECKS: &str = "alarm backup clients clock commands compaction config damage directory disk eviction \
+    failover_time fsync health incomplete independence keys layout lock-delay maintenance members memory min_replicas \
+    partition permissions persistence publication quorum reachability recovery redundancy replica_clock replication \
+    restart restart_clock role sentinels session settings sweep tls tls_verification tracking ttl version writes";
 
 /// How many servers are diagnosed at once; each takes a thread and a descriptor.
 const AT_ONCE: usize = 16;
@@ -41,6 +41,16 @@ pub struct DoctorRequest {
     pub grace: Duration,
     /// For one server of a quorum: how long it has no vote after a restart.
     pub sit_out: Option<Duration>,
+}
+
+impl DoctorRequest {
+    /// The shortest round ttl, in seconds, that survives this outage. A longer ttl may bring a longer `--kill-after`.
+    pub(crate) fn ttl_surviving(&self, outage_ms: u64) -> Option<u64> {
+        let survived = |ttl| timing::survived_outage(ttl, self.grace.max(timing::grace(ttl)), None);
+        (10..=timing::GREATEST_TTL.as_secs())
+            .step_by(10)
+            .find(|ttl| ms(survived(Duration::from_secs(*ttl))) >= outage_ms)
+    }
 }
 
 /// The result of a diagnosis.

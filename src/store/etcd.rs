@@ -11,6 +11,7 @@ mod inspect;
 mod layout;
 mod ops;
 mod records;
+mod together;
 mod url;
 mod variables;
 mod wait;
@@ -33,6 +34,7 @@ use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::patience::Scout;
 use crate::timing;
 
 const SCHEME_AND_PORT: (&str, u16) = ("etcd", 2379);
@@ -66,6 +68,8 @@ struct Etcd {
     claims: HashMap<Vec<u8>, ClaimState>,
     /// See [`ConnectionState::ttl`].
     ttl: Option<Duration>,
+    /// See [`OpRequest::is_provisional`].
+    is_provisional: bool,
     /// The length of the last waiter's lease.
     waiter_ttl: Duration,
     /// How long the last operation took, if it was an acquire that failed.
@@ -82,6 +86,7 @@ impl Etcd {
             client: Client::new(endpoints, options, cancel),
             claims: HashMap::new(),
             ttl: None,
+            is_provisional: false,
             waiter_ttl: timing::LEAST_TTL,
             failed_after: Duration::ZERO,
             queued_after: Duration::ZERO,
@@ -121,6 +126,10 @@ impl Locking for Etcd {
             self.client.round_trip().map(|measured| measured.max(self.failed_after / 4).max(self.queued_after));
         let is_up = self.client.http.is_up();
         ConnectionState { round_trip, is_up, clock: None, now_ms: clock::wall_ms(), ttl: self.ttl }
+    }
+
+    fn scout(&self, keys: &[&Key]) -> Option<Scout> {
+        Some(self.client.scout(api::single(&layout::ticket_name(keys.last()?, ClaimId::from_bits(0)))))
     }
 
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {

@@ -5,13 +5,18 @@ pub(crate) fn selects(pattern: Option<&str>, key: &str) -> bool {
     pattern.is_none_or(|pattern| matches(pattern.as_bytes(), key.as_bytes()))
 }
 
+/// Whether `name` is meant as a pattern.
+pub(crate) fn has_wildcard(name: &str) -> bool {
+    name.contains(['*', '?', '['])
+}
+
 /// What all keys that `pattern` selects begin with.
-pub(super) fn literal_prefix(pattern: Option<&str>) -> &str {
+pub(crate) fn literal_prefix(pattern: Option<&str>) -> &str {
     pattern.and_then(|pattern| pattern.split(['*', '?', '[', '\\']).next()).unwrap_or_default()
 }
 
 /// The only text that `pattern` selects; `None` if it has a wildcard.
-pub(super) fn literal(pattern: &str) -> Option<String> {
+pub(crate) fn literal(pattern: &str) -> Option<String> {
     let mut text = String::new();
     let mut characters = pattern.chars();
     while let Some(character) = characters.next() {

@@ -27,6 +27,7 @@ mod ops;
 mod power_cuts;
 mod sweep;
 mod synced;
+mod transfer;
 mod url;
 mod wait;
 
@@ -50,6 +51,7 @@ use crate::clock::{self, BootInstant};
 use crate::history::{History, Retention};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::patience::Scout;
 use crate::once::JobRecord;
 
 /// How soon a claim notices that its directory was deleted, or a revocation that its FIFO could not report.
@@ -107,6 +109,10 @@ impl Locking for Local {
 
     fn connection(&self) -> ConnectionState {
         ConnectionState { round_trip: None, is_up: true, clock: None, now_ms: clock::wall_ms(), ttl: None }
+    }
+
+    fn scout(&self, _: &[&Key]) -> Option<Scout> {
+        None
     }
 
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
@@ -168,10 +174,10 @@ impl Backend for Local {
         if query.scope != Scope::InUse {
             history::search(&self.url, query.pattern, visit)?;
         }
-        if query.scope == Scope::Logged {
-            Ok(())
-        } else {
-            self.search_keys(query.pattern, query.request_timeout, visit)
+        match query.scope {
+            Scope::Logged => Ok(()),
+            Scope::Recorded => self.search_work(query.pattern, query.request_timeout, visit),
+            Scope::InUse | Scope::Either => self.search_keys(query.pattern, query.request_timeout, visit),
         }
     }
 

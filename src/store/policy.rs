@@ -4,14 +4,14 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use serde_json::{Map, Value};
-
-use super::StoreError::{self, Cancelled, Config, HostExhausted, Refused, Unavailable};
-use super::{Foreign, Options, PAUSE_MEMBER};
-use crate::claim::{AcquireResult, Entry, Op, OpResult, ReleaseResult, RenewResult, RevokeResult};
-use crate::clock::ms;
+use super::StoreError::{self, Cancelled, Config, HostExhausted, Indeterminate, Refused, Unavailable};
+use super::{Foreign, Options, StoreResult};
+use crate::claim::{AcquireResult, Entry, Op, OpResult, ReleaseResult, RenewResult, RevokeResult, record};
+use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
 use crate::history::{LogEntry, LogEvent, RunResult};
+use crate::net::cancel::Cancel;
+use crate::net::patience::{Probe, Scout};
 use crate::net::stream::Abort;
 use crate::net::tls::TlsFailure;
 use crate::text;
@@ -27,6 +27,22 @@ pub(super) fn transient_once_answered(
         Refused(text) | Config(text) if has_answered => transient(text),
         error => error,
     }
+}
+
+/// A scout that `open`s a client and `ask`s the store something harmless. The wait goes on only while the store is
+/// silent or declines: after any other error, a new try of the request finds out more.
+pub(super) fn scout<C: 'static>(
+    open: impl Fn(&Cancel) -> C + Sync + 'static,
+    ask: impl Fn(&mut C, BootInstant) -> StoreResult<()> + Clone + Sync + 'static,
+) -> Scout {
+    Box::new(move |cancel| -> Probe {
+        let mut client = open(cancel);
+        let ask = ask.clone();
+        Box::new(move |deadline| match ask(&mut client, deadline) {
+            Err(Indeterminate(why) | Unavailable(why)) => Err(why),
+            _ => Ok(()),
+        })
+    })
 }
 
 /// The error for a TLS failure with the server `name`. `without_tls` says how to turn TLS off.
@@ -92,18 +108,13 @@ pub(super) fn password_hint(password: Option<&str>) -> String {
     password.and_then(text::stray).map(|what| format!("; the password {what}")).unwrap_or_default()
 }
 
-/// Whether the owner of the claim with this record may pause, and so may come back after its lease has expired.
-pub(super) fn may_pause(record: &str) -> bool {
-    member(record, PAUSE_MEMBER).is_some()
-}
-
 /// Whether the holder's lease has expired by `now_ms`, and its owner cannot be paused any more.
 pub(super) fn is_lost(held: &Entry, now_ms: u64) -> bool {
     lost_at_ms(held) <= now_ms
 }
 
 pub(super) fn lost_at_ms(held: &Entry) -> u64 {
-    let pause_ms = member(&held.record, PAUSE_MEMBER).and_then(|ms| ms.as_u64()).unwrap_or(0);
+    let pause_ms = record::pause_at_most_ms(&held.record).unwrap_or(0);
     held.until_ms.saturating_add(pause_ms)
 }
 
@@ -115,7 +126,7 @@ pub(super) fn loss(held: &Entry) -> LogEntry {
 
 /// Whether the holder's command is over, and only `--hold-at-least` keeps the key.
 pub(super) fn has_ended(held: &Entry) -> bool {
-    !held.process && member(&held.record, "acquired").is_none()
+    !held.process && !record::is_acquired(&held.record)
 }
 
 /// Whether work that takes this many bytes may begin. An allocation that fails would end the process, which may hold a
@@ -125,17 +136,13 @@ pub(super) fn has_memory(bytes: usize) -> bool {
 }
 
 /// The 64-bit FNV-1a hash.
-pub(super) fn fnv1a(words: impl Iterator<Item = u64>) -> u64 {
+pub(crate) fn fnv1a(words: impl Iterator<Item = u64>) -> u64 {
     words.fold(0xcbf2_9ce4_8422_2325, |sum, word| (sum ^ word).wrapping_mul(0x0100_0000_01b3))
 }
 
 /// A random time between half of `most` and all of it, so that clients that retry do not stay in step.
 pub(super) fn jittered(most: Duration) -> Duration {
     most / 2 + most / 2 * getrandom::u32().unwrap_or(0) / u32::MAX
-}
-
-fn member(record: &str, name: &str) -> Option<Value> {
-    serde_json::from_str::<Map<String, Value>>(&format!("{{{record}}}")).ok()?.remove(name)
 }
 
 #[cfg(test)]
@@ -160,13 +167,5 @@ mod tests {
         assert_eq!(error(TlsFailure::Refused("objects".into())), Refused("zks://a objects".into()));
         assert_eq!(error(TlsFailure::Untrusted("is unknown".into())), Config("zks://a is unknown".into()));
         assert!(matches!(error(TlsFailure::NotTls), Config(text) if text.contains("write zk://")));
-    }
-
-    #[test]
-    fn only_a_member_of_the_record_allows_a_pause() {
-        assert!(may_pause(r#""pid":7,"pause_at_most_ms":9"#));
-        for record in ["", r#""label":"pause_at_most_ms""#, r#""label":"\"pause_at_most_ms\":9""#] {
-            assert!(!may_pause(record), "{record}");
-        }
     }
 }

@@ -5,15 +5,21 @@
 //! session state is needed between them, so a frozen client blocks nobody, and a pooler may stand in between.
 
 mod acl;
+mod builds;
+mod catalog;
 mod client;
+mod creation;
 mod doctor;
 mod inspect;
 mod layout;
 mod ops;
 mod plan;
+mod pooler;
 mod records;
 mod recovery;
+mod restore_warning;
 mod sql;
+mod together;
 mod url;
 mod wait;
 
@@ -27,11 +33,12 @@ use self::wait::Place;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Capabilities, ConnectionState, Features, Foreign, Inspection, Lack, Locking, OpRequest, OptionSupport, Outcome,
-    Recovers, StoreResult,
+    Pace, Recovers, StoreResult,
 };
 use crate::claim::{ClaimId, Entry};
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::net::patience::Scout;
 
 /// What this process remembers of a claim that holds or waits.
 struct ClaimState {
@@ -79,8 +86,14 @@ impl Locking for Postgres {
         self.client.state()
     }
 
+    fn scout(&self, _: &[&Key]) -> Option<Scout> {
+        Some(self.client.scout())
+    }
+
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
-        self.operate(request.key, request.op, deadline).unwrap_or_else(|error| Outcome::of(Err(error), self))
+        let outcome = self.operate(request.key, request.op, deadline);
+        let pace = self.client.take_was_full().then_some(Pace::Full);
+        outcome.unwrap_or_else(|error| Outcome { pace, ..Outcome::of(Err(error), self) })
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
@@ -101,12 +114,16 @@ impl Locking for Postgres {
         Ok(!self.client.write(&statement, deadline)?.is_empty())
     }
 
-    fn diagnose(&mut self, _: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
-        doctor::diagnose(&mut self.client, request_timeout)
+    fn diagnose(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+        doctor::diagnose(&mut self.client, request, request_timeout)
     }
 
     fn take_warning(&mut self) -> Option<String> {
         None
+    }
+
+    fn go_idle(&mut self) {
+        self.client.pause();
     }
 }
 
@@ -123,3 +140,8 @@ impl Recovers for Postgres {
         Ok(())
     }
 }
+
+// It drives private items, which a test target cannot reach.
+#[cfg(test)]
+#[path = "../../tests/sim/promotions/mod.rs"]
+mod simulator;

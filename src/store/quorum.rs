@@ -23,6 +23,7 @@ mod once;
 mod ops;
 mod pool;
 pub mod tally;
+mod transfer;
 mod url;
 mod wait;
 mod worker;
@@ -37,14 +38,15 @@ pub(crate) use self::url::QuorumUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Limits, Liveness,
-    Locking, LogKind, Obstacle, OpRequest, Options, Outcome, PastClaim, Query, Records, Recovers, Repairs, StoreResult,
-    Visit, Voter,
+    Locking, LogKind, Obstacle, OpRequest, Options, Outcome, Pace, PastClaim, Query, Records, Recovers, Repairs,
+    StoreResult, Visit, Voter, policy,
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
 use crate::history::History;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::patience::Scout;
 use crate::once::JobRecord;
 use crate::timing;
 
@@ -112,10 +114,19 @@ impl Locking for Quorum {
         }
     }
 
+    fn scout(&self, keys: &[&Key]) -> Option<Scout> {
+        let key = (*keys.last()?).clone();
+        let url = self.url.clone();
+        let options = self.options.clone();
+        let open = move |cancel: &Cancel| Self::new(url.clone(), options.clone(), cancel.clone());
+        Some(policy::scout(open, move |quorum, deadline| quorum.pool()?.probe(&key, deadline)))
+    }
+
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
         let mut recovery = None;
         let result = self.operate(request, &mut recovery, deadline);
-        Outcome { recovery, ..Outcome::of(result, self) }
+        let pace = self.pool.as_ref().is_some_and(|pool| pool.is_full()).then_some(Pace::Full);
+        Outcome { recovery, pace, ..Outcome::of(result, self) }
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
@@ -161,7 +172,11 @@ impl Records for Quorum {
     }
 
     fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
-        self.read_once_records(key, deadline)
+        self.read_once_records(key, deadline, |store, key, deadline| store.once_records(key, deadline))
+    }
+
+    fn list_once(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+        self.read_once_records(key, deadline, |store, key, deadline| store.list_once(key, deadline))
     }
 
     fn trace(&mut self, _: PastClaim<'_>, _: BootInstant) -> StoreResult<Option<ClaimOutcome>> {

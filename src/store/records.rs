@@ -14,12 +14,14 @@ mod recorded;
 mod supersede;
 mod sweep;
 mod time;
+mod together;
 mod writer;
 
 pub(crate) use self::name::RecordName;
 pub(crate) use self::recorded::Recorded;
+use super::together::Together;
 use super::{ClaimOutcome, Locking, Obstacle, PastClaim, Query, Recovers, StoreResult, Visit};
-use crate::claim::Entry;
+use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
 
@@ -29,6 +31,11 @@ pub(super) const ABSENT: u64 = 0;
 const NO_VERSION: u64 = i64::MAX as u64;
 /// The most records that one request reads or changes, which is Consul's limit for a transaction.
 const MOST_AT_ONCE: usize = 64;
+/// A log with this many records is read alone. Compaction leaves one in 3,000 so long.
+pub(super) const MOST_TOGETHER: usize = 512;
+
+/// Records of one folder, each with its leaf.
+pub(crate) type Leaves = Vec<(String, Record)>;
 
 /// A record as it was read.
 #[derive(Default)]
@@ -64,6 +71,23 @@ pub(crate) trait RecordStore: Locking {
 
     /// Reads up to [`MOST_AT_ONCE`] neighbours of a listing, none before the first. `None` if any is gone.
     fn read_records(&mut self, names: &[RecordName], deadline: BootInstant) -> StoreResult<Option<Vec<Record>>>;
+
+    /// Those of the neighbours `names` that exist. They all begin like `start`.
+    fn existing(
+        &mut self,
+        start: &RecordName,
+        names: Vec<RecordName>,
+        deadline: BootInstant,
+    ) -> StoreResult<Vec<RecordName>> {
+        let leaves = self.list_records(start, deadline)?;
+        Ok(names.into_iter().filter(|name| leaves.contains(&name.leaf)).collect())
+    }
+
+    /// For each of `starts`, the records that begin like it, as they were at one instant.
+    fn read_together(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<Together<Leaves>>;
+
+    /// For each of `keys`, the claims that hold it.
+    fn holders_together(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Vec<ClaimId>>>;
 
     /// Makes all of up to [`MOST_AT_ONCE`] changes. Returns false, and makes none, if another writer was faster.
     fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool>;
@@ -109,6 +133,16 @@ pub(crate) trait RecordStore: Locking {
         Ok(Vec::new())
     }
 
+    /// The builds of a store that supersedes by itself.
+    fn own_builds(&mut self) -> Option<&mut dyn OwnBuilds> {
+        None
+    }
+
+    /// See [`Transfers::has_clock_tokens`](super::transfer::Transfers::has_clock_tokens).
+    fn has_clock_tokens(&self) -> bool {
+        false
+    }
+
     /// The holders that the last operation has found expired, in a store that tells.
     fn take_losses(&mut self) -> Vec<Entry> {
         Vec::new()
@@ -127,4 +161,12 @@ pub(crate) trait RecordStore: Locking {
     fn canonical_pattern<'a>(&self, pattern: &'a str) -> &'a str {
         pattern
     }
+}
+
+/// Keeps each key's highest build with its locks, and not in a record.
+pub(crate) trait OwnBuilds {
+    fn keys_with_builds(&mut self, deadline: BootInstant) -> StoreResult<Vec<Key>>;
+
+    /// See [`Transfers::merge_build`](super::transfer::Transfers::merge_build).
+    fn merge_build(&mut self, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()>;
 }

@@ -83,6 +83,10 @@ impl KeyStatus {
         self.foreign.take_if(|found| found.kind == Foreign::RECOVERY)
     }
 
+    pub(crate) fn holder_ids(&self) -> Vec<ClaimId> {
+        self.holders.iter().map(|held| held.id).collect()
+    }
+
     /// Whether nobody holds the key.
     pub fn is_free(&self) -> bool {
         self.holders.is_empty() && self.foreign.is_none()
@@ -153,5 +157,12 @@ impl Foreign {
     pub(crate) fn damaged_record() -> Self {
         let what = "a damaged record".into();
         Self { kind: "record".into(), what, value: Vec::new(), left: None, seen: vec![Vec::new()] }
+    }
+}
+
+impl Obstacle {
+    /// The record of the highest build, if this is that.
+    pub(super) fn into_build(self) -> Option<String> {
+        if let Self::Build(record, _) = self { Some(record) } else { None }
     }
 }

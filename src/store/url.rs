@@ -1,5 +1,6 @@
 //! What the URL of any store can say without asking a server.
 
+use std::ffi::OsString;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,6 +56,11 @@ pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
     /// The variables that such a client gives a command that runs under these claims, each with its token.
     fn command_variables(&self, _claims: &[(&Key, ClaimId, u64)]) -> Vec<(String, String)> {
         Vec::new()
+    }
+
+    /// What to say before a `command` starts that would harm the store itself.
+    fn warning_about(&self, _command: &[OsString]) -> Option<String> {
+        None
     }
 
     /// What to check once retries have ended in `error`, unless the error's text says so.

@@ -11,6 +11,7 @@ mod inspect;
 mod layout;
 mod ops;
 mod records;
+mod together;
 mod tree;
 mod url;
 mod wait;
@@ -31,6 +32,7 @@ use crate::claim::ClaimId;
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::net::patience::Scout;
 use crate::timing;
 
 #[doc(hidden)]
@@ -113,6 +115,10 @@ impl Locking for Zk {
             now_ms: wall_ms(),
             ttl: Some(self.session.timeout()).filter(|timeout| !timeout.is_zero()),
         }
+    }
+
+    fn scout(&self, _: &[&Key]) -> Option<Scout> {
+        Some(self.session.scout())
     }
 
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {

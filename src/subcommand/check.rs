@@ -72,7 +72,7 @@ fn check_all(client: &mut Client<'_>, settings: &Settings, most: Thresholds) -> 
         view.add(code, why);
         view
     };
-    let (jobs, damage) = match jobs::read(client, None, &settings.expected) {
+    let (jobs, damage) = match jobs::read(client, None, settings) {
         Ok(found) => found,
         Err(error) => return vec![finding("*", ExitKind::of(&error), &format!("{error:#}"))],
     };
@@ -96,7 +96,7 @@ fn check_each(client: &mut Client<'_>, settings: &Settings, keys: &[Key], most: 
         // Wait for a dead store once, not once per key.
         let read = match views.last().filter(|last| last.code == ExitKind::Unavailable.number()) {
             Some(last) => Err(ExitKind::Unavailable.error(last.why.clone()).into()),
-            None if most == Thresholds::default() => view.read_job(client, key, settings.expected.get(key).copied()),
+            None if most == Thresholds::default() => view.read_job(client, key, settings),
             None => view.read(client, key, most),
         };
         if let Err(error) = read {
@@ -136,17 +136,18 @@ impl CheckView {
         view
     }
 
-    fn read_job(&mut self, client: &mut Client<'_>, key: &Key, configured: Option<Duration>) -> anyhow::Result<()> {
+    fn read_job(&mut self, client: &mut Client<'_>, key: &Key, settings: &Settings) -> anyhow::Result<()> {
         jobs::require_log(client)?;
         let state = inspect_literal(client, key)?;
         let log = client.history(key, RECENT_ENTRIES)?;
-        *self = Self::of_job(&JobView::new(key.as_str(), &log, Some(&client.view(key, &state)), configured));
+        let job = JobView::new(key.as_str(), &log, Some(&client.view(key, &state)), &settings.audit.configured(key));
+        *self = Self::of_job(&job.refused_for(settings.audit.refusal(key)));
         Ok(())
     }
 
     fn read(&mut self, client: &mut Client<'_>, key: &Key, most: Thresholds) -> anyhow::Result<()> {
         if let Some(age) = most.age {
-            let mut log = client.history(key, 0)?;
+            let mut log = client.history(key, RECENT_ENTRIES)?;
             let failure = log.totals.last_failure_ms().zip(job::failure(&log));
             if most.is_shared {
                 log.totals.last_success_ms = log.totals.reader_success_ms;

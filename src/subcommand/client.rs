@@ -12,9 +12,9 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::report::{self, ClaimNotice, KeyView, Logger, Notice, Screen};
-use crate::settings::{Settings, StoreSettings};
+use crate::settings::{Filter, Settings, StoreSettings};
 use crate::store::StoreError::Cancelled;
-use crate::store::{Backend, Inspection, Intent, OpRequest, StoreResult};
+use crate::store::{Backend, Inspection, Intent, OpRequest, StoreResult, glob};
 use crate::text::safe_json;
 use crate::{sys, timing};
 
@@ -28,18 +28,17 @@ pub(super) fn catch_sigint(cancel: &Cancel) -> Result<(), Error> {
         .map_err(|error| ExitKind::Os.error(format!("cannot catch SIGINT: {error}")))
 }
 
-pub(super) fn looks_like_a_glob(key: &str) -> bool {
-    key.contains(['*', '?', '['])
-}
-
 /// A store whose requests are retried until it replies or `--store-timeout` expires.
 pub(super) struct Client<'a> {
     pub(super) store: Box<dyn Backend>,
     pub(super) settings: &'a StoreSettings,
+    pub(super) filter: &'a Filter,
     pub(super) cancel: Cancel,
     pub(super) logger: Logger,
     /// `--store-timeout`, until [`Client::failed`] shortens it.
     timeout: Duration,
+    /// Only a longer try has had an answer, so later requests do not begin with short tries.
+    is_slow: bool,
     /// If set, a request is tried once, for this long.
     pub(super) single_try: Option<Duration>,
     /// What the store has warned of in [`Client::apply_forced`].
@@ -64,9 +63,11 @@ impl<'a> Client<'a> {
         Self {
             store,
             settings: &settings.store,
+            filter: &settings.filter,
             cancel,
             logger,
             timeout: settings.store.timeout,
+            is_slow: false,
             single_try: None,
             warning: None,
         }
@@ -104,12 +105,16 @@ impl<'a> Client<'a> {
     ) -> anyhow::Result<T> {
         let start = BootInstant::now();
         let end = start + timeout;
-        let mut limit = timing::LONGEST_TRY;
+        let mut limit = if self.is_slow { timeout } else { timing::LONGEST_TRY };
         let mut pause = timing::FIRST_PAUSE;
         let mut is_reported = false;
         loop {
-            let error = match send(self.store.as_mut(), (BootInstant::now() + limit).min(end)) {
-                Ok(reply) => return Ok(reply),
+            let tried_at = BootInstant::now();
+            let error = match send(self.store.as_mut(), (tried_at + limit).min(end)) {
+                Ok(reply) => {
+                    self.is_slow = limit.min(BootInstant::now().since(tried_at)) > timing::LONGEST_TRY;
+                    return Ok(reply);
+                }
                 Err(error) if error.is_transient() => error,
                 Err(error) => return Err(Error::from(error).into()),
             };
@@ -145,7 +150,7 @@ impl<'a> Client<'a> {
 
     /// Ends another's claim, and logs who did.
     pub(super) fn apply_forced(&mut self, key: &Key, op: &Op, entry: &LogEntry) -> anyhow::Result<OpResult> {
-        let request = OpRequest { key, op, note: Some(entry), intent: Intent::ForceRelease };
+        let request = OpRequest { note: Some(entry), intent: Intent::ForceRelease, ..OpRequest::new(key, op) };
         let (result, warning) = self.request(|store, deadline| {
             let outcome = store.apply(request, deadline);
             Ok((outcome.result?, outcome.warning))
@@ -232,7 +237,7 @@ impl<'a> Client<'a> {
 
     /// Suggests `rlock list` if a free key looks like a glob.
     pub(super) fn hint_at_list(&self, key: &str) {
-        if looks_like_a_glob(key) {
+        if glob::has_wildcard(key) {
             self.logger.log(&Notice::NotAPattern(key));
         }
     }

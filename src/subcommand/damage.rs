@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::exit::{Exit, ExitKind};
 use crate::key::Key;
 use crate::report::{Logger, Notice, ticked};
-use crate::store::StoreError;
+use crate::store::{StoreError, glob};
 
 /// The damaged keys found so far, each with the store's message.
 #[derive(Default)]
@@ -42,6 +42,10 @@ impl Damage {
 
     pub(super) fn has(&self, key: &Key) -> bool {
         self.0.contains_key(key)
+    }
+
+    pub(super) fn has_match(&self, pattern: Option<&str>) -> bool {
+        self.0.keys().any(|key| glob::selects(pattern, key.as_str()))
     }
 
     /// Each key with the store's message.

@@ -1,5 +1,7 @@
 //! `rlock doctor`: what is unsafe about the store, and how to fix it.
 
+mod config;
+
 use serde::Serialize;
 
 use super::client::Client;
@@ -33,8 +35,12 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
     let id = ClaimId::from_bits(random.into());
     let request =
         DoctorRequest { key: doctor.key.clone(), scratch, id, ttl: doctor.ttl, grace: doctor.grace, sit_out: None };
-    let mut diagnosis = client.request(|store, deadline| store.diagnose(&request, deadline.left()))?;
-    if let Some(refusal) = registry::run_refusal(client.store.as_ref(), doctor.ttl, settings.store.options.replicas) {
+    let refusal = registry::run_refusal(client.store.as_ref(), doctor.ttl, settings.store.options.replicas);
+    let in_file = config::findings(&settings.audit, client.store.as_ref(), refusal.as_deref());
+    let diagnosis = client.request(|store, deadline| store.diagnose(&request, deadline.left()));
+    let mut diagnosis = diagnosis.inspect_err(|_| config::log_problems(&client.logger, &in_file))?;
+    diagnosis.findings.extend(in_file);
+    if let Some(refusal) = refusal {
         let what = "the store cannot provide these settings";
         diagnosis.findings.push(Finding::problem("settings", what, "every run exits 78", refusal));
     }

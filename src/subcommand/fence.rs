@@ -40,7 +40,7 @@ pub fn fence(args: &FenceArgs, quiet: u8) -> anyhow::Result<Exit> {
     };
     let state = StateFile::open(&args.state)?;
     let logger = Logger::new(Output { quiet, ..Output::default() });
-    let mut event_loop = EventLoop::new(program, state.descriptor(), &logger)?;
+    let mut event_loop = EventLoop::new(program, &state, &logger)?;
     if let Some(warning) = args.shell.as_deref().filter(|_| shell.is_none()).and_then(shell_syntax::warning) {
         logger.log(&Notice::Warning(&warning));
     }

@@ -13,7 +13,6 @@ use super::client::Client;
 use super::damage::{Damage, why_damaged};
 use super::search::search;
 use crate::claim::ClaimId;
-use crate::clock::ms;
 use crate::exit::{Exit, ExitKind};
 use crate::history::{Cause, History, LogEntry, LogEvent, MOST_ENTRIES, RunVerdict, Span};
 use crate::key::Key;
@@ -40,6 +39,8 @@ struct EntryView<'a> {
     outcome: Option<&'a str>,
     /// Its exit code.
     code: Option<u8>,
+    /// The command's own, if --success-codes has made `code` 0.
+    command_code: Option<u8>,
     /// The number of the signal that killed the command or ended the wait.
     signal: Option<i32>,
     /// With --keep-stderr, the end of what a failed command wrote there.
@@ -122,8 +123,9 @@ struct Excerpt {
 }
 
 fn read(client: &mut Client<'_>, keys: &[Key], selection: Selection) -> anyhow::Result<(Vec<Excerpt>, Damage)> {
+    let filter = client.filter;
     let excerpt = |key: &Key, log: History| {
-        let span = log.span(selection.since.map_or(0, |since| log.now_ms.saturating_sub(ms(since))));
+        let span = log.span(filter.since_ms(selection.since, log.now_ms));
         Excerpt {
             key: key.clone(),
             cut_runs: span.cut_runs,
@@ -170,6 +172,7 @@ fn view<'a>(key: &'a str, entry: &'a LogEntry) -> EntryView<'a> {
         cause: entry.cause(),
         outcome: entry.outcome.as_deref(),
         code: entry.code,
+        command_code: entry.command_code(),
         signal: entry.signal(),
         stderr: entry.stderr(),
         claim: entry.id,

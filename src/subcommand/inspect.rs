@@ -104,7 +104,10 @@ fn wrapped_command(line: &str, width: usize) -> String {
 
 /// If the log can be read.
 fn last_failure(store: &mut dyn Backend, key: &Key) -> Option<String> {
-    let log = store.history(slice::from_ref(key), 0, BootInstant::now() + timing::LONGEST_TRY).ok()?.pop()?;
+    let log = store
+        .history(slice::from_ref(key), job::RECENT_ENTRIES, BootInstant::now() + timing::LONGEST_TRY)
+        .ok()?
+        .pop()?;
     let age_ms = log.now_ms.saturating_sub(log.totals.last_failure_ms()?);
     Some(format!("{} ago: {}", short_ms(age_ms), job::failure(&log)?))
 }

@@ -6,7 +6,7 @@ use super::client::Client;
 use super::damage::Damage;
 use super::search::search;
 use crate::exit::{Exit, ExitKind};
-use crate::report::table::{Shrink, aligned, aligned_within, fits};
+use crate::report::table::{Shrink, aligned, aligned_within, drop_domains, fits};
 use crate::report::{self, KeyView, Screen, ticked};
 use crate::settings::Settings;
 
@@ -14,23 +14,19 @@ const KEY: usize = 0;
 const HOLDER: usize = 2;
 /// The holder gives way first, down to its user and host. `inspect` shows the rest.
 const SHRINK: [Shrink; 4] =
-    [Shrink::end(HOLDER, 24), Shrink::middle(KEY, 16), Shrink::end(HOLDER, 6), Shrink::middle(KEY, 8)];
+    [Shrink::owner(HOLDER, 24), Shrink::middle(KEY, 16), Shrink::owner(HOLDER, 6), Shrink::middle(KEY, 8)];
 /// How many lines of JSON are printed at once, which bounds their copies in memory.
 const LINES_AT_ONCE: usize = 256;
 
 /// What the table shows of a key. A whole view takes ten times as much memory.
 pub(super) struct Row {
     cells: Vec<String>,
-    /// The holder without the domain of its host.
-    short_holder: String,
     has_servers: bool,
 }
 
 impl Row {
-    pub(super) fn of(mut view: KeyView) -> Self {
-        let cells = view.row();
-        view.holders.iter_mut().for_each(|holder| holder.who.drop_domain());
-        Self { cells, short_holder: view.row().swap_remove(HOLDER), has_servers: !view.servers.is_empty() }
+    pub(super) fn of(view: &KeyView) -> Self {
+        Self { cells: view.row(), has_servers: !view.servers.is_empty() }
     }
 }
 
@@ -48,7 +44,7 @@ pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> 
 
 /// Returns whether no key was printed, and those that could not be.
 fn print_table(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result<(bool, Damage)> {
-    let (rows, damage) = search(client, pattern, |search| search.held_as(Row::of))?;
+    let (rows, damage) = search(client, pattern, |search| search.held_as(|view| Row::of(&view)))?;
     let is_empty = rows.is_empty();
     if !is_empty {
         client.flush();
@@ -77,14 +73,8 @@ pub(super) fn nothing_in_use(pattern: Option<&str>) -> String {
 pub(super) fn table(rows: Vec<Row>, width: Option<usize>) -> String {
     let last = if rows.iter().any(|row| row.has_servers) { "SERVERS" } else { "WAITERS" };
     let mut all = vec![["KEY", "KIND", "HOLDER", "HELD", "LEFT", last].map(str::to_owned).to_vec()];
-    let mut short_holders = Vec::new();
-    for row in rows {
-        all.push(row.cells);
-        short_holders.push(row.short_holder);
-    }
+    all.extend(rows.into_iter().map(|row| row.cells));
     let Some(width) = width.filter(|width| !fits(&all, *width)) else { return aligned(&all) };
-    for (cells, holder) in all[1..].iter_mut().zip(short_holders) {
-        cells[HOLDER] = holder;
-    }
+    drop_domains(&mut all, HOLDER);
     aligned_within(all, width, &SHRINK)
 }

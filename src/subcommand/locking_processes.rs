@@ -17,9 +17,8 @@ const LONGEST_NAME: usize = 15;
 /// `pid 12 (sleep), pid 13 (sh)`, for the file that this process has open as `fd`. `None` if /proc shows no such
 /// process: those of other users and containers are hidden.
 pub(super) fn locking_processes(fd: RawFd) -> Option<String> {
-    let file = proc::path_of(fd).ok()?;
     let name = |pid| Some(format!("pid {pid} ({})", shown(&Stat::of(pid)?.comm, LONGEST_NAME)));
-    let all: Vec<String> = proc::all_pids().filter(|pid| proc::has_lock(*pid, &file)).filter_map(name).collect();
+    let all: Vec<String> = proc::lock_holders(fd).into_iter().filter_map(name).collect();
     let (named, others) = all.split_at(all.len().min(MOST_NAMED));
     (!named.is_empty()).then(|| named.join(", ") + &and_more(others.len()))
 }

@@ -7,9 +7,10 @@ use super::client::Client;
 use super::search::search;
 use crate::exit::{Exit, ExitKind};
 use crate::history::History;
-use crate::report::{self, Notice, job, metrics};
+use crate::report::job::JobView;
+use crate::report::{self, Notice, metrics};
 use crate::settings::Settings;
-use crate::store::{LogKind, glob};
+use crate::store::LogKind;
 
 /// Prints the metrics, or replaces `output` with them (73 if that fails). If the store fails, the old file stays.
 pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>) -> anyhow::Result<Exit> {
@@ -20,7 +21,9 @@ pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>
     let is_optional = client.store.features().log == LogKind::Separate;
     let ((mut found, has_log), damage) = search(&mut client, pattern, |search| {
         let mut found = search.known()?;
-        for key in settings.expected.keys().filter(|key| glob::selects(pattern, key.as_str())) {
+        let refused = settings.audit.named_keys().filter(|key| settings.audit.refusal(key).is_some());
+        for key in settings.expected.keys().chain(refused).filter(|key| settings.filter.selects(pattern, key.as_str()))
+        {
             found.entry(key.clone()).or_default();
         }
         let keys: Vec<_> = found.keys().cloned().collect();
@@ -35,17 +38,19 @@ pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>
     })?;
     // Zeros would say that the key is free, or that it never ran.
     found.retain(|key, _| !damage.has(key));
-    let with_totals = |(key, status)| {
+    let mut keys = Vec::new();
+    let mut jobs = Vec::new();
+    for (key, status) in found {
         let view = client.view(&key, &status);
-        let mut log = logs.remove(&key).unwrap_or_default();
-        log.totals.expected = job::expectation(&log, Some(&view), settings.expected.get(&key).copied());
-        (view, log.totals)
-    };
-    let keys: Vec<_> = found.into_iter().map(with_totals).collect();
+        let log = logs.remove(&key).unwrap_or_default();
+        let job = JobView::new(key.as_str(), &log, Some(&view), &settings.audit.configured(&key));
+        jobs.push(job.refused_for(settings.audit.refusal(&key)));
+        keys.push((view, log.totals));
+    }
     if keys.is_empty() {
         client.note_default_store();
     }
-    let text = metrics::of_keys(&keys, has_log);
+    let text = metrics::of_jobs(&keys, &jobs, has_log);
     match output {
         Some(path) => metrics::replace(path, &text)
             .map_err(|error| ExitKind::CannotCreate.error(Notice::MetricsNotWritten(path, &error).to_string()))?,

@@ -128,7 +128,8 @@ impl Acquired<'_> {
         let mut can_reopen = was_open && status.servers.is_empty();
         let response = op.map(|op| {
             client.request(|store, deadline| {
-                let request = OpRequest { key: self.key, op: &op, note: Some(&log_entry), intent: Intent::Release };
+                let request =
+                    OpRequest { note: Some(&log_entry), intent: Intent::Release, ..OpRequest::new(self.key, &op) };
                 let reply = store.apply(request, deadline).result;
                 can_reopen &= !reply.as_ref().is_err_and(may_arrive);
                 reply

@@ -18,7 +18,7 @@ pub(crate) fn retire(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> 
     let mut code = ExitKind::Ok;
     for key in keys {
         let refusal = if settings.expected.contains_key(key) {
-            Some("the config file expects it; remove its table there first")
+            Some("the config file expects this job; first remove the job's table from that file")
         } else {
             retire_one(&mut client, key)?
         };

@@ -1,6 +1,6 @@
 //! Finds keys and reads their logs, with a progress line if that takes long.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::client::{Client, catch_sigint};
@@ -10,15 +10,18 @@ use crate::exit::ExitKind;
 use crate::history::History;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
+use crate::report::job::RECENT_ENTRIES;
 use crate::report::{KeyView, Logger, Notice};
-use crate::store::{Found, Inspection, LogKind, Query, Scope};
+use crate::store::{Found, Inspection, Query, Scope, together};
 use crate::sys;
 
 /// A search that finishes sooner shows no progress line.
-const PROGRESS_AFTER: Duration = Duration::from_millis(500);
-const PROGRESS_EVERY: Duration = Duration::from_millis(100);
-/// How many logs one request reads: the most that a store takes.
-const LOGS: usize = 16;
+pub(super) const PROGRESS_AFTER: Duration = Duration::from_millis(500);
+pub(super) const PROGRESS_EVERY: Duration = Duration::from_millis(100);
+/// How many whole logs one request reads. They are in memory at the same time.
+const WHOLE_LOGS: usize = 16;
+/// A request that fails for one of its keys is split into this many.
+const SPLIT: usize = 8;
 
 /// The progress line.
 struct ProgressLine {
@@ -44,7 +47,7 @@ impl ProgressLine {
     }
 }
 
-/// A search for the keys that match a glob.
+/// A search for the keys that match a glob, or one of the further ones in the settings.
 pub(super) struct KeySearch<'a, 'b> {
     client: &'a mut Client<'b>,
     pattern: Option<&'a str>,
@@ -100,6 +103,11 @@ impl KeySearch<'_, '_> {
         Ok(self.find(Scope::Logged, |_, _| ())?.into_keys().collect())
     }
 
+    /// The keys that may have something to export, except perhaps those that a pattern names in full.
+    pub(super) fn recorded(&mut self) -> anyhow::Result<BTreeSet<Key>> {
+        Ok(self.find(Scope::Recorded, |_, _| ())?.into_keys().collect())
+    }
+
     /// Calls `each` with the `newest` entries of each key's log. Skips those that are damaged. Skips those that this
     /// user may not read too, unless none was read.
     pub(super) fn read_logs(
@@ -108,8 +116,7 @@ impl KeySearch<'_, '_> {
         newest: usize,
         mut each: impl FnMut(&Key, History),
     ) -> anyhow::Result<()> {
-        // Such a store takes several requests for each log, and all of a batch share one timeout.
-        let at_once = if self.client.store.features().log == LogKind::Separate { 1 } else { LOGS };
+        let at_once = if newest <= RECENT_ENTRIES { together::MOST_KEYS } else { WHOLE_LOGS };
         let mut batches = keys.chunks(at_once).rev().collect::<Vec<_>>();
         let mut read = 0;
         let mut refusal = None;
@@ -126,7 +133,7 @@ impl KeySearch<'_, '_> {
                 Err(error) if ExitKind::of(&error) != ExitKind::Refused && why_damaged(&error).is_none() => {
                     return Err(error);
                 }
-                Err(_) if batch.len() > 1 => batches.extend(batch.chunks(1).rev()),
+                Err(_) if batch.len() > 1 => batches.extend(batch.chunks(batch.len().div_ceil(SPLIT)).rev()),
                 Err(error) => match why_damaged(&error) {
                     Some(why) => self.damage.add(&batch[0], why),
                     None => refusal = Some(error),
@@ -153,9 +160,12 @@ impl KeySearch<'_, '_> {
                 self.progress.show(&Notice::Searching { searched, all, found: found.len() })
             }
         };
-        self.client.request(|store, deadline| {
-            store.search(Query { scope, pattern: self.pattern, request_timeout: deadline.left() }, &mut visit)
-        })?;
+        // One by one, since a user may be allowed to search only below each prefix.
+        for pattern in self.client.filter.patterns(self.pattern) {
+            self.client.request(|store, deadline| {
+                store.search(Query { scope, pattern, request_timeout: deadline.left() }, &mut visit)
+            })?;
+        }
         Ok(found)
     }
 }

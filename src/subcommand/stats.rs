@@ -7,12 +7,12 @@ use serde::Serialize;
 
 use super::client::Client;
 use super::search::search;
-use crate::clock::ms;
 use crate::exit::{Exit, ExitKind};
 use crate::history::{Cause, History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
 use crate::report::table::{Shrink, aligned, aligned_within, fits};
 use crate::report::{Screen, ticked};
 use crate::settings::Settings;
+use crate::store::glob;
 use crate::text::{instant, short_ms, shown};
 
 /// The width of the bar, in columns.
@@ -88,14 +88,21 @@ pub fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>
     let mut client = Client::open(settings)?;
     let mut views = Vec::new();
     let ((), damage) = search(&mut client, pattern, |search| {
-        search.logs(MOST_ENTRIES, |key, log| views.push(StatsView::new(key.as_str(), log, since)))
+        search.logs(MOST_ENTRIES, |key, log| {
+            let since_ms = settings.filter.since_ms(since, log.now_ms);
+            views.push(StatsView::new(key.as_str(), log, since_ms));
+        })
     })?;
     if !views.is_empty() {
         client.print(&views, || table(&views, Screen::width()))?;
     } else if damage.is_empty() {
         client.note_default_store();
-        let which = pattern.map(|pattern| format!(" that matches {}", ticked(pattern))).unwrap_or_default();
-        client.note_nothing_found(&format!("no key{which} has a log"));
+    }
+    for pattern in settings.filter.patterns(pattern) {
+        if !damage.has_match(pattern) && !views.iter().any(|view| glob::selects(pattern, &view.key)) {
+            let which = pattern.map(|pattern| format!(" that matches {}", ticked(pattern))).unwrap_or_default();
+            client.note_nothing_found(&format!("no key{which} has a log"));
+        }
     }
     Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
 }
@@ -120,10 +127,9 @@ fn table(views: &[StatsView], width: Option<usize>) -> String {
 }
 
 impl StatsView {
-    fn new(key: &str, mut log: History, since: Option<Duration>) -> Self {
+    fn new(key: &str, mut log: History, since_ms: u64) -> Self {
         // Failures from among the runs that were cut off would distort the shares.
         log.totals.forget_failures_before(u64::MAX);
-        let since_ms = since.map_or(0, |since| log.now_ms.saturating_sub(ms(since)));
         let span = log.span(since_ms);
         let is_covered = log.entries.iter().any(|entry| entry.at_ms < since_ms) && span.cut_runs == 0;
         let from_ms = if is_covered { since_ms } else { span.entries.first().map_or(log.now_ms, |entry| entry.at_ms) };
@@ -233,11 +239,7 @@ mod tests {
             ..LogEntry::finished(ExitKind::Ok, 0)
         };
         let entries = [(0, 50), (90, 120), (110, 130), (115, 125), (170, 190)].map(run).into();
-        let view = StatsView::new(
-            "k",
-            History { entries, now_ms: 200, ..History::default() },
-            Some(Duration::from_millis(100)),
-        );
+        let view = StatsView::new("k", History { entries, now_ms: 200, ..History::default() }, 100);
         assert_eq!((view.runs, view.span_ms, view.held_total_ms), (4, 100, 30 + 20));
         assert_eq!(view.row(true)[13], "50%  █████·····");
     }

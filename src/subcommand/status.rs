@@ -1,15 +1,18 @@
 //! `rlock status`: the state of every job, problems first.
 
+use std::collections::BTreeSet;
 use std::env;
 
 use super::client::Client;
+use super::damage::Damage;
 use super::jobs;
 use crate::exit::{Exit, ExitKind};
-use crate::history::{RunResult, word};
+use crate::history::{History, RunResult, word};
 use crate::report::job::JobView;
 use crate::report::table::{Shrink, aligned, aligned_within, wrapped};
 use crate::report::{Notice, Screen};
-use crate::settings::Settings;
+use crate::settings::{Configured, Settings};
+use crate::store::glob;
 use crate::text::{columns, short_ms, shown};
 
 const HEAD: [&str; 5] = ["JOB", "STATE", "LAST OK", "RECENT", "DETAIL"];
@@ -19,7 +22,7 @@ const LEAST_DETAIL: usize = 20;
 /// Exits 1 if there is a problem, or no job.
 pub(crate) fn status(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let (mut jobs, damage) = jobs::read(&mut client, pattern, &settings.expected)?;
+    let (mut jobs, damage) = read(&mut client, pattern, settings)?;
     client.note_default_store();
     if jobs.is_empty() && damage.is_empty() {
         client.logger.log(&Notice::Warning(&jobs::none_found(&client.store.name(), pattern)));
@@ -30,6 +33,25 @@ pub(crate) fn status(settings: &Settings, pattern: Option<&str>) -> anyhow::Resu
         client.print(&jobs, || table(&jobs, Screen::width()))?;
     }
     Ok(damage.report(&client.logger, code.exit()))
+}
+
+/// The jobs, the worst first. Of several patterns, one that matches no job is missing, or the others would hide it.
+pub(super) fn read(
+    client: &mut Client<'_>,
+    pattern: Option<&str>,
+    settings: &Settings,
+) -> anyhow::Result<(Vec<JobView>, Damage)> {
+    let (mut jobs, damage) = jobs::read(client, pattern, settings)?;
+    let patterns = settings.filter.patterns(pattern).flatten().filter(|_| settings.filter.has_several_patterns());
+    let is_matched = |it: &str| damage.has_match(Some(it)) || jobs.iter().any(|job| glob::selects(Some(it), &job.key));
+    let unmatched: BTreeSet<_> = patterns.filter(|pattern| !is_matched(pattern)).collect();
+    for pattern in unmatched {
+        let mut job = JobView::new(pattern, &History::default(), None, &Configured::default());
+        job.detail = "no such job is on record, or it is retired".into();
+        jobs.push(job);
+    }
+    jobs.sort_by_key(|job| job.state);
+    Ok((jobs, damage))
 }
 
 /// For a pipe, each job is one line. On a terminal of `width` columns, a long detail continues below itself.

@@ -1,14 +1,15 @@
-//! examples/copy-records.sh, between real stores. `commands.rs` runs the steps around it.
+//! examples/copy-records.sh, between real stores.
 
 use kit::{Directory, Done, Etcd, Fixture, PgServer, Redis, TestStore, binary};
 
 use crate::root;
 
 /// Runs that have succeeded on the old store.
-const DONE: [&str; 6] = [
+const DONE: [&str; 7] = [
     "-k a --once v1",
     "-k b --once v1",
     "-k a -k b --once v2",
+    "-k c -k d --once v2",
     "-k a --once v3 --once-name n",
     "--key=-$(x)' --once=v`y`\"",
     "-k table --once v1",
@@ -30,7 +31,7 @@ fn run(fixture: &Fixture<impl TestStore>, options: &str, command: &str) -> Done 
 fn copy(old: &Fixture<impl TestStore>, new: &Fixture<impl TestStore>) -> Done {
     let path = format!("{}:{}", binary().parent().unwrap().display(), std::env::var("PATH").unwrap());
     let mut script = old.through("sh", &[]).env("PATH", path);
-    script.0.arg(root("examples/copy-records.sh")).arg(old.path("config")).arg(new.path("config"));
+    script.0.arg(root("examples/copy-records.sh")).arg(old.path("config")).arg(new.path("config")).args(["a", "-[x"]);
     script.done()
 }
 
@@ -46,7 +47,7 @@ fn moves<Old: TestStore, New: TestStore>() {
     for _ in 0..2 {
         copy(&old, &new).code(0);
     }
-    new.rlock(["history"]).done().is(0, "");
+    assert!(!new.rlock(["history"]).done().code(0).stdout.contains("acquired"));
     for options in DONE {
         assert_eq!(run(&new, options, "echo ran").code(0).stdout, "", "{options}");
     }
@@ -58,7 +59,7 @@ fn moves<Old: TestStore, New: TestStore>() {
 }
 
 #[test]
-#[ignore = "needs etcd, jq and PostgreSQL"]
+#[ignore = "needs etcd and PostgreSQL"]
 fn what_was_done_stays_done_and_nothing_else() {
     moves::<Directory, Redis>();
     moves::<Redis, PgServer>();
@@ -67,22 +68,10 @@ fn what_was_done_stays_done_and_nothing_else() {
 }
 
 #[test]
-#[ignore = "needs jq"]
-fn it_fails_rather_than_guess() {
+fn it_fails_on_a_store_that_is_empty_or_in_use() {
     let [old, new] = [(); 2].map(|()| configured::<Directory>());
     let fails_with = |text| assert!(copy(&old, &new).code(1).stderr.contains(text), "{text}");
-    fails_with("name the keys");
-    for options in ["-k a -k b --once v1", "-k c -k d --once v1"] {
-        run(&old, options, "true").code(0);
-    }
-    fails_with("'--once=v1' -- true");
-    for options in ["-k a -k b", "-k c -k d"] {
-        run(&old, &format!("{options} --once v2 --once-name n"), "false").code(1);
-    }
-    fails_with("'--once=v2' '--once-name=n' -- false");
-    run(&old, "-k frozen --supersede=1", "true").code(0);
-    new.rlock(["acquire", "-k", "frozen", "--ttl=1h"]).done().code(0);
-    fails_with("not recorded: --key=frozen");
+    fails_with("nothing to export");
     old.rlock(["acquire", "-k", "a", "--ttl=1h"]).done().code(0);
     fails_with("still in use");
 }

@@ -54,12 +54,14 @@ alerts() {
 promtool check rules rules.yml
 alerts 3h JobMissing
 tick web1
-alerts 3h JobFailing
+# At noon, a backup that has failed is also past its deadline.
+alerts 3h JobFailing JobOverdue
 touch repaired
 tick web2
 tick web1 web2
-alerts 27h
-alerts 40h JobOverdue
+# The next backup is overdue at 07:30, which is about 20 hours on promtool's clock.
+alerts 19h
+alerts 21h JobOverdue
 promtool check metrics < /var/lib/prometheus/node-exporter/rlock.prom
 test "$(echo $(cat starts))" = 'web1 web2'
 rlock check job:backup --max-age 26h

@@ -63,7 +63,7 @@ fn every_option_has_a_help_text_without_a_full_stop() {
 #[test]
 fn the_manual_lists_every_key_of_the_config_file() {
     let page = read("docs/configuration.md");
-    let (_, table) = page.split_once("## The keys").unwrap();
+    let (_, table) = page.split_once("## All settings").unwrap();
     for (name, _) in rlock::settings::file_keys() {
         assert!(table.contains(&format!("`{name}`")), "{name}");
     }

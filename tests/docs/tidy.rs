@@ -75,7 +75,7 @@ fn layer(module: &str) -> usize {
 
 /// The store that a module belongs to. No store may use another.
 fn store_of(module: &str) -> Option<&str> {
-    const SHARED: [&str; 13] = [
+    const SHARED: [&str; 15] = [
         "access",
         "backend",
         "capabilities",
@@ -88,6 +88,8 @@ fn store_of(module: &str) -> Option<&str> {
         "policy",
         "records",
         "status",
+        "together",
+        "transfer",
         "url",
     ];
     module.strip_prefix("store/")?.split('/').next().filter(|name| !SHARED.contains(name))

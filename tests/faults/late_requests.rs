@@ -100,8 +100,7 @@ fn a_renewal_that_arrives_after_the_end_revives_nothing() {
         run.done().code(79);
         until("the key has expired", || !fixture.redis::<bool>(&["EXISTS", "job"]));
         let next = next.then(|| {
-            let next = fixture.run("job", &["--ttl", "10m", "--", "sleep", "100"]).start();
-            fixture.value("job");
+            let next = fixture.holder("job", &["--ttl", "10m", "--", "sleep", "100"]);
             (state(&fixture), next)
         });
         deliver(&fixture, &proxy);

@@ -29,6 +29,8 @@ mod replicas;
 mod server_faults;
 /// A quorum's new servers, whose clocks are stepped.
 mod sit_out;
+/// Every store, when it is slow but not down.
+mod slow;
 
 /// Runs the cases side by side, since they mostly wait.
 fn in_parallel<T: Send>(cases: impl IntoIterator<Item = T>, test: impl Fn(T) + Sync) {

@@ -178,7 +178,10 @@ fn force_release_now_is_noticed_at_once() {
     let holder = fixture.run("job", &["--ttl", "10m", "--", "sh", "-c", EXITS_ON_TERM]).start();
     fixture.written("pid");
     let asked = BootInstant::now();
-    fixture.rlock(["force-release", "job", "--yes", "--now"]).done().assert_message(0, &["was held by", "two may run"]);
+    fixture
+        .rlock(["force-release", "job", "--yes", "--now"])
+        .done()
+        .assert_message(0, &["was held by", "two commands may run"]);
     holder.done().assert_own_message(79, &["`job`"]);
     assert!(BootInstant::now().since(asked) < Duration::from_secs(15), "the next renewal is due after 200 s");
     assert!(!fixture.redis::<bool>(&["EXISTS", "job"]));

@@ -76,7 +76,8 @@ fn subcommands_and_options_remain() {
     let top = help(None);
     let global = options(&top);
     facts.add("rlock", &global);
-    for name in section(&top, "Commands:").filter_map(|line| line.split_whitespace().next()) {
+    let headings = top.lines().filter(|line| line.to_lowercase().ends_with("commands:"));
+    for name in headings.flat_map(|heading| section(&top, heading)).filter_map(|line| line.split_whitespace().next()) {
         let help = help(Some(name));
         facts.add(name, operands(&help));
         facts.add(name, options(&help));
@@ -100,11 +101,13 @@ fn config_keys_take_the_same_types() {
         ("list", format!("['{}']", fixture.url())),
     ];
     let mut facts = Facts::default();
-    let refusal = list_with("no-such-key = 1".into()).code(78).stderr;
+    fixture.secret("config", "no-such-key = 1");
+    let refusal = typed(&fixture, "run --config config -k job true").done().code(78).stderr;
     for key in refusal.trim_end().rsplit(": ").next().unwrap().split(", ") {
         facts.add(key, ["known"]);
         for (kind, value) in &samples {
-            let is_taken = list_with(format!("{key} = {value}")).status.success();
+            let listed = list_with(format!("{key} = {value}"));
+            let is_taken = listed.status.success() && !listed.stderr.contains("a mistake in the config file");
             facts.add(key, is_taken.then_some(kind));
         }
     }

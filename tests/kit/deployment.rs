@@ -133,6 +133,11 @@ impl TestStore for Redis {
         }
     }
 
+    fn own_server(&self) -> Option<u32> {
+        let [server] = self.deployment.masters() else { return None };
+        Some(server.pid().as_raw().unsigned_abs())
+    }
+
     fn redis_clients(&self) -> Vec<redis::Client> {
         let clients = self.deployment.masters().iter().map(|server| redis::Client::open(server.unix_url()).unwrap());
         clients.filter(|client| redis::Cmd::exists("job").exec(&mut client.clone()).is_ok()).collect()

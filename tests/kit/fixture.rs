@@ -166,12 +166,15 @@ impl<P: TestStore> Fixture<P> {
         command
     }
 
-    /// Starts a run and waits until it holds `key`, which others may hold already.
+    /// Starts a run and waits until it holds `key` with its full ttl. Others may hold the key already.
     #[track_caller]
     pub fn holder(&self, key: &str, args: &[&str]) -> Running {
         let run = self.run(key, args).start();
         let pid = u32::try_from(run.pid().as_raw()).ok();
-        let is_own = |held: &Entry| Owner::from_members(&held.record).pid == pid;
+        let line = args.join("=");
+        let is_provisional =
+            |held: &Entry| held.ttl_ms == 30_000 && line.contains("--ttl=") && !line.contains("--ttl=30");
+        let is_own = |held: &Entry| Owner::from_members(&held.record).pid == pid && !is_provisional(held);
         until(&format!("the run holds {key}"), || self.inspect(key).holders.iter().any(is_own));
         run
     }

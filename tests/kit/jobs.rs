@@ -3,6 +3,7 @@
 //! A world starts the runs of a [`plan`], and fills in a [`Run`] for each. [`check`] then judges them by what their
 //! commands wrote. A [`Time`] is only a place in one journal, so no verdict depends on the speed of the machine.
 
+pub mod crontabs;
 mod laws;
 mod plan;
 

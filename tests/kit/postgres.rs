@@ -157,12 +157,17 @@ impl PgServer {
 
     /// A PgBouncer in transaction mode, and its port. `secure` has the password `secret` there.
     pub fn pooler(&self) -> (Killed, u16) {
+        self.pooler_with("")
+    }
+
+    /// With further lines of configuration.
+    pub fn pooler_with(&self, lines: &str) -> (Killed, u16) {
         let dir = self.dir.path();
         let port = free_port();
         let config = format!(
             "[databases]\n* = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
              unix_socket_dir =\npool_mode = transaction\nmax_client_conn = 600\ndefault_pool_size = 5\n\
-             auth_type = hba\nauth_hba_file = hba{port}\nauth_file = users{port}\n",
+             auth_type = hba\nauth_hba_file = hba{port}\nauth_file = users{port}\n{lines}\n",
             self.port
         );
         let access = "host all app 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n";

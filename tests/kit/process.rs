@@ -294,6 +294,14 @@ impl Done {
         assert_eq!(self.stdout, "", "{self:?}");
     }
 
+    /// Removes the line in which the keeper has said that rlock is stopped.
+    #[track_caller]
+    pub fn after_the_keepers_line(mut self) -> Self {
+        let line = self.stderr.split_inclusive('\n').find(|line| line.contains("is stopped and cannot renew"));
+        self.stderr = self.stderr.replacen(line.unwrap_or_else(|| panic!("the keeper was silent: {self:?}")), "", 1);
+        self
+    }
+
     /// Like [`Done::assert_message`], but ignores lines that the command printed.
     #[track_caller]
     pub fn assert_own_message(mut self, code: i32, words: &[&str]) {

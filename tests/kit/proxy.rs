@@ -16,6 +16,8 @@ pub enum Way {
     Open,
     /// Forwarded after this delay.
     Slow(Duration),
+    /// The same, along with all that has arrived meanwhile: a reply in several pieces is no later than one.
+    Late(Duration),
     /// Forwarded byte by byte at this interval.
     Drip(Duration),
     /// Buffered until the way reopens, then delivered even if the sender has given up.
@@ -212,7 +214,7 @@ impl Pipe {
         let mut buffer = [0; 16 << 10];
         let is_lost = loop {
             let (way, count) = match from.read(&mut buffer) {
-                Ok(count @ 1..) => (self.hold(), count),
+                Ok(count @ 1..) => (self.hold(), count + self.gather(&mut from, &mut buffer[count..])),
                 // With a timeout set, even an ignored SIGCHLD can interrupt the read.
                 Err(error) if matches!(error.kind(), WouldBlock | Interrupted) => (self.now(), 0),
                 _ => break false,
@@ -233,6 +235,13 @@ impl Pipe {
         }
         drop(ways);
         let _ = (self.to.shutdown(Shutdown::Write), from.shutdown(Shutdown::Read));
+    }
+
+    /// Sleeps if the way is late, and then returns how many more bytes have come.
+    fn gather(&self, from: &mut TcpStream, room: &mut [u8]) -> usize {
+        let Some(Way::Late(by)) = self.now() else { return 0 };
+        thread::sleep(by);
+        from.read(room).unwrap_or(0)
     }
 
     /// Applies the filter to a chunk; `None` if the connection is closed.
@@ -267,7 +276,7 @@ impl Pipe {
                 }
                 return Some(());
             }
-            Way::Open | Way::Held | Way::Lost => {}
+            Way::Open | Way::Late(_) | Way::Held | Way::Lost => {}
         }
         self.to.write_all(bytes).ok()
     }

@@ -151,7 +151,7 @@ fn find(entries: &[Entry], claim: usize) -> Option<&Entry> {
 
 impl Checker {
     pub(crate) fn new(plan: &Plan) -> Self {
-        let is_strict = plan.kind == Kind::Quiet && plan.lost_ppm == 0;
+        let is_strict = plan.kind == Kind::Quiet && plan.lost_ppm == 0 && plan.patience == 0;
         let claims = plan.owners.iter().map(|spec| Claim {
             key: spec.key,
             limit: spec.limit,
@@ -160,7 +160,7 @@ impl Checker {
         });
         Self {
             is_strict,
-            max_idle: MAX_IDLE + 20 * plan.latency + if is_strict { 0 } else { LOSS_ALLOWANCE },
+            max_idle: MAX_IDLE + 20 * (plan.latency + plan.patience) + if is_strict { 0 } else { LOSS_ALLOWANCE },
             claims: claims.collect(),
             keys: vec![Key::default(); plan.keys],
             counts: Counts { owners: plan.owners.len() as u64, ..Counts::default() },

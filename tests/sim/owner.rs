@@ -16,7 +16,7 @@ use rlock::store::StoreError;
 use rlock::timing;
 
 use crate::bug::Bug;
-use crate::clock::{MS, Time, nanos};
+use crate::clock::{MS, S, Time, nanos};
 use crate::command::{Command, Keeper, TERM};
 use crate::connection::{Call, Connection, Response, Waits, Woken};
 use crate::network::PendingRequest;
@@ -224,7 +224,9 @@ impl World {
     fn send(&mut self, owner: usize, call: Call, deadline: BootInstant, is_up: bool) {
         let late = Woken::Failed(StoreError::Indeterminate("no answer in time".into()));
         let turn = self.owners[owner].turn;
-        self.at(self.when(owner, deadline), SimEvent::Woken(owner, turn, late));
+        let is_patient = self.plan.patience > 0 && !matches!(call, Call::Inspect);
+        let overtime = if is_patient { self.random.skewed(S).min(self.plan.patience) } else { 0 };
+        self.at(self.when(owner, deadline) + overtime, SimEvent::Woken(owner, turn, late));
         self.request(owner, call, is_up);
     }
 

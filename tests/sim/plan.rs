@@ -71,6 +71,8 @@ pub(crate) struct Plan {
     pub(crate) lost_ppm: u64,
     pub(crate) late_ppm: u64,
     pub(crate) twice_ppm: u64,
+    /// For how long at most a worker awaits a reply after its try's timeout.
+    pub(crate) patience: Time,
     pub(crate) faults: Vec<(Time, Fault)>,
 }
 
@@ -122,7 +124,8 @@ impl Plan {
         let owners = Vec::new();
         let faults = Vec::new();
         let server = clock(random, 0);
-        let mut plan = Self { kind, keys, owners, server, latency, lost_ppm: 0, late_ppm: 0, twice_ppm: 0, faults };
+        let mut plan =
+            Self { kind, keys, owners, server, latency, lost_ppm: 0, late_ppm: 0, twice_ppm: 0, patience: 0, faults };
         for _ in 0..count {
             let key = random.index(keys);
             let limit = random.pick(limits);

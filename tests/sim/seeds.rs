@@ -92,6 +92,16 @@ fn the_laws_hold_with_the_seeds_that_once_failed() {
     }
 }
 
+/// A reply counts for as long as no other connection is answered. Here that takes any time, even longer than a lease.
+#[test]
+fn the_laws_hold_however_late_a_reply_is_accepted() {
+    let patient = |seed| Plan { patience: 20 * S, late_ppm: 100_000, ..Plan::of(seed) };
+    let (counts, broken) = play(0, env_number("RLOCK_SEEDS").unwrap_or(SEEDS) / 8, None, patient);
+    assert!(broken.is_empty(), "{} seeds, the first {:?}", broken.len(), broken.first());
+    assert!(counts.commands > counts.owners / 2, "{counts:?}");
+    assert!(first_to_break("later than its lease", SEEDS, Some(Bug::DeadlineFromReply), patient).is_some());
+}
+
 /// Random plans rarely come near the 14 s bound. This one does: a heartbeat of 20 s breaks it in every seed.
 #[test]
 fn the_next_waiter_gets_the_key_in_time_however_many_died() {

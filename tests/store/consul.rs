@@ -264,6 +264,23 @@ fn confirming_an_unanswered_grant_takes_one_request_and_a_renewal_two() {
 
 #[test]
 #[ignore = "needs Consul"]
+fn a_grant_that_expires_while_it_is_confirmed_is_no_force_release() {
+    let place = ConsulPrefix::start();
+    let proxy = Proxy::on_requests(place.agent.port, |_, request| {
+        Fate::Replace(String::from_utf8_lossy(request).replace("session/renew/", "session/destroy/"))
+    });
+    let expired = Proxy::on_replies(proxy.port(), |reply| {
+        let not_found = "HTTP/1.1 404 \r\nContent-Length: 24\r\n\r\nSession id 'x' not found";
+        if reply.trim_ascii_end().ends_with(b"true") { Fate::Replace(not_found.into()) } else { Fate::Pass }
+    });
+    let mut store = kit::open_unlogged(&consul_url(&[expired.port()], &place.prefix));
+    store.acquire("job", 1);
+    let again = store.send_acquire(&key("job"), &acquire_request(1, true), ample());
+    expect!(again, Ok(AcquireResult::Granted { .. } | AcquireResult::Waiting { .. }));
+}
+
+#[test]
+#[ignore = "needs Consul"]
 fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
     for limit in [Limit::EXCLUSIVE, Limit::of(2)] {
         let place = ConsulPrefix::start();

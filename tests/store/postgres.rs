@@ -2,10 +2,13 @@
 
 mod failover;
 mod guest;
+mod neighbours;
+mod pooler;
+mod restores;
 mod tables;
 mod urls;
 
-use kit::{Done, PgServer};
+use kit::{Cmd, Done, PgServer};
 
 type Fixture = kit::Fixture<PgServer>;
 
@@ -20,6 +23,10 @@ fn doctor(fixture: &Fixture, url: &str) -> Done {
     fixture.rlock(["doctor", "--accept=fsync,ttl"]).env("RLOCK_URL", url).done()
 }
 
+fn acl(fixture: &Fixture, url: &str) -> String {
+    fixture.rlock(["doctor", "--acl=*"]).env("RLOCK_URL", url).done().code(0).stdout
+}
+
 /// How many of rlock's connections meet this condition.
 fn connections(server: &PgServer, condition: &str) -> usize {
     let query = format!("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'rlock' AND {condition}");
@@ -28,4 +35,12 @@ fn connections(server: &PgServer, condition: &str) -> usize {
 
 fn has(bytes: &[u8], text: &str) -> bool {
     String::from_utf8_lossy(bytes).contains(text)
+}
+
+/// A shell line with PostgreSQL's programs, which log in as the database's owner.
+fn as_owner(fixture: &Fixture, line: &str) -> Cmd {
+    let programs = kit::postgres_program("psql").with_file_name("");
+    let variables =
+        format!("PATH={}:$PATH PGHOST=127.0.0.1 PGPORT={} PGUSER=app", programs.display(), fixture.store.port);
+    fixture.through("sh", &["-ec", &format!("export {variables}; {line}")])
 }

@@ -34,7 +34,8 @@ fn the_fence_state_of_each_release_keeps_its_token() {
 fn accepts(build: Build, fixture: &Fixture<Directory>, setting: &str) -> bool {
     fixture.secret("config.toml", setting);
     fixture.secret("password", "secret");
-    build.on(fixture, "--config config.toml inspect job").done().status.code() == Some(1)
+    let done = build.on(fixture, "--config config.toml inspect job").done();
+    done.status.code() == Some(1) && !done.stderr.contains("a mistake in the config file")
 }
 
 #[test]

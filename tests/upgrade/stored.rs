@@ -150,6 +150,10 @@ fn covers(now: &Value, then: &Value, tokens: &Tokens) -> bool {
             let token = if name == "token" { then.as_u64().and_then(|token| tokens.get(&token)) } else { None };
             token.map_or_else(|| covers(&now[name], then, tokens), |token| now[name] == *token)
         }),
+        // 0.3.0 has stored who did that, but did not show it here.
+        (Value::String(now), Value::String(then)) if then.ends_with("force-released on localhost") => now
+            .split_once(" by root@localhost pid ")
+            .is_some_and(|(start, _)| without_times(start) == without_times(then)),
         (Value::String(now), Value::String(then)) => without_times(now) == without_times(then),
         _ => now == then,
     }
@@ -174,6 +178,10 @@ fn assert_reports_alike(fixture: &Fixture<impl TestStore>, section: &Section, to
 /// Loads a fixture into a new store and checks it. Returns the store as the checks left it.
 fn check<P: Stored>(text: &str) -> Fixture<P> {
     let snapshot = Snapshot::parse(text);
+    // It starts a store of its own, which may take longer than the loaded waiters last once their key has been used.
+    if snapshot.all("status").next().is_some() {
+        jobs::check::<P>(&snapshot);
+    }
     let fixture = Fixture::<P>::new();
     let tokens = fixture.store.load(&snapshot);
     for section in snapshot.all("inspect") {
@@ -189,9 +197,6 @@ fn check<P: Stored>(text: &str) -> Fixture<P> {
     }
     if snapshot.all("inspect").any(|section| section.words[1] == "once") {
         options::check(&fixture);
-    }
-    if snapshot.all("status").next().is_some() {
-        jobs::check::<P>(&snapshot);
     }
     let listed = fixture.keys();
     for section in snapshot.all("inspect") {

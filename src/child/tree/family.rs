@@ -10,7 +10,6 @@ use nix::unistd::Pid;
 use super::listing::Children;
 use super::{SurvivalReason, is_overdue};
 use crate::clock::BootInstant;
-use crate::sys;
 use crate::sys::proc::{self, Stat, listed_children};
 use crate::sys::reaper::ProcessHandle;
 
@@ -40,17 +39,35 @@ impl Process {
         SurvivalReason::after(&handle.kill(signal))
     }
 
-    /// Whether it is a shell that was given `-i`, or that does job control and therefore ignores Ctrl-Z.
-    pub(crate) fn is_interactive_shell(self) -> bool {
+    /// Whether it must outlive its lock: a shell at which a person types, or PID 1, which no signal can kill.
+    pub(crate) fn is_spared(self) -> bool {
+        self.pid.as_raw() == 1 || self.is_interactive_shell()
+    }
+
+    /// Whether it is a shell without commands of its own that was given `-i`, or that does job control and therefore
+    /// ignores Ctrl-Z.
+    fn is_interactive_shell(self) -> bool {
         let is_shell = |name: &str| SHELLS.split(' ').any(|shell| shell == name);
         let Some(stat) = self.stat().filter(|stat| is_shell(&stat.comm) && !stat.is_fork()) else { return false };
-        if stat.has_terminal && stat.group == self.pid && stat.ignored & sys::bit(libc::SIGTSTP) != 0 {
-            return true;
-        }
         let arguments = proc::arguments_of(self.pid);
-        let mut options = arguments.iter().skip(1).map_while(|word| word.strip_prefix('-'));
-        options.any(|letters| !letters.starts_with('-') && letters.contains('i'))
+        let has_job_control = stat.has_terminal && stat.group == self.pid && stat.ignores(libc::SIGTSTP);
+        (has_job_control || has_flag(&arguments, 'i')) && !has_commands(&arguments)
     }
+}
+
+/// Whether a shell was given this one-letter option.
+fn has_flag(arguments: &[String], letter: char) -> bool {
+    let options = arguments.iter().skip(1).filter_map(|word| word.strip_prefix('-'));
+    options.filter(|letters| !letters.starts_with('-')).any(|letters| letters.contains(letter))
+}
+
+/// Whether a shell was given `-c` or a script. In doubt it was not, since a person's shell must not be killed.
+fn has_commands(arguments: &[String]) -> bool {
+    let is_option = |word: &str| word.starts_with(['-', '+']);
+    let may_take_value = |word: &str| word.starts_with("--") || is_option(word) && word.ends_with(['o', 'O', 'C']);
+    let is_script =
+        |pair: &[String]| !is_option(&pair[1]) && !may_take_value(&pair[0]) && !pair[0].ends_with("busybox");
+    has_flag(arguments, 'c') || !has_flag(arguments, 's') && arguments.windows(2).any(is_script)
 }
 
 /// A search for live processes.
@@ -65,8 +82,8 @@ pub(crate) struct Family {
 
 impl Family {
     /// It will lack this process, those in `except`, and what descends from them.
-    pub(crate) fn new(except: &[Pid], deadline: BootInstant) -> Self {
-        let seen = except.iter().copied().chain([Pid::this()]).collect();
+    pub(crate) fn new(except: impl IntoIterator<Item = Pid>, deadline: BootInstant) -> Self {
+        let seen = except.into_iter().chain([Pid::this()]).collect();
         Self { members: Vec::new(), seen, children: Children::new(listed_children), deadline }
     }
 
@@ -74,22 +91,55 @@ impl Family {
         self.seen.contains(&pid)
     }
 
-    /// Adds `ancestor` and its descendants, except for interactive shells. `meet` gets each before its children are
-    /// listed. Returns `None` at the deadline.
+    pub(super) fn children_of(&self, parent: Pid) -> Vec<Pid> {
+        self.children.of(parent).unwrap_or_default()
+    }
+
+    /// Adds `ancestor` and its descendants. `meet` gets each before its children are listed. Returns `None` at the
+    /// deadline.
     pub(crate) fn add(&mut self, ancestor: Process, meet: &impl Fn(Process)) -> Option<()> {
         let mut pending = VecDeque::from([ancestor]);
         while let Some(process) = pending.pop_front() {
             if is_overdue(self.members.len() + pending.len(), self.deadline) {
                 return None;
             }
-            if self.has_seen(process.pid) || process.stat().is_none() || process.is_interactive_shell() {
+            if self.has_seen(process.pid) || process.stat().is_none() {
                 continue;
             }
             self.seen.insert(process.pid);
             self.members.push(process);
             meet(process);
-            pending.extend(self.children.of(process.pid).unwrap_or_default().into_iter().filter_map(Process::of));
+            pending.extend(self.children_of(process.pid).into_iter().filter_map(Process::of));
         }
         Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn words(line: &str) -> Vec<String> {
+        line.split(' ').map(Into::into).collect()
+    }
+
+    #[test]
+    fn a_shell_has_commands_if_it_was_given_a_line_or_a_script() {
+        for line in ["bash -ic nvm", "bash -i -l -c x", "bash --norc -i job.sh", "sh job.sh", "busybox sh job.sh"] {
+            assert!(has_commands(&words(line)), "{line}");
+        }
+        for line in ["-bash", "bash --init-file rc", "zsh -o vi -i", "/bin/busybox sh -i", "sh -is a", "fish -C x"] {
+            assert!(!has_commands(&words(line)), "{line}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_line_is_found_after_any_arguments(mut arguments in prop::collection::vec(".{0,6}", 1..5)) {
+            arguments.extend(words("-c line"));
+            prop_assert!(has_commands(&arguments));
+        }
     }
 }

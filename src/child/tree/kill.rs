@@ -30,6 +30,8 @@ const SAMPLE_SIZE: usize = 16;
 const MAX_FUTILE_ROUNDS: u32 = 4;
 /// The longest that a relay gets to pass TERM on.
 const RELAY_TIME: Duration = Duration::from_millis(500);
+/// How long a process that has the descriptor of a `hold` is looked for, before it counts as hidden.
+const SEARCH_TIME: Duration = Duration::from_secs(1);
 
 /// One attempt to kill a tree.
 struct Killing<'a> {
@@ -177,12 +179,14 @@ impl Killing<'_> {
 
     /// [`Self::finish`] for a script. Its descriptor shows whether a pass has missed a process.
     fn finish_script(mut self, script: &Script, deadline: BootInstant) -> Vec<Survivor> {
+        let search_until = deadline.min(BootInstant::now() + SEARCH_TIME);
         loop {
             let began = BootInstant::now();
             let survivors = script.kill(&[]);
             self.note_pass(&survivors);
             let is_done = match survivors[..] {
                 [] => !script.is_alive(),
+                [(HIDDEN, _)] => search_until.left().is_zero(),
                 _ => survivors.iter().all(|(_, why)| *why == SurvivalReason::NotPermitted) || deadline.left().is_zero(),
             };
             if is_done {

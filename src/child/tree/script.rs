@@ -1,207 +1,267 @@
 //! The processes that `rlock hold` guards: those that have the marked descriptor, and their descendants.
 //!
 //! From the first signal on, whatever has been one of them remains so, even if it closes the descriptor or is orphaned.
-//! rlock and its keeper share that list, because either may have to finish what the other has begun.
+//! Before that, a process is watched if its descriptors do not show that it is the script's.
 
-use std::collections::BTreeSet;
+mod memory;
+mod search;
+
 use std::fs::File;
 use std::io;
+use std::os::fd::RawFd;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::SeqCst;
 
 use nix::unistd::Pid;
 
+use self::memory::{Memory, Stage};
+use self::search::Search;
 use super::family::{Family, Process};
 use super::{HIDDEN, SurvivalReason, Survivor, is_overdue};
 use crate::child::mark::{self, Mark};
 use crate::clock::BootInstant;
-use crate::sys::{self, proc};
+use crate::sys::descriptors::{Depth, Descriptor};
+use crate::sys::proc::{self, Stat};
 
-/// How many processes are remembered. Memory is used only for those that are.
-const MOST_REMEMBERED: usize = 1 << 17;
-/// The kernel's limit for a pid. The rest of a word is the time of the process's start.
-const PID_BITS: u32 = 22;
-/// Programs that close what they inherit. A shell may exec its last command, which then must not end the lock.
+/// Programs that close what they inherit. That must not end the lock while their work goes on.
 const CLOSERS: [&str; 2] = ["ssh", "doas"];
 
-// The bits of the state.
-/// The script has been told that it has the lock. Until then it is left alone.
-const ADMITTED: u64 = 1;
-const STOPPING: u64 = 2;
+/// Where `hold` was called.
+#[derive(Clone, Debug)]
+pub(crate) struct Origin {
+    pub(crate) mark: Mark,
+    /// The number that the descriptor had, and probably has in all of the script's processes.
+    pub(crate) number: RawFd,
+    /// Outermost first.
+    pub(crate) ancestors: Vec<Process>,
+    /// Those of them that had the descriptor.
+    pub(crate) callers: Vec<Process>,
+}
 
 /// A script that locks itself. Create it in rlock, before the keeper is forked.
 #[derive(Clone, Debug)]
 pub(crate) struct Script {
-    pub(crate) mark: Mark,
+    origin: Origin,
     /// Our own description of the marked file.
-    pub(crate) file: Arc<File>,
-    /// The callers of `hold` that had the descriptor, outermost first. They are known without a scan of the host.
-    pub(crate) callers: Vec<Process>,
+    file: Arc<File>,
     rlock: Process,
-    state: &'static AtomicU64,
-    remembered_count: &'static AtomicU64,
-    remembered: &'static [AtomicU64],
+    memory: Memory,
 }
 
 impl Script {
-    pub(crate) fn new(mark: Mark, file: File, callers: Vec<Process>) -> io::Result<Self> {
-        let [state, remembered_count, remembered @ ..] = sys::shared_words::<MOST_REMEMBERED>()?;
+    pub(crate) fn new(origin: Origin, file: File) -> io::Result<Self> {
         let rlock = Process::of(Pid::this()).ok_or(io::ErrorKind::NotFound)?;
-        Ok(Self { mark, file: file.into(), callers, rlock, state, remembered_count, remembered })
+        Ok(Self { origin, file: file.into(), rlock, memory: Memory::new()? })
+    }
+
+    pub(crate) fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// The callers of `hold` that had the descriptor, outermost first.
+    pub(crate) fn callers(&self) -> &[Process] {
+        &self.origin.callers
     }
 
     /// Returns false if the lock has ended already, so that the script must not go on.
     pub(crate) fn admit(&self) -> bool {
-        self.state.compare_exchange(0, ADMITTED, SeqCst, SeqCst).is_ok()
+        self.memory.admit()
+    }
+
+    pub(crate) fn is_admitted(&self) -> bool {
+        matches!(self.memory.stage(), Stage::Running | Stage::Stopping)
+    }
+
+    /// May return early.
+    pub(crate) fn await_closing(&self) {
+        self.origin.mark.await_removal(&self.file);
     }
 
     fn has_descriptor(&self) -> bool {
-        self.mark.exists(&self.file)
+        self.origin.mark.exists(&self.file)
     }
 
     /// Whether the script has neither ended nor let go of the lock.
     pub(crate) fn wants_lock(&self) -> bool {
-        self.has_descriptor() || self.callers.iter().any(|caller| self.follows(*caller))
+        self.has_descriptor()
+            || self.callers().iter().any(|caller| self.follows(*caller))
+            || self.orphaned_closer().is_some_and(|closer| self.follows(closer))
     }
 
-    /// Whether `caller` has become one of [`CLOSERS`].
-    fn follows(&self, caller: Process) -> bool {
-        let is_closer = caller.stat().is_some_and(|stat| CLOSERS.contains(&stat.comm.as_str()));
+    /// Whether `process` is one of [`CLOSERS`]. A shell may exec its last command.
+    fn follows(&self, process: Process) -> bool {
+        let is_closer = process.stat().is_some_and(|stat| is_closer(&stat));
         if is_closer {
-            mark::follow(&self.file, caller.pid);
+            mark::follow(&self.file, process.pid);
         }
         is_closer
     }
 
+    /// One of [`CLOSERS`] whose shell has died while it waited for it.
+    pub(crate) fn orphaned_closer(&self) -> Option<Process> {
+        self.memory.watched().find(|process| process.stat().is_some_and(|it| is_closer(&it) && self.is_orphan(&it)))
+    }
+
+    /// A dying process closes its descriptors before its children get a new parent.
+    fn is_orphan(&self, stat: &Stat) -> bool {
+        proc::is_exiting(stat.parent) || self.reaper() == Some(stat.parent)
+    }
+
+    /// The process that inherits the script's orphans, as it has inherited rlock, or the keeper after rlock.
+    fn reaper(&self) -> Option<Pid> {
+        self.rlock.stat().map(|stat| stat.parent).or_else(|| proc::parent_of(Pid::this()))
+    }
+
+    /// Watches the commands that the callers are running now. It takes a few reads.
+    pub(crate) fn watch_commands(&self) {
+        let callers = self.callers().iter().filter(|caller| caller.stat().is_some());
+        let commands = callers.filter_map(|caller| Process::of(newest_child(caller.pid)?));
+        for member in commands.filter(|command| *command > self.rlock).chain(self.memory.watched()) {
+            self.watch(member);
+        }
+    }
+
+    /// Watches a member that could not be recognised as an orphan. One of [`CLOSERS`] counts only while its shell waits
+    /// for it, since a tunnel in the background may stay for ever.
+    fn watch(&self, member: Process) {
+        let Some(stat) = member.stat() else { return self.memory.unwatch(member) };
+        if !is_closer(&stat) {
+            if proc::hides_descriptors(member.pid) {
+                self.memory.watch(member);
+            }
+            return;
+        }
+        let is_newest = newest_child(stat.parent) == Some(member.pid);
+        if self.is_orphan(&stat) {
+            return;
+        }
+        if !is_newest {
+            self.memory.unwatch(member);
+        } else if Stat::of(stat.parent).is_some_and(|shell| !shell.is_running()) {
+            self.memory.watch(member);
+        }
+    }
+
     /// Tells `hold -u` that the lock is gone. In a trap, that must not wait for us while we wait for the script.
     pub(crate) fn end_serving(&self) {
-        self.mark.end_serving(&self.file);
+        self.origin.mark.end_serving(&self.file);
+    }
+
+    /// Tells `hold -u` that other readers keep the shared lock.
+    pub(crate) fn leave_to_readers(&self) {
+        self.origin.mark.leave_to_readers(&self.file);
     }
 
     /// Returns whether there can be anything to stop.
     fn begin_stop(&self) -> bool {
         self.end_serving();
-        self.state.fetch_or(STOPPING, SeqCst) & ADMITTED != 0
+        self.memory.begin_stop()
     }
 
-    fn remember(&self, process: Process) {
-        let index = usize::try_from(self.remembered_count.fetch_add(1, SeqCst)).unwrap_or(usize::MAX);
-        if let Some(word) = self.remembered.get(index) {
-            word.store(process.started << PID_BITS | u64::from(process.pid.as_raw().unsigned_abs()), SeqCst);
-        }
+    /// Whether `caller` has not let go of the lock, as far as can be seen.
+    fn is_inside(&self, caller: Process) -> bool {
+        let Origin { mark, number, .. } = self.origin;
+        mark.is_at(Descriptor { pid: caller.pid, number })
+            || mark.is_in(caller.pid, Depth::All)
+            || proc::hides_descriptors(caller.pid)
+            || self.follows(caller)
     }
 
-    fn remembered(&self) -> BTreeSet<Process> {
-        let count = usize::try_from(self.remembered_count.load(SeqCst)).unwrap_or(usize::MAX);
-        let pid = |word: u64| Pid::from_raw((word % (1 << PID_BITS)).try_into().unwrap_or_default());
-        let words = self.remembered.iter().take(count).map(|word| word.load(SeqCst));
-        words.map(|word| Process { started: word >> PID_BITS, pid: pid(word) }).collect()
+    fn spared(&self) -> impl Iterator<Item = Process> {
+        self.callers().iter().copied().filter(|caller| caller.is_spared())
     }
 
-    /// Adds the processes that can be found without a scan of the host.
-    fn add_known(&self, family: &mut Family, meet: &impl Fn(Process)) -> Option<()> {
-        let callers =
-            self.callers.iter().copied().filter(|caller| self.mark.is_in(caller.pid) || self.follows(*caller));
+    /// The processes that can be found without a search.
+    fn known(&self) -> impl Iterator<Item = Process> {
         let or_its_commands = |caller: Process| {
-            let commands = proc::children_of(caller.pid).into_iter().filter_map(Process::of);
-            if caller.is_interactive_shell() {
-                commands.filter(|command| *command > self.rlock).collect()
-            } else {
-                vec![caller]
-            }
+            let Some(session) = caller.stat().filter(|_| caller.is_spared()).map(|stat| stat.session) else {
+                return vec![caller];
+            };
+            // PID 1 also inherits the orphans of other sessions.
+            let is_command =
+                |child: &Process| *child > self.rlock && child.stat().is_some_and(|it| it.session == session);
+            proc::children_of(caller.pid).into_iter().filter_map(Process::of).filter(is_command).collect()
         };
-        callers.flat_map(or_its_commands).chain(self.remembered()).try_for_each(|process| family.add(process, meet))
+        let callers = self.callers().iter().copied().filter(|caller| self.is_inside(*caller));
+        callers.flat_map(or_its_commands).chain(self.memory.watched()).chain(self.memory.remembered())
     }
 
-    /// Finds and remembers the processes, oldest first. If `is_any_enough`, the host is scanned only for want of others.
-    fn find(&self, deadline: BootInstant, is_any_enough: bool, meet: impl Fn(Process)) -> Option<Vec<Process>> {
-        let remembered = self.remembered();
-        let meet = |process| {
-            if !remembered.contains(&process) {
-                self.remember(process);
-            }
-            meet(process);
-        };
-        let mut family = Family::new(&[self.rlock.pid], deadline);
-        self.add_known(&mut family, &meet)?;
-        if (family.members.is_empty() || !is_any_enough) && self.has_descriptor() {
-            for (scanned, pid) in proc::all_pids().enumerate() {
-                if is_overdue(scanned, deadline) {
-                    return None;
-                }
-                if !family.has_seen(pid)
-                    && self.mark.is_in(pid)
-                    && let Some(process) = Process::of(pid)
-                {
-                    family.add(process, &meet)?;
-                }
-            }
-        }
-        family.members.sort_unstable();
-        Some(family.members)
+    fn new_family(&self, deadline: BootInstant) -> Family {
+        Family::new(self.spared().chain([self.rlock]).map(|process| process.pid), deadline)
     }
 
     /// Shows `see` the parent and the pid of the known processes. Returns false if the `deadline` cut that short.
     pub(super) fn visit(&self, deadline: BootInstant, mut see: impl FnMut(Pid, Pid)) -> bool {
-        let mut family = Family::new(&[self.rlock.pid], deadline);
-        let is_whole = self.add_known(&mut family, &|_| ()).is_some();
-        for Process { pid, .. } in family.members {
-            if let Some(parent) = proc::parent_of(pid) {
-                see(parent, pid);
+        let mut family = self.new_family(deadline);
+        let is_whole = self.known().try_for_each(|process| family.add(process, &|_| ())).is_some();
+        for (count, member) in family.members.into_iter().enumerate() {
+            if !is_overdue(count, BootInstant::now()) {
+                self.watch(member);
+            }
+            if let Some(parent) = proc::parent_of(member.pid) {
+                see(parent, member.pid);
             }
         }
         is_whole
     }
 
-    /// Sends `signal`, then CONT. A shell gets it before its command, or it would go on to the next. Returns the
-    /// processes that we may not signal, or `None` at the `deadline`.
+    /// Sends `signal`, then CONT. Returns the processes that we may not signal, or `None` at the `deadline`.
     pub(super) fn signal(&self, signal: i32, deadline: BootInstant) -> Option<Vec<Survivor>> {
-        let is_admitted = self.begin_stop();
-        let members = if is_admitted { self.find(deadline, false, |_| ())? } else { Vec::new() };
         let mut survivors = Vec::new();
-        for (done, process) in members.into_iter().enumerate() {
-            if is_overdue(done, deadline) {
-                return None;
-            }
+        let mut send = |process: Process| {
             let sent = process.send(signal);
             process.send(libc::SIGCONT);
             if sent == Some(SurvivalReason::NotPermitted) {
                 survivors.push(Survivor::of(process.pid, SurvivalReason::NotPermitted));
             }
+        };
+        let is_admitted = self.begin_stop();
+        if is_admitted {
+            Search::new(self, deadline, &|_| (), &mut send).for_all()?;
         }
         Some(survivors)
     }
 
     /// Sends KILL to all but the `spared`, and returns the processes that were alive.
     pub(super) fn kill(&self, spared: &[Pid]) -> Vec<(Pid, SurvivalReason)> {
+        let mut alive = Vec::new();
         let is_admitted = self.begin_stop();
         if !is_admitted {
-            return Vec::new();
+            return alive;
         }
         let send = |process: Process, signal| process.send(if spared.contains(&process.pid) { 0 } else { signal });
         let stop = |process| {
             send(process, libc::SIGSTOP);
         };
-        let members = self.find(BootInstant::NEVER, false, stop).unwrap_or_default();
-        if members.is_empty() && self.is_hidden() {
-            return vec![(HIDDEN, SurvivalReason::NotDead)];
+        let mut kill = |process: Process| alive.extend(send(process, libc::SIGKILL).map(|why| (process.pid, why)));
+        Search::new(self, BootInstant::NEVER, &stop, &mut kill).for_all();
+        if alive.is_empty() && self.is_unexplained() {
+            alive.push((HIDDEN, SurvivalReason::NotDead));
         }
-        members.into_iter().filter_map(|process| Some((process.pid, send(process, libc::SIGKILL)?))).collect()
+        alive
     }
 
-    /// With no process left to stop: whether the descriptor is still open, and no interactive shell accounts for that.
-    fn is_hidden(&self) -> bool {
-        let is_spared = |process: Process| process.is_interactive_shell() && self.mark.is_in(process.pid);
-        self.has_descriptor() && !proc::all_pids().filter_map(Process::of).any(is_spared) && self.has_descriptor()
+    /// With no process to stop: whether the descriptor is still open, and no spared caller accounts for that.
+    fn is_unexplained(&self) -> bool {
+        !self.spared().any(|caller| self.origin.mark.is_in(caller.pid, Depth::All)) && self.has_descriptor()
     }
 
     /// Whether anything is left for which the lock must be held.
     pub(crate) fn is_alive(&self) -> bool {
-        match self.state.load(SeqCst) {
-            0 | ADMITTED => self.wants_lock(),
-            STOPPING => false,
-            _ => self.find(BootInstant::NEVER, true, |_| ()).is_none_or(|found| !found.is_empty()) || self.is_hidden(),
+        match self.memory.stage() {
+            Stage::Waiting | Stage::Running => self.wants_lock(),
+            Stage::Refused => false,
+            Stage::Stopping => {
+                Search::new(self, BootInstant::NEVER, &|_| (), &mut |_| ()).for_any() || self.is_unexplained()
+            }
         }
     }
+}
+
+/// A fork of ssh is a daemon: that of `-f` or `ControlPersist`.
+fn is_closer(stat: &Stat) -> bool {
+    CLOSERS.contains(&stat.comm.as_str()) && !stat.is_fork()
+}
+
+fn newest_child(parent: Pid) -> Option<Pid> {
+    proc::children_of_first_thread(parent).ok()?.pop()
 }

@@ -23,6 +23,8 @@ const SUBCOMMANDS: &[(&str, &str, &str)] = &[
     ("retire k", "log_entries log_max_age", "0 1 64 69 70 71 77 78"),
     ("fence --state s --token 1 true", "quiet", "64 70 71 75 76 78 79 126 127"),
     ("doctor", "json recovery_grace", "0 1 64 69 70 71 77 78"),
+    ("export", "quiet verbose", "0 1 64 69 70 71 77 78"),
+    ("import", "quiet verbose log_entries log_max_age", "0 1 64 69 70 71 77 78"),
     ("completions bash", "", "0 64 70 71"),
 ];
 
@@ -49,6 +51,15 @@ fn headings(help: &str) -> Vec<&str> {
 fn the_table_has_every_subcommand() {
     let cli = Cli::command();
     assert!(cli.get_subcommands().map(Command::get_name).eq(SUBCOMMANDS.iter().map(|(line, ..)| name_of(line))));
+}
+
+#[test]
+fn every_subcommand_is_in_one_group() {
+    let Err(ParseExit::Shown(help)) = parse(["rlock", "-h"]) else { panic!("no help") };
+    assert!(help.contains("\nEveryday commands:\n  run            Run a command"), "{help}");
+    for (line, ..) in SUBCOMMANDS {
+        assert_eq!(help.matches(&format!("\n  {} ", name_of(line))).count(), 1, "{line}");
+    }
 }
 
 #[test]

@@ -7,7 +7,8 @@ use crate::child::{HIDDEN, Script, SurvivalReason, Survivor};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
 use crate::keeper::KeeperEvent;
-use crate::{sys, timing};
+use crate::sys::{self, proc};
+use crate::timing;
 
 /// How long one round of killing lasts before messages are read again.
 const KILL_ROUND: Duration = Duration::from_millis(200);
@@ -25,9 +26,19 @@ impl KeeperProcess {
     }
 
     /// Call it before a signal: rlock may find the tree empty before it reads our event.
-    fn note_cut_short(&self) {
+    fn note_cut_short(&mut self) {
         if self.has_live_process() {
-            self.shared.set_cut_short();
+            self.announce_cut();
+        }
+    }
+
+    pub(super) fn announce_cut(&mut self) {
+        self.shared.set_cut_short();
+        // A running rlock says why itself, as does one that Ctrl-Z has stopped.
+        if self.is_orphaned && !self.shared.is_left() {
+            self.voice.say_killed(self.rlock);
+        } else if !self.is_orphaned && !self.shared.is_suspended() && proc::is_stopped(self.rlock) {
+            self.voice.say_stopped(self.rlock);
         }
     }
 
@@ -47,6 +58,7 @@ impl KeeperProcess {
             self.survey_at = Some(BootInstant::now() + SURVEY_EVERY);
             if self.kill == KillState::NotDue && !self.is_near_deadline() {
                 self.had_client = self.tree.survey(BootInstant::now()).client.is_some();
+                self.voice.check();
             }
         }
     }
@@ -73,6 +85,9 @@ impl KeeperProcess {
         on_sent(BootInstant::NEVER);
         let spare = self.survey_time().max(LEAST_RELAY_TIME);
         let survivors = self.tree.kill_surveyed(&survey, spare, BootInstant::now() + KILL_ROUND, &on_sent);
+        if survivors.is_empty() {
+            shared.end_first_kill();
+        }
         if self.is_orphaned && !self.has_live_process() {
             return shared.set_empty();
         }

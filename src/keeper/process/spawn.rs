@@ -46,6 +46,8 @@ impl KeeperProcess {
         self.first = Some(FirstProcess { pid, state: FirstState::Starting(reader) });
         self.tree = Tree::below(getpid()).keeping([pid]);
         if is_killed {
+            // The child may be dead already.
+            self.announce_cut();
             self.kill_tree(None);
         }
         Ok(())
@@ -85,7 +87,9 @@ impl KeeperProcess {
         // These fail only for a closed descriptor.
         let _ = dup2_stdin(placeholder);
         let _ = dup2_stdout(placeholder);
-        let _ = dup2_stderr(placeholder);
+        if !self.voice.needs_stderr() {
+            let _ = dup2_stderr(placeholder);
+        }
     }
 
     /// Reports the result of the first process's exec, once it is known.

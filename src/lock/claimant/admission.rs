@@ -6,7 +6,6 @@ use super::{Claimant, Phase};
 use crate::claim::{Op, RenewRequest, without_supersede};
 use crate::clock::BootInstant;
 use crate::store::ConnectionState;
-use crate::timing;
 
 /// What the check before the first request has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,10 +27,10 @@ impl Claimant {
         match clearance {
             Clearance::Acquire => {}
             Clearance::WaitInTurn => self.config.ask.record = without_supersede(&self.config.ask.record),
-            Clearance::OnlyLog => self.has_requested = true,
+            Clearance::OnlyLog => self.requests.note_requested(),
         }
         self.is_held_back = clearance == Clearance::OnlyLog;
-        self.responded_at = now;
+        self.tries.reset_store_timeout(now);
     }
 
     /// The timeout for a request of a check. Under the lock it is that of a renewal, which the request may delay.
@@ -39,9 +38,7 @@ impl Claimant {
         if !self.is_held_back {
             return self.try_limit(connection);
         }
-        let limit = self.first_try_limit;
-        self.first_try_limit = timing::backoff(limit, timing::LONGEST_WAITERS_TRY);
-        limit
+        self.tries.begin_query()
     }
 
     /// The renewal that announces the build in `record`, if the claim holds.

@@ -40,7 +40,7 @@ impl Claimant {
     /// Treats `gone` as a failed renewal; the deadline still applies.
     pub(super) fn await_restore(&mut self, adoption: Adoption, sent: BootInstant, now: BootInstant) {
         self.phase = Phase::Holding { token: adoption.number };
-        self.schedule.failed(sent, now, self.try_timeout);
+        self.schedule.try_failed(sent, now);
         let error = "the store has lost the claim, and its owner has not restored it";
         self.events.push(ClaimEvent::NotRenewed(error.into()));
     }
@@ -63,11 +63,10 @@ impl Claimant {
                 self.granted((sent, now), connection, adoption.number, left_ms);
             }
             _ => {
-                self.missed_claim = (result == RenewResult::Gone).then(|| self.id());
+                self.holders.set_missed_claim((result == RenewResult::Gone).then(|| self.id()));
                 self.adoption = None;
-                self.responded_at = now;
-                self.has_requested = false;
-                self.may_be_queued = false;
+                self.tries.reset_store_timeout(now);
+                self.requests.start_over();
                 self.events.push(ClaimEvent::NotAdopted);
             }
         }

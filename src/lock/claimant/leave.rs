@@ -11,14 +11,28 @@ use crate::timing;
 
 #[derive(Debug)]
 pub(super) struct Leaving {
-    pub(super) failure: AcquireFailure,
+    failure: AcquireFailure,
     /// When the present try times out.
-    pub(super) deadline: BootInstant,
+    deadline: BootInstant,
     /// A master that may have been replaced has taken the release. It is then repeated until `retry_until`.
     is_in_doubt: bool,
-    pub(super) retry_until: BootInstant,
+    retry_until: BootInstant,
     pause: Duration,
     was_interrupted: bool,
+}
+
+impl Leaving {
+    pub(super) fn failure(&self) -> &AcquireFailure {
+        &self.failure
+    }
+
+    pub(super) fn deadline(&self) -> BootInstant {
+        self.deadline
+    }
+
+    pub(super) fn end_retries_by(&mut self, sooner: BootInstant) {
+        self.retry_until = sooner.min(self.retry_until);
+    }
 }
 
 impl Claimant {
@@ -30,7 +44,7 @@ impl Claimant {
     /// The end of a wait sends a release: a frozen store must not run the acquire request later and leave a claim that
     /// nobody owns.
     pub(super) fn leave_by(&mut self, failure: AcquireFailure, now: BootInstant, retry_until: BootInstant) {
-        if !self.may_be_queued || self.adoption.is_some() {
+        if !self.requests.may_be_queued() || self.adoption.is_some() {
             return self.fail(failure);
         }
         // A store that has timed out still gets the release, but rlock does not wait for the reply.
@@ -39,7 +53,7 @@ impl Claimant {
             AcquireFailure::GivenUp => timing::SIGNALLED_RELEASE_TIMEOUT,
             _ => timing::FINAL_RELEASE_TIMEOUT,
         };
-        self.listen_until = None;
+        self.tries.stop_listening();
         self.not_before = now;
         let deadline = now + limit;
         self.phase = Phase::Leaving(Leaving {
@@ -64,7 +78,8 @@ impl Claimant {
                 leaving.deadline = until.min(next + timing::SIGNALLED_RELEASE_TIMEOUT);
                 leaving.pause = timing::backoff(leaving.pause, timing::REFRESH);
                 self.not_before = next;
-                self.events.push(ClaimEvent::Silent { error: error.to_string(), since: self.responded_at, until });
+                let since = self.tries.responded_at();
+                self.events.push(ClaimEvent::Silent { error: error.to_string(), since, until });
             }
             error => self.end_leaving(now, error),
         }
@@ -73,7 +88,7 @@ impl Claimant {
     /// If the release after `--wait` goes unanswered, the result is not *busy*: the key may be free by now.
     fn end_leaving(&mut self, now: BootInstant, error: Option<StoreError>) {
         let Phase::Leaving(leaving) = mem::replace(&mut self.phase, Phase::Over) else { return };
-        let silence = now.since(self.responded_at);
+        let silence = now.since(self.tries.responded_at());
         self.fail(match (leaving.failure, error) {
             (AcquireFailure::Busy { waited: Some(_), .. }, Some(error @ StoreError::Config(_))) => {
                 AcquireFailure::Failed(error)

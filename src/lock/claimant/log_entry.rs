@@ -10,8 +10,9 @@ use crate::lock::message::AcquireFailure;
 impl Claimant {
     /// Sets how many waiters the claim will queue behind, and the exit code to log if it is not obtained.
     #[must_use]
-    pub fn when_busy(self, max_queue: Option<usize>, busy_code: u8) -> Self {
-        Self { max_queue, busy_code, ..self }
+    pub fn when_busy(mut self, max_queue: Option<usize>, busy_code: u8) -> Self {
+        self.holders.set_max_queue(max_queue);
+        Self { busy_code, ..self }
     }
 
     /// The log entry for the operation that is due. `summary` is the run's own, once the main thread has ended it.
@@ -19,12 +20,12 @@ impl Claimant {
     pub fn note(&self, summary: Option<&LogEntry>, now: BootInstant) -> Option<LogEntry> {
         let not_obtained = |outcome: ExitKind| {
             let code = if outcome == ExitKind::Busy { self.busy_code } else { outcome.number() };
-            LogEntry { waited_ms: Some(ms(now.since(self.began))), ..LogEntry::finished(outcome, code) }
+            LogEntry { waited_ms: Some(ms(self.tries.waited(now))), ..LogEntry::finished(outcome, code) }
         };
         let request = &self.config.ask;
         let entry = match &self.phase {
             Phase::Acquiring if !request.wait && self.adoption.is_none() => not_obtained(ExitKind::Busy),
-            Phase::Leaving(leaving) => match &leaving.failure {
+            Phase::Leaving(leaving) => match leaving.failure() {
                 AcquireFailure::Busy { waited: Some(_), .. } => {
                     not_obtained(ExitKind::Busy).with_cause(Some(Cause::TimedOut))
                 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Claimant, Phase, Response};
 use crate::claim::{OpResult, RenewResult};
 use crate::clock::BootInstant;
-use crate::store::{Outcome, Recovery};
+use crate::store::{Outcome, Pace, Recovery};
 
 impl Claimant {
     /// [`Claimant::on_response`] for a whole outcome. `is_in_use`: the command has started. Returns whether the claim
@@ -17,7 +17,7 @@ impl Claimant {
         is_in_use: bool,
         rest: impl Fn(usize, Option<Duration>) -> Duration,
     ) -> bool {
-        let Outcome { mut result, connection, detail, recovery, .. } = outcome;
+        let Outcome { mut result, connection, detail, recovery, pace, .. } = outcome;
         let lacks_proof = matches!(recovery, Some(Recovery::UnprovenReclaim | Recovery::UnseenReclaim));
         // A later grant may have been forgotten. No command must start with a token that could be the older one.
         let is_refused = lacks_proof && self.has_expired(sent) && !is_in_use;
@@ -26,12 +26,16 @@ impl Claimant {
         }
         self.note_detail(detail);
         self.recovering(recovery);
+        self.tries.note_pace(pace, now);
         self.on_response((sent, now), &connection, rest, result);
+        if let Some(Pace::RenewAfter(after)) = pace {
+            self.schedule.renew_now(sent + after);
+        }
         recovery == Some(Recovery::UnprovenReclaim) && !is_refused
     }
 
     /// Whether the claim holds, but has not been renewed for a whole ttl by `now`.
     fn has_expired(&self, now: BootInstant) -> bool {
-        matches!(self.phase, Phase::Holding { .. }) && now.since(self.schedule.sent()) >= self.ttl()
+        matches!(self.phase, Phase::Holding { .. }) && now.since(self.schedule.sent()) >= self.schedule.ttl()
     }
 }

@@ -6,7 +6,6 @@ use super::{ClaimAction, Claimant, Phase, Request, Response};
 use crate::claim::{Op, OpResult, ReleaseResult, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::lock::message::{ClaimEvent, Release};
-use crate::lock::renewal_schedule::RenewalSchedule;
 use crate::store::{ConnectionState, StoreError, StoreResult};
 
 impl Claimant {
@@ -17,8 +16,10 @@ impl Claimant {
             self.events.push(ClaimEvent::Released(Release::Done));
             return;
         }
-        self.schedule = RenewalSchedule::new(self.ttl(), now);
-        self.phase = Phase::Releasing { deadline, keep_until, may_be_done: false };
+        let is_sound = |ends: &BootInstant| matches!(self.phase, Phase::Holding { .. }) && now < *ends;
+        let lease_ends = Some(self.schedule.sent() + self.schedule.ttl()).filter(is_sound);
+        self.schedule.restart(self.ttl(), now);
+        self.phase = Phase::Releasing { deadline, keep_until, may_be_done: false, lease_ends };
     }
 
     /// The next try to release.
@@ -30,15 +31,14 @@ impl Claimant {
         connection: &ConnectionState,
     ) -> ClaimAction {
         let keep_for = keep_until.map(|until| until.since(now)).filter(|left| !left.is_zero());
-        self.try_timeout = self.try_limit(connection);
-        ClaimAction::Send(Request::Op(self.release_op(keep_for)), deadline.min(now + self.try_timeout))
+        let try_ends = self.schedule.begin_try(now, self.try_limit(connection));
+        ClaimAction::Send(Request::Op(self.release_op(keep_for)), deadline.min(try_ends))
     }
 
     /// The operation that ends the claim, at once or after `keep_for`.
     pub(super) fn release_op(&self, keep_for: Option<Duration>) -> Op {
         let id = self.id();
-        // A request that failed may yet reach the store, and the tombstone must outlast it.
-        let ttl_ms = if self.has_failed { self.config.ask.ttl_ms } else { 0 };
+        let ttl_ms = self.requests.tombstone_ms(self.config.ask.ttl_ms);
         match keep_for {
             Some(left) => Op::Finish { id, left_ms: ms(left), ttl_ms },
             None => Op::Drop { id, ttl_ms },
@@ -53,7 +53,7 @@ impl Claimant {
         connection: &ConnectionState,
         response: StoreResult<Response>,
     ) {
-        let Phase::Releasing { deadline, may_be_done, .. } = &mut self.phase else { return };
+        let Phase::Releasing { deadline, may_be_done, keep_until, lease_ends } = &mut self.phase else { return };
         // A repeated finish succeeds until the lease ends; a release finds the claim only once.
         let release = match response {
             Ok(Response::Said(OpResult::Renew(RenewResult::Renewed { left_ms, .. }))) => {
@@ -64,10 +64,12 @@ impl Claimant {
             }
             // An earlier try may have succeeded and lost only its reply.
             Ok(_) if *may_be_done => Release::Done,
+            // The lease has expired only after the command's end.
+            Ok(_) if keep_until.is_none() && lease_ends.is_some_and(|ends| now >= ends) => Release::Done,
             Ok(_) => Release::NotOurs,
             Err(error) => {
                 *may_be_done |= matches!(error, StoreError::Indeterminate(_) | StoreError::Cancelled);
-                self.schedule.failed(sent, now, self.try_timeout);
+                self.schedule.try_failed(sent, now);
                 self.not_before = self.schedule.due();
                 if self.schedule.due() < *deadline {
                     let silent =

@@ -10,15 +10,12 @@ use crate::lock::message::{ClaimCommand, ClaimEvent};
 use crate::store::{ConnectionState, StoreError, StoreResult};
 use crate::timing;
 
-/// How many round trips are sampled.
-const ROUND_TRIP_SAMPLES: usize = 3;
-
 impl Claimant {
     /// Sends the renewal if it is due, and otherwise listens for a revocation until then.
     pub(super) fn next_renewal(&mut self, token: u64, now: BootInstant, connection: &ConnectionState) -> ClaimAction {
         if now >= self.schedule.due() {
-            self.try_timeout = self.try_limit(connection);
-            return ClaimAction::Send(Request::Op(Op::Renew(self.renew_request(token))), now + self.try_timeout);
+            let try_ends = self.schedule.begin_try(now, self.try_limit(connection));
+            return ClaimAction::Send(Request::Op(Op::Renew(self.renew_request(token))), try_ends);
         }
         // A wake-up reaches only one of a claim's processes, and a claim without a process gets none. If the
         // connection is down it may be lost, and a restarted server may have forgotten the claim.
@@ -44,8 +41,18 @@ impl Claimant {
         }
     }
 
+    /// Says that the ttl stands in for a `full_ttl`, so that [`Self::extend`] is to follow.
+    pub(crate) fn provisional(self, full_ttl: Option<Duration>) -> Self {
+        Self { full_ttl, ..self }
+    }
+
+    pub(in crate::lock) fn is_provisional(&self) -> bool {
+        self.full_ttl.is_some() && self.adoption.is_none()
+    }
+
     /// Renews at once, and from now on for `ttl`.
     pub(in crate::lock) fn extend(&mut self, ttl: Duration, now: BootInstant) {
+        self.full_ttl = None;
         self.config.ask.ttl_ms = ms(ttl);
         self.interrupted(Some(ClaimCommand::Renew), now);
     }
@@ -67,7 +74,11 @@ impl Claimant {
     pub(super) fn on_renew_result(&mut self, sent: BootInstant, connection: &ConnectionState, result: RenewResult) {
         let loss = match result {
             RenewResult::Renewed { left_ms, restored } => {
-                self.schedule.succeeded(sent);
+                if timing::is_full_lease(Duration::from_millis(left_ms), self.ttl()) {
+                    self.schedule.restart(self.ttl(), sent);
+                } else {
+                    self.schedule.succeeded(sent);
+                }
                 self.events.push(ClaimEvent::Renewed { sent, left: Duration::from_millis(left_ms), restored });
                 self.check_round_trips(connection);
                 return self.check_clock(connection);
@@ -86,7 +97,7 @@ impl Claimant {
         connection: &ConnectionState,
         error: &StoreError,
     ) {
-        self.schedule.failed(sent, now, self.try_timeout.min(timing::LONGEST_RENEWAL_BACKOFF));
+        self.schedule.renewal_failed(sent, now);
         self.events.push(ClaimEvent::NotRenewed(error.to_string()));
         self.check_round_trips(connection);
         self.check_clock(connection);
@@ -113,27 +124,16 @@ impl Claimant {
         self.phase = Phase::Lost;
     }
 
-    /// Warns of a store too slow for the ttl. The fastest sample counts, since a busy host can delay any one reply.
-    pub(super) fn check_round_trips(&mut self, connection: &ConnectionState) {
-        // A failed try yields no sample.
-        if self.round_trips.len() == ROUND_TRIP_SAMPLES || !connection.is_up {
+    fn check_round_trips(&mut self, connection: &ConnectionState) {
+        if self.is_provisional() {
             return;
         }
-        self.round_trips.push(connection.round_trip);
-        if self.round_trips.len() == ROUND_TRIP_SAMPLES
-            && let Some(&fastest) = self.round_trips.iter().flatten().min()
-            && timing::is_short_for(self.ttl(), fastest)
-        {
-            self.events.push(ClaimEvent::ShortTtl(fastest));
-        }
+        let warning = self.checks.round_trips(connection, self.ttl());
+        self.events.extend(warning);
     }
 
-    /// Warns if the store's clock has jumped since the last reply.
     pub(super) fn check_clock(&mut self, connection: &ConnectionState) {
-        let sent = self.schedule.sent();
-        // After a failed try the reading is stale.
-        let Some((now_ms, received)) = connection.clock.filter(|(_, received)| *received >= sent) else { return };
-        let jump = self.clock.observe(sent, received, now_ms, timing::margin(self.ttl()));
-        self.events.extend(jump.map(ClaimEvent::ClockJumped));
+        let warning = self.checks.clock(connection, self.schedule.sent(), self.ttl());
+        self.events.extend(warning);
     }
 }

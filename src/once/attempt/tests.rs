@@ -34,7 +34,7 @@ impl Store {
                 }
                 stored.id.clone()
             }
-            Request::Probe(_) => unreachable!("nothing is adopted"),
+            Request::Probe(_) | Request::List => unreachable!("nothing is adopted, and there is no schedule"),
         };
         run.1.on_record(index, id.clone(), self.0.get(&(run.0[index], id)).cloned());
     }

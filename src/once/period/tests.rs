@@ -154,6 +154,11 @@ fn for_two_years_no_run_of_a_scheduler_in_another_zone_is_lost_without_doubt() {
 
 proptest! {
     #[test]
+    fn any_id_names_a_period_or_none(id in "(2027|9999|-|W|01|53|T00:00|:00Z|/|1h|999999d|ü){1,9}") {
+        prop_assert!(!Period::Month.has_id(&id) || id.len() == 7);
+    }
+
+    #[test]
     fn an_id_lasts_for_its_interval_and_ids_never_go_back(
         now in 0..5_000_000_000_i64,
         offset in -50_400..50_400,
@@ -166,6 +171,8 @@ proptest! {
         let at = |time| period.at(time, &fixed(offset)).unwrap();
         let interval = at(now);
         prop_assert!((interval.start..interval.end).contains(&now) && interval.id < at(interval.end).id);
+        prop_assert!(period.has_id(&interval.id) && !cron("31 2 * * 1-5").has_id(&interval.id));
+        prop_assert_eq!(Interval::named(&interval.id, &fixed(offset)), Some(interval.clone()));
         prop_assert_eq!([&at(interval.start), &at(interval.end - SignedDuration::from_millis(1))], [&interval; 2]);
     }
 }

@@ -25,13 +25,13 @@ impl Deadlock {
     pub(super) fn text(self) -> String {
         match self {
             Self::Upgrade { held, wanted } => format!(
-                "is held by the rlock around this one ({}), and an upgrade ({}) would wait for ever; not run: take the \
-                 stricter lock outside",
+                "is held by an enclosing rlock ({}), and an upgrade ({}) would wait for ever; not run: take the \
+                 stricter lock in the outer rlock",
                 kind(held),
                 kind(wanted)
             ),
             Self::NotInherited { pid } => format!(
-                "is held by the rlock around this one (pid {pid}), but its claim is not in RLOCK_CLAIM (sudo? env -i?), \
+                "is held by an enclosing rlock (pid {pid}), but its claim is not in RLOCK_CLAIM (sudo? env -i?), \
                  so the wait would never end; not run: keep RLOCK_CLAIM and the user, or take the lock only outside"
             ),
             Self::InsideHold => {
@@ -111,14 +111,14 @@ impl ClaimNotice<'_> {
                 if has_next { "queue another acquire with --next, and " } else { "" }
             ),
             Self::OtherStore { store } => format!("left alone: it was acquired in {store}; give that store as --url"),
-            Self::OtherKey => "left alone: the claim is for another key; pass the word as acquire printed it".into(),
+            Self::OtherKey => "left alone: the claim is for another key; pass it exactly as acquire printed it".into(),
             Self::OwnedByRun => {
                 "left alone: the claim belongs to an `rlock run` or `hold`, which renews and releases it; see \
                  force-release, or hold -u"
                     .into()
             }
             Self::InsideAdopter => {
-                "not released: the `rlock run` or `hold` around this one has adopted the claim; release it after that"
+                "not released: an enclosing `rlock run` or `hold` has adopted the claim; release it when that ends"
                     .into()
             }
             Self::LeftHeld(claims) => {
@@ -136,8 +136,7 @@ impl ClaimNotice<'_> {
                 format!("not released: the claim is in use by {by}; release it later, or give a longer --wait")
             }
             Self::InUse { by: None } => {
-                "not released: this claim or another in the word is in use; release it later, or give a longer --wait"
-                    .into()
+                "not released: one of the given claims is in use; release it later, or give a longer --wait".into()
             }
             Self::NoRecord { store } => format!(
                 "nothing to release: {store} has no record of the claim; if it was acquired in another store or \

@@ -9,7 +9,7 @@ use crate::report::{HolderView, Owner};
 use crate::store::KeyStatus;
 use crate::text::{short, short_ms, shown};
 
-const STEPS_GO_ON: &str = "the steps of its job are not stopped, except those under `rlock run`";
+const STEPS_GO_ON: &str = "the holder's steps are not stopped, except those under `rlock run`";
 
 /// A step or the result of taking a key away. `is` describes the holder while it holds, `was` afterwards.
 #[expect(missing_docs, reason = "each case is described by its text below")]
@@ -100,7 +100,7 @@ impl ForceReleaseNotice<'_> {
                 if not_renewed { "; it was not renewed before either, so its rlock is probably gone" } else { "" }
             ),
             Self::Adopted => format!(
-                "a run has used the claim on {key}, and only its own host and user can see its end; if no run uses it \
+                "a run has used the claim on {key}, and only its host and user can see if it ended; if no run uses it \
                  any more, --now frees the key"
             ),
             Self::Interrupted { told: true } => {
@@ -115,7 +115,7 @@ impl ForceReleaseNotice<'_> {
             Self::PassedAtOnce { was, may_run } => format!(
                 "{key} was held by {was}; passed on at once: {}",
                 if may_run {
-                    "two may run side by side until that command is stopped"
+                    "two commands may run side by side until that command is stopped"
                 } else {
                     "the claim had no process"
                 }
@@ -123,7 +123,7 @@ impl ForceReleaseNotice<'_> {
             Self::AcquiredPassedAtOnce { was } => format!("{key} was held by {was}; passed on at once; {STEPS_GO_ON}"),
             Self::NotPassed { was } => format!(
                 "{key} is still held by {was}; its command has not ended; wait for its lease to end, or give --now and \
-                 two may run side by side"
+                 two commands may run side by side"
             ),
         }
     }

@@ -2,7 +2,8 @@
 
 use super::Level;
 use crate::once::OnceRecord;
-use crate::once::job::{Doubt, LONGEST_NAME, StoredId};
+use crate::once::doubt::Doubt;
+use crate::once::job::{LONGEST_NAME, StoredId};
 use crate::store::StoreError;
 use crate::text::{instant, short_ms, shown};
 
@@ -22,6 +23,8 @@ pub enum OnceNotice<'a> {
     Awaited(&'a OnceRecord),
     StillRuns(&'a OnceRecord),
     RetryCannotSupersede,
+    /// The command starts, but that may be a repeat.
+    RunsInDoubt(&'a str),
 }
 
 /// Why a command that exited with 0 has no success on record.
@@ -52,6 +55,7 @@ impl OnceNotice<'_> {
             }
             Self::NoAttemptsLeft(record) => format!("{}; not run (--attempts; --again runs it anyway)", state(record)),
             Self::Doubted(record, doubts) => format!("{}; not run, but {}", state(record), doubts.join(", and ")),
+            Self::RunsInDoubt(doubt) => format!("the command runs, but {doubt}"),
             Self::NotRecorded { id, why } => {
                 format!("the command exited with 0, but {} {}; it may run again", ticked(id), why.text())
             }
@@ -77,19 +81,31 @@ fn state(record: &OnceRecord) -> String {
     format!("{} {what} on {} at {}", ticked(&record.id), shown(&record.host, 64), instant(record.at_ms))
 }
 
-impl Doubt<'_> {
-    /// It follows "not run, but".
+impl Doubt {
+    /// Unless it is about a setting, it follows "but".
     pub(crate) fn text(&self) -> String {
-        let advice = "if this is another job, give it --once-name NAME";
-        match *self {
+        // A new name starts with no ID done.
+        let advice = "if this is the same job, change nothing; if it is a different job, give it --once-name NAME";
+        match self {
             Self::OtherProgram(cmd) => format!("`{}` made that record ({advice})", shown(cmd, LONGEST_NAME)),
             Self::OtherArguments(cmd) => {
                 format!("`{}` made that record with another command line ({advice})", shown(cmd, LONGEST_NAME))
             }
-            Self::OuterAgain => "the run around it has --again (to follow that, add ${RLOCK_AGAIN:+--again})".into(),
+            Self::Counted { id, .. } => format!(
+                "that was for {} of another schedule (if you have edited the schedule, change nothing; to run at both \
+                 times, put both in one cron expression, or add a --once-name to this line)",
+                ticked(id)
+            ),
+            Self::NotCounted(id) => format!(
+                "{} of another schedule is done (if you have edited the schedule, the job is repeated; if these are \
+                 two jobs, change nothing)",
+                ticked(id)
+            ),
+            Self::OtherPeriod(text) | Self::Setting(text) => text.clone(),
+            Self::OuterAgain => "the run around it has --again (to run this too, add ${RLOCK_AGAIN:+--again})".into(),
             Self::Early(ms) => format!(
-                "that was {} before its period (check the clocks of that host and the store; --again runs it)",
-                short_ms(ms)
+                "that was {} before its period (check the clocks of that host and the store; if the job is still due, --again runs it)",
+                short_ms(*ms)
             ),
         }
     }

@@ -52,11 +52,11 @@ impl PauseNotice<'_> {
                 format!("{} ends the run; a paused command cannot clean up", signal::name(number))
             }
             Self::Suspended(left) => {
-                format!("stopped; the lease ends in {}, and then another may take the key", short(left))
+                format!("stopped; the lease ends in {}, and then another run may take the key", short(left))
             }
             Self::Overran => "--max-runtime has expired during a pause; the command is killed".into(),
             Self::Overtaken => {
-                format!("the lease is lost: another held the key during the pause; the command is killed ({hint})")
+                format!("the lease is lost: another run held the key during the pause; the command is killed ({hint})")
             }
             Self::Found(run) => format!("paused on this host: {}", run.line()),
         }

@@ -12,8 +12,8 @@ use crate::text::{instant, short};
 use crate::{signal, suggestion};
 
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
-const NOT_EXPECTED: &str = "this run does not count for --expect: its claim is adopted; give that to the outer run";
-const LEFT_IN_BACKGROUND: &str = "the line has started its work in the background, where it outlives the lock; add \
+const NOT_EXPECTED: &str = "this run does not count for --expect: its claim is adopted; give --expect to the outer run";
+const LEFT_IN_BACKGROUND: &str = "the shell has started its work in the background, where it outlives the lock; add \
                                   --hold-tree to hold the lock until it ends";
 
 /// Something that happened to a run. `error` is the store's last error, `look` the key's status, `keep` whether
@@ -42,6 +42,7 @@ pub enum RunNotice<'a> {
     AdoptersStopped(i32),
     LeftToAdopter,
     HoldingTree(usize),
+    CountsAsZero(u8),
     TreeStopped(i32),
     ParentDied(Option<i32>),
     Kept { until_ms: u64 },
@@ -59,7 +60,7 @@ impl RunNotice<'_> {
     /// The text; `hint` says how to inspect the key.
     pub(super) fn text(self, hint: &str) -> String {
         match self {
-            Self::Delayed(delay) => format!("asking for it in {} (--jitter)", short(delay)),
+            Self::Delayed(delay) => format!("asking for the lock in {} (--jitter)", short(delay)),
             Self::Removed => removed(None, hint),
             Self::RemovedBy(entry) => removed(revoked_by(entry), hint),
             Self::Obtained(waited) => format!("obtained after {}", short(waited)),
@@ -72,14 +73,14 @@ impl RunNotice<'_> {
                 format!("the lease is lost: {}; {then} ({hint})", cause(loss, error, look))
             }
             Self::LostTooOften { on_lost } => lost_too_often(on_lost),
-            Self::Suspended(left) => format!("stopped; the lease ends in {}, and the command before it", short(left)),
+            Self::Suspended(left) => format!("stopped; the lease ends in {}, but the command ends first", short(left)),
             Self::Pause(notice) => notice.text(hint),
             Self::Overran(run) => overran(run),
             Self::KeeperGone { is_spawned } => {
                 let then = if is_spawned { "the command is killed with it" } else { "not run, run it again" };
                 format!("the keeper, the process that guards the command, was killed; {then}")
             }
-            Self::ThreadGone { is_held: false } => "rlock can no longer ask for it; not run".into(),
+            Self::ThreadGone { is_held: false } => "rlock can no longer ask for the lock; not run".into(),
             Self::ThreadGone { is_held: true } => {
                 "rlock can no longer renew the lease; the command will be stopped before the lease expires".into()
             }
@@ -93,10 +94,12 @@ impl RunNotice<'_> {
                 format!("{} stops the nested runs that outlived the command", signal::name(number))
             }
             Self::LeftToAdopter => format!(
-                "not released: a run outside this command has adopted the claim; the lease expires after it ({hint})"
+                "not released: a run outside this command has adopted the claim; the lease expires after that run \
+                 ({hint})"
             ),
             Self::HoldingTree(count) => format!("the command has exited; waiting for {count} of its processes"),
-            Self::TreeStopped(number) => format!("{} stops what the command left running", signal::name(number)),
+            Self::CountsAsZero(code) => format!("the command exited with {code}, which counts as 0 (--success-codes)"),
+            Self::TreeStopped(number) => tree_stopped(number),
             Self::ScriptStopped(number) => format!("{} to rlock stops the script", signal::name(number)),
             Self::ClientStopped(client) => may_go_on(client),
             Self::AdopterCannotExpect => NOT_EXPECTED.into(),
@@ -112,12 +115,18 @@ impl RunNotice<'_> {
             }
             Self::NotReleasedInOutage { keep, error, blocks } => {
                 let what = not_released(keep, error);
-                format!(
-                    "{what} the key stays blocked for up to {} after the store recovers ({hint})",
-                    rounded_up(blocks)
-                )
+                let longest = rounded_up(blocks);
+                format!("{what} the key stays blocked for up to {longest} after the store recovers ({hint})")
             }
         }
+    }
+}
+
+/// What rlock does about the processes that outlast a stopped command.
+pub(crate) fn tree_stopped(number: i32) -> String {
+    match number {
+        libc::SIGKILL => "SIGKILL ends the processes that have not stopped in time".into(),
+        _ => format!("{} stops what the command left running", signal::name(number)),
     }
 }
 
@@ -194,7 +203,7 @@ fn parent_died(signal: Option<i32>) -> String {
 
 fn clock_jumped(store: &str, ms: i64) -> String {
     let (way, effect) = match ms {
-        1.. => ("forward", "leases expire sooner than their holders expect, and another may hold the key"),
+        1.. => ("forward", "leases expire sooner than their holders expect, and another run may hold the key"),
         _ => ("back", "leases expire later than they should"),
     };
     let by = short(Duration::from_millis(ms.unsigned_abs()));

@@ -24,7 +24,7 @@ fn process(survivor: &Survivor) -> String {
         return "a process that has the descriptor but is hidden from this user (fuser finds it as root)".into();
     }
     let why = match survivor.why {
-        SurvivalReason::NotPermitted => "not ours to signal",
+        SurvivalReason::NotPermitted => "this user may not signal it",
         SurvivalReason::NotDead => "does not die",
     };
     format!("pid {} ({}, {why})", survivor.pid, shown(&survivor.comm, 32))
@@ -38,7 +38,7 @@ mod tests {
     fn survivors_are_named_and_counted() {
         let survivor = |pid| Survivor { pid, comm: "x\u{1b}y".into(), why: SurvivalReason::NotPermitted };
         let line = cannot_stop(&(1..=7).map(survivor).collect::<Vec<_>>());
-        assert!(line.starts_with(r"cannot stop pid 1 (x\x1by, not ours to signal), pid 2 "), "{line}");
+        assert!(line.starts_with(r"cannot stop pid 1 (x\x1by, this user may not signal it), pid 2 "), "{line}");
         assert!(line.contains("and 2 more"), "{line}");
     }
 }

@@ -1,15 +1,21 @@
 //! The event loop's part in [`Admission`]: the checks before the first request and before the start, and the record
 //! between the command's end and the release.
 
+use std::env;
+use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use super::EventLoop;
+use super::extension::Extension;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::history::Cause;
 use crate::lock::claimant::Clearance;
+use crate::lock::inherited;
 use crate::lock::query::{Answer, Query};
 use crate::once::attempt::{Attempt, Request};
+use crate::once::doubt::Doubt;
+use crate::once::occasion::Occasion;
 use crate::report::{NotRecorded, OnceNotice};
 use crate::run::admission::{Admission, AdmissionAction, Phase, Terms};
 use crate::run::context::RunContext;
@@ -20,9 +26,15 @@ fn terms(context: &RunContext<'_>) -> Terms {
     let RunContext { run, settings, members, owner, .. } = context;
     let claims = members.configured().map(|member| (member.claim, member.adopted()));
     let host = owner.host.clone().unwrap_or_default();
-    let attempt = |once| Attempt::new(once, run.once_name.as_deref(), context.job_note(), host, claims);
+    let attempt = |(once, mut occasion): (_, Occasion)| {
+        occasion.doubts.extend(run.period_doubt.clone().map(Doubt::OtherPeriod));
+        occasion.doubts.extend(env::var_os(inherited::AGAIN).map(|_| Doubt::OuterAgain));
+        let is_watched = io::stderr().is_terminal() || settings.output.verbose;
+        let is_tick = (occasion.cadence.is_some() || run.is_skip()) && !is_watched;
+        Attempt::new(once, run.once_name.as_deref(), context.job_note(&occasion), host, claims).on(occasion, is_tick)
+    };
     Terms {
-        attempt: run.once.as_ref().map(attempt),
+        attempt: run.once.as_ref().zip(run.occasion.clone()).map(attempt),
         supersedes: run.supersede,
         announcements: run.build.map(|_| vec![context.record(Level::Configured); run.keys.len()]).unwrap_or_default(),
         wait: (context.began, run.wait),
@@ -43,12 +55,16 @@ impl EventLoop<'_, '_> {
         if self.context.run.once.is_some() || self.context.run.build.is_some() {
             self.supervisor.defer_start();
             self.admission = Some(Admission::new(terms(self.context), Phase::UnderLock, BootInstant::now()));
+        } else if self.has_provisional_lease() {
+            self.supervisor.defer_start();
+            self.extension = Some(Extension::Due);
         }
     }
 
     /// Returns whether there is a success to record. If so, the release follows that, and until then the lease is
-    /// renewed.
+    /// renewed. The record is retried until `deadline`, or while the present lease lasts: else the job runs again.
     pub(super) fn begin_recording(&mut self, deadline: BootInstant) -> bool {
+        let deadline = self.deadline().filter(|_| !self.is_hurried).map_or(deadline, |lease| lease.max(deadline));
         let Some(admission) = &mut self.admission else { return false };
         admission.abandon();
         let has_succeeded = self.context.has_succeeded(self.supervisor.exit());
@@ -72,6 +88,10 @@ impl EventLoop<'_, '_> {
     }
 
     pub(super) fn drive_admission(&mut self) {
+        let overdue = self.resources.lock.take_overdue().zip(self.admission.as_mut());
+        if let Some((error, since, until)) = overdue.and_then(|(error, admission)| admission.on_overdue(error)) {
+            self.reporter.store_silent(self.context, error, since, until);
+        }
         let answer = self.resources.lock.take_answer();
         self.advance_admission(answer);
     }
@@ -101,16 +121,16 @@ impl EventLoop<'_, '_> {
 
     fn perform_admission(&mut self, action: AdmissionAction) {
         let run = self.context.run;
+        let doubts = |refused| self.admission.as_ref().map(|it| it.doubts(refused)).unwrap_or_default();
         match action {
             AdmissionAction::Send(index, query) => self.send_query(index, query),
             AdmissionAction::Clear(clearance) => self.clear(clearance),
             AdmissionAction::Admit(attempt) => {
-                self.reporter.admitted(attempt);
-                let actions = self.supervisor.admit(BootInstant::now());
-                self.perform_all(actions);
+                self.reporter.admitted(&run.keys[0], attempt, &doubts(None));
+                self.extend_and_start();
             }
             AdmissionAction::Refuse(index, record) => {
-                self.reporter.refused(self.context, &run.keys[index], &record);
+                self.reporter.refused(self.context, &run.keys[index], &record, &doubts(Some(&record)));
                 if record.done {
                     self.context.done_at_ms = Some(record.at_ms);
                     self.decline(ExitKind::Ok, ExitKind::Ok.exit());
@@ -134,17 +154,25 @@ impl EventLoop<'_, '_> {
             }
             AdmissionAction::Recorded => {
                 self.reporter.recorded();
-                self.send_release();
+                self.release_after_answer();
             }
             AdmissionAction::Overtaken => {
                 self.reporter.not_recorded(self.context, NotRecorded::Overtaken);
-                self.send_release();
+                self.release_after_answer();
             }
             AdmissionAction::Unconfirmed(error) => {
                 self.reporter.not_recorded(self.context, NotRecorded::Unconfirmed(&error));
                 self.send_release();
             }
         }
+    }
+
+    /// The store is back, and the record may have used up the time of the release.
+    fn release_after_answer(&mut self) {
+        if let Some(planned) = self.planned_release.as_mut().filter(|_| !self.is_hurried) {
+            planned.retry_until = BootInstant::now() + self.context.settings.store.timeout;
+        }
+        self.send_release();
     }
 
     fn decline_as_busy(&mut self, cause: Option<Cause>) {

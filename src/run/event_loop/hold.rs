@@ -1,19 +1,27 @@
 //! The event loop's part in `rlock hold`.
 
 use super::EventLoop;
+use crate::claim::Limit;
 use crate::clock::BootInstant;
 use crate::run::claim_output;
 use crate::run::events::{Action, Input};
 
 const SHELL_IS_SPARED: &str = "this shell is interactive, so a lost lease stops only its running commands, and later \
                                ones run without the lock; lock in a script or a subshell instead";
+const PID_1_IS_SPARED: &str = "the script is PID 1, which rlock cannot kill, so a lost lease stops only its running \
+                               commands, and later ones run without the lock; lock in a subshell, or use `rlock run`";
+const NO_CALLER: &str = "no calling script of this user has the descriptor, so the lock may end with this command; \
+                         open the descriptor before it, as in: exec 9>/run/lock/NAME";
 
 impl EventLoop<'_, '_> {
     /// The lock is held, and the keeper guards it.
     pub(super) fn admit_script(&mut self) {
         let Some(holding) = &self.context.holding else { return };
-        if holding.script.callers.last().is_some_and(|caller| caller.is_interactive_shell()) {
-            self.reporter.warning(SHELL_IS_SPARED);
+        match holding.script.callers().last() {
+            Some(caller) if caller.pid.as_raw() == 1 => self.reporter.warning(PID_1_IS_SPARED),
+            Some(caller) if caller.is_spared() => self.reporter.warning(SHELL_IS_SPARED),
+            None if self.context.settings.output.quiet == 0 => self.reporter.warning(NO_CALLER),
+            _ => {}
         }
         let text = holding.format.map(|format| claim_output::text(self.context, self.reporter.report(), format));
         self.reporter.flush_briefly();
@@ -30,6 +38,12 @@ impl EventLoop<'_, '_> {
             self.hurry();
             self.feed(Input::Signal { number: libc::SIGTERM, from_terminal: false, from_command: false });
         } else if self.supervisor.is_holding_tree() {
+            holding.script.watch_commands();
+            if let Some((name, pid)) = holding.take_orphaned_closer() {
+                self.reporter.warning(&format!(
+                    "{name} (pid {pid}) has outlived the shell that started it; the lock is held until it ends"
+                ));
+            }
             holding.check_stderr();
             self.perform_all(vec![Action::CheckTree]);
         } else if self.is_releasing && self.context.is_started {
@@ -40,6 +54,13 @@ impl EventLoop<'_, '_> {
     /// When [`Self::check_script`] is due, where the supervisor has no tick for it.
     pub(super) fn check_script_at(&self) -> Option<BootInstant> {
         Some(self.context.holding.as_ref().filter(|_| self.is_releasing && self.context.is_started)?.check_stderr_at)
+    }
+
+    /// `hold -u` need not wait for the adopters of a shared lock, which are readers like any other.
+    pub(super) fn leave_to_readers(&self) {
+        if let Some(holding) = self.context.holding.as_ref().filter(|_| self.context.run.limit == Limit::SHARED) {
+            holding.script.leave_to_readers();
+        }
     }
 
     /// With `--no-forward`, the sender is trusted to signal the script itself.

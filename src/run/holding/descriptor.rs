@@ -8,12 +8,12 @@ use nix::errno::Errno;
 use nix::sys::stat::fstat;
 use nix::unistd::getppid;
 
-use crate::child::Process;
 use crate::child::mark::Mark;
+use crate::child::{Origin, Process};
 use crate::exit::{Error, ExitKind};
 use crate::keeper;
 use crate::run::setup;
-use crate::sys::descriptors::Descriptor;
+use crate::sys::descriptors::{Depth, Descriptor};
 use crate::sys::{self, proc};
 
 /// Our copy of the script's descriptor.
@@ -33,7 +33,8 @@ pub(super) fn take(number: RawFd) -> Result<OwnedFd, Error> {
 }
 
 fn unusable(number: RawFd, why: &str) -> Error {
-    ExitKind::Usage.error(format!("descriptor {number} {why}; open a file for it first: exec {number}>/run/lock/NAME"))
+    let free = if number > libc::STDERR_FILENO { number } else { 9 };
+    ExitKind::Usage.error(format!("descriptor {number} {why}; open a file for it first: exec {free}>/run/lock/NAME"))
 }
 
 fn cannot_lock(number: RawFd, errno: Errno) -> Error {
@@ -47,10 +48,14 @@ impl MarkedDescriptor {
     pub(super) fn new(number: RawFd) -> Result<Self, Error> {
         let copy = take(number)?;
         let stat = fstat(&copy).map_err(|errno| cannot_lock(number, errno))?;
+        let is_null = stat.st_rdev == sys::fs::NULL_DEVICE;
         // Opening a pipe or a device once more has effects.
-        if !matches!(stat.st_mode & libc::S_IFMT, libc::S_IFREG | libc::S_IFDIR) && stat.st_rdev != sys::fs::NULL_DEVICE
-        {
+        if !matches!(stat.st_mode & libc::S_IFMT, libc::S_IFREG | libc::S_IFDIR) && !is_null {
             return Err(unusable(number, "is a pipe, a socket or a device"));
+        }
+        // Unrelated processes often share it.
+        if is_null && number <= libc::STDERR_FILENO {
+            return Err(unusable(number, "is a standard stream on /dev/null"));
         }
         if let Ok(Some(name)) = sys::fs::shared_file_system(&copy) {
             return Err(unusable(number, &format!("is on {name}, whose server can hang or lose track of it")));
@@ -64,26 +69,22 @@ impl MarkedDescriptor {
         self.mark.remove(self);
     }
 
-    /// Our ancestors that have the descriptor, outermost first.
-    pub(super) fn callers(&self) -> Vec<Process> {
-        let ancestors: Vec<_> = iter::successors(Some(getppid()), |pid| proc::parent_of(*pid)).collect();
-        ancestors.into_iter().rev().filter(|pid| self.mark.is_in(*pid)).filter_map(Process::of).collect()
+    /// The marks of the descriptor's other holds.
+    pub(super) fn other_marks(&self) -> Vec<Mark> {
+        Mark::all_on(Descriptor::own(self.number)).into_iter().filter(|mark| *mark != self.mark).collect()
     }
 
-    /// [`Self::callers`], if they can and may be stopped.
-    pub(super) fn checked_callers(&self) -> Result<Vec<Process>, Error> {
-        // Whoever has started the script may have these too.
-        if (0..=libc::STDERR_FILENO).any(|standard| Mark::all_on(Descriptor::own(standard)).contains(&self.mark)) {
-            return Err(unusable(self.number, "is a copy of stdin, stdout or stderr"));
-        }
-        let callers = self.callers();
-        match callers.first() {
-            None => Err(unusable(self.number, "is not open in a calling script of this user")),
-            Some(outermost) if outermost.pid.as_raw() == 1 && !outermost.is_interactive_shell() => Err(ExitKind::Usage.error(
-                "the script is PID 1, which rlock cannot kill; lock in a subshell, or start the script with `rlock run`",
-            )),
-            Some(_) => Ok(callers),
-        }
+    pub(super) fn origin(&self) -> Origin {
+        let ancestors = iter::successors(Some(getppid()), |pid| proc::parent_of(*pid));
+        let mut ancestors: Vec<_> = ancestors.filter_map(Process::of).collect();
+        ancestors.reverse();
+        let callers = ancestors.iter().copied().filter(|ancestor| self.is_in(*ancestor)).collect();
+        Origin { mark: self.mark, number: self.number, ancestors, callers }
+    }
+
+    pub(super) fn is_in(&self, process: Process) -> bool {
+        self.mark.is_at(Descriptor { pid: process.pid, number: self.number })
+            || self.mark.is_in(process.pid, Depth::All)
     }
 
     /// The background process's own description of the file.

@@ -6,18 +6,29 @@ use std::time::Duration;
 use super::Reporter;
 use crate::key::Key;
 use crate::lock::claimant::Clearance;
-use crate::lock::inherited;
 use crate::lock::member::MemberId;
 use crate::once::JobRecord;
-use crate::once::job::Doubt;
+use crate::once::doubt::Doubt;
 use crate::report::{NotRecorded, Notice, OnceNotice, RunNotice};
 use crate::run::context::RunContext;
 use crate::store::StoreError;
 
 impl Reporter {
-    pub(in crate::run) fn admitted(&mut self, attempt: Option<u32>) {
-        self.progress.end();
+    pub(in crate::run) fn admitted(&mut self, key: &Key, attempt: Option<u32>, doubts: &[Doubt]) {
         self.report.attempt = attempt;
+        for text in self.warn_of_settings(doubts) {
+            self.logger.log(&Notice::Once(key.as_str(), &OnceNotice::RunsInDoubt(&text)));
+        }
+    }
+
+    /// Returns the texts of the other doubts.
+    fn warn_of_settings(&mut self, doubts: &[Doubt]) -> Vec<String> {
+        self.progress.end();
+        let (settings, others): (Vec<_>, Vec<_>) = doubts.iter().partition(|it| matches!(it, Doubt::Setting(_)));
+        for doubt in settings {
+            self.warning(&doubt.text());
+        }
+        others.into_iter().map(Doubt::text).collect()
     }
 
     pub(in crate::run) fn not_admitted(&mut self, key: &Key, notice: &OnceNotice<'_>) {
@@ -26,15 +37,18 @@ impl Reporter {
     }
 
     /// The `record` says that the ID is done, or has no attempts left.
-    pub(in crate::run) fn refused(&mut self, context: &RunContext<'_>, key: &Key, record: &JobRecord) {
+    pub(in crate::run) fn refused(
+        &mut self,
+        context: &RunContext<'_>,
+        key: &Key,
+        record: &JobRecord,
+        doubts: &[Doubt],
+    ) {
         let run = context.run;
-        let outer_again = std::env::var_os(inherited::AGAIN).map(|_| Doubt::OuterAgain);
-        let doubts = context.job_note().doubt(record).into_iter().chain(outer_again);
-        let doubts: Vec<_> = doubts.map(|doubt| doubt.text()).chain(run.period_doubt.clone()).collect();
+        let doubts = self.warn_of_settings(doubts);
         // A line from a crontab has `--skip`, and whoever tries it by hand wants to know why nothing happens.
-        let is_skip = run.busy_code == 0 && run.wait == Some(Duration::ZERO);
         let quiet = self.logger.output().quiet;
-        let is_watched = io::stderr().is_terminal() && (quiet < 2 || is_skip);
+        let is_watched = io::stderr().is_terminal() && (quiet < 2 || run.is_skip());
         // Another deploy may have replaced this one since.
         let is_deploy = run.supersede && quiet == 0;
         let notice = match record.done {

@@ -8,7 +8,7 @@ use crate::clock::{BootInstant, ms, wall_ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::history::{ALREADY_DONE, Cause, LogEntry, RunResult, word};
 use crate::report::metrics::run_file::{self, Health};
-use crate::report::{Notice, ReportFile, metrics, within};
+use crate::report::{Notice, ReportFile, RunNotice, metrics, within};
 use crate::run::context::RunContext;
 
 /// How long a hung file system may delay the exit.
@@ -31,7 +31,11 @@ impl Reporter {
         };
         let signal = if let Exit::Signal(number) = exit { Some(number) } else { self.report.signal };
         entry = entry.with_signal(signal).with_stderr(context.stderr.as_deref());
-        entry = entry.with_killed_late_ms(self.report.killed_late_ms);
+        entry = entry.with_killed_late_ms(self.report.killed_late_ms).with_command_code(context.code_behind(exit));
+        let ended_ms = wall_ms();
+        let granted_ms = entry.held_ms.filter(|_| context.is_spawned).map(|held_ms| ended_ms.saturating_sub(held_ms));
+        let timetable = context.run.timetable.as_ref();
+        entry = entry.with_due(timetable.and_then(|it| it.due(context.run.launched_ms, granted_ms, ended_ms)));
         let is_revoked = self.status_at_loss.as_ref().is_some_and(|status| status.revocation.is_some());
         if outcome == ExitKind::Lost && is_revoked {
             entry.result = Some(RunResult::ForceReleased);
@@ -62,6 +66,10 @@ impl Reporter {
         let summary = self.log_entry(context, self.report.outcome, Exit::Code(self.report.code));
         self.report.result = summary.verdict();
         self.report.cause = summary.cause();
+        self.report.command_code = summary.command_code();
+        if let Some(code) = summary.command_code() {
+            self.log(context, RunNotice::CountsAsZero(code));
+        }
         summary
     }
 

@@ -16,6 +16,10 @@ impl Supervisor {
         }
     }
 
+    pub(in crate::run) fn is_deferred(&self) -> bool {
+        self.stage == Stage::Deferred
+    }
+
     /// Starts the command, provided that the lease is still good.
     pub(in crate::run) fn admit(&mut self, now: BootInstant) -> Vec<Action> {
         if self.stage == Stage::Deferred {

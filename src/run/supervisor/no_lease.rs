@@ -88,8 +88,11 @@ mod tests {
         run.next(Input::Started, at(1));
         assert_eq!(run.next(signal(TERM), at(2)), [Action::Forward(TERM)]);
         assert_eq!(run.next(Input::Ended(ChildStatus::Code(9)), at(1_000)), [Action::CountSurvivors]);
-        assert_eq!(run.next(Input::Survivors(1), at(1_000)), [Action::SignalTree(TERM)]);
-        assert_eq!(run.next(Input::Tick, at(6_000)), [Action::KillTree { by: at(6_100) }]);
+        assert_eq!(run.next(Input::Survivors(1), at(1_000)), [Action::SayTreeStopped(TERM), Action::SignalTree(TERM)]);
+        assert_eq!(
+            run.next(Input::Tick, at(6_000)),
+            [Action::SayTreeStopped(libc::SIGKILL), Action::KillTree { by: at(6_100) }]
+        );
         assert_eq!(run.next(Input::Killed { all: false }, at(6_100)), [Action::SayOutlived]);
         assert_eq!(run.next(Input::Tick, at(6_200)), [Action::KillTree { by: at(6_200) }]);
         assert_eq!(run.next(Input::Killed { all: true }, at(6_200)), [Action::CountSurvivors]);

@@ -84,7 +84,8 @@ mod tests {
         }
         let mut run = paused();
         run.next(Input::Ended(ChildStatus::Signal(libc::SIGKILL)), at(40_000));
-        assert!(matches!(run.next(Input::Survivors(1), at(40_000))[..], [Action::KillTree { .. }]));
+        let actions = run.next(Input::Survivors(1), at(40_000));
+        assert!(matches!(actions[..], [Action::SayTreeStopped(libc::SIGKILL), Action::KillTree { .. }]));
     }
 
     #[test]

@@ -185,11 +185,12 @@ fn after_a_stop_signal_the_rest_of_the_tree_ends_before_the_release() {
     // Renewals continue for as long as the first process takes.
     assert_eq!(run.next(Input::Renewed { sent: at(20_000), left: TTL }, at(20_001)).len(), 1);
     assert_eq!(run.next(Input::Ended(ChildStatus::Signal(TERM)), at(21_000)), [Action::CountSurvivors]);
-    assert_eq!(run.next(Input::Survivors(3), at(21_000)), [Action::SignalTree(TERM)]);
+    assert_eq!(run.next(Input::Survivors(3), at(21_000)), [Action::SayTreeStopped(TERM), Action::SignalTree(TERM)]);
     assert_eq!(run.wake_at(), Some(at(21_010)));
     assert_eq!(run.next(Input::Tick, at(21_010)), [Action::CountSurvivors]);
     assert_eq!(run.next(Input::Survivors(1), at(21_010)), []);
-    assert_eq!(run.next(Input::Tick, at(26_000)), [Action::KillTree { by: at(29_000) }]);
+    let kill = [Action::SayTreeStopped(libc::SIGKILL), Action::KillTree { by: at(29_000) }];
+    assert_eq!(run.next(Input::Tick, at(26_000)), kill);
     assert_eq!(run.next(Input::Killed { all: true }, at(26_001)), [RELEASE]);
     assert_eq!(run.next(Input::Released, at(26_002)), [Action::Finish(Exit::Signal(TERM))]);
 }
@@ -312,8 +313,8 @@ fn survivors_of_a_stop_signal_keep_the_key_held_too() {
     let mut run = running(OnLost::Terminate);
     run.next(signal(TERM), at(1_000));
     run.next(Input::Ended(ChildStatus::Signal(TERM)), at(1_000));
-    assert_eq!(run.next(Input::Survivors(1), at(1_000)), [Action::SignalTree(TERM)]);
-    assert!(matches!(run.next(Input::Tick, at(6_000))[..], [Action::KillTree { .. }]));
+    assert_eq!(run.next(Input::Survivors(1), at(1_000)), [Action::SayTreeStopped(TERM), Action::SignalTree(TERM)]);
+    assert!(matches!(run.next(Input::Tick, at(6_000))[..], [Action::SayTreeStopped(_), Action::KillTree { .. }]));
     assert_eq!(run.next(Input::Killed { all: false }, at(6_001)), [Action::SayOutlived]);
     run.next(Input::Tick, at(6_101));
     run.next(Input::Killed { all: true }, at(6_101));
@@ -373,7 +374,10 @@ fn a_start_that_hangs_is_given_up_after_a_stop_signal() {
     assert_eq!(run.next(signal(libc::SIGINT), at(200)), []);
     assert_eq!(run.wake_at(), Some(at(5_100)));
     assert_eq!(run.next(Input::Tick, at(5_099)), []);
-    assert_eq!(run.next(Input::Tick, at(5_100)), [Action::KillTree { by: at(8_100) }]);
+    assert_eq!(
+        run.next(Input::Tick, at(5_100)),
+        [Action::SayTreeStopped(libc::SIGKILL), Action::KillTree { by: at(8_100) }]
+    );
     assert_eq!(run.next(Input::Started, at(5_101)), []);
     assert_eq!(run.next(Input::Killed { all: true }, at(5_101)), [RELEASE]);
     assert_eq!(run.next(Input::Released, at(5_102)), [Action::Finish(Exit::Signal(TERM))]);

@@ -16,6 +16,7 @@ use super::url::ConsulUrl;
 use crate::clock::{BootInstant, ms};
 use crate::net::cancel::Cancel;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
+use crate::net::patience::Scout;
 use crate::net::poll;
 use crate::store::StoreError::{self, Config, Indeterminate, Refused, Unavailable};
 use crate::store::access::PasswordSource;
@@ -96,6 +97,21 @@ impl Client {
             is_urgent: false,
             is_node_denied: false,
         }
+    }
+
+    /// It begins with the next agent. Its attempt to lock `key` always fails, but is as slow as any write.
+    pub(super) fn scout(&self, key: String) -> Scout {
+        let url = self.url.clone();
+        let options = self.options.clone();
+        let member = self.http.member().to_owned();
+        let token = self.token.clone();
+        let has_answered = self.has_answered;
+        let open = move |cancel: &Cancel| {
+            let mut client = Self::new(url.clone(), &options, cancel);
+            client.http.pass(&member);
+            Self { token: token.clone(), has_answered, ..client }
+        };
+        policy::scout(open, move |client, deadline| client.delayed(std::slice::from_ref(&key), deadline).map(drop))
     }
 
     /// The request target under `/v1/`.
@@ -337,8 +353,10 @@ impl Client {
             }
         }
         let body = Value::from(body);
-        let TxnReply { results, errors } =
-            self.put("txn", &body.to_string(), deadline)?.ok_or_else(|| self.failure(404, ""))?;
+        let reads_trees = !ops.is_empty() && ops.iter().all(KvOp::reads_tree);
+        let query = if reads_trees { "consistent" } else { "" };
+        let response = self.send("PUT", ("txn", query), &body.to_string(), deadline)?;
+        let TxnReply { results, errors } = self.parse(&response)?.ok_or_else(|| self.failure(404, ""))?;
         let errors = errors.unwrap_or_default();
         let with = |part: &'static str| errors.iter().filter(move |error| error.what.contains(part));
         let delayed: Vec<_> =
@@ -347,6 +365,7 @@ impl Client {
             |what: &str| what.starts_with("failed ") || what.ends_with(" exists") || what.ends_with("n't exist");
         Ok(match (results, errors.first()) {
             (Some(results), None) => Commit::Done(take(results.into_iter().map(|result| result.pair).collect())),
+            (None, None) if reads_trees => Commit::Done(take(Vec::new())),
             _ if !delayed.is_empty() => Commit::Delayed(delayed),
             _ if with("invalid session").next().is_some() => Commit::NoSession,
             (_, Some(error)) if is_race(&error.what) => Commit::Conflict,

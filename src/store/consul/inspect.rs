@@ -6,11 +6,13 @@ use serde::Deserialize;
 
 use super::client::{Client, Commit, TTLS_TO_EXPIRY};
 use super::layout::{KvPair, LOCK, Subtree};
+use super::together::{Lock, locks};
 use super::url::LONGEST_DELAY;
 use super::wait::queue;
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{Foreign, Found, Inspection, KeyStatus, StoreError, StoreResult, Visit, glob};
+use crate::store::together::Together;
+use crate::store::{Foreign, Found, Inspection, KeyStatus, StoreError, StoreResult, Visit, glob, together};
 use crate::text::{short, short_ms, shown};
 
 /// How much of a key's name is shown, in characters.
@@ -27,9 +29,20 @@ struct SessionInfo {
     lock_delay: u64,
 }
 
+/// What has been read of a key together with others, and so takes no request.
+#[derive(Clone, Copy, Default)]
+struct Known {
+    waiters: Option<usize>,
+    has_no_delay: bool,
+}
+
 pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
     let tree = client.read(&client.url.dir(key)?, None, deadline)?;
     client.confirm(&tree, deadline)?;
+    status_of(client, &tree, Known::default(), deadline)
+}
+
+fn status_of(client: &mut Client, tree: &Subtree, known: Known, deadline: BootInstant) -> StoreResult<Inspection> {
     let mut status = KeyStatus { now_ms: wall_ms(), is_unordered: true, ..KeyStatus::default() };
     status.number = tree
         .holder_records
@@ -51,7 +64,7 @@ pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) 
         (_, Some(pair)) if tree.has_foreign_value() => {
             let what = format!("another program's value at {}", shown(&pair.key, LONGEST_NAME));
             // Without a session it is no lock, but data in the lock's place.
-            let seen = if pair.session.is_empty() { Vec::new() } else { snapshot(&tree, &pair.session) };
+            let seen = if pair.session.is_empty() { Vec::new() } else { snapshot(tree, &pair.session) };
             Some(Foreign { kind: "value".into(), what, value: pair.bytes(), left: None, seen })
         }
         (Some(session), _) => {
@@ -60,14 +73,14 @@ pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) 
             let info = found.flatten().unwrap_or_default().pop();
             let delay = info.as_ref().map_or("unknown".into(), |info| short(Duration::from_nanos(info.lock_delay)));
             status.facts.push(("session".into(), format!("{session}, lock delay {delay}")));
-            Some(describe_foreign(&tree, session, info.as_ref(), foreign_sessions.len() - 1))
+            Some(describe_foreign(tree, session, info.as_ref(), foreign_sessions.len() - 1))
         }
-        _ if status.holders.is_empty() => lock_delay(client, &tree, deadline)?,
+        _ if status.holders.is_empty() && !known.has_no_delay => lock_delay(client, tree, deadline)?,
         _ => None,
     };
     let mut unlisted_waiters = None;
     if !status.is_free() {
-        match queue::count_waiters(client, &tree.dir, deadline) {
+        match known.waiters.map_or_else(|| queue::count_waiters(client, &tree.dir, deadline), Ok) {
             Err(StoreError::Refused(_)) => {}
             count => unlisted_waiters = Some(count?),
         }
@@ -151,6 +164,18 @@ fn names_like(client: &mut Client, start: &str, deadline: BootInstant) -> StoreR
     Ok(names?.unwrap_or_default())
 }
 
+fn read_together(client: &mut Client, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<(Subtree, Known)>> {
+    let locks = locks(client, keys, deadline)?;
+    let abandoned: Vec<_> = locks.iter().flatten().flat_map(|lock| lock.tree.abandoned()).collect();
+    // A token that may test only some of the keys tests each alone.
+    let delayed = client.delayed(&abandoned, deadline).unwrap_or(abandoned);
+    let known = |Lock { tree, waiters }| {
+        let known = Known { waiters: Some(waiters), has_no_delay: !delayed.contains(&tree.lock_key()) };
+        (tree, known)
+    };
+    Ok(locks.into_iter().map(|lock| lock.map(known)).collect())
+}
+
 pub(super) fn find_keys(
     client: &mut Client,
     pattern: Option<&str>,
@@ -159,16 +184,27 @@ pub(super) fn find_keys(
 ) -> StoreResult<()> {
     let prefix = client.url.prefix.clone();
     let pattern = pattern.map(|pattern| pattern.trim_start_matches('/'));
-    let names = names_like(client, glob::literal_prefix(pattern), BootInstant::now() + request_timeout)?;
-    for (done, name) in (1..).zip(&names) {
-        let dir = name.strip_prefix(&prefix).and_then(|name| name.strip_suffix(LOCK));
-        let key = dir.and_then(|dir| if dir.is_empty() { Some(".") } else { dir.strip_suffix('/') });
-        let key = key.filter(|key| glob::selects(pattern, key)).and_then(|key| Key::parse(key).ok());
-        let Some(key) = key.filter(|key| client.url.dir(key).is_ok_and(|dir| dir + LOCK == *name)) else { continue };
-        let status = key_status(client, &key, BootInstant::now() + request_timeout)?;
-        let goes_on = status.is_free() || on_event(Found::Key(key, status));
-        if !goes_on || !on_event(Found::Progress(done, Some(names.len() as u64))) {
-            break;
+    let deadline = || BootInstant::now() + request_timeout;
+    let names = names_like(client, glob::literal_prefix(pattern), deadline())?;
+    let key_of = |name: &String| {
+        let dir = name.strip_prefix(&prefix)?.strip_suffix(LOCK)?;
+        let key = if dir.is_empty() { "." } else { dir.strip_suffix('/')? };
+        let key = Key::parse(key).ok().filter(|_| glob::selects(pattern, key))?;
+        client.url.dir(&key).is_ok_and(|dir| dir + LOCK == *name).then_some(key)
+    };
+    let all: Vec<_> = names.iter().filter_map(key_of).collect();
+    let mut done = 0;
+    for keys in all.chunks(together::MOST_KEYS) {
+        for (key, lock) in together::attempt(keys, || read_together(client, keys, deadline())) {
+            let status = match lock {
+                Some((tree, known)) => status_of(client, &tree, known, deadline())?,
+                None => key_status(client, key, deadline())?,
+            };
+            done += 1;
+            let goes_on = status.is_free() || on_event(Found::Key(key.clone(), status));
+            if !goes_on || !on_event(Found::Progress(done, Some(all.len() as u64))) {
+                return Ok(());
+            }
         }
     }
     Ok(())

@@ -92,6 +92,10 @@ impl KvOp {
         Self { flags, value: STANDARD.encode(value.to_string()), ..self }
     }
 
+    pub(super) fn reads_tree(&self) -> bool {
+        self.verb == "get-tree"
+    }
+
     /// Whether a successful transaction returns a pair for it.
     pub(super) fn has_result(&self) -> bool {
         !matches!(self.verb, "delete" | "check-not-exists")

@@ -65,7 +65,7 @@ impl Consul {
     }
 }
 
-/// One operation on one claim. Its loops end at `deadline`, since every round makes a request.
+/// One operation on one claim. Its loops end in time, since every round makes a request.
 struct Operation<'a> {
     client: &'a mut Client,
     state: &'a mut ClaimState,

@@ -1,11 +1,13 @@
 //! Records on Consul: keys under `PREFIX/.rlock1/`, whose version is their `ModifyIndex`.
 
-use super::Consul;
 use super::client::{Client, Commit};
 use super::layout::{KvOp, KvPair, ROOT};
-use crate::clock::{BootInstant, ServerClock};
+use super::{Consul, together};
+use crate::claim::ClaimId;
+use crate::clock::{BootInstant, ServerClock, wall_ms};
 use crate::key::Key;
-use crate::store::records::{Change, Record, RecordName, RecordStore};
+use crate::store::records::{Change, Leaves, Record, RecordName, RecordStore};
+use crate::store::together::Together;
 use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, Query, StoreResult, Visit};
 
 impl Consul {
@@ -17,7 +19,7 @@ impl Consul {
     }
 }
 
-fn record(pair: &KvPair) -> Record {
+pub(super) fn record(pair: &KvPair) -> Record {
     Record { version: pair.modify_index, created: pair.create_index, value: pair.bytes() }
 }
 
@@ -41,6 +43,23 @@ impl RecordStore for Consul {
         let op = |change: &Change| KvOp::swap(&self.record_path(&change.name), change.version, change.value.as_deref());
         let ops: Vec<_> = changes.iter().map(op).collect();
         Ok(matches!(self.for_records(|client| client.write(&ops, deadline))?, Commit::Done(())))
+    }
+
+    /// An empty folder may be hidden, so it is read alone.
+    fn read_together(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<Together<Leaves>> {
+        let prefixes: Vec<_> = starts.iter().map(|start| self.record_path(start)).collect();
+        let found = together::read(&mut self.client, &prefixes, deadline)?;
+        let leaves = |(start, pairs): (&RecordName, Option<Vec<KvPair>>)| {
+            let folder = self.record_path(&start.sibling(String::new()));
+            let leaf = |pair: &KvPair| Some((pair.key.strip_prefix(&folder)?.into(), record(pair)));
+            pairs.filter(|pairs| !pairs.is_empty())?.iter().map(leaf).collect()
+        };
+        Ok(starts.iter().zip(found).map(leaves).collect())
+    }
+
+    fn holders_together(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Vec<ClaimId>>> {
+        let holders = |lock: together::Lock| lock.tree.holders(wall_ms()).map(|holder| holder.claim.id).collect();
+        Ok(together::locks(&mut self.client, keys, deadline)?.into_iter().map(|lock| lock.map(holders)).collect())
     }
 
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {

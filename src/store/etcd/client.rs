@@ -12,6 +12,7 @@ use super::layout::ROOT;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
+use crate::net::patience::Scout;
 use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
 use crate::store::access::PasswordSource;
 use crate::store::endpoints::Endpoints;
@@ -102,6 +103,21 @@ impl Client {
         let mut endpoints = self.endpoints.clone();
         endpoints.hosts = vec![host];
         Self::new(endpoints, &self.options, &self.cancel)
+    }
+
+    /// It reads `range`, first from the next member.
+    pub(super) fn scout(&self, range: Value) -> Scout {
+        let endpoints = self.endpoints.clone();
+        let options = self.options.clone();
+        let member = self.http.member().to_owned();
+        let auth_token = self.auth_token.clone();
+        let Self { version, has_answered, .. } = *self;
+        let open = move |cancel: &Cancel| {
+            let mut client = Self::new(endpoints.clone(), &options, cancel);
+            client.http.pass(&member);
+            Self { version, auth_token: auth_token.clone(), has_answered, ..client }
+        };
+        policy::scout(open, move |client, deadline| client.range(&range, deadline).map(drop))
     }
 
     /// How long the next request should take.

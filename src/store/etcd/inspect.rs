@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::Etcd;
 use super::client::PAGE;
 use super::client::api::{self, KeyValue};
-use super::layout::{self, Ticket, TicketState};
+use super::layout::{self, Listing, ROOT, Ticket, TicketState};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{Foreign, Found, KeyStatus, StoreResult, Visit, glob};
+use crate::store::{Foreign, Found, KeyStatus, StoreResult, Visit, glob, together};
 use crate::text::shown;
 
 /// For how many holders the remaining lease is read, at one request each. The others are shown with their whole ttl.
@@ -33,6 +33,10 @@ fn describe_foreign(kv: &KeyValue) -> String {
 impl Etcd {
     pub(super) fn key_status(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         let listing = self.read_listing(key, deadline)?;
+        self.status_of(&listing, deadline)
+    }
+
+    fn status_of(&mut self, listing: &Listing, deadline: BootInstant) -> StoreResult<KeyStatus> {
         let mut status = KeyStatus { now_ms: wall_ms(), ..KeyStatus::default() };
         let api::ResponseHeader { cluster_id, revision, .. } = listing.header;
         status.facts.push(("etcd".into(), format!("cluster {cluster_id:x} at revision {revision}")));
@@ -89,22 +93,36 @@ impl Etcd {
         let mut count = 0;
         loop {
             let page = self.client.range(&request, BootInstant::now() + request_timeout)?;
-            for key in page.kvs.iter().filter_map(|kv| layout::claimed_key(&kv.key)) {
-                if glob::selects(pattern, key.as_str()) && !seen.contains(&key) {
-                    seen.insert(key.clone());
-                    let status = self.key_status(&key, BootInstant::now() + request_timeout)?;
-                    if !status.is_unknown() && !on_event(Found::Key(key, status.into())) {
-                        return Ok(());
-                    }
-                }
+            let mut keys: Vec<_> = page.kvs.iter().filter_map(|kv| layout::claimed_key(&kv.key)).collect();
+            keys.retain(|key| glob::selects(pattern, key.as_str()) && seen.insert(key.clone()));
+            if !self.visit_keys(&keys, request_timeout, on_event)? {
+                return Ok(());
             }
             count += PAGE;
             let Some(last) = page.kvs.last() else { return Ok(()) };
             if !page.more || !on_event(Found::Progress(count, None)) {
                 return Ok(());
             }
-            request["key"] = api::just_after(&last.key);
+            // The records may be most of all names.
+            let is_among_records = literal.is_empty() && last.key.starts_with(ROOT.as_bytes());
+            request["key"] =
+                if is_among_records { api::prefixed(ROOT)["range_end"].take() } else { api::just_after(&last.key) };
         }
+    }
+
+    /// Reports those of `keys` that are in use. Returns false if `on_event` has ended the search.
+    fn visit_keys(&mut self, keys: &[Key], request_timeout: Duration, on_event: Visit<'_>) -> StoreResult<bool> {
+        let deadline = || BootInstant::now() + request_timeout;
+        for keys in keys.chunks(together::MOST_KEYS) {
+            for (key, listing) in together::attempt(keys, || self.listings(keys, deadline())) {
+                let listing = listing.map_or_else(|| self.read_listing(key, deadline()), Ok)?;
+                let status = self.status_of(&listing, deadline())?;
+                if !status.is_unknown() && !on_event(Found::Key(key.clone(), status.into())) {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
     }
 
     pub(super) fn delete_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {

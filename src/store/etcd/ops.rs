@@ -20,7 +20,8 @@ use crate::timing;
 
 impl Etcd {
     pub(super) fn operate(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> StoreResult<OpResult> {
-        let OpRequest { key, op, note, intent } = request;
+        let OpRequest { key, op, note, intent, is_provisional } = request;
+        self.is_provisional = is_provisional;
         if !matches!(op, Op::Ask(_) | Op::Renew(_)) {
             let is_release = matches!(intent, Intent::EndOfRun | Intent::Release);
             self.claim_state(key, op.id()).tombstone_value = is_release.then_some(layout::RELEASED);

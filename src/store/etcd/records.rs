@@ -3,9 +3,12 @@
 use super::Etcd;
 use super::client::api::{self, KeyValue};
 use super::client::{Client, PAGE};
-use super::layout::ROOT;
+use super::layout::{Listing, ROOT, Ticket};
+use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ServerClock};
-use crate::store::records::{Change, Record, RecordName, RecordStore};
+use crate::key::Key;
+use crate::store::records::{Change, Leaves, Record, RecordName, RecordStore};
+use crate::store::together::Together;
 use crate::store::{ClaimOutcome, PastClaim, Query, StoreResult, Visit};
 
 impl Etcd {
@@ -17,7 +20,7 @@ impl Etcd {
     }
 }
 
-fn record(kv: KeyValue) -> Record {
+pub(super) fn record(kv: KeyValue) -> Record {
     Record { version: kv.mod_revision.unsigned_abs(), created: kv.create_revision.unsigned_abs(), value: kv.value }
 }
 
@@ -57,6 +60,17 @@ impl RecordStore for Etcd {
             writes.push(value.as_ref().map_or_else(|| api::delete(&path), |value| api::put(&path, value, 0)));
         }
         Ok(self.for_records(|client| client.txn(&api::txn(&conditions, &writes, &[]), deadline))?.succeeded)
+    }
+
+    fn read_together(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<Together<Leaves>> {
+        self.records_like(starts, deadline)
+    }
+
+    fn holders_together(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Vec<ClaimId>>> {
+        let holders = |Listing { all, holding, .. }| {
+            all.iter().take(holding).filter_map(|(kv, _)| Ticket::parse(kv)).map(|ticket| ticket.claim.id).collect()
+        };
+        Ok(self.listings(keys, deadline)?.into_iter().map(|listing| listing.map(holders)).collect())
     }
 
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {

@@ -3,11 +3,15 @@
 use serde::{Deserialize, Serialize};
 
 use super::Local;
-use super::client::key_dir::KeyDir;
+use super::client::key_dir::{Access, KeyDir};
 use super::client::root::Root;
+use super::layout::Decoded;
 use super::synced::SyncedFiles;
 use super::url::LocalUrl;
 use crate::claim::{ClaimOptions, HighestBuild, Memory, Op};
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::transfer::is_higher;
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
@@ -57,6 +61,23 @@ impl Local {
         Ok(synced.map(|synced| BuildUpdate { synced, former_ms: 0 }))
     }
 
+    pub(super) fn import_build(&mut self, key: &Key, build: &str, deadline: BootInstant) -> StoreResult<()> {
+        let host = self.host()?;
+        let key_dir = self.lock_or_create(key, deadline, &host)?;
+        let synced = self.synced_build(Some(&key_dir.root), &key_dir.name)?;
+        let (record, fifos) = self.read(&key_dir, Access::Write)?;
+        let Decoded::Known(mut saved) = self.decode(&key_dir, &record, Some(key), &fifos)? else {
+            return Err(self.url.config(format!("a newer rlock has `{key}`; upgrade this host")));
+        };
+        let update = BuildUpdate { synced, former_ms: 0 }.merged_into(&mut saved.memory);
+        if is_higher(build, saved.memory.highest.as_ref().map(|highest| highest.record.as_str())) {
+            saved.memory.highest = Some(HighestBuild { record: build.into(), at_ms: saved.now_us(&host) / 1000 });
+            self.write(&key_dir, record, &saved, true)?;
+        }
+        self.finish_build(&key_dir, Some(update), &saved.memory);
+        Ok(())
+    }
+
     /// Flushes a highest build that the file lacks: before its command starts, or after an earlier release has run it. A
     /// full disk must not stop a deploy, so a failure is only a warning.
     pub(super) fn finish_build(&mut self, key_dir: &KeyDir, update: Option<BuildUpdate>, memory: &Memory) {
@@ -93,5 +114,5 @@ fn read(url: &LocalUrl, root: &Root, name: &str) -> StoreResult<Option<HighestBu
 
 /// The errors of the files that cannot be read.
 pub(super) fn damage(url: &LocalUrl, root: &Root) -> Vec<StoreError> {
-    BUILDS.names(root).iter().filter_map(|name| read(url, root, name).err()).collect()
+    BUILDS.list(root).iter().flatten().filter_map(|name| read(url, root, name).err()).collect()
 }

@@ -316,6 +316,23 @@ impl Local {
         Ok(history)
     }
 
+    pub(super) fn import_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()> {
+        let host = self.host()?;
+        let key_dir = self.lock_or_create(key, deadline, &host)?;
+        let mut log = read(&self.url, &key_dir.name)?;
+        log.totals.merge(totals);
+        let failed = self.url.cannot("write the log");
+        let text = log.encode(key, self.retention).map_err(|error| failed(sys::errno_of(&error)))?;
+        let write = |root: &Root| {
+            let logs = if root.has_room() { root.create_dir(LOGS) } else { Err(Errno::ENOSPC) };
+            replace(root, &key_dir.name, &logs?, &text).map(drop).map_err(|error| sys::errno_of(&error))
+        };
+        write(&key_dir.root).map_err(failed)?;
+        let doubt = self.url.make_lasting(&key_dir.root, write).map(|doubt| format!("the status is recorded {doubt}"));
+        self.warning = self.warning.take().or(doubt);
+        Ok(())
+    }
+
     /// An entry for each open run that has died or whose lease has expired. None, if the key's record cannot be read.
     fn losses(&mut self, key: &Key, log: &Snapshot, deadline: BootInstant) -> Vec<LogEntry> {
         if log.open.is_empty() {
@@ -342,7 +359,7 @@ fn vanished(grant: LogEntry, at_ms: u64) -> LogEntry {
 }
 
 /// The key whose files have this name. If the name was cut, only a log tells it; without one it is empty.
-fn key_named(url: &LocalUrl, name: &str) -> StoreResult<String> {
+pub(super) fn key_named(url: &LocalUrl, name: &str) -> StoreResult<String> {
     key_in(name).map_or_else(|| read(url, name).map(|log| log.key), Ok)
 }
 

@@ -87,7 +87,7 @@ impl Local {
     }
 
     /// The key stored in directory `name` and its state; `None` if there is no such directory.
-    fn inspect_dir(
+    pub(super) fn inspect_dir(
         &mut self,
         name: &str,
         key: Option<&Key>,

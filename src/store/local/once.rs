@@ -39,6 +39,18 @@ impl Local {
         Ok(record)
     }
 
+    pub(super) fn import_once(&mut self, key: &Key, imported: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
+        let host = self.host()?;
+        let key_dir = self.lock_or_create(key, deadline, &host)?;
+        let mut records = once::merge::merged(&self.read_once_records(key)?, imported);
+        once::trim(&mut records, clock::wall_ms());
+        let text = text_of(&records);
+        let write = |root: &Root| ONCE.replace(root, &key_dir.name, text.as_bytes());
+        write(&key_dir.root).map_err(self.url.cannot("write the records of --once"))?;
+        self.warning = self.url.make_lasting(&key_dir.root, write).map(|doubt| format!("the IDs are recorded {doubt}"));
+        Ok(())
+    }
+
     /// Most runs find their ID done, and need not parse the other lines. An offer does.
     pub(super) fn read_once_record(
         &mut self,
@@ -103,7 +115,7 @@ fn read(url: &LocalUrl, root: &Root, name: &str, is_wanted: impl Fn(&str) -> boo
 
 /// The errors of the files that cannot be read.
 pub(super) fn damage(url: &LocalUrl, root: &Root) -> Vec<StoreError> {
-    ONCE.names(root).iter().filter_map(|name| read(url, root, name, |_| true).err()).collect()
+    ONCE.list(root).iter().flatten().filter_map(|name| read(url, root, name, |_| true).err()).collect()
 }
 
 /// The higher record of each ID. After a reboot, a run that could not see the mirror may have begun the file anew.

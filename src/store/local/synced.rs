@@ -35,10 +35,12 @@ impl SyncedFiles {
         format!("{}/{name}", self.directory)
     }
 
-    /// The files, without drafts. Empty if they cannot be listed.
-    pub(super) fn names(&self, root: &Root) -> Vec<String> {
-        let names = root.dir(self.directory).and_then(|dir| names_in(&dir, ".")).unwrap_or_default();
-        names.into_iter().filter(|name| !name.starts_with('.')).collect()
+    /// The files, without drafts.
+    pub(super) fn list(&self, root: &Root) -> nix::Result<Vec<String>> {
+        match root.dir(self.directory).and_then(|dir| names_in(&dir, ".")) {
+            Err(Errno::ENOENT) => Ok(Vec::new()),
+            names => Ok(names?.into_iter().filter(|name| !name.starts_with('.')).collect()),
+        }
     }
 
     /// The content; `None` if there is no such file.
@@ -54,6 +56,9 @@ impl SyncedFiles {
 
     /// These files must be kept, so the only way to leave some of the disk to the locks is to refuse a new one.
     pub(super) fn replace(&self, root: &Root, name: &str, text: &[u8]) -> nix::Result<()> {
+        if text.len() as u64 > LONGEST {
+            return Err(Errno::EFBIG);
+        }
         let is_new = lstat(&root.fd, &self.path(name)).is_none();
         if is_new && !root.has_room() {
             return Err(Errno::ENOSPC);

@@ -2,7 +2,7 @@
 
 use postgres_protocol::escape::escape_identifier;
 
-use super::PostgresUrl;
+use super::{PostgresUrl, creation};
 use crate::exit::Error;
 use crate::store::policy;
 use crate::text::escape;
@@ -15,8 +15,9 @@ pub(super) const RIGHTS: [(&str, &str); 5] = [
     ("rlock_claims", "SELECT, INSERT, UPDATE, DELETE"),
     ("rlock_records", "SELECT, INSERT, UPDATE, DELETE"),
 ];
-const WRITERS: [&str; 7] = ["run", "hold", "acquire", "renew", "release", "force-release", "retire"];
-const READERS: [&str; 9] = ["inspect", "ttl", "list", "status", "history", "stats", "check", "metrics", "doctor"];
+const WRITERS: [&str; 8] = ["run", "hold", "acquire", "renew", "release", "force-release", "retire", "import"];
+const READERS: [&str; 10] =
+    ["inspect", "ttl", "list", "status", "history", "stats", "check", "metrics", "export", "doctor"];
 
 /// The SQL that creates the tables and lets the URL's user run `subcommands`, or all if there are none.
 pub(super) fn statements(url: &PostgresUrl, pattern: &str, subcommands: &[String]) -> Result<String, Error> {
@@ -28,10 +29,11 @@ pub(super) fn statements(url: &PostgresUrl, pattern: &str, subcommands: &[String
     if pattern != "*" {
         lines.push("-- These rights cover all keys. To keep some apart, give their URL another rlock-schema.".into());
     }
-    lines.push(schema.creation() + ";");
+    lines.push(creation::by_administrator(schema));
     lines.push(format!("GRANT USAGE ON SCHEMA {schema} TO {role};"));
     for (table, rights) in RIGHTS {
         lines.push(format!("GRANT {} ON {schema}.{table} TO {role};", if writes { rights } else { "SELECT" }));
     }
+    lines.push(format!("GRANT SELECT ON {schema}.{} TO {role};", creation::SEQUENCE));
     Ok(lines.join("\n"))
 }

@@ -4,6 +4,9 @@ mod connection;
 mod connector;
 mod errors;
 mod login;
+mod pooling;
+mod scout;
+mod tables;
 
 use std::time::Duration;
 
@@ -11,11 +14,13 @@ pub(super) use self::connection::Row;
 use self::connection::{Connection, Reply};
 use self::connector::Connector;
 use self::errors::Failure;
-use super::layout::FORMAT;
-use super::{PostgresUrl, sql};
+use self::pooling::Pooling;
+use self::tables::Tables;
+use super::{PostgresUrl, creation, sql};
 use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ServerClock, ms, wall_ms};
 use crate::net::cancel::Cancel;
+use crate::net::patience;
 use crate::net::stream::ready;
 use crate::store::{ConnectionState, Options, StoreError, StoreResult};
 
@@ -33,12 +38,14 @@ pub(super) struct Client {
     cancel: Cancel,
     connector: Connector,
     connection: Option<Connection>,
+    pooling: Pooling,
     /// How long the last read and the last write took, which may wait for a disk and a standby.
     read_time: Option<Duration>,
     write_time: Duration,
     /// What timeouts suggest for a round trip, until a write succeeds.
     guess: Duration,
     pub(super) clock: ServerClock,
+    pub(super) tables: Tables,
     /// See [`ConnectionState::clock`].
     last_reading: Option<(u64, BootInstant)>,
 }
@@ -51,10 +58,12 @@ impl Client {
             options: options.clone(),
             cancel: cancel.clone(),
             connection: None,
+            pooling: Pooling::default(),
             read_time: None,
             write_time: Duration::ZERO,
             guess: Duration::ZERO,
             clock: ServerClock::default(),
+            tables: Tables::default(),
             last_reading: None,
         }
     }
@@ -83,6 +92,11 @@ impl Client {
         self.connection = None;
     }
 
+    /// Says once that a host has had no room for a login.
+    pub(super) fn take_was_full(&mut self) -> bool {
+        std::mem::take(&mut self.connector.was_full)
+    }
+
     pub(super) fn sleep(&self, until: BootInstant) -> StoreResult<()> {
         ready(&[], &self.cancel, until).map(drop).map_err(|_| StoreError::Cancelled)
     }
@@ -102,11 +116,6 @@ impl Client {
         }
     }
 
-    pub(super) fn create_tables(&mut self, deadline: BootInstant) -> StoreResult<()> {
-        let reply = self.on_primary(&self.url.schema.creation(), true, deadline)?;
-        self.rows_of(reply).map(drop)
-    }
-
     /// The rows of `statements`, which need no tables, even from a standby.
     pub(super) fn survey(&mut self, statements: &str, deadline: BootInstant) -> StoreResult<Vec<Row>> {
         self.connect(deadline)?;
@@ -119,19 +128,10 @@ impl Client {
     }
 
     fn on_tables(&mut self, statements: &str, writes: bool, deadline: BootInstant) -> StoreResult<Option<Vec<Row>>> {
-        // In another format the division fails, so nothing is written.
-        let check = format!(
-            "SELECT max(version) FROM {0}.rlock_format; \
-             SELECT 1 / (max(version) IS NOT DISTINCT FROM {FORMAT})::int FROM {0}.rlock_format",
-            self.url.schema
-        );
+        self.tables.begin_request();
+        let check = creation::check(&self.url.schema);
         let reply = self.on_primary(&format!("{check}; {statements}"), writes, deadline)?;
-        match (reply.rows.first(), reply.error.as_ref().map(|error| error.code.as_str())) {
-            (None, Some(errors::NO_TABLE)) => Ok(None),
-            (Some(format), _) if format.parse(0) != Ok(FORMAT) => Err(errors::other_format(&self.url, format.text(0))),
-            (_, Some(errors::DUPLICATE)) => Ok(Some(Vec::new())),
-            _ => Ok(Some(self.rows_of(reply)?.into_iter().skip(2).collect())),
-        }
+        self.rows_after_check(reply, deadline)
     }
 
     /// Passes over the hosts that decline at once. After a timeout, the next request begins with the next host.
@@ -170,6 +170,8 @@ impl Client {
             return Err(StoreError::Cancelled);
         }
         self.connection.take_if(|connection| connection.take_in(deadline).is_err());
+        // Without patience, nothing would find out in time that such a connection is dead.
+        self.connection.take_if(|connection| connection.is_owed() && patience::latest(deadline) == deadline);
         if self.connection.is_none() {
             let began = BootInstant::now();
             let connection = self.connector.connect(deadline);
@@ -188,10 +190,11 @@ impl Client {
     }
 
     fn exchange(&mut self, statements: &str, writes: bool, deadline: BootInstant) -> StoreResult<Reply> {
-        let timeout_ms = ms(deadline.left() + SERVER_PATIENCE).min(i32::MAX as u64);
-        let settings = format!("{SETTINGS}; SET LOCAL statement_timeout = {timeout_ms}");
+        let timeout_ms = ms(patience::latest(deadline).left() + SERVER_PATIENCE).min(i32::MAX as u64);
+        let settings = format!("{SETTINGS}; {}", sql::set_local("statement_timeout", timeout_ms));
         let sent = BootInstant::now();
-        let reply = self.with_connection(writes, |connection| connection.request(&settings, statements, deadline));
+        let reply =
+            self.with_connection(writes, |connection| connection.request(&settings, statements, writes, deadline));
         if reply.is_err() && deadline.left().is_zero() {
             self.note_timeout(sent);
         }
@@ -218,7 +221,8 @@ impl Client {
         self.connection.as_mut().ok_or_else(Failure::closed).and_then(action).map_err(|failure| {
             let error = failure.of_request(&self.connector.name(), writes);
             if error == StoreError::Cancelled {
-                self.disconnect();
+                // On a slow server, the reply comes sooner than a new login.
+                self.connection.take_if(|connection| !connection.is_owed());
             } else {
                 self.leave_host();
             }
@@ -228,7 +232,8 @@ impl Client {
 
     /// Whether notifications for all these claims will arrive.
     pub(super) fn hears(&self, ids: &[ClaimId]) -> bool {
-        self.connection().is_some_and(|connection| ids.iter().all(|id| connection.listens_for.contains(id)))
+        let connection = self.connection().filter(|connection| !connection.is_deaf);
+        connection.is_some_and(|connection| ids.iter().all(|id| connection.listens_for.contains(id)))
     }
 
     /// Does nothing through a pooler, where another client would get the notifications.
@@ -236,11 +241,12 @@ impl Client {
         let Some(connection) = self.connection.as_mut().filter(|connection| connection.is_direct) else {
             return Ok(());
         };
-        let new = ids.filter(|id| connection.listens_for.insert(*id));
-        let statements: Vec<_> = new.map(|id| format!("LISTEN {}", sql::channel(id))).collect();
-        if !statements.is_empty() {
-            // A server that refuses only makes waiters late by a refresh.
-            self.exchange(&statements.join("; "), false, deadline)?;
+        let new: Vec<_> = ids.filter(|id| connection.listens_for.insert(*id)).collect();
+        if !new.is_empty() {
+            let reply = self.exchange(&sql::listen(&new), false, deadline)?;
+            if let Some(connection) = &mut self.connection {
+                connection.is_deaf |= reply.rows.is_empty();
+            }
         }
         Ok(())
     }

@@ -1,20 +1,28 @@
 //! `doctor` on PostgreSQL. It writes nothing, and needs no special rights.
 
+mod standbys;
+
 use std::time::Duration;
 
 use serde::Deserialize;
 
 use super::acl::RIGHTS;
+use super::catalog::Catalog;
 use super::client::Client;
+use super::creation::{self, DATABASE_OWNER, SEQUENCE};
 use super::layout::Schema;
 use super::sql;
 use super::url::security::{Binding, SslMode};
 use crate::clock::{BootInstant, ms, wall_ms};
-use crate::store::doctor::{DoctorReport, Finding, Offset, ServerReport};
+use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, Offset, ServerReport};
 use crate::store::{StoreError, StoreResult};
+use crate::text::short;
+use crate::timing;
 
 /// What one long queue takes, and a few other jobs.
 const LEAST_CONNECTIONS: u32 = 20;
+/// The longest that a failover typically takes on RDS, by its manual.
+const RDS_FAILOVER: Duration = Duration::from_secs(120);
 
 /// What a server says of itself and of the role.
 #[derive(Deserialize)]
@@ -28,15 +36,20 @@ struct Survey {
     fsync: bool,
     autovacuum: bool,
     synchronous_names: String,
-    /// All that are connected, and those of them that could be promoted.
-    receivers: u32,
+    /// The names of all that are connected and not known to lag.
+    receivers: Vec<String>,
+    /// Those that could be promoted.
     standbys: u32,
     connection_limit: Option<u32>,
     may_lock: bool,
+    /// A commit that this role can see has waited for 10 s.
+    has_hung_commit: bool,
+    owner_may_dump: bool,
+    is_on_rds: bool,
 }
 
 fn survey_statement(schema: &Schema) -> String {
-    let namespace = format!("(SELECT oid FROM pg_namespace WHERE nspname = '{}')", schema.name());
+    let namespace = creation::namespace(schema);
     let rights = RIGHTS.iter().flat_map(|(table, all)| all.split(", ").map(move |one| format!("('{table}', '{one}')")));
     format!(
         "SELECT to_json(survey) FROM (SELECT current_setting('server_version') AS version, \
@@ -44,7 +57,14 @@ fn survey_statement(schema: &Schema) -> String {
            pg_is_in_recovery() AS is_standby, current_setting('transaction_read_only')::bool AS is_read_only, \
            current_setting('fsync')::bool AS fsync, current_setting('autovacuum')::bool AS autovacuum, \
            current_setting('synchronous_standby_names') AS synchronous_names, \
-           (SELECT count(*) FROM pg_stat_replication) AS receivers, \
+           ARRAY(SELECT application_name FROM pg_stat_replication \
+             WHERE coalesce(state = 'streaming', application_name <> 'pg_basebackup')) AS receivers, \
+           EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query_start < now() - interval '10 s') \
+             AS has_hung_commit, \
+           coalesce((SELECT bool_and(has_table_privilege({DATABASE_OWNER}, oid, 'SELECT') \
+               AND has_schema_privilege({DATABASE_OWNER}, relnamespace, 'USAGE')) FROM pg_class \
+             WHERE relnamespace = {namespace} AND relname IN ('rlock_records', '{SEQUENCE}')), true) AS owner_may_dump, \
+           EXISTS (SELECT FROM pg_roles WHERE rolname = 'rdsadmin') AS is_on_rds, \
            (SELECT count(*) FROM pg_stat_replication JOIN pg_stat_activity USING (pid) WHERE datid IS NULL) AS standbys, \
            (SELECT nullif(rolconnlimit, -1) FROM pg_roles WHERE rolname = session_user AND NOT rolsuper) \
              AS connection_limit, \
@@ -57,20 +77,25 @@ fn survey_statement(schema: &Schema) -> String {
     )
 }
 
-pub(super) fn diagnose(client: &mut Client, request_timeout: Duration) -> StoreResult<DoctorReport> {
+pub(super) fn diagnose(
+    client: &mut Client,
+    request: &DoctorRequest,
+    request_timeout: Duration,
+) -> StoreResult<DoctorReport> {
     match client.read("", BootInstant::now() + request_timeout) {
         // The login has worked, and the survey finds what else is missing.
         Err(StoreError::Refused(_)) if client.connection().is_some() => {}
         result => drop(result?),
     }
     let mut report = DoctorReport::default();
+    report.findings.extend(publication(&client.catalog(BootInstant::now() + request_timeout)?));
+    client.make_room();
     let mut surveys = Vec::new();
     for mut host in client.for_each_host() {
         match examine(&mut host, BootInstant::now() + request_timeout) {
             Ok((survey, node)) => {
-                report
-                    .findings
-                    .extend(verification(&host).into_iter().chain(pooler(&host)).map(|finding| finding.on(&node.name)));
+                let findings = verification(&host).into_iter().chain(pooler(&host)).chain(session_mode(&mut host));
+                report.findings.extend(findings.map(|finding| finding.on(&node.name)));
                 surveys.push((survey, node.name.clone()));
                 report.nodes.push(node);
             }
@@ -80,7 +105,7 @@ pub(super) fn diagnose(client: &mut Client, request_timeout: Duration) -> StoreR
     let names_standby = surveys.iter().any(|(survey, _)| survey.is_standby);
     surveys.retain(|(survey, _)| !survey.is_standby);
     for (survey, name) in &surveys {
-        let findings = durability(survey, names_standby).into_iter().chain(role(survey));
+        let findings = durability(survey, names_standby).into_iter().chain(role(survey)).chain(hosted(survey, request));
         report.findings.extend(findings.map(|finding| finding.on(name)));
     }
     if surveys.iter().any(|(survey, _)| survey.started != surveys[0].0.started) {
@@ -129,9 +154,42 @@ fn verification(client: &Client) -> Option<Finding> {
 /// Only its administrator can read a pooler's settings.
 fn pooler(client: &Client) -> Option<Finding> {
     let what = "after a restart or a failover, PgBouncer by default refuses all clients for 15s";
-    let why = "holders may lose their leases in that time, and cannot reclaim them within the grace";
-    let fix = "set its server_login_retry = 1, or else give --ttl 60s and --recovery-grace 20s";
+    let why = "a holder with a ttl under 30s can lose its lease in that time, and the grace lasts at least 18s";
+    let fix = "set its server_login_retry = 1, or else keep --ttl at 30s or more";
     (!client.connection()?.is_direct).then(|| Finding::note("failover_time", what, why, fix))
+}
+
+fn publication(catalog: &Catalog) -> Option<Finding> {
+    let names = catalog.publication_names()?;
+    let fix = "give rlock a database of its own, or run what `rlock doctor --acl '*'` prints on each subscriber";
+    Some(if catalog.has_tables() {
+        let why = "a subscriber that lacks them stops replicating at the next run";
+        Finding::note("publication", format!("the publication {names} sends rlock's tables"), why, fix)
+    } else {
+        let why = "rlock does not create them, since subscribers would stop replicating, so every run exits 78";
+        let what = format!("the publication {names} would send rlock's tables");
+        Finding::problem("publication", what, why, format!("{fix} and then here"))
+    })
+}
+
+/// A standby of RDS loses no commit, so a longer lease is all that it takes.
+fn hosted(survey: &Survey, request: &DoctorRequest) -> Option<Finding> {
+    let survived = timing::survived_outage(request.ttl, request.grace, None);
+    let [takes, ttl, outage] = [RDS_FAILOVER, request.ttl, survived].map(short);
+    let what = format!("a failover on RDS can take {takes}, and a ttl of {ttl} survives an outage of {outage}");
+    let why = "when the primary fails, commands are stopped (79)";
+    let fix = format!("give --ttl {0}s and --store-timeout {0}s or more", request.ttl_surviving(ms(RDS_FAILOVER))?);
+    (survey.is_on_rds && survived < RDS_FAILOVER).then(|| Finding::note("failover_time", what, why, fix))
+}
+
+fn session_mode(client: &mut Client) -> Option<Finding> {
+    let what = "the pooler seems to be in session mode";
+    let why = "commands are stopped (79) if they or other clients keep all the pool's connections";
+    let fix = "use transaction mode, or give rlock a role of its own, which has its own pool, and add --accept session";
+    match client.pools_sessions() {
+        Some(is_so) => is_so.then(|| Finding::problem("session", what, why, fix)),
+        None => Some(Finding::note("session", what, why, fix)),
+    }
 }
 
 fn durability(survey: &Survey, names_standby: bool) -> Vec<Finding> {
@@ -145,7 +203,7 @@ fn durability(survey: &Survey, names_standby: bool) -> Vec<Finding> {
         let fix = "set synchronous_standby_names, and promote only a synchronous standby";
         findings.push(Finding::problem("replication", "no standby is synchronous", why, fix));
     }
-    if !survey.synchronous_names.is_empty() && survey.receivers == 0 {
+    if survey.has_hung_commit || !standbys::suffice(&survey.synchronous_names, &survey.receivers) {
         let fix = "start it, or empty synchronous_standby_names";
         findings.push(Finding::problem("writes", "the synchronous standby is away", "every commit hangs", fix));
     }
@@ -161,6 +219,11 @@ fn role(survey: &Survey) -> Vec<Finding> {
     if !survey.may_lock {
         let fix = "have an administrator run the SQL that `rlock doctor --acl '*'` prints, and leave row security off";
         findings.push(Finding::problem("permissions", "this role cannot lock", "every run exits 77", fix));
+    }
+    if !survey.owner_may_dump {
+        let what = "the database's owner may not read rlock's tables";
+        let fix = "have an administrator run the SQL that `rlock doctor --acl '*'` prints";
+        findings.push(Finding::note("backup", what, "its pg_dump of the whole database fails", fix));
     }
     if survey.is_read_only {
         let fix = "set default_transaction_read_only = off";

@@ -8,16 +8,17 @@ use super::{Postgres, recovery, sql};
 use crate::claim::{ClaimId, Op, State};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::{Foreign, Found, KeyStatus, Obstacle, Query, StoreError, StoreResult, Visit, glob};
+use crate::store::{Foreign, Found, KeyStatus, Obstacle, Query, StoreError, StoreResult, Visit, glob, together};
 use crate::timing;
 
 /// Adds a row of [`sql::excerpt`], where the clock comes first. `None` if it is damaged.
-fn add(excerpt: &mut Excerpt, row: &Row) -> Option<()> {
+pub(super) fn add(excerpt: &mut Excerpt, row: &Row) -> Option<()> {
     let number = row.parse(2).ok()?;
     let value = row.bytes(5).ok()?;
     match row.text(0) {
         "clock" => excerpt.now_us = number,
         "epoch" => excerpt.epoch = Some(number).filter(|began_ms| *began_ms <= excerpt.now_ms()),
+        "origin" => excerpt.origin = Some(number),
         "key" => {
             excerpt.version = number;
             excerpt.header = serde_json::from_slice(&value).ok().filter(|it: &Header| it.token < NUMBER_LIMIT)?;
@@ -43,6 +44,16 @@ fn add(excerpt: &mut Excerpt, row: &Row) -> Option<()> {
     Some(())
 }
 
+pub(super) fn status_of(excerpt: Excerpt) -> KeyStatus {
+    let now_ms = excerpt.now_ms();
+    let State { number, mut holders, mut queue, traces: marks } = excerpt.state();
+    holders.retain(|held| held.until_ms > now_ms);
+    queue.retain(|waiter| waiter.until_ms > now_ms);
+    let revoked = marks.iter().filter(|mark| mark.condemned).map(|mark| mark.id);
+    let condemned = revoked.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
+    KeyStatus { holders, queue, condemned, number, foreign: excerpt.newer, now_ms, ..KeyStatus::default() }
+}
+
 impl Postgres {
     /// The rows that `op` needs, with `reach` waiters. `None` if there are no tables.
     pub(super) fn excerpt(
@@ -66,6 +77,7 @@ impl Postgres {
                 ))
             })?;
         }
+        excerpt.epoch.take_if(|_| self.client.tables.are_restored(excerpt.origin));
         Ok(Some(excerpt))
     }
 
@@ -73,19 +85,20 @@ impl Postgres {
         let Some(excerpt) = self.excerpt(key, None, sql::ALL, deadline)? else {
             return Ok(KeyStatus { now_ms: self.client.state().now_ms, ..KeyStatus::default() });
         };
-        let now_ms = excerpt.now_ms();
-        let State { number, mut holders, mut queue, traces: marks } = excerpt.state();
-        holders.retain(|held| held.until_ms > now_ms);
-        queue.retain(|waiter| waiter.until_ms > now_ms);
-        let revoked = marks.iter().filter(|mark| mark.condemned).map(|mark| mark.id);
-        let condemned = revoked.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
-        Ok(KeyStatus { holders, queue, condemned, number, foreign: excerpt.newer, now_ms, ..KeyStatus::default() })
+        Ok(status_of(excerpt))
+    }
+
+    /// The keys that `statement` selects, in base64.
+    pub(super) fn read_keys(&mut self, statement: &str, deadline: BootInstant) -> StoreResult<Vec<Key>> {
+        let rows = self.client.read(statement, deadline)?.unwrap_or_default();
+        Ok(rows.iter().filter_map(|row| Key::parse(&String::from_utf8(row.bytes(0).ok()?).ok()?).ok()).collect())
     }
 
     pub(super) fn key_obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
         let Some(excerpt) = self.excerpt(key, None, 0, deadline)? else { return Ok(Vec::new()) };
         let now_ms = excerpt.now_ms();
-        let left = Some(recovery::grace_left(&excerpt, self.grace)).filter(|left| !left.is_zero());
+        let grace = self.grace_for(&excerpt, deadline)?;
+        let left = Some(recovery::grace_left(&excerpt, grace)).filter(|left| !left.is_zero());
         let grace = left.map(if excerpt.epoch.is_some() { Obstacle::Grace } else { Obstacle::PendingGrace });
         let build = excerpt.header.memory.highest.map(|highest| {
             let age = Duration::from_millis(now_ms.saturating_sub(highest.at_ms));
@@ -96,17 +109,19 @@ impl Postgres {
 
     pub(super) fn find_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
         let deadline = || BootInstant::now() + query.request_timeout;
-        let rows = self.client.read(&sql::keys_in_use(self.schema()), deadline())?.unwrap_or_default();
-        let keys = rows.iter().filter_map(|row| Key::parse(&String::from_utf8(row.bytes(0).ok()?).ok()?).ok());
-        for key in keys.filter(|key| glob::selects(query.pattern, key.as_str())) {
-            let found = match self.key_status(&key, deadline()) {
-                Ok(status) if status.is_unknown() => continue,
-                Ok(status) => Found::Key(key, status.into()),
-                Err(StoreError::Config(why)) => Found::Damaged(key, why),
-                Err(error) => return Err(error),
-            };
-            if !visit(found) {
-                break;
+        let mut keys = self.read_keys(&sql::keys_in_use(self.schema()), deadline())?;
+        keys.retain(|key| glob::selects(query.pattern, key.as_str()));
+        for keys in keys.chunks(together::MOST_KEYS) {
+            for (key, status) in together::attempt(keys, || self.statuses(keys, deadline())) {
+                let found = match status.map_or_else(|| self.key_status(key, deadline()), Ok) {
+                    Ok(status) if status.is_unknown() => continue,
+                    Ok(status) => Found::Key(key.clone(), status.into()),
+                    Err(StoreError::Config(why)) => Found::Damaged(key.clone(), why),
+                    Err(error) => return Err(error),
+                };
+                if !visit(found) {
+                    return Ok(());
+                }
             }
         }
         Ok(())

@@ -5,7 +5,7 @@
 //! | `rlock_format` | the version of this layout |
 //! | `rlock_keys` | each key, with its [`Header`]; every write to the key locks it |
 //! | `rlock_claims` | each holder, waiter and tombstone, with its [`Claim`] |
-//! | `rlock_records` | each record of the log and of `--once` |
+//! | `rlock_records` | each record of the log and of `--once`, and the origin of the tables |
 //! | `rlock_epoch` | the time since which the server has lost nothing; a crash or a promotion empties an unlogged table |
 //!
 //! Versions are random, since a counter would repeat itself after a promotion.
@@ -18,6 +18,8 @@ use crate::claim::{ClaimId, ClaimOptions, Entry, Memory, State, Tombstone};
 use crate::store::Foreign;
 
 pub(super) const FORMAT: u32 = 1;
+/// The name of the record whose version is the origin of the tables. It lies in no folder, so no listing finds it.
+pub(super) const ORIGIN: &str = "origin";
 /// Stored numbers and versions are below this, so that their sums fit in a `bigint`.
 pub(super) const NUMBER_LIMIT: u64 = 1 << 60;
 
@@ -46,32 +48,6 @@ impl Schema {
 
     pub(super) fn name(&self) -> &str {
         &self.0
-    }
-
-    /// The statement that creates what is missing. `IF NOT EXISTS` would fail in a race, and without the right to create.
-    pub(super) fn creation(&self) -> String {
-        let name = self.name();
-        format!(
-            "DO $$ BEGIN
-  PERFORM pg_advisory_xact_lock(x'726c6f636b'::bigint);
-  IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = '{name}') THEN
-    CREATE SCHEMA {self};
-  END IF;
-  IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{name}' AND tablename = 'rlock_format') THEN
-    CREATE TABLE {self}.rlock_format (version integer PRIMARY KEY);
-    INSERT INTO {self}.rlock_format VALUES ({FORMAT});
-    CREATE TABLE {self}.rlock_keys (key bytea PRIMARY KEY, version bigint NOT NULL,
-      kept_until_ms bigint NOT NULL, value bytea NOT NULL);
-    CREATE INDEX ON {self}.rlock_keys (kept_until_ms);
-    CREATE TABLE {self}.rlock_claims (key bytea, claim text, version bigint NOT NULL, role text NOT NULL,
-      arrival bigint NOT NULL, until_ms bigint NOT NULL, value bytea NOT NULL, PRIMARY KEY (key, claim));
-    CREATE TABLE {self}.rlock_records (name text COLLATE \"C\" PRIMARY KEY, version bigint NOT NULL,
-      created bigint GENERATED ALWAYS AS IDENTITY, value bytea NOT NULL);
-    CREATE UNLOGGED TABLE {self}.rlock_epoch (id integer PRIMARY KEY, began_ms bigint NOT NULL);
-    INSERT INTO {self}.rlock_epoch VALUES (1, 0);
-  END IF;
-END $$"
-        )
     }
 }
 
@@ -132,8 +108,10 @@ pub(super) struct ClaimRow {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Excerpt {
     pub(super) now_us: u64,
-    /// `None` after a crash or a promotion, until somebody has begun a new one.
+    /// `None` after a crash, a promotion or a restore, until somebody has begun a new one.
     pub(super) epoch: Option<u64>,
+    /// The origin that is on record. 0.3.0 records none.
+    pub(super) origin: Option<u64>,
     pub(super) version: u64,
     pub(super) header: Header,
     pub(super) rows: Vec<ClaimRow>,

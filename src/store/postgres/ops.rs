@@ -7,11 +7,12 @@ use super::plan::{self, Plan};
 use super::recovery::{self, Decision, Witness};
 use super::wait::Place;
 use super::{ClaimState, Postgres, sql};
-use crate::claim::{AcquireResult, ClaimId, Entry, EventKind, Op, OpResult};
+use crate::claim::{AcquireResult, ClaimId, Entry, EventKind, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
+use crate::net::patience;
 use crate::store::records::ABSENT;
-use crate::store::{Outcome, Recovery, StoreError, StoreResult, policy};
+use crate::store::{Outcome, Pace, Recovery, StoreError, StoreResult, policy};
 
 /// The waiters in a first excerpt: in a hand-over one is served and one stays. A wider one has this many times more.
 const FIRST_REACH: usize = 4;
@@ -20,6 +21,8 @@ const WIDER: usize = 8;
 const SWEEP_EVERY: u128 = 32;
 /// In bytes. Without it, a run could get its lock and then be unable to release it.
 const WORKING_MEMORY: usize = 512 << 10;
+/// No row has an even version, so the first poll that finds the tables wakes the claim.
+const UNSTORED: u64 = 2;
 
 pub(super) fn new_version() -> StoreResult<u64> {
     let random = getrandom::u64().map_err(|why| StoreError::HostExhausted(format!("cannot get random numbers: {why}")));
@@ -35,12 +38,20 @@ fn losses(excerpt: &Excerpt, op: &Op, decision: &Decision) -> Vec<Entry> {
 
 impl Postgres {
     pub(super) fn operate(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<Outcome> {
+        let sent = BootInstant::now();
+        self.operate_on_tables(key, op, deadline).or_else(|error| {
+            let renewed = self.renew_without_tables(key, op, sent).ok_or(error)?;
+            Ok(Outcome::of(Ok(renewed), self))
+        })
+    }
+
+    fn operate_on_tables(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<Outcome> {
         let witness = self.claims.get(&(key.clone(), op.id())).and_then(|claim| claim.witness.clone());
         let mut reach = FIRST_REACH;
         let mut conflicts = 0;
         loop {
             let sent = BootInstant::now();
-            let excerpt = self.prepared_excerpt(key, op, reach, deadline)?;
+            let excerpt = self.prepared_excerpt(key, Some(op), reach, deadline)?;
             // Only now, since a login may start threads, whose stacks stay mapped.
             if matches!(op, Op::Ask(_)) && !policy::has_memory(WORKING_MEMORY) {
                 return Err(StoreError::ProcessLimit("out of memory for the store's requests (see ulimit -v)".into()));
@@ -48,10 +59,9 @@ impl Postgres {
             if let Some(newer) = &excerpt.newer {
                 return Ok(Outcome::of(Ok(policy::result_beside(newer, op)), self));
             }
-            let Some(mut decision) = recovery::decide(&excerpt, op, witness.as_ref(), self.grace, BootInstant::now())
-            else {
-                let error = policy::in_grace(&self.client.url, recovery::grace_left(&excerpt, self.grace));
-                return Ok(Outcome { recovery: Some(Recovery::Grace), ..Outcome::of(Err(error), self) });
+            let grace = self.grace_for(&excerpt, deadline)?;
+            let Some(mut decision) = recovery::decide(&excerpt, op, witness.as_ref(), grace, BootInstant::now()) else {
+                return Ok(self.put_off(&excerpt, grace));
             };
             if !plan::is_wide_enough(&excerpt, op, reach, &decision.state) {
                 reach = reach.saturating_mul(WIDER).min(sql::ALL);
@@ -59,10 +69,12 @@ impl Postgres {
             }
             let plan = Plan::of(&excerpt, op, &decision, new_version()?);
             // A frozen server must not grant what its client has given up. A release may come at any time.
-            let by_us =
-                if matches!(op, Op::Ask(_)) { excerpt.now_us + ms(deadline.left()) * 1000 } else { NUMBER_LIMIT };
+            let left_us = ms(patience::latest(deadline).left()) * 1000;
+            let by_us = if matches!(op, Op::Ask(_)) { excerpt.now_us + left_us } else { NUMBER_LIMIT };
             let woken = self.to_wake(key, op, &excerpt, &decision);
-            let rows = self.client.write(&sql::commit(self.schema(), key, &plan, op.id(), &woken, by_us), deadline)?;
+            let mut commit = sql::commit(self.schema(), key, &plan, op.id(), &woken, by_us);
+            let pace = self.protect_lease(&mut commit, op, &decision.applied.result, excerpt.now_ms());
+            let rows = self.client.write(&commit, deadline)?;
             if let [_, counted] = &rows[..] {
                 if let OpResult::Ask(AcquireResult::Waiting { position, .. }) = &mut decision.applied.result {
                     *position = counted.parse::<usize>(0)?.max(1);
@@ -71,19 +83,48 @@ impl Postgres {
                 self.losses = losses(&excerpt, op, &decision);
                 self.sweep_if_due(op, &excerpt, deadline);
                 let Decision { applied, recovery, .. } = decision;
-                return Ok(Outcome { detail: applied.detail, recovery, ..Outcome::of(Ok(applied.result), self) });
+                return Ok(Outcome { detail: applied.detail, recovery, pace, ..Outcome::of(Ok(applied.result), self) });
             }
             self.back_off(key, BootInstant::now().since(sent), conflicts, deadline)?;
             conflicts += 1;
         }
     }
 
+    /// While a restore has the tables, nothing is granted, and a grace follows. So a lease that still lasts is renewed
+    /// without them, or else rlock would stop a restore that runs under it half-way.
+    fn renew_without_tables(&mut self, key: &Key, op: &Op, sent: BootInstant) -> Option<OpResult> {
+        let Op::Renew(request) = op else { return None };
+        let claim = self.claims.get_mut(&(key.clone(), request.id))?;
+        let witness = claim.witness.as_mut().filter(|witness| BootInstant::now() < witness.ends)?;
+        if !self.client.tables.are_away() || request.is_announcement() {
+            return None;
+        }
+        witness.ends = witness.ends.max(sent + Duration::from_millis(request.ttl_ms));
+        claim.version = UNSTORED;
+        Some(OpResult::Renew(RenewResult::Renewed { left_ms: request.ttl_ms, restored: false }))
+    }
+
+    /// The outcome of an operation that has to wait for the end of the `grace`.
+    fn put_off(&mut self, excerpt: &Excerpt, grace: Duration) -> Outcome {
+        // The holders need a connection to reclaim their locks.
+        self.client.make_room();
+        let error = policy::in_grace(&self.client.url, recovery::grace_left(excerpt, grace));
+        let pace = (grace > self.grace).then_some(Pace::LongGrace);
+        Outcome { recovery: Some(Recovery::Grace), pace, ..Outcome::of(Err(error), self) }
+    }
+
     /// First creates the tables, or begins an epoch, if that is needed.
-    fn prepared_excerpt(&mut self, key: &Key, op: &Op, reach: usize, deadline: BootInstant) -> StoreResult<Excerpt> {
+    pub(super) fn prepared_excerpt(
+        &mut self,
+        key: &Key,
+        op: Option<&Op>,
+        reach: usize,
+        deadline: BootInstant,
+    ) -> StoreResult<Excerpt> {
         loop {
-            match self.excerpt(key, Some(op), reach, deadline)? {
-                Some(excerpt) if excerpt.epoch.is_some() => return Ok(excerpt),
-                Some(_) => drop(self.client.write(&sql::begin_epoch(self.schema()), deadline)?),
+            match self.excerpt(key, op, reach, deadline)? {
+                Some(excerpt) if excerpt.epoch.is_some() && excerpt.origin.is_some() => return Ok(excerpt),
+                Some(excerpt) => self.client.begin_epoch(excerpt.origin, deadline)?,
                 None => self.client.create_tables(deadline)?,
             }
         }
@@ -136,11 +177,7 @@ impl Postgres {
         if claim.entry().is_none() || !matches!(op, Op::Ask(_) | Op::Renew(_)) {
             return;
         }
-        let witness = claim.holds.clone().map(|entry| Witness {
-            epoch: plan.conditions.epoch,
-            ends: sent + Duration::from_millis(entry.until_ms.saturating_sub(excerpt.now_ms())),
-            entry,
-        });
+        let witness = claim.holds.clone().map(|entry| Witness::of(entry, excerpt, sent));
         let place = match result {
             OpResult::Ask(AcquireResult::Waiting { position, .. }) => {
                 Some(Place::after(before.and_then(|claim| claim.place), *position, sent))

@@ -4,7 +4,7 @@
 //! can starve a holder.
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use std::collections::{HashMap, HashSet};
 
@@ -73,6 +73,19 @@ fn needs_whole_queue(excerpt: &Excerpt, op: &Op) -> bool {
 }
 
 impl Plan {
+    /// Changes only the key's own row.
+    pub(super) fn of_header(excerpt: &Excerpt, header: Header, version: u64) -> Self {
+        let epoch = excerpt.epoch.unwrap_or(0);
+        Self {
+            conditions: Conditions { epoch, key_version: Some(excerpt.version), ..Conditions::default() },
+            kept_until_ms: kept_until_ms(excerpt.now_ms(), &header, &[]),
+            header: Some((version, header)),
+            puts: Vec::new(),
+            deletions: Vec::new(),
+            is_durable: true,
+        }
+    }
+
     /// What changes gets the random `version`.
     pub(super) fn of(excerpt: &Excerpt, op: &Op, decision: &Decision, version: u64) -> Self {
         let Decision { state, header, applied, .. } = decision;

@@ -5,23 +5,19 @@ use postgres_protocol::escape::escape_literal;
 use super::client::Row;
 use super::ops::new_version;
 use super::{Postgres, sql};
-use crate::claim::Entry;
+use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
-use crate::store::records::{ABSENT, Change, Record, RecordName, RecordStore};
+use crate::store::records::{ABSENT, Change, Leaves, OwnBuilds, Record, RecordName, RecordStore};
+use crate::store::together::Together;
 use crate::store::{ClaimOutcome, Obstacle, PastClaim, Query, Recovers, StoreResult, Visit};
 
 /// How many names one request of a sweep reads.
 const PAGE: usize = 10_000;
 /// Sorts behind every character of a name.
-const LAST: char = '~';
+pub(super) const LAST: char = '~';
 
-/// A name has only letters, digits and `-_./`, whatever its key.
-fn literal(name: &RecordName) -> String {
-    escape_literal(&name.to_string())
-}
-
-fn record(row: &Row) -> StoreResult<Record> {
+pub(super) fn record(row: &Row) -> StoreResult<Record> {
     Ok(Record { version: row.parse(0)?, created: row.parse(1)?, value: row.bytes(2)? })
 }
 
@@ -57,9 +53,9 @@ impl RecordStore for Postgres {
     fn read_records(&mut self, names: &[RecordName], deadline: BootInstant) -> StoreResult<Option<Vec<Record>>> {
         let statement = format!(
             "SELECT version, created, encode(value, 'base64') FROM {}.rlock_records \
-             WHERE name = ANY (ARRAY[{}]::text[]) ORDER BY name",
+             WHERE name = ANY ({}) ORDER BY name",
             self.schema(),
-            sql::list(names.iter().map(literal))
+            sql::array("text", names)
         );
         let rows = self.client.read(&statement, deadline)?.unwrap_or_default();
         (rows.len() == names.len()).then(|| rows.iter().map(record).collect()).transpose()
@@ -72,13 +68,18 @@ impl RecordStore for Postgres {
         }
         let records = format!("{}.rlock_records", self.schema());
         let version = new_version()?;
-        let values = sql::list(changes.iter().map(|Change { name, version, value }| {
-            format!("({}, {version}, {})", literal(name), value.as_deref().map_or("NULL::bytea".into(), sql::bytes))
-        }));
-        let is_named = format!("name IN ({})", sql::list(changes.iter().map(|change| literal(&change.name))));
+        let names = sql::array("text", changes.iter().map(|change| &change.name));
+        let columns = sql::list([
+            names.clone(),
+            sql::array("bigint", changes.iter().map(|change| change.version)),
+            sql::array("bool", changes.iter().map(|change| change.value.is_some())),
+            sql::encoded(changes.iter().map(|change| change.value.as_deref().unwrap_or_default())),
+        ]);
+        let is_named = format!("name = ANY ({names})");
         let statement = format!(
             "SELECT count(*) FROM (SELECT FROM {records} WHERE {is_named} ORDER BY name FOR UPDATE) locked; \
-             WITH wanted (id, was, content) AS (VALUES {values}), \
+             WITH wanted AS (SELECT id, was, CASE WHEN stays THEN decode(encoded, 'base64') END AS content \
+               FROM unnest({columns}) given (id, was, stays, encoded)), \
              ok AS (SELECT * FROM wanted WHERE NOT EXISTS (SELECT FROM wanted \
                WHERE was <> coalesce((SELECT version FROM {records} WHERE name = id), {ABSENT}))), \
              deleted AS (DELETE FROM {records} USING ok WHERE {is_named} AND name = id AND content IS NULL), \
@@ -89,6 +90,14 @@ impl RecordStore for Postgres {
              SELECT 1 FROM ok LIMIT 1"
         );
         Ok(self.client.write(&statement, deadline)?.len() == 2)
+    }
+
+    fn read_together(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<Together<Leaves>> {
+        self.records_like(starts, deadline)
+    }
+
+    fn holders_together(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Vec<ClaimId>>> {
+        Ok(self.statuses(keys, deadline)?.into_iter().map(|status| Some(status?.holder_ids())).collect())
     }
 
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {
@@ -138,6 +147,14 @@ impl RecordStore for Postgres {
 
     fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
         self.key_obstacles(key, deadline)
+    }
+
+    fn own_builds(&mut self) -> Option<&mut dyn OwnBuilds> {
+        Some(self)
+    }
+
+    fn has_clock_tokens(&self) -> bool {
+        true
     }
 
     fn take_losses(&mut self) -> Vec<Entry> {

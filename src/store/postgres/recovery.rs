@@ -16,6 +16,14 @@ pub(super) struct Witness {
     pub(super) ends: BootInstant,
 }
 
+impl Witness {
+    /// For an `entry` that rests on `excerpt`, whose request was `sent` then.
+    pub(super) fn of(entry: Entry, excerpt: &Excerpt, sent: BootInstant) -> Self {
+        let ends = sent + Duration::from_millis(entry.until_ms.saturating_sub(excerpt.now_ms()));
+        Self { entry, epoch: excerpt.epoch.unwrap_or(0), ends }
+    }
+}
+
 /// An excerpt after an operation.
 pub(super) struct Decision {
     pub(super) state: State,
@@ -43,6 +51,9 @@ pub(super) fn decide(
     let reclaimed = lease.and_then(|lease| with_reclaimed(excerpt, &lease.entry, lease.ends.since(now)));
     let has_reclaimed = reclaimed.is_some();
     let mut state = reclaimed.unwrap_or_else(|| excerpt.state());
+    if let Some(lease) = lease {
+        restore_renewals(&mut state, &lease.entry, excerpt.now_ms(), lease.ends.since(now));
+    }
 
     // Without its queue the rule serves nobody.
     let hides_queue = is_in_grace && !matches!(op, Op::Ask(_));
@@ -66,6 +77,14 @@ pub(super) fn decide(
         }
     }
     Some(Decision { header: Header { token: state.number, memory }, state, applied, recovery })
+}
+
+/// Gives the holder `own` the time that it counts on. The rule would not, if it has been revoked since a lost renewal.
+fn restore_renewals(state: &mut State, own: &Entry, now_ms: u64, left: Duration) {
+    let is_own = |held: &&mut Entry| (held.id, held.since_ms) == (own.id, own.since_ms) && held.until_ms > now_ms;
+    if let Some(held) = state.holders.iter_mut().find(is_own) {
+        held.until_ms = held.until_ms.max(now_ms + ms(left));
+    }
 }
 
 fn grants(applied: &Applied) -> bool {

@@ -1,11 +1,16 @@
 //! The statements about keys and claims. No I/O. Whatever a user has written travels as base64.
+//!
+//! `pg_stat_statements` keeps an entry for each shape of a query, and for each text of another statement. So a list is
+//! one array, and what varies is never a part of SET or LISTEN.
+
+use std::fmt::Display;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use postgres_protocol::escape::escape_literal;
 use serde::Serialize;
 
-use super::layout::Schema;
+use super::layout::{ORIGIN, Schema};
 use super::plan::{Conditions, Plan, Put};
 use crate::claim::{ClaimId, MANY_TRACES};
 use crate::key::Key;
@@ -26,8 +31,24 @@ fn key_of(key: &Key) -> String {
     bytes(key.as_str().as_bytes())
 }
 
-fn json(value: &impl Serialize) -> String {
-    bytes(&serde_json::to_vec(value).unwrap_or_default())
+fn json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).unwrap_or_default()
+}
+
+/// One constant of the type `kind[]`. No item may contain a double quote or a backslash.
+pub(super) fn array(kind: &str, items: impl IntoIterator<Item = impl Display>) -> String {
+    let items = list(items.into_iter().map(|item| format!("\"{item}\"")));
+    format!("{}::{kind}[]", escape_literal(&format!("{{{items}}}")))
+}
+
+/// An array of texts, which the statement has to decode from base64.
+pub(super) fn encoded(values: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
+    array("text", values.into_iter().map(|value| STANDARD.encode(value)))
+}
+
+/// Returns no row.
+pub(super) fn set_local(name: &str, value: impl Display) -> String {
+    format!("SELECT WHERE set_config('{name}', '{value}', true) IS NULL")
 }
 
 pub(super) fn list(items: impl IntoIterator<Item = String>) -> String {
@@ -36,6 +57,19 @@ pub(super) fn list(items: impl IntoIterator<Item = String>) -> String {
 
 pub(super) fn channel(id: ClaimId) -> String {
     format!("rlock_{id}")
+}
+
+/// Returns a row if it listens. It does not where `pg_stat_statements` also counts the statements inside of a block.
+pub(super) fn listen(ids: &[ClaimId]) -> String {
+    let is_unseen = "current_setting('pg_stat_statements.track', true) IS DISTINCT FROM 'all'";
+    format!(
+        "{}; DO $$ BEGIN IF {is_unseen} THEN EXECUTE current_setting('rlock.listen'); END IF; END $$; \
+         SELECT WHERE {is_unseen}",
+        set_local(
+            "rlock.listen",
+            ids.iter().map(|id| format!("LISTEN {}", channel(*id))).collect::<Vec<_>>().join(";")
+        )
+    )
 }
 
 /// Reads an excerpt with `reach` waiters. It is one statement, and so one snapshot.
@@ -52,6 +86,7 @@ pub(super) fn excerpt(schema: &Schema, key: &Key, own: Option<ClaimId>, reach: u
            UNION (SELECT * FROM claims WHERE role = 'ended' ORDER BY until_ms LIMIT {ended}) \
            UNION ALL SELECT 'key', '', version, 0, kept_until_ms, value FROM {schema}.rlock_keys WHERE key = {key} \
            UNION ALL SELECT 'epoch', '', began_ms, 0, 0, '' FROM {schema}.rlock_epoch \
+           UNION ALL SELECT 'origin', '', version, 0, 0, '' FROM {schema}.rlock_records WHERE name = '{ORIGIN}' \
            UNION ALL SELECT 'clock', '', {NOW_US}, 0, 0, '' \
          ) excerpt ORDER BY role COLLATE \"C\", arrival"
     )
@@ -67,24 +102,27 @@ pub(super) fn commit(schema: &Schema, key: &Key, plan: &Plan, own: ClaimId, woke
     let mut parts =
         vec![format!("ok AS (SELECT WHERE {NOW_US} <= {by_us} AND {})", conditions(schema, &key, &plan.conditions))];
     if let Some((version, header)) = &plan.header {
-        let value = json(header);
+        let value = bytes(&json(header));
         parts.push(format!(
             "header AS (UPDATE {schema}.rlock_keys SET version = {version}, value = {value} FROM ok WHERE key = {key})"
         ));
     }
     if !plan.deletions.is_empty() {
         let rows = versions(&plan.deletions);
-        parts.push(format!("deleted AS (DELETE FROM {claims} AND (claim, version) IN ({rows}) AND EXISTS (TABLE ok))"));
+        parts.push(format!(
+            "deleted AS (DELETE FROM {claims} AND (claim, version) IN (SELECT * FROM {rows}) AND EXISTS (TABLE ok))"
+        ));
     }
     if !plan.puts.is_empty() {
         parts.push(format!(
             "put AS (INSERT INTO {schema}.rlock_claims (key, claim, version, role, arrival, until_ms, value) \
                SELECT {key}, claim, version, role, \
-                 coalesce(nullif(kept, 0), (SELECT coalesce(max(arrival), 0) FROM {claims}) + nth), until_ms, value \
-               FROM ok, (VALUES {}) put (claim, version, role, kept, nth, until_ms, value) \
+                 coalesce(nullif(kept, 0), (SELECT coalesce(max(arrival), 0) FROM {claims}) + nth), \
+                 until_ms, decode(value, 'base64') \
+               FROM ok, {} WITH ORDINALITY put (claim, version, role, kept, until_ms, value, nth) \
                ON CONFLICT (key, claim) DO UPDATE SET version = excluded.version, role = excluded.role, \
                  arrival = excluded.arrival, until_ms = excluded.until_ms, value = excluded.value)",
-            list(plan.puts.iter().zip(1..).map(|(put, nth)| values(put, nth)))
+            values(&plan.puts)
         ));
     }
     format!(
@@ -100,24 +138,37 @@ pub(super) fn commit(schema: &Schema, key: &Key, plan: &Plan, own: ClaimId, woke
     )
 }
 
-fn values(Put { id, version, arrival, claim }: &Put, nth: u32) -> String {
-    let arrival = arrival.unwrap_or(0);
-    format!("('{id}', {version}, '{}', {arrival}, {nth}, {}, {})", claim.role(), claim.until_ms(), json(claim))
+fn values(puts: &[Put]) -> String {
+    let columns = [
+        array("text", puts.iter().map(|put| put.id)),
+        array("bigint", puts.iter().map(|put| put.version)),
+        array("text", puts.iter().map(|put| put.claim.role())),
+        array("bigint", puts.iter().map(|put| put.arrival.unwrap_or(0))),
+        array("bigint", puts.iter().map(|put| put.claim.until_ms())),
+        encoded(puts.iter().map(|put| json(&put.claim))),
+    ];
+    format!("unnest({})", list(columns))
 }
 
 fn versions(rows: &[(ClaimId, u64)]) -> String {
-    format!("VALUES {}", list(rows.iter().map(|(id, version)| format!("('{id}', {version})"))))
+    format!(
+        "unnest({}, {})",
+        array("text", rows.iter().map(|row| row.0)),
+        array("bigint", rows.iter().map(|row| row.1))
+    )
 }
 
 fn conditions(schema: &Schema, key: &str, conditions: &Conditions) -> String {
     let claims = format!("{schema}.rlock_claims WHERE key = {key}");
     let count = |role, relation, bound| format!("(SELECT count(*) FROM {claims} AND {role}) {relation} {bound}");
     let all = [
-        Some(format!("(SELECT began_ms FROM {schema}.rlock_epoch) = {}", conditions.epoch)),
-        conditions.key_version.map(|it| format!("(SELECT version FROM {schema}.rlock_keys WHERE key = {key}) = {it}")),
+        Some(format!("(SELECT began_ms FROM {schema}.rlock_epoch) = '{}'", conditions.epoch)),
+        conditions
+            .key_version
+            .map(|it| format!("(SELECT version FROM {schema}.rlock_keys WHERE key = {key}) = '{it}'")),
         (!conditions.row_versions.is_empty()).then(|| {
             format!(
-                "NOT EXISTS (SELECT FROM ({}) seen (id, was) \
+                "NOT EXISTS (SELECT FROM {} seen (id, was) \
                    WHERE was <> coalesce((SELECT version FROM {claims} AND claim = id), 0))",
                 versions(&conditions.row_versions)
             )
@@ -129,18 +180,14 @@ fn conditions(schema: &Schema, key: &str, conditions: &Conditions) -> String {
     all.into_iter().flatten().collect::<Vec<_>>().join(" AND ")
 }
 
-/// An epoch that lies ahead begins again, since the clock was set back.
-pub(super) fn begin_epoch(schema: &Schema) -> String {
-    format!(
-        "INSERT INTO {schema}.rlock_epoch AS stored VALUES (1, {NOW_US} / 1000) \
-         ON CONFLICT (id) DO UPDATE SET began_ms = excluded.began_ms WHERE stored.began_ms > {NOW_US} / 1000"
-    )
-}
-
 /// Reads the id and the version of those claims that have a row.
 pub(super) fn row_versions(schema: &Schema, claims: &[(&Key, ClaimId)]) -> String {
-    let rows = list(claims.iter().map(|(key, id)| format!("({}, '{id}')", key_of(key))));
-    format!("SELECT claim, version FROM {schema}.rlock_claims WHERE (key, claim) IN ({rows})")
+    format!(
+        "SELECT claim, version FROM {schema}.rlock_claims WHERE (key, claim) IN ( \
+           SELECT decode(name, 'base64'), id FROM unnest({}, {}) own (name, id))",
+        encoded(claims.iter().map(|(key, _)| key.as_str())),
+        array("text", claims.iter().map(|(_, id)| id))
+    )
 }
 
 pub(super) fn keys_in_use(schema: &Schema) -> String {

@@ -4,6 +4,7 @@ mod parameters;
 pub(super) mod passfile;
 pub(super) mod security;
 
+use std::ffi::OsString;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use self::parameters::Parameters;
 use self::security::{Security, SslMode};
 use super::client::Client;
 use super::layout::Schema;
-use super::{Postgres, acl};
+use super::{Postgres, acl, restore_warning};
 use crate::exit::Error;
 use crate::file::{HUNG, read_within};
 use crate::net::cancel::Cancel;
@@ -48,6 +49,11 @@ pub(super) struct Host {
 }
 
 impl Host {
+    fn is_local(&self) -> bool {
+        let Self { name, .. } = self;
+        name == "localhost" || name.starts_with(['/', '@']) || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    }
+
     pub(super) fn endpoint(&self) -> Endpoint {
         let socket = |directory: &str| Endpoint::Unix(format!("{directory}/.s.PGSQL.{}", self.port).into());
         match (self.address, self.name.strip_prefix('@')) {
@@ -144,6 +150,12 @@ impl PostgresUrl {
         if self.schema == Schema::default() { name } else { format!("{name}?rlock-schema={}", self.schema.name()) }
     }
 
+    /// As far as the names show.
+    pub(super) fn shares_a_server_with(&self, other: &Self) -> bool {
+        let is_same = |a: &Host, b: &Host| a.port == b.port && (a.name == b.name || a.is_local() && b.is_local());
+        self.hosts.iter().any(|own| other.hosts.iter().any(|host| is_same(own, host)))
+    }
+
     fn may_encrypt(&self) -> bool {
         self.security.mode != SslMode::Disable
             && self.hosts.iter().any(|host| matches!(host.endpoint(), Endpoint::Tcp { .. }))
@@ -226,6 +238,10 @@ impl BackendUrl for PostgresUrl {
     fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
         let access = Access { fallback: self.access.fallback.clone(), ..defaults.clone() };
         Some(Arc::new(Self { access, ..self.clone() }))
+    }
+
+    fn warning_about(&self, command: &[OsString]) -> Option<String> {
+        restore_warning::about(self, command)
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {

@@ -1,6 +1,7 @@
 //! Waits for a change of a claim's row: by a notification, or by polling where a pooler would lose that.
 //!
-//! A database has few connections, so a waiter that is not near the head gives up its own between refreshes.
+//! A database has few connections, so a waiter that is not near the head gives up its own between refreshes. So does
+//! every claim behind a pooler in session mode.
 
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use super::{Postgres, sql};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::net::patience;
 use crate::store::StoreResult;
 use crate::timing;
 
@@ -19,6 +21,8 @@ const PER_POSITION: Duration = Duration::from_millis(20);
 const LONGEST_REST: Duration = Duration::from_secs(6);
 /// In a queue that stands still, polls are this share of that time apart.
 const POLL_SHARE: u32 = 50;
+/// The time between polls that each need a login. A holder still notices a failover within the grace.
+const POLL_WITH_LOGIN: Duration = Duration::from_secs(2);
 /// How long a poll may delay a renewal, beyond its round trips.
 const LEAST_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -73,14 +77,32 @@ impl Postgres {
             return Ok(early.map(|_| *id));
         }
         let ids: Vec<_> = claims.iter().map(|(_, id)| *id).collect();
+        // There is no row to poll, and only a request can bring the tables back.
+        if self.client.tables.are_away() {
+            self.client.pause();
+            let next = until.min(BootInstant::now() + timing::REFRESH);
+            self.client.sleep(next)?;
+            return Ok(ids.first().copied().filter(|_| next < until));
+        }
         // What came before the first LISTEN shows only in a poll.
         let mut is_due = !self.client.hears(&ids);
         loop {
             match if is_due { self.poll(claims, until) } else { Ok(None) } {
+                // Another slow poll would take the time that the renewal needs.
+                Ok(None) if patience::was_needed() => return Ok(ids.first().copied()),
                 Ok(None) => {}
                 // The request that is due now finds out more.
                 Err(error) if error.is_transient() && until.left().is_zero() => return Ok(None),
                 woken => return woken,
+            }
+            is_due = true;
+            self.client.pause();
+            if self.client.connection().is_none() {
+                self.client.sleep(until.min(BootInstant::now() + POLL_WITH_LOGIN))?;
+                if until.left().is_zero() {
+                    return Ok(None);
+                }
+                continue;
             }
             // A holder polls in any case, to notice a failover within the grace. A waiter's refresh does that.
             let now = BootInstant::now();
@@ -94,7 +116,6 @@ impl Postgres {
             if woken.is_some() || next == until {
                 return Ok(woken);
             }
-            is_due = true;
         }
     }
 
@@ -104,7 +125,7 @@ impl Postgres {
 
     /// Returns a claim whose row somebody else has changed, and each change only once.
     fn poll(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        let round_trips = self.client.state().round_trip.unwrap_or_default() * 3;
+        let round_trips = self.client.state().round_trip.unwrap_or_default().min(timing::REFRESH) * 3;
         let deadline = BootInstant::now() + until.left().clamp(LEAST_TIMEOUT, timing::REFRESH) + round_trips;
         self.client.listen(claims.iter().map(|(_, id)| *id), deadline)?;
         let rows = self.client.read(&sql::row_versions(self.schema(), claims), deadline)?.unwrap_or_default();

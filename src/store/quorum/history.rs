@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Quorum;
 use crate::clock::BootInstant;
+use crate::history::jobs::Jobs;
 use crate::history::{History, LogEntry, LogEvent, RunResult, Totals, keep_newest};
 use crate::key::Key;
 use crate::store::StoreResult;
@@ -68,7 +69,20 @@ fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
     totals.set_failures(&confirmed(logs, Totals::failures, needed, now_ms));
     totals.forget_failures_before(u64::MAX);
     totals.keep_failures(&confirmed(logs, |totals| totals.kept_failures().to_vec(), needed, now_ms));
+    totals.set_jobs(jobs(logs, needed, now_ms));
     History { entries, totals, now_ms }
+}
+
+fn jobs(logs: &[&History], needed: usize, now_ms: u64) -> Jobs {
+    let known = logs.iter().filter_map(|log| log.totals.current_jobs());
+    // A server that has missed a retirement or a new name would bring the old jobs back.
+    let is_confirmed = |name: &str| known.clone().filter(|jobs| jobs.has(name)).count() >= needed;
+    let mut jobs = known.clone().fold(Jobs::default(), Jobs::merged);
+    jobs.retain(is_confirmed);
+    let failures =
+        confirmed(logs, |totals| totals.current_jobs().map(Jobs::failures).unwrap_or_default(), needed, now_ms);
+    jobs.retain_failures(|failure| failures.iter().any(|known| known.id == failure.id));
+    jobs
 }
 
 fn shift(then_ms: u64, log: &History, now_ms: u64) -> u64 {
@@ -119,6 +133,7 @@ fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
     totals.last_success_ms = latest(&|own| if own.has_writer == has_writer { own.last_success_ms } else { None });
     totals.reader_success_ms = latest(&|own| own.reader_success_ms);
     totals.last_run_ms = latest(&|own| own.last_run_ms);
+    totals.last_hold_ms = logs.iter().filter_map(|log| log.totals.last_hold_ms).max();
     let expectations = logs.iter().filter(|log| log.totals.expected.at_ms > 0);
     let newest = expectations.max_by_key(|log| shift(log.totals.expected.at_ms, log, now_ms));
     totals.expected = newest.map(|log| log.totals.expected).unwrap_or_default();

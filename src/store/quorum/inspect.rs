@@ -21,6 +21,15 @@ impl WorkerPool {
         let key = key.clone();
         self.query_all(deadline, move |store, deadline| Ok(store.inspect(&key, deadline)?.status)).map(merge::status)
     }
+
+    /// For a scout: fails only if a majority is silent. Servers that refuse at once may serve a connection that was kept.
+    pub(super) fn probe(&self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
+        let key = key.clone();
+        let inspect = move |store: &mut dyn Backend, deadline| store.inspect(&key, deadline).map(drop);
+        let result = self.send(JobKind::Other, deadline, |_| true, inspect).decide(Duration::ZERO, |_| None::<()>);
+        self.workers.iter().for_each(|worker| worker.interrupt());
+        if deadline.left().is_zero() { result.map(drop) } else { Ok(()) }
+    }
 }
 
 impl Quorum {

@@ -6,12 +6,17 @@ use super::Quorum;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::once::JobRecord;
-use crate::store::StoreResult;
+use crate::once::doubt::is_mark;
+use crate::store::{Backend, StoreResult};
 
 /// The record that counts among those of one ID. Of two with the same rank, that is not the one of the `offer`.
+/// Of two marks, one must count for both runs, or neither would say its doubt.
 fn highest<'a>(records: &'a [JobRecord], offer: Option<&JobRecord>) -> Option<&'a JobRecord> {
     let standing = records.iter().filter(|record| !records.iter().any(|other| other.done && record.has_missed(other)));
-    standing.max_by_key(|record| (record.rank(), offer.is_some_and(|offer| record.claim != offer.claim)))
+    standing.max_by_key(|record| {
+        let is_rival = offer.is_some_and(|offer| record.claim != offer.claim);
+        (record.rank(), is_mark(&record.id).then_some(record.claim), is_rival)
+    })
 }
 
 impl Quorum {
@@ -52,10 +57,15 @@ impl Quorum {
         Ok(servers.into_iter().filter_map(|(_, answer)| answer.ok()).collect())
     }
 
-    /// The highest record of each ID.
-    pub(super) fn read_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    /// The highest record of each ID, among those that `list` finds on each server.
+    pub(super) fn read_once_records(
+        &mut self,
+        key: &Key,
+        deadline: BootInstant,
+        list: fn(&mut dyn Backend, &Key, BootInstant) -> StoreResult<Vec<JobRecord>>,
+    ) -> StoreResult<Vec<JobRecord>> {
         let key = key.clone();
-        let servers = self.pool()?.query_all(deadline, move |store, deadline| store.once_records(&key, deadline))?;
+        let servers = self.pool()?.query_all(deadline, move |store, deadline| list(store, &key, deadline))?;
         let mut by_id = BTreeMap::<_, Vec<_>>::new();
         for record in servers.into_iter().filter_map(|(_, records)| records.ok()).flatten() {
             by_id.entry(record.id.clone()).or_default().push(record);

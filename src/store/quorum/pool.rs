@@ -12,6 +12,7 @@ use super::worker::{Delivery, JobKind, Worker, WorkerJob, WorkerState};
 use super::{Quorum, health};
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
+use crate::net::patience::{Awaited, Loan};
 use crate::net::poll::{self, Woken};
 use crate::store::{Backend, BackendUrl, Options, Outcome, Recovery, StoreError, StoreResult};
 
@@ -40,6 +41,8 @@ pub(super) struct Round<'a, T> {
     pub(super) replies: Vec<Option<StoreResult<T>>>,
     /// How many servers have declined because they have just started.
     pub(super) sitting_out: usize,
+    /// While it lives, the servers' threads await replies that are overdue.
+    lender: Option<Arc<()>>,
 }
 
 impl WorkerPool {
@@ -76,18 +79,22 @@ impl WorkerPool {
     ) -> Round<'_, T> {
         let (outbox, inbox) = channel();
         let sent = BootInstant::now();
+        let lender = Arc::new(());
+        let loan = Loan::of(&lender).filter(|_| sent < deadline);
         for (at, worker) in self.workers.iter().enumerate().filter(|(at, _)| chosen(*at)) {
             let request = request.clone();
             let outbox = outbox.clone();
             let reply_ready = self.reply_ready.clone();
+            let loan = loan.clone();
             let work = move |store: &mut dyn Backend, deadline| -> (Outcome<()>, Delivery) {
-                let Outcome { result, connection, detail, recovery, warning } = request(store, deadline);
+                let Outcome { result, connection, detail, recovery, pace, warning } =
+                    Loan::during(loan, || request(store, deadline));
                 let success = result.as_ref().map(|_| ()).map_err(Clone::clone);
                 let deliver = move || {
                     let Ok(()) = outbox.send((at, result, recovery)) else { return };
                     reply_ready.fire();
                 };
-                (Outcome { result: success, connection, detail, recovery, warning }, Box::new(deliver))
+                (Outcome { result: success, connection, detail, recovery, pace, warning }, Box::new(deliver))
             };
             worker.push(WorkerJob { kind, deadline, work: Box::new(work) });
         }
@@ -98,6 +105,7 @@ impl WorkerPool {
             deadline,
             replies: self.workers.iter().map(|_| None).collect(),
             sitting_out: 0,
+            lender: loan.map(|_| lender),
         }
     }
 
@@ -121,6 +129,13 @@ impl WorkerPool {
             (false, round_trip) => Some(*round_trip),
             (true, _) => states().map(|state| state.connection.round_trip.unwrap_or(unmeasured)).max(),
         }
+    }
+
+    /// Whether a majority is missing only because servers take no further client.
+    pub(super) fn is_full(&self) -> bool {
+        let count = |is: fn(&WorkerState) -> bool| self.workers.iter().filter(|worker| is(&worker.state())).count();
+        let majority = tally::majority(&self.workers);
+        count(|state| !state.has_failed) < majority && count(|state| !state.has_failed || state.is_full) >= majority
     }
 
     /// The warning that servers are dead, or else a server's own warning.
@@ -166,6 +181,26 @@ impl<T> Round<'_, T> {
         }
     }
 
+    /// Collects replies until a majority has answered or failed. That may outlast the round's deadline.
+    pub(super) fn gather_majority(&mut self) -> StoreResult<()> {
+        let is_decided = |replies: &Replies<T>| tally::has_majority(replies) || tally::has_majority_failed(replies);
+        while !self.gather(self.deadline, is_decided)? && self.lender.is_some() {
+            let awaited = Awaited {
+                fd: &self.pool.reply_ready,
+                cancel: &self.pool.cancel,
+                since: self.sent,
+                has_begun: false,
+                peer: None,
+            };
+            match awaited.outwait() {
+                Woken::Ready => {}
+                Woken::Late => self.lender = None,
+                Woken::Cancelled => return Err(StoreError::Cancelled),
+            }
+        }
+        Ok(())
+    }
+
     /// Waits for `count` to reach a result: until a majority has answered, and then for at most `grace`. Fails if no
     /// majority answers.
     pub(super) fn decide<R>(
@@ -173,7 +208,7 @@ impl<T> Round<'_, T> {
         grace: Duration,
         count: impl Fn(&Replies<T>) -> Option<R>,
     ) -> StoreResult<Option<R>> {
-        self.gather(self.deadline, |replies| tally::has_majority(replies) || tally::has_majority_failed(replies))?;
+        self.gather_majority()?;
         if !tally::has_majority(&self.replies) {
             return count(&self.replies).map(Some).ok_or_else(|| self.failure());
         }

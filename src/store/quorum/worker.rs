@@ -8,7 +8,7 @@ use super::health::ServerHealth;
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
-use crate::store::{Backend, BackendUrl, ConnectionState, Options, Outcome, Recovery};
+use crate::store::{Backend, BackendUrl, ConnectionState, Options, Outcome, Pace, Recovery};
 
 /// What a job does, as far as the queue cares.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,6 +48,8 @@ pub(super) struct WorkerState {
     pub(super) connection: ConnectionState,
     /// Its last request failed.
     pub(super) has_failed: bool,
+    /// The server had no room for the connection of the last vote or renewal.
+    pub(super) is_full: bool,
     /// When the first request since its last answer began.
     pub(super) silent_since: Option<BootInstant>,
     /// The claims that it was asked to lease, and has not confirmed the end of.
@@ -121,7 +123,7 @@ impl Worker {
 
     fn serve(&self, store: &mut dyn Backend) {
         while let Some(WorkerJob { kind, deadline, work }) = self.next() {
-            let (Outcome { result, connection, recovery, warning, .. }, deliver) = work(store, deadline);
+            let (Outcome { result, connection, recovery, pace, warning, .. }, deliver) = work(store, deadline);
             let is_answered = result.is_ok();
             let mut state = self.state();
             state.connection = connection;
@@ -129,6 +131,7 @@ impl Worker {
             state.warning = warning.or(state.warning.take());
             if matches!(kind, JobKind::Vote(_) | JobKind::Lease(_)) {
                 let failure = if recovery == Some(Recovery::SitOut) { None } else { result.err() };
+                state.is_full = pace == Some(Pace::Full);
                 state.health.record(failure, deadline, BootInstant::now());
             }
             if kind != JobKind::Listen {

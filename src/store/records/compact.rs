@@ -3,11 +3,12 @@
 
 use super::history::{StoredLog, read_old};
 use super::log::{Head, OldLog, Part};
-use super::name::HEAD;
+use super::name::{HEAD, OLD_LOG};
 use super::read::{read, read_all, spelling};
 use super::time::{self, Now};
 use super::{ABSENT, Change, MOST_AT_ONCE, RecordName, RecordStore, envelope};
 use crate::clock::BootInstant;
+use crate::history::{Retention, Totals};
 use crate::key::Key;
 use crate::store::{StoreError, StoreResult};
 
@@ -52,6 +53,35 @@ fn compact_read(store: &mut impl RecordStore, key: &Key, mut log: StoredLog, dea
     Ok(())
 }
 
+/// Merges `totals` into the head. All items are counted first, since an older run would move them back.
+pub(super) fn merge(
+    store: &mut impl RecordStore,
+    key: &Key,
+    totals: &Totals,
+    retention: Retention,
+    deadline: BootInstant,
+) -> StoreResult<()> {
+    let name = &spelling(store, key);
+    let old = read_old(store, name, deadline)?;
+    loop {
+        let mut log = StoredLog::read(store, name, MOST_ITEMS, deadline)?;
+        let mut changes = log.count(&old);
+        if log.unread == 0 {
+            let has_changed = log.head.merge(totals, retention.into(), time::now_ms(store));
+            if !has_changed {
+                return Ok(());
+            }
+        }
+        let now = Now::of(store, deadline)?;
+        changes.extend(move_parts(store, name, &mut log.head, now, deadline)?);
+        changes.push(Change::put(RecordName::in_log(name, HEAD), log.version, envelope::encode(&log.head, None)));
+        let is_stored = store.commit(&changes, deadline)?;
+        if is_stored && log.unread == 0 {
+            return Ok(());
+        }
+    }
+}
+
 /// The changes that delete the parts beyond the bounds, and write the new ones.
 fn move_parts(
     store: &mut impl RecordStore,
@@ -92,6 +122,15 @@ pub(super) fn sweep(store: &mut impl RecordStore, key: &Key, now: Now, deadline:
     let mut deletions = log.count(&OldLog::default());
     if log.head.expires_ms() > now.earliest_ms {
         return Ok(false);
+    }
+    // Without the log that has ended it, a failure in the old one would show again.
+    let old_name = RecordName::of_key(OLD_LOG, name);
+    let old = store.read_record(&old_name, deadline)?;
+    if envelope::decode(&old.value).is_ok_and(|old: OldLog| old.has_failure()) {
+        if envelope::expires_ms(&old.value).is_some_and(|at_ms| at_ms > now.earliest_ms) {
+            return Ok(false);
+        }
+        deletions.push(Change::delete(old_name, old.version));
     }
     if log.version != ABSENT {
         let parts = read_all(store, &RecordName::in_parts(name, ""), |_| true, deadline)?;

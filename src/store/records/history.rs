@@ -1,17 +1,17 @@
 //! Reads logs, and finds the keys that have one.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use super::envelope::Unreadable;
-use super::log::{Head, Item, OldLog};
-use super::name::{self, HEAD, ITEM, LOG, OLD_LOG, RecordName};
+use super::log::{Head, Item, OldLog, Part};
+use super::name::{self, HEAD, ITEM, LOG, OLD_LOG, ONCE, RecordName, SUPERSEDE};
 use super::read::{content, read, read_all, read_oldest, spelling};
-use super::{Change, RecordStore, time};
+use super::{Change, Record, RecordStore, time};
+use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::history::{History, keep_newest};
 use crate::key::Key;
-use crate::store::{Found, Inspection, StoreResult, Visit, glob};
+use crate::store::{Found, Inspection, Query, Scope, StoreResult, Visit, glob};
 
 /// The head of a log, and what has been appended to it.
 #[derive(Default)]
@@ -33,9 +33,13 @@ impl StoredLog {
         most: usize,
         deadline: BootInstant,
     ) -> StoreResult<Self> {
-        let is_ours = |leaf: &str| leaf == HEAD || leaf.starts_with(ITEM);
-        let (records, unread) = read_oldest(store, &RecordName::in_log(key, ""), is_ours, most, deadline)?;
-        let mut log = Self { unread, ..Self::default() };
+        let (records, unread) = read_oldest(store, &RecordName::in_log(key, ""), is_in_log, most, deadline)?;
+        Ok(Self { unread, ..Self::decode(store, records)? })
+    }
+
+    /// From the head and the items, oldest first.
+    pub(super) fn decode(store: &impl RecordStore, records: Vec<(RecordName, Record)>) -> StoreResult<Self> {
+        let mut log = Self::default();
         for (name, record) in records {
             if name.leaf == HEAD {
                 log.head = content(store, &name, &record)?;
@@ -58,6 +62,10 @@ impl StoredLog {
         }
         deletions
     }
+}
+
+pub(super) fn is_in_log(leaf: &str) -> bool {
+    leaf == HEAD || leaf.starts_with(ITEM)
 }
 
 pub(super) fn read_old(store: &mut impl RecordStore, key: &str, deadline: BootInstant) -> StoreResult<OldLog> {
@@ -89,8 +97,7 @@ pub(super) fn history(
         // A run may have ended between the two reads.
         (head, old) = read_both(store, name, deadline)?;
     }
-    let streams = head.streams.iter().zip(head.bounds.of_streams()).enumerate();
-    let needed: BTreeSet<_> = streams.flat_map(|(at, (stream, most))| stream.leaves(at, most.min(newest))).collect();
+    let needed: BTreeSet<_> = head.parts_with(newest).flatten().collect();
     let mut parts = Vec::new();
     if !needed.is_empty() {
         for (name, record) in read_all(store, &RecordName::in_parts(name, ""), |leaf| needed.contains(leaf), deadline)?
@@ -98,24 +105,39 @@ pub(super) fn history(
             parts.push(content(store, &name, &record)?);
         }
     }
-    let mut history = head.into_history(parts, old, &missing, time::now_ms(store));
-    keep_newest(&mut history.entries, newest, newest);
-    Ok(history)
+    Ok(join(store, (head, old), parts, &missing, newest))
 }
 
-/// Finds the keys that have a log.
-pub(super) fn search(
-    store: &mut impl RecordStore,
-    pattern: Option<&str>,
-    request_timeout: Duration,
-    on_event: Visit<'_>,
-) -> StoreResult<()> {
-    let pattern = pattern.map(|pattern| store.canonical_pattern(pattern));
+/// The `newest` entries of both logs, with a loss for each of the runs `missing` that is still open.
+pub(super) fn join(
+    store: &impl RecordStore,
+    (head, old): (Head, OldLog),
+    parts: Vec<Part>,
+    missing: &[ClaimId],
+    newest: usize,
+) -> History {
+    let mut history = head.into_history(parts, old, missing, time::now_ms(store));
+    keep_newest(&mut history.entries, newest, newest);
+    history
+}
+
+/// Finds the keys that have a log, or else all that are [`Scope::Recorded`].
+pub(super) fn search(store: &mut impl RecordStore, query: Query<'_>, on_event: Visit<'_>) -> StoreResult<()> {
+    let pattern = query.pattern.map(|pattern| store.canonical_pattern(pattern));
+    let deadline = || BootInstant::now() + query.request_timeout;
+    let mut folders = vec![LOG, OLD_LOG];
     let mut keys = BTreeSet::new();
-    for folder in [LOG, OLD_LOG] {
-        let start = RecordName::of_key(folder, glob::literal_prefix(pattern));
-        let leaves = store.list_records(&start, BootInstant::now() + request_timeout)?;
-        keys.extend(leaves.iter().filter_map(|leaf| name::key_of(leaf)));
+    if query.scope == Scope::Recorded {
+        folders.push(ONCE);
+        match store.own_builds() {
+            Some(builds) => keys.extend(builds.keys_with_builds(deadline())?),
+            None => folders.push(SUPERSEDE),
+        }
+    }
+    for folder in folders {
+        let leaves = store.list_records(&RecordName::of_key(folder, glob::literal_prefix(pattern)), deadline())?;
+        // A dot comes before the number of a part.
+        keys.extend(leaves.iter().filter_map(|leaf| name::key_of(leaf.split('.').next()?)));
     }
     for key in keys.into_iter().filter(|key| glob::selects(pattern, key.as_str())) {
         if !on_event(Found::Key(key, Inspection::default())) {

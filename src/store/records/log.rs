@@ -21,7 +21,7 @@ pub(super) use self::stream::{Part, Stream};
 use super::envelope::Content;
 use crate::claim::{ClaimId, Entry};
 use crate::clock::ms;
-use crate::history::{History, LogEntry, LogEvent, Totals, keep_newest};
+use crate::history::{History, LogEntry, LogEvent, Mended, Totals, keep_newest};
 
 /// A log with its runs counted, and its latest entries.
 #[derive(Default, Serialize, Deserialize)]
@@ -38,6 +38,9 @@ pub(super) struct Head {
     missing: BTreeSet<ClaimId>,
     /// The runs that began in the old log, and have ended in this one.
     ended: BTreeSet<ClaimId>,
+    /// What has ended the failures of the old log.
+    #[serde(default)]
+    mended: Mended,
     /// How many entries there have been.
     count: u64,
     /// The major entries, and the minor ones.
@@ -88,6 +91,15 @@ impl Head {
         }
     }
 
+    /// Takes the `totals` of another store, and returns whether they had anything new. A new log gets these `bounds`.
+    pub(super) fn merge(&mut self, totals: &Totals, bounds: Bounds, now_ms: u64) -> bool {
+        if self.last_ms == 0 {
+            self.bounds = bounds;
+        }
+        self.last_ms = self.last_ms.max(now_ms);
+        self.totals.merge(totals)
+    }
+
     fn take_open(&mut self, id: ClaimId, at_ms: u64, old: &OldLog) -> Option<OpenRun> {
         self.missing.remove(&id);
         let in_old = old.open_run(id, at_ms).filter(|_| !self.ended.contains(&id));
@@ -102,6 +114,7 @@ impl Head {
 
     fn count_run(&mut self, entry: LogEntry, is_open: bool) {
         if let Some(entry) = self.totals.add(entry, is_open) {
+            self.mended.add(&entry);
             self.push(entry);
         }
     }
@@ -176,6 +189,12 @@ impl Head {
         }
     }
 
+    /// For each stream, the leaves of the parts that have any of its `newest` entries.
+    pub(super) fn parts_with(&self, newest: usize) -> impl Iterator<Item = BTreeSet<String>> {
+        let streams = self.streams.iter().zip(self.bounds.of_streams()).enumerate();
+        streams.map(move |(at, (stream, most))| stream.leaves(at, most.min(newest)).collect())
+    }
+
     /// When nothing of the log is to be kept any more.
     pub(super) fn expires_ms(&self) -> u64 {
         let usual = self.bounds.retention().of_totals();
@@ -209,9 +228,13 @@ impl Head {
         numbered.extend(self.streams.iter().flat_map(Stream::recent).cloned());
         numbered.retain(|(_, entry)| entry.at_ms >= oldest_ms);
         numbered.sort_by_key(|(number, _)| *number);
-        let entries = numbered.into_iter().map(|(_, entry)| entry).collect();
+        let entries: Vec<_> = numbered.into_iter().map(|(_, entry)| entry).collect();
+        // Release 0.3.0 drops that member when it stores the head.
+        for entry in &entries {
+            self.mended.add(entry);
+        }
         let history = History { entries, totals: self.totals, now_ms };
-        let old = old.into_history(now_ms);
+        let old = old.into_history(self.mended, now_ms);
         if self.last_ms == 0 {
             return old;
         }

@@ -60,7 +60,7 @@ impl RecordName {
     }
 
     /// Another record in the same folder.
-    pub(super) fn sibling(&self, leaf: String) -> Self {
+    pub(crate) fn sibling(&self, leaf: String) -> Self {
         Self { folder: self.folder.clone(), leaf }
     }
 

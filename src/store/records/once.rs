@@ -1,9 +1,11 @@
 //! The records of `--once`. A key's IDs are spread over [`PARTS`] records by their hash, so that each write stays small.
 
+use std::collections::BTreeMap;
+
 use super::envelope::{self, Content};
 use super::read::{read, spelling};
 use super::time::{self, Now};
-use super::{Change, RecordName, RecordStore};
+use super::{Change, Record, RecordName, RecordStore};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::once::{self, JobRecord, KEPT_FOR, KEPT_RECORDS};
@@ -12,6 +14,8 @@ use crate::store::{StoreResult, policy};
 const PARTS: usize = 16;
 /// Twice a part's share of the latest IDs, which is eight standard deviations above it.
 const KEPT_IN_PART: usize = 2 * KEPT_RECORDS / PARTS;
+/// So many of the largest parts fit in a transaction of Consul.
+const WRITTEN_TOGETHER: usize = 4;
 
 impl Content for Vec<JobRecord> {
     const VERSION: u32 = 1;
@@ -67,14 +71,62 @@ pub(super) fn offer(
     }
 }
 
+/// Each part of `key` that exists, by its leaf.
+fn read_parts(
+    store: &mut impl RecordStore,
+    key: &Key,
+    deadline: BootInstant,
+) -> StoreResult<BTreeMap<String, (Record, Vec<JobRecord>)>> {
+    let start = RecordName::once(&spelling(store, key));
+    let all = (0..PARTS).map(|part| start.sibling(format!("{}{part:x}", start.leaf))).collect();
+    let mut parts = BTreeMap::new();
+    for name in store.existing(&start, all, deadline)? {
+        parts.insert(name.leaf.clone(), read(store, &name, deadline)?);
+    }
+    Ok(parts)
+}
+
 /// All records of `key`.
 pub(super) fn all(store: &mut impl RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
-    let start = RecordName::once(&spelling(store, key));
-    let mut all = Vec::new();
-    for leaf in store.list_records(&start, deadline)? {
-        all.extend(read::<Vec<JobRecord>>(store, &start.sibling(leaf), deadline)?.1);
+    Ok(read_parts(store, key, deadline)?.into_values().flat_map(|(_, records)| records).collect())
+}
+
+/// See [`Transfers::merge_once`](crate::store::transfer::Transfers::merge_once).
+pub(super) fn merge(
+    store: &mut impl RecordStore,
+    key: &Key,
+    imported: &[JobRecord],
+    deadline: BootInstant,
+) -> StoreResult<()> {
+    'reading: loop {
+        let mut parts = read_parts(store, key, deadline)?;
+        let now = Now::of(store, deadline)?;
+        let stored: Vec<_> = parts.values().flat_map(|(_, records)| records).cloned().collect();
+        let mut by_part = BTreeMap::<_, Vec<_>>::new();
+        for record in once::merge::merged(&stored, imported) {
+            by_part.entry(part_of(&record.id)).or_default().push(record);
+        }
+        let mut changes = Vec::new();
+        for mut records in by_part.into_values() {
+            let name = name_of(store, key, &records[0].id);
+            let (part, before) = parts.remove(&name.leaf).unwrap_or_default();
+            once::keep_latest(&mut records, KEPT_IN_PART, now.earliest_ms);
+            if records != before {
+                changes.push(Change::put(
+                    name,
+                    part.version,
+                    envelope::encode(&records, now.expiry(KEPT_FOR, &part.value)),
+                ));
+            }
+        }
+        for changes in changes.chunks(WRITTEN_TOGETHER) {
+            let is_stored = store.commit(changes, deadline)?;
+            if !is_stored {
+                continue 'reading;
+            }
+        }
+        return Ok(());
     }
-    Ok(all)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use crate::key::Key;
 use crate::store::StoreResult;
 
 /// The bytes of memory that a record of a log usually takes on its way, with as much to spare.
-const PER_RECORD: usize = 8 << 10;
+pub(super) const PER_RECORD: usize = 8 << 10;
 
 /// The text under which the records of `key` are kept, whichever of its spellings it is.
 pub(super) fn spelling(store: &impl RecordStore, key: &Key) -> String {
@@ -33,6 +33,11 @@ pub(super) fn content<T: Content + Default>(
 ) -> StoreResult<T> {
     let content = if record.version == ABSENT { Ok(T::default()) } else { envelope::decode(&record.value) };
     content.map_err(|why| why.error(&store.name(), &store.record_path(name)))
+}
+
+/// Oldest first, behind a head if there is one.
+pub(super) fn sort_by_age(records: &mut [(RecordName, Record)]) {
+    records.sort_by_key(|(name, record)| (name.leaf != HEAD, record.created));
 }
 
 /// The `wanted` records among those that begin like `start`.
@@ -65,7 +70,7 @@ pub(super) fn read_oldest(
             let names: Vec<_> = chunk.iter().map(|leaf| start.sibling(leaf.clone())).collect();
             let Some(read) = store.read_records(&names, deadline)? else { continue 'listing };
             records.extend(names.into_iter().zip(read));
-            records.sort_by_key(|(name, record)| (name.leaf != HEAD, record.created));
+            sort_by_age(&mut records);
             records.truncate(kept);
         }
         let left_out = leaves.len() - records.len();

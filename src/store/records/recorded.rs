@@ -1,6 +1,7 @@
 //! A store with a log: when each entry is written, relative to the operation that it tells of.
 //!
-//! - A grant is written at once, but that to a run which has waited only once its command has begun, or with its end.
+//! - A grant is written at once, but that to a run which has waited, or whose store is slow, only once its command has
+//!   begun, or with its end.
 //! - The end of a holder is written before its release, so that nobody takes it for lost.
 //! - A revocation is written before it takes effect, since the claim's owner looks for it at once.
 //! - Now and then a claim compacts the log and sweeps the store, once its run holds nothing any more.
@@ -12,20 +13,23 @@ use super::log::{OpenRun, Release};
 use super::name::HEAD;
 use super::read::spelling;
 use super::supersede::{self, Arrival};
+use super::together::histories;
 use super::writer::LogWriter;
 use super::{RecordName, RecordStore, compact, history, once, sweep, time};
 use crate::claim::{
     AcquireRequest, AcquireResult, ClaimId, ClaimOptions, Detail, Limit, Op, OpResult, RenewRequest, RenewResult,
 };
 use crate::clock::{BootInstant, ms};
-use crate::history::{History, LogEntry, LogEvent, Retention};
+use crate::history::{History, LogEntry, LogEvent, Retention, Totals};
 use crate::key::Key;
+use crate::net::patience::{self, Scout};
 use crate::once::JobRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
+use crate::store::transfer::{Transfers, Work};
 use crate::store::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Intent, Liveness, Locking, LogKind,
     Obstacle, OpRequest, OptionSupport, Options, Outcome, PastClaim, Query, Records, Recovers, Recovery, Repairs,
-    Scope, StoreError, StoreResult, Visit, Voter, policy,
+    Scope, StoreError, StoreResult, Visit, Voter, policy, together,
 };
 use crate::timing;
 
@@ -93,6 +97,13 @@ impl<S: RecordStore> Recorded<S> {
 
     fn store_supersedes(&self) -> bool {
         self.store.features().options.supersede
+    }
+
+    fn read_obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
+        if !self.features().options.supersede || self.store_supersedes() {
+            return self.store.obstacles(key, deadline);
+        }
+        supersede::highest_build(&mut self.store, key, deadline).map(Vec::from_iter)
     }
 
     /// Sends an acquire request, and ends it as gone if the claim is superseded. Its owner then releases it.
@@ -184,7 +195,7 @@ impl<S: RecordStore> Recorded<S> {
 
     /// Logs a claim that is over, and tidies if that falls to it. Returns a warning.
     fn conclude(&mut self, mut claim: ClaimLog, request: OpRequest<'_>, deadline: BootInstant) -> Option<String> {
-        let OpRequest { key, op, note, intent } = request;
+        let OpRequest { key, op, note, intent, .. } = request;
         let deadline = self.patiently(deadline, BootInstant::now() + timing::LONGEST_TRY);
         claim.writer.flush(&mut self.store, deadline);
         if let Some(error) = claim.writer.failure.as_ref().filter(|_| note.is_some_and(|note| note.reason.is_some())) {
@@ -205,6 +216,7 @@ impl<S: RecordStore> Recorded<S> {
         let key = request.key;
         let mut claim = self.take_claim(key, acquire.id);
         let outcome = self.contend(request, acquire, deadline);
+        patience::end_unless_needed();
         self.log_losses(key, deadline);
         let now_ms = time::now_ms(&self.store);
         match outcome.result {
@@ -212,7 +224,7 @@ impl<S: RecordStore> Recorded<S> {
                 let waited_ms = Some(if claim.has_waited { ms(BootInstant::now().since(claim.began)) } else { 0 });
                 let entry = entry(LogEvent::Acquired, acquire.id, acquire.limit, Some(token), &acquire.record);
                 claim.grant(LogEntry { waited_ms, ..entry }, left_ms, now_ms);
-                if !claim.has_waited || !acquire.process {
+                if !(claim.has_waited || patience::was_needed()) || !acquire.process {
                     let limit = timing::LONGEST_TRY.min(Duration::from_millis(acquire.ttl_ms) / GRANT_SHARE);
                     let deadline = self.patiently(deadline, BootInstant::now() + limit);
                     claim.writer.flush(&mut self.store, deadline);
@@ -235,6 +247,7 @@ impl<S: RecordStore> Recorded<S> {
 
     fn renew(&mut self, request: OpRequest<'_>, renew: &RenewRequest, deadline: BootInstant) -> Outcome {
         let outcome = self.store.apply(request, deadline);
+        patience::end_unless_needed();
         self.log_losses(request.key, deadline);
         if let Ok(OpResult::Renew(RenewResult::Renewed { left_ms, restored: true })) = outcome.result {
             let mut claim = self.take_claim(request.key, renew.id);
@@ -248,15 +261,16 @@ impl<S: RecordStore> Recorded<S> {
 
     /// Releases, finishes or revokes a claim.
     fn end(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
-        let OpRequest { key, op, note, intent } = request;
+        let OpRequest { key, op, note, intent, .. } = request;
         let mut claim = self.take_claim(key, op.id());
         let is_revocation = intent == Intent::ForceRelease;
         let has_held = claim.is_granted || note.is_some_and(|note| note.held_ms.is_some() && !note.is_step());
         if has_held || is_revocation {
             claim.end(request, !is_revocation, time::now_ms(&self.store));
-            claim.flush_ahead(&mut self.store, BootInstant::now() + deadline.left() / 2);
+            patience::with_half(|| claim.flush_ahead(&mut self.store, BootInstant::now() + deadline.left() / 2));
         }
         let mut outcome = self.store.apply(request, deadline);
+        patience::end_unless_needed();
         self.log_losses(key, deadline);
         // Otherwise only now, since the reply may be the first to show the store's time.
         claim.end(request, false, time::now_ms(&self.store));
@@ -294,6 +308,10 @@ impl<S: RecordStore> Locking for Recorded<S> {
         self.store.connection()
     }
 
+    fn scout(&self, keys: &[&Key]) -> Option<Scout> {
+        self.store.scout(keys)
+    }
+
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
         match request.op {
             Op::Ask(acquire) if self.retention.entries == 0 => self.contend(request, acquire, deadline),
@@ -308,8 +326,14 @@ impl<S: RecordStore> Locking for Recorded<S> {
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        for claim in self.claims.values_mut().filter(|claim| !claim.is_ending && until.left() >= SHORTEST_WAIT) {
-            claim.flush_ahead(&mut self.store, until.min(BootInstant::now() + timing::LONGEST_TRY));
+        let needed = SHORTEST_WAIT.max(self.store.connection().round_trip.unwrap_or_default() * 2);
+        for claim in self.claims.values_mut().filter(|claim| !claim.is_ending && until.left() >= needed) {
+            // The log must leave the next renewal its time.
+            let deadline = until.min(BootInstant::now() + timing::LONGEST_TRY);
+            patience::ending_at(until + timing::LONGEST_TRY, || claim.flush_ahead(&mut self.store, deadline));
+        }
+        if patience::was_needed() {
+            return Ok(claims.first().map(|(_, id)| *id));
         }
         self.store.wait(claims, until)
     }
@@ -343,11 +367,18 @@ impl<S: RecordStore> Locking for Recorded<S> {
     fn take_warning(&mut self) -> Option<String> {
         self.store.take_warning()
     }
+
+    fn go_idle(&mut self) {
+        self.store.go_idle();
+    }
 }
 
 impl<S: RecordStore> Records for Recorded<S> {
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
-        keys.iter().map(|key| history::history(&mut self.store, key, newest, deadline)).collect()
+        let allowed = deadline.left();
+        let read = together::attempt(keys, || histories(&mut self.store, keys, newest, deadline));
+        let mut alone = |key| history::history(&mut self.store, key, newest, BootInstant::now() + allowed);
+        read.into_iter().map(|(key, log)| log.map_or_else(|| alone(key), Ok)).collect()
     }
 
     fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {
@@ -371,10 +402,36 @@ impl<S: RecordStore> Records for Recorded<S> {
     }
 }
 
+impl<S: RecordStore> Transfers for Recorded<S> {
+    fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work> {
+        let build = self.read_obstacles(key, deadline)?.into_iter().find_map(Obstacle::into_build);
+        Ok(Work { once: once::all(&mut self.store, key, deadline)?, build })
+    }
+
+    fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
+        once::merge(&mut self.store, key, records, deadline)
+    }
+
+    fn merge_build(&mut self, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()> {
+        match self.store.own_builds() {
+            Some(builds) => builds.merge_build(key, record, deadline),
+            None => supersede::merge(&mut self.store, key, record, deadline),
+        }
+    }
+
+    fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()> {
+        compact::merge(&mut self.store, key, totals, self.retention, deadline)
+    }
+
+    fn has_clock_tokens(&self) -> bool {
+        self.store.has_clock_tokens()
+    }
+}
+
 impl<S: RecordStore> Backend for Recorded<S> {
     fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
         if query.scope != Scope::InUse {
-            match history::search(&mut self.store, query.pattern, query.request_timeout, visit) {
+            match history::search(&mut self.store, query, visit) {
                 Ok(()) | Err(StoreError::Refused(_)) if query.scope == Scope::Either => {}
                 result => return result,
             }
@@ -383,10 +440,11 @@ impl<S: RecordStore> Backend for Recorded<S> {
     }
 
     fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
-        if !self.features().options.supersede || self.store_supersedes() {
-            return self.store.obstacles(key, deadline);
+        match self.read_obstacles(key, deadline) {
+            // A login that may only lock has no build to show.
+            Err(StoreError::Refused(_)) if !self.store_supersedes() => Ok(Vec::new()),
+            obstacles => obstacles,
         }
-        supersede::highest_build(&mut self.store, key, deadline).map(Vec::from_iter)
     }
 
     fn batches(&mut self) -> Option<&mut dyn Batches> {

@@ -15,7 +15,8 @@ use super::{Change, RecordName, RecordStore};
 use crate::claim::{AcquireRequest, ClaimId, ClaimOptions, counts_at_grant};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::{Obstacle, StoreError, StoreResult};
+use crate::store::transfer::is_higher;
+use crate::store::{Obstacle, StoreResult};
 use crate::timing;
 
 /// A claim and its record.
@@ -162,17 +163,24 @@ pub(super) fn announce(store: &mut impl RecordStore, key: &Key, record: &str, de
     })
 }
 
-/// A login that may only lock has none to show.
+/// See [`Transfers::merge_build`](crate::store::transfer::Transfers::merge_build).
+pub(super) fn merge(store: &mut impl RecordStore, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()> {
+    let merged = update(store, key, deadline, |_, succession| {
+        if is_higher(record, succession.highest.as_deref()) {
+            succession.highest = Some(record.into());
+        }
+        Ok(None)
+    });
+    merged.map(drop)
+}
+
 pub(super) fn highest_build(
     store: &mut impl RecordStore,
     key: &Key,
     deadline: BootInstant,
 ) -> StoreResult<Option<Obstacle>> {
     let name = RecordName::of_key(SUPERSEDE, &spelling(store, key));
-    let (record, Succession { highest, .. }) = match read(store, &name, deadline) {
-        Err(StoreError::Refused(_)) => return Ok(None),
-        read => read?,
-    };
+    let (record, Succession { highest, .. }) = read(store, &name, deadline)?;
     let now_ms = time::now_ms(store);
     let left = envelope::expires_ms(&record.value).map(|end| Duration::from_millis(end.saturating_sub(now_ms)));
     Ok(highest.map(|highest| Obstacle::Build(highest, left)))

@@ -44,6 +44,8 @@ const NEEDS: &Rights = &[
     ("stats", &[HISTORY, "scan"]),
     ("check", &[INSPECT, HISTORY]),
     ("metrics", &[INSPECT, HISTORY, "scan"]),
+    ("export", &[INSPECT, HISTORY, "scan"]),
+    ("import", &[EVAL, SCRIPT, HISTORY]),
     // Not CONFIG GET, which also reveals the server's passwords.
     ("doctor", &[INFO]),
 ];
@@ -59,6 +61,7 @@ const PROTECTIONS: &Rights = &[
     ("force-release", &[INFO, SWEEP]),
     ("inspect", &[INFO, "evalsha"]),
     ("retire", &[INFO, SWEEP]),
+    ("import", &[INFO]),
     ("history", &[LOSSES]),
     ("stats", &[LOSSES]),
 ];

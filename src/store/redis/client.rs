@@ -1,42 +1,188 @@
 //! Sends requests to one server, and keeps or replaces its connections.
 
 pub(super) mod connection;
-pub(super) mod connector;
+mod connector;
 pub(super) mod errors;
 pub(super) mod peer;
 pub(super) mod reads;
 pub(super) mod reply;
-pub(super) mod round_trips;
+mod round_trips;
+mod unanswered;
 
+use std::mem;
+use std::net::IpAddr;
 use std::time::Duration;
 
-use redis::{ConnectionLike as _, RedisError, RedisResult};
+use redis::{Cmd, ConnectionLike as _, RedisError, RedisResult, Value, cmd};
 
 use self::connection::Connection;
+use self::connector::Connector;
+use self::errors::Context;
+use self::peer::Peer;
 use self::reads::ReadMode;
-use super::Redis;
+use self::reply::{items, text};
+use self::round_trips::RoundTrips;
+use self::unanswered::Unanswered;
 use super::acl::rights::Purpose;
 use super::router::topology::Redirect;
+use super::url::RedisUrl;
+use crate::claim::Op;
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::net::cancel::Cancel;
+use crate::net::patience;
 use crate::net::stream::Abort;
-use crate::store::{StoreError, StoreResult};
+use crate::store::{Options, Pace, StoreError, StoreResult};
 
 /// How late a server may notice a BLPOP timeout: its timer ticks ten times a second.
 const TICK: Duration = Duration::from_millis(110);
-/// How many unanswered connections are kept: enough for an outage as long as the default store timeout.
-const MOST_UNANSWERED: usize = 64;
 
 /// Whether the server is used as a node of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Membership {
+enum Membership {
     Alone,
     Node,
     /// A node that is importing the slot of the current request.
     Importing,
 }
 
-impl Redis {
+/// How a key is watched.
+pub(super) enum Watch {
+    Unset,
+    /// The server pushes changes on this connection. The next read waits until the given instant.
+    Tracking(Connection, BootInstant),
+    /// Tracking is unavailable: an old server, a proxy, or a user without the permission.
+    Polling,
+}
+
+/// The connections to one server.
+pub(super) struct Client {
+    connector: Connector,
+    /// The connection that answered the last request.
+    connection: Option<Connection>,
+    /// A holder's second connection, for wake-ups. It keeps the first free, so that renewing and releasing need no new
+    /// login, name lookup or client slot, any of which may be unavailable by then.
+    listener: Option<Connection>,
+    /// Where it is available, a holder's second connection is this one.
+    tracker: Watch,
+    unanswered: Unanswered,
+    mode: ReadMode,
+    membership: Membership,
+    /// The last redirect from a cluster node, for the router to take.
+    redirect: Option<Redirect>,
+    /// When the server was last found loading its data, which its uptime does not tell.
+    loading_at: Option<BootInstant>,
+    /// A waiter's last BLPOP was not answered in time.
+    is_pop_overdue: bool,
+    /// The last new connection has failed, so any other that the client had is in use by now.
+    was_turned_away: bool,
+    /// How many replicas must have a grant or a renewal.
+    replicas: u32,
+    round_trips: RoundTrips,
+}
+
+impl Client {
+    /// A client that connects at its first request.
+    pub(super) fn new(url: RedisUrl, options: &Options, cancel: Cancel) -> Self {
+        Self {
+            connector: Connector::new(url, options.clone(), cancel),
+            connection: None,
+            listener: None,
+            tracker: Watch::Unset,
+            unanswered: Unanswered::default(),
+            mode: ReadMode::default(),
+            membership: Membership::Alone,
+            redirect: None,
+            loading_at: None,
+            is_pop_overdue: false,
+            was_turned_away: false,
+            replicas: options.replicas,
+            round_trips: RoundTrips::default(),
+        }
+    }
+
+    pub(super) fn url(&self) -> &RedisUrl {
+        &self.connector.url
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.connector.url.to_string()
+    }
+
+    /// The context for a request's error messages.
+    pub(super) fn context<'a>(&'a self, key: Option<&'a Key>, purpose: Purpose) -> Context<'a> {
+        self.connector.context(key, purpose)
+    }
+
+    pub(super) fn set_peer(&mut self, peer: Peer) {
+        self.connector.peer = peer;
+    }
+
+    /// Whether each login checks that the server is a master.
+    pub(super) fn set_must_be_master(&mut self, must_be_master: bool) {
+        self.connector.must_be_master = must_be_master;
+    }
+
+    /// Starts from what the client of the `last` master has learnt of the network and the settings.
+    pub(super) fn inherit(&mut self, last: &Self) {
+        self.round_trips = last.round_trips;
+        self.connector.has_answered = last.connector.has_answered;
+    }
+
+    /// Whether the host has refused the last connection.
+    pub(super) fn is_port_closed(&self) -> bool {
+        self.connector.is_port_closed
+    }
+
+    /// Says once that the server has had no room for a connection.
+    pub(super) fn take_pace(&mut self) -> Option<Pace> {
+        mem::take(&mut self.connector.was_full).then_some(Pace::Full)
+    }
+
+    pub(super) fn loading_at(&self) -> Option<BootInstant> {
+        self.loading_at
+    }
+
+    pub(super) fn wait_replicas(&self) -> u32 {
+        self.replicas
+    }
+
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        self.round_trips.shorter()
+    }
+
+    /// Whether there is a current connection. The server may have closed it.
+    pub(super) fn is_connected(&self) -> bool {
+        self.connection.is_some()
+    }
+
+    /// Whether there is one that the server has not closed.
+    pub(super) fn is_up(&self) -> bool {
+        self.connection.as_ref().is_some_and(|connection| !connection.is_stale())
+    }
+
+    /// The server's address on the current connection.
+    pub(super) fn address(&self) -> Option<IpAddr> {
+        self.connection.as_ref().and_then(Connection::peer)
+    }
+
+    /// When the current connection was last used.
+    pub(super) fn used_at(&self) -> Option<BootInstant> {
+        self.connection.as_ref().map(|connection| connection.used_at)
+    }
+
+    /// Closes the current connection.
+    pub(super) fn disconnect(&mut self) {
+        self.connection = None;
+    }
+
+    pub(super) fn disconnect_all(&mut self) {
+        self.connection = None;
+        self.listener = None;
+        self.unanswered = Unanswered::default();
+        self.tracker = Watch::Unset;
+    }
+
     /// Runs `send` on the current connection or a new one. If a new one is refused, falls back to a holder's second
     /// connection, or to an unanswered one once its overdue reply has arrived.
     pub(super) fn request<T>(
@@ -54,6 +200,7 @@ impl Redis {
             .connector
             .connect(deadline)
             .and_then(|connection| self.request_on(connection, what, deadline, &mut send));
+        self.was_turned_away = tried.is_err();
         let error = match tried {
             Ok(_) | Err(StoreError::Cancelled) => return tried,
             Err(error) => error,
@@ -68,7 +215,7 @@ impl Redis {
         // A wait must not block the last connection.
         let may_take_second = self.connection.is_none() && what.0 != Purpose::Wait;
         let second = if may_take_second { self.take_second_connection(deadline) } else { None };
-        match second.map_or_else(|| self.recover(deadline), |connection| Ok(Some(connection)))? {
+        match second.map_or_else(|| self.unanswered.recover(deadline), |connection| Ok(Some(connection)))? {
             Some(connection) => self.request_on(connection, what, deadline, &mut send),
             None => Err(error),
         }
@@ -92,27 +239,50 @@ impl Redis {
         }
     }
 
-    /// Returns the newest unanswered connection whose overdue reply arrives before `deadline`.
-    pub(super) fn recover(&mut self, deadline: BootInstant) -> StoreResult<Option<Connection>> {
-        while let Some((_, connection)) = self.unanswered.first_mut() {
-            let is_usable = connection.until(deadline).late_replies().is_some();
-            if is_usable {
-                return Ok(Some(self.unanswered.remove(0).1));
-            }
-            match connection.aborted() {
-                None => {
-                    self.unanswered.remove(0);
-                }
-                // Keep the connection: the reply may still come.
-                Some(Abort::Late) => break,
-                Some(Abort::Cancelled) => return Err(StoreError::Cancelled),
-            }
-        }
-        Ok(None)
+    /// Asks on the open connection. To any other request, a sentinel looks like a server that lacks a command.
+    fn is_sentinel(&mut self, deadline: BootInstant) -> bool {
+        let role =
+            self.connection.as_mut().and_then(|connection| connection.until(deadline).req_command(&cmd("ROLE")).ok());
+        self.connection.take_if(|connection| !connection.is_open());
+        role.is_some_and(|role| items(&role).first().and_then(text).as_deref() == Some("sentinel"))
+    }
+
+    /// The error for a sentinel that was taken for a data server.
+    pub(super) fn sentinel_error(&self) -> StoreError {
+        let url = &self.connector.url;
+        let scheme = if url.tls.is_some() { "rediss" } else { "redis" };
+        StoreError::Config(format!("{url} is a sentinel, which keeps no locks; write {scheme}+sentinel://HOST/SERVICE"))
+    }
+
+    /// Sends `commands` behind an operation, and returns their replies; none after an error.
+    pub(super) fn follow_up(&mut self, key: &Key, commands: &[Cmd], deadline: BootInstant) -> Vec<Value> {
+        // WAIT needs the connection of the write, so no other may take its place.
+        let Some(connection) = self.connection.take_if(|_| !commands.is_empty()) else { return Vec::new() };
+        let what = (Purpose::Watch, Some(key));
+        self.request_on(connection, what, deadline, &mut |connection| connection.pipeline(commands)).unwrap_or_default()
+    }
+
+    /// Runs `send` on the connection of the last write.
+    pub(super) fn request_after_write<T>(
+        &mut self,
+        key: Option<&Key>,
+        deadline: BootInstant,
+        send: &mut dyn FnMut(&mut Connection) -> RedisResult<T>,
+    ) -> StoreResult<T> {
+        let connection = self.connection_of_write()?;
+        self.request_on(connection, (Purpose::Replicate, key), deadline, send)
+    }
+
+    /// WAIT covers only its own connection's writes: on a new connection it would succeed at once.
+    fn connection_of_write(&mut self) -> StoreResult<Connection> {
+        self.connection.take().filter(|connection| !connection.is_stale()).ok_or_else(|| {
+            let what = "closed the connection before its replicas acknowledged the lock";
+            StoreError::Indeterminate(format!("{} {what}", self.name()))
+        })
     }
 
     /// Runs `send` on `connection`, then keeps, parks or closes the connection according to the result.
-    pub(super) fn request_on<T>(
+    fn request_on<T>(
         &mut self,
         mut connection: Connection,
         (purpose, key): (Purpose, Option<&Key>),
@@ -124,6 +294,7 @@ impl Redis {
         if result.as_ref().is_err_and(|err| err.code() == Some("LOADING")) {
             self.loading_at = Some(BootInstant::now());
         }
+        self.connector.was_full |= result.as_ref().is_err_and(errors::is_full);
         self.redirect = result.as_ref().err().and_then(|err| self.redirect_in(err));
         if connection.is_open()
             && !matches!(purpose, Purpose::Wait | Purpose::Replicate)
@@ -144,20 +315,9 @@ impl Redis {
         }
         let is_pending = connection.is_unanswered() && connection.aborted().is_some();
         if is_pending && matches!(purpose, Purpose::Change | Purpose::Wait | Purpose::Watch) {
-            // A closed connection cannot carry a release, and an answered one needs none. But a cancel precedes the
-            // release, for which an answered one may be the last that is usable.
-            if connection.aborted() == Some(Abort::Late) {
-                self.unanswered.retain(|(_, connection)| !connection.is_stale());
-            }
-            self.unanswered.insert(0, (key.cloned(), connection));
-            self.unanswered.truncate(MOST_UNANSWERED);
+            self.unanswered.park(key, connection);
         }
         result
-    }
-
-    /// The redirect in `err`, for the router to follow.
-    pub(super) fn redirect_in(&self, err: &RedisError) -> Option<Redirect> {
-        Redirect::of(err, &self.connector.url.endpoint)
     }
 
     /// Inspects keys, of which `what` names the first. A closed connection may mean that a proxy rejects the read mode,
@@ -191,5 +351,163 @@ impl Redis {
     /// would cost the connection.
     pub(super) fn reply_margin(&self) -> Duration {
         TICK + self.round_trips.shorter().unwrap_or_default() * 3
+    }
+}
+
+/// The server as a node of a cluster.
+impl Client {
+    /// Call it before the router passes on a request. It forgets the last redirect.
+    pub(super) fn select(&mut self, is_cluster: bool) {
+        self.membership = if is_cluster { Membership::Node } else { Membership::Alone };
+        self.redirect = None;
+    }
+
+    pub(super) fn is_alone(&self) -> bool {
+        self.membership == Membership::Alone
+    }
+
+    pub(super) fn is_importing(&self) -> bool {
+        self.membership == Membership::Importing
+    }
+
+    /// The following requests are about a slot that this node is importing.
+    pub(super) fn begin_importing(&mut self) {
+        self.membership = Membership::Importing;
+        // The new master rejects a MULTI over several keys if one is missing.
+        self.mode = ReadMode::Script;
+    }
+
+    pub(super) fn end_importing(&mut self) {
+        self.membership = Membership::Node;
+        self.mode = ReadMode::Multi;
+    }
+
+    pub(super) fn redirect(&self) -> Option<&Redirect> {
+        self.redirect.as_ref()
+    }
+
+    pub(super) fn take_redirect(&mut self) -> Option<Redirect> {
+        self.redirect.take()
+    }
+
+    pub(super) fn set_redirect(&mut self, redirect: Redirect) {
+        self.redirect = Some(redirect);
+    }
+
+    /// The redirect in `err`, for the router to follow.
+    pub(super) fn redirect_in(&self, err: &RedisError) -> Option<Redirect> {
+        Redirect::of(err, &self.connector.url.endpoint)
+    }
+}
+
+/// The connections that wait, and those that owe a reply.
+impl Client {
+    /// Runs `send` on the holder's second connection. The two then swap roles, so each proves in turn that it is alive.
+    pub(super) fn listen(
+        &mut self,
+        key: Option<&Key>,
+        until: BootInstant,
+        send: impl FnMut(&mut Connection) -> RedisResult<Value>,
+    ) -> StoreResult<Value> {
+        mem::swap(&mut self.connection, &mut self.listener);
+        let received = self.request((Purpose::Wait, key), until, send);
+        if received.is_err() {
+            mem::swap(&mut self.connection, &mut self.listener);
+        }
+        received
+    }
+
+    pub(super) fn close_listener(&mut self) {
+        self.listener = None;
+    }
+
+    /// Opens a tracking connection. Falls back to polling on any error, including too many connections.
+    pub(super) fn tracking(&mut self, until: BootInstant) -> StoreResult<Watch> {
+        let mut connection = match self.connector.connect(until) {
+            Ok(connection) => connection,
+            Err(StoreError::Cancelled) => return Err(StoreError::Cancelled),
+            Err(_) => return Ok(Watch::Polling),
+        };
+        match redis::pipe().cmd("HELLO").arg(3).cmd("CLIENT").arg("TRACKING").arg("ON").exec(&mut connection) {
+            Ok(()) => Ok(Watch::Tracking(connection, BootInstant::now())),
+            Err(_) if connection.aborted() == Some(Abort::Cancelled) => Err(StoreError::Cancelled),
+            Err(_) => Ok(Watch::Polling),
+        }
+    }
+
+    /// Whether the tracker is closed, and not known to be unavailable.
+    pub(super) fn may_open_tracker(&self) -> bool {
+        matches!(self.tracker, Watch::Unset)
+    }
+
+    /// Replaces the listener with a tracking connection.
+    pub(super) fn open_tracker(&mut self, until: BootInstant) -> StoreResult<()> {
+        self.listener = None;
+        self.tracker = self.tracking(until)?;
+        Ok(())
+    }
+
+    pub(super) fn tracker(&mut self) -> Option<&mut Connection> {
+        if let Watch::Tracking(connection, _) = &mut self.tracker { Some(connection) } else { None }
+    }
+
+    pub(super) fn tracker_failed(&mut self, key: &Key, err: &RedisError, aborted: Option<Abort>) -> StoreError {
+        self.redirect = self.redirect_in(err);
+        if self.redirect.is_none() {
+            self.tracker = Watch::Unset;
+        }
+        self.connector.context(Some(key), Purpose::Watch).explain(err, aborted)
+    }
+
+    /// Call it when a wait has failed: tracking may have failed for the same passing reason.
+    pub(super) fn retry_tracking(&mut self) {
+        if matches!(self.tracker, Watch::Polling) {
+            self.tracker = Watch::Unset;
+        }
+    }
+
+    /// Whether a request may find another connection even if the server takes no new one.
+    pub(super) fn may_have_spare(&self) -> bool {
+        !self.was_turned_away || self.listener.is_some() || matches!(self.tracker, Watch::Tracking(..))
+    }
+
+    /// Gives up a holder's second connection, to replace a first one that is lost while new ones are refused.
+    fn take_second_connection(&mut self, deadline: BootInstant) -> Option<Connection> {
+        let Watch::Tracking(mut connection, _) = mem::replace(&mut self.tracker, Watch::Unset) else {
+            return self.listener.take().filter(|connection| !connection.is_stale());
+        };
+        let untrack = redis::pipe().cmd("CLIENT").arg("TRACKING").arg("OFF").cmd("HELLO").arg(2).clone();
+        if untrack.exec(connection.until(deadline)).is_ok() {
+            return Some(connection);
+        }
+        if connection.is_unanswered() {
+            self.unanswered.push(connection);
+        }
+        None
+    }
+
+    pub(super) fn set_pop_overdue(&mut self, is_overdue: bool) {
+        self.is_pop_overdue = is_overdue;
+    }
+
+    /// Lets a waiter's acquire request spend half of its time on the late reply to its BLPOP, to keep its connection.
+    /// Otherwise a server that is a little behind gets a new one from each waiter every second, and never catches up.
+    pub(super) fn await_overdue_pop(&mut self, op: &Op, deadline: BootInstant) -> StoreResult<()> {
+        let is_overdue = mem::take(&mut self.is_pop_overdue);
+        if is_overdue && matches!(op, Op::Ask(_)) && self.connection.is_none() {
+            let half_time = BootInstant::now() + deadline.left() / 2;
+            self.connection = patience::without(|| self.unanswered.recover(half_time))?;
+        }
+        Ok(())
+    }
+
+    /// See [`Unanswered::post_and_close`].
+    pub(super) fn post_behind_unanswered(&mut self, key: &Key, request: &[u8]) {
+        self.unanswered.post_and_close(key, request);
+    }
+
+    /// See [`Unanswered::thin`].
+    pub(super) fn thin_unanswered(&mut self, key: &Key) {
+        self.unanswered.thin(key);
     }
 }

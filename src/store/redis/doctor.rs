@@ -14,10 +14,10 @@ use redis::{Cmd, ConnectionLike as _, RedisResult, Value, cmd};
 use self::findings::Usage;
 use self::survey::{KVROCKS_SYNC, Survey, THIS_HOST};
 use super::acl::rights::Purpose;
-use super::client::connection::Connection;
+use super::client::Client;
 use super::client::errors::{self, Obstacle};
 use super::client::reply::{items, text};
-use super::{Redis, acl, age, inspect};
+use super::{acl, age, inspect};
 use crate::clock::{self, BootInstant, ms};
 use crate::key::Key;
 use crate::store::doctor::Offset;
@@ -29,11 +29,11 @@ const SAMPLES: usize = 5;
 const SETTINGS: [&str; 5] =
     ["appendfsync", "cluster-node-timeout", "min-replicas-to-write", "no-appendfsync-on-rewrite", KVROCKS_SYNC];
 
-impl Redis {
+impl Client {
     /// A survey with what the open connection itself reveals.
     pub(super) fn blank_survey(&self) -> Survey {
-        let url = &self.connector.url;
-        let peer = self.connection.as_ref().and_then(Connection::peer);
+        let url = self.url();
+        let peer = self.address();
         let machine = peer.filter(|peer| !peer.is_loopback()).map_or(THIS_HOST.into(), |peer| peer.to_string());
         Survey { name: url.to_string(), machine, is_tls: url.tls.is_some(), ..Survey::default() }
     }
@@ -64,21 +64,6 @@ impl Redis {
         survey.script_info = self.try_script_info(&survey, key, step)?;
         survey.tracking = self.try_tracking(step)?;
         Ok(survey)
-    }
-
-    /// Asks on the open connection. To any other request, a sentinel looks like a server that lacks a command.
-    pub(super) fn is_sentinel(&mut self, deadline: BootInstant) -> bool {
-        let role =
-            self.connection.as_mut().and_then(|connection| connection.until(deadline).req_command(&cmd("ROLE")).ok());
-        self.connection.take_if(|connection| !connection.is_open());
-        role.is_some_and(|role| items(&role).first().and_then(text).as_deref() == Some("sentinel"))
-    }
-
-    /// The error for a sentinel that was taken for a data server.
-    pub(super) fn sentinel_error(&self) -> StoreError {
-        let url = &self.connector.url;
-        let scheme = if url.tls.is_some() { "rediss" } else { "redis" };
-        StoreError::Config(format!("{url} is a sentinel, which keeps no locks; write {scheme}+sentinel://HOST/SERVICE"))
     }
 
     /// Sends one command. An error reply is an answer, unless it means that no command would be answered.
@@ -166,7 +151,7 @@ impl Redis {
             }
         }
         // It speaks another protocol now.
-        self.connection = None;
+        self.disconnect();
         Ok(obstacle)
     }
 
@@ -181,7 +166,7 @@ impl Redis {
         }
         // A server without ASKING never asks for it, and INFO stands in for ROLE.
         survey.obstacles.retain(|name, found| !(matches!(*name, "asking" | "role") && *found == Obstacle::Lacking));
-        self.connection = None;
+        self.disconnect();
         if survey.obstacles.get("eval") == Some(&Obstacle::Lacking) {
             return Ok(());
         }
@@ -194,7 +179,7 @@ impl Redis {
                     survey.obstacles.insert(name, obstacle);
                 }
                 None if name == "set" && !matches!(err.code(), Some("MOVED" | "ASK")) => {
-                    let error = self.connector.context(Some(key), Purpose::Change).explain(&err, None);
+                    let error = self.context(Some(key), Purpose::Change).explain(&err, None);
                     survey.write_error = Some(error.to_string());
                 }
                 None => {}

@@ -4,26 +4,31 @@ use std::slice;
 
 use redis::{RedisResult, Value, cmd};
 
-use super::Redis;
 use super::acl::rights::Purpose;
+use super::client::Client;
 use super::client::connection::Connection;
 use super::client::reads::{ReadMode, malformed, read};
 use super::client::reply::{items, text};
 use super::layout::{LOG_KEYS, side_key};
 use super::{inspect, script};
 use crate::clock::BootInstant;
-use crate::history::{History, KEPT_FAILURES, LogEntry, LogEvent, RunResult, keep_newest};
+use crate::history::{History, KEPT_FAILURES, LogEntry, LogEvent, RunResult, Totals, keep_newest};
 use crate::key::Key;
 use crate::store::{StoreResult, policy};
 
+// It drives private items, which a test target cannot reach.
+#[cfg(test)]
+#[path = "../../../tests/sim/totals/mod.rs"]
+mod parity;
+
 /// The most entries per stream in a shared exchange: 32 streams × 200 × 1.5 KiB are under 10 MiB, and the failures
-/// add up to 5. A longer log is read alone.
+/// add up to 5. A longer log is read alone. More than 16 keys come only with few entries.
 const TOGETHER: usize = 200;
 /// How many entries are read at least, to find a failure that version 0.1 has logged.
 const LEAST: usize = 8;
 
 pub(super) fn history(
-    store: &mut Redis,
+    store: &mut Client,
     keys: &[Key],
     newest: usize,
     deadline: BootInstant,
@@ -82,15 +87,21 @@ fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
     entries.sort_by_key(|(sequence, entry)| (entry.at_ms, *sequence));
     let mut history = History {
         now_ms,
-        totals: text(totals).and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default(),
+        totals: self::totals(totals, failed),
         entries: entries.into_iter().map(|(_, entry)| entry).collect(),
     };
     history.totals.adopt_failures(&history.entries);
-    history.totals.keep_failures(&items(failed).iter().rev().filter_map(entry).map(|(_, it)| it).collect::<Vec<_>>());
     keep_newest(&mut history.entries, most, most);
     let holders = items(open).iter().filter_map(script::entry);
     history.add_losses(holders.filter(|held| policy::is_lost(held, now_ms)).map(|held| policy::loss(&held)).collect());
     Ok(history)
+}
+
+/// The `stored` totals, with the failures that are kept beside them, which come newest first.
+pub(super) fn totals(stored: &Value, failed: &Value) -> Totals {
+    let mut totals: Totals = text(stored).and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default();
+    totals.keep_failures(&items(failed).iter().rev().filter_map(entry).map(|(_, it)| it).collect::<Vec<_>>());
+    totals
 }
 
 /// An element of a stream, whose id is its time and a sequence number; `None` if it is not rlock's.

@@ -11,11 +11,12 @@ use std::time::Duration;
 use redis::{Cmd, RedisResult, Value, cmd};
 
 use super::acl::rights::Purpose;
+use super::client::Client;
 use super::client::connection::Connection;
 use super::client::reads::{ReadMode, malformed, read};
 use super::client::reply::{items, text};
 use super::layout::{self, LONGEST_VALUE, Stored, side_key};
-use super::{Redis, script};
+use super::script;
 use crate::claim::{ClaimId, Entry};
 use crate::clock::BootInstant;
 use crate::key::Key;
@@ -25,7 +26,7 @@ use crate::store::{Foreign, KeyStatus, StoreResult};
 const MOST_READS: usize = 8;
 const MICROS_PER_SECOND: u64 = 1_000_000;
 
-impl Redis {
+impl Client {
     pub(super) fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         self.read_keys((Purpose::Inspect, Some(key)), deadline, |connection, mode| {
             statuses(connection, mode, std::slice::from_ref(key))?.remove(0)

@@ -25,6 +25,8 @@ pub(super) const LOG_KEYS: [&str; 5] = ["log-open", "log-totals", "log", "log-mi
 
 /// The side key with the records of `--once`.
 pub(super) const ONCE_KEY: &str = "once";
+/// The side key with the record of the highest build.
+pub(super) const BUILD_KEY: &str = "build";
 
 /// The side key `name` of `key`, in the same cluster slot.
 pub fn side_key(key: &Key, name: &str) -> String {

@@ -2,9 +2,8 @@
 
 use redis::{Value, cmd};
 
-use super::Redis;
 use super::acl::rights::Purpose;
-use super::client::Membership;
+use super::client::Client;
 use super::client::reads::{malformed, read};
 use super::client::reply::{items, text};
 use super::layout::{ONCE_KEY, side_key};
@@ -18,7 +17,11 @@ use crate::text::quoted;
 /// The script is short, so it is sent whole instead of by its digest.
 pub(super) const SOURCE: &str = include_str!("lua/once.lua");
 
-impl Redis {
+fn readable(records: &Value) -> Vec<JobRecord> {
+    items(records).iter().filter_map(|one| JobRecord::parse(&text(one)?)).collect()
+}
+
+impl Client {
     pub(super) fn read_once_record(
         &mut self,
         key: &Key,
@@ -40,11 +43,15 @@ impl Redis {
         Ok(stored)
     }
 
+    pub(super) fn list_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+        self.call_once(key, "", "", deadline).map(|reply| readable(&reply))
+    }
+
     fn call_once(&mut self, key: &Key, id: &str, offer: &str, deadline: BootInstant) -> StoreResult<Value> {
         let mut command = cmd("EVAL");
         command.arg(SOURCE).arg(2).arg(key.as_str()).arg(side_key(key, ONCE_KEY));
         command.arg(id).arg(offer).arg(KEPT_RECORDS).arg(SPARE_RECORDS).arg(ms(KEPT_FOR));
-        if self.membership == Membership::Importing {
+        if self.is_importing() {
             command = script::for_importing(SOURCE, key.as_str(), &command);
         }
         self.request((Purpose::Change, Some(key)), deadline, |connection| command.query(connection))
@@ -65,7 +72,7 @@ impl Redis {
         self.read_keys((Purpose::Inspect, Some(key)), deadline, |connection, mode| {
             match &read(connection, *mode, &request)?[..] {
                 [Value::ServerError(err)] => Err(err.clone().into()),
-                [records] => Ok(items(records).iter().filter_map(|one| JobRecord::parse(&text(one)?)).collect()),
+                [records] => Ok(readable(records)),
                 _ => Err(malformed()),
             }
         })

@@ -6,22 +6,21 @@ mod vote;
 
 use std::time::Duration;
 
-use redis::{Cmd, Value, cmd};
+use redis::{Value, cmd};
 
 use super::Redis;
 use super::acl::rights::Purpose;
-use super::claim_state::ClaimState;
-use super::client::Membership;
+use super::claims::is_leased;
+use super::client::Watch;
 use super::doctor::probe;
 use super::layout::wake_key;
 use super::promotion::Promotion;
-use super::recovery::{Envelope, Reclaim, Witness, WitnessKind, Witnesses};
+use super::recovery::{Envelope, WitnessKind};
 use super::script::{self, Call, ScriptReply};
-use super::wait::watch::Watch;
-use crate::claim::{AcquireResult, ClaimId, Detail, Op, OpResult, RenewResult};
+use crate::claim::{ClaimId, Detail, Op, OpResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
-use crate::store::{OpRequest, Outcome, Recovery, StoreError, StoreResult, policy};
+use crate::store::{OpRequest, Outcome, StoreError, StoreResult, policy};
 use crate::text::short_ms;
 use crate::timing;
 
@@ -39,7 +38,7 @@ impl Redis {
         let mut outcome = self.conclude(key, op, &call, sent, reply);
         self.wake_missed(key, &envelope, deadline);
         if is_leased(op, &outcome.result)
-            && let Err(error) = self.replicate(key, deadline)
+            && let Err(error) = self.client.replicate(key, deadline)
         {
             self.give_back(key, op, &error, deadline);
             outcome.result = Err(error);
@@ -51,38 +50,26 @@ impl Redis {
     }
 
     fn prepare(&self, OpRequest { key, op, note, .. }: OpRequest<'_>, sent: BootInstant) -> Call {
-        let least_left = self.loading_at.map_or(Duration::ZERO, |at| (at + self.grace).since(sent));
+        let least_left = self.grace.least_left(self.client.loading_at(), sent);
         let call = Call::of(key, op).logging(self.retention, note);
-        call.recovering(key, self.grace, least_left, self.witness(key, op, sent))
+        call.recovering(key, self.grace.length(), least_left, self.witnesses.of(key, op, sent))
     }
 
     /// Records what `reply` says of the claim, and returns the result.
     fn conclude(&mut self, key: &Key, op: &Op, call: &Call, sent: BootInstant, reply: Reply) -> Outcome {
         let envelope = envelope_of(&reply);
         let detail = reply.as_ref().ok().and_then(|(.., detail)| detail.clone());
-        let recovery = reply.as_ref().ok().and_then(|(_, reply, _)| self.recovery_in(key, op, &envelope, &reply.said));
+        let recovery =
+            reply.as_ref().ok().and_then(|(_, reply, _)| self.witnesses.recovery_in(key, op, &envelope, &reply.said));
         let result = reply.and_then(|(_, reply, _)| self.take_reply(key, op, sent, &envelope, reply));
-        match envelope.own {
-            Some(own) if result.is_ok() => self.renewed.insert(op.id(), own),
-            _ => self.renewed.remove(&op.id()),
-        };
-        self.record_waiter(op, &result, envelope.awaited_ms > 0);
+        self.claims.record_entry(op.id(), envelope.own.filter(|_| result.is_ok()));
+        self.claims.record_waiter(op, &result, envelope.awaited_ms > 0);
         self.record_result(key, op, call, &result);
         if envelope.awaited_ms > 0 {
             // A key without holders is not another program's.
-            self.claims.remove(&op.id());
+            self.claims.forget_state(op.id());
         }
         Outcome { detail, recovery, ..Outcome::new(result, self.connection()) }
-    }
-
-    fn recovery_in(&self, key: &Key, op: &Op, envelope: &Envelope, result: &OpResult) -> Option<Recovery> {
-        if envelope.put_off_ms > 0 {
-            Some(Recovery::Grace)
-        } else if envelope.reclaim == Reclaim::Unproven {
-            Some(Recovery::UnprovenReclaim)
-        } else {
-            self.witnesses.get(key)?.has_missed_reclaim(op, envelope, result).then_some(Recovery::UnseenReclaim)
-        }
     }
 
     /// Wakes the claims that the script could not, on a server that forbids it undeclared keys. Best effort.
@@ -92,15 +79,7 @@ impl Redis {
             [cmd("RPUSH").arg(&list).arg("granted").clone(), cmd("PEXPIRE").arg(&list).arg(ms(timing::WINDOW)).clone()]
         };
         let commands: Vec<_> = envelope.unwoken.iter().flat_map(wake).collect();
-        self.follow_up(key, &commands, deadline);
-    }
-
-    /// Sends `commands` behind an operation, and returns their replies; none after an error.
-    pub(super) fn follow_up(&mut self, key: &Key, commands: &[Cmd], deadline: BootInstant) -> Vec<Value> {
-        // WAIT needs the connection of the write, so no other may take its place.
-        let Some(connection) = self.connection.take_if(|_| !commands.is_empty()) else { return Vec::new() };
-        let what = (Purpose::Watch, Some(key));
-        self.request_on(connection, what, deadline, &mut |connection| connection.pipeline(commands)).unwrap_or_default()
+        self.client.follow_up(key, &commands, deadline);
     }
 
     /// Releases a grant for which the server cannot be asked about its replicas. The caller takes such an `error` to
@@ -120,50 +99,36 @@ impl Redis {
         envelope: &Envelope,
         reply: ScriptReply,
     ) -> StoreResult<OpResult> {
-        let name = self.name();
+        let name = self.client.name();
         if envelope.put_off_ms > 0 {
             return Err(policy::in_grace(&name, Duration::from_millis(envelope.put_off_ms)));
         }
-        let was_recovering = self.witness(key, op, sent).is_some_and(|it| it.kind == WitnessKind::Recovering);
+        let was_recovering = self.witnesses.of(key, op, sent).is_some_and(|it| it.kind == WitnessKind::Recovering);
         if envelope.awaited_ms > 0 && !was_recovering {
             let left = short_ms(envelope.awaited_ms);
             let outlook = format!("runs have {left} to reclaim it, and acquired claims are put back");
             self.warning = Some(format!("{name} has lost the lock `{key}`; {outlook}"));
         }
-        Ok(self.with_witnesses(key, |witnesses| witnesses.on_reply(op, sent, reply.now_ms, envelope, reply.said)))
-    }
-
-    /// Runs `action` on the witnesses of `key`, and keeps them only if there are any.
-    pub(super) fn with_witnesses<T>(&mut self, key: &Key, action: impl FnOnce(&mut Witnesses) -> T) -> T {
-        let witnesses = self.witnesses.entry(key.clone()).or_default();
-        let result = action(witnesses);
-        if witnesses.is_empty() {
-            self.witnesses.remove(key);
-        }
-        result
-    }
-
-    fn witness(&self, key: &Key, op: &Op, sent: BootInstant) -> Option<&Witness> {
-        self.witnesses.get(key)?.of(op.id(), sent)
+        Ok(self.witnesses.with(key, |witnesses| witnesses.on_reply(op, sent, reply.now_ms, envelope, reply.said)))
     }
 
     /// Runs the script, and again if it was put off for a grace that another key has already waited out.
     fn call_with_shared_grace(&mut self, key: &Key, op: &Op, call: &Call, deadline: BootInstant) -> StoreResult<Value> {
         let value = self.call(key, op, call, deadline)?;
         let Some(promotion) = Promotion::in_reply(&value) else { return Ok(value) };
-        self.share_end_of_grace(key, &promotion, deadline);
+        self.grace.share_end(&mut self.client, key, &promotion, deadline);
         if Envelope::open(&value).0.put_off_ms == 0 {
             return Ok(value);
         }
-        let has_ended = self.end_grace_early(key, &promotion, deadline);
+        let has_ended = self.grace.end_early(&mut self.client, key, &promotion, deadline);
         if has_ended { self.call(key, op, call, deadline) } else { Ok(value) }
     }
 
     /// Runs the script.
     fn call(&mut self, key: &Key, op: &Op, call: &Call, deadline: BootInstant) -> StoreResult<Value> {
-        self.await_overdue_pop(op, deadline)?;
-        let first = if self.membership == Membership::Importing { call.for_importing() } else { call.by_name() };
-        self.request((Purpose::Change, Some(key)), deadline, |connection| {
+        self.client.await_overdue_pop(op, deadline)?;
+        let first = if self.client.is_importing() { call.for_importing() } else { call.by_name() };
+        self.client.request((Purpose::Change, Some(key)), deadline, |connection| {
             let reply = match first.query(connection) {
                 Err(err) if err.code() == Some("NOSCRIPT") => call.by_text().query(connection),
                 cached => cached,
@@ -173,56 +138,36 @@ impl Redis {
     }
 
     fn decode(&mut self, op: &Op, value: &Value) -> Reply {
-        if let Some(error) = vote::abstention(&self.connector.url, value) {
+        if let Some(error) = vote::abstention(self.client.url(), value) {
             return Err(error);
         }
         let (envelope, inner) = Envelope::open(value);
-        self.is_in_cluster_mode |= Envelope::is_from_cluster(value);
-        let reply = script::read(op, inner).map_err(|what| StoreError::Config(format!("{}: {what}", self.name())))?;
-        self.clock = Some((reply.now_ms, BootInstant::now()));
+        self.facts.note_cluster_mode(Envelope::is_from_cluster(value));
+        let reply =
+            script::read(op, inner).map_err(|what| StoreError::Config(format!("{}: {what}", self.client.name())))?;
+        self.facts.note_clock(reply.now_ms);
         Ok((envelope, reply, script::detail(inner)))
     }
 
     /// Records the claim's state after `result`. A failed release is sent again behind every request still in flight.
     fn record_result(&mut self, key: &Key, op: &Op, call: &Call, result: &StoreResult<OpResult>) {
-        let state = match (op, result) {
-            _ if is_leased(op, result) => Some(ClaimState::Holds),
-            (Op::Ask(_), Ok(OpResult::Ask(AcquireResult::Waiting { position: 1, count: 0, .. }))) => {
-                Some(ClaimState::BehindForeign)
-            }
-            (Op::Ask(_), Ok(_)) | (Op::Drop { .. }, _) => None,
-            _ => return,
-        };
-        match state {
-            Some(state) => self.claims.insert(op.id(), state),
-            None => self.claims.remove(&op.id()),
-        };
-        if !self.claims.values().any(|state| *state == ClaimState::BehindForeign) {
+        let tells_state = self.claims.record_state(op, result);
+        if !tells_state {
+            return;
+        }
+        if !self.claims.is_any_behind_foreign() {
             self.watch = Watch::Unset;
         }
         if matches!(op, Op::Drop { .. }) && result.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
             // A request in flight then either runs before the release or finds its tombstone.
-            for (_, connection) in
-                self.unanswered.extract_if(.., |(about, _)| about.as_ref().is_none_or(|about| about == key))
-            {
-                // Nobody will be there to handle NOSCRIPT, so the full script follows. The short form goes first: a
-                // server that finds the connection closed may not read that far.
-                connection
-                    .post_and_close(&[call.by_name(), call.by_text()].map(|form| form.get_packed_command()).concat());
-            }
+            // Nobody will be there to handle NOSCRIPT, so the full script follows. The short form goes first: a server
+            // that finds the connection closed may not read that far.
+            let release = [call.by_name(), call.by_text()].map(|form| form.get_packed_command()).concat();
+            self.client.post_behind_unanswered(key, &release);
         }
     }
 }
 
 fn envelope_of(reply: &Reply) -> Envelope {
     reply.as_ref().map(|(envelope, ..)| envelope.clone()).unwrap_or_default()
-}
-
-/// Whether `result` is a lease that replicas must have. A finish is answered like a renewal, but needs none.
-fn is_leased(op: &Op, result: &StoreResult<OpResult>) -> bool {
-    matches!(
-        (op, result),
-        (Op::Ask(_), Ok(OpResult::Ask(AcquireResult::Granted { .. })))
-            | (Op::Renew(_), Ok(OpResult::Renew(RenewResult::Renewed { .. })))
-    )
 }

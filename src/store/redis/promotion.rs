@@ -10,7 +10,7 @@ use std::time::Duration;
 use redis::{Cmd, Value, cmd};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-use super::Redis;
+use super::client::Client;
 use super::client::reply::{items, text};
 use super::layout::side_key;
 use crate::clock::{BootInstant, ms};
@@ -52,19 +52,46 @@ impl Promotion {
     }
 }
 
-impl Redis {
+/// The time for which a server that has just started or been promoted grants nothing new.
+#[derive(Default)]
+pub(super) struct Grace {
+    length: Duration,
+    /// The promotion whose grace this client has declared over.
+    shared_promotion: Option<Promotion>,
+}
+
+impl Grace {
+    pub(super) fn length(&self) -> Duration {
+        self.length
+    }
+
+    pub(super) fn set_length(&mut self, length: Duration) {
+        self.length = length;
+    }
+
+    /// How much is left at least for a request that is `sent` to a server that was last found loading at `loading_at`.
+    pub(super) fn least_left(&self, loading_at: Option<BootInstant>, sent: BootInstant) -> Duration {
+        loading_at.map_or(Duration::ZERO, |at| (at + self.length).since(sent))
+    }
+
     /// Ends the grace of `key` if that of another key has passed, and returns whether it did.
-    pub(super) fn end_grace_early(&mut self, key: &Key, promotion: &Promotion, deadline: BootInstant) -> bool {
-        let lookup = promotion.lookup(self.grace, &[key.as_str(), &side_key(key, "promoted")]);
-        !promotion.is_over && self.follow_up(key, &[lookup], deadline) == [Value::Int(1)]
+    pub(super) fn end_early(
+        &self,
+        client: &mut Client,
+        key: &Key,
+        promotion: &Promotion,
+        deadline: BootInstant,
+    ) -> bool {
+        let lookup = promotion.lookup(self.length, &[key.as_str(), &side_key(key, "promoted")]);
+        !promotion.is_over && client.follow_up(key, &[lookup], deadline) == [Value::Int(1)]
     }
 
     /// Tells the other keys, once, if the grace of `key` has passed.
-    pub(super) fn share_end_of_grace(&mut self, key: &Key, promotion: &Promotion, deadline: BootInstant) {
+    pub(super) fn share_end(&mut self, client: &mut Client, key: &Key, promotion: &Promotion, deadline: BootInstant) {
         if promotion.is_over && self.shared_promotion.as_ref() != Some(promotion) {
             self.shared_promotion = Some(promotion.clone());
-            let caching = cmd("EVAL").arg(promotion.script(self.grace)).arg(1).arg(key.as_str()).clone();
-            self.follow_up(key, &[caching], deadline);
+            let caching = cmd("EVAL").arg(promotion.script(self.length)).arg(1).arg(key.as_str()).clone();
+            client.follow_up(key, &[caching], deadline);
         }
     }
 }

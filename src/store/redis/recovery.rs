@@ -22,6 +22,7 @@ use super::script::{Call, entry};
 use crate::claim::{AcquireResult, ClaimId, Entry, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
+use crate::store::Recovery;
 
 /// How many holders every waiter is shown. The first two are shown more.
 pub(super) const SEEN_BY_ALL: usize = 8;
@@ -193,7 +194,7 @@ impl Witnesses {
         witness.count > count || witness.holders.iter().any(|held| !holders.contains(held))
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -237,6 +238,36 @@ impl Witnesses {
                 })
             }
             (_, result) => result,
+        }
+    }
+}
+
+/// The witnesses of each key, since a library's caller may use one claim id on several.
+#[derive(Default)]
+pub(super) struct WitnessesByKey(HashMap<Key, Witnesses>);
+
+impl WitnessesByKey {
+    pub(super) fn of(&self, key: &Key, op: &Op, sent: BootInstant) -> Option<&Witness> {
+        self.0.get(key)?.of(op.id(), sent)
+    }
+
+    /// Runs `action` on the witnesses of `key`, and keeps them only if there are any.
+    pub(super) fn with<T>(&mut self, key: &Key, action: impl FnOnce(&mut Witnesses) -> T) -> T {
+        let witnesses = self.0.entry(key.clone()).or_default();
+        let result = action(witnesses);
+        if witnesses.is_empty() {
+            self.0.remove(key);
+        }
+        result
+    }
+
+    pub(super) fn recovery_in(&self, key: &Key, op: &Op, envelope: &Envelope, result: &OpResult) -> Option<Recovery> {
+        if envelope.put_off_ms > 0 {
+            Some(Recovery::Grace)
+        } else if envelope.reclaim == Reclaim::Unproven {
+            Some(Recovery::UnprovenReclaim)
+        } else {
+            self.0.get(key)?.has_missed_reclaim(op, envelope, result).then_some(Recovery::UnseenReclaim)
         }
     }
 }

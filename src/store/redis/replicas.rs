@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use redis::{Cmd, Value, cmd};
 
-use super::Redis;
 use super::acl::rights::Purpose;
+use super::client::Client;
 use super::client::connection::Connection;
 use super::client::errors::{self, Obstacle};
 use super::client::reply::text;
@@ -109,11 +109,25 @@ fn part<'a>(text: &'a str, start: &str) -> Option<&'a str> {
     text.split(',').find_map(|part| part.strip_prefix(start))
 }
 
-impl Redis {
+impl Client {
     /// `None` if the server lacks or denies INFO.
     pub(super) fn replication(&mut self, deadline: BootInstant) -> StoreResult<Option<Replication>> {
         let reply = self.after_write(cmd("INFO").arg("replication"), deadline)?;
         Ok(reply.ok().and_then(|reply| Replication::parse(&text(&reply)?)))
+    }
+
+    /// [`Self::replication`], and in the same round trip how many replicas have this connection's writes, as far as
+    /// the server tells within `patience`.
+    pub(super) fn replication_and_copies(
+        &mut self,
+        count: usize,
+        patience: Duration,
+        deadline: BootInstant,
+    ) -> StoreResult<(Option<Replication>, usize)> {
+        let commands = [cmd("INFO").arg("replication").clone(), wait(count, patience)];
+        let replies = self.request_after_write(None, deadline, &mut |connection| connection.pipeline(&commands))?;
+        let copies = redis::from_redis_value_ref(&replies[1]).unwrap_or(0);
+        Ok((text(&replies[0]).and_then(|info| Replication::parse(&info)), copies))
     }
 
     /// Waits up to `patience` for `count` replicas to have this connection's writes, and returns how many do.
@@ -129,32 +143,21 @@ impl Redis {
 
     /// Any error reply is an obstacle, since hosted servers have their own words for a missing command.
     pub(super) fn after_write(&mut self, command: &Cmd, deadline: BootInstant) -> StoreResult<Result<Value, Obstacle>> {
-        let connection = self.connection_of_write()?;
         let mut send = |connection: &mut Connection| match command.query(connection) {
             Err(err) if err.code().is_some() => Ok(Err(errors::obstacle(&err).unwrap_or(Obstacle::Lacking))),
             reply => reply.map(Ok),
         };
-        self.request_on(connection, (Purpose::Replicate, None), deadline, &mut send)
-    }
-
-    /// WAIT covers only its own connection's writes: on a new connection it would succeed at once.
-    fn connection_of_write(&mut self) -> StoreResult<Connection> {
-        self.connection.take().filter(|connection| !connection.is_stale()).ok_or_else(|| {
-            let what = "closed the connection before its replicas acknowledged the lock";
-            StoreError::Indeterminate(format!("{} {what}", self.name()))
-        })
+        self.request_after_write(None, deadline, &mut send)
     }
 
     /// Waits until the replicas of `--wait-replicas` have this connection's writes.
     pub(super) fn replicate(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
-        if self.replicas == 0 {
+        if self.wait_replicas() == 0 {
             return Ok(());
         }
-        let connection = self.connection_of_write()?;
-        let needed = self.replicas as usize;
+        let needed = self.wait_replicas() as usize;
         let command = wait(needed, deadline.left().saturating_sub(self.reply_margin()));
-        let what = (Purpose::Replicate, Some(key));
-        let have: usize = self.request_on(connection, what, deadline, &mut |connection| command.query(connection))?;
+        let have: usize = self.request_after_write(Some(key), deadline, &mut |connection| command.query(connection))?;
         if have >= needed {
             return Ok(());
         }
@@ -170,7 +173,7 @@ impl Redis {
                 let own = Replication::parse(&info).filter(|own| own.history == history);
                 own.map_or(Probe::Unknown, |own| Probe::Has(own.offset))
             }
-            Err(_) if self.connector.is_port_closed => Probe::Closed,
+            Err(_) if self.is_port_closed() => Probe::Closed,
             Err(StoreError::Indeterminate(_)) => Probe::Silent,
             Err(_) => Probe::Unknown,
         }

@@ -4,7 +4,9 @@ mod confirm;
 mod direct;
 mod discovery;
 mod doctor;
+mod logs;
 mod migration;
+mod scout;
 mod search;
 mod store;
 pub(super) mod topology;
@@ -19,9 +21,7 @@ use self::discovery::Discovery;
 use self::topology::{Redirect, Topology, slot};
 use self::url::Deployment;
 use super::Redis;
-use super::client::Membership;
 use super::wait::sleep;
-use super::wait::watch::Watch;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
@@ -55,6 +55,8 @@ struct Router {
     topology: Topology,
     /// When the topology was last asked for.
     checked: BootInstant,
+    /// That has failed.
+    is_unanswered: bool,
     trust: Trust,
     /// The last operation was an acquire request, and was held back from a master that is being replaced.
     is_failing_over: bool,
@@ -91,6 +93,7 @@ impl Router {
             discovery: None,
             topology: Topology::default(),
             checked: BootInstant::now(),
+            is_unanswered: false,
             trust: Trust::Usual,
             is_failing_over: false,
             queries_all: false,
@@ -114,20 +117,19 @@ impl Router {
     fn node(&mut self, endpoint: &Endpoint) -> &mut Redis {
         // What the claims have seen goes with them to a new master.
         let witnesses = self.nodes.first_mut().map(|node| mem::take(&mut node.witnesses));
-        if let Some(at) = self.nodes.iter().position(|node| node.connector.url.endpoint == *endpoint) {
+        if let Some(at) = self.nodes.iter().position(|node| node.client.url().endpoint == *endpoint) {
             self.nodes[..=at].rotate_right(1);
         } else {
             let mut node = Redis::new(self.deployment.node(endpoint), &self.options, self.cancel.clone());
-            node.connector.must_be_master = self.deployment.service.is_some();
+            node.client.set_must_be_master(self.deployment.service.is_some());
             if let Some(last) = self.nodes.first() {
-                node.round_trips = last.round_trips;
-                node.connector.has_answered = last.connector.has_answered;
+                node.client.inherit(&last.client);
             }
             self.nodes.insert(0, node);
         }
-        self.nodes[0].membership = if self.is_cluster() { Membership::Node } else { Membership::Alone };
-        self.nodes[0].redirect = None;
-        self.nodes[0].grace = self.grace;
+        let is_cluster = self.is_cluster();
+        self.nodes[0].client.select(is_cluster);
+        self.nodes[0].grace.set_length(self.grace);
         self.nodes[0].witnesses = witnesses.unwrap_or_default();
         &mut self.nodes[0]
     }
@@ -144,18 +146,16 @@ impl Router {
         let found = self.discovery()?.topology(queries_all, &cancel, deadline);
         if !matches!(found, Err(StoreError::Cancelled)) {
             self.checked = BootInstant::now();
+            self.is_unanswered = found.is_err();
         }
         let found = found?;
         if found.epoch >= least_epoch {
             let new = found.masters();
             // The most recent node stays, without its connections: its successor inherits its round trip.
-            let is_master = |node: &Redis| new.contains(&node.connector.url.endpoint);
+            let is_master = |node: &Redis| new.contains(&node.client.url().endpoint);
             let others = self.nodes.split_off(self.nodes.len().min(1));
             if let Some(node) = self.nodes.first_mut().filter(|node| !is_master(node)) {
-                node.connection = None;
-                node.listener = None;
-                node.unanswered = Vec::new();
-                node.tracker = Watch::Unset;
+                node.client.disconnect_all();
             }
             self.nodes.extend(others.into_iter().filter(is_master));
             self.topology = found;
@@ -168,7 +168,7 @@ impl Router {
     fn locate(&mut self, slot: u16, deadline: BootInstant) -> StoreResult<Endpoint> {
         let trust = mem::replace(&mut self.trust, Trust::Usual);
         if let Some(master) = self.topology.master(slot) {
-            let is_lost = |node: &Redis| node.connector.url.endpoint == *master && !node.connection().is_up;
+            let is_lost = |node: &Redis| node.client.url().endpoint == *master && !node.connection().is_up;
             let checked = if trust == Trust::Blind || deadline.left().is_zero() {
                 Ok(())
             } else if trust == Trust::Suspect || self.nodes.iter().any(is_lost) {
@@ -233,7 +233,7 @@ impl Router {
             }
             let (error, redirect) = match self.try_at(&master, key, deadline, &mut send) {
                 Ok(reply) => return Ok(reply),
-                Err(error) => (error, self.nodes[0].redirect.take()),
+                Err(error) => (error, self.nodes[0].client.take_redirect()),
             };
             match (error, redirect) {
                 (StoreError::Unavailable(_), Some(Redirect::Moved(target))) => {

@@ -21,6 +21,7 @@ pub use super::layout::{LONGEST_VALUE, MARKER, Stored, entry_text, key_of, parse
 
 /// The script. Each part uses those before it.
 pub const SOURCE: &str = concat!(
+    include_str!("lua/jobs.lua"),
     include_str!("lua/log.lua"),
     include_str!("lua/keys.lua"),
     include_str!("lua/server.lua"),
@@ -32,7 +33,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "fea30b6a2f852879909934b01789e13657ca81f9";
+pub const SHA1: &str = "9b99797f3f40d00fd06674bb3ee708111eec7518";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

@@ -1,21 +1,19 @@
 //! Waits for a wake-up with BLPOP, or polls where a proxy does not let that through.
 
 mod holders;
-pub(super) mod watch;
+mod watch;
 
 use std::time::Duration;
 
-use redis::{RedisError, RedisResult, Value, cmd};
+use redis::{RedisError, Value, cmd};
 
 use super::Redis;
 use super::acl::rights::Purpose;
-use super::claim_state::ClaimState;
 use super::client::connection::Connection;
 use super::client::errors;
 use super::client::reply::text;
 use super::layout::wake_key;
-use super::recovery::SEEN_BY_ALL;
-use crate::claim::{AcquireResult, ClaimId, Limit, Op, OpResult};
+use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
@@ -29,15 +27,6 @@ pub(super) const LEAST_WAIT: Duration = Duration::from_millis(50);
 const MOST_CLOSED: u32 = 3;
 /// How long polling lasts before BLPOP gets another try: a wrong guess must not slow down a wait of hours.
 const POLL_FOR: Duration = Duration::from_secs(60);
-
-/// A claim whose last acquire request was answered with its place in the queue.
-pub(super) struct QueuedClaim {
-    id: ClaimId,
-    position: usize,
-    answered: BootInstant,
-    /// Since when it has kept its place, with nothing to gain from asking but what a wake-up or an expiry would tell.
-    idle_since: BootInstant,
-}
 
 /// Decides when to poll instead of sending BLPOP.
 #[derive(Default)]
@@ -77,18 +66,17 @@ impl Redis {
         claims: &[(&Key, ClaimId)],
         until: BootInstant,
     ) -> StoreResult<Option<ClaimId>> {
-        let any_is = |store: &Self, wanted| claims.iter().any(|(_, id)| store.claims.get(id) == Some(&wanted));
-        if any_is(self, ClaimState::BehindForeign) {
+        if claims.iter().any(|(_, id)| self.claims.is_behind_foreign(*id)) {
             return self.watch(claims, until);
         }
         if self.can_track(claims, until)? {
             return self.track_holders(claims, until);
         }
-        let holds = any_is(self, ClaimState::Holds);
-        let refresh = self.waiter_among(claims).map(|waiter| (waiter.id, waiter.answered + timing::EARLY_REFRESH));
+        let holds = claims.iter().any(|(_, id)| self.claims.holds(*id));
+        let refresh = self.claims.early_refresh(claims);
         let mut due = None;
         while !self.fallback.is_on(BootInstant::now()) {
-            let rest = until.left().saturating_sub(self.reply_margin());
+            let rest = until.left().saturating_sub(self.client.reply_margin());
             if rest <= LEAST_WAIT {
                 return if due.is_some() { Ok(due) } else { sleep(&self.cancel, until).map(|()| None) };
             }
@@ -119,22 +107,26 @@ impl Redis {
         let mut blpop = cmd("BLPOP");
         blpop.arg(&lists).arg(format!("{:.3}", block.as_secs_f64()));
         // During an outage, a closed connection says nothing about BLPOP.
-        let was_up = self.connection.is_some();
+        let was_up = self.client.is_connected();
         let mut failure = None;
         let pop = |connection: &mut Connection| blpop.query(connection).inspect_err(|err| failure = Some(err.clone()));
-        let woken = if holds { self.listen(key, until, pop) } else { self.request((Purpose::Wait, key), until, pop) };
+        let woken = if holds {
+            self.client.listen(key, until, pop)
+        } else {
+            self.client.request((Purpose::Wait, key), until, pop)
+        };
         if failure.as_ref().is_some_and(errors::is_from_old_server) {
             self.warn_of_old_server(until);
         }
-        if !self.is_sharded && failure.as_ref().is_some_and(errors::is_cross_slot) {
+        if !self.facts.is_sharded() && failure.as_ref().is_some_and(errors::is_cross_slot) {
             // The router's next wait names one slot at a time.
-            self.is_sharded = true;
+            self.facts.note_sharded();
             return Ok(Some(claims[0].1));
         }
         if woken.is_err() {
-            self.retry_tracking();
+            self.client.retry_tracking();
         }
-        self.is_pop_overdue = !holds && failure.is_some() && until.left().is_zero();
+        self.client.set_pop_overdue(!holds && failure.is_some() && until.left().is_zero());
         if was_up || woken.is_ok() || failure.as_ref().is_some_and(is_unsupported) {
             self.fallback.record(failure.as_ref(), BootInstant::now());
         }
@@ -147,56 +139,17 @@ impl Redis {
         Ok(Some(claims[at.unwrap_or_default()].1))
     }
 
-    fn waiter_among(&self, claims: &[(&Key, ClaimId)]) -> Option<&QueuedClaim> {
-        self.waiter.as_ref().filter(|waiter| claims.iter().any(|(_, id)| *id == waiter.id))
-    }
-
-    /// Remembers the claim of `op` if `result` leaves it queued, and forgets it otherwise.
-    pub(super) fn record_waiter(&mut self, op: &Op, result: &StoreResult<OpResult>, is_recovering: bool) {
-        let before = self.waiter.take_if(|waiter| waiter.id == op.id());
-        let (Op::Ask(request), Ok(OpResult::Ask(AcquireResult::Waiting { position, count, holders, .. }))) =
-            (op, result)
-        else {
-            return;
-        };
-        let position = *position;
-        let answered = BootInstant::now();
-        // If only waiters are in the way, they may be dead, and nothing tells of that.
-        let limit = holders.iter().map(|held| held.limit).fold(request.limit, Limit::stricter);
-        let is_behind_holders = position == 1 || !limit.allows(count + 1);
-        // One that knows more holders than the others must report their loss within the grace.
-        let is_idle = is_behind_holders && !is_recovering && holders.len() <= SEEN_BY_ALL;
-        let kept = before.filter(|before| is_idle && position <= before.position);
-        let idle_since = kept.map_or(answered, |before| before.idle_since);
-        self.waiter = Some(QueuedClaim { id: request.id, position, answered, idle_since });
-    }
-
-    /// Whether the waiter can ask less often.
-    pub(super) fn is_in_long_wait(&self) -> bool {
-        self.waiter.as_ref().is_some_and(|waiter| waiter.answered.since(waiter.idle_since) >= timing::LONG_WAIT)
-    }
-
-    /// Lets a waiter's acquire request spend half of its time on the late reply to its BLPOP, to keep its connection.
-    /// Otherwise a server that is a little behind gets a new one from each waiter every second, and never catches up.
-    pub(super) fn await_overdue_pop(&mut self, op: &Op, deadline: BootInstant) -> StoreResult<()> {
-        let is_overdue = std::mem::take(&mut self.is_pop_overdue);
-        if is_overdue && matches!(op, Op::Ask(_)) && self.connection.is_none() {
-            self.connection = self.recover(BootInstant::now() + deadline.left() / 2)?;
-        }
-        Ok(())
-    }
-
     /// Stands in for BLPOP. A waiter retries at `until` anyway. Each holder is woken once per refresh, so that it
     /// renews and learns whether it was revoked.
     fn poll(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        self.listener = None;
+        self.client.close_listener();
         // A longer rest was meant for a waiter that gets wake-ups.
-        if let Some(waiter) = self.waiter_among(claims)
-            && until.left() > timing::rest(waiter.position, None) + LEAST_WAIT
+        if let Some((id, position)) = self.claims.position(claims)
+            && until.left() > timing::rest(position, None) + LEAST_WAIT
         {
-            return Ok(Some(waiter.id));
+            return Ok(Some(id));
         }
-        let holds = |id: &ClaimId| self.claims.get(id) == Some(&ClaimState::Holds);
+        let holds = |id: &ClaimId| self.claims.holds(*id);
         let mut holders: Vec<_> = claims.iter().map(|(_, id)| *id).filter(holds).collect();
         // The caller lists them in a different order each time.
         holders.sort_unstable();
@@ -209,31 +162,16 @@ impl Redis {
         Ok(Some(holders[self.fallback.turn % holders.len()]))
     }
 
-    /// Runs `send` on the holder's second connection. The two then swap roles, so each proves in turn that it is alive.
-    fn listen(
-        &mut self,
-        key: Option<&Key>,
-        until: BootInstant,
-        send: impl FnMut(&mut Connection) -> RedisResult<Value>,
-    ) -> StoreResult<Value> {
-        std::mem::swap(&mut self.connection, &mut self.listener);
-        let received = self.request((Purpose::Wait, key), until, send);
-        if received.is_err() {
-            std::mem::swap(&mut self.connection, &mut self.listener);
-        }
-        received
-    }
-
     /// Prepares the warning about an old server, once, with its version if INFO reveals it.
     fn warn_of_old_server(&mut self, deadline: BootInstant) {
-        if self.is_old {
+        if self.facts.is_old() {
             return;
         }
-        self.is_old = true;
-        let info = self.request((Purpose::Inspect, None), deadline, |connection| {
+        self.facts.note_old();
+        let info = self.client.request((Purpose::Inspect, None), deadline, |connection| {
             cmd("INFO").arg("server").query::<String>(connection)
         });
-        self.warning = Some(errors::old_server(&self.connector.url, &info.unwrap_or_default()));
+        self.warning = Some(errors::old_server(self.client.url(), &info.unwrap_or_default()));
     }
 }
 

@@ -16,6 +16,7 @@ use crate::clock::{BootInstant, ServerClock};
 use crate::net::cancel::Cancel;
 use crate::net::dial::{Dialer, Endpoint};
 use crate::net::http::{HttpError, authority};
+use crate::net::patience::Scout;
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::TlsClient;
 use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
@@ -26,7 +27,7 @@ use crate::store::{Options, StoreResult, policy};
 pub(super) const GET_CONFIG: Packet<'_> = Packet::GetData { path: "/zookeeper/config", watch: false };
 /// The timeout to request in order to get the server's longest.
 pub(super) const LONGEST_MS: i32 = i32::MAX;
-/// How many requests are in flight at most. A server stops reading at 1,000 from all its clients.
+/// How many requests are usually in flight at most. A server stops reading at 1,000 from all its clients.
 pub(super) const PIPELINE: usize = 128;
 
 /// A session, which begins with the first request and is replaced when it has expired.
@@ -82,6 +83,22 @@ impl Session {
             handshake: None,
             clock: ServerClock::default(),
         }
+    }
+
+    /// It creates a session, which takes the leader and a write, and ends it. It begins with the next member.
+    pub(super) fn scout(&self) -> Scout {
+        let mut url = self.url.clone();
+        url.endpoints.hosts = self.members.iter().map(|(host, port, _)| (host.clone(), *port)).collect();
+        url.endpoints.hosts.rotate_left(1);
+        let options = self.options.clone();
+        let is_standalone = self.is_standalone;
+        // The shortest timeout that the server allows, in case the session's end is lost.
+        let open = move |cancel: &Cancel| Self { requested_ms: 1, is_standalone, ..Self::new(&url, &options, cancel) };
+        policy::scout(open, |session, deadline| {
+            let connected = session.connect(deadline);
+            session.close();
+            connected
+        })
     }
 
     /// The session's id, or 0.
@@ -213,8 +230,18 @@ impl Session {
 
     /// Sends the packets on the open connection, and returns a response for each. The server keeps their order.
     pub(super) fn call_all(&mut self, packets: &[Packet<'_>], deadline: BootInstant) -> StoreResult<Vec<Response>> {
+        self.call_in_batches(packets, PIPELINE, deadline)
+    }
+
+    /// The same with up to `in_flight` packets at a time.
+    pub(super) fn call_in_batches(
+        &mut self,
+        packets: &[Packet<'_>],
+        in_flight: usize,
+        deadline: BootInstant,
+    ) -> StoreResult<Vec<Response>> {
         let mut responses = Vec::new();
-        for batch in packets.chunks(PIPELINE) {
+        for batch in packets.chunks(in_flight) {
             let sent = BootInstant::now();
             // A write that was cut short leaves half a frame behind.
             let xids = self

@@ -8,7 +8,7 @@ use super::layout::{LEASES, LOCKS, LockNode, NodeData, Recipe, entry};
 use super::{Zk, records};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{Foreign, Found, KeyStatus, StoreResult, Visit, glob};
+use crate::store::{Foreign, Found, KeyStatus, StoreResult, Visit, glob, together};
 use crate::text::shown_bytes;
 
 /// A server's default for `maxSessionTimeout`: 20 ticks of 2 s.
@@ -27,14 +27,20 @@ fn describe_foreign(name: &LockNode, node: &Znode) -> String {
 impl Zk {
     pub(super) fn key_status(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         self.session.connect(deadline)?;
-        let (names, nodes) = loop {
+        loop {
             let names = self.list_queue(key, &[Packet::Sync], deadline)?.0.nodes;
             let nodes = self.read(&names, deadline)?;
-            // If all have gone since the listing, others may have come: the key need not have been free.
-            if nodes.is_empty() || nodes.iter().any(Option::is_some) {
-                break (names, nodes);
+            if let Some(status) = self.status_of(key, &names, nodes) {
+                return Ok(status);
             }
-        };
+        }
+    }
+
+    /// `None` if all nodes have gone since the listing. Others may have come, so the key need not have been free.
+    pub(super) fn status_of(&self, key: &Key, names: &[LockNode], nodes: Vec<Option<Znode>>) -> Option<KeyStatus> {
+        if !nodes.is_empty() && nodes.iter().all(Option::is_none) {
+            return None;
+        }
         let present: Vec<_> = names.iter().zip(nodes).filter_map(|(name, node)| Some((name, node?))).collect();
         let holding = crate::claim::order::holding(present.iter().map(|(name, _)| name.limit));
         let mut status = KeyStatus { now_ms: wall_ms(), ..KeyStatus::default() };
@@ -54,7 +60,7 @@ impl Zk {
         // With its own token here, an adopter does not wait for a restore that cannot come.
         let own = self.claims.iter().filter(|((other, _), _)| other == key).filter_map(|(_, state)| state.data.token);
         status.number = status.holders.iter().map(|held| held.number).chain(own).max().unwrap_or(0);
-        Ok(status)
+        Some(status)
     }
 
     fn foreign(&self, name: &LockNode, node: &Znode) -> Foreign {
@@ -90,6 +96,7 @@ impl Zk {
             let listed = paths.iter().map(|path| if path.is_empty() { "/" } else { path });
             let packets: Vec<_> = listed.map(|path| Packet::GetChildren { path, watch: false }).collect();
             self.session.connect(deadline)?;
+            let mut keys = Vec::new();
             for (path, response) in paths.iter().zip(self.session.call_all(&packets, deadline)?) {
                 searched += 1;
                 // Other applications keep their own trees closed.
@@ -104,14 +111,14 @@ impl Zk {
                 };
                 let below = below.iter().filter(|name| **name != records::ROOT).map(|name| format!("{path}/{name}"));
                 pending.extend(below.filter(|path| may_match(url.key_at(path))));
-                if is_key
-                    && let Ok(key) = Key::parse(&url.key_at(path))
-                    && glob::selects(pattern, key.as_str())
-                {
-                    let status = self.key_status(&key, BootInstant::now() + request_timeout)?;
-                    if !status.is_unknown() && !on_event(Found::Key(key, status.into())) {
-                        return Ok(());
-                    }
+                let key = Key::parse(&url.key_at(path)).ok();
+                keys.extend(key.filter(|key| is_key && glob::selects(pattern, key.as_str())));
+            }
+            let deadline = || BootInstant::now() + request_timeout;
+            for (key, status) in together::attempt(&keys, || self.statuses(&keys, deadline())) {
+                let status = status.map_or_else(|| self.key_status(key, deadline()), Ok)?;
+                if !status.is_unknown() && !on_event(Found::Key(key.clone(), status.into())) {
+                    return Ok(());
                 }
             }
         }

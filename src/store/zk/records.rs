@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 
 use super::client::jute::{self, AclEntry, CreateMode, NewNode, Packet, Response};
 use super::{Zk, acl, tree};
+use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
-use crate::store::records::{ABSENT, Change, Record, RecordName, RecordStore};
+use crate::store::records::{ABSENT, Change, Leaves, Record, RecordName, RecordStore};
+use crate::store::together::Together;
 use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, Query, StoreError, StoreResult, Visit};
 
 /// No key has a node of this name.
 pub(super) const ROOT: &str = ":rlock1:records";
 
-fn record(node: jute::Znode) -> Record {
+pub(super) fn record(node: jute::Znode) -> Record {
     Record { version: u64::from(node.stat.version.unsigned_abs()) + 1, created: node.stat.czxid, value: node.data }
 }
 
@@ -21,6 +23,10 @@ fn folder_of(path: &str) -> &str {
 }
 
 impl Zk {
+    pub(super) fn folder_path(&self, name: &RecordName) -> String {
+        format!("{}/{ROOT}/{}", self.session.url.chroot, name.folder)
+    }
+
     /// Like [`Session::found`](super::client::Session::found), for a record.
     fn found_record(&mut self, response: Response, path: &str) -> StoreResult<Option<jute::Znode>> {
         if !matches!(response, Err(jute::NO_AUTH)) {
@@ -74,6 +80,21 @@ impl RecordStore for Zk {
         responses.map(|(response, path)| Ok(self.found_record(response, path)?.map(record))).collect()
     }
 
+    /// A listing would have the records of all keys.
+    fn existing(
+        &mut self,
+        _: &RecordName,
+        names: Vec<RecordName>,
+        deadline: BootInstant,
+    ) -> StoreResult<Vec<RecordName>> {
+        let paths: Vec<_> = names.iter().map(|name| self.record_path(name)).collect();
+        let reads = paths.iter().map(|path| Packet::GetData { path, watch: false });
+        let packets: Vec<_> = [Packet::Sync].into_iter().chain(reads).collect();
+        self.session.connect(deadline)?;
+        let found = names.into_iter().zip(self.session.call_all(&packets, deadline)?.split_off(1));
+        Ok(found.filter(|(_, response)| !matches!(response, Err(jute::NO_NODE))).map(|(name, _)| name).collect())
+    }
+
     fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool> {
         let paths: Vec<_> = changes.iter().map(|change| self.record_path(&change.name)).collect();
         let Some(first) = paths.first() else { return Ok(true) };
@@ -106,8 +127,16 @@ impl RecordStore for Zk {
         }
     }
 
+    fn read_together(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<Together<Leaves>> {
+        self.records_like(starts, deadline)
+    }
+
+    fn holders_together(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Vec<ClaimId>>> {
+        Ok(self.statuses(keys, deadline)?.into_iter().map(|status| Some(status?.holder_ids())).collect())
+    }
+
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {
-        let path = &format!("{}/{ROOT}/{}", self.session.url.chroot, start.folder);
+        let path = &self.folder_path(start);
         self.session.connect(deadline)?;
         let [_, response] = self.session.call([Packet::Sync, Packet::GetChildren { path, watch: false }], deadline)?;
         let mut leaves = self.found_record(response, path)?.unwrap_or_default().children;

@@ -1,6 +1,6 @@
 //! The event loop of `fence`. The supervisor of `run` decides; there is no store, no lease and no report.
 
-use std::os::fd::{AsFd as _, RawFd};
+use std::os::fd::AsFd as _;
 use std::thread;
 use std::time::Duration;
 
@@ -8,11 +8,12 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::unistd::Pid;
 
+use super::state::StateFile;
 use crate::child::Program;
 use crate::clock::{BootInstant, poll_timeout};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::keeper::{Environment, Keeper, KeeperEvent, Spec};
-use crate::report::{Logger, Notice};
+use crate::report::{self, Logger, Notice};
 use crate::run::events::{Action, Input};
 use crate::run::job::Job;
 use crate::run::supervisor::Supervisor;
@@ -41,12 +42,13 @@ pub(super) struct EventLoop<'a> {
 }
 
 impl<'a> EventLoop<'a> {
-    /// Forks a keeper that holds `lock` open. Call it before `logger` has printed anything.
-    pub(super) fn new(program: Program, lock: RawFd, logger: &'a Logger) -> Result<Self, Error> {
+    /// Forks a keeper that holds `state` open. Call it before `logger` has printed anything.
+    pub(super) fn new(program: Program, state: &StateFile<'_>, logger: &'a Logger) -> Result<Self, Error> {
         let signals = Signals::block_all()?;
         let at_entry = signals.at_entry();
-        let spec = Spec { program: program.clone(), at_entry, signal: libc::SIGTERM, keep: vec![lock], pause: None };
-        let keeper = Keeper::fork(spec)?;
+        let keep = vec![state.descriptor()];
+        let spec = Spec { program: program.clone(), at_entry, signal: libc::SIGTERM, keep, pause: None };
+        let keeper = Keeper::fork(spec)?.speaking_of(state.name());
         keeper.wait_ready()?;
         // With a lease that never ends, an orphaned keeper outlasts even processes that it may not kill.
         keeper.set_deadlines(None, Some(BootInstant::NEVER));
@@ -196,6 +198,7 @@ impl<'a> EventLoop<'a> {
             Action::SignalTree(number) => {
                 self.job.signal_tree(number, None);
             }
+            Action::SayTreeStopped(number) => self.logger.log(&Notice::Warning(&report::tree_stopped(number))),
             Action::KillTree { by: deadline } => self.kill_tree(deadline),
             Action::CountSurvivors | Action::CheckTree => self.feed(Input::Survivors(self.job.count())),
             // The kernel releases the lock when the last descriptor closes.

@@ -20,6 +20,8 @@ use crate::sys::{fs, proc};
 const GREATEST_TOKEN: i64 = i64::MAX - 1;
 /// How long a running fence has to stop its command.
 const PATIENCE: Duration = GRACE.saturating_add(Duration::from_secs(1));
+/// The first look for the file's holders reads all of the host's processes. Most commands have stopped by then.
+const FIRST_LOOK: Duration = Duration::from_secs(1);
 /// Where an flock is a lock on all bytes, for which the waiter's own byte would make it wait for ever.
 const WITHOUT_REAL_FLOCK: [&str; 3] = ["NFS", "SMB", "CIFS"];
 
@@ -65,7 +67,13 @@ impl Eviction {
         }
         byte_locks::lock(&lock, offset).map_err(|errno| failed(errno.into()))?;
         let token = offset.unsigned_abs();
-        Ok(Self { _lock: lock, token, holders: Vec::new(), look_at: BootInstant::now(), killed: Vec::new() })
+        Ok(Self {
+            _lock: lock,
+            token,
+            holders: Vec::new(),
+            look_at: BootInstant::now() + FIRST_LOOK,
+            killed: Vec::new(),
+        })
     }
 
     /// Whether a process that was to be killed is alive. It need not have the file locked.
@@ -78,10 +86,8 @@ impl Eviction {
         if BootInstant::now() < self.look_at {
             return Ok(false);
         }
-        self.look_at = BootInstant::now() + PATIENCE;
-        let path = proc::path_of(state.descriptor()).unwrap_or_default();
-        let holders: Vec<_> =
-            proc::all_pids().filter(|pid| proc::has_lock(*pid, &path)).filter_map(Process::of).collect();
+        self.look_at = BootInstant::now() + PATIENCE.saturating_sub(FIRST_LOOK);
+        let holders: Vec<_> = proc::lock_holders(state.descriptor()).into_iter().filter_map(Process::of).collect();
         // A new holder may not have recorded its token yet.
         let is_overdue = holders.iter().any(|holder| self.holders.contains(holder));
         self.holders = holders;
@@ -100,8 +106,8 @@ impl Eviction {
                 process.send(signal);
             }
         };
-        let mut family = Family::new(&[], BootInstant::NEVER);
-        for holder in &self.holders {
+        let mut family = Family::new([], BootInstant::NEVER);
+        for holder in self.holders.iter().filter(|holder| !holder.is_spared()) {
             family.add(*holder, &|process| send(process, libc::SIGSTOP));
         }
         for process in family.members {

@@ -6,8 +6,9 @@ use crate::exit::{Error, ExitKind};
 use crate::key::Key;
 use crate::report::ticked;
 use crate::settings::ForceReleaseSettings;
+use crate::store::glob;
 use crate::store::{Found, Query, Scope};
-use crate::subcommand::client::{Client, looks_like_a_glob};
+use crate::subcommand::client::Client;
 use crate::suggestion;
 
 /// How many matching keys the error names.
@@ -16,7 +17,7 @@ const MOST_NAMED: usize = 10;
 /// Fails with 64 if a key is not in use itself, but matches others that are. A search that fails proves nothing, and
 /// the release of that key reports its own errors.
 pub(super) fn refuse_any(client: &mut Client<'_>, force: &ForceReleaseSettings) -> Result<(), Error> {
-    for key in force.keys.iter().filter(|key| looks_like_a_glob(key.as_str()) && force.references.0.is_empty()) {
+    for key in force.keys.iter().filter(|key| glob::has_wildcard(key.as_str()) && force.references.0.is_empty()) {
         if !client.inspect(key).is_ok_and(|status| status.is_unknown()) {
             continue;
         }

@@ -5,7 +5,7 @@ use std::iter;
 use super::fold::{Folded, Line};
 use crate::claim::Limit;
 use crate::history::{LogEntry, LogEvent, word};
-use crate::report::table::{Shrink, aligned, aligned_within, fits, wrapped};
+use crate::report::table::{Shrink, aligned, aligned_within, drop_domains, fits, wrapped};
 use crate::report::{Owner, revoked_by};
 use crate::signal;
 use crate::text::{escape, local_time, local_zone, short_ms, shown};
@@ -23,8 +23,8 @@ const QUOTE: &str = "    > ";
 /// The table, for a terminal of `width` columns or for a pipe.
 pub(super) fn table(lines: &[Line<'_>], width: Option<usize>) -> String {
     let zone = local_zone(lines.iter().map(|line| line.entry.at_ms));
+    let mut rows = rows(lines);
     let Some(width) = width else {
-        let mut rows = rows(lines, |_| {});
         // A program expects one line for each entry.
         for (row, line) in rows[1..].iter_mut().zip(lines) {
             row[DETAILS].extend(line.entry.stderr().map(|text| format!(", stderr: {}", escape(text.trim_end()))));
@@ -32,13 +32,10 @@ pub(super) fn table(lines: &[Line<'_>], width: Option<usize>) -> String {
         // Programs know the columns by their names, so the zone goes last.
         return aligned(&rows).replacen('\n', &format!("  (TIME is in {zone})\n"), 1);
     };
-    let labelled = |shorten: fn(&mut Owner)| {
-        let mut rows = rows(lines, shorten);
-        rows[0][TIME] = format!("TIME ({zone})");
-        rows
-    };
-    let whole = labelled(|_| {});
-    let rows = if fits(&whole, width) { whole } else { labelled(Owner::drop_domain) };
+    rows[0][TIME] = format!("TIME ({zone})");
+    if !fits(&rows, width) {
+        drop_domains(&mut rows, WHO);
+    }
     let (table, details) = if fits(&rows, width) {
         (aligned(&rows), Vec::new())
     } else {
@@ -63,17 +60,16 @@ fn without_details(mut rows: Vec<Vec<String>>, width: usize, is_one_key: bool) -
         for row in &mut rows {
             row.remove(KEY);
         }
-        aligned_within(rows, width, &[Shrink::end(WHO - 1, 6)])
+        aligned_within(rows, width, &[Shrink::owner(WHO - 1, 6)])
     } else {
-        aligned_within(rows, width, &[Shrink::end(WHO, 14), Shrink::middle(KEY, 7), Shrink::end(WHO, 6)])
+        aligned_within(rows, width, &[Shrink::owner(WHO, 14), Shrink::middle(KEY, 7), Shrink::owner(WHO, 6)])
     };
     (table, details)
 }
 
-fn rows(lines: &[Line<'_>], shorten: fn(&mut Owner)) -> Vec<Vec<String>> {
+fn rows(lines: &[Line<'_>]) -> Vec<Vec<String>> {
     let row = |Line { key, entry, folded }: &Line<'_>| {
-        let mut owner = Owner::from_members(&entry.record);
-        shorten(&mut owner);
+        let owner = Owner::from_members(&entry.record);
         let waited = entry.waited_ms.map_or("-".into(), short_ms);
         let held = entry.held_ms.map_or("-".into(), short_ms);
         let (event, details) = match folded {
@@ -97,7 +93,7 @@ fn details(entry: &LogEntry, owner: &Owner) -> String {
         outcome => outcome.map(Into::into),
     };
     let once = owner.named_id().map(|id| format!("once {id}"));
-    let code = entry.code.filter(|code| *code != 0).map(|code| format!("exit {code}"));
+    let code = entry.command_code().or(entry.code).filter(|code| *code != 0).map(|code| format!("exit {code}"));
     let signal = entry.signal().map(|number| format!("killed by {}", signal::name(number)));
     let token =
         if entry.event == LogEvent::Acquired { token(entry).map(|token| format!("token {token}")) } else { None };

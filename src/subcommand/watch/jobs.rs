@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::subject::{Reading, Subject};
 use crate::exit::ExitKind;
 use crate::history::word;
-use crate::key::Key;
 use crate::report::job::JobView;
 use crate::settings::Settings;
 use crate::store::StoreError;
@@ -18,17 +17,16 @@ use crate::text::shown;
 #[derive(Clone)]
 pub(super) struct Jobs {
     pattern: Option<String>,
-    expected: BTreeMap<Key, Duration>,
-    shows_only_problems: bool,
+    settings: Settings,
 }
 
 impl Jobs {
     pub(super) fn new(settings: &Settings, pattern: Option<String>) -> Self {
-        Self { pattern, expected: settings.expected.clone(), shows_only_problems: settings.output.quiet > 0 }
+        Self { pattern, settings: settings.clone() }
     }
 
     fn is_shown(&self, job: &JobView) -> bool {
-        job.problem || !self.shows_only_problems
+        job.problem || self.settings.output.quiet == 0
     }
 }
 
@@ -39,7 +37,7 @@ impl Subject for Jobs {
         client.single_try = Some(step);
         let pattern = self.pattern.as_deref();
         let (jobs, damage) =
-            jobs::read(client, pattern, &self.expected).map_err(|error| match ExitKind::of(&error) {
+            status::read(client, pattern, &self.settings).map_err(|error| match ExitKind::of(&error) {
                 ExitKind::Config | ExitKind::Usage => StoreError::Config(format!("{error:#}")),
                 ExitKind::Refused => StoreError::Refused(format!("{error:#}")),
                 _ => StoreError::Unavailable(format!("{error:#}")),

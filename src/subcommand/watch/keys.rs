@@ -33,7 +33,7 @@ impl Subject for Watched {
         match self {
             Self::Keys(_) => blocks(views, Some(width)),
             Self::Matching(pattern) if views.is_empty() => nothing_in_use(pattern.as_deref()),
-            Self::Matching(_) => table(views.iter().cloned().map(Row::of).collect(), Some(width)),
+            Self::Matching(_) => table(views.iter().map(Row::of).collect(), Some(width)),
         }
     }
 

@@ -2,11 +2,37 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::os::fd::RawFd;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
 
 use nix::unistd::Pid;
+
+/// How many of a process's descriptors are read. A server can have a hundred thousand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Depth {
+    /// All if they are few. Otherwise those that scripts name, and those to which shells move them.
+    Shallow,
+    All,
+}
+
+impl Depth {
+    pub(crate) const IN_TURN: [Self; 2] = [Self::Shallow, Self::All];
+    const FEW: u64 = 64;
+    const LOW_NUMBERS: Range<RawFd> = 0..20;
+
+    pub(crate) fn descriptors_of(self, pid: Pid) -> Box<dyn Iterator<Item = Descriptor>> {
+        // The directory's size is their number, or 0 before Linux 6.2.
+        let has_few =
+            || fs::metadata(format!("/proc/{pid}/fd")).is_ok_and(|list| (1..=Self::FEW).contains(&list.len()));
+        if self == Self::All || has_few() {
+            Box::new(Descriptor::all_of(pid))
+        } else {
+            Box::new(Self::LOW_NUMBERS.map(move |number| Descriptor { pid, number }))
+        }
+    }
+}
 
 /// It need not be open. Those of another user's process look closed.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +61,11 @@ impl Descriptor {
         fs::read_link(self.link()).ok()
     }
 
+    /// Whether it is open, and neither a pipe nor a socket nor the like. The locks of those can be slow to list.
+    pub(crate) fn has_path(self) -> bool {
+        self.target().is_some_and(|path| path.is_absolute())
+    }
+
     pub(crate) fn is_for_writing(self) -> bool {
         fs::symlink_metadata(self.link()).is_ok_and(|link| link.mode() & 0o200 != 0)
     }
@@ -44,6 +75,11 @@ impl Descriptor {
         let open =
             |reads: bool| File::options().read(reads).write(!reads).custom_flags(libc::O_NONBLOCK).open(self.link());
         open(true).or_else(|_| open(false))
+    }
+
+    /// A new description of the same file or pipe, which writes at its end and never waits for a reader.
+    pub(crate) fn reopen_to_append(self) -> io::Result<File> {
+        File::options().append(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(self.link())
     }
 
     /// A line for each lock that its description has.

@@ -3,10 +3,10 @@
 //! Instants are times since boot, as [`super::clock::since_boot`] gives them.
 
 use std::ffi::c_int;
-use std::io;
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, iter};
 
 use nix::poll::{PollFd, ppoll};
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -115,20 +115,33 @@ impl AsFd for Timer {
     }
 }
 
+/// How long after the first each further timer of a [`ResumeTimer`] fires.
+const SPARE_DELAYS: [Duration; 3] = [Duration::from_millis(25), Duration::from_millis(250), Duration::from_secs(5)];
+
 /// A timer that sends this process SIGCONT, and so wakes it even if it is stopped. It counts suspend.
-pub(crate) struct ResumeTimer(timer::Timer);
+///
+/// SIGSTOP discards a pending SIGCONT, and the kernel repeats a timer only once its signal was read. So spare timers
+/// follow the first.
+pub(crate) struct ResumeTimer(Vec<timer::Timer>);
 
 impl ResumeTimer {
     pub(crate) fn new() -> nix::Result<Self> {
-        let event = SigEvent::new(SigevNotify::SigevSignal { signal: Signal::SIGCONT, si_value: 0 });
-        timer::Timer::new(ClockId::CLOCK_BOOTTIME, event).map(Self)
+        let event = SigevNotify::SigevSignal { signal: Signal::SIGCONT, si_value: 0 };
+        let new = || timer::Timer::new(ClockId::CLOCK_BOOTTIME, SigEvent::new(event));
+        let mut timers = vec![new()?];
+        // A low `ulimit -i` leaves fewer.
+        timers.extend(SPARE_DELAYS.iter().map_while(|_| new().ok()));
+        Ok(Self(timers))
     }
 
     /// Fires at `at`, and from then on at every `interval`. `None` disarms the timer.
     pub(crate) fn set(&mut self, at: Option<Duration>, interval: Duration) -> nix::Result<()> {
-        let at = TimeSpec::from_duration(at.unwrap_or(Duration::ZERO));
-        let repeating = Expiration::IntervalDelayed(at, TimeSpec::from_duration(interval));
-        self.0.set(repeating, TimerSetTimeFlags::TFD_TIMER_ABSTIME)
+        for (timer, delay) in self.0.iter_mut().zip(iter::once(Duration::ZERO).chain(SPARE_DELAYS)) {
+            let at = TimeSpec::from_duration(at.map_or(Duration::ZERO, |at| at.saturating_add(delay)));
+            let repeating = Expiration::IntervalDelayed(at, TimeSpec::from_duration(interval));
+            timer.set(repeating, TimerSetTimeFlags::TFD_TIMER_ABSTIME)?;
+        }
+        Ok(())
     }
 }
 

@@ -11,7 +11,7 @@ use std::{fs, io};
 
 use nix::unistd::{Pid, getpid};
 
-use super::descriptors::{Descriptor, locked_byte};
+use super::descriptors::{Depth, Descriptor, locked_byte};
 
 /// The file with a random id for this boot of this host.
 pub(crate) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -80,6 +80,7 @@ pub(crate) struct Stat {
     flags: u32,
     pub(crate) parent: Pid,
     pub(crate) group: Pid,
+    pub(crate) session: Pid,
     pub(crate) has_terminal: bool,
     pub(crate) threads: u32,
     /// In clock ticks since the boot. It tells the owners of one pid apart.
@@ -95,8 +96,8 @@ impl Stat {
         Self::parse(&fs::read(format!("/proc/{pid}/stat")).ok()?)
     }
 
-    /// Parses `pid (comm) state parent group …`. The terminal is field 7, the flags 9, the thread count 20, the start 22,
-    /// the ignored and the caught signals 33 and 34; `comm` may contain any byte.
+    /// Parses `pid (comm) state parent group session …`. The terminal is field 7, the flags 9, the thread count 20, the
+    /// start 22, the ignored and the caught signals 33 and 34; `comm` may contain any byte.
     fn parse(text: &[u8]) -> Option<Self> {
         let open = text.iter().position(|byte| *byte == b'(')?;
         let close = text.iter().rposition(|byte| *byte == b')')?;
@@ -106,17 +107,22 @@ impl Stat {
         let state = fields.next()?.bytes().next()?;
         let parent = Pid::from_raw(fields.next()?.parse().ok()?);
         let group = Pid::from_raw(fields.next()?.parse().ok()?);
-        let has_terminal = fields.nth(1)? != "0";
+        let session = Pid::from_raw(fields.next()?.parse().ok()?);
+        let has_terminal = fields.next()? != "0";
         let flags = fields.nth(1)?.parse().ok()?;
         let threads = fields.nth(10)?.parse().ok()?;
         let [started, ignored, caught] =
             [1, 10, 0].map(|skipped| fields.nth(skipped).and_then(|field| field.parse().ok()).unwrap_or_default());
-        Some(Self { comm, state, flags, parent, group, has_terminal, threads, started, ignored, caught })
+        Some(Self { comm, state, flags, parent, group, session, has_terminal, threads, started, ignored, caught })
     }
 
     /// Whether it has not called exec since its fork, like a subshell.
     pub(crate) fn is_fork(&self) -> bool {
         self.flags & libc::PF_FORKNOEXEC.unsigned_abs() != 0
+    }
+
+    pub(crate) fn ignores(&self, signal: i32) -> bool {
+        self.ignored & crate::sys::bit(signal) != 0
     }
 
     /// Whether its main thread has a processor, or waits for one.
@@ -138,6 +144,17 @@ pub(crate) fn parent_of(pid: Pid) -> Option<Pid> {
 /// Whether `pid` is dead, or so nearly that orphans no longer pass to it.
 pub(crate) fn is_exiting(pid: Pid) -> bool {
     Stat::of(pid).is_none_or(|stat| stat.flags & libc::PF_EXITING.unsigned_abs() != 0)
+}
+
+/// Whether `pid` lives, but does not show its descriptors. Another user's are shown only with `CAP_SYS_PTRACE`.
+pub(crate) fn hides_descriptors(pid: Pid) -> bool {
+    let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+    fs::read_link(format!("/proc/{pid}/cwd")).is_err_and(is_denied) && !is_exiting(pid)
+}
+
+/// A directory that every process of this PID namespace can open.
+pub(crate) fn common_directory() -> io::Result<fs::File> {
+    fs::File::open("/proc")
 }
 
 /// Whether `pid` is stopped.
@@ -270,10 +287,9 @@ pub(crate) fn path_of(fd: RawFd) -> io::Result<PathBuf> {
     fs::read_link(format!("/proc/self/fd/{fd}"))
 }
 
-/// Whether `pid` has a file open whose name is `name`, or was until it was deleted.
-pub(crate) fn has_open(pid: Pid, name: &str) -> bool {
-    let deleted = format!("{name}{DELETED}");
-    Descriptor::all_of(pid).any(|fd| fd.target().is_some_and(|path| path.ends_with(name) || path.ends_with(&deleted)))
+/// The names of the files that `pid` has open, as they were before any was deleted.
+pub(crate) fn open_names(pid: Pid) -> impl Iterator<Item = String> {
+    Descriptor::all_of(pid).filter_map(|fd| Some(fd.target()?.file_name()?.to_str()?.trim_end_matches(DELETED).into()))
 }
 
 /// Paths that still lead to the deleted file `path`, because keepers have it open.
@@ -293,17 +309,28 @@ fn deleted(path: &Path) -> PathBuf {
     format!("{}{DELETED}", path.display()).into()
 }
 
-/// Whether `pid` has or shares a lock on more than one byte of `file`.
-pub(crate) fn has_lock(pid: Pid, file: &Path) -> bool {
-    Descriptor::all_of(pid)
-        .filter(|fd| fd.target().is_some_and(|path| path == file))
-        .any(|fd| fd.locks().iter().any(|line| locked_byte(line).is_none()))
+/// The processes that have or share a lock on more than one byte of the file that we have open as `fd`. All
+/// descriptors are read only if a shallow look finds none.
+pub(crate) fn lock_holders(fd: RawFd) -> Vec<Pid> {
+    let Ok(file) = fs::metadata(Descriptor::own(fd).link()) else { return Vec::new() };
+    // Another container may have another file at the same path. The lock comes first, because a `stat` can hang.
+    let is_locked = |other: Descriptor| {
+        other.has_path()
+            && other.locks().iter().any(|line| locked_byte(line).is_none() && locked_inode(line) == Some(file.ino()))
+            && is_open_as(other, (file.dev(), file.ino()))
+    };
+    let holders = |depth: Depth| all_pids().filter(|pid| depth.descriptors_of(*pid).any(is_locked)).collect::<Vec<_>>();
+    Depth::IN_TURN.into_iter().map(holders).find(|holders| !holders.is_empty()).unwrap_or_default()
+}
+
+fn is_open_as(fd: Descriptor, (device, inode): (u64, u64)) -> bool {
+    fs::metadata(fd.link()).is_ok_and(|open| open.dev() == device && open.ino() == inode)
 }
 
 /// Whether `pid` itself has taken a `flock` on the file with this device and inode number.
 pub(crate) fn has_taken_flock(pid: Pid, (device, inode): (u64, u64)) -> bool {
     Descriptor::all_of(pid)
-        .filter(|fd| fs::metadata(fd.link()).is_ok_and(|open| open.dev() == device && open.ino() == inode))
+        .filter(|fd| is_open_as(*fd, (device, inode)))
         .any(|fd| fd.locks().iter().any(|line| flock_on(line, inode) == Some(pid)))
 }
 
@@ -313,14 +340,16 @@ pub(crate) fn arguments_of(pid: Pid) -> Vec<String> {
     String::from_utf8_lossy(&line).split_terminator('\0').map(Into::into).collect()
 }
 
-/// The holder in a `lock:` line of fdinfo, if that is a flock on `inode`. The device is ignored: `stat`'s may differ.
+/// The holder in a `lock:` line of fdinfo, if that is a flock on `inode`.
 fn flock_on(line: &str, inode: u64) -> Option<Pid> {
     let fields: Vec<_> = line.split_ascii_whitespace().collect();
-    let [_, "FLOCK", _, _, pid, file, ..] = fields[..] else { return None };
-    if file.rsplit(':').next()?.parse() != Ok(inode) {
-        return None;
-    }
-    parse_pid(pid)
+    let [_, "FLOCK", _, _, pid, ..] = fields[..] else { return None };
+    parse_pid(pid).filter(|_| locked_inode(line) == Some(inode))
+}
+
+/// The inode number in such a line. The device is ignored: `stat`'s may differ.
+fn locked_inode(line: &str) -> Option<u64> {
+    line.split_ascii_whitespace().nth(5)?.rsplit(':').next()?.parse().ok()
 }
 
 fn parse_pid(text: &str) -> Option<Pid> {

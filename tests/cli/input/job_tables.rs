@@ -1,5 +1,7 @@
 //! The tables of the config file, and settings in the wrong place.
 
+use std::io::{BufRead as _, BufReader};
+
 use kit::{Directory, Done, Fixture};
 
 const CONFIG: &str = r#"label = "top"
@@ -15,13 +17,13 @@ skip = true
 max-runtime = "2h"
 "#;
 
-fn configured(text: &str) -> Fixture<Directory> {
+pub(super) fn configured(text: &str) -> Fixture<Directory> {
     let fixture = Fixture::new();
     fixture.write("config", text);
     fixture
 }
 
-fn rlock(fixture: &Fixture<Directory>, line: &str) -> Done {
+pub(super) fn rlock(fixture: &Fixture<Directory>, line: &str) -> Done {
     fixture.rlock(line.split(' ')).env("RLOCK_CONFIG", "config").done()
 }
 
@@ -65,6 +67,83 @@ fn a_job_runs_once_and_skips_unless_the_command_line_says_otherwise() {
 }
 
 #[test]
+fn an_overridden_value_does_not_come_back_in_a_nested_run() {
+    let fixture = configured("max-runtime = '1ms'\nlabel = 'top'\n[keys.job]\nmax-runtime = '1h'\nlabel = false");
+    let report = rlock(&fixture, &format!("run -k job {} run -k job --report - sleep 0.2", crate::program())).code(0);
+    assert_eq!(report.json()[0]["label"].as_str(), None);
+    fixture.write("config", "max-runtime = '1ms'\n[keys.job]\nmax-runtime = '1h'");
+    rlock(&fixture, &format!("run -k job {} run -k job sleep 0.2", crate::program())).is(0, "");
+    fixture.write("config", "max-runtime = '1h'\n[keys.job]\nmax-runtime = '1ms'");
+    rlock(&fixture, &format!("run -k job --max-runtime 1h {} run -k job sleep 0.2", crate::program())).is(0, "");
+}
+
+#[test]
+fn an_overridden_wait_does_not_come_back_when_a_closer_one_is_left_out() {
+    let fixture = configured("wait = '1h'\n[keys.'*']\nnonblock = true\n[keys.job]\nskip = true");
+    let _holder = fixture.holder_until_go(&[]);
+    for line in ["run -k job --unset skip true", "run -k job -s true", "acquire -k job"] {
+        rlock(&fixture, line).assert_only_message(75, "is held");
+    }
+}
+
+fn hold(fixture: &Fixture<Directory>, options: &str) -> Done {
+    let script = format!("exec 9> file; $R hold --config config -k job {options} 9 || exit; $R hold -u 9");
+    fixture.through("sh", &["-c", &script]).done()
+}
+
+#[test]
+fn hold_with_skip_does_not_wait_and_does_not_let_its_script_go_on() {
+    let fixture = configured("wait = 2\n[keys.job]\nskip = true");
+    hold(&fixture, "").is(0, "");
+    let _holder = fixture.holder_until_go(&[]);
+    hold(&fixture, "").is(75, "");
+    hold(&fixture, "-w 0.1").assert_only_message(75, "is held");
+}
+
+#[test]
+fn hold_names_what_it_ignores_to_a_person_but_not_to_cron() {
+    let lines = "keep-stderr = true\non-lost = 'pause'\nreport = '-'\n";
+    let fixture = configured(&format!("[keys.job]\nonce-per = 'day'\n{lines}"));
+    let words = ["hold ignores", "`once-per` (config:2)", "--unset keep-stderr,once-per,on-lost,report"];
+    let at_terminal = |options: &str| {
+        let terminal = nix::pty::openpty(None, None).unwrap();
+        let path = nix::unistd::ttyname(&terminal.slave).unwrap();
+        let hold = format!("\"$R\" hold --config config -k job {options} 9");
+        let line = format!("exec 9> file 2> {}; {hold} && echo end >&2", path.display());
+        fixture.through("sh", &["-c", &line]).done().code(0);
+        let lines = BufReader::new(std::fs::File::from(terminal.master)).lines().map(Result::unwrap);
+        lines.take_while(|line| line != "end").collect::<String>()
+    };
+    let shown = at_terminal("");
+    assert!(words.iter().all(|word| shown.contains(word)), "{shown}");
+    assert_eq!(at_terminal("--unset keep-stderr,once-per,on-lost,report"), "");
+    hold(&fixture, "").is(0, "");
+    assert_eq!(rlock(&fixture, "acquire -k job").code(0).stderr, "");
+    for head in ["", "[keys.'j*']\n"] {
+        let fixture = configured(&format!("{head}{lines}"));
+        hold(&fixture, "").is(0, "");
+        assert!(hold(&fixture, "-v").code(0).stderr.contains("hold ignores `keep-stderr`"));
+        let settings = &rlock(&fixture, "doctor -k job --json").json()[0]["settings"];
+        assert_eq!(settings[0]["subcommands"], serde_json::json!(["run"]));
+    }
+}
+
+#[test]
+fn a_job_can_opt_out_of_its_glob() {
+    for name in ["expect", "once-per"] {
+        let fixture = configured(&format!("[keys.'job*']\n{name} = '200d'\n[keys.job]\n{name} = false"));
+        for key in ["job", "job", "job2"] {
+            rlock(&fixture, &format!("run -k {key} echo ran")).is(0, "ran\n");
+        }
+        let jobs = rlock(&fixture, "status --json").code(0).json();
+        assert_eq!(jobs.iter().map(|job| job["expect_ms"].is_null()).collect::<Vec<_>>(), [true, false]);
+        rlock(&fixture, "retire job").is(0, "");
+        fixture.write("config", format!("[keys.job]\n{name} = 'never'"));
+        rlock(&fixture, "run -k job true").assert_only_message(78, &format!("write {name} = false"));
+    }
+}
+
+#[test]
 fn keys_that_disagree_are_both_named() {
     let fixture = configured(CONFIG);
     rlock(&fixture, "run -k job2 -k other true").assert_message(78, &["`job2`", "line 5", "`other`", "line 11"]);
@@ -85,7 +164,7 @@ fn an_expected_job_shows_before_its_first_run() {
     assert!(rlock(&fixture, "metrics").stdout.contains("rlock_due_timestamp_seconds{key=\"job\"} 0.0\n"));
     rlock(&fixture, "run -k job true").is(0, "");
     rlock(&fixture, "status -q").is(0, "");
-    rlock(&fixture, "retire job").assert_only_message(1, "the config file expects it");
+    rlock(&fixture, "retire job").assert_only_message(1, "the config file expects this job");
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn no_error_repeats_a_huge_word() {
         assert!(matches!(lengths[..], [..1000]), "{shown}: lines of {lengths:?} bytes");
     }
     fixture.write("config", format!("{huge} = 1"));
-    assert!(typed(&fixture, "list --config config").code(78).stderr.len() < 1000);
+    assert!(typed(&fixture, "run --config config -k job true").code(78).stderr.len() < 1000);
 }
 
 #[test]

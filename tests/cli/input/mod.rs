@@ -1,6 +1,7 @@
 //! What people type and save: each ordinary form is understood, and each doubtful one is named.
 
 mod command_line;
+mod config_mistakes;
 mod files;
 mod job_tables;
 mod limits;

@@ -122,7 +122,7 @@ fn a_holder_that_is_stopped_in_the_middle_of_a_renewal_keeps_the_key_no_longer_t
     fixture.run("job", &["-q", "-w", "5s", "--", "true"]).done().is(0, "");
     let took = BootInstant::now().since(asked);
     assert!(took < Duration::from_secs(4), "{took:?}");
-    holder.done().assert_own_message(79, &["`job`", "lease"]);
+    holder.done().after_the_keepers_line().assert_own_message(79, &["`job`", "lease"]);
     assert!(!fixture.is_held("job"));
 }
 

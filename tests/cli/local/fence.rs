@@ -248,7 +248,10 @@ fn a_stop_signal_ends_an_exec_that_hangs() {
     let fixture = Fixture::new();
     let (run, first, _lease) = hanging(&fixture);
     run.signal(Signal::SIGTERM);
-    assert_eq!(run.done().died(Signal::SIGTERM).stderr, "");
+    assert_eq!(
+        run.done().died(Signal::SIGTERM).stderr,
+        "rlock: SIGKILL ends the processes that have not stopped in time\n"
+    );
     assert!(!is_alive(&first) && !is_locked(&fixture));
     // Had the lease timed out first, the kernel would have removed it.
     assert!(File::options().read(true).custom_flags(libc::O_NONBLOCK).open(fixture.path("sleep")).is_err());
@@ -273,7 +276,7 @@ fn signals_are_forwarded_and_a_stop_signal_ends_the_whole_tree() {
     run.signal(Signal::SIGUSR1);
     fixture.written("got");
     run.signal(Signal::SIGTERM);
-    run.done().is(9, "");
+    run.done().assert_only_message(9, "TERM stops what the command left running");
     assert!(!is_alive(&pid));
     fence(&fixture, 1, "kill -USR2 $$").done().died(Signal::SIGUSR2);
 }

@@ -12,13 +12,11 @@ fn mistakes_are_explained_and_take_no_lock() {
     let fixture = Fixture::new();
     fixture.fifo("fifo");
     for (redirections, arguments, part) in [
-        ("", "1", "3 or higher"),
+        ("", "1", "is a pipe"),
+        ("< /dev/null", "0", "a standard stream on /dev/null"),
         ("", "/run/lock/x", "exec 9>"),
         ("9>&-", "9", "is not open;"),
-        ("9>&-", "9 9> file", "not open in a calling script"),
         ("9<> fifo", "9", "is a pipe"),
-        ("> file 9>&1", "9", "a copy of stdin, stdout or stderr"),
-        ("9> file", "-E 0 9", "without the lock"),
         ("9> file", "--skip 9", "test for 75"),
         ("9> file", "--once x 9", "exit code"),
         ("9> file", "--on-lost pause 9", "cannot pause"),
@@ -32,12 +30,25 @@ fn mistakes_are_explained_and_take_no_lock() {
 }
 
 #[test]
+fn a_descriptor_that_no_script_has_gets_a_warning() {
+    let done = Fixture::new().through("bash", &["-c", "\"$R\" hold -k job 9 9> file; exit $?"]).done();
+    done.assert_only_message(0, "no calling script");
+}
+
+#[test]
 #[ignore = "needs root"]
-fn pid_1_locks_only_in_a_subshell() {
-    let text = r#"("$R" hold -k job 9; echo $?) 9> file; exec 9> file; "$R" hold -k job 9; exit $?"#;
-    let done = Fixture::new().through("unshare", &["--pid", "--fork", "--mount-proc", "sh", "-c", text]).done();
-    done.assert_message(64, &["PID 1"]);
-    assert_eq!(done.stdout, "0\n");
+fn pid_1_is_warned_that_only_its_commands_can_be_stopped() {
+    let text = r#"("$R" hold -k job 9; echo $?) 9> file; exec 9> file
+        "$R" hold -k job --max-runtime 1s 9 || exit; sleep 100; echo $?"#;
+    let done = Fixture::new().through("unshare", &["--pid", "--fork", "--mount-proc", "sh", "-c", text]).done().code(0);
+    assert_eq!((done.stdout.as_str(), done.stderr.matches("PID 1").count()), ("0\n143\n", 1), "{done:?}");
+}
+
+#[test]
+fn a_shell_with_a_line_is_no_persons_shell_even_with_dash_i() {
+    let line = r#"exec 9> file; "$R" hold -k job --max-runtime 1s --kill-after 0 9 || exit; while :; do sleep 1; done"#;
+    let done = Fixture::new().through("bash", &["--norc", "-ic", line]).done().died(Signal::SIGKILL);
+    assert!(!done.stderr.contains("interactive"), "{done:?}");
 }
 
 #[test]
@@ -77,4 +88,20 @@ fn an_interactive_shell_is_spared_but_not_its_commands_or_subshells() {
         assert!(is_alive(&earlier) && !fixture.path("went-on").exists(), "{shell}");
         send(&earlier, Signal::SIGKILL);
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn an_orphan_that_cannot_be_seen_is_reported_without_blame_on_the_load() {
+    let fixture = Fixture::new();
+    let text = r#"exec 9> file 2> said; "$R" hold -k job --ttl 3s 9 || exit
+        (setpriv --reuid 65534 sh -c 'echo $$; exec sleep 100' > pid &)"#;
+    let _script = fixture.through("setpriv", &["--bounding-set=-sys_ptrace", "sh", "-c", text]).start();
+    let pid = fixture.written("pid");
+    let rlock = Owner::from_members(&fixture.held("job").record).pid.unwrap().to_string();
+    let _ = fixture.rlock(["force-release", "--yes", "job"]).done();
+    dies(&rlock);
+    let said = fixture.lines("said").concat();
+    assert!(said.contains("is hidden from this user") && !said.contains("overloaded"), "{said}");
+    send(&pid, Signal::SIGKILL);
 }

@@ -5,6 +5,7 @@ mod damage;
 mod dead_processes;
 mod eviction;
 mod fence;
+mod flock_idioms;
 mod group;
 mod hold_callers;
 mod leftovers;
@@ -13,6 +14,7 @@ mod namespaces;
 mod path;
 mod reboots;
 mod small_disk;
+mod stopping;
 mod users;
 
 // The tests that every store must pass.

@@ -162,6 +162,20 @@ fn a_held_key_is_renewed_while_the_next_is_awaited() {
 }
 
 #[test]
+fn a_long_lease_is_a_short_one_until_the_command_starts() {
+    kit::needs!(Fixture::new().capabilities().detached);
+    let fixture = Fixture::new();
+    let blocker = fixture.holder("b", &STAYS);
+    let set = fixture.waiter("b", 1, &["-qka", "--ttl=3m", "-c", "echo > began; exec sleep 600"]);
+    assert_eq!(fixture.held("a").ttl_ms, if Fixture::detects_death() { 180_000 } else { 30_000 });
+    stop(blocker);
+    fixture.written("began");
+    until("both are extended", || ["a", "b"].iter().all(|key| fixture.held(key).ttl_ms == 180_000));
+    stop(set);
+    assert_eq!(fixture.keys(), [""; 0]);
+}
+
+#[test]
 fn a_signal_halfway_leaves_nothing() {
     let (fixture, _blocker, set) = halfway(&[]);
     stop(set);

@@ -97,6 +97,10 @@ fn a_stream_of_readers_does_not_starve_a_writer() {
 fn two_hundred_contenders_use_all_permits_and_no_more() {
     let fixture = Fixture::new();
     kit::needs!(fixture.has_permits());
+    // Beside other tests, the server could get too little of a processor for 200 waiters. Only root may prevent that.
+    if let Some(server) = kit::TestStore::own_server(&fixture.store) {
+        std::process::Command::new("renice").args(["-n", "-10", "-p", &server.to_string()]).output().unwrap();
+    }
     fixture.write("closed", "");
     let line = logged(7, "while [ -e closed ]; do sleep 0.1; done; sleep 0.02");
     // On a busy machine, so many waiters can keep a request from the local store for longer than the defaults allow.
@@ -105,6 +109,10 @@ fn two_hundred_contenders_use_all_permits_and_no_more() {
     fixture.waiting("job", 200 - 7);
     until("seven run", || fixture.lines("log").len() == 7);
     std::fs::remove_file(fixture.path("closed")).unwrap();
+    // The first of `runs` may be the last in the queue, which takes a busy machine longer than one wait lasts.
+    for lines in (20..=400).step_by(20) {
+        until(&format!("the log has {lines} lines"), || fixture.lines("log").len() >= lines);
+    }
     for run in runs {
         run.done().is(0, "");
     }

@@ -13,10 +13,6 @@ fn times_out_of_range_are_refused_with_the_range() {
     for ttl in ["0", "500us", "1month", "99999999999999999999s", "1s", "25h", "-1", "soon", ""] {
         fixture.run("job", &["--ttl", ttl, "--", "touch", "ran"]).done().assert_message(64, &["ttl", "2s", "24h"]);
     }
-    fixture
-        .run("job", &["--ttl", "30s", "--kill-after", "11s", "--", "touch", "ran"])
-        .done()
-        .assert_message(64, &["10s"]);
     fixture.run("job", &["-n", "-w", "1s", "--", "touch", "ran"]).done().assert_message(64, &["-w"]);
     for option in ["--wait", "--ttl", "--kill-after", "--max-runtime", "--store-timeout"] {
         let what = format!("{option} `5s ` ends in a blank");

@@ -100,7 +100,10 @@ fn a_signal_that_cannot_be_forwarded_is_reported_once_with_advice() {
     });
     send(&privileged, Signal::SIGTERM);
     run.done().died(Signal::SIGTERM);
-    assert_printed(&fixture, &[&format!(" cannot be passed on to pid {privileged} (sleep, not ours to signal); ")]);
+    assert_printed(
+        &fixture,
+        &[&format!(" cannot be passed on to pid {privileged} (sleep, this user may not signal it); ")],
+    );
     await_message(&fixture, "run rlock as a user who may signal it (`sudo rlock run …`, not `rlock run … sudo …`)");
     assert!(!fixture.is_held("job"));
 }
@@ -116,7 +119,7 @@ fn after_max_runtime_the_key_is_held_until_unkillable_processes_exit() {
         renewed(&fixture, &privileged);
         send(&privileged, Signal::SIGKILL);
         run.done().code(124);
-        let named = format!("cannot stop pid {privileged} (sleep, not ours to signal); ");
+        let named = format!("cannot stop pid {privileged} (sleep, this user may not signal it); ");
         assert_printed(
             &fixture,
             &["(--max-runtime)", &named, &format!("{KEPT}; as a user who may signal them: kill -9 {privileged}")],
@@ -138,7 +141,7 @@ fn after_a_stop_signal_the_key_is_held_until_unkillable_processes_exit() {
     renewed(&fixture, &privileged);
     send(&privileged, Signal::SIGKILL);
     run.done().died(Signal::SIGTERM);
-    assert_printed(&fixture, &["not ours to signal", KEPT]);
+    assert_printed(&fixture, &["TERM stops what", "KILL ends the processes", "this user may not signal it", KEPT]);
     assert!(!fixture.is_held("job"));
 }
 

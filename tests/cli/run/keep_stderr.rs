@@ -27,13 +27,46 @@ fn numbers(last: u32) -> String {
 
 #[test]
 fn only_the_end_of_a_failure_is_kept_and_all_is_passed_on() {
-    let fixture = Fixture::new();
-    let script = "$R run -k job --keep-stderr -c 'echo fine >&2' 2> all; $R run -k job -c 'echo no >&2; exit 2' 2>> all
-        $R run -k job --keep-stderr -c 'echo out; seq 300000 >&2; exit 3' 2>> all";
-    fixture.through("sh", &["-c", script]).done().is(3, "out\n");
+    let runs = "$R run -k job --keep-stderr -c 'echo fine >&2'; $R run -k job -c 'echo no >&2; exit 2'
+        $R run -k job --keep-stderr false; $R run -k job --keep-stderr -c 'echo out; seq 300000 >&2; exit 3'; echo $?";
     let all = numbers(300_000);
-    assert!(std::fs::read_to_string(fixture.path("all")).unwrap() == format!("fine\nno\n{all}"));
-    assert_eq!(kept(&fixture), [Value::Null, Value::Null, all[all.len() - 2048..].into()]);
+    for script in [format!("({runs}) 2> all"), format!("exec 3>&1; ({runs}) 2>&1 >&3 | cat > all")] {
+        let fixture = Fixture::new();
+        fixture.through("sh", &["-c", &script]).done().is(0, "out\n3\n");
+        assert!(std::fs::read_to_string(fixture.path("all")).unwrap() == format!("fine\nno\n{all}"));
+        assert_eq!(kept(&fixture), [Value::Null, Value::Null, Value::Null, all[all.len() - 2048..].into()]);
+    }
+}
+
+#[test]
+fn the_two_streams_keep_their_order() {
+    let run = "$R run -k job --keep-stderr -c 'for i in $(seq 200); do echo out$i; echo err$i >&2; done; false'";
+    let expected: Vec<_> = (1..=200).flat_map(|number| [format!("out{number}"), format!("err{number}")]).collect();
+    for redirection in ["> log 2>&1", ">> log 2>> log", "2>&1 | cat > log"] {
+        let fixture = Fixture::new();
+        fixture.through("sh", &["-c", &format!("{run} {redirection}")]).done();
+        assert_eq!(fixture.lines("log"), expected, "{redirection}");
+        assert!(kept(&fixture)[0].as_str().unwrap().ends_with("err200\n"), "{redirection}");
+    }
+}
+
+#[test]
+fn a_file_stays_the_commands_stderr_and_rlocks_lines_are_not_kept() {
+    let fixture = Fixture::new();
+    let line = "echo first >&2; test -f /dev/stderr && sync /dev/stderr && cat log; sleep 100";
+    let script = format!("$R run -k job --keep-stderr --max-runtime 2s -c '{line}' 2> log");
+    fixture.through("sh", &["-c", &script]).done().is(124, "first\n");
+    assert_eq!(kept(&fixture), ["first\n"]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_command_of_another_user_can_open_its_stderr() {
+    let fixture = Fixture::new();
+    let script =
+        "$R run -k job --keep-stderr setpriv --reuid 65534 sh -c 'echo no > /dev/stderr && exit 3' 2> /dev/null";
+    fixture.through("sh", &["-c", script]).done().code(3);
+    assert_eq!(kept(&fixture), ["no\n"]);
 }
 
 #[test]
@@ -92,7 +125,9 @@ fn a_background_process_keeps_its_stderr_but_not_the_lock_or_stdout() {
     let fixture = Fixture::new();
     fixture.fifo("go");
     let line = "(read x < go; echo late >&2) > /dev/null & echo early >&2; false";
-    let script = format!("x=$($R run -k job --keep-stderr -c '{line}' 2> all)");
+    fixture.fifo("pipe");
+    let _reader = fixture.through("sh", &["-c", "cat pipe > all"]).start();
+    let script = format!("x=$($R run -k job --keep-stderr -c '{line}' 2> pipe)");
     fixture.through("sh", &["-c", &script]).done().is(1, "");
     assert!(!fixture.is_held("job"));
     assert_eq!(kept(&fixture), ["early\n"]);
@@ -112,4 +147,13 @@ fn a_command_whose_reader_has_left_gets_sigpipe() {
 fn without_a_log_it_says_so() {
     let done = Fixture::new().run("job", &["--keep-stderr", "--log-entries=0", "true"]).done();
     done.assert_only_message(0, "--keep-stderr has no effect without a log");
+}
+
+#[test]
+fn the_first_write_after_the_reader_has_left_fails() {
+    let fixture = Fixture::new();
+    let line = "until [ -e gone ]; do sleep 0.05; done; sleep 1; echo one";
+    let script = format!("$R run -k job --keep-stderr --report report -c '{line}' 2>&1 | (exec <&-; : > gone)");
+    fixture.through("sh", &["-c", &script]).done().is(0, "");
+    assert_eq!(fixture.report()["signal"], 13);
 }

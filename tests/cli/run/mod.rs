@@ -10,6 +10,7 @@ mod once;
 mod pause;
 mod resource_limits;
 mod startup;
+mod success_codes;
 mod syscall_errors;
 mod time_limits;
 

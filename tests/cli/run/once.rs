@@ -153,7 +153,8 @@ fn a_skip_names_another_command_even_with_skip_and_a_name_gives_it_its_own_ids()
     run(&fixture, "--skip --once=a printf prune").assert_message(0, &["`echo` made that record (", "--once-name NAME"]);
     run(&fixture, "--skip --once=a echo prune")
         .assert_only_message(0, "`echo` made that record with another command line");
-    run(&fixture, "--skip --once=a /bin/echo save").assert_only_message(0, "with another command line");
+    run(&fixture, "--skip --once=a echo prune").is(0, "");
+    run(&fixture, "--once=a /bin/echo save").assert_only_message(0, "with another command line");
     run(&fixture, "--skip --once=a echo save").is(0, "");
     run(&fixture, "--once=a --once-name=prune --report=report printenv RLOCK_ONCE").is(0, "a\n");
     run(&fixture, "--once=a --once-name=prune echo renamed").is(0, "");
@@ -164,6 +165,31 @@ fn a_skip_names_another_command_even_with_skip_and_a_name_gives_it_its_own_ids()
     }
     run(&fixture, "--once=b false").is(1, "");
     run(&fixture, "--skip --once=b --attempts=1 echo").assert_only_message(0, "`false` made that record");
+}
+
+#[test]
+fn a_success_counts_for_an_edited_schedule_and_a_doubt_is_said_once() {
+    let fixture = Fixture::new();
+    let tick = |period: &str, word: &str| fixture.run("job", &["--skip", "--once-per", period, "echo", word]).done();
+    // The periods begin half a year from today, so that none ends during the test.
+    let month = (jiff::tz::TimeZone::UTC.to_datetime(jiff::Timestamp::now()).month() + 5) % 12 + 1;
+    let [old, new] = [9, 8].map(|hour| format!("0 {hour} 1 {month} *"));
+    tick(&old, "save").is(0, "save\n");
+    let _holder = fixture.holder_until_go(&[]);
+    for period in [&new, &old, &new] {
+        tick(period, "save").is(0, "");
+    }
+    assert!(fixture.rlock(["inspect", "-v", "job"]).done().stdout.contains("T08:00, under another schedule on "));
+    let others = ["a", "b", "c"].map(|word| fixture.run("job", &["--skip", "--once-per", &new, "echo", word]).start());
+    let said = others.map(|other| other.done().code(0).stderr).concat();
+    assert_eq!(
+        said.matches("with another command line (if this is the same job, change nothing;").count(),
+        1,
+        "{said}"
+    );
+    tick(&new, "check").is(0, "");
+    let ids = fixture.rlock(["inspect", "-v", "--json", "job"]).done().json().remove(0)["ids"].clone();
+    assert_eq!(ids.as_array().unwrap().len(), 2, "{ids}");
 }
 
 #[test]
@@ -287,7 +313,7 @@ fn mistakes_are_usage_errors() {
         ("--once-per=0\t0\t29\t2\t*", "over 400 days"),
         ("--once-per=0\t0\t0\t*\t*\t*", "has 6 fields"),
         ("--once-per=60\t*\t*\t*\t*", "is not a cron expression"),
-        ("--once-per=0\t0\t*/2\t*\t1", "schedulers combine differently"),
+        ("--once-per=@reboot", "is not a period"),
         ("--once-per=0\t0\t*\t*\t*\r", "carriage return"),
         ("--again", "add --once"),
         ("--once=a --attempts=0", "--attempts `0` is not a number of starts"),

@@ -41,7 +41,7 @@ fn one_overtaken_key_kills_the_command_while_it_is_stopped() {
     fixture.run("other", &["true"]).done().code(0);
     killpg(run.pid(), SIGCONT).unwrap();
     tree.dies_after(beats);
-    let overtaken = "`other`: the lease is lost: another held the key during the pause";
+    let overtaken = "`other`: the lease is lost: another run held the key during the pause";
     ends(run, 79, if fixture.capabilities().remembers { overtaken } else { "the lease is lost" });
 }
 

@@ -41,7 +41,7 @@ fn an_exec_that_hangs_is_killed_before_the_key_passes() {
         assert!(!is_alive(&first), "{signal}");
         run.signal(Signal::SIGCONT);
         if signal == Signal::SIGSTOP {
-            run.done().assert_own_message(79, &["`job`", "lease"]);
+            run.done().after_the_keepers_line().assert_own_message(79, &["`job`", "lease"]);
         } else {
             run.done().died(signal);
         }

@@ -127,7 +127,7 @@ fn a_wait_does_not_count_the_random_delay() {
         let args = ["-v", "--jitter", "4s", "-w", "1200ms", "--report", "report", "--", "touch", "ran"];
         let printed = fixture.run("job", &args).done().code(75).stderr;
         let took = BootInstant::now().since(began);
-        let delay = printed.split("asking for it in ").nth(1).unwrap().split(' ').next().unwrap();
+        let delay = printed.split("asking for the lock in ").nth(1).unwrap().split(' ').next().unwrap();
         let delay = match delay.strip_suffix("ms") {
             Some(ms) => Duration::from_millis(ms.parse().unwrap()),
             None => Duration::from_secs_f64(delay.trim_end_matches('s').parse().unwrap()),

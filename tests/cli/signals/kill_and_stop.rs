@@ -9,7 +9,7 @@ use rlock::clock::BootInstant;
 
 use super::Fixture;
 use crate::program;
-use crate::support::suspend::suspend;
+use crate::support::suspend::{stop_between_operations, suspend};
 
 struct Tree {
     run: Running,
@@ -120,11 +120,11 @@ fn a_stopped_rlock_loses_its_tree_before_its_lease() {
         let fixture = Fixture::new();
         let tree = Tree::start(&fixture, &["--ttl", "2s"], &line);
         let id = fixture.held("job").id;
-        tree.run.signal(Signal::SIGSTOP);
+        stop_between_operations(&tree.run.pid().to_string());
         dies_before_the_key_passes(&fixture, &tree, id);
         fixture.freed("job");
         tree.run.signal(Signal::SIGCONT);
-        tree.run.done().assert_message(79, &["`job`", "lease"]);
+        tree.run.done().after_the_keepers_line().assert_message(79, &["`job`", "lease"]);
         // The store's thread resumed too, and may have renewed the expired claim.
         assert!(!fixture.is_held("job"));
     }
@@ -135,10 +135,10 @@ fn with_on_lost_kill_a_stopped_rlock_ends_with_79_and_not_with_the_keepers_kill(
     let fixture = Fixture::new();
     let tree = Tree::start(&fixture, &["--ttl", "2s", "--on-lost", "kill"], TREE);
     let id = fixture.held("job").id;
-    tree.run.signal(Signal::SIGSTOP);
+    stop_between_operations(&tree.run.pid().to_string());
     dies_before_the_key_passes(&fixture, &tree, id);
     tree.run.signal(Signal::SIGCONT);
-    tree.run.done().assert_message(79, &["`job`", "lease"]);
+    tree.run.done().after_the_keepers_line().assert_message(79, &["`job`", "lease"]);
 }
 
 #[test]
@@ -209,11 +209,33 @@ fn a_wholly_stopped_tree_is_dead_before_the_lease() {
     let tree = Tree::start(&fixture, &["--ttl", "2s"], &stubborn_tree());
     let id = fixture.held("job").id;
     let keeper = tree.keeper();
-    tree.run.signal(Signal::SIGSTOP);
+    stop_between_operations(&tree.run.pid().to_string());
     for pid in tree.pids.iter().chain([&keeper]) {
         send(pid, Signal::SIGSTOP);
     }
     dies_before_the_key_passes(&fixture, &tree, id);
+    tree.run.signal(Signal::SIGCONT);
+    tree.run.done().code(79);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_stop_that_discards_the_signal_of_its_timer_only_delays_the_keeper() {
+    let fixture = Fixture::new();
+    let tree = Tree::start(&fixture, &["--ttl", "3s"], &stubborn_tree());
+    let keeper = tree.keeper();
+    stop_between_operations(&tree.run.pid().to_string());
+    let is_cont_pending = || {
+        let status = std::fs::read_to_string(format!("/proc/{keeper}/status")).unwrap();
+        let pending = status.lines().find_map(|line| line.strip_prefix("ShdPnd:\t")).unwrap();
+        u64::from_str_radix(pending, 16).unwrap() & rlock::sys::bit(libc::SIGCONT) != 0
+    };
+    until("the keeper has read its signals", || !is_cont_pending());
+    let suspended = suspend([&keeper]);
+    until("its timer fires", is_cont_pending);
+    send(&keeper, Signal::SIGSTOP);
+    drop(suspended);
+    until("the tree dies", || tree.is_dead());
     tree.run.signal(Signal::SIGCONT);
     tree.run.done().code(79);
 }

@@ -220,7 +220,9 @@ fn now_passes_the_key_in_the_same_step() {
     );
     assert_eq!(server.status("k").holders[0].id, ClaimId::from_bits(2));
     server.acquire("other", 3, 60_000, DB1);
-    server.rlock(&["force-release", "other", "-y", "--now"]).assert_only_message(0, "two may run side by side");
+    server
+        .rlock(&["force-release", "other", "-y", "--now"])
+        .assert_only_message(0, "two commands may run side by side");
 }
 
 #[test]

@@ -1,15 +1,19 @@
 //! Tests that set up their own servers and directories, whatever the deployment.
 
+mod alerts;
 mod blocked_keys;
 mod damaged_keys;
 mod descriptors;
 mod errors;
 mod force_release;
+mod full_server;
 pub(crate) mod history;
 mod inspect;
 mod network;
+mod once_edits;
 mod once_faults;
 mod once_periods;
+mod provisional;
 mod recovery;
 mod suggestions;
 mod supersede_faults;

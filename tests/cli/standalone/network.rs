@@ -160,3 +160,22 @@ fn a_holder_follows_a_name_to_its_new_address() {
         assert!(!fixture.is_held("job"));
     }
 }
+
+#[test]
+fn a_hold_keeps_the_lock_whose_grant_is_on_its_way_to_another_hold_of_the_descriptor() {
+    let fixture = Fixture::single();
+    let granted = fixture.path("granted");
+    let said = fixture.path("said");
+    let proxy = Proxy::on_replies(fixture.server().port(), move |reply| {
+        if String::from_utf8_lossy(reply).contains("granted") {
+            std::fs::write(&granted, "").unwrap();
+            until("the second hold finds the key busy", || said.metadata().is_ok_and(|file| file.len() > 0));
+            std::thread::sleep(std::time::Duration::from_millis(200));
+        }
+        Fate::Pass
+    });
+    let script = r#"exec 9> file; "$R" hold -k job -n 9 &
+        until [ -e granted ]; do sleep 0.02; done
+        "$R" hold -k job -n 9 2> said; echo $?; wait"#;
+    assert_eq!(fixture.through("sh", &["-c", script]).env("RLOCK_URL", proxy.url()).done().stdout, "0\n");
+}

@@ -39,18 +39,37 @@ fn the_lock_is_kept_until_the_success_is_written() {
 }
 
 #[test]
+fn a_success_is_retried_while_the_lease_lasts() {
+    let fixture = Fixture::single();
+    let (proxy, refuses) = refusing(&fixture, r#""done":true"#);
+    let options = ["--url", &proxy.url(), "--once=a", "--ttl=5m", "--store-timeout=2s", "--report=report"];
+    let run = fixture.run("job", &[&options[..], &["-c", "echo > ran"]].concat()).start();
+    fixture.written("ran");
+    let ended = fixture.inspect("job").now_ms;
+    until("--store-timeout has passed", || fixture.inspect("job").now_ms > ended + 3000);
+    refuses.store(false, Ordering::SeqCst);
+    run.done().is(0, "");
+    assert!(!fixture.is_held("job"));
+    assert_eq!(fixture.report()["recorded"], true);
+}
+
+#[test]
 fn a_success_that_cannot_be_written_is_said_even_with_skip() {
     let fixture = Fixture::single();
     let (proxy, _) = refusing(&fixture, r#""done":true"#);
     let url = proxy.url();
-    let args = |timeout| ["--url", &url, "--skip", "--once=a", "--report=report", timeout, "-c", "echo > ran"];
-    fixture.run("job", &args("--store-timeout=2s")).done().assert_only_message(0, "`a` is not known to be recorded");
+    let args =
+        |ttl, timeout| ["--url", &url, "--skip", "--once=a", "--report=report", ttl, timeout, "-c", "echo > ran"];
+    fixture
+        .run("job", &args("--ttl=4s", "--store-timeout=2s"))
+        .done()
+        .assert_only_message(0, "`a` is not known to be recorded");
     assert_eq!(fixture.report()["recorded"], false);
     fixture.freed("job");
 
     // A stop signal ends the retries.
     let before = proxy.made();
-    let run = fixture.run("job", &args("--store-timeout=1h")).start();
+    let run = fixture.run("job", &args("--ttl=1h", "--store-timeout=1h")).start();
     until("it retries", || proxy.made() > before + 3);
     run.signal(Signal::SIGTERM);
     run.done().assert_only_message(0, "`a` is not known to be recorded");
@@ -124,6 +143,19 @@ fn a_failure_is_remembered_for_400_days_and_a_success_for_45() {
     for (command, code, days) in [("false", 1, 399), ("true", 0, 44)] {
         fixture.run("job", &[command]).done().is(code, "");
         assert_eq!((fixture.redis::<i64>(&["PTTL", "job:rlock1:log-totals:{job}"]) - 1) / 86_400_000, days);
+    }
+}
+
+#[test]
+fn a_tick_needs_neither_the_list_of_records_nor_the_mark_of_its_doubt() {
+    let fixture = Fixture::single();
+    fixture.redis::<()>(&["ACL", "SETUSER", "default", "-hvals"]);
+    fixture.run("job", &["--skip", "--once-per=day", "echo"]).done().is(0, "\n");
+    fixture.run("job", &["--skip", "--once=a", "echo"]).done().is(0, "\n");
+    let (proxy, _refuses) = refusing(&fixture, "said=");
+    for _ in 0..2 {
+        let done = fixture.run("job", &["--url", &proxy.url(), "--skip", "--once=a", "true"]).done();
+        done.assert_only_message(0, "`echo` made that record");
     }
 }
 

@@ -86,7 +86,8 @@ fn an_unknown_zone_is_named_even_with_skip() {
     let fleet = Fleet::new();
     for zone in ["Pacific/Aukland", ":/no/such/file", "/dev/zero"] {
         let done = fleet.tick("day", &[("TZ", zone)], epoch_ms("2021-01-04T12:00"));
-        done.assert_message(0, &[&format!("TZ={zone} is not known"), "counts in UTC;"]);
+        done.assert_message(0, &[&format!("TZ={zone} is not known"), "count in UTC;"]);
+        fleet.tick("day", &[("TZ", zone)], epoch_ms("2021-01-04T12:10")).is(0, "");
     }
     for zone in ["", "UTC", "Etc/UTC", BERLIN] {
         fleet.tick("day", &[("TZ", zone)], epoch_ms("2021-01-04T12:00")).is(0, "");
@@ -113,26 +114,31 @@ fn zones_are_read_as_the_c_library_reads_them() {
 #[test]
 fn a_skip_says_when_the_clocks_may_have_cost_a_run() {
     const LONDON: &str = "GMT0BST,M3.5.0/1,M10.5.0";
-    let fleet = Fleet::new();
     for (period, variable, second, advice) in [
         ("1d", "TZ", "2021-03-28T23:10", "--once-per day"),
         ("6h", "TZ", "2021-03-28T05:10", "--once-per '0 */6 * * *'"),
         ("12h", "CRON_TZ", "2021-03-28T11:10", "--once-per '0 */12 * * *'"),
     ] {
+        let fleet = Fleet::new();
         let tick = |utc| fleet.tick(period, &[("TZ", "UTC0"), (variable, LONDON)], epoch_ms(utc));
         assert_ne!(tick("2021-03-28T00:10").stdout, "");
         tick("2021-03-28T03:10").is(0, "");
         tick(second).assert_message(0, &["not run, but the offset of the zone", LONDON, advice]);
+        tick(second).is(0, "");
     }
+    let fleet = Fleet::new();
     let tick = |now_ms| fleet.tick("day", &[("TZ", "UTC0")], now_ms);
     let evening_ms = epoch_ms("2021-03-28T20:00");
     tick(evening_ms).is(0, "2021-03-28\n");
     let in_tokyo = fleet.tick("day", &[("TZ", "UTC0"), ("CRON_TZ", "JST-9")], evening_ms);
     in_tokyo.assert_only_message(0, "another period in CRON_TZ=JST-9");
+    fleet.tick("day", &[("TZ", "UTC0"), ("CRON_TZ", "JST-9")], evening_ms).is(0, "");
     tick(epoch_ms("2021-03-29T00:00") - 4900).assert_only_message(0, "the next period was only ");
+    tick(epoch_ms("2021-03-29T00:00") - 3900).is(0, "");
     let ahead_ms = rlock::clock::wall_ms().next_multiple_of(86_400_000) + 100_000_000;
     assert_ne!(tick(ahead_ms).stdout, "");
     tick(ahead_ms).assert_only_message(0, "before its period");
+    tick(ahead_ms).is(0, "");
 }
 
 #[test]

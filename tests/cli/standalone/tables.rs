@@ -88,3 +88,28 @@ fn history_names_its_time_zone() {
         assert!(shown.starts_with(&format!("TIME ({name}) ")), "{shown}");
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn hosts_that_differ_only_at_the_end_stay_distinct() {
+    const LONG: &str = "frontend-production-eu-central-application";
+    for (hosts, ends) in [
+        (["web1.eu.example".into(), "web1.us.example".into()], ["web1.eu", "web1.us"]),
+        ([format!("{LONG}-01.example"), format!("{LONG}-02.example")], ["n-01", "n-02"]),
+    ] {
+        let fixture = Fixture::<Directory>::new();
+        for (at, host) in hosts.iter().enumerate() {
+            let script = format!(
+                "hostname {host}; $R run -k {KEY}:{at} false || $R acquire -k {KEY}:{at} --ttl 2h --label 'nightly export'"
+            );
+            fixture.through("unshare", &["--uts", "sh", "-ec", &script]).done().code(0);
+        }
+        for args in ["list", "history", "status || true"] {
+            let table = on_terminal(&fixture, args);
+            assert!(table.lines().all(|line| columns(line) <= 80), "{table}");
+            // A detail is wrapped.
+            let joined: String = table.split_whitespace().collect();
+            assert!(ends.iter().all(|end| joined.contains(end)), "{table}");
+        }
+    }
+}

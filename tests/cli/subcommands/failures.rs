@@ -132,3 +132,48 @@ fn a_run_that_replaces_the_metrics_of_another_key_says_so() {
     run("b")
         .assert_only_message(0, "job.prom had the metrics of `a`, which are now gone; give --metrics its directory");
 }
+
+/// Asserts that every subcommand that tells of the failure of `job` has these words.
+#[track_caller]
+fn assert_told(fixture: &Fixture, words: &[&str]) {
+    for line in ["status", "check", "check job", "check job --max-age 1h", "inspect job"] {
+        let text = fixture.rlock(line.split(' ')).done().stdout;
+        assert!(words.iter().all(|word| text.contains(word)), "{line}: {text}");
+    }
+}
+
+#[test]
+fn the_reason_is_the_line_that_names_the_error() {
+    let fixture = Fixture::new();
+    let path = "/long".repeat(50);
+    fixture.write("said", format!("pg_dump: error: connection on {path} failed: refused\n\tIs the server running?\n"));
+    script(&fixture, "$R run -k job --keep-stderr -c 'cat said >&2; exit 1'");
+    assert_told(&fixture, &[": pg_dump: error: connection on /long", "/long failed: refused"]);
+    script(&fixture, "$R run -k job /dev/null");
+    assert_told(&fixture, &["command cannot be run on "]);
+}
+
+#[test]
+fn a_force_release_is_told_with_who_and_why() {
+    let fixture = Fixture::new();
+    let holder = fixture.holder_until_go(&[]);
+    fixture.rlock(["force-release", "-y", "--label=on call", "--reason=hangs on NFS", "job"]).done().code(0);
+    holder.done().code(79);
+    assert_told(&fixture, &["force-released on ", " by ", "(on call): hangs on NFS"]);
+    // Skips push the entry out of what `status` reads.
+    let _holder = fixture.holder_until_go(&[]);
+    script(&fixture, "for tick in $(seq 41); do $R run -k job --skip true; done");
+    assert!(fixture.rlock(["status"]).done().code(1).stdout.contains("(on call): hangs on NFS"));
+}
+
+#[test]
+fn attempts_that_are_used_up_are_told_for_their_own_id() {
+    let fixture = Fixture::new();
+    let run = |id: &str| fixture.run("job", &["--skip", "--attempts=1", "--once", id, "false"]).done();
+    run("v1").code(1);
+    run("v1").code(0);
+    assert_told(&fixture, &["exit 1 on ", ", no attempts left for v1"]);
+    run("v2").code(1);
+    run("v1").code(0);
+    assert!(!fixture.rlock(["status"]).done().code(1).stdout.contains("no attempts left"));
+}

@@ -129,6 +129,23 @@ fn the_script_of_a_stopped_rlock_is_dead_before_the_lease_ends() {
 }
 
 #[test]
+#[ignore = "slow: takes 7 s"]
+fn a_script_that_has_died_of_term_was_not_killed_late() {
+    let fixture = Fixture::new();
+    let text = "exec 9> file 2> said; hold --ttl 6s --kill-after 2s 9 || exit; echo > began; exec sleep 100";
+    let script = in_shell(&fixture, "sh", text).start();
+    fixture.written("began");
+    let rlock = rlock::report::Owner::from_members(&fixture.held("job").record).pid.unwrap().to_string();
+    crate::support::suspend::stop_between_operations(&rlock);
+    script.ended();
+    fixture.freed("job");
+    send(&rlock, Signal::SIGCONT);
+    kit::dies(&rlock);
+    let said = fixture.lines("said").concat();
+    assert!(said.contains("cannot renew") && !said.contains("last KILL"), "{said}");
+}
+
+#[test]
 #[ignore = "needs dash, zsh and busybox"]
 fn it_works_in_every_shell() {
     for shell in ["dash", "bash", "zsh -f", "busybox sh"] {
@@ -163,10 +180,11 @@ fn unlock_returns_once_every_lock_of_the_descriptor_is_free() {
 fn the_script_gets_its_claim_and_never_waits_for_itself() {
     let fixture = Fixture::new();
     let text = r#"exec 9> file; variables=$(hold --format sh 9 2>&1) || exit
-        "$R" run -k job true; echo $?; (hold 9) 9> other; echo $?
+        "$R" run -k job true; echo $?; "$R" run --skip -k job true; echo $?; (hold -q -n 9) 9> other; echo $?
+        [ "$(hold --format sh 9)" = "$variables" ] || echo differs
         eval "$variables"; [ "$("$R" run -k job printenv RLOCK_TOKEN)" = "$RLOCK_TOKEN" ] && echo "$RLOCK_KEY""#;
     let done = script(&fixture, text).done().code(0);
-    assert_eq!(done.stdout, "64\n64\njob\n");
+    assert_eq!(done.stdout, "64\n64\n75\njob\n");
     assert_eq!(done.stderr.matches("this script's own `rlock hold`").count(), 2, "{done:?}");
 }
 
@@ -180,6 +198,44 @@ fn a_last_command_that_closes_the_descriptor_as_ssh_does_keeps_the_lock() {
     script(&fixture, "exec 9> file; hold -q -w 0.3 9; echo $?").done().is(0, "75\n");
     force_release(&fixture, "");
     assert!(!is_alive(&pid));
+}
+
+#[test]
+fn the_ssh_of_a_killed_script_keeps_the_lock_but_a_tunnel_does_not() {
+    let fixture = Fixture::new();
+    kit::copied("/bin/bash", &fixture.path("ssh"));
+    let text = "exec 9> file 2> said; hold 9 || exit; ssh() { exec ./ssh -c 'exec 9>&-; . ./work' ssh $1; }
+        ssh tunnel & ssh pid & wait; echo done";
+    let shell = script(&fixture, text).start();
+    let [tunnel, pid] = ["tunnel", "pid"].map(|name| fixture.written(name));
+    // Long enough for the keeper to have seen both.
+    std::thread::sleep(kit::allowed(std::time::Duration::from_millis(1200)));
+    shell.signal(Signal::SIGKILL);
+    assert!(fixture.written("said").contains(&format!("ssh (pid {pid}) has outlived")));
+    script(&fixture, "exec 9> file; hold -q -w 0.3 9; echo $?").done().is(0, "75\n");
+    send(&pid, Signal::SIGKILL);
+    fixture.freed("job");
+    assert!(is_alive(&tunnel));
+}
+
+#[test]
+fn a_tunnel_keeps_no_lock_however_the_script_was_started() {
+    let fixture = Fixture::new();
+    kit::copied("/bin/bash", &fixture.path("ssh"));
+    let text =
+        "trap '' INT; exec 9> file; hold 9 || exit; ./ssh -c '. ./work' ssh tunnel 9>&- > /dev/null 2>&1 & sleep 1.3";
+    script(&fixture, text).done().is(0, "");
+    fixture.freed("job");
+    assert!(is_alive(&fixture.written("tunnel")));
+}
+
+#[test]
+fn a_stricter_lock_on_one_key_converts_all_keys_of_its_hold() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.grants(rlock::claim::Limit::SHARED));
+    let text = r#"exec 9> file; hold -s -k other 9 && hold -n 9 || exit
+        for key in job other; do "$R" run -qq -n -s -k $key true; echo $?; done"#;
+    script(&fixture, text).done().is(0, "75\n75\n");
 }
 
 #[test]
@@ -236,7 +292,9 @@ fn random_job(fixture: &Fixture, random: &mut Random, number: usize) -> Running 
     let options = options.join(" ");
     let beats = format!("sh beats {number} 9>&-; :");
     let file = random.pick(&["> file", "< beats", "< ."]);
-    let text = match random.below(4) {
+    let text = match random.below(6) {
+        4 => format!("exec 9{file}; hold {options} 9 && hold {options} 9 || exit; {beats}"),
+        5 => format!("exec 9{file}; hold {options} 9 || exit; (sh beats {number} &)"),
         0 => format!("exec \"$R\" run -q -k job {options} --shell bash -c '{beats}'"),
         1 => format!("(hold {options} 9 || exit; {beats}) 9{file}"),
         _ => format!("exec 9{file}; hold {options} 9 || exit; {beats}; \"$R\" hold -u 9"),

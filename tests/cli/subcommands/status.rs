@@ -1,6 +1,7 @@
 //! `status`, `--expect` and `retire`, and that the other subcommands judge alike.
 
 use kit::{Done, Random, until};
+use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use super::Fixture;
@@ -110,6 +111,80 @@ fn a_retired_job_keeps_its_lock_and_its_ids_and_returns_with_a_run() {
 }
 
 #[test]
+fn a_skip_does_not_bring_a_retired_job_back() {
+    let fixture = Fixture::new();
+    let tick = || rlock(&fixture, "run -k job --skip --once v1 --expect 1s true").is(0, "");
+    tick();
+    rlock(&fixture, "retire job").is(0, "");
+    tick();
+    assert_eq!(states(&fixture), "");
+}
+
+#[test]
+fn only_its_own_success_ends_the_failure_of_a_job() {
+    let fixture = Fixture::new();
+    for (failing, other) in [(" --once-name prune", ""), ("", " --once-name prune")] {
+        rlock(&fixture, &format!("run -k job --once v1 --again{failing} false")).code(1);
+        rlock(&fixture, &format!("run -k job --once v1 --again{other} true")).code(0);
+        assert_eq!(states(&fixture), "job=failing");
+        let detail = job(&fixture, "job")["detail"].to_string();
+        assert_eq!(detail.contains("prune: exit 1 on "), other.is_empty(), "{detail}");
+        assert!(!rlock(&fixture, "metrics").stdout.contains("last_failure_timestamp_seconds{key=\"job\"} 0.0"));
+        rlock(&fixture, &format!("run -k job --once v1{failing} true")).code(0);
+        assert_eq!(states(&fixture), "job=ok");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_host_that_keeps_failing_is_a_problem_although_another_succeeds() {
+    let fixture = Fixture::new();
+    let on = |host: &str, command| {
+        let renamed = ["unshare", "--uts", "sh", "-c", &format!("hostname {host} && exec \"$@\""), "sh"];
+        fixture.run("job", &[command]).under(&renamed).done();
+    };
+    for state in ["ok", "failing"] {
+        on("web2", "false");
+        on("web1", "true");
+        let job = job(&fixture, "job");
+        assert!(job["state"] == state && job["detail"].to_string().contains("exit 1 on web2"), "{job}");
+    }
+    let metrics = rlock(&fixture, "metrics").stdout;
+    assert!(metrics.contains(r#"{key="job",state="failing",host="web2",reason="repeated exit 1 on web2"} 1"#));
+    on("web2", "true");
+    assert_eq!((states(&fixture), &job(&fixture, "job")["detail"]), ("job=ok".into(), &Value::from("")));
+}
+
+#[test]
+fn a_run_that_exceeds_its_warn_held_or_its_first_limit_is_a_problem() {
+    let fixture = Fixture::new();
+    std::fs::write(fixture.path("config.toml"), "[keys.table]\nwarn-held = 1").unwrap();
+    let _own = fixture.holder("own", &["--warn-held=1s", "sleep", "600"]);
+    let _table = fixture.holder("table", &["sleep", "600"]);
+    let _first = fixture.holder("first", &["--once-per=day", "--overdue-after=1s", "sleep", "600"]);
+    until("two are problems", || states(&fixture) == "own=stuck first=overdue table=running");
+    until("the table counts", || {
+        let done = fixture.rlock(["check", "table"]).env("RLOCK_CONFIG", fixture.path("config.toml")).done();
+        done.status.code() == Some(1) && done.stdout.contains("stuck: held for more than 1s on ")
+    });
+}
+
+#[test]
+fn a_run_that_is_told_to_stop_has_not_failed_while_a_standby_holds_the_key() {
+    let fixture = Fixture::new();
+    let active = fixture.holder("job", &["-c", "echo > started; exec sleep 600"]);
+    fixture.written("started");
+    let standby = fixture.run("job", &["-c", "echo > taken; exec sleep 600"]).start();
+    active.signal(Signal::SIGTERM);
+    fixture.written("taken");
+    active.done();
+    assert_eq!(states(&fixture), "job=running");
+    standby.signal(Signal::SIGTERM);
+    standby.done();
+    assert_eq!(states(&fixture), "job=failing");
+}
+
+#[test]
 fn a_freeze_is_held_and_a_later_release_mends_only_its_own_kind() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
@@ -158,12 +233,30 @@ fn random_runs_and_retirements_leave_the_state_that_a_model_predicts() {
             expect_ms = None;
             continue;
         }
-        let (option, hours) =
-            random.pick(&[("-q", 0), ("--expect=1h", 1), ("--expect=2h", 2), ("--expect=3h --once-per=1d --again", 3)]);
+        let (option, hours) = random.pick(&[
+            ("-q", 0),
+            ("--expect=1h", 1),
+            ("--expect=2h", 2),
+            ("--expect=3h --once-per=1d --again", 3),
+            ("--expect=@hourly --overdue-after=1d", 1),
+            ("--once-per=4h --again --overdue-after=1d", 4),
+        ]);
         let other = random.pick(&["-n", "-k other", "--keep-stderr", "--unset=ttl"]);
-        let (command, state) = random.pick(&[("true", "ok"), ("false", "failing"), ("./none", "failing")]);
-        rlock(&fixture, &format!("run -k job {option} {other} {command}"));
-        expect_ms = Some(hours * 3_600_000).filter(|ms| *ms > 0).or(expect_ms);
+        let (codes, command, state) = random.pick(&[
+            ("0", "true", "ok"),
+            ("0", "false", "failing"),
+            ("0", "none", "failing"),
+            ("1", "false", "ok"),
+            ("2", "false", "failing"),
+            ("127", "none", "failing"),
+        ]);
+        // Another command line under another timetable would be another job.
+        let link = format!("ln -sf /bin/{command} command");
+        fixture.through("sh", &["-c", &link]).done().code(0);
+        rlock(&fixture, &format!("run -k job {option} {other} --success-codes={codes} ./command"));
+        // A failure does not replace an expectation by a timetable.
+        let is_heard = state == "ok" || expect_ms.is_none() || !option.contains("--overdue-after");
+        expect_ms = Some(hours * 3_600_000).filter(|ms| *ms > 0 && is_heard).or(expect_ms);
         let job = job(&fixture, "job");
         assert_eq!((job["state"].as_str(), job["expect_ms"].as_u64()), (Some(state), expect_ms), "turn {turn}");
         rlock(&fixture, "check job").code((state == "failing").into());
@@ -196,4 +289,52 @@ fn the_tables_fit_their_terminal() {
     terminal.resize(120, 24);
     terminal.line("clear; $R stats");
     assert!(terminal.shows("LAST FAILURE").contains("LAST OK"));
+}
+
+#[test]
+fn several_keys_or_patterns_are_reported_together() {
+    let fixture = Fixture::new();
+    for key in ["a", "b:1", "b:2"] {
+        fixture.run(key, &["--expect=1y", "-w1y", "--max-runtime=12months", "true"]).done().is(0, "");
+    }
+    fail(&fixture, "c");
+    let keys = |line: &str, code| {
+        let views = rlock(&fixture, &format!("{line} --json")).code(code).json();
+        views.iter().map(|view| view["key"].as_str().unwrap()).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(keys("status b:* a b:1", 0), "a b:1 b:2");
+    assert_eq!(keys("status a c", 1), "c a");
+    assert_eq!(keys("stats c b:* c", 0), "b:1 b:2 c");
+    let metrics = rlock(&fixture, "metrics a c").code(0).stdout;
+    assert_eq!(["a", "b:1", "c"].map(|key| metrics.contains(&format!("key=\"{key}\""))), [true, false, true]);
+
+    assert_eq!(keys("status -q a misspelt x:*", 1), "misspelt x:*");
+    fixture.write("config", "[keys.new]\nexpect = '1y'");
+    assert!(rlock(&fixture, "status --config config a new").code(1).stdout.contains("in the config file"));
+    let _watch = fixture.through("sh", &["-c", "exec $R status -q --watch a c later > changes"]).start();
+    until("both problems", || fixture.lines("changes").len() == 2);
+    assert!(fixture.written("changes").contains("later  missing  no such job"));
+    rlock(&fixture, "run -k later true").is(0, "");
+    until("the first run", || fixture.written("changes").contains("later  ok"));
+}
+
+#[test]
+fn since_takes_a_time_as_history_prints_it() {
+    let fixture = Fixture::new();
+    fail(&fixture, "job");
+    fixture.run("job", &["true"]).done().is(0, "");
+    let in_india = |args: &[&str]| fixture.rlock(args).env("TZ", "IST-5:30").done().code(0);
+    let runs_since = |since: &str| {
+        let entries = in_india(&["history", "--json", "--since", since]).json();
+        let runs = entries.iter().filter(|entry| !entry["result"].is_null()).count();
+        assert_eq!(in_india(&["stats", "--json", "--since", since]).json()[0]["runs"], runs, "{since}");
+        runs
+    };
+    let table = in_india(&["history"]).stdout;
+    let first = &table.lines().nth(1).unwrap()[.."2026-12-29 14:05:09".len()];
+    assert_eq!([first, &first[..10]].map(runs_since), [2, 2]);
+    let last = in_india(&["history", "--json"]).json().pop().unwrap();
+    assert_eq!(runs_since(last["logged_at"].as_str().unwrap()), 1);
+    rlock(&fixture, "history --since yesterday").assert_only_message(64, "or a date such as 2026-12-29");
+    rlock(&fixture, "history --since 2026-02-30").assert_only_message(64, "is not a date; write 2026-12-29");
 }

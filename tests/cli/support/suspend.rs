@@ -1,9 +1,31 @@
-//! A system suspend, for some processes. Where Yama restricts ptrace(2), this needs root.
+//! Halts processes. Where Yama restricts ptrace(2), a suspend needs root.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use kit::{Killed, until};
+use kit::{Killed, send, until};
+use nix::sys::signal::Signal;
+
+/// Stops an rlock at a moment when it has no directory of the local store locked. Otherwise the key's next user would
+/// resume it.
+pub(crate) fn stop_between_operations(pid: &str) {
+    let entries = |name: &str| std::fs::read_dir(format!("/proc/{pid}/{name}")).unwrap().flatten();
+    let read = |path: PathBuf| std::fs::read_to_string(path).unwrap_or_default();
+    let is_locked_directory = |fd: std::fs::DirEntry| {
+        fd.path().is_dir() && read(PathBuf::from(format!("/proc/{pid}/fdinfo")).join(fd.file_name())).contains("FLOCK")
+    };
+    until("rlock is stopped between two operations", || {
+        send(pid, Signal::SIGSTOP);
+        until("its threads stop", || {
+            entries("task").all(|task| read(task.path().join("status")).contains("(stopped)"))
+        });
+        let is_inside = entries("fd").any(is_locked_directory);
+        if is_inside {
+            send(pid, Signal::SIGCONT);
+        }
+        !is_inside
+    });
+}
 
 /// Simulates a system suspend: until the result is dropped, these processes do not run, even for a signal.
 pub(crate) fn suspend<'a>(pids: impl IntoIterator<Item = &'a String>) -> Killed {

@@ -38,7 +38,7 @@ const ENVIRONMENT: [(&str, &str); 14] = [
 
 /// The DURATIONS section of rlock(1).
 const DURATIONS: &str = "A duration is a number of seconds (30, 0.5) or a sum of numbers with units (500ms, 90s, \
-    1m30s, 2h, 1d12h). The units are us, ms, s, m, h, d, w and months, in either case. Only M is refused, since it could \
+    1m30s, 2h, 1d12h). The units are us, ms, s, m, h, d, w, months and y, in either case. Only M is refused, since it could \
     mean minutes or months; --log-max-age, --max-age and --since read it as months, with a warning. Quote a duration \
     that contains spaces. Durations cannot be negative, and each option has a range, which its error message states. \
     --wait takes 0 for no waiting, and forever. --max-runtime and --warn-held take 0 or never for no limit. In the \
@@ -96,7 +96,7 @@ fn page(command: &clap::Command) -> String {
         table(&mut page, "ENVIRONMENT", &ENVIRONMENT.map(|(name, text)| (name.to_owned(), text)));
         let keys: Vec<_> = file_keys().map(|(name, example)| format!("{name} = {example}")).collect();
         let file = format!(
-            "A TOML file with defaults for these long options, shown with example values: {}. Unknown keys are errors.",
+            "A TOML file with defaults for these long options, shown with example values: {}. rlock-configuration(7) has the rest.",
             keys.join("; ")
         );
         table(&mut page, "FILES", &[(DEFAULT_PATH.to_owned(), &file)]);
@@ -119,6 +119,7 @@ fn related(command: &clap::Command) -> Vec<(String, u8)> {
         "inspect" | "list" | "ttl" | "force-release" => &["troubleshooting"],
         "status" | "retire" | "history" | "stats" | "check" | "metrics" => &["monitoring"],
         "doctor" => &["stores", "redis"],
+        "export" | "import" => &["changing-stores"],
         "fence" => &["fencing", "remote"],
         _ => &["install"],
     };

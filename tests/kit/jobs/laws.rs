@@ -111,9 +111,14 @@ impl Case<'_> {
         let has_own_success = successes.any(|peer| peer.job.program == run.job.program || run.job.name.is_some());
         let attempts = self.peers().filter(|peer| peer.may_begin_in(reset.saturating_sub(1), run.exited)).count();
         let is_skipped = run.is(Verdict::AlreadyDone);
+        // A scheduled job says a doubt once, and may be killed just before.
+        let line = |run: &Run| (run.job.keys, run.job.program, run.job.is_periodic);
+        let mut ticks = self.runs.iter().filter(|other| run.job.is_periodic && line(other) == line(run));
+        let is_told = run.names_other_command
+            || ticks.any(|tick| tick.launched < run.exited && (tick.names_other_command || tick.verdict.is_none()));
         vec![
             (is_skipped && !has_success, "was skipped without a success of its job"),
-            (is_skipped && !has_own_success && !run.names_other_command, "was skipped in silence for another command"),
+            (is_skipped && !has_own_success && !is_told, "was skipped in silence for another command"),
             (run.is(Verdict::NoAttemptsLeft) && attempts < self.limit(), "was refused with attempts left"),
             (run.code == Some(0) && run.started.is_none() && !is_skipped, "exited 0 without running"),
             (run.started.is_some() && run.given_id != run.job.id, "ran under another ID"),

@@ -8,6 +8,7 @@
 //! RLOCK_SEED=7 cargo test --lib run::simulator::the_laws
 //! ```
 
+mod crontabs;
 mod owner;
 mod store;
 

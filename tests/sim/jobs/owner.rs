@@ -256,7 +256,7 @@ impl Owner {
             }
             AdmissionAction::Admit(_) => self.start(world),
             AdmissionAction::Refuse(_, record) => {
-                self.run.names_other_command = self.note(world).doubt(&record).is_some();
+                self.run.names_other_command = !self.admissions[0].doubts(Some(&record)).is_empty();
                 let done = if world.has(Bug::SkipToldAsSuccess) { Verdict::Succeeded } else { Verdict::AlreadyDone };
                 self.end(world, if record.done { done } else { Verdict::NoAttemptsLeft });
             }

@@ -10,9 +10,11 @@ use crate::claim::{Applied, ClaimOptions, Memory, Op, State, without_supersede};
 use crate::clock::{BootInstant, ServerClock};
 use crate::history::Retention;
 use crate::key::Key;
+use crate::net::patience::Scout;
 use crate::report::OnceView;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
-use crate::store::records::{Change, Record, RecordName, RecordStore, Recorded};
+use crate::store::records::{Change, Leaves, Record, RecordName, RecordStore, Recorded};
+use crate::store::together::Together;
 use crate::store::{
     Backend as _, Cancel, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, KeyStatus, Locking, Obstacle,
     OpRequest, OptionSupport, Options, Outcome, PastClaim, Query, Records as _, StoreError, StoreResult, Visit,
@@ -98,6 +100,10 @@ impl Locking for Client {
         ConnectionState::default()
     }
 
+    fn scout(&self, _: &[&Key]) -> Option<Scout> {
+        None
+    }
+
     fn apply(&mut self, request: OpRequest<'_>, _: BootInstant) -> Outcome {
         let applied = self.call(|server, world| server.apply(world, request.key, request.op));
         let detail = applied.as_ref().ok().and_then(|applied| applied.detail.clone());
@@ -169,6 +175,14 @@ impl RecordStore for Client {
 
     fn read_records(&mut self, _: &[RecordName], _: BootInstant) -> StoreResult<Option<Vec<Record>>> {
         unreachable!("the log is off")
+    }
+
+    fn read_together(&mut self, _: &[RecordName], _: BootInstant) -> StoreResult<Together<Leaves>> {
+        unreachable!("not part of a run")
+    }
+
+    fn holders_together(&mut self, _: &[Key], _: BootInstant) -> StoreResult<Together<Vec<claim::ClaimId>>> {
+        unreachable!("not part of a run")
     }
 
     fn search_keys(&mut self, _: Query<'_>, _: Visit<'_>) -> StoreResult<()> {

@@ -84,6 +84,29 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
 
 #[test]
 #[ignore = "needs Consul"]
+fn a_holder_that_the_token_may_not_see_is_not_taken_for_lost() {
+    let fixture = Fixture::<Directory>::new();
+    let agent = ConsulAgent::with(&json!({
+        "primary_datacenter": "dc1",
+        "acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": CONSUL_ROOT}},
+    }));
+    let rules = r#"key_prefix "jobs/" { policy = "read" } key_prefix ".rlock1/" { policy = "read" }"#;
+    let policy = json!({"Name": "jobs", "Rules": rules}).to_string();
+    until("ACLs are ready", || agent.try_call("PUT", "acl/policy", &policy, kit::PATIENCE));
+    let token = agent.call("PUT", "acl/token", r#"{"Policies": [{"Name": "jobs"}]}"#);
+    fixture.secret("reader", token["SecretID"].as_str().unwrap());
+    fixture.secret("root", CONSUL_ROOT);
+    let rlock = |line: &str| fixture.rlock(line.split(' ')).env("RLOCK_URL", agent.url()).done().code(0);
+    for key in ["hidden/a", "jobs/a"] {
+        rlock(&format!("--password-file=root acquire --ttl=1h -k {key}"));
+    }
+    let shown = rlock("--password-file=reader stats --json").json();
+    let losses: Vec<_> = shown.iter().map(|key| [&key["key"], &key["lost"]]).collect();
+    assert_eq!(json!(losses), json!([["jobs/a", 0]]));
+}
+
+#[test]
+#[ignore = "needs Consul"]
 fn doctor_finds_a_second_datacenter_in_the_url() {
     let [one, other] = ["dc1", "dc2"].map(|name| ConsulAgent::with(&json!({"datacenter": name})));
     for (port, has_two) in [(other.port, true), (one.port, false)] {

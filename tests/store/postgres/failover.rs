@@ -11,7 +11,7 @@ use super::{Fixture, connections, doctor, used};
 use crate::support::{StoreExt as _, runs};
 
 /// Lets the standby catch up, and then get nothing more.
-fn detach(fixture: &Fixture, standby: &PgServer) {
+pub(super) fn detach(fixture: &Fixture, standby: &PgServer) {
     let written = fixture.store.sql("SELECT pg_current_wal_insert_lsn(); CHECKPOINT");
     until("it has caught up", || standby.sql(&format!("SELECT pg_last_wal_replay_lsn() >= '{written}'")) == "t");
     standby.set("primary_conninfo", "");

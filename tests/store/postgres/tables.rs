@@ -87,11 +87,11 @@ fn what_cannot_be_read_is_refused_and_left_alone() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn tables_without_a_format_are_not_written() {
+fn tables_of_another_format_are_not_written() {
     let fixture = used("");
-    fixture.store.sql("TRUNCATE rlock.rlock_format, rlock.rlock_records");
+    fixture.store.sql("UPDATE rlock.rlock_format SET version = 2; TRUNCATE rlock.rlock_records");
     fixture.run("job", &["no-such-program"]).done().code(127);
-    fixture.run("job", &["true"]).done().assert_message(78, &["rlock_format is empty"]);
+    fixture.run("job", &["true"]).done().assert_message(78, &["format `2`"]);
     assert_eq!(fixture.store.sql("SELECT count(*) FROM rlock.rlock_records"), "0");
 }
 

@@ -24,6 +24,7 @@ on_record_stores!(
     forty_thousand_expired_records_go
     a_wrong_clock_expires_nothing
     an_old_log_and_its_counters_last_as_long_as_the_new_one
+    a_release_ends_a_timeout_in_the_old_log_for_good
 );
 
 const DAY_MS: u64 = 86_400_000;
@@ -146,6 +147,35 @@ fn an_old_log_and_its_counters_last_as_long_as_the_new_one<P: OtherClient>(fixtu
     for count in [r#""succeeded"} 7"#, r#""failed"} 1"#] {
         assert!(metrics.contains(count), "{metrics}");
     }
+}
+
+fn a_release_ends_a_timeout_in_the_old_log_for_good<P: OtherClient>(fixture: &Fixture<P>) {
+    let days_ago = |days: u64| wall_ms() - days * DAY_MS;
+    let record = r#""pid":1,"cmd":"rlock acquire","acquired":true"#;
+    let timeout = json!({"at_ms": days_ago(60), "result": "busy", "cause": "timed_out", "limit": 1, "record": record});
+    let totals = json!({"runs": {"busy": 1}, "timeouts": 1, "writer_failure": timeout.to_string()});
+    let old = json!({"age_ms": DAY_MS, "totals": totals, "open": {}, "entries": []}).to_string();
+    let write_old = |expires_ms| {
+        fixture.store.write(&[(format!("{}log/job", P::RECORDS), old_record(&old, expires_ms), false)]);
+    };
+    let status = || fixture.rlock(["status", "--json", "job"]).done().json().remove(0)["state"].clone();
+    write_old(u64::MAX);
+    assert_eq!(status(), "failing");
+
+    // It is older than a log without a failure is kept.
+    let release = json!({"at_ms": days_ago(50), "id": id(1), "result": "released", "limit": 1, "record": record});
+    let item = json!({"rlock": 2, "note": release}).to_string();
+    fixture.store.write(&[(format!("{}log2/job/i0", P::RECORDS), item, false)]);
+    assert_eq!(status(), "idle");
+    (1..=8).for_each(|turn| tidy(fixture, turn));
+    assert_eq!(status(), "idle");
+
+    write_old(1);
+    let mut turns = 9..;
+    until("both logs are gone", || {
+        tidy(fixture, turns.next().unwrap());
+        records(fixture).keys().all(|name| !name.contains("/job"))
+    });
 }
 
 #[test]

@@ -61,6 +61,8 @@ impl Operation<'_> {
                     RenewResult::Renewed { left_ms, .. } => {
                         AcquireResult::Granted { number: held.claim.number, left_ms }
                     }
+                    // Its session has just ended, so the claim starts over.
+                    RenewResult::Gone if !held.finished => continue,
                     RenewResult::Condemned | RenewResult::Gone => AcquireResult::Gone,
                 });
             }

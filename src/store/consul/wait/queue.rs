@@ -25,7 +25,7 @@ const LEAST_LEAD: Duration = Duration::from_millis(250);
 /// A grant takes up to two reads, a renewal and a transaction.
 const GRANT_REQUESTS: u32 = 4;
 
-fn ticket_prefix(client: &Client, dir: &str) -> String {
+pub(crate) fn ticket_prefix(client: &Client, dir: &str) -> String {
     let stem = if dir == client.url.prefix { dir } else { dir.trim_end_matches('/') };
     format!("{stem}.rlock-waiter-")
 }
@@ -33,11 +33,15 @@ fn ticket_prefix(client: &Client, dir: &str) -> String {
 /// The tickets whose sessions have ended, and the others, oldest first.
 fn tickets(client: &mut Client, dir: &str, deadline: BootInstant) -> StoreResult<(Vec<KvPair>, Vec<KvPair>)> {
     let prefix = ticket_prefix(client, dir);
-    let mut all: Vec<KvPair> = client.get(&format!("kv/{prefix}"), "recurse", deadline)?.unwrap_or_default();
-    all.retain(|pair| pair.key.strip_prefix(&prefix).is_some_and(is_session_id));
+    Ok(tickets_among(client.get(&format!("kv/{prefix}"), "recurse", deadline)?.unwrap_or_default(), &prefix))
+}
+
+/// The same from `all` pairs that begin with the tickets' `prefix`.
+pub(crate) fn tickets_among(mut all: Vec<KvPair>, prefix: &str) -> (Vec<KvPair>, Vec<KvPair>) {
+    all.retain(|pair| pair.key.strip_prefix(prefix).is_some_and(is_session_id));
     all.retain(|pair| pair.flags == 0 && pair.bytes().is_empty());
     all.sort_by_key(|pair| pair.create_index);
-    Ok(all.into_iter().partition(|pair| pair.session.is_empty()))
+    all.into_iter().partition(|pair| pair.session.is_empty())
 }
 
 fn remove(client: &mut Client, tickets: &[KvPair], deadline: BootInstant) -> StoreResult<()> {

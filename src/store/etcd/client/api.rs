@@ -64,8 +64,15 @@ struct ResponseOp {
 impl TxnResponse {
     /// The results of its reads, in order; empty for those that it did not make.
     pub(crate) fn into_reads<const N: usize>(self) -> [RangeResponse; N] {
-        let mut reads = self.responses.into_iter().filter_map(|op| op.response_range);
-        std::array::from_fn(|_| RangeResponse { header: self.header, ..reads.next().unwrap_or_default() })
+        let header = self.header;
+        let mut reads = self.reads();
+        std::array::from_fn(|_| reads.next().unwrap_or(RangeResponse { header, ..RangeResponse::default() }))
+    }
+
+    /// The results of the reads that it made, in order.
+    pub(crate) fn reads(self) -> impl Iterator<Item = RangeResponse> {
+        let Self { header, responses, .. } = self;
+        responses.into_iter().filter_map(move |op| Some(RangeResponse { header, ..op.response_range? }))
     }
 }
 

@@ -175,8 +175,9 @@ impl Etcd {
         let queued = self.new_ticket(key, request, restored.unwrap_or(0), deadline)?;
         let mut holding = if restored.is_some() { queued.clone() } else { queued.clone().granted(wall_ms()) };
         let mut waiting = queued.clone();
-        // `acquire` waits with a provisional ttl in place of a long one.
-        let may_be_provisional = !request.process && request.ttl_ms >= ms(timing::PROVISIONAL_TTL);
+        // A run and `acquire` wait with a provisional ttl in place of a long one.
+        let may_be_provisional =
+            self.is_provisional || !request.process && request.ttl_ms >= ms(timing::PROVISIONAL_TTL);
         if request.wait && (request.ttl_ms > LONGEST_WAITING_MS || may_be_provisional) {
             waiting = waiting.on(&self.client.grant_lease(0, SHORT_WAITING_MS, deadline)?);
         }

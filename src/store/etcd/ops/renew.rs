@@ -6,13 +6,14 @@
 //! After an election the ticket moves to a new lease. In older versions of etcd, a leader that wakes from a stall
 //! revokes the leases that have expired on its own clock, although its successor has renewed them.
 
+use crate::claim::record::may_pause;
 use crate::claim::{AcquireRequest, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
+use crate::store::StoreResult;
 use crate::store::etcd::Etcd;
 use crate::store::etcd::client::api::ResponseHeader;
 use crate::store::etcd::layout::{REVOKED, Ticket, TicketState};
-use crate::store::{StoreResult, policy};
 
 impl Etcd {
     pub(super) fn renew(
@@ -86,7 +87,7 @@ impl Etcd {
             return Ok(Some(if tombstone == REVOKED { RenewResult::Condemned } else { RenewResult::Gone }));
         }
         let may_be_revoked = self.visible_tombstones(key, id).is_empty();
-        if token.is_none() || !policy::may_pause(&record) || may_be_revoked {
+        if token.is_none() || !may_pause(&record) || may_be_revoked {
             return Ok(Some(RenewResult::Gone));
         }
         let listing = self.create_ticket(

@@ -4,11 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use super::backlog::Backlog;
 use super::extras::Extras;
+use crate::claim::record::may_pause;
 use crate::claim::{AcquireRequest, Applied, ClaimId, ClaimOptions, Entry, EventKind, Memory, Op, RenewRequest, State};
 use crate::clock::{ms, us, wall};
 use crate::store::local::client::host::Host;
 use crate::store::local::wait::fifo::Fifos;
-use crate::store::policy;
 use crate::timing;
 
 /// The greatest number in a record. Up to here, every JSON parser represents integers exactly.
@@ -129,7 +129,7 @@ impl Saved {
     /// Runs the locking rule on the live claims. Also returns the claims that were found dead.
     pub(in crate::store::local) fn apply(&mut self, op: &Op, fifos: &Fifos, now_us: u64) -> (Applied, Vec<ClaimId>) {
         if let Op::Ask(AcquireRequest { record, .. }) | Op::Renew(RenewRequest { record, .. }) = op
-            && policy::may_pause(record)
+            && may_pause(record)
         {
             self.keep_until_us = Some(now_us + us(timing::GREATEST_TTL + timing::LONGEST_PAUSE));
         }

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::io::{self, Read as _, Write as _};
 use std::str::FromStr;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,10 +13,12 @@ use nix::poll::PollFlags;
 use postgres_protocol::message::backend::{DataRowBody, Header, Message};
 use postgres_protocol::message::frontend;
 
+use super::LONGEST_GUESS;
 use super::errors::{Failure, ServerError};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
+use crate::net::dial::{Dialer, Endpoint};
 use crate::net::stream::{Stream, ready};
 use crate::store::postgres::sql::{NOW_US, channel};
 use crate::store::{StoreError, StoreResult, policy};
@@ -25,6 +28,8 @@ use crate::timing;
 const LARGEST_REPLY: usize = 128 << 20;
 /// A message of this size is read only if there is memory for a few copies.
 const LARGE_MESSAGE: usize = 64 << 10;
+/// A request is cancelled only after this long. The same time and two round trips are spent on cancelling it.
+const CANCEL_AFTER: Duration = Duration::from_millis(100);
 
 /// The values of a row as text. NULL is empty.
 pub(in crate::store::postgres) struct Row(Vec<String>);
@@ -63,6 +68,13 @@ pub(super) struct Reply {
     pub(super) error: Option<ServerError>,
 }
 
+/// A request that was sent whole, and whose reply has not ended.
+#[derive(Clone, Copy)]
+struct Pending {
+    sent: BootInstant,
+    writes: bool,
+}
+
 pub(in crate::store::postgres) struct Connection {
     pub(in crate::store::postgres) stream: Stream,
     unread: BytesMut,
@@ -70,8 +82,18 @@ pub(in crate::store::postgres) struct Connection {
     received: usize,
     /// The process that the login has named. A pooler makes one up.
     pub(super) pid: Option<i32>,
+    /// What the server wants to see before it cancels a request of that process.
+    pub(super) secret: i32,
+    pending: Option<Pending>,
+    /// How long the quickest request has taken.
+    round_trip: Option<Duration>,
     pub(in crate::store::postgres) is_direct: bool,
+    /// The process that has answered last, and whether another has done so before.
+    pub(super) backend: Option<i32>,
+    pub(super) has_moved: bool,
     pub(super) listens_for: HashSet<ClaimId>,
+    /// The server has declined a LISTEN, so its waiters poll.
+    pub(super) is_deaf: bool,
     notified: HashSet<ClaimId>,
 }
 
@@ -82,8 +104,14 @@ impl Connection {
             unread: BytesMut::new(),
             received: 0,
             pid: None,
+            secret: 0,
+            pending: None,
+            round_trip: None,
             is_direct: false,
+            backend: None,
+            has_moved: false,
             listens_for: HashSet::new(),
+            is_deaf: false,
             notified: HashSet::new(),
         }
     }
@@ -104,6 +132,10 @@ impl Connection {
         }
         self.fill(length)?;
         let message = Message::parse(&mut self.unread)?.ok_or_else(Failure::closed)?;
+        if let Some(Pending { sent, .. }) = self.pending.take_if(|_| matches!(message, Message::ReadyForQuery(_))) {
+            let took = BootInstant::now().since(sent);
+            self.round_trip = Some(self.round_trip.map_or(took, |least| least.min(took)));
+        }
         if let Message::NotificationResponse(body) = &message {
             let name = body.channel()?;
             self.notified.extend(self.listens_for.iter().find(|id| channel(**id) == name));
@@ -122,23 +154,36 @@ impl Connection {
         Ok(())
     }
 
+    /// Whether the reply to an interrupted request is still to come. The next request waits for it.
+    pub(super) fn is_owed(&self) -> bool {
+        self.pending.is_some()
+    }
+
     /// Every request asks who answers it, since a pooler may change that.
     pub(super) fn request(
         &mut self,
         settings: &str,
         statements: &str,
+        writes: bool,
         deadline: BootInstant,
     ) -> Result<Reply, Failure> {
         let text = format!("{settings}; SELECT pg_is_in_recovery(), pg_backend_pid(), {NOW_US} / 1000; {statements}");
         self.stream.set_deadline(deadline);
+        while self.is_owed() {
+            self.receive()?;
+        }
         self.send(|message| frontend::query(&text, message))?;
+        self.pending = Some(Pending { sent: BootInstant::now(), writes });
         let mut reply = Reply::default();
         loop {
             match self.receive()? {
                 Message::DataRow(body) if reply.now_ms.is_none() => {
                     let server = Row::of(&body)?;
                     reply.is_from_standby = server.text(0) != "f";
-                    self.is_direct = server.parse(1).ok() == self.pid;
+                    let backend = server.parse(1).ok();
+                    self.has_moved |= self.backend.is_some() && self.backend != backend;
+                    self.backend = backend;
+                    self.is_direct = backend == self.pid;
                     reply.now_ms = server.parse(2).ok();
                 }
                 Message::DataRow(body) => reply.rows.push(Row::of(&body)?),
@@ -153,6 +198,26 @@ impl Connection {
                 _ => {}
             }
         }
+    }
+
+    /// Ends the wait of a commit that rlock has given up. Its process would not notice that the connection is closed,
+    /// and would stay until the synchronous standby is back. Best effort.
+    fn cancel_commit(&self) -> Option<()> {
+        let Pending { sent, .. } = self.pending.filter(|pending| pending.writes)?;
+        let cancel = Cancel::new().ok()?;
+        // If the request ends meanwhile, a pooler may cancel that of its next client.
+        let is_answered = ready(&[(&self.stream, PollFlags::POLLIN)], &cancel, sent + CANCEL_AFTER) == Ok(true);
+        if is_answered || self.stream.is_stale() || self.received > 0 {
+            return None;
+        }
+        let deadline = BootInstant::now() + CANCEL_AFTER + self.round_trip.unwrap_or_default().min(LONGEST_GUESS) * 2;
+        let mut stream = Dialer::new(Endpoint::of_peer(&self.stream)?, cancel).dial(deadline).ok()?;
+        let mut message = BytesMut::new();
+        frontend::cancel_request(self.pid?, self.secret, &mut message);
+        stream.write_all(&message).ok()?;
+        // A pooler passes it on only while both connections are open.
+        stream.listen_until(if self.is_direct { BootInstant::now() } else { deadline });
+        stream.read(&mut [0]).ok().map(drop)
     }
 
     /// Reads what the server has sent unasked. Fails if it has closed the connection.
@@ -186,6 +251,7 @@ impl Connection {
 impl Drop for Connection {
     /// Servers and poolers log a connection that just ends. Behind half a request, this would become a part of it.
     fn drop(&mut self) {
+        self.cancel_commit();
         if self.pid.is_some() && self.stream.aborted.is_none() {
             let mut message = BytesMut::new();
             frontend::terminate(&mut message);

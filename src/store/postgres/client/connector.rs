@@ -32,7 +32,7 @@ pub(super) struct Connector {
     url: PostgresUrl,
     dialers: Vec<Dialer>,
     /// The index of the host in use.
-    current: usize,
+    pub(super) current: usize,
     tls: TlsClient,
     passwords: PasswordSource,
     kept_password: Option<(String, BootInstant)>,
@@ -41,6 +41,8 @@ pub(super) struct Connector {
     has_logged_in: bool,
     /// The last try got as far as a socket.
     pub(super) has_reached: bool,
+    /// A host has had no room for a login, since this was last taken.
+    pub(super) was_full: bool,
 }
 
 impl Connector {
@@ -56,6 +58,7 @@ impl Connector {
             login_hint: policy::login_hint(options),
             has_logged_in: false,
             has_reached: false,
+            was_full: false,
         }
     }
 
@@ -87,6 +90,7 @@ impl Connector {
         }
         self.has_logged_in |= result.is_ok();
         result.map_err(|failure| {
+            self.was_full |= failure.is_full();
             let error = failure.of_login(&self.name(), &advice);
             if matches!(error, StoreError::Refused(_)) {
                 self.kept_password = None;

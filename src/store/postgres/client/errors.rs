@@ -18,13 +18,16 @@ pub(super) const DUPLICATE: &str = "23505";
 pub(super) const READ_ONLY: &str = "25006";
 /// `pg_hba.conf` has no line for this connection, or there is no such role.
 pub(super) const NOT_ADMITTED: &str = "28000";
-const DENIED: &str = "42501";
+pub(super) const DENIED: &str = "42501";
 const TOO_MANY_CONNECTIONS: &str = "53300";
 
 /// Poolers have one code for all errors. These words are in their lasting ones.
 const POOLER_REFUSALS: [&str; 5] =
     ["authentication failed", "no such user", "login rejected", "SSL required", "user not found"];
 const POOLER_MISTAKES: [&str; 3] = ["no such database", "unsupported startup parameter", "does not exist"];
+/// These are in those about a limit on clients: its own, or the server's that it passes on.
+const POOLER_LIMITS: [&str; 4] =
+    ["no more connections allowed", "client connections", "too many c", "remaining connection slots"];
 
 /// An error or a notice.
 #[derive(Default)]
@@ -117,13 +120,18 @@ impl Failure {
         Self::Unfit("does not answer as PostgreSQL does; check the port".into())
     }
 
+    /// Whether the server or its pooler takes no further client.
+    pub(super) fn is_full(&self) -> bool {
+        matches!(self, Self::Server(error) if error.code == TOO_MANY_CONNECTIONS || error.says(&POOLER_LIMITS))
+    }
+
     pub(super) fn of_request(self, name: &str, writes: bool) -> StoreError {
         let unconfirmed = |why| Indeterminate(format!("{} primary {name}: {why}", StoreError::UNCONFIRMED));
         match self {
             Self::Io(error) => match Abort::of(&error) {
                 Some(Abort::Cancelled) => Cancelled,
                 Some(Abort::Late) if writes => {
-                    unconfirmed("it did not answer a commit, which waits for any synchronous standby")
+                    unconfirmed("it did not answer a commit; it is busy, or waits for a synchronous standby")
                 }
                 Some(Abort::Late) => Indeterminate(format!("{name} did not answer")),
                 None => Indeterminate(format!("{name}: {error}")),
@@ -160,11 +168,6 @@ pub(super) fn no_primary(name: &str, is_standby: bool) -> StoreError {
 }
 
 pub(super) fn other_format(name: &impl Display, format: &str) -> StoreError {
-    if format.is_empty() {
-        return Config(format!(
-            "{name}: the table rlock_format is empty; restore its row, or drop rlock's five tables"
-        ));
-    }
     Config(format!(
         "{name}: the tables have format `{}`, which needs a newer rlock; upgrade this host",
         shown(format, 20)

@@ -70,7 +70,10 @@ pub(super) fn log_in(
     }
     loop {
         match next(&mut connection)? {
-            Message::BackendKeyData(body) => connection.pid = Some(body.process_id()),
+            Message::BackendKeyData(body) => {
+                connection.pid = Some(body.process_id());
+                connection.secret = body.secret_key();
+            }
             Message::ReadyForQuery(_) => return Ok(connection),
             _ => {}
         }

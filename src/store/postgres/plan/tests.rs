@@ -46,7 +46,10 @@ fn plan(tables: &Excerpt, op: &Op, version: u64) -> Plan {
     (1..100).find_map(planned).unwrap()
 }
 
-fn commit(tables: &mut Excerpt, Plan { conditions, header, puts, deletions, .. }: Plan) -> bool {
+pub(in crate::store::postgres) fn commit(
+    tables: &mut Excerpt,
+    Plan { conditions, header, puts, deletions, .. }: Plan,
+) -> bool {
     let state = tables.state();
     let stands = conditions.key_version.is_none_or(|version| version == tables.version)
         && conditions.row_versions.iter().all(|(id, was)| tables.row(*id).map_or(ABSENT, |row| row.version) == *was)

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::OpenRun;
 use crate::claim::ClaimId;
-use crate::history::{History, LogEntry, LogEvent, RunResult, Totals};
+use crate::history::{History, LogEntry, LogEvent, Mended, RunResult, Totals};
 use crate::store::records::envelope::Content;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -63,7 +63,13 @@ impl OldLog {
         self.entries.extend(losses.into_iter().filter_map(|loss| self.totals.add(loss, true)));
     }
 
-    pub(super) fn into_history(mut self, now_ms: u64) -> History {
+    pub(in crate::store::records) fn has_failure(&self) -> bool {
+        self.totals.last_failure_ms().is_some()
+    }
+
+    /// Without the failures that the new log has `mended`.
+    pub(super) fn into_history(mut self, mended: Mended, now_ms: u64) -> History {
+        mended.apply_to(&mut self.totals);
         let oldest_ms = now_ms.saturating_sub(self.age_ms);
         self.entries.retain(|entry| entry.at_ms >= oldest_ms);
         self.totals.keep_failures(&self.entries);

@@ -5,8 +5,10 @@ use serde_json::json;
 
 use super::*;
 use crate::claim::Limit;
+use crate::claim::record::ACQUIRE;
 use crate::exit::ExitKind;
-use crate::history::RunResult;
+use crate::history::{Cause, RunResult};
+use crate::report::Owner;
 use crate::store::records::envelope;
 
 fn id(claim: u64) -> ClaimId {
@@ -99,6 +101,53 @@ fn a_loss_in_the_old_log_is_taken_back_if_the_run_had_ended_in_the_new_one() {
         let totals = head_of(&[item], &old).into_history(Vec::new(), old, &[], 99).totals;
         assert_eq!((totals.count(), totals.runs[&result], totals.held.count), (1, 1, 1));
         assert_eq!(totals.last_failure_ms().is_some(), result == RunResult::Lost);
+    }
+}
+
+/// The end of an `acquire` at the time `claim`.
+fn acquire(claim: u64, limit: Limit, result: RunResult) -> LogEntry {
+    let record = Owner { pid: Some(1), cmd: Some(ACQUIRE.into()), ..Owner::default() }.to_members();
+    let cause = (result == RunResult::Busy).then_some(Cause::TimedOut);
+    LogEntry { limit: Some(limit), record, held_ms: None, ..end(claim, result).note.unwrap() }.with_cause(cause)
+}
+
+#[test]
+fn a_failure_in_the_old_log_ends_as_it_would_in_one_log() {
+    let timeout = |limit| acquire(5, limit, RunResult::Busy);
+    let release = |at_ms, limit| acquire(at_ms, limit, RunResult::Released);
+    let failed_run = LogEntry { record: String::new(), ..acquire(5, Limit::EXCLUSIVE, RunResult::Failed) };
+    let retirement = |at_ms| LogEntry { at_ms, ..LogEntry::retirement(id(at_ms), String::new()) };
+    for (failure, notes, is_ended) in [
+        (timeout(Limit::EXCLUSIVE), vec![release(6, Limit::EXCLUSIVE)], true),
+        (timeout(Limit::SHARED), vec![release(6, Limit::SHARED)], true),
+        (timeout(Limit::EXCLUSIVE), vec![release(4, Limit::EXCLUSIVE)], false),
+        (timeout(Limit::EXCLUSIVE), vec![release(6, Limit::SHARED)], false),
+        (failed_run.clone(), vec![release(6, Limit::EXCLUSIVE)], false),
+        (failed_run.clone(), vec![retirement(6), release(7, Limit::EXCLUSIVE)], true),
+        (failed_run, vec![retirement(4), release(7, Limit::EXCLUSIVE)], false),
+    ] {
+        let mut totals = Totals::default();
+        totals.add(failure.clone(), false);
+        let old = json!({"age_ms": 99, "totals": totals, "open": {}, "entries": []});
+        let old = || serde_json::from_value::<OldLog>(old.clone()).unwrap();
+        let item = |note: &LogEntry| {
+            let mut item = Item::empty(Bounds::default());
+            item.note = Some(note.clone());
+            item
+        };
+        let head = || head_of(&notes.iter().map(item).collect::<Vec<_>>(), &old());
+        let is_failing =
+            |head: Head, now_ms| head.into_history(Vec::new(), old(), &[], now_ms).totals.last_failure_ms().is_some();
+
+        let mut compacted = head();
+        compacted.expire(u64::MAX);
+        let compacted = envelope::decode(&envelope::encode(&compacted, None)).unwrap();
+        assert_eq!(is_failing(compacted, u64::MAX), !is_ended, "without entries: {failure:?}, {notes:?}");
+
+        let mut stored = json!(head());
+        stored.as_object_mut().unwrap().remove("mended");
+        let of_release_0_3 = serde_json::from_value(stored).unwrap();
+        assert_eq!(is_failing(of_release_0_3, 99), !is_ended, "{failure:?}, {notes:?}");
     }
 }
 

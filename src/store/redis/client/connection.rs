@@ -74,7 +74,7 @@ impl Connection {
 
     /// Waits until the server pushes a message or closes the connection.
     pub(in crate::store::redis) fn await_push(&mut self, until: BootInstant) -> Result<(), Abort> {
-        self.until(until);
+        self.stream.listen_until(until);
         // Polling the socket would miss a push that the parser buffered with the last reply.
         let _ = self.parser.parse_value(BoundedReader { stream: &mut self.stream, bytes: 0, lines: 0 });
         self.aborted().map_or(Ok(()), Err)

@@ -14,6 +14,7 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::dial::{Dialer, Endpoint};
+use crate::net::patience;
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::{TlsClient, TlsFailure};
 use crate::store::access::PasswordSource;
@@ -32,15 +33,18 @@ const TLS_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const LONGEST_LOGIN: Duration = Duration::from_secs(10);
 
 /// Opens logged-in connections to one server.
-pub(in crate::store::redis) struct Connector {
-    pub(in crate::store::redis) url: RedisUrl,
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+pub(super) struct Connector {
+    pub(super) url: RedisUrl,
     /// The server has answered a request, so errors that look like misconfiguration are probably transient.
-    pub(in crate::store::redis) has_answered: bool,
+    pub(super) has_answered: bool,
     /// Each login checks the role, since a sentinel may name a server that has been demoted.
-    pub(in crate::store::redis) must_be_master: bool,
-    pub(in crate::store::redis) peer: Peer,
+    pub(super) must_be_master: bool,
+    pub(super) peer: Peer,
     /// The host has refused the last connection.
-    pub(in crate::store::redis) is_port_closed: bool,
+    pub(super) is_port_closed: bool,
+    /// The server has refused a connection for its `maxclients`, since this was last taken.
+    pub(super) was_full: bool,
     options: Options,
     dialer: Dialer,
     tls: Option<TlsClient>,
@@ -54,7 +58,7 @@ pub(in crate::store::redis) struct Connector {
 }
 
 impl Connector {
-    pub(in crate::store::redis) fn new(url: RedisUrl, options: Options, cancel: Cancel) -> Self {
+    pub(super) fn new(url: RedisUrl, options: Options, cancel: Cancel) -> Self {
         let tls = url.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls), url.access.tls.clone(), &cancel));
         let password_source = PasswordSource::new(url.password.as_deref(), &options, &url.access, &cancel);
         let dialer = Dialer::new(url.endpoint.clone(), cancel);
@@ -64,6 +68,7 @@ impl Connector {
             must_be_master: false,
             peer: Peer::Data,
             is_port_closed: false,
+            was_full: false,
             options,
             dialer,
             tls,
@@ -75,7 +80,7 @@ impl Connector {
     }
 
     /// The context for a request's error messages.
-    pub(in crate::store::redis) fn context<'a>(&'a self, key: Option<&'a Key>, purpose: Purpose) -> Context<'a> {
+    pub(super) fn context<'a>(&'a self, key: Option<&'a Key>, purpose: Purpose) -> Context<'a> {
         let password = self.password.as_deref();
         let hint = self.options.login_hint.as_deref();
         let password_source = self.password_source.name();
@@ -97,7 +102,7 @@ impl Connector {
     }
 
     /// No request goes out before the login is accepted: it would run as the default user, or in database 0.
-    pub(in crate::store::redis) fn connect(&mut self, deadline: BootInstant) -> StoreResult<Connection> {
+    pub(super) fn connect(&mut self, deadline: BootInstant) -> StoreResult<Connection> {
         let (mut connection, mut replies) = match self.finish_slow_login(deadline) {
             Some(answered) => answered,
             None => self.send_login(deadline)?,
@@ -155,6 +160,7 @@ impl Connector {
 
     fn login_failed(&mut self, err: &RedisError, connection: &Connection) -> StoreError {
         self.next_address();
+        self.was_full |= super::errors::is_full(err);
         self.context(None, Purpose::Login).explain(err, connection.aborted())
     }
 
@@ -184,7 +190,7 @@ impl Connector {
     fn handshake(&mut self, stream: &mut Stream, deadline: BootInstant) -> io::Result<()> {
         let soon = BootInstant::now() + TLS_SILENCE;
         if !self.has_answered && soon < deadline {
-            match stream.handshake(soon) {
+            match patience::without(|| stream.handshake(soon)) {
                 Err(err) if Abort::of(&err) == Some(Abort::Late) => {
                     if let Some([b'+' | b'-', _]) =
                         self.probe(&cmd("PING").get_packed_command(), soon + deadline.left() / 2)
@@ -200,8 +206,10 @@ impl Connector {
 
     /// The first bytes of the reply to `request` on a connection of its own.
     fn probe(&mut self, request: &[u8], deadline: BootInstant) -> Option<[u8; 2]> {
-        let mut stream = self.dialer.dial(deadline.min(BootInstant::now() + TLS_PROBE_TIMEOUT)).ok()?;
+        let deadline = deadline.min(BootInstant::now() + TLS_PROBE_TIMEOUT);
+        let mut stream = self.dialer.dial(deadline).ok()?;
         let mut reply = [0; 2];
+        stream.listen_until(deadline);
         stream.write_all(request).and_then(|()| stream.read_exact(&mut reply)).ok().map(|()| reply)
     }
 

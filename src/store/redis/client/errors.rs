@@ -34,9 +34,11 @@ enum Meaning {
     NoDatabase,
 }
 
+const FULL: &str = "max number of clients";
+
 /// Each meaning with its error codes, and the phrases that identify it under the generic code `ERR`.
 const MEANINGS: [(Meaning, &[&str], &[&str]); 9] = [
-    (Meaning::Reconnect, &["READONLY", "MOVED", "ASK", "UNBLOCKED", "MASTERDOWN"], &["max number of clients"]),
+    (Meaning::Reconnect, &["READONLY", "MOVED", "ASK", "UNBLOCKED", "MASTERDOWN"], &[FULL]),
     (Meaning::NoRight, &["NOPERM"], &[]),
     // Before login, the server rejects requests of more than ten arguments as a protocol error.
     (Meaning::NoLogin, &["NOAUTH"], &["unauthenticated"]),
@@ -85,6 +87,11 @@ fn is_unspecific(code: &str) -> bool {
 pub(in crate::store::redis) fn needs_reconnect(err: &RedisError) -> bool {
     let meaning = innermost(err).map(|(code, detail)| meaning(code, detail, false));
     matches!(meaning, None | Some(Meaning::Reconnect | Meaning::NoLogin | Meaning::BadLogin | Meaning::Denied))
+}
+
+/// Whether the server takes no further client.
+pub(super) fn is_full(err: &RedisError) -> bool {
+    innermost(err).is_some_and(|(code, detail)| code == "ERR" && detail.contains(FULL))
 }
 
 /// Why a command cannot be used.

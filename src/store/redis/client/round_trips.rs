@@ -4,15 +4,15 @@ use std::time::Duration;
 
 /// The last two round trips, newest first.
 #[derive(Clone, Copy, Default)]
-pub(in crate::store::redis) struct RoundTrips([Option<Duration>; 2]);
+pub(super) struct RoundTrips([Option<Duration>; 2]);
 
 impl RoundTrips {
-    pub(in crate::store::redis) fn add(&mut self, one: Duration) {
+    pub(super) fn add(&mut self, one: Duration) {
         self.0 = [Some(one), self.0[0]];
     }
 
     /// The shorter of the two: one slow reply must not lengthen every later timeout.
-    pub(in crate::store::redis) fn shorter(self) -> Option<Duration> {
+    pub(super) fn shorter(self) -> Option<Duration> {
         self.0.into_iter().flatten().min()
     }
 }

@@ -1,7 +1,6 @@
 //! Judges for `doctor` whether a failover under Sentinel or in a cluster would work, and what it would cost. No I/O.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use super::survey::Survey;
 use crate::clock::ms;
@@ -14,8 +13,6 @@ const ELECTION_MS: u64 = 2000;
 /// The ttl that is advised survives this many failovers' time: a silent master is noticed later than a dead one, and an
 /// election may have to be repeated.
 const HEADROOM: u64 = 2;
-/// It is a multiple of this many seconds.
-const TTL_STEP: u64 = 10;
 
 /// The findings about each master together with its replicas.
 pub(in crate::store::redis) fn shard_findings(servers: &[Survey], request: &DoctorRequest) -> Vec<Finding> {
@@ -55,19 +52,11 @@ fn slow_failover(server: &Survey, setting: &str, request: &DoctorRequest) -> Opt
     let [takes, ttl, survived] = [takes_ms, ms(request.ttl), survived_ms].map(short_ms);
     let what = format!("a failover takes about {takes}, and a ttl of {ttl} survives an outage of {survived}");
     let why = "when a master fails, commands may be stopped (79)";
-    let fix = match ttl_surviving(takes_ms.saturating_mul(HEADROOM), request) {
+    let fix = match request.ttl_surviving(takes_ms.saturating_mul(HEADROOM)) {
         Some(ttl) => format!("give --ttl {ttl}s and --store-timeout {ttl}s or more; or lower {setting}"),
         None => format!("lower {setting}"),
     };
     (takes_ms > survived_ms).then(|| Finding::note("failover_time", what, why, fix).on(&server.name))
-}
-
-/// The shortest round ttl, in seconds, that survives this outage. A longer ttl may bring a longer `--kill-after`.
-fn ttl_surviving(outage_ms: u64, request: &DoctorRequest) -> Option<u64> {
-    let survives =
-        |ttl: &Duration| ms(timing::survived_outage(*ttl, request.grace.max(timing::grace(*ttl)), None)) >= outage_ms;
-    let mut round = (1..=timing::GREATEST_TTL.as_secs() / TTL_STEP).map(|steps| Duration::from_secs(steps * TTL_STEP));
-    round.find(survives).map(|ttl| ttl.as_secs())
 }
 
 /// The findings about the sentinels that answered, of `named` in the URL.
@@ -138,7 +127,7 @@ mod tests {
     #[test]
     fn the_advised_ttl_ends_the_finding() {
         let fix = |detection_ms: u64, ttl| {
-            let ttl = Duration::from_secs(ttl);
+            let ttl = std::time::Duration::from_secs(ttl);
             let request = DoctorRequest { ttl, grace: timing::grace(ttl), ..DoctorRequest::example() };
             slow_failover(&server(&format!("limit:{detection_ms}"), "", 0), "limit", &request)
                 .map(|finding| finding.fix)

@@ -7,9 +7,8 @@ use redis::{Value, cmd};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
-use crate::store::redis::client::Membership;
+use crate::store::redis::client::Client;
 use crate::store::redis::client::reply::{items, text};
 use crate::store::redis::layout::side_key;
 use crate::store::redis::script;
@@ -44,12 +43,12 @@ pub(super) fn blocker(awaited: &Value, status: &KeyStatus) -> Option<Foreign> {
     })
 }
 
-impl Redis {
+impl Client {
     /// See [`Recovers::forget_lost`](crate::store::Recovers::forget_lost).
     pub(in crate::store::redis) fn forget_lost(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
         let keys = [key.to_string(), side_key(key, "awaited"), side_key(key, "cleared")];
         let mut call = cmd("EVAL").arg(FORGET).arg(keys.len()).arg(&keys).clone();
-        if self.membership == Membership::Importing {
+        if self.is_importing() {
             call = script::for_importing(FORGET, key.as_str(), &call);
         }
         self.request((Purpose::Change, Some(key)), deadline, |connection| call.exec(connection))

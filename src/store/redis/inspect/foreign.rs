@@ -4,8 +4,8 @@ use redis::{RedisResult, Value, cmd};
 
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::client::Client;
 use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::reads::{ReadMode, read};
 use crate::store::redis::client::reply::{items, text};
@@ -36,7 +36,7 @@ end
 return redis.call('DEL', KEYS[1])
 ";
 
-impl Redis {
+impl Client {
     /// Removes another program's lock if it still equals `shown`. Returns false if it has changed.
     pub(in crate::store::redis) fn remove_if_unchanged(
         &mut self,

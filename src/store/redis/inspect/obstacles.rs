@@ -7,9 +7,9 @@ use redis::{Value, cmd};
 
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::age;
+use crate::store::redis::client::Client;
 use crate::store::redis::client::reads::{malformed, read};
 use crate::store::redis::client::reply::text;
 use crate::store::redis::layout::side_key;
@@ -47,10 +47,11 @@ impl Info {
     }
 }
 
-impl Redis {
+impl Client {
     pub(in crate::store::redis) fn obstacles(
         &mut self,
         key: &Key,
+        grace: Duration,
         deadline: BootInstant,
     ) -> StoreResult<Vec<Obstacle>> {
         let side = |command, name| cmd(command).arg(side_key(key, name)).clone();
@@ -60,8 +61,8 @@ impl Redis {
             redis::from_redis_value::<i64>(pttl).ok().and_then(|ms| ms.try_into().ok()).map(Duration::from_millis);
         let build = text(&build).map(|tail| Obstacle::Build(tail.trim_start_matches(',').into(), left));
         let grace = match super::now(&time) {
-            Some(now_ms) if !self.grace.is_zero() => {
-                self.grace_of(key, &text(&promoted).unwrap_or_default(), now_ms, deadline)?
+            Some(now_ms) if !grace.is_zero() => {
+                self.grace_of(key, grace, &text(&promoted).unwrap_or_default(), now_ms, deadline)?
             }
             _ => None,
         };
@@ -87,22 +88,23 @@ impl Redis {
     fn grace_of(
         &mut self,
         key: &Key,
+        grace: Duration,
         promoted: &str,
         now_ms: u64,
         deadline: BootInstant,
     ) -> StoreResult<Option<Obstacle>> {
         let info = self.info(key, deadline)?;
         let mut promoted_ms = info.promoted_ms(promoted).filter(|at| *at <= now_ms);
-        if let Some(promotion) = info.recent_promotion(self.grace) {
-            let replies = self.follow_up(key, &[promotion.lookup(self.grace, &[key.as_str()])], deadline);
+        if let Some(promotion) = info.recent_promotion(grace) {
+            let replies = self.follow_up(key, &[promotion.lookup(grace, &[key.as_str()])], deadline);
             if replies == [Value::Int(1)] {
                 promoted_ms = None;
             } else if promoted_ms.is_none() {
-                return Ok(Some(Obstacle::PendingGrace(self.grace)));
+                return Ok(Some(Obstacle::PendingGrace(grace)));
             }
         }
         let began = Duration::from_millis(promoted_ms.max(info.started_ms(now_ms)).unwrap_or(0));
-        Ok((began + self.grace).checked_sub(Duration::from_millis(now_ms)).map(Obstacle::Grace))
+        Ok((began + grace).checked_sub(Duration::from_millis(now_ms)).map(Obstacle::Grace))
     }
 
     fn info(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Info> {

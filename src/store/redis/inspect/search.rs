@@ -8,21 +8,16 @@ use redis::{ConnectionLike as _, Value, cmd};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::redis::acl::rights::Purpose;
-use crate::store::redis::client::Membership;
 use crate::store::redis::client::errors::BYPASS_PROXY;
 use crate::store::redis::client::reply::items;
-use crate::store::redis::layout::{LOG_KEYS, key_of};
+use crate::store::redis::layout::{BUILD_KEY, LOG_KEYS, ONCE_KEY, key_of};
 use crate::store::redis::{Redis, inspect};
-use crate::store::{Found, Inspection, KeyStatus, Scope, StoreError, StoreResult, Visit, glob};
+use crate::store::{Found, Inspection, KeyStatus, Scope, StoreError, StoreResult, Visit, glob, together};
 
 /// Keys per SCAN: a few milliseconds of server time. `cargo bench --bench load` measures it.
 const STEP: u64 = 3000;
 /// After this many keys the search may be long, so fetch the total to show progress.
 const FEW: u64 = 10 * STEP;
-/// How many keys are inspected in one exchange, under one timeout.
-const KEYS_PER_READ: usize = 16;
-/// A peer that closes the connection on this many SCANs in a row does not support SCAN.
-const MOST_CLOSED: u32 = 3;
 
 /// A search, which goes from one server to the next.
 pub(in crate::store::redis) struct Search<'a> {
@@ -56,6 +51,11 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// An export must not pass for whole if it has only a part of the keys.
+    pub(in crate::store::redis) fn must_be_whole(&self) -> bool {
+        self.wanted == Scope::Recorded
+    }
+
     /// Fails if this user could read none of the keys that were found.
     pub(in crate::store::redis) fn result(self) -> StoreResult<()> {
         match self.refused {
@@ -70,13 +70,14 @@ impl<'a> Search<'a> {
             Scope::InUse => "token",
             Scope::Logged => "log",
             Scope::Either => "[tl]o",
+            Scope::Recorded => "[lob]",
         };
         // The prefix has no character that is special in a glob.
         let glob = format!("{}*:rlock1:{side}*", glob::literal_prefix(self.pattern));
         let mut cursor = "0".to_owned();
         let mut total = None;
         loop {
-            if self.searched == FEW && store.membership == Membership::Alone {
+            if self.searched == FEW && store.client.is_alone() {
                 total = size(store, self.step)?;
             }
             if !each(Found::Progress(self.searched, total)) {
@@ -96,9 +97,9 @@ impl<'a> Search<'a> {
 
     /// Reports the keys that have these side keys.
     fn report(&mut self, store: &mut Redis, names: &[Vec<u8>], each: Visit<'_>) -> StoreResult<bool> {
-        let mut tokens = if self.wanted == Scope::Logged { Vec::new() } else { self.keys_with(&["token"], names) };
+        let mut tokens = if self.wanted.has_keys_in_use() { self.keys_with(&["token"], names) } else { Vec::new() };
         tokens.retain(|key| self.inspected.insert(key.clone()));
-        for keys in tokens.chunks(KEYS_PER_READ) {
+        for keys in tokens.chunks(together::MOST_KEYS) {
             for (key, status) in self.inspect(store, keys)? {
                 self.reported.insert(key.clone());
                 if !each(Found::Key(key, status.into())) {
@@ -107,6 +108,9 @@ impl<'a> Search<'a> {
             }
         }
         let mut logged = if self.wanted == Scope::InUse { Vec::new() } else { self.keys_with(&LOG_KEYS, names) };
+        if self.wanted == Scope::Recorded {
+            logged.extend(self.keys_with(&[ONCE_KEY, BUILD_KEY], names));
+        }
         logged.retain(|key| self.reported.insert(key.clone()));
         Ok(logged.into_iter().all(|key| each(Found::Key(key, Inspection::default()))))
     }
@@ -121,17 +125,17 @@ impl<'a> Search<'a> {
     /// Those of `keys` that are in use, and that this user may read.
     fn inspect(&mut self, store: &mut Redis, keys: &[Key]) -> StoreResult<Vec<(Key, KeyStatus)>> {
         let deadline = BootInstant::now() + self.step;
-        let statuses = store.read_keys((Purpose::Inspect, keys.first()), deadline, |connection, mode| {
+        let statuses = store.client.read_keys((Purpose::Inspect, keys.first()), deadline, |connection, mode| {
             inspect::statuses(connection, mode, keys)
         })?;
         let mut in_use = Vec::new();
         for (key, status) in keys.iter().zip(statuses) {
-            if status.as_ref().is_err_and(|err| store.redirect_in(err).is_some()) {
+            if status.as_ref().is_err_and(|err| store.client.redirect_in(err).is_some()) {
                 self.redirected.push(key.clone());
                 continue;
             }
             self.any_readable |= status.is_ok();
-            match status.map_err(|err| store.connector.context(Some(key), Purpose::Inspect).explain(&err, None)) {
+            match status.map_err(|err| store.client.context(Some(key), Purpose::Inspect).explain(&err, None)) {
                 // This user may have no access to other users' keys.
                 Err(error @ StoreError::Refused(_)) => self.refused = Some(error),
                 Ok(status) if status.is_unknown() => {}
@@ -145,10 +149,10 @@ impl<'a> Search<'a> {
 /// One SCAN: returns the next cursor and the names found. A dying server also closes connections, so a repeated close
 /// counts against SCAN only if the connection worked just before.
 fn scan(store: &mut Redis, cursor: &str, glob: &str, step: Duration) -> StoreResult<(String, Vec<Vec<u8>>)> {
-    let before = store.scans_closed;
+    let was_closed = store.facts.has_closed_on_scan();
     let mut is_closed = false;
-    let found = store.request((Purpose::List, None), BootInstant::now() + step, |connection| {
-        if before > 0 {
+    let found = store.client.request((Purpose::List, None), BootInstant::now() + step, |connection| {
+        if was_closed {
             // Even an error reply proves that the connection works.
             connection.req_packed_command(&cmd("PING").get_packed_command())?;
         }
@@ -158,9 +162,10 @@ fn scan(store: &mut Redis, cursor: &str, glob: &str, step: Duration) -> StoreRes
         let is_per_shard = matches!(items(&found), [Value::Array(_), ..] | [_, _, _, ..]);
         Ok(if is_per_shard { None } else { Some(redis::from_redis_value(found)?) })
     });
-    store.scans_closed = if found.is_ok() { 0 } else { before + u32::from(is_closed) };
-    let unusable = |what| StoreError::Config(format!("{} {what} SCAN, which list needs; {BYPASS_PROXY}", store.name()));
-    if store.scans_closed >= MOST_CLOSED {
+    store.facts.note_scan(found.is_ok(), is_closed);
+    let unusable =
+        |what| StoreError::Config(format!("{} {what} SCAN, which list needs; {BYPASS_PROXY}", store.client.name()));
+    if store.facts.lacks_scan() {
         return Err(unusable("closes the connection on"));
     }
     found?.ok_or_else(|| unusable("cannot join its shards' replies to"))
@@ -168,7 +173,9 @@ fn scan(store: &mut Redis, cursor: &str, glob: &str, step: Duration) -> StoreRes
 
 /// The number of keys in the database, if this user may ask for it.
 fn size(store: &mut Redis, step: Duration) -> StoreResult<Option<u64>> {
-    match store.request((Purpose::List, None), BootInstant::now() + step, |connection| cmd("DBSIZE").query(connection))
+    match store
+        .client
+        .request((Purpose::List, None), BootInstant::now() + step, |connection| cmd("DBSIZE").query(connection))
     {
         Err(StoreError::Refused(_) | StoreError::Config(_)) => Ok(None),
         size => size.map(Some),

@@ -125,17 +125,27 @@ local function check_commands()
   if redis.call('PTTL', WAKE) ~= -2 then
     return
   end
-  for _, call in ipairs({
-    { 'DEL', WAKE }, { 'HDEL', WAKE, id }, { 'HGET', WAKE, id }, { 'HLEN', WAKE },
-    { 'PEXPIREAT', WAKE, '1' }, { 'SET', WAKE, id, 'XX' }, { 'STRLEN', WAKE },
-    { 'ZADD', WAKE, 'XX', '0', id }, { 'ZCARD', WAKE }, { 'ZRANGE', WAKE, '0', '0' }, { 'ZRANK', WAKE, id },
-    { 'ZREM', WAKE, id }, { 'ZREVRANGE', WAKE, '0', '0' }, { 'HSET', WAKE, id, id }, { 'DEL', WAKE },
-  }) do
-    local is_known, is_allowed = pcall(redis.acl_check_cmd, unpack(call))
+  local function check(...)
+    local is_known, is_allowed = pcall(redis.acl_check_cmd, ...)
     if not (is_known and is_allowed) then
-      redis.call(unpack(call))
+      redis.call(...)
     end
   end
+  check('DEL', WAKE)
+  check('HDEL', WAKE, id)
+  check('HGET', WAKE, id)
+  check('HLEN', WAKE)
+  check('PEXPIREAT', WAKE, '1')
+  check('SET', WAKE, id, 'XX')
+  check('STRLEN', WAKE)
+  check('ZADD', WAKE, 'XX', '0', id)
+  check('ZCARD', WAKE)
+  check('ZRANGE', WAKE, '0', '0')
+  check('ZRANK', WAKE, id)
+  check('ZREM', WAKE, id)
+  check('ZREVRANGE', WAKE, '0', '0')
+  check('HSET', WAKE, id, id)
+  check('DEL', WAKE)
 end
 
 local function waiter(claim_id)

@@ -1,4 +1,4 @@
--- The log of a lock, as history.rs describes it. The script starts here.
+-- The log of a lock, as history.rs describes it.
 --
 -- It takes the first four arguments and leaves the others to keys.lua: the most entries, their greatest age in
 -- milliseconds, that of the totals, and the note (JSON that starts with its result), which may be empty.
@@ -21,6 +21,7 @@ do
   local REMEMBERED = 32 * 13
   local MOST_MINOR = 500
   local KEPT_FAILURES = 20
+  local RECENT_RUNS = 10
   local FAILURE_AGE = 34560000000
   local LONGEST_AGE = string.format('%.0f', math.max(tonumber(TOTALS_AGE), FAILURE_AGE))
   local has_expiry = {}
@@ -76,36 +77,44 @@ do
     return entry.result == 'busy' and entry.cause ~= 'timed_out'
   end
 
-  -- Expectation::after.
-  local function expected_after(old, entry, now)
-    local every = tonumber(string.match(entry.record, ',"expect_ms":(%d+)') or '')
-    if not every then
-      return old and old.retired and { at_ms = now } or old
-    end
-    local due = tonumber(string.match(entry.record, ',"due_ms":(%d+)') or '')
-    local old_due = old and old.due_ms
-    if due and old_due and entry.result ~= 'succeeded' and entry.outcome ~= 'already_done' then
-      return old
-    end
-    return { at_ms = now, every_ms = every, due_ms = due or math.min(now + every, old_due or math.huge) }
+  local function is_hold(entry)
+    return string.find(entry.record, ',"cmd":"rlock hold"', 1, true)
   end
 
   -- LogEntry::cannot_succeed.
   local function cannot_succeed(entry)
-    return string.find(entry.record, ',"cmd":"rlock acquire"', 1, true)
-      or string.find(entry.record, ',"cmd":"rlock hold"', 1, true)
+    return string.find(entry.record, ',"cmd":"rlock acquire"', 1, true) or is_hold(entry)
+  end
+
+  local function is_retired(totals)
+    return totals.expected and totals.expected.retired
+  end
+
+  -- Totals::set_jobs.
+  local function set_jobs(totals, all)
+    totals.jobs = all
+    totals.jobs_success_ms = totals.last_success_ms
   end
 
   -- Totals::count_run. Returns the entry as it is to be logged.
   local function add_to_counts(totals, entry, json, now)
-    if entry.limit ~= 0 or not totals.has_writer or totals.expected and totals.expected.retired then
-      totals.expected = expected_after(totals.expected, entry, now)
+    local is_heard = entry.limit ~= 0 or not totals.has_writer
+    if is_retired(totals) then
+      is_heard = not is_skip(entry)
+    end
+    if is_heard then
+      totals.expected = jobs.expected_after(totals.expected, entry, now)
     end
     if not is_skip(entry) then
       local busy = (totals.runs.busy or 0) - (totals.timeouts or 0)
       json = with_members(json, '"earlier":{"busy":%.0f,"already_done":%.0f,"run_ms":%.0f}',
         busy, totals.already_done or 0, totals.last_run_ms or 0)
       totals.last_run_ms = now
+      totals.recent = totals.recent or {}
+      table.insert(totals.recent, entry.result)
+      if #totals.recent > RECENT_RUNS then
+        table.remove(totals.recent, 1)
+      end
     end
     if entry.outcome == 'already_done' then
       totals.already_done = (totals.already_done or 0) + 1
@@ -127,6 +136,9 @@ do
     if entry.result == 'released' then
       if totals[slot] and cannot_succeed(cjson.decode(totals[slot])) then
         totals[slot] = nil
+      end
+      if is_hold(entry) then
+        totals.last_hold_ms = { math.max(now - (entry.held_ms or 0), 0), now }
       end
       return
     elseif not is_reader and not totals.has_writer then
@@ -196,10 +208,17 @@ do
     if not (is_open or is_finished and is_news) then
       return without_result(json), false
     end
+    -- Totals::are_jobs_current.
+    local all = totals.jobs_success_ms == totals.last_success_ms and not is_retired(totals) and totals.jobs or nil
     json = add_to_counts(totals, entry, json, now)
-    if not (was_lost and entry.result == 'succeeded' and has_failure_besides(totals, entry.id)) then
+    local is_latest = not (was_lost and entry.result == 'succeeded' and has_failure_besides(totals, entry.id))
+    if is_latest then
       track_health(totals, entry, json, now)
     end
+    if entry.limit ~= 0 and not is_retired(totals) and not cannot_succeed(entry) then
+      all = jobs.add(all, entry, json, now, is_latest and not is_skip(entry))
+    end
+    set_jobs(totals, all)
     return json, not is_skip(entry) and entry.result ~= 'succeeded' and entry.result ~= 'released'
   end
 
@@ -218,8 +237,10 @@ do
     elseif entry.event == 'retired' then
       json = without_result(json)
       totals.expected = { at_ms = now, retired = true }
+      totals.retired_ms = now
       totals.reader_failure = nil
       totals.writer_failure = nil
+      set_jobs(totals, nil)
     else
       json, has_failed = add_run(totals, entry, json, now)
     end
@@ -233,8 +254,9 @@ do
       append(FAILED, string.sub(json, 1, -2) .. stderr)
     end
     -- Redis 6.0 has no MINID; there, old entries stay until the stream is full or expires.
+    local oldest = string.format('%.0f', math.max(now - AGE, 0))
     for _, stream in ipairs({ LOG, MINOR, FAILED }) do
-      redis.pcall('XTRIM', stream, 'MINID', string.format('%.0f', math.max(now - AGE, 0)))
+      redis.pcall('XTRIM', stream, 'MINID', oldest)
     end
   end
 

@@ -1,8 +1,8 @@
 -- Offers a record of --once, as once.rs describes it, and returns the record that is kept.
 --
 -- KEYS: the lock's key, by which a proxy routes the call, and the hash from IDs to records.
--- ARGV: the ID, the record (empty to read), how many records are kept, how many more may pile up, and for how many
--- milliseconds.
+-- ARGV: the ID (empty to list all), the record (empty to read), how many records are kept, how many more may pile up,
+-- and for how many milliseconds.
 
 local RECORDS = KEYS[2]
 local id = ARGV[1]
@@ -13,6 +13,10 @@ local KEPT_FOR = ARGV[5]
 
 -- Start with a write that needs no memory: Redis then runs the rest even when out of memory; a replica says READONLY.
 redis.call('HDEL', RECORDS, '')
+
+if id == '' then
+  return redis.call('HVALS', RECORDS)
+end
 
 local function parse(text)
   local is_json, record = pcall(cjson.decode, text)

@@ -9,12 +9,17 @@ local options = {}
 do
   local SLOTS, BUILD, DISPLACED = unpack(KEYS, 14, 16)
   local BUILD_AGE = 34560000000
+  local NAMES = { slot = true, supersede = true, build = true, again = true, next = true }
   -- The entry that has each slot. Grants keep it current, since one operation may serve many waiters.
   local taken = nil
   local taken_at = nil
 
   -- A `slot` is nil until it is assigned.
   function options.of(tail)
+    -- Most claims have none.
+    if not NAMES[string.match(tail, '^,"(%l+)":')] then
+      return {}
+    end
     local function take(name, pattern)
       local value, after = string.match(tail, '^,"' .. name .. '":(' .. pattern .. ')()')
       tail = value and string.sub(tail, after) or tail

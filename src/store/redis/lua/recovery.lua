@@ -337,13 +337,15 @@ do
       return
     end
     -- The grace of a promoted server runs from the first request, even one that needs no grant.
-    server.began()
+    server.promoted_at()
     awaited_left()
-    if kind == 'none' or has_lost_hash() then
+    if pins.exist() and (kind == 'none' or has_lost_hash()) then
       restore_pinned()
     end
     local holders = {}
-    for at = 1, SHOWN do
+    -- Usually the key has just what its holder remembers.
+    local is_intact = KIND == 'own' and sole and sole.text == ARGV[14]
+    for at = 1, is_intact and 0 or SHOWN do
       holders[#holders + 1] = parse(ARGV[13 + at])
     end
     if holders[1] and KIND ~= 'own' then

@@ -7,6 +7,7 @@ do
   local LEAST_RATE = 100000
   local RATE_MARGIN = 4
   local sections = {}
+  local promoted_at = nil
   local began = nil
   local recent_promotion = {}
 
@@ -51,9 +52,15 @@ do
     return unpack(recent_promotion)
   end
 
+  -- When this server was promoted; 0 if that is unknown or long ago.
+  function server.promoted_at()
+    promoted_at = promoted_at or GRACE > 0 and promoted() or 0
+    return promoted_at
+  end
+
   -- When this server became the master; 0 if that is unknown or long ago.
   function server.began()
-    began = began or GRACE > 0 and math.max(started(), promoted()) or 0
+    began = began or GRACE > 0 and math.max(started(), server.promoted_at()) or 0
     return began
   end
 

@@ -2,11 +2,12 @@
 
 use redis::Value;
 
-use super::{envelope_of, is_leased};
+use super::envelope_of;
 use crate::claim::Op;
 use crate::clock::BootInstant;
 use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::claims::is_leased;
 use crate::store::redis::script::Call;
 use crate::store::{OpRequest, Outcome, StoreResult};
 
@@ -21,7 +22,8 @@ impl Redis {
         let sent = BootInstant::now();
         let calls: Vec<_> = batch.iter().map(|one| self.prepare(*one, sent)).collect();
         let commands: Vec<_> = calls.iter().map(Call::by_name).collect();
-        let values = self.request((Purpose::Change, None), deadline, |connection| connection.pipeline(&commands));
+        let values =
+            self.client.request((Purpose::Change, None), deadline, |connection| connection.pipeline(&commands));
         let values = values.inspect_err(|error| {
             for (OpRequest { key, op, .. }, call) in batch.iter().zip(&calls) {
                 self.conclude(key, op, call, sent, Err(error.clone()));
@@ -56,7 +58,7 @@ impl Redis {
         for (one, result) in batch.iter().zip(results) {
             if let Some(Outcome { result, .. }) = result
                 && is_leased(one.op, result)
-                && let Err(error) = outcome.get_or_insert_with(|| self.replicate(one.key, deadline))
+                && let Err(error) = outcome.get_or_insert_with(|| self.client.replicate(one.key, deadline))
             {
                 *result = Err(error.clone());
             }

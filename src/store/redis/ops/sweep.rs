@@ -44,14 +44,15 @@ impl Redis {
         for key in keys.take(MOST_EXAMINED) {
             // Any operation removes expired pins, and this one changes nothing else.
             let call = Call::of(&key, &Op::Drop { id, ttl_ms: 0 }).logging(self.retention, None);
-            let command = call.recovering(&key, self.grace, Duration::ZERO, None).by_name();
-            self.request((Purpose::Watch, Some(&key)), deadline, |connection| connection.pipeline([&command]))?;
+            let command = call.recovering(&key, self.grace.length(), Duration::ZERO, None).by_name();
+            self.client
+                .request((Purpose::Watch, Some(&key)), deadline, |connection| connection.pipeline([&command]))?;
         }
         Ok(())
     }
 
     fn scan_pins(&mut self, cursor: u64, deadline: BootInstant) -> StoreResult<(u64, Vec<Vec<u8>>)> {
         let scan = cmd("SCAN").arg(cursor).arg("MATCH").arg("*:rlock1:pins*").arg("COUNT").arg(SCANNED).clone();
-        self.request((Purpose::List, None), deadline, |connection| scan.query(connection))
+        self.client.request((Purpose::List, None), deadline, |connection| scan.query(connection))
     }
 }

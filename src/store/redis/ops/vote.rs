@@ -60,19 +60,7 @@ impl Redis {
         let sits_out = value.as_ref().is_ok_and(|value| items(value).first().and_then(text).as_deref() == Some(YOUNG));
         let result = value.and_then(|value| self.decode(op, &value)).map(|(_, reply, _)| reply.said);
         self.record_result(key, op, &call, &result);
-        self.thin_unanswered(key);
+        self.client.thin_unanswered(key);
         Outcome { recovery: sits_out.then_some(Recovery::SitOut), ..Outcome::new(result, self.connection()) }
-    }
-
-    /// Keeps only the newest and the oldest unanswered connection about `key`. A run outlasts a frozen member, and
-    /// would fill its descriptors with them; a release on any one leaves a tombstone for the requests on all.
-    fn thin_unanswered(&mut self, key: &Key) {
-        let is_about = |(about, _): &(Option<Key>, _)| about.as_ref() == Some(key);
-        let count = self.unanswered.iter().filter(|one| is_about(one)).count();
-        let mut seen = 0;
-        self.unanswered.retain(|one| {
-            seen += usize::from(is_about(one));
-            !is_about(one) || seen == 1 || seen == count
-        });
     }
 }

@@ -25,12 +25,17 @@ use crate::claim::OpResult;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::dial::Endpoint;
+use crate::net::patience;
 use crate::store::doctor::in_parallel;
+use crate::store::redis::acl;
+use crate::store::redis::client::Client;
 use crate::store::redis::recovery::{Snapshot, Witnesses};
 use crate::store::redis::replicas::Probe;
 use crate::store::redis::wait::sleep;
-use crate::store::redis::{Redis, acl};
 use crate::store::{OpRequest, StoreError, StoreResult};
+
+/// From this round trip on, WAIT is sent before the master has listed its replicas.
+const SLOW: Duration = Duration::from_secs(1);
 
 /// A request whose answer may need confirming, and what its claim knew before it.
 pub(super) struct Pending<'a> {
@@ -76,7 +81,7 @@ impl Router {
             return Ok(answer);
         };
         let verdict = verdict.get_or_insert_with(|| match stake {
-            Stake::Holders if self.is_direct => self.nodes[0].replicate(key, deadline).map(|()| Duration::ZERO),
+            Stake::Holders if self.is_direct => self.nodes[0].client.replicate(key, deadline).map(|()| Duration::ZERO),
             _ => self.confirm(Some(op.id()), stake.clone(), sent, deadline),
         });
         self.with_witnesses(key, |witnesses| stake.settle(answer, verdict.clone(), witnesses, before))
@@ -97,7 +102,7 @@ impl Router {
     /// The most recent node has them.
     fn with_witnesses<T>(&mut self, key: &Key, action: impl FnOnce(&mut Witnesses) -> T) -> T {
         match self.nodes.first_mut() {
-            Some(node) => node.with_witnesses(key, action),
+            Some(node) => node.witnesses.with(key, action),
             None => action(&mut Witnesses::default()),
         }
     }
@@ -115,9 +120,9 @@ impl Router {
         }
         let began = BootInstant::now();
         let holds_up_run = !matches!(stake, Stake::Renewal | Stake::Holders);
-        let node = &self.nodes[0];
+        let node = &self.nodes[0].client;
         let name = node.name();
-        let master = node.connector.url.endpoint.clone();
+        let master = node.url().endpoint.clone();
         let case = Case {
             subject,
             stake,
@@ -127,7 +132,7 @@ impl Router {
             known: self.topology.replicas_of(&master),
             announced: self.topology.replica_endpoints(&master).to_vec(),
             master: master.clone(),
-            round_trip: node.round_trips.shorter().unwrap_or_default(),
+            round_trip: node.round_trip().unwrap_or_default(),
             reply_margin: node.reply_margin(),
         };
         let mut inquiry = Inquiry::new(case, &mut self.memory, began);
@@ -163,12 +168,22 @@ impl Router {
         let deadline = inquiry.deadline();
         let mut objector = String::new();
         let mut step = Step::ListReplicas;
+        let mut copies = 0;
         loop {
             let reply = match step {
-                Step::ListReplicas => Reply::Replication(self.nodes[0].replication(deadline)?),
+                // On a slow server, a third round trip could cost the lease.
+                Step::ListReplicas if patience::was_needed() || self.nodes[0].client.round_trip() > Some(SLOW) => {
+                    let count = self.topology.replicas_of(master);
+                    let listed;
+                    (listed, copies) =
+                        self.nodes[0].client.replication_and_copies(count, inquiry::PATIENCE, deadline)?;
+                    Reply::Replication(listed)
+                }
+                Step::AwaitReplicas { count, .. } if copies >= count => Reply::Acknowledged(Ok(copies)),
+                Step::ListReplicas => Reply::Replication(self.nodes[0].client.replication(deadline)?),
                 Step::CountReplicas => Reply::Counted(self.own_count_of_replicas(master, deadline)?),
                 Step::AwaitReplicas { count, patience } => {
-                    Reply::Acknowledged(self.nodes[0].acknowledged(count, patience, deadline)?)
+                    Reply::Acknowledged(self.nodes[0].client.acknowledged(count, patience, deadline)?)
                 }
                 Step::ProbeReplicas { endpoints, history, patience } => {
                     Reply::Probed(self.probe(&endpoints, &history, BootInstant::now() + patience))
@@ -191,14 +206,14 @@ impl Router {
 
     /// How many replicas the most recent node, which is `master`, takes to be alive.
     fn own_count_of_replicas(&mut self, master: &Endpoint, deadline: BootInstant) -> StoreResult<usize> {
-        let slots = self.nodes[0].after_write(cmd("CLUSTER").arg("SLOTS"), deadline)?;
+        let slots = self.nodes[0].client.after_write(cmd("CLUSTER").arg("SLOTS"), deadline)?;
         Ok(slots.map_or(0, |slots| Topology::of_cluster(&slots, master).replicas_of(master)))
     }
 
     fn probe(&self, replicas: &[Endpoint], history: &str, deadline: BootInstant) -> Vec<Probe> {
         let Self { deployment, options, cancel, .. } = self;
         in_parallel(replicas, |replica| {
-            Redis::new(deployment.node(replica), options, cancel.clone()).probe(history, deadline)
+            Client::new(deployment.node(replica), options, cancel.clone()).probe(history, deadline)
         })
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! A cluster of one master is left at the URL's address: the one that it announces may be unreachable from here.
 
-use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -101,7 +100,7 @@ impl Router {
         }
         let node = self.named_node();
         let reply = send(node);
-        self.is_direct = reply.is_ok() || node.redirect.is_none();
+        self.is_direct = reply.is_ok() || node.client.redirect().is_none();
         if reply.is_ok()
             && let Err(error) = self.seek_cluster(deadline)
         {
@@ -117,7 +116,7 @@ impl Router {
 
     /// A node that has the key sends no redirect, but only its cluster can confirm that it is still a master.
     fn seek_cluster(&mut self, deadline: BootInstant) -> StoreResult<()> {
-        if !mem::take(&mut self.nodes[0].is_in_cluster_mode) || !self.confirms || self.has_sought_cluster {
+        if !self.nodes[0].facts.take_cluster_mode() || !self.confirms || self.has_sought_cluster {
             return Ok(());
         }
         if self.is_named_node_in_cluster(deadline.left())?
@@ -133,7 +132,7 @@ impl Router {
     /// Whether the server says that it is in cluster mode.
     pub(super) fn is_named_node_in_cluster(&mut self, step: Duration) -> StoreResult<bool> {
         let deadline = BootInstant::now() + step;
-        match self.named_node().request((Purpose::List, None), deadline, is_in_cluster_mode) {
+        match self.named_node().client.request((Purpose::List, None), deadline, is_in_cluster_mode) {
             // Some proxies refuse by hanging up.
             Err(StoreError::Indeterminate(_)) if !deadline.left().is_zero() => Ok(false),
             mode => mode,
@@ -143,9 +142,10 @@ impl Router {
     /// Asks a cluster node for the masters, and uses them from now on if there are several. The inner error says why it
     /// does not tell.
     pub(super) fn join_cluster(&mut self, step: Duration) -> StoreResult<Result<(), StoreError>> {
-        let slots = self.named_node().request((Purpose::FindSlots, None), BootInstant::now() + step, |connection| {
-            cmd("CLUSTER").arg("SLOTS").query::<Value>(connection)
-        });
+        let slots =
+            self.named_node().client.request((Purpose::FindSlots, None), BootInstant::now() + step, |connection| {
+                cmd("CLUSTER").arg("SLOTS").query::<Value>(connection)
+            });
         let slots = match slots {
             Err(error @ (StoreError::Refused(_) | StoreError::Config(_))) => return Ok(Err(error)),
             slots => slots?,

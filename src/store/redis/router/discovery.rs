@@ -12,12 +12,14 @@ use super::topology::Topology;
 use super::url::Deployment;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
+use crate::net::dial::Endpoint;
+use crate::store::redis::RedisUrl;
 use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::client::Client;
 use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::errors::{self, Obstacle};
 use crate::store::redis::client::peer::Peer;
 use crate::store::redis::client::reads::malformed;
-use crate::store::redis::{Redis, RedisUrl};
 use crate::store::{Options, StoreError, StoreResult};
 
 /// How long to wait for an answer before one more server is asked. It doubles each time, so that on a slow link not
@@ -29,7 +31,7 @@ const STRAGGLERS: Duration = Duration::from_millis(100);
 const CANCEL_CHECK: Duration = Duration::from_millis(5);
 
 /// A request to one server.
-type Query<'a> = &'a (dyn Fn(&mut Redis) -> StoreResult<Topology> + Sync);
+type Query<'a> = &'a (dyn Fn(&mut Client) -> StoreResult<Topology> + Sync);
 /// A condition on the views that have come so far.
 type Condition<'a> = &'a dyn Fn(&[Topology]) -> bool;
 
@@ -38,7 +40,7 @@ pub(super) struct Discovery {
     deployment: Deployment,
     options: Options,
     /// In the order in which they are asked.
-    peers: Vec<Redis>,
+    peers: Vec<Client>,
     /// The epoch of the last result.
     epoch: u64,
     /// How many sentinels there were then.
@@ -58,7 +60,7 @@ impl Discovery {
     pub(super) fn of(seeds: Vec<RedisUrl>, deployment: &Deployment, options: &Options) -> StoreResult<Self> {
         let stop = Cancel::new().map_err(|err| exhausted(deployment, &err, "-n"))?;
         let options = deployment.seed_options(options);
-        let peers = seeds.into_iter().map(|seed| Redis::new(seed, &options, stop.clone())).collect();
+        let peers = seeds.into_iter().map(|seed| Client::new(seed, &options, stop.clone())).collect();
         Ok(Self { deployment: deployment.clone(), options, peers, epoch: 0, sentinels: 0, has_missed_one: false, stop })
     }
 
@@ -76,7 +78,7 @@ impl Discovery {
         let wanted = if queries_all && !is_cluster { self.peers.len() } else { needed };
         let deployment = self.deployment.clone();
         let accounted_for = self.sentinels_accounted_for();
-        let query = |peer: &mut Redis| query_topology(peer, &deployment, accounted_for, deadline);
+        let query = |peer: &mut Client| query_topology(peer, &deployment, accounted_for, deadline);
         let (mut views, errors) =
             self.query_peers(wanted, (STRAGGLERS, &|views| !views.is_empty()), &query, cancel, deadline);
         // A minority must not lead back to a replaced master.
@@ -86,10 +88,10 @@ impl Discovery {
         let newest = views.into_iter().max_by_key(|view| (view.epoch, view.is_being_replaced));
         // Sentinels that answered are asked again soon. A cluster is asked again only after a failure, so the node
         // that answered may be the one that is cut off: it goes last, and its connection is not worth keeping.
-        self.peers.sort_by_key(|peer| peer.connection.is_some() == is_cluster);
+        self.peers.sort_by_key(|peer| peer.is_connected() == is_cluster);
         let kept = if is_cluster { 0 } else { needed };
         for peer in self.peers.iter_mut().skip(kept) {
-            peer.connection = None;
+            peer.disconnect();
         }
         if cancel.is_fired() {
             return Err(StoreError::Cancelled);
@@ -98,9 +100,9 @@ impl Discovery {
         self.epoch = newest.epoch;
         self.sentinels = newest.sentinels;
         for informant in newest.informants() {
-            if self.peers.iter().all(|peer| peer.connector.url.endpoint != *informant) {
+            if self.peers.iter().all(|peer| peer.url().endpoint != *informant) {
                 let at = if is_cluster { 0 } else { self.peers.len() };
-                self.peers.insert(at, Redis::new(self.deployment.peer(informant), &self.options, self.stop.clone()));
+                self.peers.insert(at, Client::new(self.deployment.peer(informant), &self.options, self.stop.clone()));
             }
         }
         Ok(newest)
@@ -135,6 +137,11 @@ impl Discovery {
         Err(StoreError::Unavailable(format!("{error}; {advice}")))
     }
 
+    /// The servers that it asks.
+    pub(super) fn endpoints(&self) -> Vec<Endpoint> {
+        self.peers.iter().map(|peer| peer.url().endpoint.clone()).collect()
+    }
+
     /// A sentinel that knows of more than this many is asked for the others.
     pub(super) fn sentinels_accounted_for(&self) -> usize {
         if self.has_missed_one { 1 } else { self.deployment.seeds.len() }
@@ -142,8 +149,8 @@ impl Discovery {
 
     /// Closes one of the kept connections. Returns false if there is none.
     pub(super) fn close_one(&mut self) -> bool {
-        let Some(peer) = self.peers.iter_mut().rfind(|peer| peer.connection.is_some()) else { return false };
-        peer.connection = None;
+        let Some(peer) = self.peers.iter_mut().rfind(|peer| peer.is_connected()) else { return false };
+        peer.disconnect();
         true
     }
 
@@ -229,7 +236,7 @@ fn exhausted(name: &Deployment, err: &io::Error, limits: &str) -> StoreError {
 /// Asks a sentinel or a cluster node for its view. A sentinel also names the others, if there are more than
 /// `accounted_for`.
 pub(super) fn query_topology(
-    peer: &mut Redis,
+    peer: &mut Client,
     deployment: &Deployment,
     accounted_for: usize,
     deadline: BootInstant,
@@ -243,7 +250,7 @@ pub(super) fn query_topology(
 
 /// The states of the `REPLICAS` or the `SENTINELS` that a sentinel knows; `None` if the login may not read them.
 pub(super) fn sentinel_list(
-    peer: &mut Redis,
+    peer: &mut Client,
     what: &str,
     service: &str,
     deadline: BootInstant,
@@ -254,12 +261,12 @@ pub(super) fn sentinel_list(
 }
 
 /// Asks a sentinel about `service`, or a cluster node about its slots.
-fn query_masters(peer: &mut Redis, service: Option<&str>, deadline: BootInstant) -> StoreResult<Topology> {
+fn query_masters(peer: &mut Client, service: Option<&str>, deadline: BootInstant) -> StoreResult<Topology> {
     let name = peer.name();
-    let sender = peer.connector.url.endpoint.clone();
+    let sender = peer.url().endpoint.clone();
     let mut detail = String::new();
     let purpose = if service.is_some() { Purpose::FindMaster } else { Purpose::FindSlots };
-    peer.connector.peer = if service.is_some() { Peer::Sentinel } else { Peer::ClusterNode };
+    peer.set_peer(if service.is_some() { Peer::Sentinel } else { Peer::ClusterNode });
     let view = peer.request((purpose, None), deadline, |connection| {
         let view = match service {
             Some(service) => query_sentinel(connection, service),

@@ -10,8 +10,8 @@ use super::discovery::is_unknown_subcommand;
 use crate::clock::BootInstant;
 use crate::store::StoreResult;
 use crate::store::doctor::{DoctorReport, DoctorRequest, in_parallel};
-use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::client::Client;
 use crate::store::redis::doctor::failover::{sentinel_findings, shard_findings};
 use crate::store::redis::doctor::findings::Usage;
 use crate::store::redis::doctor::survey::Survey;
@@ -31,7 +31,7 @@ impl Router {
         if !self.is_direct {
             return self.diagnose_all(usage, step);
         }
-        let survey = self.named_node().survey(&usage, step)?;
+        let survey = self.named_node().client.survey(&usage, step)?;
         let mut report = survey.diagnose(&usage);
         // A quorum's servers are not followed.
         if survey.mode() == Some("cluster") && request.sit_out.is_none() && self.is_named_node_in_cluster(step)? {
@@ -53,7 +53,7 @@ impl Router {
         let cancel = &self.cancel;
         let request = usage.request;
         let usage = Usage { routing: Some(deployment.commands()), ..usage };
-        let survey = |node: &_| Redis::new(deployment.node(node), options, cancel.clone()).survey(&usage, step);
+        let survey = |node: &_| Client::new(deployment.node(node), options, cancel.clone()).survey(&usage, step);
         let masters = self.topology.masters();
         let mut replies = in_parallel(&masters, survey);
         if replies.iter().all(Result::is_err)
@@ -78,7 +78,7 @@ impl Router {
         report.findings.extend(shard_findings(&replies.into_iter().flatten().collect::<Vec<_>>(), request));
         if let Some(service) = &deployment.service {
             let options = deployment.seed_options(options);
-            let query = |seed: &RedisUrl| sentinel(Redis::new(seed.clone(), &options, cancel.clone()), service, step);
+            let query = |seed: &RedisUrl| sentinel(Client::new(seed.clone(), &options, cancel.clone()), service, step);
             let replies = in_parallel(&deployment.seeds, query);
             for (seed, reply) in deployment.seeds.iter().zip(&replies) {
                 let alone = |survey: &Survey| DoctorReport { nodes: vec![survey.node()], ..DoctorReport::default() };
@@ -92,7 +92,7 @@ impl Router {
 }
 
 /// What a sentinel knows about `service`. It takes no permission beyond those of a run.
-fn sentinel(mut peer: Redis, service: &str, step: Duration) -> StoreResult<Survey> {
+fn sentinel(mut peer: Client, service: &str, step: Duration) -> StoreResult<Survey> {
     let deadline = BootInstant::now() + step;
     let info = peer.request((Purpose::FindMaster, None), deadline, |connection| {
         match cmd("SENTINEL").arg("MASTER").arg(service).query(connection) {
@@ -100,7 +100,7 @@ fn sentinel(mut peer: Redis, service: &str, step: Duration) -> StoreResult<Surve
             info => info,
         }
     })?;
-    let mut survey = Survey { info, round_trip: peer.round_trips.shorter().unwrap_or_default(), ..peer.blank_survey() };
+    let mut survey = Survey { info, round_trip: peer.round_trip().unwrap_or_default(), ..peer.blank_survey() };
     peer.read_info(&mut survey, step)?;
     survey.add_info("role:sentinel");
     Ok(survey)

@@ -12,8 +12,6 @@ use crate::key::Key;
 use crate::net::dial::Endpoint;
 use crate::store::StoreResult;
 use crate::store::redis::acl::rights::Purpose;
-use crate::store::redis::client::Membership;
-use crate::store::redis::client::reads::ReadMode;
 use crate::store::redis::{Redis, script};
 
 impl Router {
@@ -31,18 +29,15 @@ impl Router {
         if reply.is_ok() {
             return reply;
         }
-        let Some(Redirect::Ask(target)) = source.redirect.clone() else { return reply };
+        let Some(Redirect::Ask(target)) = source.client.redirect().cloned() else { return reply };
         if !has_left(source, key, deadline)? {
-            source.redirect = Some(Redirect::TryAgain);
+            source.client.set_redirect(Redirect::TryAgain);
             return reply;
         }
-        // The new master rejects a MULTI over several keys if one is missing.
         let target = self.node(&target);
-        target.membership = Membership::Importing;
-        target.mode = ReadMode::Script;
+        target.client.begin_importing();
         let reply = send(target);
-        target.membership = Membership::Node;
-        target.mode = ReadMode::Multi;
+        target.client.end_importing();
         reply
     }
 }
@@ -51,6 +46,7 @@ impl Router {
 /// before 7.0 one missing key of several is enough.
 fn has_left(source: &mut Redis, key: &Key, deadline: BootInstant) -> StoreResult<bool> {
     let probes: Vec<_> = script::lock_keys(key).map(|name| cmd("PTTL").arg(name).clone()).collect();
-    let replies = source.request((Purpose::Watch, Some(key)), deadline, |connection| connection.pipeline(&probes))?;
+    let replies =
+        source.client.request((Purpose::Watch, Some(key)), deadline, |connection| connection.pipeline(&probes))?;
     Ok(replies.iter().all(|reply| matches!(reply, Value::ServerError(err) if err.code() == "ASK")))
 }

@@ -41,7 +41,7 @@ impl Router {
 
     /// The status that a scan would report for `key`, if any.
     fn look_up(&mut self, wanted: Scope, key: &Key, step: Duration) -> StoreResult<Option<Inspection>> {
-        if wanted != Scope::Logged {
+        if wanted.has_keys_in_use() {
             let status = self.inspect(key, BootInstant::now() + step)?;
             let is_recovering = status.foreign.as_ref().is_some_and(|found| found.kind == Foreign::RECOVERY);
             let is_only_foreign =
@@ -63,6 +63,9 @@ impl Router {
         if self.is_direct && self.is_named_node_in_cluster(step)? {
             let warning = self.join_cluster(step)?.err();
             let what = "only one node of the cluster is searched, so keys may be missing";
+            if let Some(error) = warning.clone().filter(|_| search.must_be_whole()) {
+                return Err(error);
+            }
             self.named_node().warning = warning.map(|error| format!("{what}: {error}"));
         }
         if !self.is_direct {

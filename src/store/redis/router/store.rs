@@ -6,12 +6,14 @@ use std::time::Duration;
 use super::{Router, Trust};
 use crate::claim::{ClaimId, Op};
 use crate::clock::{self, BootInstant};
-use crate::history::History;
+use crate::history::{History, Totals};
 use crate::key::Key;
+use crate::net::patience::Scout;
 use crate::once::JobRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::redis::Redis;
 use crate::store::redis::history::history;
+use crate::store::transfer::{Transfers, Work};
 use crate::store::{
     Backend, Ballot, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Liveness,
     Locking, LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Query, Records, Recovers, Recovery,
@@ -36,22 +38,28 @@ impl Locking for Router {
         )
     }
 
+    fn scout(&self, keys: &[&Key]) -> Option<Scout> {
+        Some(self.scout_for(keys))
+    }
+
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
         self.queries_all |= matches!(request.op, Op::Ask(acquire) if !acquire.process);
         let mut detail = None;
         let mut recovery = None;
+        let mut pace = None;
         let is_acquire = matches!(request.op, Op::Ask(_));
         let refusal = self.memory.refusal(request.op.id()).filter(|_| is_acquire);
         let pending = self.pending(request);
         let result = self.route_request(request.key, is_acquire, deadline, |node| {
             // Only the connection that was refused can confirm that.
             if let Some((master, refusal)) = &refusal
-                && node.connector.url.endpoint == *master
+                && node.client.url().endpoint == *master
                 && node.connection().is_up
             {
                 return Ok(refusal.clone());
             }
             let outcome = node.operate(request, deadline);
+            pace = node.client.take_pace().or(pace);
             detail = outcome.detail;
             recovery = outcome.recovery.or(recovery);
             outcome.result
@@ -61,7 +69,7 @@ impl Locking for Router {
         // As in a failover, the time counts against `--store-timeout`, not `--wait`.
         let is_failing_over = mem::take(&mut self.is_failing_over) || is_acquire && is_answered && result.is_err();
         let recovery = recovery.or(is_failing_over.then_some(Recovery::Grace));
-        Outcome { detail, recovery, ..Outcome::of(result, self) }
+        Outcome { detail, recovery, pace, ..Outcome::of(result, self) }
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
@@ -81,7 +89,7 @@ impl Locking for Router {
     }
 
     fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
-        self.route(key, deadline, |node| node.inspect(key, deadline)).map(Inspection::from)
+        self.route(key, deadline, |node| node.client.inspect(key, deadline)).map(Inspection::from)
     }
 
     fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
@@ -89,7 +97,7 @@ impl Locking for Router {
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
-        self.route(key, deadline, |node| node.remove_if_unchanged(key, shown, deadline))
+        self.route(key, deadline, |node| node.client.remove_if_unchanged(key, shown, deadline))
     }
 
     fn refresh_interval(&self, position: usize, lapse: Option<Duration>) -> Duration {
@@ -103,31 +111,58 @@ impl Locking for Router {
 
 impl Records for Router {
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
-        // A redirect is about one key.
-        let together = if self.is_cluster() { 1 } else { usize::MAX };
-        let mut all = Vec::new();
-        for keys in keys.chunks(together) {
-            all.extend(self.route(&keys[0], deadline, |node| history(node, keys, newest, deadline))?);
+        match keys {
+            [] => Ok(Vec::new()),
+            [_, _, ..] if self.is_cluster() => self.history_by_master(keys, newest, deadline),
+            [first, ..] => self.route(first, deadline, |node| history(&mut node.client, keys, newest, deadline)),
         }
-        Ok(all)
     }
 
     fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {
-        let stored = self.route(key, deadline, |node| node.read_once_record(key, id, deadline))?;
+        let stored = self.route(key, deadline, |node| node.client.read_once_record(key, id, deadline))?;
         self.confirm_record(deadline).map(|()| stored)
     }
 
     fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
-        let stored = self.route(key, deadline, |node| node.offer(key, offer, deadline))?;
+        let stored = self.route(key, deadline, |node| node.client.offer(key, offer, deadline))?;
         self.confirm_record(deadline).map(|()| stored)
     }
 
     fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
-        self.route(key, deadline, |node| node.read_once_records(key, deadline))
+        self.route(key, deadline, |node| node.client.read_once_records(key, deadline))
+    }
+
+    fn list_once(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+        self.route(key, deadline, |node| node.client.list_once_records(key, deadline))
     }
 
     fn trace(&mut self, _: PastClaim<'_>, _: BootInstant) -> StoreResult<Option<ClaimOutcome>> {
         Ok(None)
+    }
+}
+
+impl Transfers for Router {
+    fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work> {
+        self.route(key, deadline, |node| node.client.read_work(key, deadline))
+    }
+
+    fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
+        self.route(key, deadline, |node| node.client.merge_once(key, records, deadline))?;
+        self.confirm_record(deadline)
+    }
+
+    fn merge_build(&mut self, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()> {
+        self.route(key, deadline, |node| node.client.merge_build(key, record, deadline))?;
+        self.confirm_record(deadline)
+    }
+
+    fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()> {
+        self.route(key, deadline, |node| node.client.merge_totals(key, totals, node.retention, deadline))?;
+        self.confirm_record(deadline)
+    }
+
+    fn has_clock_tokens(&self) -> bool {
+        true
     }
 }
 
@@ -137,7 +172,7 @@ impl Backend for Router {
     }
 
     fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
-        self.route(key, deadline, |node| node.obstacles(key, deadline))
+        self.route(key, deadline, |node| node.client.obstacles(key, node.grace.length(), deadline))
     }
 
     fn batches(&mut self) -> Option<&mut dyn Batches> {
@@ -189,16 +224,18 @@ impl Recovers for Router {
     }
 
     fn forget_lost(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
-        self.route(key, deadline, |node| node.forget_lost(key, deadline))
+        self.route(key, deadline, |node| node.client.forget_lost(key, deadline))
     }
 }
 
 impl Voter for Router {
     fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, deadline: BootInstant) -> Outcome {
-        self.named_node().operate_in_quorum(key, op, ballot, deadline)
+        let node = self.named_node();
+        let outcome = node.operate_in_quorum(key, op, ballot, deadline);
+        Outcome { pace: node.client.take_pace(), ..outcome }
     }
 
     fn uptime(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Duration>> {
-        self.named_node().uptime(key, deadline)
+        self.named_node().client.uptime(key, deadline)
     }
 }

@@ -99,6 +99,11 @@ impl Topology {
         Self { ranges: vec![(0..=SLOTS - 1, master)], ..Self::default() }
     }
 
+    /// A copy that tells no more than which master has each slot.
+    pub(super) fn only_masters(&self) -> Self {
+        Self { ranges: self.ranges.clone(), ..Self::default() }
+    }
+
     /// Decodes the replies to `SENTINEL MASTER` and `SENTINEL GET-MASTER-ADDR-BY-NAME`. The first has an address too,
     /// but keeps the old one until a failover is complete.
     pub(super) fn of_sentinel(state: &HashMap<String, String>, (host, port): (String, u16)) -> Option<Self> {

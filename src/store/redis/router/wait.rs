@@ -11,7 +11,6 @@ use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::redis::acl::rights::Purpose;
-use crate::store::redis::claim_state::ClaimState;
 use crate::store::redis::layout::wake_key;
 use crate::store::redis::wait::sleep;
 use crate::store::{StoreError, StoreResult};
@@ -30,8 +29,8 @@ impl Router {
         claims: &[(&Key, ClaimId)],
         until: BootInstant,
     ) -> StoreResult<Option<ClaimId>> {
-        let holds = |id| self.nodes.iter().any(|node| node.claims.get(id) == Some(&ClaimState::Holds));
-        if !self.follows_master() || !claims.iter().any(|(_, id)| holds(id)) {
+        let holds = |id| self.nodes.iter().any(|node| node.claims.holds(id));
+        if !self.follows_master() || !claims.iter().any(|(_, id)| holds(*id)) {
             return self.listen(claims, until);
         }
         let masters = |topology: &Topology| -> Vec<_> {
@@ -44,7 +43,12 @@ impl Router {
             if woken.is_some() || end == until {
                 return Ok(woken);
             }
+            let was_unanswered = self.is_unanswered;
             self.locate(slot(claims[0].0), until.min(BootInstant::now() + HOLDER_CHECK))?;
+            // The master may have become slow too, and a read would then take the time that the renewal needs.
+            if self.is_unanswered && !was_unanswered {
+                return Ok(Some(claims[0].1));
+            }
             if masters(&self.topology) != before {
                 return Err(StoreError::Unavailable(format!("{} has a new master", self.deployment)));
             }
@@ -55,16 +59,16 @@ impl Router {
     fn next_check(&self) -> Option<BootInstant> {
         let node = self.nodes.first().filter(|node| !node.fallback.is_on(BootInstant::now()))?;
         // A slow link needs time for its reads.
-        Some(BootInstant::now() + HOLDER_CHECK.max(node.reply_margin() * 2))
+        Some(BootInstant::now() + HOLDER_CHECK.max(node.client.reply_margin() * 2))
     }
 
     /// Waits for claims on any masters.
     fn listen(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        let holds = |id| self.nodes.iter().any(|node| node.claims.get(id) == Some(&ClaimState::Holds));
-        let Some((key, _)) = claims.iter().min_by_key(|(_, id)| holds(id)) else {
+        let holds = |id| self.nodes.iter().any(|node| node.claims.holds(id));
+        let Some((key, _)) = claims.iter().min_by_key(|(_, id)| holds(*id)) else {
             return sleep(&self.cancel, until).map(|()| None);
         };
-        let is_sharded = self.is_cluster() || self.nodes.iter().any(|node| node.is_sharded);
+        let is_sharded = self.is_cluster() || self.nodes.iter().any(|node| node.facts.is_sharded());
         let shares_slot = |(other, _): &(&Key, ClaimId)| !is_sharded || slot(other) == slot(key);
         let (blocking, polled): (Vec<_>, Vec<_>) = claims.iter().copied().partition(shares_slot);
         if polled.is_empty() {
@@ -73,7 +77,7 @@ impl Router {
         loop {
             let end = until.min(BootInstant::now() + POLL);
             // A reply that comes too late would cost the connection.
-            let has_time = self.nodes.first().is_none_or(|node| end.left() > node.reply_margin());
+            let has_time = self.nodes.first().is_none_or(|node| end.left() > node.client.reply_margin());
             if has_time && let Some(id) = self.poll(&polled, end)? {
                 return Ok(Some(id));
             }
@@ -90,7 +94,7 @@ impl Router {
         let id = claims[0].1;
         let master = self.topology.master(slot).cloned().map_or_else(|| self.locate(slot, until), Ok)?;
         let node = self.node(&master);
-        match (node.await_wake_up(claims, until), node.redirect.take()) {
+        match (node.await_wake_up(claims, until), node.client.take_redirect()) {
             (Err(StoreError::Unavailable(_)), Some(Redirect::Moved(_))) => Ok(Some(id)),
             (Err(StoreError::Unavailable(_)), Some(_)) => {
                 sleep(&self.cancel, until.min(BootInstant::now() + MIGRATING)).map(|()| Some(id))
@@ -110,14 +114,16 @@ impl Router {
             if let Some(missing) = node.missing_holder(&here, deadline)? {
                 return Ok(Some(missing));
             }
-            let replies =
-                node.request((Purpose::Watch, Some(key)), deadline, |connection| connection.pipeline(&probes))?;
+            let replies = node
+                .client
+                .request((Purpose::Watch, Some(key)), deadline, |connection| connection.pipeline(&probes))?;
             for ((key, id), reply) in here.into_iter().zip(replies) {
                 match reply {
                     // A missing key is -2.
                     Value::Int(-1..) => {
                         let take = cmd("DEL").arg(wake_key(key, id)).clone();
                         return node
+                            .client
                             .request((Purpose::Watch, Some(key)), deadline, |connection| take.exec(connection))
                             .map(|()| Some(id));
                     }

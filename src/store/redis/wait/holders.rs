@@ -3,21 +3,18 @@
 //! With `CLIENT TRACKING` the server reports a deletion, an eviction and a flush, as well as a wake-up. Either way the
 //! keys are read every second, which also reveals a server that has fallen silent.
 
-use std::mem;
 use std::time::Duration;
 
-use redis::{Cmd, RedisError, Value, cmd};
+use redis::{Cmd, Value, cmd};
 
-use super::watch::Watch;
 use super::{LEAST_WAIT, sleep};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::net::patience;
 use crate::net::stream::Abort;
 use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
-use crate::store::redis::claim_state::ClaimState;
-use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::errors::needs_reconnect;
 use crate::store::redis::client::reply::text;
 use crate::store::redis::layout::{MARKER, side_key, wake_key};
@@ -56,15 +53,15 @@ impl PresenceRead {
 impl Redis {
     /// Whether [`Redis::track_holders`] can wait for these claims. Opens the tracking connection if need be.
     pub(super) fn can_track(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<bool> {
-        let all_hold = claims.iter().all(|(_, id)| self.holds(*id));
+        let all_hold = claims.iter().all(|(_, id)| self.claims.holds(*id));
         if claims.is_empty() || !all_hold || self.fallback.is_on(BootInstant::now()) {
             return Ok(false);
         }
-        if matches!(self.tracker, Watch::Unset) && self.has_time(until) {
-            self.listener = None;
-            self.tracker = self.tracking(until.min(self.check_ends()))?;
+        if self.client.may_open_tracker() && self.has_time(until) {
+            let deadline = until.min(self.check_ends());
+            patience::without(|| self.client.open_tracker(deadline))?;
         }
-        Ok(matches!(self.tracker, Watch::Tracking(..)))
+        Ok(self.client.tracker().is_some())
     }
 
     /// Waits until one of these holders is woken or is not stored any more, and returns it, or until `until`.
@@ -77,7 +74,7 @@ impl Redis {
         let mut is_tracked = false;
         let mut rests_until = BootInstant::now();
         while self.has_time(until) {
-            if let Some(id) = self.check_holders(claims, is_tracked, until)? {
+            if let Some(id) = self.check_holders(claims, is_tracked, until)?.or_else(|| hurried(claims)) {
                 return Ok(Some(id));
             }
             if was_notified {
@@ -87,7 +84,7 @@ impl Redis {
                     sleep(&self.cancel, until.min(rests_until))?;
                 }
             }
-            let Watch::Tracking(connection, _) = &mut self.tracker else { return Ok(None) };
+            let Some(connection) = self.client.tracker() else { return Ok(None) };
             was_notified = match connection.await_push(until.min(BootInstant::now() + HOLDER_CHECK)) {
                 Ok(()) => true,
                 Err(Abort::Late) => false,
@@ -106,56 +103,30 @@ impl Redis {
         until: BootInstant,
     ) -> StoreResult<Option<ClaimId>> {
         let is_first_idle =
-            self.connection.as_ref().is_none_or(|first| BootInstant::now().since(first.used_at) > LONGEST_IDLE);
+            self.client.used_at().is_none_or(|used_at| BootInstant::now().since(used_at) > LONGEST_IDLE);
         let found = if is_tracked && is_first_idle { None } else { self.read_tracked(claims, !is_tracked, until)? };
         if found.is_none() && is_first_idle { self.missing_holder(claims, until) } else { Ok(found) }
     }
 
-    /// The first of the holders among `claims` that is not stored any more.
+    /// The first of the holders among `claims` that is not stored any more, or is [`hurried`].
     pub(in crate::store::redis) fn missing_holder(
         &mut self,
         claims: &[(&Key, ClaimId)],
         until: BootInstant,
     ) -> StoreResult<Option<ClaimId>> {
         let reads = self.presence_reads(claims);
-        if reads.is_empty() || !self.has_time(until) {
-            return Ok(None);
+        if reads.is_empty() || !self.has_time(until) || patience::was_needed() {
+            return Ok(hurried(claims));
         }
         let deadline = until.min(self.check_ends());
         let commands = reads.iter().map(|read| &read.command);
-        let replies = self.request((Purpose::Watch, Some(claims[0].0)), deadline, |connection| {
+        let replies = self.client.request((Purpose::Watch, Some(claims[0].0)), deadline, |connection| {
             let replies = connection.pipeline(commands.clone())?;
             // A connection that the server has refused must not pass for a usable one.
             let mut errors = replies.iter().filter_map(|reply| reply.clone().extract_error().err());
             errors.find(needs_reconnect).map_or(Ok(replies), Err)
         })?;
-        Ok(first_missing(&reads, &replies))
-    }
-
-    /// Gives up a holder's second connection, to replace a first one that is lost while new ones are refused.
-    pub(in crate::store::redis) fn take_second_connection(&mut self, deadline: BootInstant) -> Option<Connection> {
-        let Watch::Tracking(mut connection, _) = mem::replace(&mut self.tracker, Watch::Unset) else {
-            return self.listener.take().filter(|connection| !connection.is_stale());
-        };
-        let untrack = redis::pipe().cmd("CLIENT").arg("TRACKING").arg("OFF").cmd("HELLO").arg(2).clone();
-        if untrack.exec(connection.until(deadline)).is_ok() {
-            return Some(connection);
-        }
-        if connection.is_unanswered() {
-            self.unanswered.push((None, connection));
-        }
-        None
-    }
-
-    /// Call it when a wait has failed: tracking may have failed for the same passing reason.
-    pub(super) fn retry_tracking(&mut self) {
-        if matches!(self.tracker, Watch::Polling) {
-            self.tracker = Watch::Unset;
-        }
-    }
-
-    fn holds(&self, id: ClaimId) -> bool {
-        self.claims.get(&id) == Some(&ClaimState::Holds)
+        Ok(first_missing(&reads, &replies).or_else(|| hurried(claims)))
     }
 
     /// Leaves out a claim whose renewal is failing: reporting its loss would only cut short the pause between the
@@ -163,7 +134,7 @@ impl Redis {
     fn presence_reads(&self, claims: &[(&Key, ClaimId)]) -> Vec<PresenceRead> {
         let mut reads = Vec::new();
         for &(key, id) in claims {
-            let Some(&Entry { limit, until_ms, .. }) = self.renewed.get(&id) else { continue };
+            let Some(&Entry { limit, until_ms, .. }) = self.claims.renewed(id) else { continue };
             let is_of_marker = !limit.is_exclusive();
             reads.push(PresenceRead { id, until_ms, command: cmd("GET").arg(key.as_str()).clone(), is_of_marker });
             if is_of_marker {
@@ -184,7 +155,7 @@ impl Redis {
     ) -> StoreResult<Option<ClaimId>> {
         let deadline = until.min(self.check_ends());
         let reads = self.presence_reads(claims);
-        let Watch::Tracking(connection, _) = &mut self.tracker else { return Ok(None) };
+        let Some(connection) = self.client.tracker() else { return Ok(None) };
         // Something must be read, to show that the server answers.
         let woken = if with_wakes || reads.is_empty() { claims } else { &[] };
         let wakes: Vec<_> = woken.iter().map(|(key, id)| cmd("PTTL").arg(wake_key(key, *id)).clone()).collect();
@@ -193,41 +164,38 @@ impl Redis {
             return self.read_tracked(claims, true, until);
         }
         let aborted = connection.aborted();
-        let replies = replies.map_err(|err| self.tracker_failed(claims[0].0, &err, aborted))?;
+        let replies = replies.map_err(|err| self.client.tracker_failed(claims[0].0, &err, aborted))?;
         let (entries, wakes) = replies.split_at(reads.len());
         for (&(key, id), left) in claims.iter().zip(wakes) {
             match left {
                 // A missing key is -2.
                 Value::Int(-1..) => {
-                    self.request((Purpose::Watch, Some(key)), deadline, |connection| {
+                    self.client.request((Purpose::Watch, Some(key)), deadline, |connection| {
                         cmd("DEL").arg(wake_key(key, id)).exec(connection)
                     })?;
                     return Ok(Some(id));
                 }
-                Value::ServerError(err) => return Err(self.tracker_failed(key, &err.clone().into(), None)),
+                Value::ServerError(err) => return Err(self.client.tracker_failed(key, &err.clone().into(), None)),
                 _ => {}
             }
         }
         Ok(first_missing(&reads, entries))
     }
 
-    fn tracker_failed(&mut self, key: &Key, err: &RedisError, aborted: Option<Abort>) -> StoreError {
-        self.redirect = self.redirect_in(err);
-        if self.redirect.is_none() {
-            self.tracker = Watch::Unset;
-        }
-        self.connector.context(Some(key), Purpose::Watch).explain(err, aborted)
-    }
-
     /// Whether a read would be answered before the next renewal is due.
     fn has_time(&self, until: BootInstant) -> bool {
-        until.left() > LEAST_WAIT + self.reply_margin()
+        until.left() > LEAST_WAIT + self.client.reply_margin()
     }
 
     /// When a read that is sent now times out.
     pub(super) fn check_ends(&self) -> BootInstant {
-        BootInstant::now() + HOLDER_CHECK + self.reply_margin() * 3
+        BootInstant::now() + HOLDER_CHECK + self.client.reply_margin() * 3
     }
+}
+
+/// After a slow reply a holder renews at once, since another read would take the time that the renewal needs.
+fn hurried(claims: &[(&Key, ClaimId)]) -> Option<ClaimId> {
+    claims.first().filter(|_| patience::was_needed()).map(|(_, id)| *id)
 }
 
 fn first_missing(reads: &[PresenceRead], replies: &[Value]) -> Option<ClaimId> {

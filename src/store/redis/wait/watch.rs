@@ -10,8 +10,7 @@ use crate::key::Key;
 use crate::net::stream::Abort;
 use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
-use crate::store::redis::claim_state::ClaimState;
-use crate::store::redis::client::connection::Connection;
+use crate::store::redis::client::Watch;
 use crate::store::redis::layout::wake_key;
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
@@ -22,35 +21,23 @@ const NO_KEY: i64 = -2;
 /// The minimum interval between acquire requests triggered by changes: a key may change a thousand times a second.
 const BETWEEN_CHANGES: Duration = Duration::from_millis(5);
 
-/// How a key is watched.
-pub(in crate::store::redis) enum Watch {
-    Unset,
-    /// The server pushes changes on this connection. The next read waits until the given instant.
-    Tracking(Connection, BootInstant),
-    /// Tracking is unavailable: an old server, a proxy, or a user without the permission.
-    Polling,
-}
-
 impl Redis {
     /// Waits until a claim's key is freed or changed, the claim is woken (by another client's operation that found the
     /// key free), or `until` passes. For a holder only wake-ups count.
-    pub(in crate::store::redis) fn watch(
-        &mut self,
-        claims: &[(&Key, ClaimId)],
-        until: BootInstant,
-    ) -> StoreResult<Option<ClaimId>> {
+    pub(super) fn watch(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         if matches!(self.watch, Watch::Unset) {
-            self.watch = self.tracking(until)?;
+            self.watch = self.client.tracking(until)?;
         }
-        let is_behind = |id: &ClaimId| self.claims.get(id) == Some(&ClaimState::BehindForeign);
-        let Some(&(key, id)) = claims.iter().find(|(_, id)| is_behind(id)) else { return Ok(None) };
+        let Some(&(key, id)) = claims.iter().find(|(_, id)| self.claims.is_behind_foreign(*id)) else {
+            return Ok(None);
+        };
         // The server tracks every key we read, so a holder's key, which changes with each renewal, is left out.
         let mut names = vec![key.to_string()];
         names.extend(claims.iter().map(|(key, id)| wake_key(key, *id)));
         let mut reads_wake_lists = true;
         loop {
             // On a slow link, a read would still be in flight when the next acquire request is due.
-            if until.left() <= LEAST_WAIT + self.round_trips.shorter().unwrap_or_default() * 3 {
+            if until.left() <= LEAST_WAIT + self.client.round_trip().unwrap_or_default() * 3 {
                 return sleep(&self.cancel, until).map(|()| None);
             }
             let left = self.read_expiries(key, if reads_wake_lists { &names } else { &names[..1] }, until)?;
@@ -80,10 +67,10 @@ impl Redis {
             reads.cmd("PTTL").arg(name);
         }
         let Watch::Tracking(connection, from) = &mut self.watch else {
-            return self.request((Purpose::Watch, Some(key)), until, |connection| reads.query(connection));
+            return self.client.request((Purpose::Watch, Some(key)), until, |connection| reads.query(connection));
         };
         sleep(&self.cancel, *from)?;
-        let context = self.connector.context(Some(key), Purpose::Watch);
+        let context = self.client.context(Some(key), Purpose::Watch);
         let left = reads.query(connection.until(until)).map_err(|err| context.explain(&err, connection.aborted()));
         left.inspect_err(|_| self.watch = Watch::Unset)
     }
@@ -93,7 +80,8 @@ impl Redis {
         let Watch::Tracking(connection, from) = &mut self.watch else {
             // Jitter, if randomness is available, keeps waiters that started together from polling together.
             let [jitter, ..] = getrandom::u32().unwrap_or(0).to_le_bytes();
-            let pause = timing::poll_interval(jitter) * if self.is_in_long_wait() { timing::SLOWER_POLLS } else { 1 };
+            let pause =
+                timing::poll_interval(jitter) * if self.claims.is_in_long_wait() { timing::SLOWER_POLLS } else { 1 };
             return sleep(&self.cancel, deadline.min(BootInstant::now() + pause)).map(|()| false);
         };
         match connection.await_push(deadline) {
@@ -102,19 +90,5 @@ impl Redis {
             Err(Abort::Cancelled) => return Err(StoreError::Cancelled),
         }
         Ok(true)
-    }
-
-    /// Opens a tracking connection. Falls back to polling on any error, including too many connections.
-    pub(in crate::store::redis) fn tracking(&mut self, until: BootInstant) -> StoreResult<Watch> {
-        let mut connection = match self.connector.connect(until) {
-            Ok(connection) => connection,
-            Err(StoreError::Cancelled) => return Err(StoreError::Cancelled),
-            Err(_) => return Ok(Watch::Polling),
-        };
-        match redis::pipe().cmd("HELLO").arg(3).cmd("CLIENT").arg("TRACKING").arg("ON").exec(&mut connection) {
-            Ok(()) => Ok(Watch::Tracking(connection, BootInstant::now())),
-            Err(_) if connection.aborted() == Some(Abort::Cancelled) => Err(StoreError::Cancelled),
-            Err(_) => Ok(Watch::Polling),
-        }
     }
 }

@@ -92,13 +92,13 @@ impl Connection {
 
     /// Waits until `until` for a frame, which is usually a watch event, and takes those that came with it too.
     pub(crate) fn listen(&mut self, until: BootInstant) -> io::Result<()> {
-        self.stream.set_deadline(until);
+        self.stream.listen_until(until);
         loop {
             match self.frame() {
                 Err(err) if Abort::of(&err) == Some(Abort::Late) => return Ok(()),
                 frame => self.header(&mut JuteReader(&frame?))?,
             };
-            self.stream.set_deadline(BootInstant::now());
+            self.stream.listen_until(BootInstant::now());
         }
     }
 

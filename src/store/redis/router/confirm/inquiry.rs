@@ -17,7 +17,7 @@ use crate::store::redis::replicas::{Probe, Replication};
 use crate::timing;
 
 /// The replicas get a tenth of the time, within these bounds, before others are asked. A slower one counts later.
-const PATIENCE: Duration = Duration::from_millis(100);
+pub(super) const PATIENCE: Duration = Duration::from_millis(100);
 const LONGEST_PATIENCE: Duration = Duration::from_secs(1);
 /// The pause between two questions to voters that await a ping.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -40,7 +40,7 @@ pub(super) struct Case {
     pub(super) known: usize,
     pub(super) announced: Vec<Endpoint>,
     pub(super) round_trip: Duration,
-    /// See [`Redis::reply_margin`](crate::store::redis::Redis::reply_margin).
+    /// See [`Client::reply_margin`](crate::store::redis::client::Client::reply_margin).
     pub(super) reply_margin: Duration,
 }
 

@@ -8,11 +8,12 @@ use super::question::{Objection, Question, masters_needed, sentinels_needed};
 use crate::clock::BootInstant;
 use crate::net::dial::Endpoint;
 use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::client::Client;
 use crate::store::redis::client::reply::text;
+use crate::store::redis::inspect;
 use crate::store::redis::router::Router;
 use crate::store::redis::router::discovery::{Discovery, query_topology, sentinel_list};
 use crate::store::redis::router::topology::Topology;
-use crate::store::redis::{Redis, inspect};
 use crate::store::{StoreError, StoreResult};
 
 /// How many replicas the voters take to be alive; or else the gravest objection, and whose it is.
@@ -30,7 +31,7 @@ impl Router {
         let cancel = self.cancel.clone();
         let objections = Mutex::new(Vec::new());
         let accounted_for = self.discovery()?.sentinels_accounted_for();
-        let ask = |peer: &mut Redis| {
+        let ask = |peer: &mut Client| {
             let mut topology = query_topology(peer, &deployment, accounted_for, deadline)?;
             add_contacts(&mut topology, peer, deployment.service.as_deref(), master, deadline)?;
             let Err(objection) = question.judge(&topology.view_of(master), deployment.seeds.len()) else {
@@ -72,7 +73,7 @@ impl Router {
 /// login may read those.
 fn add_contacts(
     topology: &mut Topology,
-    peer: &mut Redis,
+    peer: &mut Client,
     service: Option<&str>,
     master: &Endpoint,
     deadline: BootInstant,

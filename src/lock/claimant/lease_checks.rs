@@ -1,11 +1,58 @@
-//! Detects a step of the store's clock, which makes leases expire sooner or later than their holders expect.
-//!
-//! The store reads its clock between a request and the reply, so each reply bounds the offset to this host's clock. A
-//! gap between two such ranges that drift cannot explain is a step.
+//! Finds what puts a lease at risk: a store that is too slow for the ttl, and a step of its clock.
 
 use std::time::Duration;
 
 use crate::clock::BootInstant;
+use crate::lock::message::ClaimEvent;
+use crate::store::ConnectionState;
+use crate::timing;
+
+/// How many round trips are sampled.
+const ROUND_TRIP_SAMPLES: usize = 3;
+
+/// What the replies to one holder have shown.
+#[derive(Debug, Default)]
+pub(super) struct LeaseChecks {
+    /// The first round trips, for the warning about a short ttl.
+    round_trips: Vec<Option<Duration>>,
+    clock: StoreClock,
+}
+
+impl LeaseChecks {
+    /// The grant is the first sample.
+    pub(super) fn granted(&mut self, connection: &ConnectionState) {
+        self.round_trips = vec![connection.round_trip];
+    }
+
+    /// Warns of a store too slow for the ttl. The fastest sample counts, since a busy host can delay any one reply.
+    pub(super) fn round_trips(&mut self, connection: &ConnectionState, ttl: Duration) -> Option<ClaimEvent> {
+        // A failed try yields no sample.
+        if self.round_trips.len() == ROUND_TRIP_SAMPLES || !connection.is_up {
+            return None;
+        }
+        self.round_trips.push(connection.round_trip);
+        if self.round_trips.len() == ROUND_TRIP_SAMPLES
+            && let Some(&fastest) = self.round_trips.iter().flatten().min()
+            && timing::is_short_for(ttl, fastest)
+        {
+            return Some(ClaimEvent::ShortTtl(fastest));
+        }
+        None
+    }
+
+    /// Warns if the store's clock has jumped since the last reply. The last answered try was `sent` then.
+    pub(super) fn clock(
+        &mut self,
+        connection: &ConnectionState,
+        sent: BootInstant,
+        ttl: Duration,
+    ) -> Option<ClaimEvent> {
+        // After a failed try the reading is stale.
+        let (now_ms, received) = connection.clock.filter(|(_, received)| *received >= sent)?;
+        let jump = self.clock.observe(sent, received, now_ms, timing::margin(ttl));
+        jump.map(ClaimEvent::ClockJumped)
+    }
+}
 
 /// Bounds on how far the store's clock is ahead of this host's, in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -14,22 +61,19 @@ struct Offset {
     most: i64,
 }
 
-/// The store's clock as seen in its replies.
+/// Detects a step of the store's clock, which makes leases expire sooner or later than their holders expect.
+///
+/// The store reads its clock between a request and the reply, so each reply bounds the offset to this host's clock. A
+/// gap between two such ranges that drift cannot explain is a step.
 #[derive(Debug, Default)]
-pub(super) struct StoreClock {
+struct StoreClock {
     last: Option<Offset>,
 }
 
 impl StoreClock {
     /// Takes the store's `now_ms` from a request that was `sent` then, and whose response was `received` then. Returns
     /// the jump since the last reply in milliseconds, if it exceeds `tolerated`, which the margin covers.
-    pub(super) fn observe(
-        &mut self,
-        sent: BootInstant,
-        received: BootInstant,
-        now_ms: u64,
-        tolerated: Duration,
-    ) -> Option<i64> {
+    fn observe(&mut self, sent: BootInstant, received: BootInstant, now_ms: u64, tolerated: Duration) -> Option<i64> {
         let ahead_of = |here: BootInstant| signed(u128::from(now_ms)) - signed(here.since_boot().as_millis());
         // Both clocks have a resolution of one millisecond.
         let now = Offset { least: ahead_of(received) - 1, most: ahead_of(sent) + 1 };

@@ -1,0 +1,157 @@
+use proptest::prelude::*;
+use proptest::{array, collection, option};
+
+use super::*;
+use crate::report::Owner;
+
+#[test]
+fn the_options_keep_their_stored_form() {
+    let all = ClaimOptions {
+        wants_slot: true,
+        slot: None,
+        supersede: true,
+        build: Some(7),
+        earlier_builds: EarlierBuilds::Replaced,
+        next: true,
+    };
+    let text = r#""slot":0,"supersede":true,"build":7,"again":true,"next":true,"pid":1"#;
+    assert_eq!(all.applied_to(r#""pid":1"#), text);
+    assert_eq!(with_slot(text, 12), text.replace(":0", ":12"));
+}
+
+#[test]
+fn only_a_member_of_the_record_allows_a_pause() {
+    assert!(may_pause(r#""pid":7,"pause_at_most_ms":9"#));
+    for record in ["", r#""label":"pause_at_most_ms""#, r#""label":"\"pause_at_most_ms\":9""#] {
+        assert!(!may_pause(record), "{record}");
+    }
+}
+
+/// The encoder of 0.3.0, which shares no name or limit with the present one.
+fn released_record(owner: &Owner, options: ClaimOptions) -> String {
+    let longest = if options == ClaimOptions::default() { 1024 } else { 928 };
+    let mut most = 1024;
+    while most > 0 && released_members(owner, most).len() > longest {
+        most /= 2;
+    }
+    let members = [
+        options.wants_slot.then(|| format!(r#""slot":{}"#, options.slot.unwrap_or(0))),
+        options.supersede.then(|| r#""supersede":true"#.into()),
+        options.build.map(|build| format!(r#""build":{build}"#)),
+        (!options.earlier_builds.count()).then(|| r#""again":true"#.into()),
+        options.next.then(|| r#""next":true"#.into()),
+        Some(released_members(owner, most)).filter(|members| !members.is_empty()),
+    ];
+    members.into_iter().flatten().collect::<Vec<_>>().join(",")
+}
+
+fn released_members(owner: &Owner, most: usize) -> String {
+    let text = |text: &Option<String>| text.as_deref().map(|text| cut_marked(text, most));
+    let fits = |room: &mut usize, key: &String| {
+        *room = room.checked_sub(key.len() + 3)?;
+        Some(key.clone())
+    };
+    let is_set = owner.set_size > 0;
+    let parts = [
+        ("host", text(&owner.host).map(Value::from)),
+        ("pid", owner.pid.map(Value::from)),
+        ("user", text(&owner.user).map(Value::from)),
+        ("cmd", text(&owner.cmd).map(Value::from)),
+        ("label", text(&owner.label).map(Value::from)),
+        ("expect_ms", owner.expect_ms.map(Value::from)),
+        ("due_ms", owner.due_ms.map(Value::from)),
+        ("acquired", owner.acquired.then_some(Value::Bool(true))),
+        ("pause_at_most_ms", owner.pause_at_most_ms.map(Value::from)),
+        ("once", text(&owner.once).map(Value::from)),
+        ("once_name", text(&owner.once_name).map(Value::from)),
+        ("set", is_set.then(|| owner.set.iter().scan(most, fits).collect())),
+        ("set_size", is_set.then(|| owner.set_size.into())),
+    ];
+    let member = |(name, value): (&str, Option<Value>)| value.map(|value| format!("\"{name}\":{value}"));
+    parts.into_iter().filter_map(member).collect::<Vec<_>>().join(",")
+}
+
+/// Texts that are cut, that need escapes, or that look like members.
+const ANY_TEXT: &str = r#"[a-zü\x00"\\,]{0,9}|[a-zü\x00"]{0,700}|,"(once|due_ms|set_size)":7,"#;
+/// Texts so short that a record has room for all of them.
+const SHORT_TEXT: &str = r#"[a-zü"\\,]{0,9}|rlock (acquire|hold)|,"(once|acquired|expect_ms|due_ms|set_size)":7,"#;
+
+prop_compose! {
+    fn owners(text: &'static str)(
+        [host, user, cmd, label, once, once_name] in array::uniform6(option::of(text)),
+        [expect_ms, due_ms, pause_at_most_ms] in any::<[Option<u64>; 3]>(),
+        pid in any::<Option<u32>>(),
+        acquired in any::<bool>(),
+        set in collection::vec(text, 0..4),
+    ) -> Owner {
+        let set_size = set.len();
+        let texts = Owner { host, user, cmd, label, once, once_name, ..Owner::default() };
+        Owner { pid, acquired, set, set_size, pause_at_most_ms, expect_ms, due_ms, ..texts }
+    }
+}
+
+prop_compose! {
+    fn options()(
+        slot in option::of(1..u32::MAX),
+        build in option::of(0..=ClaimOptions::GREATEST_BUILD),
+        [wants_slot, supersede, again, next] in any::<[bool; 4]>(),
+    ) -> ClaimOptions {
+        ClaimOptions { wants_slot, slot, supersede, build, earlier_builds: EarlierBuilds::of(again), next }
+    }
+}
+
+proptest! {
+    #[test]
+    fn the_bytes_are_those_of_the_release(owner in owners(ANY_TEXT), options in options()) {
+        let plain = released_record(&owner, ClaimOptions::default());
+        prop_assert_eq!(&owner.to_members(), &plain);
+        prop_assert_eq!(owner.to_record(ClaimOptions::default()), plain);
+        prop_assert_eq!(owner.to_record(options), released_record(&owner, options));
+    }
+
+    #[test]
+    fn each_reader_finds_what_was_written(owner in owners(SHORT_TEXT), options in options()) {
+        // Every owner that rlock describes has a pid.
+        let owner = Owner { pid: Some(1), ..owner };
+        prop_assert_eq!(&Owner::from_members(&owner.to_members()), &owner);
+        let record = owner.to_record(options);
+        prop_assert_eq!(expect_ms(&record), owner.expect_ms);
+        prop_assert_eq!(due_ms(&record), owner.due_ms);
+        prop_assert_eq!(pause_at_most_ms(&record), owner.pause_at_most_ms);
+        prop_assert_eq!(may_pause(&record), owner.pause_at_most_ms.is_some());
+        prop_assert_eq!(is_acquired(&record), owner.acquired);
+        prop_assert_eq!(is_acquire_or_hold(&record), matches!(owner.cmd.as_deref(), Some(ACQUIRE | HOLD)));
+        let may_skip = owner.once.is_some() || owner.set_size > 0 && !owner.acquired;
+        prop_assert_eq!(may_skip_after_grant(&record), may_skip);
+    }
+
+    #[test]
+    fn unknown_members_pass_through(owner in owners(SHORT_TEXT), options in options(), value in SHORT_TEXT) {
+        let known = Owner { pid: Some(1), ..owner }.to_members();
+        let newer = format!(r#""first":[1,2],{known},"last":{}"#, Value::from(value));
+        prop_assert_eq!(Owner::from_members(&newer), Owner::from_members(&known));
+        let edited = without_supersede(&with_slot(&options.applied_to(&newer), 3));
+        prop_assert_eq!(ClaimOptions::default().applied_to(&edited), newer);
+    }
+
+    #[test]
+    fn options_read_back_and_leave_the_owner_alone(
+        slot in option::of(0..u32::MAX),
+        build in option::of(0..=ClaimOptions::GREATEST_BUILD),
+        [supersede, again, next]: [bool; 3],
+        owner in r#"("host":".{0,9}(,"next":true)?)?"#,
+    ) {
+        let wants_slot = slot.is_some();
+        let slot = slot.filter(|slot| *slot > 0);
+        let earlier_builds = EarlierBuilds::of(again);
+        let options = ClaimOptions { wants_slot, slot, supersede, build, earlier_builds, next };
+        let record = options.applied_to(&owner);
+        prop_assert_eq!(ClaimOptions::split(&record), (options, owner.as_str()));
+        prop_assert_eq!(ClaimOptions::default().applied_to(&record), owner);
+    }
+
+    #[test]
+    fn no_record_is_too_strange(record in r#"("(slot|build|next|supersede)":[0-9a-zü-]{0,24},?){0,4}.{0,5}"#) {
+        prop_assert!(record.ends_with(ClaimOptions::split(&record).1));
+    }
+}

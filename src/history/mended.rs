@@ -1,0 +1,41 @@
+//! What ends a failure in another log of the same key, and leaves no trace in the totals as a success does.
+
+use serde::{Deserialize, Serialize};
+
+use super::{LogEntry, RunResult, Totals};
+use crate::claim::Limit;
+
+/// When each of these last happened, in milliseconds since 1970; 0 if it has not.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Mended {
+    reader_release: u64,
+    writer_release: u64,
+    retirement: u64,
+}
+
+impl Mended {
+    /// Takes an entry as it was logged.
+    pub(crate) fn add(&mut self, entry: &LogEntry) {
+        let latest_ms = match entry.result {
+            Some(RunResult::Released) if entry.limit == Some(Limit::SHARED) => &mut self.reader_release,
+            Some(RunResult::Released) => &mut self.writer_release,
+            _ if entry.is_retirement() => &mut self.retirement,
+            _ => return,
+        };
+        *latest_ms = entry.at_ms.max(*latest_ms);
+    }
+
+    /// Removes the failures that have ended from the totals of the `other` log.
+    pub(crate) fn apply_to(self, other: &mut Totals) {
+        let mut failures = other.failures();
+        failures.retain(|failure| !self.ends(failure));
+        other.set_failures(&failures);
+    }
+
+    fn ends(self, failure: &LogEntry) -> bool {
+        let is_reader = failure.limit == Some(Limit::SHARED);
+        let released_ms = if is_reader { self.reader_release } else { self.writer_release };
+        failure.at_ms <= self.retirement || failure.cannot_succeed() && failure.at_ms <= released_ms
+    }
+}

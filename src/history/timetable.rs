@@ -1,0 +1,96 @@
+//! When a job should run, by `--once-per` or by the cron expression of `--expect`, and how late it may be.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use ring::digest::{SHA256, digest};
+
+use super::due::Due;
+use crate::clock::ms;
+use crate::once::period::Period;
+
+/// Without `--overdue-after`, a job that starts within `ON_TIME` is overdue after `USUAL_LIMIT`. A job that starts later
+/// is probably not started by its own expression.
+const ON_TIME: Duration = Duration::from_secs(30 * 60);
+const USUAL_LIMIT: Duration = Duration::from_secs(3600);
+/// By how much a scheduler may fire early, if it goes by another host's clock.
+const EARLY_MS: u64 = 5000;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Timetable {
+    period: Period,
+    zone: TimeZone,
+    /// Whether a run is for the period in which it has started, as with `--once-per`. Otherwise a success also stands for
+    /// the times that have passed while it ran.
+    is_once: bool,
+    overdue_after: Option<Duration>,
+    jitter: Duration,
+}
+
+impl Timetable {
+    pub(crate) fn of_once_per(zone: TimeZone, period: Period) -> Self {
+        Self { period, zone, is_once: true, overdue_after: None, jitter: Duration::ZERO }
+    }
+
+    pub(crate) fn of_expect(zone: TimeZone, period: Period) -> Self {
+        Self { is_once: false, ..Self::of_once_per(zone, period) }
+    }
+
+    pub(crate) fn with_limits(self, overdue_after: Option<Duration>, jitter: Duration) -> Self {
+        Self { overdue_after, jitter, ..self }
+    }
+
+    /// Whether it is there for monitoring, and does not only follow from `--once-per`.
+    pub(crate) fn is_asked_for(&self) -> bool {
+        !self.is_once || self.overdue_after.is_some()
+    }
+
+    /// The start and the end of the period that contains `at_ms`.
+    fn around(&self, at_ms: u64) -> Option<(u64, u64)> {
+        let at_ms = if self.is_once { at_ms } else { at_ms.saturating_add(EARLY_MS) };
+        let period = self.period.at(Timestamp::from_millisecond(at_ms.try_into().ok()?).ok()?, &self.zone)?;
+        let [start, end] = [period.start, period.end].map(|at| u64::try_from(at.as_millisecond()).unwrap_or(0));
+        Some((start, end))
+    }
+
+    /// The start and the end of the period after that of `at_ms`.
+    pub(crate) fn following(&self, at_ms: u64) -> Option<(u64, u64)> {
+        self.around(self.around(at_ms)?.1)
+    }
+
+    /// The longest time between two successes, if the second is in the period of `at_ms`.
+    pub(crate) fn longest_gap(&self, at_ms: u64) -> Option<Duration> {
+        let (start_ms, end_ms) = self.around(at_ms)?;
+        let early_ms = if self.is_once { 0 } else { EARLY_MS };
+        let (previous_ms, _) = self.around(start_ms.saturating_sub(early_ms + 1))?;
+        Some(Duration::from_millis(end_ms - previous_ms))
+    }
+
+    /// By `--overdue-after`, when a job is overdue whose first run is launched at `launched_ms`.
+    pub(crate) fn first_limit_ms(&self, launched_ms: u64) -> Option<u64> {
+        Some(launched_ms.saturating_add(ms(self.overdue_after?)))
+    }
+
+    /// The note of a run that was launched and has ended at these times. `granted_ms` is `None` if it has not started.
+    pub(crate) fn due(&self, launched_ms: u64, granted_ms: Option<u64>, ended_ms: u64) -> Option<Due> {
+        let (period_ms, end_ms) = self.around(launched_ms)?;
+        let next_ms = if self.is_once { end_ms } else { self.around(ended_ms)?.1.max(end_ms) };
+        let next_end_ms = if next_ms > end_ms { Some(self.around(next_ms)?.1) } else { None };
+        let is_on_time = granted_ms.is_some_and(|at_ms| at_ms <= period_ms + ms(ON_TIME + self.jitter));
+        let usual = (is_on_time && matches!(self.period, Period::Cron(_))).then(|| USUAL_LIMIT + self.jitter);
+        let after_ms = self.overdue_after.or(usual).map(ms);
+        let chosen = self.overdue_after.is_some();
+        Some(Due { timetable: self.checksum(), period_ms, next_ms, next_end_ms, after_ms, chosen })
+    }
+
+    /// Of its times in a sample, so that neither the spelling of an expression nor the name of a zone counts.
+    pub(crate) fn checksum(&self) -> u32 {
+        const FROM_MS: u64 = 1_767_225_600_000;
+        const STEP_MS: u64 = 37 * 3_600_000 + 17 * 60_000;
+        let periods = (0..16).filter_map(|step| self.around(FROM_MS + step * STEP_MS));
+        let numbers = periods.flat_map(<[u64; 2]>::from).chain(self.overdue_after.map(ms));
+        let bytes: Vec<_> = numbers.flat_map(u64::to_be_bytes).collect();
+        u32::from_be_bytes(digest(&SHA256, &bytes).as_ref().first_chunk().copied().unwrap_or_default())
+    }
+}

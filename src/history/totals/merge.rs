@@ -1,0 +1,101 @@
+//! Merges the totals that two stores have of one key. They may have counted the same runs, so nothing is added up:
+//! of each counter the greater stays, and of each fact the later.
+
+use std::cmp::max_by_key;
+
+use super::{Histogram, Totals};
+use crate::claim::Limit;
+use crate::history::LogEntry;
+use crate::history::expectation::Expectation;
+use crate::history::jobs::Jobs;
+
+impl Totals {
+    /// Without what means something only in their own store.
+    pub(crate) fn for_export(self) -> Self {
+        Self { kept_ms: None, finished: String::new(), lost: String::new(), ..self }
+    }
+
+    /// Returns whether anything has changed.
+    pub(crate) fn merge(&mut self, other: &Self) -> bool {
+        let own = self.clone();
+        self.merge_counters(other);
+        self.merge_times(other);
+        self.expected = max_by_key(other.expected, own.expected, |expected| expected.at_ms);
+        if let Some(at_ms) = self.last_run_ms.filter(|at_ms| self.expected.retired && *at_ms > self.expected.at_ms) {
+            self.expected = Expectation { at_ms, ..Expectation::default() };
+        }
+        let mut failures = [other.failures_beside(&own), own.failures_beside(other)].concat();
+        failures.sort_by_key(|failure| failure.at_ms);
+        self.set_failures(&failures);
+        self.keep_failures(&other.failed);
+        self.set_jobs(own.jobs_beside(other).with_imported(other.jobs_beside(&own)));
+        *self != own
+    }
+
+    fn merge_counters(&mut self, other: &Self) {
+        for (result, theirs) in &other.runs {
+            let count = self.runs.entry(*result).or_default();
+            *count = (*count).max(*theirs);
+        }
+        self.held.raise_to(&other.held);
+        self.waited.raise_to(&other.waited);
+        self.already_done = self.already_done.max(other.already_done);
+        self.timeouts = self.timeouts.max(other.timeouts);
+        self.unproven_reclaims = self.unproven_reclaims.max(other.unproven_reclaims);
+        if other.last_run_ms > self.last_run_ms {
+            self.recent.clone_from(&other.recent);
+        }
+    }
+
+    /// The last success, if it counts on a key that `has_writer`.
+    fn success_ms(&self, has_writer: bool) -> Option<u64> {
+        self.last_success_ms.filter(|_| self.has_writer || !has_writer)
+    }
+
+    /// Keeps the later of each time.
+    pub(super) fn merge_times(&mut self, other: &Self) {
+        self.last_success_ms = self.success_ms(other.has_writer).max(other.success_ms(self.has_writer));
+        self.has_writer |= other.has_writer;
+        self.reader_success_ms = self.reader_success_ms.max(other.reader_success_ms);
+        self.last_run_ms = self.last_run_ms.max(other.last_run_ms);
+        self.last_hold_ms = self.last_hold_ms.max(other.last_hold_ms);
+        self.retired_ms = self.retired_ms.max(other.retired_ms);
+    }
+
+    /// Release 0.3.0 has a retirement only in the expectation.
+    fn last_retirement_ms(&self) -> Option<u64> {
+        self.retired_ms.max(self.expected.retired.then_some(self.expected.at_ms))
+    }
+
+    /// The failures that nothing in the `other` totals has ended.
+    fn failures_beside(&self, other: &Self) -> Vec<LogEntry> {
+        let theirs = other.failures();
+        let has_ended = |failure: &LogEntry| {
+            let ends = [
+                other.success_ms(self.has_writer),
+                other.last_retirement_ms(),
+                other.reader_success_ms.filter(|_| failure.limit == Some(Limit::SHARED)),
+                // What mends these leaves no other trace.
+                other.last_run_ms.filter(|_| failure.is_step() || failure.cannot_succeed()),
+            ];
+            ends.iter().any(|end_ms| *end_ms > Some(failure.at_ms)) && !theirs.iter().any(|it| it.is_same_end(failure))
+        };
+        self.failures().into_iter().filter(|failure| !has_ended(failure)).collect()
+    }
+
+    /// The jobs that the `other` totals do not outdate, by a retirement or by a success under an earlier release.
+    fn jobs_beside(&self, other: &Self) -> Jobs {
+        let unknown_success_ms = other.success_ms(true).filter(|_| other.jobs().next().is_none());
+        self.current_jobs().cloned().unwrap_or_default().seen_after(other.last_retirement_ms().max(unknown_success_ms))
+    }
+}
+
+impl Histogram {
+    fn raise_to(&mut self, other: &Self) {
+        for (count, theirs) in self.buckets.iter_mut().zip(other.buckets) {
+            *count = theirs.max(*count);
+        }
+        self.count = self.count.max(other.count);
+        self.sum_ms = self.sum_ms.max(other.sum_ms);
+    }
+}

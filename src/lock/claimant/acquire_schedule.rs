@@ -1,0 +1,300 @@
+//! The schedule of acquire requests and their retries, within `--wait` and `--store-timeout`.
+
+use std::time::Duration;
+
+use super::ClaimConfig;
+use crate::clock::BootInstant;
+use crate::lock::message::{AcquireFailure, ClaimEvent};
+use crate::store::{ConnectionState, Pace, Recovery, StoreError};
+use crate::timing;
+
+/// How many grants in a row may arrive too late. A stall of this host explains one or two; more mean a slow network.
+const MOST_LATE_GRANTS: u32 = 5;
+
+/// The schedule of one claim.
+#[derive(Debug)]
+pub(super) struct AcquireSchedule {
+    /// Whether the claim queues. This and the two timeouts are those of its [`ClaimConfig`].
+    may_wait: bool,
+    wait: Option<Duration>,
+    store_timeout: Duration,
+    began: BootInstant,
+    /// When the store last responded to an acquire request; the beginning if it never did.
+    responded_at: BootInstant,
+    /// When listening ends and the next acquire request is due.
+    listen_until: Option<BootInstant>,
+    backoff: Duration,
+    /// The timeout that the last try suggests for the next: twice the time that it took, answered or not. A store
+    /// still has to work through the requests that their senders gave up, so a crowd that repeats them sooner than the
+    /// store answers gets no answer at all.
+    next_limit: Duration,
+    /// The timeout of the next query. It doubles, so that a slow store gets through.
+    query_limit: Duration,
+    /// The store has reported that the key is held.
+    was_busy: bool,
+    /// The last acquire request was put off for a grace, during which `--wait` does not run out.
+    is_in_grace: bool,
+    /// When the acquire requests began to fail because servers of a quorum sit out.
+    sit_out_since: Option<BootInstant>,
+    /// When the store last put the claim off for a reason that is no outage, and what its last outcome has said.
+    put_off_at: BootInstant,
+    pace: Option<Pace>,
+    /// How many grants arrived too late to be used.
+    late_grants: u32,
+    last_error: StoreError,
+    /// Why the last answer was of no use. That says more than the timeout of a later try.
+    too_slow: Option<StoreError>,
+}
+
+impl AcquireSchedule {
+    pub(super) fn new(config: &ClaimConfig, began: BootInstant) -> Self {
+        Self {
+            may_wait: config.ask.wait,
+            wait: config.wait,
+            store_timeout: config.store_timeout,
+            began,
+            responded_at: began,
+            listen_until: None,
+            backoff: timing::FIRST_PAUSE,
+            next_limit: Duration::ZERO,
+            query_limit: timing::waiter_try_limit(None, false),
+            was_busy: false,
+            is_in_grace: false,
+            sit_out_since: None,
+            put_off_at: began,
+            pace: None,
+            late_grants: 0,
+            last_error: StoreError::Indeterminate(format!("{} did not answer", config.store)),
+            too_slow: None,
+        }
+    }
+
+    /// `instant`, or the end of the wait if that is earlier.
+    fn within_wait(&self, instant: BootInstant) -> BootInstant {
+        self.wait_ends_at().map_or(instant, |wait_end| instant.min(wait_end))
+    }
+
+    /// When the wait ends.
+    fn wait_ends_at(&self) -> Option<BootInstant> {
+        if self.is_in_grace { None } else { self.wait.map(|wait| self.began + wait) }
+    }
+
+    /// Since when the acquire requests have failed, for messages.
+    fn failing_since(&self) -> BootInstant {
+        self.sit_out_since.unwrap_or(self.responded_at)
+    }
+
+    /// When `--store-timeout` expires.
+    pub(super) fn store_timeout_at(&self) -> BootInstant {
+        self.responded_at.max(self.put_off_at) + self.store_timeout
+    }
+
+    /// When the claim stops waiting for a store that is silent.
+    pub(super) fn gives_up_at(&self) -> BootInstant {
+        if self.may_wait { self.within_wait(self.store_timeout_at()) } else { self.store_timeout_at() }
+    }
+
+    /// How long the claim has waited by `now`.
+    pub(super) fn waited(&self, now: BootInstant) -> Duration {
+        now.since(self.began)
+    }
+
+    pub(super) fn responded_at(&self) -> BootInstant {
+        self.responded_at
+    }
+
+    /// `--store-timeout` counts from `now`: the store has responded, or has not been asked before.
+    pub(super) fn reset_store_timeout(&mut self, now: BootInstant) {
+        self.responded_at = now;
+    }
+
+    pub(super) fn listen_until(&self) -> Option<BootInstant> {
+        self.listen_until
+    }
+
+    pub(super) fn listen(&mut self, until: BootInstant) {
+        self.listen_until = Some(until);
+    }
+
+    pub(super) fn stop_listening(&mut self) {
+        self.listen_until = None;
+    }
+
+    /// Decides which of the two timeouts the time of a recovery counts against.
+    pub(super) fn note_recovery(&mut self, recovery: Option<Recovery>, now: BootInstant) {
+        self.is_in_grace = recovery == Some(Recovery::Grace);
+        if recovery == Some(Recovery::SitOut) && self.may_wait {
+            self.sit_out_since.get_or_insert(self.responded_at);
+            self.responded_at = now;
+        }
+    }
+
+    /// A store that puts the claim off has responded, as far as `--store-timeout` is concerned.
+    pub(super) fn note_pace(&mut self, pace: Option<Pace>, now: BootInstant) {
+        self.pace = pace;
+        if self.waits_for_room() || pace == Some(Pace::LongGrace) {
+            self.put_off_at = now;
+        }
+    }
+
+    fn waits_for_room(&self) -> bool {
+        self.was_busy && self.pace == Some(Pace::Full)
+    }
+
+    pub(super) fn end_sit_out(&mut self) {
+        self.sit_out_since = None;
+    }
+
+    /// Checks both timeouts. Only `--store-timeout` applies to a claim that does not wait.
+    pub(super) fn timed_out(
+        &self,
+        now: BootInstant,
+        has_requested: bool,
+        busy: impl FnOnce(Option<Duration>) -> AcquireFailure,
+    ) -> Option<AcquireFailure> {
+        let last = self.too_slow.as_ref().unwrap_or(&self.last_error);
+        let silent = || AcquireFailure::Silent { after: now.since(self.failing_since()), last: last.clone() };
+        if now >= self.store_timeout_at() {
+            return Some(silent());
+        }
+        // A later member of a lock set sends one request even if `--wait` has run out before its turn.
+        if !self.may_wait || !has_requested || now < self.wait_ends_at()? {
+            return None;
+        }
+        // Report busy only if the store did.
+        Some(if self.was_busy { busy(self.wait) } else { silent() })
+    }
+
+    pub(super) fn try_deadline(
+        &self,
+        now: BootInstant,
+        connection: &ConnectionState,
+        may_be_queued: bool,
+    ) -> BootInstant {
+        let least = timing::waiter_try_limit(connection.round_trip, connection.is_up);
+        // In case this try is lost, the next must begin before the claim's place expires.
+        let last_try = (self.responded_at + timing::HEARTBEAT).before(least);
+        let longer = if now < last_try { self.next_limit.min(last_try.since(now)) } else { self.next_limit };
+        let deadline = (now + least.max(longer)).min(self.store_timeout_at());
+        // The first try gets its full time however short the wait, so that a slow store can name the holder.
+        if self.may_wait && may_be_queued { self.within_wait(deadline) } else { deadline }
+    }
+
+    /// The timeout for a request that comes before the first try.
+    pub(super) fn begin_query(&mut self) -> Duration {
+        let limit = self.query_limit;
+        self.query_limit = timing::backoff(limit, timing::LONGEST_WAITERS_TRY);
+        limit
+    }
+
+    /// A try has ended, with or without an answer.
+    pub(super) fn note_try(&mut self, took: Duration) {
+        self.next_limit = timing::backoff(took, timing::LONGEST_WAITERS_TRY);
+    }
+
+    /// The store has queued the claim, and suggests this `rest`. Returns when to repeat the request.
+    pub(super) fn queued(&mut self, now: BootInstant, rest: Duration) -> BootInstant {
+        self.responded_at = now;
+        self.was_busy = true;
+        self.too_slow = None;
+        self.backoff = timing::FIRST_PAUSE;
+        // Repeat the request early enough for the store to answer within `--store-timeout`.
+        let rest = rest.min(self.store_timeout_at().since(now) / 2);
+        // The store counts whole milliseconds; without one more, the request would come just before the expiry.
+        self.within_wait(now + rest + Duration::from_millis(1))
+    }
+
+    /// A store need not remember for longer than a tombstone that a claim has arrived.
+    pub(super) fn may_be_forgotten(&self, now: BootInstant) -> bool {
+        self.was_busy && now.since(self.responded_at) > timing::TOMBSTONE
+    }
+
+    /// Counts a grant that arrived too late to be used, and returns whether to give up.
+    pub(super) fn count_late_grant(&mut self, why: StoreError) -> bool {
+        self.too_slow = Some(why);
+        self.late_grants += 1;
+        self.late_grants == MOST_LATE_GRANTS
+    }
+
+    /// Takes a transient error. Returns the event that reports it, and when the next try is due.
+    pub(super) fn back_off(
+        &mut self,
+        sent: BootInstant,
+        now: BootInstant,
+        error: StoreError,
+    ) -> (ClaimEvent, BootInstant) {
+        let since = self.failing_since();
+        let until = self.store_timeout_at();
+        // These end only with the wait, which may have no end to show.
+        let is_wait = self.sit_out_since.is_some() || self.waits_for_room();
+        let shown = if is_wait { self.wait_ends_at().unwrap_or(now) } else { until };
+        let silent = ClaimEvent::Silent { error: error.to_string(), since, until: shown };
+        self.last_error = error;
+        // A full server is asked no more often than in the queue.
+        let pause = if self.waits_for_room() { timing::REFRESH.min(self.store_timeout / 2) } else { self.backoff };
+        let next = (sent + pause).min(until);
+        let not_before = if self.may_wait { self.within_wait(next) } else { next };
+        self.backoff = timing::backoff(self.backoff, timing::waiter_try_limit(None, true));
+        (silent, not_before)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::claim::{AcquireRequest, ClaimId, Limit};
+
+    const MS: fn(u64) -> Duration = Duration::from_millis;
+
+    /// A waiter that was queued at `now` by a store that was quick then.
+    fn waiter(now: BootInstant) -> AcquireSchedule {
+        let id = ClaimId::from_bits(1);
+        let ask = AcquireRequest {
+            id,
+            limit: Limit::of(1),
+            ttl_ms: 30_000,
+            process: true,
+            wait: true,
+            record: String::new(),
+        };
+        let config = ClaimConfig { ask, wait: None, store_timeout: MS(600_000), store: "the store".into() };
+        let mut schedule = AcquireSchedule::new(&config, now);
+        schedule.queued(now, timing::REFRESH);
+        schedule
+    }
+
+    fn try_deadline(schedule: &AcquireSchedule, now: BootInstant) -> BootInstant {
+        let quick = ConnectionState { round_trip: Some(MS(1)), is_up: true, clock: None, now_ms: 0, ttl: None };
+        schedule.try_deadline(now, &quick, true)
+    }
+
+    #[test]
+    fn a_crowd_keeps_its_places_at_a_store_that_cannot_keep_up_with_its_refreshes() {
+        let began = BootInstant::at(MS(0));
+        let mut waiters: Vec<_> = (0..200).map(|at| (began + MS(at * 5), waiter(began))).collect();
+        let mut idle_at = began;
+        while idle_at < began + MS(120_000) {
+            let (due, schedule) = waiters.iter_mut().min_by_key(|(due, _)| *due).unwrap();
+            assert!(due.since(schedule.responded_at()) < timing::HEARTBEAT, "at {:?}", due.since(began));
+            idle_at = idle_at.max(*due) + MS(8);
+            let deadline = try_deadline(schedule, *due);
+            schedule.note_try(idle_at.min(deadline).since(*due));
+            *due = if idle_at <= deadline { schedule.queued(idle_at, timing::REFRESH) } else { deadline };
+        }
+    }
+
+    #[test]
+    fn however_tries_are_lost_one_begins_just_before_the_place_expires() {
+        for rest_ms in (0..=6500).step_by(100) {
+            let began = BootInstant::at(MS(0));
+            let mut schedule = waiter(began);
+            let mut sent = began + MS(rest_ms);
+            while try_deadline(&schedule, sent) < began + timing::HEARTBEAT {
+                let deadline = try_deadline(&schedule, sent);
+                schedule.note_try(deadline.since(sent));
+                sent = deadline;
+            }
+            assert!(sent.since(began) + MS(600) >= timing::HEARTBEAT, "after a rest of {rest_ms} ms");
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! What a claim knows of those in its way, and when that needs an inspection of the key.
+
+use std::time::Duration;
+
+use crate::claim::{ClaimId, Entry};
+use crate::clock::BootInstant;
+use crate::lock::message::AcquireFailure;
+use crate::store::{ConnectionState, KeyStatus};
+use crate::timing;
+
+/// How often a foreign holder is inspected again, since it may have changed.
+const INSPECT_EVERY: Duration = Duration::from_secs(10);
+/// The same after [`timing::LONG_WAIT`]. On Redis an inspection takes a dozen commands.
+const INSPECT_IN_LONG_WAIT: Duration = Duration::from_secs(60);
+
+/// The step after inspecting the holders.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum AfterInspect {
+    /// Keep waiting at this position, and repeat the request at `until`.
+    Wait { position: usize, until: BootInstant },
+    /// Give up.
+    Leave,
+}
+
+/// The holders and waiters before a claim.
+#[derive(Debug, Default)]
+pub(super) struct Holders {
+    /// The current holders.
+    held: KeyStatus,
+    /// When a foreign holder was last inspected.
+    inspected_at: Option<BootInstant>,
+    /// See [`ClaimCommand::ListHolders`](crate::lock::message::ClaimCommand::ListHolders).
+    lists_all: bool,
+    /// The most waiters to queue behind, until the claim has queued.
+    max_queue: Option<usize>,
+    /// The enclosing claim, if the store did not know it.
+    missed_claim: Option<ClaimId>,
+}
+
+impl Holders {
+    /// Makes the next result that names only some of the holders need an inspection.
+    pub(super) fn list_all(&mut self) {
+        self.lists_all = true;
+    }
+
+    pub(super) fn set_max_queue(&mut self, max_queue: Option<usize>) {
+        self.max_queue = max_queue;
+    }
+
+    pub(super) fn set_missed_claim(&mut self, id: Option<ClaimId>) {
+        self.missed_claim = id;
+    }
+
+    pub(super) fn is_missed_claim_among(&self, holders: &[Entry]) -> bool {
+        holders.iter().any(|held| held.process && Some(held.id) == self.missed_claim)
+    }
+
+    /// Records the holders, and returns whether they need an inspection. The result of an acquire request does not
+    /// describe a foreign holder, and its position may count dead waiters behind a live one.
+    pub(super) fn note(
+        &mut self,
+        now: BootInstant,
+        waited: Duration,
+        count: usize,
+        holders: Vec<Entry>,
+        then: &AfterInspect,
+    ) -> bool {
+        let is_partial = !holders.is_empty() && count > holders.len();
+        if is_partial && self.lists_all {
+            self.lists_all = false;
+        } else if !holders.is_empty() {
+            let more = count.saturating_sub(holders.len());
+            self.held = KeyStatus { holders, more, ..KeyStatus::default() };
+            self.inspected_at = None;
+            if !self.exceeds_max_queue(then) {
+                return false;
+            }
+        }
+        let every = if waited < timing::LONG_WAIT { INSPECT_EVERY } else { INSPECT_IN_LONG_WAIT };
+        let left = self.held.foreign.as_ref().and_then(|foreign| foreign.left).unwrap_or(every);
+        let is_fresh = self.inspected_at.is_some_and(|inspected_at| now.since(inspected_at) < left.min(every));
+        !is_fresh
+    }
+
+    /// Takes the `status` from the inspection that claim `id` `began`, and returns the step with the position in it. A
+    /// failed inspection only makes the message less specific.
+    pub(super) fn inspected(
+        &mut self,
+        id: ClaimId,
+        began: BootInstant,
+        status: Option<KeyStatus>,
+        mut then: AfterInspect,
+    ) -> AfterInspect {
+        let is_recount = self.exceeds_max_queue(&then);
+        if let Some(status) = status {
+            if is_recount && let AfterInspect::Wait { position, .. } = &mut then {
+                // A claim that is missing has been granted meanwhile.
+                let ahead = status.queue.iter().position(|waiter| waiter.id == id);
+                *position = ahead.map_or(1, |ahead| ahead + status.foreign_queue.len() + 1).min(*position);
+            }
+            self.held = status;
+        } else if !is_recount {
+            self.held = KeyStatus::default();
+        }
+        self.inspected_at = Some(began);
+        then
+    }
+
+    pub(super) fn exceeds_max_queue(&self, then: &AfterInspect) -> bool {
+        let AfterInspect::Wait { position, .. } = then else { return false };
+        self.max_queue.is_some_and(|most| position.saturating_sub(1) > most)
+    }
+
+    /// The key's status at the store's present time.
+    pub(super) fn status(&self, connection: &ConnectionState) -> Box<KeyStatus> {
+        Box::new(self.held.at(connection.now_ms))
+    }
+
+    pub(super) fn busy(&self, waited: Option<Duration>, connection: &ConnectionState) -> AcquireFailure {
+        AcquireFailure::Busy { held: self.status(connection), waited }
+    }
+}

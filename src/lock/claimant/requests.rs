@@ -1,0 +1,63 @@
+//! What a claim's requests may have left in the store, and so what its release must undo.
+
+use crate::store::{Recovery, StoreError, StoreResult};
+
+/// What is known of the requests so far.
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    has_requested: bool,
+    /// The store may know this claim: it is queued there, or a request went unanswered.
+    may_be_queued: bool,
+    /// A request has failed, and may yet reach the store.
+    has_failed: bool,
+}
+
+impl Requests {
+    pub(super) fn has_requested(&self) -> bool {
+        self.has_requested
+    }
+
+    pub(super) fn may_be_queued(&self) -> bool {
+        self.may_be_queued
+    }
+
+    /// A request that failed may yet reach the store, and the tombstone must outlast it.
+    pub(super) fn tombstone_ms(&self, ttl_ms: u64) -> u64 {
+        if self.has_failed { ttl_ms } else { 0 }
+    }
+
+    /// Takes the response to any request.
+    pub(super) fn note_response<T>(&mut self, response: &StoreResult<T>) {
+        self.has_failed |= response.is_err();
+    }
+
+    pub(super) fn note_requested(&mut self) {
+        self.has_requested = true;
+    }
+
+    pub(super) fn note_queued(&mut self) {
+        self.may_be_queued = true;
+    }
+
+    /// Takes what the store has reported along with the response to an acquire request.
+    pub(super) fn note_recovery(&mut self, recovery: Option<Recovery>) {
+        self.may_be_queued |= recovery == Some(Recovery::Grace);
+    }
+
+    pub(super) fn note_acquire_error(&mut self, error: &StoreError) {
+        // A cancelled request may have reached the store, and the command behind the cancel may be for another claim.
+        self.may_be_queued |=
+            matches!(error, StoreError::Cancelled | StoreError::NotReplicated(_) | StoreError::Indeterminate(_));
+    }
+
+    /// The interrupted request may have reached the store.
+    pub(super) fn note_interruption(&mut self) {
+        self.may_be_queued = self.has_requested;
+    }
+
+    /// The requests so far were about an enclosing claim, and the next is the first for the claimant's own.
+    pub(super) fn start_over(&mut self) {
+        self.has_requested = false;
+        self.may_be_queued = false;
+    }
+}

@@ -1,0 +1,35 @@
+//! Lets the worker's requests outlast their tries, and tells the main thread meanwhile.
+
+use super::{StoreWorker, WorkerMessage};
+use crate::clock::BootInstant;
+use crate::lock::claimant::Errand;
+use crate::net::patience::{Patience, Terms};
+use crate::store::StoreError;
+
+impl StoreWorker {
+    /// The patience for an `errand` of the claims at these indices. Each of them must have some.
+    pub(super) fn patience(&self, errand: Errand, indices: &[usize]) -> Option<Patience> {
+        let now = BootInstant::now();
+        let connection = self.store.connection();
+        let each = indices.iter().map(|at| Some((*at, self.claims[*at].claimant.patience(errand, now, &connection)?)));
+        let (at, (terms, overdue)) =
+            each.collect::<Option<Vec<_>>>()?.into_iter().min_by_key(|(_, (terms, _))| terms.until)?;
+        let own = &self.claims[at];
+        let others = self.claims.iter().filter(|claim| claim.member != own.member);
+        let holders: Vec<_> =
+            others.filter_map(|claim| Some((&claim.key, claim.claimant.yields_until(&own.claimant)?))).collect();
+        let until = holders.iter().map(|(_, until)| *until).fold(terms.until, BootInstant::min);
+        let keys: Vec<_> = holders.iter().map(|(key, _)| *key).chain([&own.key]).collect();
+        let scout = self.store.scout(&keys)?;
+
+        let member = own.member;
+        let outbox = self.outbox.clone();
+        let report = move |error| {
+            outbox.send(match errand {
+                Errand::Query => WorkerMessage::Overdue(StoreError::Indeterminate(error)),
+                _ => WorkerMessage::Event { member, event: overdue.event(error), detail: None },
+            });
+        };
+        Some(Patience::new(self.store.name(), Terms { until, ..terms }, scout, Box::new(report)))
+    }
+}

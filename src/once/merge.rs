@@ -1,0 +1,113 @@
+//! Adds the records of another store to those of a key. No clock, no I/O.
+//!
+//! Two stores count rounds and attempts apart, so the rank alone would let three failures undo a success.
+
+use std::collections::BTreeMap;
+
+use super::JobRecord;
+use super::job::StoredId;
+
+/// All records, oldest first. None that is `stored` falls in rank or changes its ID.
+pub(crate) fn merged(stored: &[JobRecord], imported: &[JobRecord]) -> Vec<JobRecord> {
+    let mut by_id: BTreeMap<_, _> = stored.iter().map(|record| (record.id.clone(), record.clone())).collect();
+    let mut imported = imported.to_vec();
+    // A common record comes before those that are kept apart from it.
+    imported.sort_by(|a, b| a.id.cmp(&b.id));
+    for mut new in imported {
+        new.record.id = place_of(&new, &by_id);
+        by_id.entry(new.id.clone()).and_modify(|old| *old = winner(old, &new)).or_insert(new);
+    }
+    let mut all: Vec<_> = by_id.into_values().collect();
+    all.sort_by_key(|record| record.at_ms);
+    all
+}
+
+/// The ID under which the record's job looks for it, as `attempt.rs` describes.
+fn place_of(record: &JobRecord, by_id: &BTreeMap<String, JobRecord>) -> String {
+    let id = StoredId::parse(&record.id);
+    let common = StoredId { keys: None, ..id }.to_string();
+    let owner = by_id.get(&common).and_then(|common| common.job.as_ref());
+    match record.job.as_ref().zip(owner) {
+        Some((job, owner)) if job.keys == owner.keys => common,
+        Some((job, _)) => StoredId { keys: Some(&job.keys), ..id }.to_string(),
+        None => record.id.clone(),
+    }
+}
+
+fn winner(old: &JobRecord, new: &JobRecord) -> JobRecord {
+    // Only a later `--again` undoes a success.
+    let undoes = |start: &JobRecord, done: &JobRecord| start.round > done.round && start.at_ms >= done.at_ms;
+    let is_new_better = match (old.done, new.done) {
+        (true, true) => (new.at_ms, new.rank()) > (old.at_ms, old.rank()),
+        (true, false) => undoes(new, old),
+        (false, true) => !undoes(old, new),
+        (false, false) => new.rank() > old.rank(),
+    };
+    let mut winner = if is_new_better { new.clone() } else { old.clone() };
+    // On a quorum, a server that has missed the import must not outrank it.
+    (winner.record.round, winner.record.attempts, _) = winner.rank().max(old.rank());
+    winner
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::claim::ClaimId;
+    use crate::key::Key;
+    use crate::once::job::JobNote;
+    use crate::once::{FORMAT, OnceRecord, current};
+
+    fn record(key: &str, (round, attempts, done): (u32, u32, bool), at_ms: u64) -> JobRecord {
+        let claim = ClaimId::from_bits(at_ms.into());
+        let host = String::new();
+        JobRecord {
+            record: OnceRecord {
+                rlock: FORMAT,
+                id: "v1".into(),
+                round,
+                done,
+                attempts,
+                claim,
+                host,
+                at_ms,
+                keep_ms: 0,
+            },
+            job: Some(JobNote::new(&[Key::parse(key).unwrap()], "dump", &[], None)),
+        }
+    }
+
+    #[test]
+    fn only_a_later_again_undoes_a_success() {
+        let done = [record("a", (0, 1, true), 5)];
+        for (rank, at_ms, stays_done) in [((0, 3, false), 9, true), ((1, 1, false), 2, true), ((1, 1, false), 9, false)]
+        {
+            let start = [record("a", rank, at_ms)];
+            assert_eq!([merged(&done, &start)[0].done, merged(&start, &done)[0].done], [stays_done; 2], "{start:?}");
+        }
+    }
+
+    #[test]
+    fn jobs_with_other_keys_keep_their_own_records() {
+        let both = merged(&[record("a", (0, 1, true), 1)], &[record("b", (0, 2, false), 2)]);
+        let ranks: Vec<_> = current(both).iter().map(JobRecord::rank).collect();
+        assert_eq!(ranks, [(0, 1, true), (0, 2, false)]);
+    }
+
+    proptest! {
+        #[test]
+        fn no_rank_falls_and_a_repeat_changes_nothing(
+            all in prop::collection::vec(("[ab]", (0..3_u32, 1..4_u32, any::<bool>()), 1..20_u64), 1..8),
+        ) {
+            let mut stored = Vec::<JobRecord>::new();
+            for (key, rank, at_ms) in all {
+                let imported = [record(&key, rank, at_ms)];
+                let after = merged(&stored, &imported);
+                prop_assert!(stored.iter().all(|old| after.iter().any(|new| new.id == old.id && new.rank() >= old.rank())));
+                prop_assert_eq!(&merged(&after, &imported), &after);
+                stored = after;
+            }
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! The circumstances of a run with `--once`: its time, its schedule, and the doubts that its options raise.
+
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
+
+use super::doubt::Doubt;
+use super::edit::Cadence;
+use super::job::{JobNote, checksum};
+
+/// How `date` commonly writes the time into a command line. A form comes before those that are part of it.
+const CLOCK_FORMS: [&str; 9] = ["%s", "%F", "%Y%m%d", "%T", "%H-%M-%S", "%H%M%S", "%R", "%H-%M", "%H%M"];
+/// How many seconds before rlock's start the shell may have read the clock.
+const LONGEST_LAUNCH_SECS: i64 = 2;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Occasion {
+    /// The wall clock at rlock's start.
+    pub(crate) now: Timestamp,
+    pub(crate) zone: TimeZone,
+    /// With `--once-per`.
+    pub(crate) cadence: Option<Cadence>,
+    pub(crate) doubts: Vec<Doubt>,
+}
+
+impl JobNote {
+    /// Adds the time of the run, whose command line is `args`.
+    pub(crate) fn on(self, occasion: &Occasion, args: &[&[u8]]) -> Self {
+        Self {
+            timeless: occasion.timeless(args),
+            began_ms: occasion.cadence.as_ref().map(|_| occasion.now_ms()),
+            ends_ms: occasion.cadence.as_ref().and_then(Cadence::ends_ms),
+            ..self
+        }
+    }
+}
+
+/// A checksum of the command line `args`, without the time of the `occasion`.
+pub(crate) fn command_checksum(args: &[&[u8]], occasion: Option<&Occasion>) -> u16 {
+    occasion.and_then(|it| it.timeless(args)).unwrap_or_else(|| checksum(args.iter().copied()))
+}
+
+impl Occasion {
+    fn timeless(&self, args: &[&[u8]]) -> Option<u16> {
+        self.without_clock(args).map(|words| checksum(words.iter().map(String::as_bytes)))
+    }
+
+    pub(super) fn now_ms(&self) -> u64 {
+        self.now.as_millisecond().try_into().unwrap_or_default()
+    }
+
+    /// The words of a command line, with a NUL for each reading of the clock; `None` if they have none.
+    fn without_clock(&self, args: &[&[u8]]) -> Option<Vec<String>> {
+        let given: Vec<String> = args.iter().map(|arg| String::from_utf8_lossy(arg).into()).collect();
+        let instants =
+            (0..=LONGEST_LAUNCH_SECS).filter_map(|secs| self.now.checked_sub(SignedDuration::from_secs(secs)).ok());
+        let times: Vec<_> = instants
+            .flat_map(|at| [self.zone.clone(), TimeZone::UTC].map(|zone| ZonedDateTime::new(at, zone)))
+            .collect();
+        let mut words = given.clone();
+        for word in words.iter_mut().filter(|word| word.contains(|c: char| c.is_ascii_digit())) {
+            for form in CLOCK_FORMS {
+                for time in &times {
+                    *word = word.replace(&time.strftime(form).to_string(), "\0");
+                }
+            }
+        }
+        (words != given).then_some(words)
+    }
+}

@@ -1,0 +1,61 @@
+//! Says how and where a run has failed, in one line.
+
+mod reason;
+
+use super::{Owner, revoked_by};
+use crate::exit::ExitKind;
+use crate::history::{Cause, History, LogEntry, RunResult, word};
+use crate::signal;
+use crate::text::{abridged, escape, shown};
+
+/// How many characters of a label or a line of stderr are shown.
+pub(super) const MOST_SHOWN: usize = 160;
+
+/// With its domain, which may be all that tells it from another.
+pub(super) fn host(owner: Owner) -> String {
+    owner.host.map_or("an unknown host".into(), |host| shown(&host, MOST_SHOWN))
+}
+
+/// `exit 2 on web3: No space left on device`, for a failed `run` of this `log`.
+pub(super) fn describe(run: &LogEntry, log: &History) -> String {
+    let owner = Owner::from_members(&run.record);
+    let used_up = id_without_attempts(run, log).map(|id| format!(", no attempts left for {}", shown(&id, MOST_SHOWN)));
+    let used_up = used_up.unwrap_or_default();
+    let start = format!("{} on {}", how(run), host(owner));
+    match revoked_by(run).or_else(|| revoked_by(log.revocation(run.id?)?)) {
+        Some(by) if run.result == Some(RunResult::ForceReleased) => format!("{start} {by}{used_up}"),
+        _ => format!("{start}{used_up}{}", said(run, log).unwrap_or_default()),
+    }
+}
+
+fn how(run: &LogEntry) -> String {
+    match (run.result, run.cause(), run.signal(), run.code) {
+        (Some(RunResult::Lost), ..) => "lost the lock".into(),
+        (Some(RunResult::ForceReleased), ..) => "force-released".into(),
+        (_, Some(Cause::TimedOut), ..) => "timed out waiting".into(),
+        _ if run.outcome == Some(word(ExitKind::MaxRuntime)) => "exceeded --max-runtime".into(),
+        // Both have one outcome.
+        _ if run.code == Some(ExitKind::CannotRun.number()) && run.outcome == Some(word(ExitKind::CannotRun)) => {
+            "command cannot be run".into()
+        }
+        _ if run.outcome == Some(word(ExitKind::NotFound)) => "command not found".into(),
+        _ if run.outcome == Some(word(ExitKind::Interrupted)) => "interrupted while waiting".into(),
+        (_, _, Some(number), _) => format!("killed by {}", signal::name(number)),
+        (_, _, _, Some(code @ 1..)) => format!("exit {code}"),
+        _ => "told to stop".into(),
+    }
+}
+
+/// The run's ID of `--once`, if a later run has found its attempts used up.
+fn id_without_attempts(run: &LogEntry, log: &History) -> Option<String> {
+    let id_of = |entry: &LogEntry| Owner::from_members(&entry.record).named_id();
+    let id = id_of(run)?;
+    let later = log.entries.iter().filter(|entry| entry.at_ms >= run.at_ms);
+    later.filter(|entry| entry.cause() == Some(Cause::NoAttemptsLeft)).filter_map(id_of).find(|other| *other == id)
+}
+
+/// `: No space left on device`. A long line keeps its end, where the cause usually is.
+fn said(run: &LogEntry, log: &History) -> Option<String> {
+    let stderr = log.totals.kept_failures().iter().rfind(|kept| kept.is_same_end(run))?.stderr()?;
+    Some(format!(": {}", escape(&abridged(&reason::most_telling(stderr)?, MOST_SHOWN))))
+}

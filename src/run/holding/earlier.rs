@@ -1,0 +1,67 @@
+//! The locks that the descriptor has from an earlier `hold`. As under flock, a second request keeps or converts them.
+
+use nix::unistd::Pid;
+
+use super::register;
+use crate::child::mark::Mark;
+use crate::claim::ClaimId;
+use crate::key::Key;
+use crate::lock::claim_file::{ClaimFile, ClaimInfo};
+use crate::settings::RunSettings;
+
+/// An earlier hold that has one of the wanted keys.
+pub(super) struct EarlierHold {
+    pub(super) mark: Mark,
+    claims: Vec<(ClaimId, ClaimInfo)>,
+}
+
+impl EarlierHold {
+    /// Those that have set one of the `marks`, and hold a key of `run` in `store`.
+    pub(super) fn all(marks: &[Mark], run: &RunSettings, store: &str) -> Vec<Self> {
+        if marks.is_empty() {
+            return Vec::new();
+        }
+        let of = |pid: Pid| {
+            let mark = Mark::served_by(pid).filter(|mark| marks.contains(mark))?;
+            Some(Self { mark, claims: claims_of(pid).filter(|(_, info)| info.store == store).collect() })
+        };
+        let holds = register::holds_of(&run.keys).into_iter().filter_map(of);
+        holds.filter(|hold| run.keys.iter().any(|key| hold.has(key))).collect()
+    }
+
+    fn has(&self, key: &Key) -> bool {
+        self.claims.iter().any(|(_, info)| info.key == key.as_str())
+    }
+
+    /// Whether it holds `key` as `run` wants it.
+    pub(super) fn satisfies(&self, run: &RunSettings, key: &Key) -> bool {
+        self.claims.iter().any(|(_, info)| info.key == key.as_str() && info.limit == run.limit)
+    }
+
+    /// Whether `run` wants all of its keys, but in another mode. Otherwise ending it would lose a key.
+    pub(super) fn is_converted_by(&self, run: &RunSettings) -> bool {
+        let is_wanted = |info: &ClaimInfo| run.keys.iter().any(|key| key.as_str() == info.key);
+        self.claims.iter().all(|(_, info)| is_wanted(info)) && !run.keys.iter().any(|key| self.satisfies(run, key))
+    }
+
+    /// Its keys if `run` wants a stricter lock, and otherwise none. One process holds all its keys in one mode.
+    pub(super) fn keys_upgraded_by(&self, run: &RunSettings) -> impl Iterator<Item = Key> {
+        let is_upgrade = self.claims.iter().any(|(_, info)| info.limit.stricter(run.limit) != info.limit);
+        self.references().map(|(_, key)| key).filter(move |_| is_upgrade)
+    }
+
+    /// Its claims, for a hold that adopts them.
+    pub(super) fn references(&self) -> impl Iterator<Item = (ClaimId, Key)> {
+        self.claims.iter().filter_map(|(id, info)| Some((*id, Key::parse(&info.key).ok()?)))
+    }
+}
+
+/// Whether a hold that has set one of the `marks` wants a key of `run`, and has no claim so far.
+pub(super) fn is_any_asking(marks: &[Mark], run: &RunSettings) -> bool {
+    let has_mark = |pid: &Pid| Mark::served_by(*pid).is_some_and(|mark| marks.contains(&mark));
+    register::holds_of(&run.keys).into_iter().filter(has_mark).any(|pid| claims_of(pid).next().is_none())
+}
+
+fn claims_of(pid: Pid) -> impl Iterator<Item = (ClaimId, ClaimInfo)> {
+    ClaimFile::all_used_by(pid).filter_map(|id| Some((id, ClaimFile::find(id)?.info()?)))
+}

@@ -1,0 +1,69 @@
+//! Finds this host's holds of a key without a search of its processes.
+//!
+//! Each background rlock locks one byte of a common directory for each key, at the key's hash and its own pid. Nobody can
+//! lock a directory exclusively, so these locks are in nobody's way, and they end with their process.
+
+use std::fs::File;
+use std::ops::RangeInclusive;
+
+use nix::unistd::Pid;
+
+use crate::key::Key;
+use crate::store::policy::fnv1a;
+use crate::sys::byte_locks::{self, Found};
+use crate::sys::proc;
+
+/// The kernel's limit for a pid.
+const PID_BITS: u32 = 22;
+
+/// Lists this process under `keys` while the result is open. Without that, a run that follows at once may find the key
+/// busy.
+pub(in crate::run) fn enter(keys: &[Key]) -> Option<File> {
+    let directory = proc::common_directory().ok()?;
+    for key in keys {
+        byte_locks::lock(&directory, bytes_of(key).start() + i64::from(Pid::this().as_raw())).ok()?;
+    }
+    Some(directory)
+}
+
+/// The processes that are listed under any of `keys`, or under a key with the same hash.
+pub(super) fn holds_of(keys: &[Key]) -> Vec<Pid> {
+    let Ok(directory) = proc::common_directory() else { return Vec::new() };
+    let mut ranges: Vec<_> = keys.iter().map(bytes_of).collect();
+    let mut pids = Vec::new();
+    while let Some(range) = ranges.pop() {
+        if !range.is_empty()
+            && let Found::Byte(offset) = byte_locks::find(&directory, range.clone())
+        {
+            pids.extend((offset % (1 << PID_BITS)).try_into().map(Pid::from_raw));
+            ranges.extend([*range.start()..=offset - 1, offset + 1..=*range.end()]);
+        }
+    }
+    pids.sort_unstable();
+    pids.dedup();
+    pids
+}
+
+fn bytes_of(key: &Key) -> RangeInclusive<i64> {
+    let first = (fnv1a(key.as_str().bytes().map(u64::from)) << (PID_BITS + 2) >> 2).cast_signed();
+    first..=first + (1 << PID_BITS) - 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hold_is_listed_under_its_keys_while_it_lasts() {
+        let [first, second, other] = ["register:a", "register:b", "register:c"].map(|key| Key::parse(key).unwrap());
+        let keys = [first, second];
+        let entry = enter(&keys).unwrap();
+        assert_eq!(holds_of(&keys), [Pid::this()]);
+        assert_eq!(holds_of(&keys[1..]), [Pid::this()]);
+        assert_eq!(holds_of(&[other]), []);
+        for key in &keys {
+            byte_locks::unlock(&entry, bytes_of(key).start() + i64::from(Pid::this().as_raw()));
+        }
+        assert_eq!(holds_of(&keys), []);
+    }
+}

@@ -1,0 +1,134 @@
+//! Checks the config file as the runs of each job would, for `doctor` and the subcommands that judge jobs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::file::{File, Mistake, Section, Value};
+use super::sources::Sources;
+use super::table::{self, Spec};
+use super::{Configured, RunSettings, jobs, run};
+use crate::cli::{LockArgs, OnLostArg, RunArgs};
+use crate::exit::Error;
+use crate::key::Key;
+use crate::store::glob;
+use crate::timing;
+
+/// A cheap handle to the file; clones share it.
+#[derive(Clone)]
+pub(crate) struct Audit {
+    file: Arc<File>,
+    /// The wall clock at rlock's start.
+    started: Duration,
+}
+
+/// The file may have a password.
+impl fmt::Debug for Audit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Audit")
+    }
+}
+
+impl Audit {
+    pub(super) fn new(file: File, started: Duration) -> Self {
+        Self { file: Arc::new(file), started }
+    }
+
+    /// The keys that have a table of their own.
+    pub(crate) fn named_keys(&self) -> impl Iterator<Item = &Key> {
+        self.file.tables().map(|(name, _)| name).filter(|name| !glob::has_wildcard(name.as_str()))
+    }
+
+    /// Those of them that should succeed, each with the longest time between two successes.
+    pub(super) fn expected(&self) -> BTreeMap<Key, Duration> {
+        self.named_keys().filter_map(|key| Some((key.clone(), self.configured(key).every?))).collect()
+    }
+
+    /// What the file says about the health of the job on `key`.
+    pub(crate) fn configured(&self, key: &Key) -> Configured {
+        let is_named = !glob::has_wildcard(key.as_str()) && self.file.has_table(key);
+        Configured::new(&jobs::of_plain_run(&self.file, Some(key)), is_named, self.started)
+    }
+
+    /// The lines that yield no value.
+    pub(super) fn unreadable(&self) -> impl Iterator<Item = Error> {
+        self.file.sections().flat_map(unreadable)
+    }
+
+    /// All that is wrong in the file, each once.
+    pub(crate) fn mistakes(&self) -> Vec<Error> {
+        let invalid = self.file.sections().flat_map(|section| section.values().values()).filter_map(Value::error);
+        let refusals = self.subjects().filter_map(|key| self.trial(key).err());
+        let mut seen = BTreeSet::new();
+        self.unreadable().chain(invalid).chain(refusals).filter(|error| seen.insert(error.to_string())).collect()
+    }
+
+    /// Why the file makes rlock refuse a run on `key` that has no options.
+    pub(crate) fn refusal(&self, key: &Key) -> Option<Error> {
+        self.trial(Some(key)).err()
+    }
+
+    /// The settings that each valid table gives a run, and those of the top level, which has no name.
+    pub(crate) fn runs(&self) -> impl Iterator<Item = (Option<&Key>, RunSettings)> {
+        self.subjects().filter_map(|key| Some((key, self.trial(key).ok()?)))
+    }
+
+    /// Sentences about the valid settings of tables that a run without options does not act on.
+    pub(crate) fn idle_settings(&self) -> Vec<String> {
+        let mut sentences = Vec::new();
+        for (name, section) in self.file.tables() {
+            let sources = jobs::of_plain_run(&self.file, Some(name));
+            let mut note = |setting: &Spec, why: &str| {
+                let given = section.values().get(setting.name()).and_then(Value::given);
+                sentences.extend(given.map(|given| format!("{} {why}", given.name)));
+            };
+            if is_only_for_acquire(&sources) {
+                note(table::TTL, "suits only acquire, since run and hold take at most 24h");
+            }
+            if sources.is_on(table::SKIP) {
+                note(table::CONFLICT_EXIT_CODE, "has no effect beside `skip`");
+            }
+            // The tables of a glob's keys may have what is missing.
+            if glob::has_wildcard(name.as_str()) {
+                continue;
+            }
+            if sources.in_file(table::ONCE_PER).is_none() {
+                note(table::ATTEMPTS, "has no effect without `once-per` or --once");
+                note(table::ONCE_NAME, "has no effect without `once-per` or --once");
+            }
+            if Configured::new(&sources, true, self.started).timetable.is_none() {
+                note(table::OVERDUE_AFTER, "has no effect without --once-per, or a cron expression for --expect");
+            }
+            if sources.value_in_file(table::ON_LOST) != Ok(Some(OnLostArg::Pause)) {
+                note(table::PAUSE_AT_MOST, "has no effect unless `on-lost` is pause");
+            }
+        }
+        sentences
+    }
+
+    /// The top level, and the name of each table. A glob stands for the keys that have no closer table.
+    fn subjects(&self) -> impl Iterator<Item = Option<&Key>> {
+        [None].into_iter().chain(self.file.tables().map(|(name, _)| Some(name)))
+    }
+
+    fn trial(&self, key: Option<&Key>) -> Result<RunSettings, Error> {
+        let tables = key.map(|key| self.file.tables_for(key)).unwrap_or_default();
+        let sources = jobs::of_plain_run(&self.file, key);
+        let mut errors = [self.file.top()].into_iter().chain(tables).flat_map(unreadable).chain(sources.errors());
+        if let Some(error) = errors.next() {
+            return Err(error);
+        }
+        // A key may be meant only for `acquire`, so its ttl is no mistake.
+        let ttl = is_only_for_acquire(&sources).then(|| timing::GREATEST_TTL.as_secs().to_string());
+        run::run(&RunArgs { ttl, ..RunArgs::with_only(LockArgs::none()) }, &sources, self.started, &mut Vec::new())
+    }
+}
+
+fn unreadable(section: &Section) -> impl Iterator<Item = Error> {
+    section.mistakes().iter().map(Mistake::error)
+}
+
+fn is_only_for_acquire(sources: &Sources) -> bool {
+    matches!(sources.value_in_file(table::TTL), Ok(Some(ttl)) if ttl > timing::GREATEST_TTL)
+}

@@ -1,0 +1,217 @@
+//! Reads the text of the config file into its sections, and words each mistake.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use super::section::{Level, Meant, Mistake, Section, Value};
+use super::syntax::{self, BadLines};
+use crate::exit::Error;
+use crate::key::Key;
+use crate::registry;
+use crate::settings::table::{self, Kind, PER_RUN, SETTINGS, Scope, Spec, WAITING};
+use crate::store::glob;
+use crate::text::{abridged, lookalike};
+
+const MISNAMED: &str = "a table is named by a key or a glob in quotes, as in [keys.\"job:backup\"]";
+
+/// The top level, and the tables in the order of the file.
+type Sections = (Section, Vec<(Key, Section)>);
+
+pub(super) fn read(path: &Path, text: &str) -> Result<Sections, Error> {
+    if let Ok(table) = DeTable::parse(text) {
+        return Ok(Reader::new(path, text, BadLines::new()).file(table.into_inner()));
+    }
+    let (text, bad_lines) = syntax::mend(text);
+    let (line, why) = bad_lines.first_key_value().map_or((1, ""), |(line, bad_line)| (*line, bad_line.why()));
+    let first = Mistake::new(path, line, Meant::Unknown, why);
+    let mut reader = Reader::new(path, &text, bad_lines);
+    let sections = DeTable::parse(&text).ok().map(|table| reader.file(table.into_inner()));
+    // A replacement that the reader has not met is part of a value, such as a string of several lines.
+    sections.filter(|_| reader.bad_lines.is_empty()).ok_or_else(|| first.error())
+}
+
+struct Reader {
+    path: Arc<Path>,
+    /// Their offsets in the text.
+    newlines: Vec<usize>,
+    /// Those that are not yet among the mistakes of a section.
+    bad_lines: BadLines,
+    /// The mistakes that may concern any job.
+    general: Section,
+}
+
+impl Reader {
+    fn new(path: &Path, text: &str, bad_lines: BadLines) -> Self {
+        let newlines = text.match_indices('\n').map(|(offset, _)| offset).collect();
+        Self { path: path.into(), newlines, bad_lines, general: Section::default() }
+    }
+
+    fn line_of<T>(&self, item: &Spanned<T>) -> usize {
+        self.newlines.partition_point(|newline| *newline < item.span().start) + 1
+    }
+
+    fn file(&mut self, mut table: DeTable<'_>) -> Sections {
+        let tables = table.remove("keys").map(|keys| self.tables(&keys)).unwrap_or_default();
+        let mut top = self.section(&table, Level::Top);
+        top.add_mistakes_of(std::mem::take(&mut self.general));
+        (top, tables)
+    }
+
+    fn tables(&mut self, keys: &Spanned<DeValue<'_>>) -> Vec<(Key, Section)> {
+        let Some(tables) = keys.get_ref().as_table() else {
+            self.general.add(Mistake::new(&self.path, self.line_of(keys), Meant::Job, MISNAMED));
+            return Vec::new();
+        };
+        let mut tables: Vec<_> = tables.iter().collect();
+        tables.sort_by_key(|(name, _)| name.span().start);
+        let read = |(name, table): (&Spanned<_>, &Spanned<_>)| {
+            self.table(AsRef::<str>::as_ref(name.get_ref()), self.line_of(name), table.get_ref())
+        };
+        tables.into_iter().filter_map(read).collect()
+    }
+
+    /// `None` if it is not known which jobs the table is for.
+    fn table(&mut self, name: &str, line: usize, table: &DeValue<'_>) -> Option<(Key, Section)> {
+        let bad_line = self.bad_lines.remove(&line);
+        // Without quotes, a dot in the key begins another table.
+        let table = table.as_table().filter(|table| !table.values().any(|value| value.get_ref().is_table()));
+        let level = if glob::has_wildcard(name) { Level::Glob } else { Level::Key };
+        let mut section = table.map(|table| self.section(table, level)).unwrap_or_default();
+        let name = match &bad_line {
+            Some(bad_line) => bad_line.repeated_name().and_then(|name| key(&name).ok()).ok_or(None),
+            None if table.is_none() => Err(Some(MISNAMED.into())),
+            None => key(name).map_err(Some),
+        };
+        if let Some(bad_line) = bad_line {
+            let meant = if bad_line.begins_job() { Meant::Job } else { Meant::Unknown };
+            section.add(Mistake::new(&self.path, line, meant, bad_line.why()));
+        }
+        let is_on = |name: &&str| section.values().get(name).is_some_and(Value::is_on);
+        if let [one, other, ..] = WAITING.into_iter().filter(is_on).collect::<Vec<_>>()[..] {
+            let why = format!("this table has both `{one}` and `{other}`; keep one");
+            section.add(Mistake::new(&self.path, line, Meant::Job, &why));
+        }
+        match name {
+            Ok(name) => return Some((name, section)),
+            Err(Some(why)) => section.add(Mistake::new(&self.path, line, Meant::Job, &why)),
+            Err(None) => {}
+        }
+        self.general.add_mistakes_of(section);
+        None
+    }
+
+    fn section(&mut self, table: &DeTable<'_>, level: Level) -> Section {
+        let mut section = Section::default();
+        for (name, value) in table {
+            let line = self.line_of(name);
+            let name = name.get_ref().as_ref();
+            if let Some(bad_line) = self.bad_lines.remove(&line) {
+                let meant = bad_line.setting().map_or(Meant::Unknown, Meant::Setting);
+                // A line that names no setting may have been meant to begin another job's table.
+                let owner = if matches!(meant, Meant::Unknown) { &mut self.general } else { &mut section };
+                owner.add(Mistake::new(&self.path, line, meant, bad_line.why()));
+                continue;
+            }
+            let setting = table::named(name).ok_or_else(|| unknown(name, level));
+            match setting.and_then(|setting| Ok((setting, text_at(level, setting, value.get_ref())?))) {
+                Ok((setting, text)) => section.set(Value::new(setting, text, level, self.path.clone(), line)),
+                Err(why) => section.add(Mistake::new(&self.path, line, meant_by(name, value.get_ref(), level), &why)),
+            }
+        }
+        section
+    }
+}
+
+fn key(name: &str) -> Result<Key, String> {
+    let unusable = |why: String| format!("the name `{}` {why}", abridged(name, 60));
+    if let Some(what) = lookalike(name) {
+        return Err(unusable(format!("{what}; remove that, or write * in its place")));
+    }
+    Key::parse(name).map_err(unusable)
+}
+
+/// A line that is appended to the file lands in its last table, so a text there may be meant as the store.
+fn meant_by(name: &str, value: &DeValue<'_>, level: Level) -> Meant {
+    let otherwise =
+        if (level == Level::Top || value.is_str()) && !PER_RUN.contains(&name) { Meant::Unknown } else { Meant::Job };
+    table::nearest(name).map_or(otherwise, Meant::Setting)
+}
+
+fn unknown(name: &str, level: Level) -> String {
+    if PER_RUN.contains(&name) {
+        return format!("`{name}` differs between the runs on a key; give --{name} on the command line");
+    }
+    // A URL may contain a password.
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_ ".contains(&byte));
+    let shown =
+        if is_plain { &format!(" `{}`", abridged(name, 60)) } else { ", which is not shown since it may be a URL" };
+    if let Some(setting) = table::nearest(name) {
+        let place = misplaced(setting, level).map(|why| format!(", which {why}")).unwrap_or_default();
+        return format!("unknown key{shown}; write `{}`{place}", setting.name());
+    }
+    let (taker, known): (_, Vec<_>) = if level == Level::Top {
+        ("the file takes tables such as [keys.\"KEY\"], and", table::file_keys().map(|(name, _)| name).collect())
+    } else {
+        ("a table takes", SETTINGS.iter().filter(|it| it.scope() != Scope::Top).map(|it| it.name()).collect())
+    };
+    format!("unknown key{shown}; {taker} these long options: {}", known.join(", "))
+}
+
+fn misplaced(setting: &Spec, level: Level) -> Option<&'static str> {
+    match (setting.scope(), level) {
+        (Scope::Table, Level::Top) => Some("belongs to one job; put it in that job's table, below [keys.\"KEY\"]"),
+        (Scope::Top, Level::Glob | Level::Key) => {
+            Some("cannot be chosen by key; put it at the top, above the first table")
+        }
+        _ => None,
+    }
+}
+
+/// The value as text, or `None` if it turns the setting off.
+fn text_at(level: Level, setting: &Spec, value: &DeValue<'_>) -> Result<Option<String>, String> {
+    let name = setting.name();
+    if let Some(why) = misplaced(setting, level) {
+        return Err(format!("`{name}` {why}"));
+    }
+    if matches!(value, DeValue::Boolean(false)) && (level != Level::Top || setting.kind() == Kind::Switch) {
+        return Ok(None);
+    }
+    let wrong = |want| format!("`{name}` must be {want}; write for example: {}", setting.example());
+    text_of(setting.kind(), value).map(Some).map_err(wrong)
+}
+
+/// The value as text, or a description of the expected type.
+fn text_of(kind: Kind, value: &DeValue<'_>) -> Result<String, &'static str> {
+    match (kind, value) {
+        (Kind::Text | Kind::Duration | Kind::Url | Kind::List | Kind::Numbers, DeValue::String(text)) => {
+            Ok(text.to_string())
+        }
+        (Kind::Duration | Kind::Number | Kind::Numbers, DeValue::Integer(number)) if number.radix() == 10 => {
+            Ok(number.as_str().into())
+        }
+        (Kind::Duration, DeValue::Float(number)) => Ok(number.as_str().into()),
+        (Kind::Switch, DeValue::Boolean(on)) => Ok(on.to_string()),
+        (Kind::Url, DeValue::Array(urls)) => {
+            let urls: Option<Vec<_>> = urls.iter().map(|url| url.get_ref().as_str()).collect();
+            urls.and_then(|urls| registry::joined(&urls)).ok_or("one URL, or a list of them for a quorum")
+        }
+        (Kind::List, DeValue::Array(words)) => {
+            let words: Option<Vec<_>> = words.iter().map(|word| word.get_ref().as_str()).collect();
+            words.map(|words| words.join(",")).ok_or("a list of strings")
+        }
+        (Kind::Numbers, DeValue::Array(items)) => {
+            let items: Result<Vec<_>, _> = items.iter().map(|item| text_of(kind, item.get_ref())).collect();
+            Ok(items?.join(","))
+        }
+        (Kind::Numbers, _) => Err("a list of whole numbers"),
+        (Kind::List, _) => Err("a list of strings"),
+        (Kind::Text, _) => Err("a string in quotes"),
+        (Kind::Duration, _) => Err("a duration, in quotes, or a number of seconds"),
+        (Kind::Number, _) => Err("a whole number"),
+        (Kind::Switch, _) => Err("true or false"),
+        (Kind::Url, _) => Err("a URL in quotes"),
+    }
+}

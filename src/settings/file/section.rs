@@ -1,0 +1,152 @@
+//! The top level of the config file, or one of its tables: the values that could be read, and the mistakes.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::exit::{Error, ExitKind};
+use crate::settings::given::Given;
+use crate::settings::table::{Spec, URL};
+
+/// Values by the name of their setting.
+pub(in crate::settings) type Values = BTreeMap<&'static str, Value>;
+
+/// Whom a value is meant for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::settings) enum Level {
+    Top,
+    Glob,
+    Key,
+}
+
+#[derive(Clone)]
+pub(in crate::settings) struct Value {
+    setting: &'static Spec,
+    /// `None` for `false`, which turns the setting off.
+    text: Option<String>,
+    level: Level,
+    path: Arc<Path>,
+    line: usize,
+}
+
+impl Value {
+    pub(super) fn new(
+        setting: &'static Spec,
+        text: Option<String>,
+        level: Level,
+        path: Arc<Path>,
+        line: usize,
+    ) -> Self {
+        Self { setting, text, level, path, line }
+    }
+
+    pub(in crate::settings) fn setting(&self) -> &'static Spec {
+        self.setting
+    }
+
+    pub(in crate::settings) fn is_on(&self) -> bool {
+        self.text.is_some()
+    }
+
+    pub(in crate::settings) fn text(&self) -> &str {
+        self.text.as_deref().unwrap_or("false")
+    }
+
+    pub(in crate::settings) fn level(&self) -> Level {
+        self.level
+    }
+
+    pub(in crate::settings) fn line(&self) -> usize {
+        self.line
+    }
+
+    pub(in crate::settings) fn place(&self) -> String {
+        format!("{}:{}", self.path.display(), self.line)
+    }
+
+    /// `None` if it is off.
+    pub(in crate::settings) fn given(&self) -> Option<Given<'_>> {
+        let name = format!("{}: `{}`", self.place(), self.setting.name());
+        Some(Given { text: self.text.as_ref()?.as_ref(), name, code: ExitKind::Config })
+    }
+
+    /// Why it is invalid, if it is.
+    pub(in crate::settings) fn error(&self) -> Option<Error> {
+        self.setting.check(&self.given()?).err().map(|error| self.explained(error))
+    }
+
+    /// Adds to an error about this value how to turn the setting off, if the value may have meant that.
+    pub(in crate::settings) fn explained(&self, error: Error) -> Error {
+        let means_off = ["", "0", "false", "never", "no", "none", "off"].contains(&self.text().to_lowercase().as_str());
+        if self.level == Level::Top || !means_off {
+            return error;
+        }
+        error.code.error(format!("{error}; to turn it off, write {} = false", self.setting.name()))
+    }
+}
+
+/// What a line with a mistake was probably meant to say.
+#[derive(Clone, Copy)]
+pub(super) enum Meant {
+    Setting(&'static Spec),
+    /// Something about a job.
+    Job,
+    Unknown,
+}
+
+/// A line that yields no value.
+pub(in crate::settings) struct Mistake {
+    line: usize,
+    meant: Meant,
+    /// It begins with the file and the line.
+    message: String,
+}
+
+impl Mistake {
+    pub(super) fn new(path: &Path, line: usize, meant: Meant, why: &str) -> Self {
+        Self { line, meant, message: format!("{}:{line}: {why}", path.display()) }
+    }
+
+    pub(in crate::settings) fn error(&self) -> Error {
+        ExitKind::Config.error(&self.message)
+    }
+
+    pub(in crate::settings) fn is_about(&self, setting: &Spec) -> bool {
+        matches!(self.meant, Meant::Setting(meant) if meant.name() == setting.name())
+    }
+
+    pub(super) fn may_name_store(&self) -> bool {
+        self.is_about(URL) || matches!(self.meant, Meant::Unknown)
+    }
+}
+
+#[derive(Default)]
+pub(in crate::settings) struct Section {
+    values: Values,
+    /// In the order of their lines.
+    mistakes: Vec<Mistake>,
+}
+
+impl Section {
+    pub(in crate::settings) fn values(&self) -> &Values {
+        &self.values
+    }
+
+    pub(in crate::settings) fn mistakes(&self) -> &[Mistake] {
+        &self.mistakes
+    }
+
+    pub(super) fn set(&mut self, value: Value) {
+        self.values.insert(value.setting.name(), value);
+    }
+
+    pub(super) fn add(&mut self, mistake: Mistake) {
+        self.mistakes.insert(self.mistakes.partition_point(|other| other.line <= mistake.line), mistake);
+    }
+
+    pub(super) fn add_mistakes_of(&mut self, other: Self) {
+        for mistake in other.mistakes {
+            self.add(mistake);
+        }
+    }
+}

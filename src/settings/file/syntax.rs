@@ -1,0 +1,105 @@
+//! Replaces the lines that are not valid TOML, so that the rest of the file can be read.
+
+use std::collections::BTreeMap;
+
+use toml::de::DeTable;
+
+use crate::settings::table::{self, Spec, URL};
+use crate::text::{abridged, lookalike};
+
+/// Each costs another pass over the file. A file with more is no config file with a slip in it.
+const MOST_BAD_LINES: usize = 20;
+
+/// Bad lines by their numbers.
+pub(super) type BadLines = BTreeMap<usize, BadLine>;
+
+pub(super) struct BadLine {
+    text: String,
+    why: String,
+}
+
+impl BadLine {
+    fn new(text: &str, error: &toml::de::Error) -> Self {
+        let why = error.message().split_whitespace().collect::<Vec<_>>().join(" ");
+        Self { text: text.into(), why: abridged(&why, 200) + &remedy(text, &why) }
+    }
+
+    pub(super) fn why(&self) -> &str {
+        &self.why
+    }
+
+    /// The setting that it was probably meant to give. `None` if it may have swallowed the store or another table, as
+    /// when a line break is missing.
+    pub(super) fn setting(&self) -> Option<&'static Spec> {
+        let has_more = |setting: &&Spec| {
+            self.text.contains("[keys") || setting.name() != URL.name() && self.text.to_lowercase().contains(URL.name())
+        };
+        setting_in(&self.text).filter(|setting| !has_more(setting))
+    }
+
+    pub(super) fn begins_job(&self) -> bool {
+        self.text.trim_start().starts_with("[keys")
+    }
+
+    /// The name of the table that it begins, if the only fault is that an earlier table has that name.
+    pub(super) fn repeated_name(&self) -> Option<String> {
+        let alone = DeTable::parse(&self.text).ok()?.into_inner();
+        let (name, table) = alone.get("keys")?.get_ref().as_table()?.iter().next()?;
+        table.get_ref().as_table()?.is_empty().then(|| name.get_ref().to_string())
+    }
+
+    /// A valid line in its place. The parser then shows which table the line belongs to.
+    fn replacement(&self, line: usize) -> String {
+        if self.text.trim_start().starts_with('[') {
+            format!("[keys.'bad line {line}']")
+        } else {
+            format!("'bad line {line}' = 0")
+        }
+    }
+}
+
+/// `text` with its bad lines replaced, as far as that helps, and those lines.
+pub(super) fn mend(text: &str) -> (String, BadLines) {
+    let mut lines: Vec<_> = text.split('\n').map(String::from).collect();
+    let mut bad_lines = BadLines::new();
+    loop {
+        let mended = lines.join("\n");
+        let Err(error) = DeTable::parse(&mended).map(drop) else { return (mended, bad_lines) };
+        // An open string is noticed at the very end, which is past the last line.
+        let line = error.span().map_or(1, |span| line_of(mended.trim_end_matches('\n'), span.start));
+        if bad_lines.contains_key(&line) || bad_lines.len() == MOST_BAD_LINES {
+            return (mended, bad_lines);
+        }
+        let bad_line = BadLine::new(lines[line - 1].trim_end_matches('\r'), &error);
+        lines[line - 1] = bad_line.replacement(line);
+        bad_lines.insert(line, bad_line);
+    }
+}
+
+pub(super) fn line_of(text: impl AsRef<[u8]>, at: usize) -> usize {
+    text.as_ref().iter().take(at).filter(|byte| **byte == b'\n').count() + 1
+}
+
+fn setting_in(line: &str) -> Option<&'static Spec> {
+    // A shell's `export` is near enough to `expect`.
+    table::nearest(line.trim_start().split(['=', ':', ' ', '\t']).next().filter(|word| *word != "export")?)
+}
+
+/// Suggests a replacement for a line that is not valid TOML.
+fn remedy(line: &str, why: &str) -> String {
+    let once = if why.contains("duplicate") { " it once" } else { "" };
+    let example = match setting_in(line) {
+        Some(setting) => format!("at `{}`: write{once}, for example: {}", setting.name(), setting.example()),
+        None if line.trim_start().starts_with("[keys") => {
+            "give each table once, with its key in quotes: [keys.\"job:backup\"]".into()
+        }
+        None => "a line is a key and a value, for example: url = \"redis://db1\"".into(),
+    };
+    // The line itself is not shown, since it may have a password.
+    let hidden = if line.contains(['“', '”', '„', '‘', '’']) {
+        Some("has typographic quotes".into())
+    } else {
+        lookalike(line.replace('\t', " ").trim_matches(' '))
+    };
+    hidden.map_or(format!("; {example}"), |what| format!("; the line {what}; {example}"))
+}

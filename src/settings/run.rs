@@ -1,0 +1,295 @@
+//! The settings of `run`, `hold` and `acquire`, and their defaults.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::given::Given;
+use super::sources::Sources;
+use super::{Command, ReportTarget, Task, once, order, table, timetable, values};
+use crate::claim::{ClaimOptions, EarlierBuilds, Limit};
+use crate::cli::{AcquireArgs, Format, LockArgs, OnLostArg, RunArgs};
+use crate::exit::{Error, ExitKind};
+use crate::history::timetable::Timetable;
+use crate::key::Key;
+use crate::lock::lease::OnLost;
+use crate::once::Once;
+use crate::once::occasion::Occasion;
+use crate::store::Requirement;
+use crate::timing;
+
+const DEFAULT_PAUSE: Duration = Duration::from_secs(60 * 60);
+const DEFAULT_TTL: Duration = Duration::from_secs(30);
+/// Keeps `RLOCK_CLAIM` within the kernel's 128 KiB for one variable: 64 × (34 + 3 × 512) bytes are 98 KiB.
+const MOST_KEYS: usize = 64;
+
+/// The settings of `run`, `hold` and `acquire`.
+#[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an independent flag")]
+pub struct RunSettings {
+    /// The keys to lock: at least one, sorted and distinct.
+    pub keys: Vec<Key>,
+    /// How many may hold each key at once.
+    pub limit: Limit,
+    /// Whether `--permits` gave that limit, so that the command gets a slot.
+    pub has_permits: bool,
+    /// Whether the claims displace earlier waiters that have this option too.
+    pub supersede: bool,
+    /// The build number of `--supersede=N`.
+    pub build: Option<u64>,
+    /// Whether the claims give way to nobody, and that number replaces any higher one that has held.
+    pub resets_build: bool,
+    /// Whether the claims go to the head of the queue.
+    pub next: bool,
+    /// Whether each key is taken in the user's local store first.
+    pub local_first: bool,
+    /// Whether claims held around this process are adopted.
+    pub reenter: bool,
+    /// The length of the lease.
+    pub ttl: Duration,
+    /// How long to wait for the lock: zero for not at all, `None` for no limit.
+    pub wait: Option<Duration>,
+    /// The interval between lines about a wait; `None` for the default schedule.
+    pub wait_log: Option<Duration>,
+    /// The exit code when the lock is busy.
+    pub busy_code: u8,
+    /// What happens when the lease is about to be lost.
+    pub on_lost: OnLost,
+    /// The first signal of `OnLost::Terminate`.
+    pub signal: i32,
+    /// The time between that signal and KILL.
+    pub grace: Duration,
+    /// Whether the user chose the grace, which then also applies under an adopted claim of another ttl.
+    pub is_grace_chosen: bool,
+    /// How long the command may run.
+    pub max_runtime: Option<Duration>,
+    /// How long after the command's start the lock is kept, if the command ends sooner.
+    pub hold_at_least: Option<Duration>,
+    /// Whether the lock is held until the command's whole tree has ended.
+    pub hold_tree: bool,
+    /// Whether the end of a failed command's stderr goes into the log.
+    pub keep_stderr: bool,
+    /// The exit codes of the command that count as 0.
+    pub success_codes: Vec<u8>,
+    /// Whether the death of rlock's parent counts as TERM.
+    pub die_with_parent: bool,
+    /// The longest random delay before the first acquire request.
+    pub jitter: Duration,
+    /// A note shown next to the holder.
+    pub label: Option<String>,
+    /// Where the report goes.
+    pub report: Option<ReportTarget>,
+    /// Where the run's metrics go; `-` is stdout.
+    pub metrics: Option<PathBuf>,
+    /// The age of a holder above which a busy lock is always reported.
+    pub warn_held: Option<Duration>,
+    /// The most waiters to queue behind.
+    pub max_queue: Option<usize>,
+    /// What the command is to do only once.
+    pub once: Option<Once>,
+    /// The name that gives the job IDs of its own.
+    pub once_name: Option<String>,
+    /// When the period of `--once-per` begins, in milliseconds since 1970.
+    pub period_begins_ms: Option<u64>,
+    /// Why the scheduler may have meant another period, which a skip has to say.
+    pub period_doubt: Option<String>,
+    /// Goes with `once`.
+    pub(crate) occasion: Option<Occasion>,
+    /// How often the job should succeed.
+    pub expect: Option<Duration>,
+    /// If that is by a timetable: when the next period ends, in milliseconds since 1970.
+    pub next_period_ends_ms: Option<u64>,
+    /// When the job should run.
+    pub(crate) timetable: Option<Timetable>,
+    /// When rlock started, in milliseconds since 1970.
+    pub(crate) launched_ms: u64,
+    /// Whether signals are forwarded to the command.
+    pub forward: bool,
+    /// The shell for a line, if one was chosen.
+    pub shell: Option<PathBuf>,
+    /// The command; `None` for `acquire`.
+    pub command: Option<Command>,
+}
+
+impl RunSettings {
+    /// Whether the run behaves as with `--skip`.
+    pub(crate) fn is_skip(&self) -> bool {
+        self.busy_code == 0 && self.wait == Some(Duration::ZERO)
+    }
+
+    /// The program and its arguments, or the line of `-c`.
+    pub(crate) fn command_line(&self) -> Vec<&[u8]> {
+        match &self.command {
+            Some(Command::Shell(line)) => vec![line.as_encoded_bytes()],
+            Some(Command::Argv(args)) => args.iter().map(|arg| arg.as_encoded_bytes()).collect(),
+            Some(Command::Descriptor(_)) | None => Vec::new(),
+        }
+    }
+
+    /// What its claims ask of the locking rule.
+    pub(crate) fn claim_options(&self) -> ClaimOptions {
+        let Self { has_permits: wants_slot, supersede, build, resets_build, next, .. } = *self;
+        ClaimOptions { wants_slot, slot: None, supersede, build, earlier_builds: EarlierBuilds::of(resets_build), next }
+    }
+
+    /// What it needs of the store's locks. `replicas` is that of `--wait-replicas`.
+    pub(crate) fn requirements(&self, replicas: u32) -> Vec<Requirement> {
+        let detached = self.hold_at_least.is_some() || self.command.is_none();
+        let claim = Requirement::Claim { limit: self.limit, ttl: self.ttl, detached, replicas };
+        [claim].into_iter().chain(self.max_queue.map(|_| Requirement::Queue)).collect()
+    }
+}
+
+/// The settings of a lock without a command.
+fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result<RunSettings, Error> {
+    let mut keys = values::keys(&args.keys)?;
+    keys.sort();
+    keys.dedup();
+    if keys.len() > MOST_KEYS {
+        let why =
+            format!("{} keys are too many; give at most {MOST_KEYS}, or one key that stands for them all", keys.len());
+        return Err(ExitKind::Usage.error(why));
+    }
+    let permits = sources.value(table::PERMITS, args.permits.as_ref())?;
+    Ok(RunSettings {
+        keys,
+        limit: permits.unwrap_or(if args.shared { Limit::SHARED } else { Limit::EXCLUSIVE }),
+        has_permits: permits.is_some(),
+        supersede: args.supersede.is_some(),
+        build: order::build(args)?,
+        resets_build: false,
+        next: args.next,
+        local_first: false,
+        reenter: !(args.no_reenter || sources.is_on(table::NO_REENTER)),
+        ttl,
+        wait: if skip { Some(Duration::ZERO) } else { wait(args, sources)? },
+        wait_log: sources.value(table::WAIT_LOG, args.wait_log.as_ref())?,
+        busy_code: if skip && args.conflict_exit_code.is_none() {
+            ExitKind::Ok.number()
+        } else {
+            sources
+                .value(table::CONFLICT_EXIT_CODE, args.conflict_exit_code.as_ref())?
+                .unwrap_or(ExitKind::Busy.number())
+        },
+        label: sources.value(table::LABEL, args.label.as_ref())?,
+        on_lost: OnLost::Terminate,
+        signal: libc::SIGTERM,
+        grace: timing::grace(ttl),
+        is_grace_chosen: false,
+        max_runtime: None,
+        hold_at_least: None,
+        hold_tree: false,
+        keep_stderr: false,
+        success_codes: Vec::new(),
+        die_with_parent: false,
+        jitter: Duration::ZERO,
+        report: None,
+        metrics: None,
+        warn_held: None,
+        max_queue: None,
+        once: None,
+        once_name: None,
+        period_begins_ms: None,
+        period_doubt: None,
+        occasion: None,
+        expect: None,
+        next_period_ends_ms: None,
+        timetable: None,
+        launched_ms: 0,
+        forward: false,
+        shell: None,
+        command: None,
+    })
+}
+
+pub(super) fn acquire(args: &AcquireArgs, json: bool, sources: &Sources) -> Result<Task, Error> {
+    let ttl = sources.value(table::TTL, args.ttl.as_ref())?.unwrap_or(DEFAULT_TTL);
+    let lock = RunSettings { die_with_parent: args.die_with_parent, ..lock(&args.lock, ttl, false, sources)? };
+    Ok(Task::Acquire(Box::new(lock), args.format.unwrap_or(if json { Format::Json } else { Format::Word })))
+}
+
+/// The ttl of a lease that rlock renews.
+pub(super) fn ttl(on_cli: Option<&String>, sources: &Sources) -> Result<Duration, Error> {
+    let range = timing::LEAST_TTL..=timing::GREATEST_TTL;
+    sources.get(table::TTL, on_cli).map_or(Ok(DEFAULT_TTL), |given| given.duration(&range))
+}
+
+pub(super) fn run(
+    args: &RunArgs,
+    sources: &Sources,
+    started: Duration,
+    warnings: &mut Vec<String>,
+) -> Result<RunSettings, Error> {
+    let ttl = ttl(args.ttl.as_ref(), sources)?;
+    let lock = lock(&args.lock, ttl, args.skip || sources.is_on(table::SKIP), sources)?;
+    let hold_at_least = sources.value(table::HOLD_AT_LEAST, args.hold_at_least.as_ref())?;
+    let mut run = RunSettings {
+        resets_build: args.again && lock.supersede,
+        local_first: args.local_first || sources.is_on(table::LOCAL_FIRST),
+        on_lost: on_lost(args, sources)?,
+        signal: sources.value(table::SIGNAL, args.signal.as_ref())?.unwrap_or(libc::SIGTERM),
+        grace: grace(args.kill_after.as_ref(), sources, lock.ttl)?,
+        is_grace_chosen: sources.get(table::KILL_AFTER, args.kill_after.as_ref()).is_some(),
+        max_runtime: sources.value(table::MAX_RUNTIME, args.max_runtime.as_ref())?.flatten(),
+        hold_at_least: hold_at_least.filter(|least| !least.is_zero()),
+        hold_tree: args.hold_tree || sources.is_on(table::HOLD_TREE),
+        keep_stderr: args.keep_stderr || sources.is_on(table::KEEP_STDERR),
+        success_codes: sources.value(table::SUCCESS_CODES, args.success_codes.as_ref())?.unwrap_or_default(),
+        die_with_parent: args.die_with_parent || sources.is_on(table::DIE_WITH_PARENT),
+        jitter: sources.value(table::JITTER, args.jitter.as_ref())?.unwrap_or_default(),
+        report: sources.value(table::REPORT, args.report.as_ref())?,
+        metrics: sources.value(table::METRICS, args.metrics.as_ref())?,
+        warn_held: sources.value(table::WARN_HELD, args.warn_held.as_ref())?.flatten(),
+        max_queue: sources.value(table::MAX_QUEUE, args.max_queue.as_ref())?,
+        forward: !(args.no_forward || sources.is_on(table::NO_FORWARD)),
+        shell: match cli_shell(args.shell_path.as_ref(), args.shell.is_some())? {
+            None => sources.value_in_file(table::SHELL)?,
+            chosen => chosen,
+        },
+        command: Some(args.shell.clone().map_or_else(|| Command::Argv(args.command.clone()), Command::Shell)),
+        ..lock
+    };
+    once::resolve(args, sources, &mut run, started, warnings)?;
+    timetable::resolve(args, sources, &mut run, started, warnings)?;
+    order::reconcile(args, run)
+}
+
+fn wait(args: &LockArgs, sources: &Sources) -> Result<Option<Duration>, Error> {
+    let nonblock = sources.is_on(table::NONBLOCK);
+    match sources.get(table::WAIT, args.wait.as_ref()) {
+        _ if args.nonblock => Ok(Some(Duration::ZERO)),
+        Some(wait) if nonblock && !wait.is_from_cli() => {
+            Err(wait.error("and `nonblock` are mutually exclusive; keep one"))
+        }
+        Some(wait) => table::WAIT.read(&wait),
+        None => Ok(nonblock.then_some(Duration::ZERO)),
+    }
+}
+
+/// `--shell`, which needs the line of `-c`.
+pub(crate) fn cli_shell(path: Option<&OsString>, has_line: bool) -> Result<Option<PathBuf>, Error> {
+    let Some(given) = path.map(|path| Given::from_cli("--shell", path)) else { return Ok(None) };
+    if has_line {
+        given.input_path().map(Some)
+    } else {
+        Err(given.error("would have no effect; give the line with -c"))
+    }
+}
+
+fn on_lost(args: &RunArgs, sources: &Sources) -> Result<OnLost, Error> {
+    let at_most = sources.value(table::PAUSE_AT_MOST, args.pause_at_most.as_ref())?;
+    let chosen = if args.on_lost.is_some() { args.on_lost } else { sources.value_in_file(table::ON_LOST)? };
+    Ok(match chosen {
+        Some(OnLostArg::Pause) => OnLost::Pause(at_most.unwrap_or(DEFAULT_PAUSE)),
+        _ if args.pause_at_most.is_some() => {
+            return Err(ExitKind::Usage.error("--pause-at-most would have no effect; add --on-lost pause"));
+        }
+        Some(OnLostArg::Terminate) | None => OnLost::Terminate,
+        Some(OnLostArg::Kill) => OnLost::Kill,
+        Some(OnLostArg::Warn) => OnLost::Warn,
+    })
+}
+
+pub(super) fn grace(on_cli: Option<&String>, sources: &Sources, ttl: Duration) -> Result<Duration, Error> {
+    Ok(sources.value(table::KILL_AFTER, on_cli)?.unwrap_or_else(|| timing::grace(ttl)))
+}

@@ -1,0 +1,268 @@
+//! Every setting of the config file, described once. The reader, `--unset`, `doctor` and the manual follow this table.
+
+use std::ops::{Deref, RangeInclusive};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use self::Taker::{Acquire, Doctor, Hold, Other, Renewal, Run};
+use super::ReportTarget;
+use super::duration::YEAR;
+use super::expected::{self, Expected};
+use super::given::Given;
+use super::period::period;
+use super::values;
+use crate::claim::Limit;
+use crate::cli::{OnLostArg, TaskArgs};
+use crate::exit::Error;
+use crate::once::period::Period;
+use crate::timing::{GREATEST_ACQUIRED_TTL, GREATEST_TTL as DAY, LEAST_TTL, LONGEST_PAUSE};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// Long enough to check a yearly job.
+pub(super) const AGE: RangeInclusive<Duration> = Duration::from_millis(1)..=YEAR.saturating_mul(2);
+
+const RUN: &[Taker] = &[Run];
+const RUN_HOLD: &[Taker] = &[Run, Hold];
+const LOCKING: &[Taker] = &[Run, Hold, Acquire];
+const ALL: &[Taker] = &[Run, Hold, Acquire, Renewal, Doctor, Other];
+
+/// Makes a typed constant of each row, and the list of all rows.
+macro_rules! settings {
+    ($($id:ident: $type:ty = $name:literal, $kind:ident, $example:literal, $scope:ident, $takers:expr, $read:expr;)*) => {
+        $(pub(super) const $id: &Setting<$type> = {
+            const READ: fn(&Given<'_>) -> Result<$type, Error> = $read;
+            let check = |given: &Given<'_>| READ(given).map(drop);
+            let spec =
+                Spec { name: $name, kind: Kind::$kind, example: $example, scope: Scope::$scope, takers: $takers, check };
+            &Setting { spec, read: READ }
+        };)*
+
+        pub(super) const SETTINGS: &[&Spec] = &[$(&$id.spec),*];
+    };
+}
+
+// The constant and its type, the name, the kind, an example, the scope, the subcommands, and how a value is read.
+// A row of type `()` is a switch, or has a value that only the code for the store can judge.
+settings! {
+    ACCEPT: Vec<String> = "accept", List, r#"["persistence"]"#, Top, &[Doctor], values::checks;
+    ATTEMPTS: u32 = "attempts", Number, "3", Table, RUN, values::attempts;
+    // A code of 0, meant for cron, would let the caller of `hold` or `acquire` go on without the lock.
+    CONFLICT_EXIT_CODE: u8 = "conflict-exit-code", Number, "75", Either, RUN, values::exit_code;
+    DIE_WITH_PARENT: () = "die-with-parent", Switch, "true", Either, RUN, |_| Ok(());
+    EXPECT: Expected = "expect", Duration, r#""26h""#, Table, RUN, expected::parse;
+    HOLD_AT_LEAST: Duration = "hold-at-least", Duration, r#""50s""#, Either, RUN_HOLD, |it| it.up_to(DAY);
+    HOLD_TREE: () = "hold-tree", Switch, "true", Either, RUN_HOLD, |_| Ok(());
+    JITTER: Duration = "jitter", Duration, r#""10s""#, Either, RUN_HOLD, |it| it.up_to(DAY);
+    // The other subcommands are steps of a script, whose output the file must not change.
+    JSON: () = "json", Switch, "true", Top, &[Doctor, Other], |_| Ok(());
+    KEEP_STDERR: () = "keep-stderr", Switch, "true", Either, RUN, |_| Ok(());
+    KILL_AFTER: Duration = "kill-after", Duration, r#""5s""#, Either, RUN_HOLD, |it| it.up_to(YEAR);
+    LABEL: String = "label", Text, r#""nightly""#, Either, LOCKING, |it| Ok(it.text.to_string_lossy().into());
+    LOCAL_FIRST: () = "local-first", Switch, "true", Either, RUN_HOLD, |_| Ok(());
+    LOG_ENTRIES: usize = "log-entries", Number, "1000", Top, ALL, values::entries;
+    LOG_MAX_AGE: Duration = "log-max-age", Duration, r#""90d""#, Top, ALL, |it| it.age(&AGE);
+    MAX_QUEUE: usize = "max-queue", Number, "10", Either, RUN_HOLD, values::count;
+    MAX_RUNTIME: Option<Duration> = "max-runtime", Duration, r#""1h""#, Either, RUN_HOLD, values::bound;
+    METRICS: PathBuf = "metrics", Text, r#""/var/lib/prometheus/node-exporter/job.prom""#, Either, RUN,
+        |it| it.output_path();
+    NO_FORWARD: () = "no-forward", Switch, "true", Either, RUN_HOLD, |_| Ok(());
+    NO_REENTER: () = "no-reenter", Switch, "true", Either, LOCKING, |_| Ok(());
+    NONBLOCK: () = "nonblock", Switch, "true", Either, LOCKING, |_| Ok(());
+    ON_LOST: OnLostArg = "on-lost", Text, r#""kill""#, Either, RUN_HOLD, values::on_lost;
+    ONCE_NAME: String = "once-name", Text, r#""backup""#, Table, RUN, values::once_name;
+    ONCE_PER: Period = "once-per", Duration, r#""day""#, Table, RUN, period;
+    OVERDUE_AFTER: Duration = "overdue-after", Duration, r#""3h""#, Table, RUN, |it| it.duration(&(SECOND..=YEAR));
+    PASSWORD_COMMAND: () = "password-command", Text, r#""gcloud auth print-access-token""#, Top, ALL, |_| Ok(());
+    PASSWORD_FILE: () = "password-file", Text, r#""/etc/rlock/password""#, Top, ALL, |_| Ok(());
+    PAUSE_AT_MOST: Duration = "pause-at-most", Duration, r#""1h""#, Either, RUN,
+        |it| it.duration(&(SECOND..=LONGEST_PAUSE));
+    PERMITS: Limit = "permits", Number, "4", Table, LOCKING, values::permits;
+    QUIET: () = "quiet", Switch, "true", Either, ALL, |_| Ok(());
+    RECOVERY_GRACE: Duration = "recovery-grace", Duration, r#""10s""#, Top, ALL, |it| it.up_to(DAY);
+    REPORT: ReportTarget = "report", Text, r#""/var/log/rlock""#, Either, RUN_HOLD, values::report;
+    SHELL: PathBuf = "shell", Text, r#""/bin/bash""#, Either, RUN, |it| it.input_path();
+    SIGNAL: i32 = "signal", Text, r#""TERM""#, Either, RUN_HOLD, values::signal;
+    // An `acquire` that freezes a job's key has to wait for that job.
+    SKIP: () = "skip", Switch, "true", Table, RUN_HOLD, |_| Ok(());
+    STORE_TIMEOUT: Duration = "store-timeout", Duration, r#""30s""#, Top, ALL,
+        |it| it.duration(&(Duration::from_millis(100)..=DAY));
+    SUCCESS_CODES: Vec<u8> = "success-codes", Numbers, "[24]", Table, RUN, values::exit_codes;
+    TLS_CA: () = "tls-ca", Text, r#""/etc/rlock/ca.pem""#, Top, ALL, |_| Ok(());
+    TLS_CERT: () = "tls-cert", Text, r#""/etc/rlock/client.pem""#, Top, ALL, |_| Ok(());
+    TLS_INSECURE: () = "tls-insecure", Switch, "true", Top, ALL, |_| Ok(());
+    TLS_KEY: () = "tls-key", Text, r#""/etc/rlock/client.key""#, Top, ALL, |_| Ok(());
+    TLS_SERVER_NAME: () = "tls-server-name", Text, r#""db1""#, Top, ALL, |_| Ok(());
+    // `run` and `hold` take at most a day.
+    TTL: Duration = "ttl", Duration, r#""30s""#, Either, LOCKING, |it| it.duration(&(LEAST_TTL..=GREATEST_ACQUIRED_TTL));
+    URL: () = "url", Url, r#""redis://db1""#, Top, ALL, |_| Ok(());
+    VERBOSE: () = "verbose", Switch, "true", Either, ALL, |_| Ok(());
+    WAIT: Option<Duration> = "wait", Duration, r#""10m""#, Either, LOCKING, values::wait;
+    WAIT_LOG: Duration = "wait-log", Duration, r#""30s""#, Either, LOCKING, |it| it.duration(&(SECOND..=YEAR));
+    WAIT_REPLICAS: u32 = "wait-replicas", Number, "1", Top, ALL, values::replicas;
+    WARN_HELD: Option<Duration> = "warn-held", Duration, r#""2h""#, Either, RUN_HOLD, values::bound;
+}
+
+/// The options that differ between the runs on one key, so that the file cannot have them.
+pub(super) const PER_RUN: [&str; 6] = ["again", "exclusive", "next", "once", "shared", "supersede"];
+
+/// The ways to say how long to wait. One of them overrides all that rank below it.
+pub(super) const WAITING: [&str; 3] = [WAIT.spec.name, NONBLOCK.spec.name, SKIP.spec.name];
+
+pub(super) const FOR_PASSWORD: &[&Spec] = &[PASSWORD_COMMAND.spec(), PASSWORD_FILE.spec()];
+pub(super) const FOR_TLS: &[&Spec] =
+    &[TLS_CA.spec(), TLS_CERT.spec(), TLS_INSECURE.spec(), TLS_KEY.spec(), TLS_SERVER_NAME.spec()];
+
+/// The TOML values that a setting takes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Text,
+    /// A string or a number of seconds.
+    Duration,
+    Number,
+    /// One, a list of them, or a string as on the command line.
+    Numbers,
+    Switch,
+    /// A string or a list of strings.
+    Url,
+    /// Words with commas between them, or a list of them.
+    List,
+}
+
+/// Where in the file a setting can stand.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// It concerns the store, or subcommands that take no lock.
+    Top,
+    /// No default suits all jobs.
+    Table,
+    Either,
+}
+
+/// Subcommands that take the same settings from the file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Taker {
+    Run,
+    Hold,
+    Acquire,
+    /// `renew` and `release`.
+    Renewal,
+    Doctor,
+    Other,
+}
+
+impl Taker {
+    pub(super) fn of(task: &TaskArgs) -> Self {
+        match task {
+            TaskArgs::Run(_) => Run,
+            TaskArgs::Hold(_) => Hold,
+            TaskArgs::Acquire(_) => Acquire,
+            TaskArgs::Renew(_) | TaskArgs::Release(_) => Renewal,
+            TaskArgs::Doctor(_) => Doctor,
+            _ => Other,
+        }
+    }
+
+    pub(super) fn takes_lock(self) -> bool {
+        LOCKING.contains(&self)
+    }
+}
+
+/// A setting whose values have the type `T`.
+pub(super) struct Setting<T> {
+    spec: Spec,
+    read: fn(&Given<'_>) -> Result<T, Error>,
+}
+
+impl<T> Setting<T> {
+    pub(super) const fn spec(&self) -> &Spec {
+        &self.spec
+    }
+
+    pub(super) fn read(&self, given: &Given<'_>) -> Result<T, Error> {
+        (self.read)(given)
+    }
+}
+
+impl<T> Deref for Setting<T> {
+    type Target = Spec;
+
+    fn deref(&self) -> &Spec {
+        &self.spec
+    }
+}
+
+/// What is known of a setting, whatever its type.
+pub(super) struct Spec {
+    /// That of its long option.
+    name: &'static str,
+    kind: Kind,
+    /// A value in TOML.
+    example: &'static str,
+    scope: Scope,
+    takers: &'static [Taker],
+    check: fn(&Given<'_>) -> Result<(), Error>,
+}
+
+impl Spec {
+    pub(super) fn name(&self) -> &'static str {
+        self.name
+    }
+
+    pub(super) fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    pub(super) fn scope(&self) -> Scope {
+        self.scope
+    }
+
+    /// A valid line of the file.
+    pub(super) fn example(&self) -> String {
+        format!("{} = {}", self.name, self.example)
+    }
+
+    /// `doctor` also shows and tries all that a run takes.
+    pub(super) fn is_taken_by(&self, taker: Taker) -> bool {
+        self.takers.contains(&taker) || taker == Doctor && self.takers.contains(&Run)
+    }
+
+    /// Fails if the value is invalid.
+    pub(super) fn check(&self, given: &Given<'_>) -> Result<(), Error> {
+        (self.check)(given)
+    }
+}
+
+/// For a name that a user has written.
+pub(super) fn named(name: &str) -> Option<&'static Spec> {
+    SETTINGS.iter().copied().find(|setting| setting.name == name)
+}
+
+/// The setting that a user has probably meant by `name`.
+pub(super) fn nearest(name: &str) -> Option<&'static Spec> {
+    let name = name.to_lowercase().replace(['_', ' '], "-");
+    let name = name.trim_start_matches('-');
+    let most = if name.len() < 6 { 1 } else { 2 };
+    let candidates = SETTINGS.iter().filter(|setting| setting.name.len().abs_diff(name.len()) <= most);
+    let distances = candidates.map(|setting| (strsim::osa_distance(name, setting.name), *setting));
+    distances
+        .filter(|(distance, _)| *distance <= most)
+        .min_by_key(|(distance, _)| *distance)
+        .map(|(_, setting)| setting)
+}
+
+/// Those of the subcommands for taking a lock that take the setting `name`.
+pub(crate) fn takers_of(name: &str) -> Vec<&'static str> {
+    let subcommands = [(Run, "run"), (Hold, "hold"), (Acquire, "acquire")].into_iter();
+    subcommands
+        .filter(|(taker, _)| named(name).is_some_and(|it| it.is_taken_by(*taker)))
+        .map(|(_, word)| word)
+        .collect()
+}
+
+/// The options that the file accepts, each with an example value in TOML.
+pub fn file_keys() -> impl Iterator<Item = (&'static str, &'static str)> {
+    SETTINGS.iter().filter(|setting| setting.scope != Scope::Table).map(|setting| (setting.name, setting.example))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,86 @@
+//! Resolves how often a job should succeed: `--expect`, `--overdue-after`, and what follows from `--once-per`.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+use super::expected::Expected;
+use super::sources::Sources;
+use super::zone::Zone;
+use super::{RunSettings, table};
+use crate::cli::{LockArgs, RunArgs};
+use crate::clock::ms;
+use crate::exit::{Error, ExitKind};
+use crate::history::timetable::Timetable;
+use crate::once::period::Period;
+
+/// What this host's config file says about the health of a job.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Configured {
+    /// The longest time between two successes. With a timetable that is two periods.
+    pub(crate) every: Option<Duration>,
+    pub(crate) timetable: Option<Timetable>,
+    pub(crate) warn_held: Option<Duration>,
+}
+
+impl Configured {
+    /// Leaves out what has a mistake. `is_named`: the key has a table of its own, so its job is known to exist.
+    pub(super) fn new(sources: &Sources, is_named: bool, now: Duration) -> Self {
+        let warn_held = sources.value_in_file(table::WARN_HELD).ok().flatten().flatten();
+        // The job's runs warn of an unknown zone.
+        let read = || read(&RunArgs::with_only(LockArgs::none()), sources, now, &mut Vec::new()).ok();
+        let (every, timetable) = is_named.then(read).flatten().unwrap_or_default();
+        Self { every: every.or_else(|| timetable.as_ref()?.longest_gap(ms(now))), timetable, warn_held }
+    }
+}
+
+/// Adds the options to `run`. `started` is the wall clock at rlock's start.
+pub(super) fn resolve(
+    args: &RunArgs,
+    sources: &Sources,
+    run: &mut RunSettings,
+    started: Duration,
+    warnings: &mut Vec<String>,
+) -> Result<(), Error> {
+    let (every, timetable) = read(args, sources, started, warnings)?;
+    if args.overdue_after.is_some() && timetable.is_none() {
+        let why = "--overdue-after counts from a scheduled time; add --once-per, or give --expect a cron expression";
+        return Err(ExitKind::Usage.error(why));
+    }
+    run.launched_ms = ms(started);
+    let next_period = timetable.as_ref().filter(|_| every.is_none()).and_then(|it| it.following(run.launched_ms));
+    run.expect = every.or(next_period.map(|(start_ms, end_ms)| Duration::from_millis(end_ms - start_ms)));
+    run.next_period_ends_ms = next_period.map(|(_, end_ms)| end_ms);
+    run.timetable = timetable;
+    Ok(())
+}
+
+/// The duration of `--expect`, and the timetable. A duration replaces the timetable of `--once-per`, unless
+/// `--overdue-after` needs it.
+fn read(
+    args: &RunArgs,
+    sources: &Sources,
+    now: Duration,
+    warnings: &mut Vec<String>,
+) -> Result<(Option<Duration>, Option<Timetable>), Error> {
+    let overdue_after = sources.value(table::OVERDUE_AFTER, args.overdue_after.as_ref())?;
+    let once_per = sources.value(table::ONCE_PER, args.once_per.as_ref())?.filter(|_| args.once.is_none());
+    // `--once-per` has the same warning, which a job says only once.
+    let is_warned = once_per.as_ref().is_some_and(|period| !matches!(period, Period::Fixed(_)));
+    let warnings = if is_warned { &mut Vec::new() } else { warnings };
+    let mut zone = |period: &Period| {
+        let now = Timestamp::UNIX_EPOCH.checked_add(now).unwrap_or(Timestamp::MAX);
+        if matches!(period, Period::Fixed(_)) { TimeZone::UTC } else { Zone::local().or_guess(now, warnings) }
+    };
+    let (every, timetable) = match sources.value(table::EXPECT, args.expect.as_ref())? {
+        Some(Expected::At(period)) => (None, Some(Timetable::of_expect(zone(&period), period))),
+        Some(Expected::Every(every)) if overdue_after.is_none() => (Some(every), None),
+        expected => {
+            let every = if let Some(Expected::Every(every)) = expected { Some(every) } else { None };
+            (every, once_per.map(|period| Timetable::of_once_per(zone(&period), period)))
+        }
+    };
+    let jitter = sources.value(table::JITTER, args.jitter.as_ref())?.unwrap_or_default();
+    Ok((every, timetable.map(|timetable| timetable.with_limits(overdue_after, jitter))))
+}

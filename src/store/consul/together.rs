@@ -1,0 +1,61 @@
+//! Reads the trees of many keys in a few transactions. Consul hides what the ACL token may not read, so an empty tree
+//! proves nothing.
+
+use std::collections::BTreeMap;
+
+use super::client::{Client, Commit};
+use super::layout::{KvOp, KvPair, LOCK, MOST_OPS, Subtree};
+use super::wait::queue;
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::StoreResult;
+use crate::store::together::Together;
+
+/// The pairs that begin with each of `prefixes`.
+pub(super) fn read(
+    client: &mut Client,
+    prefixes: &[String],
+    deadline: BootInstant,
+) -> StoreResult<Together<Vec<KvPair>>> {
+    let mut all = Vec::new();
+    for prefixes in prefixes.chunks(MOST_OPS) {
+        let ops: Vec<_> = prefixes.iter().map(|prefix| KvOp::new("get-tree", prefix)).collect();
+        let pairs: Option<BTreeMap<_, _>> = match client.fetch(&ops, deadline)? {
+            Commit::Done(pairs) => Some(pairs.into_iter().map(|pair| (pair.key.clone(), pair)).collect()),
+            _ => None,
+        };
+        all.extend(prefixes.iter().map(|prefix| {
+            let below = pairs.as_ref()?.range(prefix.clone()..).take_while(|(name, _)| name.starts_with(prefix));
+            Some(below.map(|(_, pair)| pair.clone()).collect())
+        }));
+    }
+    Ok(all)
+}
+
+/// A key's lock, with what would otherwise take further requests.
+pub(super) struct Lock {
+    pub(super) tree: Subtree,
+    pub(super) waiters: usize,
+}
+
+/// The lock of each key. A semaphore is read alone, since it needs all of its folder.
+pub(super) fn locks(client: &mut Client, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Lock>> {
+    let dirs = keys.iter().map(|key| client.url.dir(key)).collect::<StoreResult<Vec<_>>>()?;
+    let prefixes: Vec<_> =
+        dirs.iter().flat_map(|dir| [dir.clone() + LOCK, queue::ticket_prefix(client, dir)]).collect();
+    let mut found = read(client, &prefixes, deadline)?.into_iter().zip(prefixes);
+    let lock = |dir: &String| {
+        let ((pairs, prefix), (tickets, ticket_prefix)) = found.next().zip(found.next())?;
+        let tree = Subtree::new(dir, prefix, pairs?, None);
+        let (_, live) = queue::tickets_among(tickets?, &ticket_prefix);
+        tree.is_complete().then_some(Lock { tree, waiters: live.len() })
+    };
+    let locks: Vec<_> = dirs.iter().map(lock).collect();
+    let absent = locks.iter().flatten().filter(|lock| lock.tree.lock().is_none());
+    let checks: Vec<_> = absent.map(|lock| KvOp::new("check-index", &lock.tree.lock_key())).collect();
+    // These are refused if a lock was only hidden. Otherwise they just end in a conflict.
+    for checks in checks.chunks(MOST_OPS) {
+        client.fetch(checks, deadline)?;
+    }
+    Ok(locks)
+}

@@ -1,0 +1,66 @@
+//! Reads the ranges of many keys in one transaction.
+
+use serde_json::Value;
+
+use super::Etcd;
+use super::client::Client;
+use super::client::api::{self, KeyValue, RangeResponse};
+use super::layout::{self, Listing};
+use super::records::record;
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::StoreResult;
+use crate::store::records::{Leaves, MOST_TOGETHER, RecordName, RecordStore as _};
+use crate::store::together::Together;
+
+/// A server's default for `--max-txn-ops`.
+const MOST_OPS: usize = 128;
+/// A key with more entries is read alone.
+const MOST_ENTRIES: usize = 64;
+
+/// A response for each of `ranges`; `None` for one that exceeds its limit.
+fn read(client: &mut Client, ranges: &[Value], deadline: BootInstant) -> StoreResult<Together<RangeResponse>> {
+    let mut all = Vec::new();
+    for ranges in ranges.chunks(MOST_OPS) {
+        let reads: Vec<_> = ranges.iter().map(api::get).collect();
+        let mut responses = client.txn(&api::txn(&[], &reads, &[]), deadline)?.reads();
+        all.extend(ranges.iter().map(|_| responses.next().filter(|response| !response.more)));
+    }
+    Ok(all)
+}
+
+impl Etcd {
+    /// As [`Self::read_listing`], this reads the names first. A key that also has an application's data is read alone.
+    pub(super) fn listings(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Listing>> {
+        let names = |key| api::with(layout::tickets(key), [("keys_only", true.into()), ("limit", MOST_ENTRIES.into())]);
+        let names = read(&mut self.client, &keys.iter().map(names).collect::<Vec<_>>(), deadline)?;
+        let values = |(key, names): (&Key, Option<RangeResponse>)| {
+            let names = names.filter(|names| names.kvs.iter().all(|kv| layout::may_be_claim(key, kv, false)))?;
+            Some(api::as_of(layout::tickets(key), names.header.revision))
+        };
+        let ranges: Vec<_> = keys.iter().zip(names).map(values).collect();
+        let wanted: Vec<_> = ranges.iter().flatten().cloned().collect();
+        let mut found = read(&mut self.client, &wanted, deadline)?.into_iter();
+        let listing = |(key, range): (&Key, Option<Value>)| {
+            let values = range.and_then(|_| found.next()?)?;
+            Some(Listing::new(key, values.kvs, values.header))
+        };
+        Ok(keys.iter().zip(ranges).map(listing).collect())
+    }
+
+    pub(super) fn records_like(
+        &mut self,
+        starts: &[RecordName],
+        deadline: BootInstant,
+    ) -> StoreResult<Together<Leaves>> {
+        let range = |start| api::with(api::prefixed(&self.record_path(start)), [("limit", MOST_TOGETHER.into())]);
+        let ranges: Vec<_> = starts.iter().map(range).collect();
+        let found = read(&mut self.client, &ranges, deadline)?;
+        let leaves = |(start, found): (&RecordName, Option<RangeResponse>)| {
+            let folder = self.record_path(&start.sibling(String::new()));
+            let leaf = |kv: KeyValue| Some((str::from_utf8(&kv.key).ok()?.strip_prefix(&folder)?.into(), record(kv)));
+            found?.kvs.into_iter().map(leaf).collect()
+        };
+        Ok(starts.iter().zip(found).map(leaves).collect())
+    }
+}

@@ -1,0 +1,69 @@
+//! Export and import in a directory. A merge has the key's directory locked, like any writer.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::builds::BUILDS;
+use super::client::key_dir::KeyDir;
+use super::once::ONCE;
+use super::{Local, history};
+use crate::clock::BootInstant;
+use crate::history::Totals;
+use crate::key::Key;
+use crate::once::JobRecord;
+use crate::store::transfer::{Transfers, Work};
+use crate::store::{Backend as _, Found, Inspection, Obstacle, StoreResult, Visit, glob};
+
+impl Transfers for Local {
+    fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work> {
+        let build = self.obstacles(key, deadline)?.into_iter().find_map(Obstacle::into_build);
+        Ok(Work { once: self.read_once_records(key)?, build })
+    }
+
+    fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
+        self.retry_if_full(key, deadline, |store| store.import_once(key, records, deadline))
+    }
+
+    fn merge_build(&mut self, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()> {
+        self.retry_if_full(key, deadline, |store| store.import_build(key, record, deadline))
+    }
+
+    fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()> {
+        self.retry_if_full(key, deadline, |store| store.import_totals(key, totals, deadline))
+    }
+
+    fn has_clock_tokens(&self) -> bool {
+        true
+    }
+}
+
+impl Local {
+    /// Finds the keys that may have records of `--once` or a build. Up to 0.3.0, only a key's record has its build.
+    pub(super) fn search_work(&mut self, pattern: Option<&str>, step: Duration, each: Visit<'_>) -> StoreResult<()> {
+        // The caller reads such a key in any case.
+        if pattern.and_then(glob::literal).is_some() {
+            return Ok(());
+        }
+        let mut names = BTreeSet::from_iter(KeyDir::names(self.root(false)?.as_deref(), &self.url)?);
+        for (url, root) in self.url.open_with_mirror()? {
+            for files in [ONCE, BUILDS] {
+                names.extend(files.list(&root).map_err(url.cannot("list the records"))?);
+            }
+        }
+        for name in names {
+            let in_log = history::key_named(&self.url, &name).ok().filter(|key| !key.is_empty());
+            let key = in_log.or_else(|| Some(self.inspect_dir(&name, None, BootInstant::now() + step).ok()??.0));
+            let found = match key.and_then(|key| Key::parse(&key).ok()) {
+                Some(key) => glob::selects(pattern, key.as_str()).then(|| Found::Key(key, Inspection::default())),
+                None => Key::parse(&name).ok().map(|name| {
+                    Found::Damaged(name, "only the start of this long key is known; export it by its whole name".into())
+                }),
+            };
+            let goes_on = found.is_none_or(&mut *each);
+            if !goes_on {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,38 @@
+//! Exports and imports the highest builds, which are in the rows of their keys.
+
+use super::ops::new_version;
+use super::plan::Plan;
+use super::{Postgres, layout, sql};
+use crate::claim::{ClaimId, HighestBuild};
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::StoreResult;
+use crate::store::records::OwnBuilds;
+use crate::store::transfer::is_higher;
+
+impl OwnBuilds for Postgres {
+    fn keys_with_builds(&mut self, deadline: BootInstant) -> StoreResult<Vec<Key>> {
+        let statement = format!(
+            r#"SELECT encode(key, 'base64') FROM {}.rlock_keys WHERE position('"highest":{{' IN value) > 0"#,
+            self.schema()
+        );
+        self.read_keys(&statement, deadline)
+    }
+
+    fn merge_build(&mut self, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()> {
+        loop {
+            let excerpt = self.prepared_excerpt(key, None, 0, deadline)?;
+            let mut header = excerpt.header.clone();
+            let stored = header.memory.highest.replace(HighestBuild { record: record.into(), at_ms: excerpt.now_ms() });
+            if !is_higher(record, stored.map(|stored| stored.record).as_deref()) {
+                return Ok(());
+            }
+            let plan = Plan::of_header(&excerpt, header, new_version()?);
+            let commit = sql::commit(self.schema(), key, &plan, ClaimId::from_bits(0), &[], layout::NUMBER_LIMIT);
+            let is_stored = self.client.write(&commit, deadline)?.len() == 2;
+            if is_stored {
+                return Ok(());
+            }
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Finds out whether a request that is overdue would do better on a new connection.
+
+use super::Client;
+use super::errors::Failure;
+use crate::clock::BootInstant;
+use crate::net::patience::Scout;
+use crate::net::stream::Abort;
+use crate::store::{StoreResult, policy};
+
+/// Whether one of rlock's commits has been waiting for a standby or a disk. Any other would wait too.
+const HELD_UP: &str = "SELECT 1 FROM pg_stat_activity WHERE application_name = current_setting('application_name') \
+    AND lower(wait_event) IN ('syncrep', 'walsync', 'walwrite') \
+    AND query_start < clock_timestamp() - interval '50 ms' LIMIT 1";
+
+impl Client {
+    /// It begins with the next host.
+    pub(in crate::store::postgres) fn scout(&self) -> Scout {
+        let mut url = self.url.clone();
+        url.hosts.rotate_left(self.connector.current + 1);
+        let options = self.options.clone();
+        policy::scout(
+            move |cancel| (Self::new(url.clone(), &options, cancel), false),
+            |(client, was_held_up), deadline| client.probe(was_held_up, deadline),
+        )
+    }
+
+    fn probe(&mut self, was_held_up: &mut bool, deadline: BootInstant) -> StoreResult<()> {
+        if std::mem::take(was_held_up) {
+            // Each of these tries costs the server a login.
+            self.sleep(BootInstant::now() + deadline.left() / 2)?;
+        }
+        if self.on_primary(HELD_UP, false, deadline)?.rows.is_empty() {
+            return Ok(());
+        }
+        *was_held_up = true;
+        let error = Failure::Io(Abort::Late.into()).of_request(&self.connector.name(), true);
+        // The standby may be promoted.
+        self.leave_host();
+        Err(error)
+    }
+}

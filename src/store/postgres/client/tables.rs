@@ -1,0 +1,113 @@
+//! Creates the tables, and notices when they are dropped or restored.
+
+use super::connection::Reply;
+use super::{Client, Row, errors};
+use crate::clock::BootInstant;
+use crate::store::postgres::catalog::Catalog;
+use crate::store::postgres::creation;
+use crate::store::postgres::layout::FORMAT;
+use crate::store::{StoreError, StoreResult};
+
+/// A missing table, a failed check, and a missing primary key.
+const OF_CHANGED_TABLES: [&str; 3] = [errors::NO_TABLE, "22012", "42P10"];
+
+/// What this process has seen of the tables.
+#[derive(Default)]
+pub(in crate::store::postgres) struct Tables {
+    /// See [`creation`].
+    origin: Option<u64>,
+    were_replaced: bool,
+    are_away: bool,
+    missing_since: Option<BootInstant>,
+}
+
+impl Tables {
+    /// Whether the last request has found them missing or incomplete.
+    pub(in crate::store::postgres) fn are_away(&self) -> bool {
+        self.are_away
+    }
+
+    /// Whether they may lack grants, given the origin that they have on record.
+    pub(in crate::store::postgres) fn are_restored(&self, recorded: Option<u64>) -> bool {
+        recorded.map_or(self.were_replaced, |_| recorded != self.origin)
+    }
+
+    pub(super) fn begin_request(&mut self) {
+        self.are_away = false;
+    }
+
+    fn note_origin(&mut self, origin: u64) {
+        self.were_replaced |= self.origin.replace(origin).is_some_and(|before| before != origin);
+        self.missing_since = None;
+    }
+}
+
+impl Client {
+    pub(in crate::store::postgres) fn catalog(&mut self, deadline: BootInstant) -> StoreResult<Catalog> {
+        let reply = self.on_primary(&Catalog::statement(&self.url.schema), false, deadline)?;
+        serde_json::from_str(self.rows_of(reply)?.first().map_or("", |row| row.text(0))).map_err(|why| {
+            StoreError::Config(format!("{} does not describe itself as PostgreSQL does: {why}", self.url))
+        })
+    }
+
+    /// Fails if the tables are incomplete.
+    fn examine_tables(&mut self, deadline: BootInstant) -> StoreResult<Catalog> {
+        let catalog = self.catalog(deadline)?;
+        self.tables.are_away = !catalog.is_whole();
+        if self.tables.are_away && catalog.has_tables() {
+            self.tables.were_replaced = true;
+            return Err(catalog.incomplete(&self.url));
+        }
+        Ok(catalog)
+    }
+
+    pub(in crate::store::postgres) fn create_tables(&mut self, deadline: BootInstant) -> StoreResult<()> {
+        let catalog = self.examine_tables(deadline)?;
+        if catalog.has_tables() {
+            return Ok(());
+        }
+        let now = BootInstant::now();
+        let absence = self.tables.origin.map(|_| now.since(*self.tables.missing_since.get_or_insert(now)));
+        if let Some(objection) = catalog.objection(&self.url, absence) {
+            return Err(objection);
+        }
+        let reply = self.on_primary(&creation::by_run(&self.url.schema, absence.is_some()), true, deadline)?;
+        self.rows_of(reply).map(drop)
+    }
+
+    /// `recorded` is the origin that the tables had on record in the last request.
+    pub(in crate::store::postgres) fn begin_epoch(
+        &mut self,
+        recorded: Option<u64>,
+        deadline: BootInstant,
+    ) -> StoreResult<()> {
+        let origin = self.tables.origin.unwrap_or_default();
+        let statements = creation::begin_epoch(&self.url.schema, origin, self.tables.are_restored(recorded));
+        self.write(&statements, deadline).map(drop)
+    }
+
+    /// The rows behind those of [`creation::check`]; `None` if there are no tables.
+    pub(super) fn rows_after_check(&mut self, reply: Reply, deadline: BootInstant) -> StoreResult<Option<Vec<Row>>> {
+        if let Some(format) = reply.rows.first().filter(|format| format.parse(0) != Ok(FORMAT)) {
+            return Err(errors::other_format(&self.url, format.text(0)));
+        }
+        if let Some(origin) = reply.rows.get(1) {
+            self.tables.note_origin(origin.parse(0)?);
+        }
+        match reply.error.as_ref().map(|error| error.code.as_str()) {
+            Some(errors::NO_TABLE) if reply.rows.is_empty() => return Ok(None),
+            Some(errors::DUPLICATE) => return Ok(Some(Vec::new())),
+            // A restore gives the rights back last.
+            Some(code) if code == errors::DENIED || OF_CHANGED_TABLES.contains(&code) => {
+                if !self.examine_tables(deadline)?.has_tables() {
+                    return Ok(None);
+                }
+                if code != errors::DENIED {
+                    return Err(StoreError::Unavailable(format!("{}: rlock's tables are being changed", self.url)));
+                }
+            }
+            _ => {}
+        }
+        Ok(Some(self.rows_of(reply)?.into_iter().skip(2).collect()))
+    }
+}

@@ -1,0 +1,173 @@
+//! The statements that create the tables, and those that tell whether they are whole and still the same. No I/O.
+//!
+//! The origin of the tables is a number that a restore changes. A record keeps it, and is dumped with the rest. Where the
+//! two differ, the tables have been put back to an earlier state.
+
+use super::layout::{FORMAT, ORIGIN, Schema};
+use super::sql::{NOW_US, list};
+
+pub(super) const TABLES: [&str; 5] = ["rlock_format", "rlock_epoch", "rlock_keys", "rlock_claims", "rlock_records"];
+/// `pg_dump` reads it too.
+pub(super) const SEQUENCE: &str = "rlock_records_created_seq";
+pub(super) const DATABASE_OWNER: &str = "(SELECT datdba FROM pg_database WHERE datname = current_database())";
+pub(super) const OTHER_SESSIONS: &str =
+    "pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()";
+
+/// The schema's oid, or NULL.
+pub(super) fn namespace(schema: &Schema) -> String {
+    format!("(SELECT oid FROM pg_namespace WHERE nspname = '{}')", schema.name())
+}
+
+/// The oids of those tables that exist.
+pub(super) fn existing(schema: &Schema) -> String {
+    let names = list(TABLES.map(|table| format!("'{table}'")));
+    format!("SELECT oid FROM pg_class WHERE relnamespace = {} AND relname IN ({names})", namespace(schema))
+}
+
+/// The names of the publications that have the tables, or would get them. Version 14 has no `pg_publication_namespace`.
+pub(super) fn publications(schema: &Schema) -> String {
+    format!(
+        "ARRAY(SELECT pubname::text FROM pg_publication WHERE puballtables
+      OR oid IN (SELECT prpubid FROM pg_publication_rel WHERE prrelid IN (
+        {}))
+      UNION SELECT (pg_identify_object_as_address(classid, objid, 0)).object_args[1] FROM pg_depend
+        WHERE classid = to_regclass('pg_publication_namespace') AND refclassid = 'pg_namespace'::regclass
+        AND refobjid = {} ORDER BY 1)",
+        existing(schema),
+        namespace(schema)
+    )
+}
+
+/// Begins each request. Returns a row with the format and one with the origin. In another format the division fails, so
+/// nothing is written. It also does while a restore has yet to add a primary key, which our rows could prevent.
+///
+/// Aurora keeps unlogged tables through a failover, so there another server process is another origin.
+pub(super) fn check(schema: &Schema) -> String {
+    let format = format!("SELECT coalesce(max(version), {FORMAT}) FROM {schema}.rlock_format");
+    format!(
+        "{format}; SELECT (coalesce(sum(indexrelid::bigint), 0)::bigint \
+           + CASE WHEN to_regproc('aurora_version') IS NULL THEN 0 \
+             ELSE (extract(epoch FROM pg_postmaster_start_time()) * 1000)::bigint END) \
+           / (count(*) = {} AND ({format}) = {FORMAT})::int \
+         FROM pg_index WHERE indisprimary AND indrelid IN ({})",
+        TABLES.len(),
+        list(TABLES.map(|table| format!("'{schema}.{table}'::regclass")))
+    )
+}
+
+/// Records the `origin`, and begins an epoch if there is none or if the new origin `is_loss`. An epoch that lies ahead
+/// begins again, since the clock was set back.
+///
+/// A copy of only the schema gets its format, without which 0.3.0 would refuse it.
+pub(super) fn begin_epoch(schema: &Schema, origin: u64, is_loss: bool) -> String {
+    format!(
+        "WITH moved AS (INSERT INTO {schema}.rlock_records AS stored (name, version, value) \
+           VALUES ('{ORIGIN}', '{origin}', '') ON CONFLICT (name) DO UPDATE SET version = excluded.version \
+           WHERE stored.version <> excluded.version RETURNING 1) \
+         INSERT INTO {schema}.rlock_epoch AS stored VALUES (1, {NOW_US} / 1000) \
+         ON CONFLICT (id) DO UPDATE SET began_ms = excluded.began_ms \
+           WHERE stored.began_ms > {NOW_US} / 1000 OR {is_loss} AND EXISTS (TABLE moved); \
+         DO $$ BEGIN IF has_table_privilege('{schema}.rlock_format', 'INSERT') THEN {}; END IF; END $$",
+        format_row(schema)
+    )
+}
+
+fn format_row(schema: &Schema) -> String {
+    format!("INSERT INTO {schema}.rlock_format SELECT {FORMAT} WHERE NOT EXISTS (TABLE {schema}.rlock_format)")
+}
+
+/// What a run sends. `is_loss`: it has seen earlier tables.
+pub(super) fn by_run(schema: &Schema, is_loss: bool) -> String {
+    let epoch = if is_loss { String::new() } else { first_epoch(schema) };
+    unless_there(schema, "", &format!("{epoch}\n    {};\n    {}", format_row(schema), owners_rights(schema)))
+}
+
+/// What an administrator runs. The tables go to the database's owner where possible, who can then restore them too.
+///
+/// A subscriber gets no row, since its copy of the publisher's would fail on that.
+pub(super) fn by_administrator(schema: &Schema) -> String {
+    let before = format!(
+        "
+    PERFORM set_config('rlock.role', current_setting('role'), true);
+    DECLARE
+      published text := array_to_string({}, ', ');
+      owner_id oid := {DATABASE_OWNER};
+    BEGIN
+      IF published <> '' THEN
+        RAISE WARNING 'the publication % sends these tables: its subscribers stop until they have run this SQL too',
+          published;
+      END IF;
+      IF pg_has_role(owner_id, 'USAGE') AND coalesce(has_schema_privilege(owner_id, {}, 'CREATE'),
+          has_database_privilege(owner_id, current_database(), 'CREATE')) THEN
+        PERFORM set_config('role', pg_get_userbyid(owner_id), true);
+      END IF;
+    END;",
+        publications(schema).replace('\n', "\n  "),
+        namespace(schema)
+    );
+    let after =
+        format!("{}\n    PERFORM set_config('role', current_setting('rlock.role'), true);", first_epoch(schema));
+    format!(
+        "{};
+DO $$ BEGIN
+  IF NOT EXISTS (SELECT FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database()) THEN
+    {};
+  END IF;
+  {}
+END $$;",
+        unless_there(schema, &before, &after),
+        format_row(schema),
+        owners_rights(schema).replace("\n  ", "\n")
+    )
+}
+
+/// New tables need no grace, unless another rlock may hold a lock in tables that were dropped.
+fn first_epoch(schema: &Schema) -> String {
+    format!(
+        "INSERT INTO {schema}.rlock_epoch SELECT 1, 0 WHERE NOT EXISTS (
+      SELECT FROM {OTHER_SESSIONS}
+      AND application_name IN ('rlock', current_setting('application_name')));"
+    )
+}
+
+/// Lets the database's owner dump tables that belong to another role.
+fn owners_rights(schema: &Schema) -> String {
+    let relations = TABLES.iter().chain([&SEQUENCE]).map(|name| format!("{schema}.{name}"));
+    format!(
+        "IF NOT has_schema_privilege({DATABASE_OWNER}, '{}', 'USAGE') THEN
+      GRANT USAGE ON SCHEMA {schema} TO pg_database_owner;
+    END IF;
+    IF NOT has_sequence_privilege({DATABASE_OWNER},
+        '{schema}.{SEQUENCE}', 'SELECT') THEN
+      GRANT SELECT ON {} TO pg_database_owner;
+    END IF;",
+        schema.name(),
+        relations.collect::<Vec<_>>().join(",\n        ")
+    )
+}
+
+/// Creates what is missing. `IF NOT EXISTS` would fail in a race, and without the right to create.
+fn unless_there(schema: &Schema, before: &str, after: &str) -> String {
+    format!(
+        "DO $$ BEGIN
+  PERFORM pg_advisory_xact_lock(x'726c6f636b'::bigint);
+  IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{}' AND tablename = 'rlock_format') THEN{before}
+    IF {} IS NULL THEN
+      CREATE SCHEMA {schema};
+    END IF;
+    CREATE TABLE {schema}.rlock_format (version integer PRIMARY KEY);
+    CREATE TABLE {schema}.rlock_keys (key bytea PRIMARY KEY, version bigint NOT NULL,
+      kept_until_ms bigint NOT NULL, value bytea NOT NULL);
+    CREATE INDEX ON {schema}.rlock_keys (kept_until_ms);
+    CREATE TABLE {schema}.rlock_claims (key bytea, claim text, version bigint NOT NULL, role text NOT NULL,
+      arrival bigint NOT NULL, until_ms bigint NOT NULL, value bytea NOT NULL, PRIMARY KEY (key, claim));
+    CREATE TABLE {schema}.rlock_records (name text COLLATE \"C\" PRIMARY KEY, version bigint NOT NULL,
+      created bigint GENERATED ALWAYS AS IDENTITY, value bytea NOT NULL);
+    CREATE UNLOGGED TABLE {schema}.rlock_epoch (id integer PRIMARY KEY, began_ms bigint NOT NULL);
+    {after}
+  END IF;
+END $$",
+        schema.name(),
+        namespace(schema)
+    )
+}

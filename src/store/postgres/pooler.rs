@@ -1,0 +1,88 @@
+//! Lets leases and the grace outlast the time in which a pooler refuses its clients.
+//!
+//! Once PgBouncer has found the server away, it refuses a pool's clients for `server_login_retry`, which users of a
+//! hosted one cannot change. Other pools and direct clients may get through earlier. So a mark in the database tells
+//! every run that a holder may be behind a pooler.
+
+use std::time::Duration;
+
+use super::layout::{Excerpt, Schema};
+use super::{Postgres, recovery};
+use crate::claim::{AcquireResult, Op, OpResult, RenewResult};
+use crate::clock::{BootInstant, ms};
+use crate::store::{Pace, StoreResult};
+use crate::timing;
+
+/// PgBouncer's default `server_login_retry`.
+const REFUSES_FOR: Duration = Duration::from_secs(15);
+const LEAST_GRACE: Duration = REFUSES_FOR.saturating_add(timing::RECOVERY_GRACE);
+/// A lease is renewed when this much is left: the refusal, 5 s to notice its beginning and its end, and the 6 s that
+/// stopping the command takes at the default ttl.
+const RESERVE: Duration = REFUSES_FOR.saturating_add(Duration::from_secs(11));
+/// The mark is a row of `rlock_keys` with the empty key. It is written once a day, and outlasts a monthly job's pause.
+const MARK_KEPT_FOR: Duration = Duration::from_secs(45 * 86_400);
+const MARK_RENEWED_AFTER: Duration = Duration::from_secs(86_400);
+
+/// The ttl of the lease that `op` has got.
+fn leased_ttl(op: &Op, result: &OpResult) -> Option<Duration> {
+    match (op, result) {
+        (Op::Ask(request), OpResult::Ask(AcquireResult::Granted { .. })) => Some(request.ttl_ms),
+        (Op::Renew(request), OpResult::Renew(RenewResult::Renewed { .. })) => Some(request.ttl_ms),
+        _ => None,
+    }
+    .map(Duration::from_millis)
+}
+
+/// `None` for a ttl that no renewal could make outlast the refusal.
+fn renew_after(ttl: Duration) -> Option<Duration> {
+    ttl.checked_sub(RESERVE).map(|spare| spare.max(timing::REFRESH))
+}
+
+fn read_mark(schema: &Schema, until_ms: u64) -> String {
+    format!("SELECT 1 FROM {schema}.rlock_keys WHERE key = '' AND kept_until_ms > {until_ms}")
+}
+
+/// It locks the row only if that is due for a change.
+fn write_mark(schema: &Schema, now_ms: u64) -> String {
+    let until_ms = now_ms + ms(MARK_KEPT_FOR);
+    let fresh = read_mark(schema, until_ms - ms(MARK_RENEWED_AFTER));
+    format!(
+        "INSERT INTO {schema}.rlock_keys SELECT '', 0, {until_ms}, '{{}}' WHERE NOT EXISTS ({fresh}) \
+         ON CONFLICT (key) DO UPDATE SET kept_until_ms = excluded.kept_until_ms"
+    )
+}
+
+impl Postgres {
+    /// The grace that applies to `excerpt`. One of zero stays off.
+    pub(super) fn grace_for(&mut self, excerpt: &Excerpt, deadline: BootInstant) -> StoreResult<Duration> {
+        if self.grace.is_zero() || self.grace >= LEAST_GRACE || recovery::grace_left(excerpt, LEAST_GRACE).is_zero() {
+            return Ok(self.grace);
+        }
+        let statement = read_mark(self.schema(), excerpt.now_ms());
+        let is_pooled =
+            self.client.is_pooled() || self.client.read(&statement, deadline)?.is_some_and(|rows| !rows.is_empty());
+        Ok(if is_pooled { LEAST_GRACE } else { self.grace })
+    }
+
+    /// For a lease that is taken through a pooler: adds the mark to its `commit`, and says when to renew it.
+    pub(super) fn protect_lease(&self, commit: &mut String, op: &Op, result: &OpResult, now_ms: u64) -> Option<Pace> {
+        let ttl = leased_ttl(op, result).filter(|_| self.client.is_pooled())?;
+        commit.push_str("; ");
+        commit.push_str(&write_mark(self.schema(), now_ms));
+        renew_after(ttl).map(Pace::RenewAfter)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_default_lease_outlasts_the_refusal() {
+        let ttl = Duration::from_secs(30);
+        let stopping = timing::grace(ttl) + timing::slack(ttl, 0) + timing::margin(ttl);
+        assert!(renew_after(ttl).unwrap() + REFUSES_FOR + timing::REFRESH * 5 + stopping <= ttl);
+        assert!(renew_after(ttl * 2) > Some(timing::renew_every(ttl * 2)));
+        assert_eq!(renew_after(ttl / 2), None);
+    }
+}

@@ -1,0 +1,52 @@
+//! Reads the rows of many keys in one request.
+
+use super::inspect::{add, status_of};
+use super::layout::Excerpt;
+use super::records::{LAST, record};
+use super::{Postgres, sql};
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::records::{Leaves, MOST_TOGETHER, RecordName};
+use crate::store::together::Together;
+use crate::store::{KeyStatus, StoreResult};
+
+impl Postgres {
+    pub(super) fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<KeyStatus>> {
+        let statements: Vec<_> =
+            keys.iter().map(|key| sql::excerpt(self.schema(), key, None, sql::ALL, false)).collect();
+        let rows = self.client.read(&statements.join("; "), deadline)?.unwrap_or_default();
+        let decode = |rows: &[_]| {
+            let mut excerpt = Excerpt::default();
+            rows.iter().try_for_each(|row| add(&mut excerpt, row))?;
+            Some(status_of(excerpt))
+        };
+        let statuses: Option<Vec<_>> = rows.chunk_by(|_, row| row.text(0) != "clock").map(decode).collect();
+        // A damaged row may come before its key's clock, so it casts doubt on all.
+        let mut statuses = statuses.into_iter().flatten();
+        Ok(keys.iter().map(|_| statuses.next()).collect())
+    }
+
+    pub(super) fn records_like(
+        &mut self,
+        starts: &[RecordName],
+        deadline: BootInstant,
+    ) -> StoreResult<Together<Leaves>> {
+        let statement = format!(
+            "SELECT version, created, encode(value, 'base64'), name, nth - 1 \
+             FROM unnest({}) WITH ORDINALITY wanted (start, nth), LATERAL ( \
+               SELECT * FROM {}.rlock_records WHERE name BETWEEN start AND start || '{LAST}' \
+               ORDER BY name LIMIT {MOST_TOGETHER} \
+             ) found",
+            sql::array("text", starts),
+            self.schema()
+        );
+        let mut found: Vec<_> = starts.iter().map(|_| Leaves::new()).collect();
+        for row in self.client.read(&statement, deadline)?.unwrap_or_default() {
+            let nth: usize = row.parse(4)?;
+            if let Some((start, leaves)) = starts.get(nth).zip(found.get_mut(nth)) {
+                leaves.push((row.text(3).get(start.folder.len() + 1..).unwrap_or_default().into(), record(&row)?));
+            }
+        }
+        Ok(found.into_iter().map(|leaves| (leaves.len() < MOST_TOGETHER).then_some(leaves)).collect())
+    }
+}

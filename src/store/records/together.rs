@@ -1,0 +1,133 @@
+//! Reads the logs of many keys in a few requests. Each step is that of [`super::history`], for all keys at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::history::{StoredLog, is_in_log, join};
+use super::log::{Head, OldLog, Part};
+use super::name::{OLD_LOG, RecordName};
+use super::read::{PER_RECORD, content, read_all, sort_by_age, spelling};
+use super::{MOST_AT_ONCE, Record, RecordStore, envelope};
+use crate::claim::ClaimId;
+use crate::clock::BootInstant;
+use crate::history::History;
+use crate::key::Key;
+use crate::store::StoreResult;
+use crate::store::together::Together;
+
+/// The logs that have been read, by the spelling of their keys.
+type Logs = BTreeMap<String, (Head, OldLog)>;
+
+/// See [`Records::history`](crate::store::Records::history).
+pub(super) fn histories(
+    store: &mut impl RecordStore,
+    keys: &[Key],
+    newest: usize,
+    deadline: BootInstant,
+) -> StoreResult<Together<History>> {
+    envelope::check_memory(keys.len() * MOST_AT_ONCE * PER_RECORD)?;
+    let names: Vec<_> = keys.iter().map(|key| spelling(store, key)).collect();
+    let mut logs = read_logs(store, &names, deadline)?;
+    let missing = missing_runs(store, keys, &mut logs, deadline)?;
+    // A run may have ended between the two reads.
+    logs.retain(|name, _| !missing.contains_key(name));
+    logs.extend(read_logs(store, &missing.keys().cloned().collect::<Vec<_>>(), deadline)?);
+    let mut parts = read_parts(store, &mut logs, newest, deadline)?;
+    let history = |name: &String| {
+        let missing = missing.get(name).map_or(&[][..], Vec::as_slice);
+        Some(join(store, logs.remove(name)?, parts.remove(name).unwrap_or_default(), missing, newest))
+    };
+    Ok(names.iter().map(history).collect())
+}
+
+fn read_logs(store: &mut impl RecordStore, names: &[String], deadline: BootInstant) -> StoreResult<Logs> {
+    let mut logs = Logs::new();
+    let old_leaves: BTreeSet<_> = names.iter().map(|name| RecordName::of_key(OLD_LOG, name).leaf).collect();
+    let Some(start) = common_start(&old_leaves) else { return Ok(logs) };
+    let start = RecordName { folder: OLD_LOG.into(), leaf: start };
+    let old_logs = read_all(store, &start, |leaf| old_leaves.contains(leaf), deadline)?;
+    let starts: Vec<_> = names.iter().map(|name| RecordName::in_log(name, "")).collect();
+    for ((name, start), found) in names.iter().zip(&starts).zip(store.read_together(&starts, deadline)?) {
+        let Some(found) = found else { continue };
+        let mut records = named(start, found, is_in_log);
+        sort_by_age(&mut records);
+        let mut log = StoredLog::decode(store, records)?;
+        let old_name = RecordName::of_key(OLD_LOG, name);
+        let old = match old_logs.iter().find(|(other, _)| *other == old_name) {
+            Some((_, record)) => content(store, &old_name, record)?,
+            None => OldLog::default(),
+        };
+        log.count(&old);
+        logs.insert(name.clone(), (log.head, old));
+    }
+    Ok(logs)
+}
+
+/// The open runs that do not hold, for each log that has some. Removes the logs whose holders remain unknown.
+fn missing_runs(
+    store: &mut impl RecordStore,
+    keys: &[Key],
+    logs: &mut Logs,
+    deadline: BootInstant,
+) -> StoreResult<BTreeMap<String, Vec<ClaimId>>> {
+    let open_runs = |key: &Key| {
+        let (head, old) = logs.get(&spelling(store, key))?;
+        let open: Vec<_> = head.open_runs(old).collect();
+        (!open.is_empty()).then(|| (key.clone(), open))
+    };
+    let (keys, open): (Vec<_>, Vec<_>) = keys.iter().filter_map(open_runs).unzip();
+    let holders = if keys.is_empty() { Vec::new() } else { store.holders_together(&keys, deadline)? };
+    let mut missing = BTreeMap::new();
+    for ((key, mut open), holders) in keys.iter().zip(open).zip(holders) {
+        let name = spelling(store, key);
+        let Some(holders) = holders else {
+            logs.remove(&name);
+            continue;
+        };
+        open.retain(|id| !holders.contains(id));
+        if !open.is_empty() {
+            missing.insert(name, open);
+        }
+    }
+    Ok(missing)
+}
+
+/// The parts that have any of the `newest` entries. Removes the logs whose parts remain unread.
+fn read_parts(
+    store: &mut impl RecordStore,
+    logs: &mut Logs,
+    newest: usize,
+    deadline: BootInstant,
+) -> StoreResult<BTreeMap<String, Vec<Part>>> {
+    let mut starts = Vec::new();
+    let mut wanted = Vec::new();
+    for (name, (head, _)) in &*logs {
+        for leaves in head.parts_with(newest) {
+            let Some(start) = common_start(&leaves) else { continue };
+            starts.push(RecordName::in_parts(name, &start));
+            wanted.push((name.clone(), leaves));
+        }
+    }
+    let found = if starts.is_empty() { Vec::new() } else { store.read_together(&starts, deadline)? };
+    let mut parts = BTreeMap::<_, Vec<_>>::new();
+    for (((name, leaves), start), found) in wanted.into_iter().zip(&starts).zip(found) {
+        let Some(found) = found else {
+            logs.remove(&name);
+            continue;
+        };
+        for (part, record) in named(start, found, |leaf| leaves.contains(leaf)) {
+            parts.entry(name.clone()).or_default().push(content(store, &part, &record)?);
+        }
+    }
+    Ok(parts)
+}
+
+/// The `wanted` records among those that were `found` beside `start`.
+fn named(start: &RecordName, found: Vec<(String, Record)>, wanted: impl Fn(&str) -> bool) -> Vec<(RecordName, Record)> {
+    found.into_iter().filter(|(leaf, _)| wanted(leaf)).map(|(leaf, record)| (start.sibling(leaf), record)).collect()
+}
+
+/// What all `leaves` begin with; `None` if there are none.
+fn common_start(leaves: &BTreeSet<String>) -> Option<String> {
+    let pairs = leaves.first()?.chars().zip(leaves.last()?.chars());
+    Some(pairs.map_while(|(first, last)| (first == last).then_some(first)).collect())
+}

@@ -1,0 +1,86 @@
+//! Reads the nodes of many keys without waiting for each response.
+
+use std::iter;
+
+use super::Zk;
+use super::client::jute::{self, Packet, Response};
+use super::layout::{LEASES, LockNode, Queue, Recipe};
+use super::records::record;
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::records::{Leaves, MOST_TOGETHER, RecordName, RecordStore as _};
+use crate::store::together::Together;
+use crate::store::{KeyStatus, StoreResult};
+
+/// How many reads of records are in flight at most: half of what a server takes from all its clients. It answers them
+/// from memory.
+const READS: usize = 500;
+
+impl Zk {
+    /// The responses to listing `paths`, after all earlier writes.
+    fn list_all(&mut self, paths: &[String], deadline: BootInstant) -> StoreResult<Vec<Response>> {
+        let lists = paths.iter().map(|path| Packet::GetChildren { path, watch: false });
+        let packets: Vec<_> = iter::once(Packet::Sync).chain(lists).collect();
+        self.session.connect(deadline)?;
+        Ok(self.session.call_in_batches(&packets, READS, deadline)?.split_off(1))
+    }
+
+    /// The holders and waiters of each key. One with nodes of another program is read alone, since they may be data.
+    fn queues(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Vec<LockNode>>> {
+        let recipe = self.session.url.recipe;
+        let has_leases = recipe == Recipe::Semaphore;
+        let paths: Vec<_> = keys.iter().map(|key| self.session.url.path(key)).collect();
+        let parents = |path| iter::once(recipe.queue_path(path)).chain(has_leases.then(|| format!("{path}/{LEASES}")));
+        let parents: Vec<_> = paths.iter().map(String::as_str).flat_map(parents).collect();
+        let responses = self.list_all(&parents, deadline)?;
+        let mut listings = responses.into_iter().map(|response| match response {
+            Err(jute::NO_NODE) => Some(Vec::new()),
+            response => response.ok().map(|node| node.children),
+        });
+        let queue = |path: &String| {
+            let queued = listings.next()?;
+            let leases = if has_leases { listings.next()? } else { Some(Vec::new()) };
+            let queue = Queue::new(recipe, path, &queued?, &leases?);
+            let is_ours = queue.other_layout.is_none() && !queue.nodes.iter().any(LockNode::may_be_data);
+            is_ours.then_some(queue.nodes)
+        };
+        Ok(paths.iter().map(queue).collect())
+    }
+
+    pub(super) fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<KeyStatus>> {
+        let queues = self.queues(keys, deadline)?;
+        let all: Vec<_> = queues.iter().flatten().flatten().cloned().collect();
+        let mut nodes = self.read(&all, deadline)?.into_iter();
+        let status = |(key, names): (&Key, Option<Vec<LockNode>>)| {
+            let names = names?;
+            self.status_of(key, &names, nodes.by_ref().take(names.len()).collect())
+        };
+        Ok(keys.iter().zip(queues).map(status).collect())
+    }
+
+    /// A missing folder is read alone, which finds out whether this user may know that.
+    pub(super) fn records_like(
+        &mut self,
+        starts: &[RecordName],
+        deadline: BootInstant,
+    ) -> StoreResult<Together<Leaves>> {
+        let folders: Vec<_> = starts.iter().map(|start| self.folder_path(start)).collect();
+        let like = |(start, response): (&RecordName, Response)| {
+            let mut leaves = response.ok()?.children;
+            leaves.retain(|leaf| leaf.starts_with(&start.leaf));
+            (leaves.len() < MOST_TOGETHER).then_some(leaves)
+        };
+        let listings: Vec<_> = starts.iter().zip(self.list_all(&folders, deadline)?).map(like).collect();
+        let mut paths = Vec::new();
+        for (start, leaves) in starts.iter().zip(&listings) {
+            paths.extend(leaves.iter().flatten().map(|leaf| self.record_path(&start.sibling(leaf.clone()))));
+        }
+        let packets: Vec<_> = paths.iter().map(|path| Packet::GetData { path, watch: false }).collect();
+        let mut responses = self.session.call_in_batches(&packets, READS, deadline)?.into_iter();
+        let read = |leaves: Option<Vec<String>>| {
+            let nodes: Vec<_> = leaves?.into_iter().zip(responses.by_ref()).collect();
+            nodes.into_iter().map(|(leaf, node)| Some((leaf, record(node.ok()?)))).collect()
+        };
+        Ok(listings.into_iter().map(read).collect())
+    }
+}

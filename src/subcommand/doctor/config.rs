@@ -1,0 +1,47 @@
+//! What `doctor` finds in the config file. None of it needs an answer from the store.
+
+use crate::exit::Error;
+use crate::registry;
+use crate::report::{Logger, Notice, ticked};
+use crate::settings::{Audit, RunSettings};
+use crate::store::Backend;
+use crate::store::doctor::Finding;
+
+const CHECK: &str = "config";
+
+/// `known` is a refusal of the store that has a finding already.
+pub(super) fn findings(audit: &Audit, store: &dyn Backend, known: Option<&str>) -> Vec<Finding> {
+    let mistakes = audit.mistakes().into_iter().map(|mistake| {
+        let why = "the runs that the line applies to exit 78";
+        Finding::problem(CHECK, "the config file has a mistake", why, mistake.to_string())
+    });
+    let mut findings: Vec<_> = mistakes.collect();
+    let mut general = Vec::from_iter(known.map(String::from));
+    for (name, run) in audit.runs() {
+        let Some(fix) = refusal(store, &run).map(|refusal| refusal.to_string()) else { continue };
+        if general.iter().any(|known| fix.ends_with(known)) {
+            continue;
+        }
+        // Every table inherits what the top level asks for, and that comes first.
+        general.extend(name.is_none().then(|| fix.clone()));
+        let whose = name.map_or("the config file".into(), |name| format!("the table of {}", ticked(name.as_str())));
+        let what = format!("the store cannot provide the settings in {whose}");
+        findings.push(Finding::problem(CHECK, what, "its runs exit 78", fix));
+    }
+    let note = |what| Finding::note(CHECK, what, "the job may not run as intended", "remove it, unless that is meant");
+    findings.extend(audit.idle_settings().into_iter().map(note));
+    findings
+}
+
+/// `--wait-replicas` is left out, since it is no setting of a job, and `doctor` tries it anyway.
+fn refusal(store: &dyn Backend, run: &RunSettings) -> Option<Error> {
+    let of_lock = run.requirements(0).into_iter().find_map(|requirement| registry::require(store, requirement).err());
+    of_lock.or_else(|| run.once.as_ref().and_then(|_| registry::check_once(store).err()))
+}
+
+/// For when the store fails, and there is no report to put them in.
+pub(super) fn log_problems(logger: &Logger, findings: &[Finding]) {
+    for problem in findings.iter().filter(|finding| finding.is_problem) {
+        logger.log(&Notice::Warning(&format!("{}: {}", problem.what, problem.fix)));
+    }
+}

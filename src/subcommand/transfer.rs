@@ -1,0 +1,11 @@
+//! `rlock export` and `rlock import`. Both handle a few keys at a time, so their memory hardly grows with the store.
+
+mod export;
+mod file;
+mod import;
+mod key_sets;
+mod lines;
+mod tally;
+
+pub(crate) use self::export::export;
+pub(crate) use self::import::import;

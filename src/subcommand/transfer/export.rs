@@ -1,0 +1,172 @@
+//! `rlock export`: prints what must outlast a store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal as _};
+
+use super::file::{self, Exported};
+use super::key_sets::KeySets;
+use super::tally::Tally;
+use crate::clock::wall_ms;
+use crate::exit::{Exit, ExitKind};
+use crate::history::{History, KEPT_FAILURES};
+use crate::key::Key;
+use crate::report::{self, KeyView, Notice};
+use crate::settings::Settings;
+use crate::store::{glob, together};
+use crate::subcommand::client::Client;
+use crate::subcommand::damage::why_damaged;
+use crate::subcommand::search::search;
+use crate::text::short_ms;
+
+const REFUSED: &str =
+    "this user may not read the records (-v says why); give a pattern, or see the rights in rlock-changing-stores(7)";
+
+struct Export<'a> {
+    client: Client<'a>,
+    /// What becomes of each key's holder.
+    held: BTreeMap<Key, Option<String>>,
+    /// What the search has found wrong with a key.
+    damaged: BTreeMap<Key, String>,
+    /// The keys that a pattern names in full, until they are exported.
+    named: BTreeSet<Key>,
+    key_sets: KeySets,
+    tally: Tally,
+    code: ExitKind,
+}
+
+pub(crate) fn export(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
+    let mut client = Client::open(settings)?;
+    let ((mut keys, held), damage) =
+        search(&mut client, pattern, |search| Ok((search.recorded()?, search.held_as(|lock| holder_of(&lock)))))?;
+    let (held, code) = match held {
+        // All keys that were locked lately may be those of other users.
+        Err(error) if ExitKind::of(&error) == ExitKind::Refused => {
+            client.logger.log(&Notice::Error(&error));
+            (BTreeMap::new(), ExitKind::Refused)
+        }
+        held => (held?, ExitKind::Ok),
+    };
+    let damaged: BTreeMap<_, _> = damage.keys().map(|(key, why)| (key.clone(), why.clone())).collect();
+    keys.extend(held.keys().chain(damaged.keys()).cloned());
+    let named = settings.filter.patterns(pattern).filter_map(|pattern| Key::parse(&glob::literal(pattern?)?).ok());
+    let named: BTreeSet<_> = named.map(|key| settings.store.url.backend().canonical(&key).unwrap_or(key)).collect();
+    keys.extend(named.iter().cloned());
+
+    let mut export =
+        Export { client, held, damaged, named, key_sets: KeySets::default(), tally: Tally::new("exported"), code };
+    let written = export.write(keys);
+    if written.is_ok() && pattern.is_some() {
+        export.check_patterns();
+    }
+    export.tally.report(&export.client);
+    written.map(|()| export.conclude())
+}
+
+fn holder_of(lock: &KeyView) -> Option<String> {
+    let holder = lock.oldest_running().or(lock.holders.first())?;
+    let who = holder.who.shown();
+    Some(if holder.who.acquired || holder.ended {
+        let left = short_ms(holder.left_ms);
+        format!("{who} keeps it for {left} more; locks do not move, so take any freeze again in the new store")
+    } else {
+        format!("{who} holds it; locks do not move, so export again after that run has ended")
+    })
+}
+
+impl Export<'_> {
+    fn write(&mut self, keys: BTreeSet<Key>) -> anyhow::Result<()> {
+        report::print(&file::header(&self.client.store.name(), wall_ms()))?;
+        for keys in Vec::from_iter(keys).chunks(together::MOST_KEYS) {
+            let logs = self.client.request(|store, deadline| store.history(keys, KEPT_FAILURES, deadline));
+            let mut logs = match logs {
+                Err(error) if is_about_a_key(&error) => Vec::new().into_iter(),
+                logs => logs?.into_iter(),
+            };
+            for key in keys {
+                let exported = self.read(key, logs.next())?;
+                if exported != Exported::default() {
+                    report::print(&file::key_line(key, &exported))?;
+                    self.note(key, exported);
+                }
+            }
+        }
+        Ok(report::print(&file::end(self.tally.keys()))?)
+    }
+
+    /// `log` is the key's log, if that was read with others.
+    fn read(&mut self, key: &Key, log: Option<History>) -> anyhow::Result<Exported> {
+        let mut unread = self.damaged.remove(key);
+        if unread.is_some() {
+            self.code = ExitKind::Config;
+        }
+        let log = log.map_or_else(|| self.client.history(key, KEPT_FAILURES), Ok);
+        let History { entries, totals, .. } = self.or_unread(log, &mut unread)?;
+        let work = self.client.request(|store, deadline| store.read_work(key, deadline));
+        let mut work = self.or_unread(work, &mut unread)?;
+        work.once.sort_by(|a, b| (a.at_ms, &a.id).cmp(&(b.at_ms, &b.id)));
+        Ok(Exported {
+            work,
+            totals: (totals.count() > 0 || totals.last_failure_ms().is_some()).then(|| totals.for_export()),
+            token: entries.iter().filter_map(|entry| entry.token).max(),
+            limits: entries.iter().filter_map(|entry| entry.limit).map(u32::from).collect(),
+            held: self.held.remove(key).flatten(),
+            unread,
+        })
+    }
+
+    /// One key that cannot be read must not keep the others from a backup.
+    fn or_unread<T: Default>(&mut self, read: anyhow::Result<T>, unread: &mut Option<String>) -> anyhow::Result<T> {
+        match read {
+            Err(error) if is_about_a_key(&error) => {
+                self.code = ExitKind::of(&error);
+                // The store's refusal differs for each key, so it would take a line for each.
+                let is_brief = self.code == ExitKind::Refused && !self.client.logger.output().verbose;
+                *unread = Some(if is_brief { REFUSED.into() } else { format!("{error:#}") });
+                Ok(T::default())
+            }
+            read => read,
+        }
+    }
+
+    fn note(&mut self, key: &Key, exported: Exported) {
+        self.named.remove(key);
+        self.key_sets.add(key, &exported.work.once);
+        let held = exported.held.filter(|_| self.client.logger.output().quiet == 0);
+        for text in held.into_iter().chain(exported.unread.map(|why| format!("not fully exported: {why}"))) {
+            self.tally.remark(key, text);
+        }
+        self.tally.count_key();
+        if !io::stdout().is_terminal() {
+            self.tally.show_progress(&self.client);
+        }
+    }
+
+    fn check_patterns(&mut self) {
+        for key in &self.named {
+            self.tally.remark(key, "has no records; check the spelling".into());
+        }
+        for key in self.key_sets.incomplete() {
+            let text = "a job has further keys, and would repeat its finished work without them; export those keys too";
+            self.tally.remark(key, text.into());
+        }
+    }
+
+    fn conclude(&self) -> Exit {
+        let Self { client, tally, .. } = self;
+        let store = client.store.name();
+        if tally.keys() == 0 {
+            let text = format!("found nothing to export in {store}; check the store, the user and the pattern");
+            client.logger.log(&Notice::Warning(&text));
+            return ExitKind::No.exit();
+        }
+        if client.logger.output().quiet == 0 {
+            let text = format!("{} from {store}, without locks, tokens and most log entries", tally.so_far());
+            client.logger.log(&Notice::Warning(&text));
+        }
+        self.code.exit()
+    }
+}
+
+fn is_about_a_key(error: &anyhow::Error) -> bool {
+    ExitKind::of(error) == ExitKind::Refused || why_damaged(error).is_some()
+}

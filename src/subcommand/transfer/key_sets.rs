@@ -1,0 +1,23 @@
+//! Finds the jobs with several keys of which an export has only some. Such a job would run again. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::key::Key;
+use crate::once::JobRecord;
+
+/// The exported keys of each job, by the digest and the number of all its keys.
+#[derive(Default)]
+pub(super) struct KeySets(BTreeMap<(String, usize), BTreeSet<Key>>);
+
+impl KeySets {
+    pub(super) fn add(&mut self, key: &Key, records: &[JobRecord]) {
+        for job in records.iter().filter_map(|record| record.job.as_ref()).filter(|job| job.key_count > 1) {
+            self.0.entry((job.keys.clone(), job.key_count)).or_default().insert(key.clone());
+        }
+    }
+
+    /// The exported keys of the jobs that lack others.
+    pub(super) fn incomplete(&self) -> BTreeSet<&Key> {
+        self.0.iter().filter(|((_, count), keys)| keys.len() < *count).flat_map(|(_, keys)| keys).collect()
+    }
+}

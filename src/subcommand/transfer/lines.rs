@@ -1,0 +1,55 @@
+//! Splits an export into lines, however an editor or Windows has saved it.
+//!
+//! An export is ASCII. So every code page leaves it alone, and UTF-16 only adds a byte order mark and zeros.
+
+use std::io::{self, BufRead};
+
+/// In bytes: twice what the records and the totals of one key can take.
+pub(super) const LONGEST_LINE: usize = 4 << 20;
+/// The bytes of the byte order marks, and the end of a file under DOS.
+const MARKS: &[u8] = b"\xef\xbb\xbf\xfe\xff\x1a";
+
+pub(super) struct Lines<R> {
+    bytes: io::Bytes<R>,
+    previous: u8,
+    ended: usize,
+    number: usize,
+}
+
+impl<R: BufRead> Lines<R> {
+    pub(super) fn new(input: R) -> Self {
+        Self { bytes: input.bytes(), previous: 0, ended: 0, number: 0 }
+    }
+
+    /// The number of the line that was read last, from 1.
+    pub(super) fn number(&self) -> usize {
+        self.number
+    }
+
+    /// The next line that is not blank. One that is too long is [`io::ErrorKind::InvalidData`].
+    pub(super) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let mut line = Vec::new();
+        for (count, byte) in self.bytes.by_ref().enumerate() {
+            let byte = byte?;
+            // Zeros and blank lines count too, so that no input is read for ever.
+            if line.len() > LONGEST_LINE || count > 2 * LONGEST_LINE {
+                self.number = self.ended + 1;
+                return Err(io::ErrorKind::InvalidData.into());
+            }
+            if byte == 0 {
+                continue;
+            }
+            let previous = std::mem::replace(&mut self.previous, byte);
+            if matches!(byte, b'\r' | b'\n') {
+                self.ended += usize::from([previous, byte] != *b"\r\n");
+                if !line.is_empty() {
+                    break;
+                }
+            } else if !line.is_empty() || !(MARKS.contains(&byte) || byte.is_ascii_whitespace()) {
+                self.number = self.ended + 1;
+                line.push(byte);
+            }
+        }
+        Ok(Some(line).filter(|line| !line.is_empty()))
+    }
+}

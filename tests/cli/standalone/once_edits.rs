@@ -1,0 +1,195 @@
+//! `--once-per` when a crontab is edited, and what its ticks print.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use kit::{Clocks, Directory, Done, Fixture};
+use rlock::clock::ms;
+
+struct Host {
+    fixture: Fixture<Directory>,
+    clocks: Clocks,
+}
+
+impl Host {
+    fn new() -> Self {
+        Self { fixture: Fixture::new(), clocks: Clocks::new() }
+    }
+
+    /// A tick of cron at this `time` of 2021, such as `03-01T09:00`.
+    fn tick(&self, time: &str, period: &str, rest: &str) -> Done {
+        let now = humantime::parse_rfc3339(&format!("2021-{time}:00Z")).unwrap().duration_since(UNIX_EPOCH).unwrap();
+        let args: Vec<_> = ["--skip", "--once-per", period].into_iter().chain(rest.split(' ')).collect();
+        self.clocks.at(ms(now), self.fixture.run("job", &args).env("TZ", "UTC0")).done()
+    }
+
+    /// Leaves of the records what 0.3.0 writes.
+    fn downgrade(&self) {
+        let path = self.fixture.store.path().join("once/job");
+        let downgraded = |line| {
+            let mut record: serde_json::Value = serde_json::from_str(line).unwrap();
+            record["job"].as_object_mut().unwrap().retain(|name, _| name != "began_ms" && name != "ends_ms");
+            record.to_string() + "\n"
+        };
+        let text = std::fs::read_to_string(&path).unwrap();
+        std::fs::write(path, text.lines().map(downgraded).collect::<String>()).unwrap();
+    }
+
+    /// For each tick `R` if it runs and `-` if not, and then `!` if it prints a message.
+    fn story(&self, ticks: &[(&str, &str, &str)]) -> String {
+        let letters = |&(time, period, rest): &(&str, &str, &str)| {
+            let done = self.tick(time, period, rest);
+            [if done.stdout.is_empty() { "-" } else { "R" }, if done.stderr.is_empty() { "" } else { "!" }].concat()
+        };
+        ticks.iter().map(letters).collect::<Vec<_>>().join(" ")
+    }
+}
+
+/// The story of a job that succeeds at the first of these `times` under the `old` schedule, and then has the `new` one.
+fn edited(old: &str, new: &str, times: &str) -> String {
+    let periods = [old].into_iter().chain(std::iter::repeat(new));
+    Host::new().story(&times.split(' ').zip(periods).map(|(time, period)| (time, period, "echo a")).collect::<Vec<_>>())
+}
+
+#[test]
+fn a_success_that_began_in_the_new_period_counts() {
+    for (old, new, times) in [
+        ("0 9 1 * *", "0 8 1 * *", "03-01T09:00 03-17T12:00 03-17T12:10 04-01T08:00"),
+        ("0 9 1 * *", "month", "03-01T09:00 03-17T12:00 03-31T23:00 04-01T00:00"),
+        ("month", "0 9 10 * *", "03-12T09:00 03-17T12:00 04-01T12:10 04-10T09:00"),
+        ("0 9 * * *", "0 9 * * 1-5", "03-05T09:00 03-05T12:00 03-06T12:00 03-08T09:00"),
+        ("1d", "@midnight", "03-01T09:00 03-01T12:00 03-01T12:10 03-02T00:00"),
+        ("week", "0 3 * * mon", "03-01T09:00 03-02T12:00 03-07T12:10 03-08T03:00"),
+        ("10m", "15m", "03-01T09:00 03-01T09:05 03-01T09:10 03-01T09:15"),
+        ("@yearly", "0 0 1 1,12 *", "01-01T00:00 04-01T09:05 11-30T09:10 12-01T00:00"),
+    ] {
+        assert_eq!(edited(old, new, times), "R - - R", "{old} to {new}");
+    }
+}
+
+#[test]
+fn an_edit_back_to_an_earlier_schedule_is_no_second_job() {
+    let [nine, eight] = ["0 9 1 * *", "0 8 1 * *"];
+    let ticks = [
+        ("04-01T09:00", nine),
+        ("05-01T08:00", eight),
+        ("06-01T08:00", eight),
+        ("07-04T09:00", nine),
+        ("08-01T09:00", nine),
+        ("08-18T08:00", eight),
+    ];
+    assert_eq!(Host::new().story(&ticks.map(|(time, period)| (time, period, "echo a"))), "R R R R R -");
+}
+
+#[test]
+fn a_later_time_does_not_repeat_the_job_and_says_so_once() {
+    assert_eq!(edited("0 8 1 * *", "0 9 1 * *", "03-01T08:00 03-17T12:00 03-17T12:10 04-01T09:00"), "R -! - R");
+    assert_eq!(
+        edited("day", "30 2 * * *", "03-01T00:00 03-01T01:00 03-01T02:30 03-01T02:40 03-02T02:30"),
+        "R - -! - R"
+    );
+}
+
+#[test]
+fn a_run_soon_after_that_of_another_schedule_is_said_once() {
+    assert_eq!(edited("0 2 * * *", "0 16 * * *", "03-01T02:00 03-01T16:00 03-01T16:10 03-02T16:00"), "R R! - R");
+    assert_eq!(edited("month", "day", "03-01T00:00 03-17T12:00 03-17T12:10 03-18T00:00"), "R R! - R");
+    assert_eq!(edited("day", "month", "03-17T00:00 03-17T12:00 03-17T12:10 04-01T00:00"), "R R! - R");
+}
+
+#[test]
+fn a_name_makes_one_job_of_any_commands_and_periods() {
+    let ticks = [("03-17T00:00", "day", "--once-name=a echo 1"), ("03-17T12:00", "month", "--once-name=a echo 2")];
+    assert_eq!(Host::new().story(&ticks), "R -!");
+}
+
+#[test]
+fn a_daily_and_a_monthly_job_stay_two_jobs() {
+    let days = ["03-01T02:00", "03-02T02:00", "04-01T02:00", "04-02T02:00", "05-01T02:00"];
+    for (monthly, first) in [("echo monthly", "R"), ("printf daily", "R"), ("echo daily", "R!")] {
+        let ticks: Vec<_> =
+            days.iter().flat_map(|day| [(*day, "day", "echo daily"), (day, "month", monthly)]).collect();
+        assert_eq!(Host::new().story(&ticks), format!("R {first} R - R R R - R R"), "{monthly}");
+    }
+}
+
+#[test]
+fn hosts_with_the_old_crontab_and_the_new_share_each_run() {
+    let [early, late] = ["0 8 * * *", "0 9 * * *"];
+    let day = |day| [(format!("03-0{day}T08:00"), early), (format!("03-0{day}T09:00"), late)];
+    let ticks: Vec<_> = (1..5).flat_map(day).collect();
+    let ticks: Vec<_> = ticks.iter().map(|(time, period)| (time.as_str(), *period, "echo a")).collect();
+    assert_eq!(Host::new().story(&ticks), "R -! R - R - R -");
+    assert_eq!(Host::new().story(&ticks[1..]), "R R -! R - R -");
+}
+
+#[test]
+fn two_schedules_that_have_run_side_by_side_go_on() {
+    let ticks = [
+        ("03-01T08:00", "0 8 * * *", "echo a"),
+        ("03-01T17:00", "0 17 * * *", "--again echo a"),
+        ("03-02T08:00", "0 8 * * *", "--again echo a"),
+        ("03-02T17:00", "0 17 * * *", "echo a"),
+        ("03-03T08:00", "0 8 * * *", "echo a"),
+        ("03-03T17:00", "0 17 * * *", "echo a"),
+    ];
+    assert_eq!(Host::new().story(&ticks), "R R R R R R");
+}
+
+#[test]
+fn an_edit_gives_no_new_attempts_and_undoes_no_again() {
+    let [old, new] = ["0 9 * * *", "0 8 * * *"];
+    let fails = "--attempts=2 expr 0";
+    let times = ["03-01T09:00", "03-01T10:00", "03-01T11:00", "03-02T08:00"];
+    let ticks: Vec<_> = times.into_iter().zip([old, new, new, new]).map(|(time, it)| (time, it, fails)).collect();
+    assert_eq!(Host::new().story(&ticks), "R R - R");
+    let again = "--once-name=a --again expr 0";
+    let works = "--once-name=a echo a";
+    assert_eq!(Host::new().story(&[(times[0], old, works), (times[1], new, again), (times[2], new, works)]), "R R R");
+}
+
+#[test]
+fn a_success_of_the_last_release_counts() {
+    let host = Host::new();
+    host.tick("03-01T09:00", "0 9 1 * *", "echo a").is(0, "a\n");
+    host.downgrade();
+    host.tick("03-17T12:00", "0 8 1 * *", "--report=report echo a").is(0, "");
+    assert_eq!(host.fixture.report()["result"], "already_done");
+}
+
+#[test]
+fn the_time_in_a_command_line_makes_no_other_job() {
+    let ticks = [
+        ("03-01T09:00", "0 9 1 * *", "echo db1-0900 2021-03-01T09:00:00 1614589200"),
+        ("03-01T09:10", "0 9 1 * *", "echo db1-0910 2021-03-01T09:10:00 1614589800"),
+        ("03-02T09:00", "0 8 1 * *", "echo db1-0900 2021-03-02T09:00:00 1614675600"),
+        ("03-02T09:00", "0 8 1 * *", "echo db2-0900 2021-03-02T09:00:00 1614675600"),
+    ];
+    assert_eq!(Host::new().story(&ticks), "R - - -!");
+}
+
+#[test]
+fn a_doubt_is_said_again_only_after_it_has_stayed_away_or_when_asked() {
+    let host = Host::new();
+    let day = |day: &str| {
+        let time = format!("03-{day}T09:00");
+        host.story(&["echo a", "echo b", "echo c"].map(|line| (time.as_str(), "day", line)))
+    };
+    assert_eq!(["01", "02", "09", "16", "30"].map(day), ["R -! -", "R - -", "R - -", "R - -", "R -! -"]);
+    assert!(host.tick("03-30T10:00", "day", "-v echo d").stderr.contains("with another command line"));
+}
+
+#[test]
+fn inspect_says_that_attempts_block_until_their_period_ends() {
+    let host = Host::new();
+    let blocks = || host.fixture.rlock(["inspect", "--json", "job"]).done().json().remove(0)["blocks"].clone();
+    host.tick("03-01T09:00", "day", "--attempts=1 false").code(1);
+    assert_eq!(blocks(), serde_json::json!([]));
+    let command = host.fixture.run("job", &["--once-per=day", "--attempts=1", "false"]).env("TZ", "JST-9");
+    let day_ms = rlock::clock::wall_ms().next_multiple_of(86_400_000);
+    host.clocks.at(day_ms, command).done().code(1);
+    let until = || humantime::parse_rfc3339(blocks()[0]["until_at"].as_str().unwrap()).unwrap();
+    let end = UNIX_EPOCH + Duration::from_millis(day_ms + 15 * 3_600_000);
+    assert_eq!(until(), end);
+    host.downgrade();
+    assert_eq!(until(), end);
+}

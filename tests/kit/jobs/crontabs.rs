@@ -1,0 +1,108 @@
+//! The laws for a fleet whose crontabs are edited, host by host. Time is in hours since a Monday's midnight.
+
+use super::Violation;
+use crate::Random;
+
+const HOSTS: u64 = 3;
+const DAY: u64 = 24;
+const WEEK: u64 = 7 * DAY;
+/// Edits come this many periods apart, and reach the last host within two.
+const PERIODS_PER_EDIT: u64 = 6;
+const EDITS: u64 = 3;
+
+/// Due every `hours`, `shift` hours after a multiple of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Schedule {
+    pub hours: u64,
+    pub shift: u64,
+}
+
+impl Schedule {
+    fn due_before(self, hour: u64) -> u64 {
+        hour - (hour - self.shift) % self.hours
+    }
+}
+
+/// A line of a crontab that fires on one key, and what comes of it.
+#[derive(Clone, Debug)]
+pub struct Tick {
+    pub hour: u64,
+    pub program: &'static str,
+    pub schedule: Schedule,
+    pub fails: bool,
+    pub has_started: bool,
+    /// The doubts that it has printed.
+    pub said: Vec<String>,
+    /// Whether it has read all records of the key.
+    pub has_listed: bool,
+}
+
+/// The job `save`, whose time is edited. Beside it run the weekly `prune`, and in some worlds `twin`, a second job that
+/// has the same IDs and lacks a name.
+pub fn ticks(seed: u64) -> Vec<Tick> {
+    let random = &mut Random::new(seed);
+    let hours = random.pick(&[6, DAY, DAY, WEEK]);
+    let has_twin = random.one_in(4);
+    let first_shift = random.below(hours);
+    let mut shifts = [first_shift; 3];
+    let mut edited = first_shift;
+    let mut ticks = Vec::new();
+    let first = 2 * WEEK;
+    let step = hours.div_ceil(DAY);
+    for hour in (first..first + (EDITS + 1) * PERIODS_PER_EDIT * hours).step_by(step.try_into().unwrap()) {
+        let (periods, rest) = ((hour - first) / hours, (hour - first) % hours);
+        if !has_twin && periods > 0 && periods % PERIODS_PER_EDIT == 0 && rest == 0 {
+            edited = random.below(hours);
+        }
+        let host = usize::try_from(random.below(HOSTS)).unwrap();
+        if random.one_in(6) {
+            shifts[host] = edited;
+        } else if periods % PERIODS_PER_EDIT >= 2 {
+            shifts = [edited; 3];
+        }
+        let schedule = Schedule { hours, shift: shifts[host] };
+        let fails = random.one_in(5);
+        let tick = Tick { hour, program: "save", schedule, fails, has_started: false, said: vec![], has_listed: false };
+        let prune = Tick { program: "prune", schedule: Schedule { hours: WEEK, shift: 1 }, ..tick.clone() };
+        let twin = Tick { program: "twin", ..tick.clone() };
+        ticks.push(tick);
+        ticks.extend((hours < WEEK && random.one_in(8)).then_some(prune));
+        ticks.extend(has_twin.then_some(twin));
+    }
+    ticks
+}
+
+pub fn check(ticks: &[Tick]) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    for (run, tick) in ticks.iter().enumerate() {
+        let broken = findings(&ticks[..run], tick).into_iter().filter(|(_, is_broken, _)| *is_broken);
+        violations.extend(broken.map(|(law, _, what)| Violation { law, run, what }));
+    }
+    violations
+}
+
+fn findings(before: &[Tick], tick: &Tick) -> Vec<(u8, bool, &'static str)> {
+    let own = || before.iter().filter(|other| other.program == tick.program);
+    let due = tick.schedule.due_before(tick.hour);
+    let mut successes = own().filter(|other| other.has_started && !other.fails);
+    let is_done = successes.clone().any(|success| success.hour >= due);
+    let is_too_soon =
+        successes.any(|success| 2 * (tick.hour - success.schedule.due_before(success.hour)) < tick.schedule.hours);
+    let is_told = own().chain([tick]).any(|other| other.schedule == tick.schedule && !other.said.is_empty());
+    // With a schedule that has run beside another, its owner has been told that the job runs twice.
+    let has_doubled = own()
+        .any(|other| other.has_started && !other.said.is_empty() && tick.hour - other.hour < 4 * tick.schedule.hours);
+    let is_plain = own().all(|other| other.schedule == tick.schedule)
+        && (tick.program == "prune" || before.iter().all(|other| other.program != "twin") && tick.program != "twin");
+    let is_said_again =
+        own().any(|other| other.said.iter().any(|doubt| tick.said.contains(doubt)) && tick.hour - other.hour <= WEEK);
+    let is_known = own().any(|other| other.schedule == tick.schedule && other.hour >= due && !other.has_started);
+    vec![
+        (1, !tick.has_started && !is_done && !is_told, "was dropped in silence"),
+        (1, is_plain && !tick.said.is_empty(), "had a doubt without a cause"),
+        (1, is_said_again, "said a doubt again"),
+        (2, tick.has_started && is_done && !has_doubled, "started after a success that began in its period"),
+        (2, tick.has_started && is_too_soon && !is_told && !has_doubled, "was repeated in silence"),
+        (3, is_known && tick.has_listed, "listed the records with nothing to do"),
+    ]
+}

@@ -1,0 +1,85 @@
+//! The times of a schedule in Berlin, as Debian's cron has them. It uses none of rlock's code.
+
+use jiff::ToSpan as _;
+use jiff::civil::{Date, DateTime, date};
+use jiff::tz::{AmbiguousOffset, TimeZone};
+
+pub(super) const SECOND: u64 = 1000;
+pub(super) const MINUTE: u64 = 60 * SECOND;
+pub(super) const HOUR: u64 = 60 * MINUTE;
+pub(super) const DAY: u64 = 24 * HOUR;
+/// Midnight before 1 January 2027. All times are milliseconds since 1970.
+pub(super) const BEGINNING: u64 = 1_798_758_000_000;
+pub(super) const END: u64 = BEGINNING + 365 * DAY;
+
+pub(super) fn berlin() -> TimeZone {
+    TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap()
+}
+
+fn local(at: u64) -> DateTime {
+    berlin().to_datetime(jiff::Timestamp::from_millisecond(at.cast_signed()).unwrap())
+}
+
+pub(super) fn date_of(at: u64) -> Date {
+    local(at).date()
+}
+
+pub(super) fn shown(at: u64) -> String {
+    local(at).strftime("%a %F %T").to_string()
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Days {
+    All,
+    /// From the first to the last, where Monday is 1.
+    OfWeek(i8, i8),
+    OfMonth(i8),
+}
+
+impl Days {
+    fn has(self, day: Date) -> bool {
+        match self {
+            Self::All => true,
+            Self::OfWeek(first, last) => (first..=last).contains(&day.weekday().to_monday_one_offset()),
+            Self::OfMonth(number) => day.day() == number,
+        }
+    }
+}
+
+/// Every time of a schedule, from well before the year to well after it.
+#[derive(Clone, Debug)]
+pub(super) struct Times(Vec<u64>);
+
+impl Times {
+    pub(super) fn new(minute: i8, hours: &[i8], days: Days) -> Self {
+        let zone = berlin();
+        let instant = |day: Date, hour: i8| {
+            let time = zone.to_ambiguous_timestamp(day.at(hour, minute, 0, 0));
+            match time.offset() {
+                // The clock jumps from 02:00 to 03:00, and cron then starts what it has passed over.
+                AmbiguousOffset::Gap { .. } => zone.to_timestamp(day.at(3, 0, 0, 0)),
+                // It does not start a job again in the hour that is repeated.
+                _ => time.earlier(),
+            }
+        };
+        let all_days = date(2026, 11, 1).series(1.day()).take(550).filter(|day| days.has(*day));
+        let times = all_days.flat_map(|day| hours.iter().map(move |hour| instant(day, *hour)));
+        Self(times.map(|time| time.unwrap().as_millisecond().unsigned_abs()).collect())
+    }
+
+    /// The last that is not after `at`.
+    pub(super) fn latest(&self, at: u64) -> u64 {
+        self.0[self.0.partition_point(|time| *time <= at) - 1]
+    }
+
+    /// The first after `at`.
+    pub(super) fn next(&self, at: u64) -> u64 {
+        self.0[self.0.partition_point(|time| *time <= at)]
+    }
+
+    /// The shortest time between two, and the longest.
+    pub(super) fn gaps(&self) -> [u64; 2] {
+        let gaps = || self.0.windows(2).map(|pair| pair[1] - pair[0]);
+        [gaps().min().unwrap(), gaps().max().unwrap()]
+    }
+}

@@ -1,0 +1,154 @@
+//! The fleet's jobs. Each line has its options as rlock reads them, and beside that what they mean to the model.
+
+use std::sync::LazyLock;
+
+use super::calendar::Days::{All, OfMonth, OfWeek};
+use super::calendar::{HOUR, MINUTE, Times};
+
+pub(super) const HOSTS: [&str; 3] = ["web1", "web2", "web3"];
+
+/// When a job should succeed.
+#[derive(Clone, Debug)]
+pub(super) enum Promise {
+    Nothing,
+    /// `--expect DUR`.
+    Every(u64),
+    /// `--expect CRON`.
+    At(Times),
+    /// `--once-per CRON`.
+    OncePerCron(Times),
+    /// `--once-per` with a day, week or month.
+    OncePerUnit(Times),
+}
+
+/// One version of a job's line in the crontab.
+#[derive(Clone, Debug)]
+pub(super) struct Line {
+    /// They are separated by `|`.
+    pub(super) options: String,
+    pub(super) ticks: Times,
+    pub(super) promise: Promise,
+    pub(super) overdue_after: Option<u64>,
+    pub(super) warn_held: Option<u64>,
+    pub(super) jitter: u64,
+    pub(super) attempts: Option<usize>,
+    /// The shortest interval, and the longest.
+    pub(super) intervals: [u64; 2],
+}
+
+impl Line {
+    fn new(options: String, ticks: Times, promise: Promise) -> Self {
+        let intervals = match &promise {
+            Promise::Nothing => [0; 2],
+            Promise::Every(length) => [*length; 2],
+            Promise::At(times) | Promise::OncePerCron(times) | Promise::OncePerUnit(times) => times.gaps(),
+        };
+        Self { options, ticks, promise, overdue_after: None, warn_held: None, jitter: 0, attempts: None, intervals }
+    }
+
+    fn plain(ticks: Times) -> Self {
+        Self::new("--skip".into(), ticks, Promise::Nothing)
+    }
+
+    fn every(hours: u64, ticks: Times) -> Self {
+        Self::new(format!("--skip|--expect={hours}h"), ticks, Promise::Every(hours * HOUR))
+    }
+
+    fn at(text: &str, times: Times) -> Self {
+        Self::new(format!("--skip|--expect={text}"), times.clone(), Promise::At(times))
+    }
+
+    fn once_per_cron(text: &str, times: Times) -> Self {
+        Self::new(format!("--skip|--once-per={text}"), times.clone(), Promise::OncePerCron(times))
+    }
+
+    fn once_per_unit(text: &str, times: Times, ticks: Times) -> Self {
+        Self::new(format!("--skip|--once-per={text}"), ticks, Promise::OncePerUnit(times))
+    }
+
+    /// With more ticks than scheduled times, so that it catches up.
+    fn ticking(self, ticks: Times) -> Self {
+        Self { ticks, ..self }
+    }
+
+    fn overdue_after(self, minutes: u64) -> Self {
+        let options = format!("{}|--overdue-after={minutes}m", self.options);
+        Self { options, overdue_after: Some(minutes * MINUTE), ..self }
+    }
+
+    fn warn_held(self, hours: u64) -> Self {
+        Self { options: format!("{}|--warn-held={hours}h", self.options), warn_held: Some(hours * HOUR), ..self }
+    }
+
+    fn jitter(self, minutes: u64) -> Self {
+        Self { options: format!("{}|--jitter={minutes}m", self.options), jitter: minutes * MINUTE, ..self }
+    }
+
+    fn attempts(self, most: usize) -> Self {
+        Self { options: format!("{}|--attempts={most}", self.options), attempts: Some(most), ..self }
+    }
+
+    pub(super) fn has_cron(&self) -> bool {
+        matches!(self.promise, Promise::At(_) | Promise::OncePerCron(_))
+    }
+
+    /// Its scheduled times, or the starts of its periods.
+    pub(super) fn times(&self) -> Option<&Times> {
+        if let Promise::At(times) = &self.promise { Some(times) } else { self.periods() }
+    }
+
+    /// The starts of the periods of `--once-per`.
+    pub(super) fn periods(&self) -> Option<&Times> {
+        match &self.promise {
+            Promise::OncePerCron(times) | Promise::OncePerUnit(times) => Some(times),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Job {
+    pub(super) name: Option<&'static str>,
+    /// It runs on so many of the hosts.
+    pub(super) hosts: usize,
+    /// An edit replaces one by another.
+    pub(super) lines: Vec<Line>,
+    /// Each tick tells the holder to stop, and takes its place.
+    pub(super) is_service: bool,
+}
+
+fn job(hosts: usize, lines: impl Into<Vec<Line>>) -> Job {
+    Job { name: None, hosts, lines: lines.into(), is_service: false }
+}
+
+/// The jobs of each key.
+pub(super) static FLEET: LazyLock<Vec<(&str, Vec<Job>)>> = LazyLock::new(fleet);
+
+fn fleet() -> Vec<(&'static str, Vec<Job>)> {
+    let daily = |minute, hours: &[i8]| Times::new(minute, hours, All);
+    let workdays = |hour| Times::new(0, &[hour], OfWeek(1, 5));
+    let weekly = |hour, day| Times::new(0, &[hour], OfWeek(day, day));
+    let monthly = |hour| Times::new(0, &[hour], OfMonth(1));
+    let day = |ticks| Line::once_per_unit("day", daily(0, &[0]), ticks);
+    let invoice = |text, hour| Line::once_per_cron(text, monthly(hour)).ticking(daily(0, &[hour]));
+    let report = |text, times| Line::once_per_cron(text, times).jitter(10);
+    let sync = |text, times| Line::at(text, times).overdue_after(120);
+    let index = |text, times| Line::once_per_cron(text, times).ticking(daily(0, &[6, 7])).overdue_after(90);
+    let prune = Line::once_per_cron("0 4 * * 0", weekly(4, 7));
+    let archive = Line::once_per_unit("week", weekly(0, 1), daily(0, &[5])).overdue_after(30 * 60);
+    let named = |name, job| Job { name: Some(name), ..job };
+    vec![
+        ("backup", vec![job(3, [Line::once_per_cron("30 2 * * *", daily(30, &[2]))])]),
+        ("report", vec![job(2, [report("0 9 * * 1-5", workdays(9)), report("0 7 * * 1-5", workdays(7))])]),
+        ("invoice", vec![job(1, [invoice("0 9 1 * *", 9), invoice("0 8 1 * *", 8)])]),
+        ("sync", vec![job(1, [sync("0 9 * * 1-5", workdays(9)), sync("0 14 * * *", daily(0, &[14]))])]),
+        ("mirror", vec![job(1, [Line::at("30 2-22/8 * * *", daily(30, &[2, 10, 18]))])]),
+        ("rotate", vec![job(2, [day(daily(15, &[1, 13])).attempts(2)])]),
+        ("archive", vec![job(1, [archive])]),
+        ("poll", vec![job(1, [Line::every(26, daily(0, &[12]))])]),
+        ("app", vec![named("dump", job(1, [day(daily(40, &[3]))])), named("prune", job(2, [prune]))]),
+        ("clean", vec![job(2, [Line::plain(weekly(23, 6)).warn_held(3)])]),
+        ("index", vec![job(1, [index("0 6 * * *", daily(0, &[6])), index("0 6 * * 1", weekly(6, 1)).warn_held(2)])]),
+        ("leader", vec![Job { is_service: true, ..job(3, [Line::plain(weekly(10, 3))]) }]),
+    ]
+}

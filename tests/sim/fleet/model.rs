@@ -1,0 +1,327 @@
+//! What an operator may expect, given what has really happened. It uses none of rlock's code, and follows
+//! docs/monitoring.md and docs/once.md.
+
+use std::collections::BTreeMap;
+
+use super::calendar::{DAY, HOUR, MINUTE, date_of};
+use super::crontab::{Line, Promise};
+
+/// A start within this time is on time.
+const PUNCTUAL: u64 = 30 * MINUTE;
+const GRACE: u64 = HOUR;
+/// For this long and two intervals, a failing host and a missed period are remembered.
+const MEMORY: u64 = 7 * DAY;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Duty {
+    MustNot,
+    /// The rules leave it open.
+    May,
+    Must,
+}
+
+impl Duty {
+    /// From two readings of a rule.
+    fn of(readings: [bool; 2]) -> Self {
+        match readings {
+            [true, true] => Self::Must,
+            [false, false] => Self::MustNot,
+            _ => Self::May,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reason {
+    Failure,
+    Host,
+    Overdue,
+    Stuck,
+}
+
+/// Where the rules can be read in two ways: the one with the earlier alarm, or the other.
+#[derive(Clone, Copy, PartialEq)]
+enum Reading {
+    Strict,
+    Lenient,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum End {
+    Succeeded,
+    Failed,
+    /// Its host or the store went down.
+    Lost,
+    Stopped,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Run<'a> {
+    pub(super) line: &'a Line,
+    pub(super) host: usize,
+    /// When cron started rlock, and when the command started.
+    pub(super) launched: u64,
+    pub(super) started: u64,
+}
+
+/// The failures of a host since its last success.
+#[derive(Clone, Copy)]
+struct Streak {
+    last: u64,
+    has_other_succeeded: bool,
+    is_problem: bool,
+}
+
+/// A line, and when its first tick was launched.
+#[derive(Clone, Copy)]
+struct Version<'a> {
+    line: &'a Line,
+    since: u64,
+}
+
+/// The truth about one job.
+#[derive(Default)]
+pub(super) struct Model<'a> {
+    /// What the store knows of. `None` before the first tick, and after a retirement.
+    known: Option<Version<'a>>,
+    /// An edit of which only a busy tick or a lost run has told.
+    announced: Option<Version<'a>>,
+    is_retired: bool,
+    was_retired: bool,
+    running: Option<Run<'a>>,
+    starts: Vec<u64>,
+    /// The last success, and when it ended.
+    success: Option<(Run<'a>, u64)>,
+    /// The launch of the last tick that has succeeded or has found its period done.
+    done: u64,
+    /// The last failure that no success or retirement has followed, and its host.
+    failure: Option<(End, usize)>,
+    /// By host, in two readings. In the first, an interval is the shortest, and an old failure is forgotten for good.
+    streaks: [BTreeMap<usize, Streak>; 2],
+    /// When a success last followed a missed period: for certain, and perhaps.
+    missed: [Option<u64>; 2],
+}
+
+impl<'a> Model<'a> {
+    /// A tick has reached the store, and has not started the command. `is_done`: its period has a success.
+    pub(super) fn on_skip(&mut self, line: &'a Line, launched: u64, is_done: bool) {
+        if is_done {
+            self.done = launched;
+        }
+        if !self.is_retired {
+            self.learn(Version { line, since: launched }, is_done);
+        }
+    }
+
+    fn learn(&mut self, new: Version<'a>, is_certain: bool) {
+        match self.known {
+            Some(known) if known.line.options == new.line.options => {
+                self.known = Some(Version { since: known.since.min(new.since), ..known });
+            }
+            Some(_) if !is_certain => self.announced = self.announced.or(Some(new)),
+            _ => {
+                self.known = Some(new);
+                self.announced = None;
+            }
+        }
+    }
+
+    pub(super) fn on_start(&mut self, run: Run<'a>) {
+        self.starts.push(run.started);
+        self.running = Some(run);
+    }
+
+    pub(super) fn on_end(&mut self, end: End, now: u64) {
+        let run = self.running.take().unwrap();
+        if end == End::Succeeded {
+            self.note_miss(run, now);
+            self.success = Some((run, now));
+            self.done = run.launched;
+        }
+        self.learn(Version { line: run.line, since: run.launched }, end != End::Lost);
+        self.failure = (end != End::Succeeded).then_some((end, run.host));
+        let [shortest, _] = self.memories();
+        self.streaks[0].retain(|_, streak| now <= streak.last + shortest);
+        for streaks in &mut self.streaks {
+            if end == End::Succeeded {
+                streaks.remove(&run.host);
+                for streak in streaks.values_mut() {
+                    streak.has_other_succeeded = true;
+                }
+            } else if end != End::Stopped {
+                let is_problem = streaks.get(&run.host).is_some_and(|streak| streak.has_other_succeeded);
+                streaks.insert(run.host, Streak { last: now, has_other_succeeded: is_problem, is_problem });
+            }
+        }
+    }
+
+    /// Takes a successful `run`.
+    fn note_miss(&mut self, run: Run<'a>, now: u64) {
+        let Some((known, times)) = self.known.and_then(|known| Some((known, known.line.times()?))) else { return };
+        let next_time = self.next_time(known);
+        if run.launched >= times.next(next_time.unwrap_or(times.latest(known.since))) {
+            // What is missed before the first success, or across an edit, is not known for certain.
+            let is_certain = next_time.is_some() && known.line.options == run.line.options;
+            self.missed = [Some(now).filter(|_| is_certain).or(self.missed[0]), Some(now)];
+        }
+    }
+
+    pub(super) fn on_retirement(&mut self) {
+        let starts = std::mem::take(&mut self.starts);
+        let Self { running, success, done, .. } = *self;
+        *self = Self { is_retired: true, was_retired: true, running, starts, success, done, ..Self::default() };
+    }
+
+    /// A run of any job on its key has ended.
+    pub(super) fn on_revival(&mut self) {
+        self.is_retired = false;
+    }
+
+    /// The first scheduled time that has no success. `None` if there has been none under this line.
+    fn next_time(&self, Version { line, since }: Version<'_>) -> Option<u64> {
+        let (_, ended) = self.success.filter(|_| self.done >= since)?;
+        Some(line.times()?.next(if line.periods().is_some() { self.done } else { ended }))
+    }
+
+    /// When the job is overdue in any case.
+    fn deadline(&self, version: Version<'_>, reading: Reading) -> Option<u64> {
+        let Version { line, since } = version;
+        let (launched, ended) = self.success.map_or((0, 0), |(run, ended)| (run.launched, ended));
+        let Some(times) = line.times() else {
+            let Promise::Every(length) = line.promise else { return None };
+            return Some(ended.max(since) + length);
+        };
+        let is_lenient = reading == Reading::Lenient;
+        Some(match (self.next_time(version), line.overdue_after) {
+            // A first run is not late for a time before its job was set up.
+            (None, Some(limit)) if is_lenient || self.known.is_none() => since + limit,
+            (None, Some(limit)) => times.latest(since) + limit,
+            // The period of the first tick is not a whole one.
+            (None, None) => times.next(times.next(since)),
+            (Some(next_time), Some(limit)) => next_time + limit,
+            // A long run may count as a success of the period in which it has ended.
+            (Some(next_time), None) if is_lenient && ended >= times.next(launched) => {
+                times.next(next_time).max(ended + line.intervals[1])
+            }
+            (Some(next_time), None) => times.next(next_time),
+        })
+    }
+
+    /// When a job that has started on time is overdue, unless it is running.
+    fn early_deadline(&self, version: Version<'_>, reading: Reading) -> Option<u64> {
+        let Version { line, since } = version;
+        let times = line.times().filter(|_| line.overdue_after.is_none() && line.has_cron())?;
+        let is_strict = reading == Reading::Strict;
+        let Some(next_time) = self.next_time(version) else {
+            return (is_strict && self.failure.is_some()).then_some(times.latest(since) + GRACE + line.jitter);
+        };
+        // A start on time under an earlier schedule may not count.
+        let (run, _) = self.success.filter(|(run, _)| is_strict || run.launched >= since)?;
+        let scheduled = run.line.times()?.latest(run.launched);
+        let first_start = self.starts[self.starts.partition_point(|start| *start < scheduled)];
+        (first_start <= scheduled + PUNCTUAL).then_some(next_time + GRACE + line.jitter)
+    }
+
+    fn is_overdue(&self, version: Version<'_>, reading: Reading, now: u64) -> bool {
+        let early = self.early_deadline(version, reading).filter(|_| self.running.is_none());
+        early.into_iter().chain(self.deadline(version, reading)).any(|deadline| now > deadline)
+    }
+
+    /// The lines by which the job may be judged. A new one may count from any of its ticks, and must from the end of a
+    /// run.
+    fn versions(&self) -> impl Iterator<Item = Version<'a>> {
+        let is_new = |run: &Run<'_>| self.known.is_none_or(|known| known.line.options != run.line.options);
+        let of_run = self.running.filter(is_new).map(|run| Version { line: run.line, since: run.launched });
+        [self.known, self.announced, of_run].into_iter().flatten()
+    }
+
+    fn overdue(&self, now: u64) -> Duty {
+        // The very first run counts from its start.
+        let is_expected = self.known.is_some() || self.running.is_some() && !self.was_retired;
+        Duty::of([
+            self.versions().any(|version| self.is_overdue(version, Reading::Strict, now)),
+            is_expected && self.versions().all(|version| self.is_overdue(version, Reading::Lenient, now)),
+        ])
+    }
+
+    /// For how long a failing host and a missed period are remembered: at least, and at most.
+    fn memories(&self) -> [u64; 2] {
+        let lines = || self.versions().map(|version| version.line).chain(self.success.map(|(run, _)| run.line));
+        let intervals = [lines().map(|line| line.intervals[0]).min(), lines().map(|line| line.intervals[1]).max()];
+        intervals.map(|interval| MEMORY + 2 * interval.unwrap_or(0))
+    }
+
+    fn failing_host(&self, reading: usize, now: u64) -> Option<usize> {
+        let memory = self.memories()[reading];
+        let is_problem = |streak: &Streak| streak.is_problem && now <= streak.last + memory;
+        self.streaks[reading].iter().find(|(_, streak)| is_problem(streak)).map(|(host, _)| *host)
+    }
+
+    /// Whether the job is a problem, for each reason.
+    pub(super) fn duties(&self, is_key_held: bool, now: u64) -> [(Duty, Reason); 4] {
+        let has_failed = self.failure.is_some_and(|(end, _)| !(end == End::Stopped && is_key_held));
+        let is_stuck = self.stuck_at().is_some_and(|at| now > at);
+        [
+            (Duty::of([has_failed; 2]), Reason::Failure),
+            (Duty::of([0, 1].map(|reading| self.failing_host(reading, now).is_some())), Reason::Host),
+            (self.overdue(now), Reason::Overdue),
+            (Duty::of([is_stuck; 2]), Reason::Stuck),
+        ]
+    }
+
+    /// The hosts that the report has to name.
+    pub(super) fn hosts_to_name(&self, is_key_held: bool, now: u64) -> impl Iterator<Item = usize> {
+        let reasons = self.duties(is_key_held, now).into_iter().filter(|(duty, _)| *duty == Duty::Must);
+        reasons.filter_map(move |(_, reason)| match reason {
+            Reason::Failure => self.failure.map(|(_, host)| host),
+            Reason::Host => self.failing_host(0, now),
+            Reason::Stuck => self.running.map(|run| run.host),
+            Reason::Overdue => None,
+        })
+    }
+
+    fn stuck_at(&self) -> Option<u64> {
+        let run = self.running?;
+        Some(run.started + run.line.warn_held?)
+    }
+
+    /// Whether the report tells of a missed period.
+    pub(super) fn tells_of_miss(&self, now: u64) -> Duty {
+        Duty::of([0, 1].map(|at| self.missed[at].is_some_and(|since| now <= since + self.memories()[at])))
+    }
+
+    /// The times at which a duty may change although nothing happens.
+    pub(super) fn turning_points(&self) -> Vec<u64> {
+        let mut times = Vec::from_iter(self.stuck_at());
+        for version in self.versions() {
+            times.extend(self.early_deadline(version, Reading::Strict));
+            times.extend(self.deadline(version, Reading::Strict));
+            times.extend(self.deadline(version, Reading::Lenient));
+        }
+        for ((streaks, missed), memory) in self.streaks.iter().zip(self.missed).zip(self.memories()) {
+            times.extend(streaks.values().map(|streak| streak.last).chain(missed).map(|since| since + memory));
+        }
+        times
+    }
+
+    /// Whether a tick of this `line` that finds the key free starts the command. `is_said`: it prints a doubt.
+    pub(super) fn starts(&self, line: &Line, launched: u64, is_said: bool) -> Duty {
+        let Some(periods) = line.periods() else { return Duty::Must };
+        let begins = periods.latest(launched);
+        let attempts = self.starts.iter().rev().take_while(|start| **start >= begins).count();
+        let Some((last, _)) =
+            self.success.filter(|(run, _)| run.launched >= begins || run.line.options != line.options)
+        else {
+            return Duty::of([line.attempts.is_none_or(|most| attempts < most); 2]);
+        };
+        if last.launched >= begins {
+            // Nothing tells an edit between daily and weekly from a second job on the key, so a doubt will do.
+            let is_unlike =
+                line.intervals[0].max(last.line.intervals[0]) > 3 * line.intervals[1].min(last.line.intervals[1]);
+            return if is_unlike && is_said { Duty::May } else { Duty::MustNot };
+        }
+        // An edit that moves the time of day does not make a second run of that day.
+        let is_moved = last.line.periods().is_some_and(|old| date_of(old.latest(last.launched)) == date_of(begins));
+        if is_said { Duty::May } else { Duty::of([!is_moved; 2]) }
+    }
+}

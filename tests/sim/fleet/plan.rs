@@ -1,0 +1,109 @@
+//! What happens in a year, whatever rlock decides: outages, ticks, edits and retirements.
+
+use std::ops::Range;
+
+use kit::Random;
+
+use super::calendar::{BEGINNING, DAY, END, HOUR, MINUTE, SECOND};
+use super::crontab::{HOSTS, Job, Line};
+
+/// A time within `range`, in whole seconds.
+pub(super) fn draw(random: &mut Random, range: Range<u64>) -> u64 {
+    random.between(range.start / SECOND, range.end / SECOND - 1) * SECOND
+}
+
+fn spell(random: &mut Random, longest: u64) -> Range<u64> {
+    let start = draw(random, BEGINNING..END);
+    start..start + draw(random, MINUTE..longest)
+}
+
+/// They are the same for all keys.
+pub(super) struct Outages {
+    store: Vec<Range<u64>>,
+    hosts: [Vec<Range<u64>>; HOSTS.len()],
+}
+
+impl Outages {
+    pub(super) fn new(random: &mut Random) -> Self {
+        let mut spells = |longest: &[u64]| longest.iter().map(|longest| spell(random, *longest)).collect::<Vec<_>>();
+        let store = spells(&[[HOUR; 4], [12 * HOUR; 4], [3 * DAY; 4]].concat());
+        let of_all = spells(&[DAY, DAY, 3 * DAY, 9 * DAY]);
+        let hosts = HOSTS.map(|_| [spells(&[HOUR, DAY, DAY, 3 * DAY, 3 * DAY, 20 * DAY]), of_all.clone()].concat());
+        Self { store, hosts }
+    }
+
+    pub(super) fn is_store_down(&self, at: u64) -> bool {
+        self.store.iter().any(|outage| outage.contains(&at))
+    }
+
+    /// The first time `during` which the host cannot reach the store.
+    pub(super) fn first(&self, host: usize, during: Range<u64>) -> Option<u64> {
+        let all = self.store.iter().chain(&self.hosts[host]);
+        let hits = all.filter(|outage| outage.start < during.end && during.start < outage.end);
+        hits.map(|outage| outage.start.max(during.start)).min()
+    }
+}
+
+/// One start of rlock by cron.
+#[derive(Clone, Copy)]
+pub(super) struct Tick<'a> {
+    /// An index into the key's jobs.
+    pub(super) job: usize,
+    pub(super) line: &'a Line,
+    /// How many edits there have been.
+    pub(super) edits: usize,
+    pub(super) host: usize,
+    pub(super) launched: u64,
+}
+
+pub(super) enum Event<'a> {
+    Tick(Tick<'a>),
+    Retirement,
+}
+
+/// The year of one key.
+pub(super) struct Plan<'a> {
+    /// In the order of their times. That of a tick is after its jitter.
+    pub(super) events: Vec<(u64, Event<'a>)>,
+    /// In this time every run fails on the second host.
+    pub(super) broken: Range<u64>,
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn new(jobs: &'a [Job], outages: &Outages, random: &mut Random) -> Self {
+        // The lines are removed for a while, and the key is retired some time after that. Or it is retired by mistake.
+        let pause = spell(random, 50 * DAY);
+        let retirements = [draw(random, pause.clone()), draw(random, BEGINNING..END)];
+        let mut events = Vec::from(retirements.map(|at| (at, Event::Retirement)));
+        for (index, job) in jobs.iter().enumerate() {
+            let ticks = ticks(index, job, random).into_iter().filter(|tick| !pause.contains(&tick.launched));
+            for tick in ticks {
+                let at = tick.launched + draw(random, SECOND..6 * SECOND + tick.line.jitter);
+                events.extend(
+                    outages.first(tick.host, tick.launched..at + 1).is_none().then_some((at, Event::Tick(tick))),
+                );
+            }
+        }
+        events.retain(|(at, _)| !outages.is_store_down(*at));
+        events.sort_by_key(|(at, _)| *at);
+        Self { events, broken: spell(random, 120 * DAY) }
+    }
+}
+
+/// An edit reaches all hosts at once.
+fn ticks<'a>(index: usize, job: &'a Job, random: &mut Random) -> Vec<Tick<'a>> {
+    let mut ticks = Vec::new();
+    let mut since = BEGINNING;
+    for (edits, line) in job.lines.iter().cycle().enumerate() {
+        let until = if job.lines.len() > 1 { (since + draw(random, DAY..120 * DAY)).min(END) } else { END };
+        let times = std::iter::successors(Some(line.ticks.next(since)), |time| Some(line.ticks.next(*time)));
+        for time in times.take_while(|time| *time <= until) {
+            ticks.extend((0..job.hosts).map(|host| Tick { job: index, line, edits, host, launched: time + SECOND }));
+        }
+        since = until;
+        if since == END {
+            break;
+        }
+    }
+    ticks
+}

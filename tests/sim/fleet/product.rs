@@ -1,0 +1,237 @@
+//! rlock's own parts, joined as a run and `status` join them, over a store that is only memory.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use super::Bug;
+use super::calendar::SECOND;
+use super::crontab::{HOSTS, Job};
+use super::model::End;
+use super::plan::Tick;
+use crate::claim::{ClaimId, Entry};
+use crate::cli::{self, Cli};
+use crate::exit::ExitKind;
+use crate::history::{ALREADY_DONE, Cause, History, LogEntry, LogEvent, RunResult, keep_newest};
+use crate::once::JobRecord;
+use crate::once::attempt::{Attempt, Presence, Request, Step};
+use crate::once::doubt::Doubt;
+use crate::once::job::JobNote;
+use crate::report::job::JobView;
+use crate::report::{KeyView, Owner, metrics};
+use crate::settings::file::File;
+use crate::settings::{Configured, RunSettings, Task, resolve};
+use crate::store::KeyStatus;
+
+pub(super) const TTL: u64 = 30 * SECOND;
+const PROGRAM: &str = "work";
+/// How many entries the log keeps. Only details for people come from them.
+const ENTRIES: usize = 2;
+
+/// One rlock process.
+struct Process {
+    run: RunSettings,
+    claim: Entry,
+    attempt: Option<Attempt>,
+}
+
+/// What a tick has done.
+pub(super) struct Outcome {
+    pub(super) has_started: bool,
+    pub(super) is_done: bool,
+    /// What cron would mail.
+    pub(super) mail: Vec<String>,
+}
+
+/// All that rlock has of one key.
+pub(super) struct Product<'a> {
+    key: &'a str,
+    bug: Option<Bug>,
+    /// The command lines that have been parsed, by their options.
+    lines: BTreeMap<String, Cli>,
+    claims: u128,
+    records: BTreeMap<String, JobRecord>,
+    log: History,
+    holder: Option<Process>,
+}
+
+impl<'a> Product<'a> {
+    pub(super) fn new(key: &'a str, bug: Option<Bug>) -> Self {
+        let log = History::default();
+        Self { key, bug, lines: BTreeMap::new(), claims: 0, records: BTreeMap::new(), log, holder: None }
+    }
+
+    fn has(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
+    }
+
+    fn next_id(&mut self) -> ClaimId {
+        self.claims += 1;
+        ClaimId::from_bits(self.claims)
+    }
+
+    /// The settings, and the warnings about them.
+    fn settings(&mut self, job: &Job, tick: Tick<'_>) -> (RunSettings, Vec<String>) {
+        let name = job.name.map(|name| format!("|--once-name={name}")).unwrap_or_default();
+        let line = format!("rlock|run|--url=redis://store|-k|{}|{}{name}|--|{PROGRAM}", self.key, tick.line.options);
+        let cli = self.lines.entry(line).or_insert_with_key(|line| cli::parse(line.split('|')).expect(line));
+        let file = File::parse(Path::new("config.toml"), "").unwrap();
+        let Ok((settings, Task::Run(run))) = resolve(cli, file, Duration::from_millis(tick.launched)) else {
+            panic!("`{}` is refused", tick.line.options);
+        };
+        (*run, settings.warnings().map(Into::into).collect())
+    }
+
+    fn launch(&mut self, run: RunSettings, host: &str, now: u64) -> Process {
+        let mut owner = Owner { host: Some(host.into()), ..Owner::here(&run) };
+        owner.host.take_if(|_| self.has(Bug::HostNotLogged));
+        owner.once_name.take_if(|_| self.has(Bug::NameNotLogged));
+        owner.warn_held_ms.take_if(|_| self.has(Bug::WarnHeldNotLogged));
+        let claim = Entry {
+            id: self.next_id(),
+            limit: run.limit,
+            process: true,
+            number: 1,
+            since_ms: now,
+            until_ms: now + TTL,
+            ttl_ms: TTL,
+            record: owner.to_record(run.claim_options()),
+        };
+        let attempt = run.once.as_ref().zip(run.occasion.clone()).map(|(once, mut occasion)| {
+            occasion.doubts.extend(run.period_doubt.clone().map(Doubt::OtherPeriod));
+            let odd = self.has(Bug::OtherArguments) && self.claims % 2 == 1;
+            let args = [PROGRAM.as_bytes(), if odd { b"-v" } else { b"-q" }];
+            let note = JobNote::new(&run.keys, PROGRAM, &args, run.period_begins_ms).on(&occasion, &args);
+            let claims = [(claim.id, None)].into_iter();
+            Attempt::new(once, run.once_name.as_deref(), note, host.into(), claims).on(occasion, true)
+        });
+        Process { run, claim, attempt }
+    }
+
+    fn answer(&mut self, attempt: &mut Attempt, request: Request, now: u64) {
+        match request {
+            Request::Read(id) => attempt.on_record(0, id.clone(), self.records.get(&id).cloned()),
+            Request::Offer(offer) => {
+                let stored = self.records.entry(offer.id.clone()).or_insert_with(|| offer.dated(now));
+                if offer.replaces(stored) {
+                    *stored = offer.dated(now);
+                }
+                attempt.on_record(0, offer.id.clone(), Some(stored.clone()));
+            }
+            Request::List if self.has(Bug::EditsIgnored) => attempt.on_list(Vec::new()),
+            Request::List => {
+                // This is far fewer than a store keeps, to save time.
+                self.records.retain(|_, record| record.at_ms + 3 * record.keep_ms > now);
+                attempt.on_list(self.records.values().cloned().collect());
+            }
+            Request::Probe(record) => {
+                let is_running = self.holder.as_ref().is_some_and(|holder| holder.claim.id == record.claim);
+                attempt.on_presence(record.claim, if is_running { Presence::Running } else { Presence::Over });
+            }
+        }
+    }
+
+    /// The first step of `decide` that is no request. A run without `--once` proceeds.
+    fn settle(&mut self, process: &mut Process, decide: fn(&Attempt) -> Step, now: u64) -> Step {
+        let Some(attempt) = &mut process.attempt else { return Step::Proceed };
+        loop {
+            match decide(attempt) {
+                Step::Ask(_, request) => self.answer(attempt, request, now),
+                step => return step,
+            }
+        }
+    }
+
+    pub(super) fn tick(&mut self, job: &Job, tick: Tick<'_>, now: u64) -> Outcome {
+        let (run, mut mail) = self.settings(job, tick);
+        let mut process = self.launch(run, HOSTS[tick.host], now);
+        let busy = LogEntry::finished(ExitKind::Busy, 0);
+        let mut step = self.settle(&mut process, |attempt| attempt.before_lock(false), now);
+        if !matches!(step, Step::Refuse(..)) {
+            if self.holder.is_some() {
+                self.log(&process, busy, now);
+                return Outcome { has_started: false, is_done: false, mail };
+            }
+            step = self.settle(&mut process, Attempt::under_lock, now);
+        }
+        let refusal = if let Step::Refuse(_, record) = step { Some(record) } else { None };
+        let doubts = process.attempt.iter().flat_map(|attempt| attempt.doubts(refusal.as_ref()));
+        mail.extend(doubts.map(|doubt| doubt.text()));
+        let Some(record) = refusal else {
+            self.holder = Some(process);
+            return Outcome { has_started: true, is_done: false, mail };
+        };
+        let skip = if record.done {
+            LogEntry { outcome: Some(ALREADY_DONE.into()), ..busy }
+        } else {
+            busy.with_cause(Some(Cause::NoAttemptsLeft))
+        };
+        self.log(&process, self.with_due(&process, skip, now), now);
+        Outcome { has_started: false, is_done: record.done, mail }
+    }
+
+    fn with_due(&self, process: &Process, note: LogEntry, now: u64) -> LogEntry {
+        let timetable = process.run.timetable.as_ref().filter(|_| !self.has(Bug::ScheduleNotLogged));
+        let granted = note.held_ms.map(|_| process.claim.since_ms);
+        note.with_due(timetable.and_then(|timetable| timetable.due(process.run.launched_ms, granted, now)))
+    }
+
+    fn log(&mut self, process: &Process, note: LogEntry, now: u64) {
+        let Entry { id, limit, record, .. } = process.claim.clone();
+        let is_open = note.held_ms.is_some();
+        let entry = LogEntry { at_ms: now, id: Some(id), limit: Some(limit), record, ..note };
+        self.log.entries.extend(self.log.totals.add(entry, is_open));
+        keep_newest(&mut self.log.entries, ENTRIES, 0);
+        self.log.totals.forget_failures_before(now);
+    }
+
+    pub(super) fn end(&mut self, end: End, now: u64) {
+        let mut process = self.holder.take().unwrap();
+        let held_ms = Some(now - process.claim.since_ms);
+        let exit = LogEntry { held_ms, ..LogEntry::finished(ExitKind::Ok, (end == End::Failed).into()) };
+        let note = match end {
+            End::Lost => {
+                LogEntry { event: LogEvent::Lost, result: Some(RunResult::Lost), held_ms, ..LogEntry::default() }
+            }
+            End::Stopped => {
+                let stopped = LogEntry { result: Some(RunResult::Failed), ..exit.with_cause(Some(Cause::Stopped)) };
+                self.with_due(&process, stopped, now)
+            }
+            End::Succeeded | End::Failed => self.with_due(&process, exit, now),
+        };
+        let is_recorded = match end {
+            End::Succeeded => !self.has(Bug::SuccessNotRecorded),
+            _ => self.has(Bug::FailureRecordedAsDone),
+        };
+        if let Some(attempt) = process.attempt.as_mut().filter(|_| is_recorded) {
+            let (_, offer) = attempt.success().unwrap();
+            self.answer(attempt, Request::Offer(offer), now);
+        }
+        self.log(&process, note, now);
+    }
+
+    pub(super) fn retire(&mut self, now: u64) {
+        let note = LogEntry { at_ms: now, ..LogEntry::retirement(self.next_id(), String::new()) };
+        if !self.has(Bug::RetirementNotLogged) {
+            self.log.totals.add(note, false);
+        }
+    }
+
+    fn lock(&self, now: u64) -> KeyView {
+        let holder = self.holder.as_ref().filter(|_| !self.has(Bug::HolderNotSeen));
+        let holders = Vec::from_iter(holder.map(|holder| Entry { until_ms: now + TTL, ..holder.claim.clone() }));
+        KeyView::of(self.key, "", &KeyStatus { holders, now_ms: now, ..KeyStatus::default() }.into())
+    }
+
+    /// What `status` shows on a host that has no config file. `None` if it leaves the key out.
+    pub(super) fn status(&mut self, now: u64) -> Option<JobView> {
+        self.log.now_ms = now;
+        let job = JobView::new(self.key, &self.log, Some(&self.lock(now)), &Configured::default());
+        (!job.is_unknown()).then_some(job)
+    }
+
+    pub(super) fn metrics(&self, job: &JobView, now: u64) -> String {
+        let text = metrics::of_jobs(&[(self.lock(now), self.log.totals.clone())], std::slice::from_ref(job), true);
+        if self.has(Bug::MetricRenamed) { text.replace("rlock_due_", "rlock_late_") } else { text }
+    }
+}

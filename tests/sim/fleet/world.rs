@@ -1,0 +1,238 @@
+//! Plays the year of one key, and compares what rlock does and says with what the model demands.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use kit::Random;
+
+use super::calendar::{BEGINNING, DAY, END, HOUR, MINUTE, SECOND, shown};
+use super::crontab::{HOSTS, Job};
+use super::model::{Duty, End, Model, Reason, Run};
+use super::plan::{Event, Outages, Plan, Tick, draw};
+use super::product::{Product, TTL};
+use super::{Bug, alerts};
+use crate::report::job::{JobState, JobView};
+
+/// Events are on whole seconds, and the monitor looks this far before and after them.
+const MOMENT: u64 = SECOND / 2;
+/// How many events a mismatch is shown with.
+const SHOWN_EVENTS: usize = 8;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Mismatch {
+    MissedAlarm,
+    FalseAlarm,
+    HostNotNamed,
+    MissNotShown,
+    FalseMiss,
+    AlertsDiffer,
+    RepeatedRun,
+    DroppedRun,
+    NeedlessMail,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    /// How many there were of each, and the story of the first.
+    pub(super) mismatches: BTreeMap<Mismatch, (u64, String)>,
+    pub(super) ticks: u64,
+    pub(super) looks: BTreeMap<Duty, u64>,
+    /// How often each was the only one for a problem.
+    pub(super) reasons: BTreeMap<Reason, u64>,
+}
+
+struct Holder {
+    job: usize,
+    ends: u64,
+    end: End,
+}
+
+pub(super) struct World<'a> {
+    key: &'a str,
+    jobs: &'a [Job],
+    outages: &'a Outages,
+    tally: &'a mut Tally,
+    random: Random,
+    now: u64,
+    broken: Range<u64>,
+    product: Product<'a>,
+    models: Vec<Model<'a>>,
+    holder: Option<Holder>,
+    /// For each job, the last edit about which it has sent a mail.
+    mailed_edits: Vec<usize>,
+    /// The state and the number of reasons at the last look.
+    last_look: Option<(JobState, usize)>,
+    story: Vec<(u64, String)>,
+}
+
+impl<'a> World<'a> {
+    pub(super) fn play(
+        key: &'a str,
+        jobs: &'a [Job],
+        outages: &'a Outages,
+        mut random: Random,
+        bug: Option<Bug>,
+        tally: &'a mut Tally,
+    ) {
+        let Plan { events, broken } = Plan::new(jobs, outages, &mut random);
+        let mut world = Self {
+            key,
+            jobs,
+            outages,
+            tally,
+            random,
+            now: BEGINNING,
+            broken,
+            product: Product::new(key, bug),
+            models: jobs.iter().map(|_| Model::default()).collect(),
+            holder: None,
+            mailed_edits: vec![0; jobs.len()],
+            last_look: None,
+            story: Vec::new(),
+        };
+        for (at, event) in events {
+            world.advance(at);
+            match event {
+                Event::Tick(tick) => world.tick(tick),
+                Event::Retirement => world.retire(),
+            }
+        }
+        world.advance(END + DAY);
+    }
+
+    fn tell(&mut self, text: String) {
+        self.story.push((self.now, text));
+    }
+
+    fn mismatch(&mut self, kind: Mismatch, what: &str) {
+        let (count, first) = self.tally.mismatches.entry(kind).or_default();
+        *count += 1;
+        if first.is_empty() {
+            let events = self.story[self.story.len().saturating_sub(SHOWN_EVENTS)..].iter();
+            let lines: Vec<_> = events.map(|(at, text)| format!("  {} {text}", shown(*at))).collect();
+            *first = format!("{}, {}: {what}, after\n{}", self.key, shown(self.now), lines.join("\n"));
+        }
+    }
+
+    fn advance(&mut self, until: u64) {
+        if let Some(&Holder { ends, end, .. }) = self.holder.as_ref().filter(|holder| holder.ends <= until) {
+            self.watch(ends);
+            self.end(end);
+        }
+        self.watch(until);
+    }
+
+    /// Looks at both ends of a time without events, and on both sides of each point at which a duty may change.
+    fn watch(&mut self, until: u64) {
+        let points = self.models.iter().flat_map(Model::turning_points).chain([self.now, until]);
+        let mut times: Vec<_> = points.flat_map(|point| [point - MOMENT, point + MOMENT]).collect();
+        times.retain(|time| (self.now..until).contains(time) && !self.outages.is_store_down(*time));
+        times.sort_unstable();
+        times.dedup();
+        for time in times {
+            self.now = time;
+            self.look();
+        }
+        self.now = until;
+    }
+
+    fn look(&mut self) {
+        let now = self.now;
+        let job = self.product.status(now);
+        let duties = self.models.iter().flat_map(|model| model.duties(self.holder.is_some(), now));
+        let reasons: Vec<_> = duties.filter(|(duty, _)| *duty > Duty::MustNot).collect();
+        let duty = reasons.iter().map(|(duty, _)| *duty).max().unwrap_or(Duty::MustNot);
+        *self.tally.looks.entry(duty).or_default() += 1;
+        if let [(Duty::Must, reason)] = reasons[..] {
+            *self.tally.reasons.entry(reason).or_default() += 1;
+        }
+        let what = || format!("{:?} for {reasons:?}", job.as_ref().map(|job| (job.state, &job.detail)));
+        match (duty, job.as_ref().is_some_and(|job| job.problem)) {
+            (Duty::Must, false) => self.mismatch(Mismatch::MissedAlarm, &what()),
+            (Duty::MustNot, true) => self.mismatch(Mismatch::FalseAlarm, &what()),
+            _ => job.iter().for_each(|job| self.read(job, reasons.len())),
+        }
+    }
+
+    /// Checks the details of a report whose verdict is right.
+    fn read(&mut self, job: &JobView, reasons: usize) {
+        let now = self.now;
+        let hosts: Vec<_> =
+            self.models.iter().flat_map(|model| model.hosts_to_name(self.holder.is_some(), now)).collect();
+        if hosts.iter().any(|host| !job.detail.contains(HOSTS[*host])) {
+            self.mismatch(Mismatch::HostNotNamed, &job.detail);
+        }
+        match (self.models.iter().map(|model| model.tells_of_miss(now)).max(), job.detail.contains("missed ")) {
+            (Some(Duty::Must), false) => self.mismatch(Mismatch::MissNotShown, &job.detail),
+            (Some(Duty::MustNot), true) => self.mismatch(Mismatch::FalseMiss, &job.detail),
+            _ => {}
+        }
+        // To save time, the metrics of a healthy job are sampled.
+        let look = Some((job.state, reasons));
+        let has_changed = std::mem::replace(&mut self.last_look, look) != look;
+        let is_wanted = has_changed && job.problem || self.tally.looks.values().sum::<u64>().is_multiple_of(13);
+        if is_wanted && alerts::is_firing(&self.product.metrics(job, now), now) != job.problem {
+            self.mismatch(Mismatch::AlertsDiffer, &format!("{:?}: {}", job.state, job.detail));
+        }
+    }
+
+    fn tick(&mut self, tick: Tick<'a>) {
+        let job = &self.jobs[tick.job];
+        if job.is_service && self.holder.is_some() {
+            self.end(End::Stopped);
+        }
+        let is_free = self.holder.is_none();
+        let outcome = self.product.tick(job, tick, self.now);
+        self.tally.ticks += 1;
+        let verb = if outcome.has_started { "starts" } else { "skips" };
+        self.tell(format!("{} {verb} {} {:?}", HOSTS[tick.host], tick.line.options, outcome.mail));
+        // An edit may raise a doubt, once.
+        if !outcome.mail.is_empty() && std::mem::replace(&mut self.mailed_edits[tick.job], tick.edits) == tick.edits {
+            self.mismatch(Mismatch::NeedlessMail, "a mail");
+        }
+        let is_said = tick.edits > 0 && self.mailed_edits[tick.job] == tick.edits;
+        match (self.models[tick.job].starts(tick.line, tick.launched, is_said), outcome.has_started) {
+            (Duty::Must, false) if is_free || outcome.is_done => self.mismatch(Mismatch::DroppedRun, "no start"),
+            (Duty::MustNot, true) => self.mismatch(Mismatch::RepeatedRun, "a start"),
+            _ => {}
+        }
+        if outcome.has_started {
+            self.start(tick);
+        } else {
+            self.models[tick.job].on_skip(tick.line, tick.launched, outcome.is_done);
+        }
+    }
+
+    fn start(&mut self, Tick { job, line, host, launched, .. }: Tick<'a>) {
+        self.models[job].on_start(Run { line, host, launched, started: self.now });
+        let longest = match self.random.below(100) {
+            _ if self.jobs[job].is_service => 60 * DAY,
+            0 => 4 * DAY,
+            1..5 => 12 * HOUR,
+            _ => 20 * MINUTE,
+        };
+        let ends = self.now + draw(&mut self.random, SECOND..longest);
+        let end = match self.random.below(100) {
+            _ if host == 1 && self.broken.contains(&self.now) => End::Failed,
+            0..4 => End::Failed,
+            4 => End::Stopped,
+            _ => End::Succeeded,
+        };
+        let loss = self.outages.first(host, self.now..ends).map(|at| Holder { job, ends: at + TTL, end: End::Lost });
+        self.holder = loss.or(Some(Holder { job, ends, end }));
+    }
+
+    fn end(&mut self, end: End) {
+        let holder = self.holder.take().unwrap();
+        self.product.end(end, self.now);
+        self.models[holder.job].on_end(end, self.now);
+        self.models.iter_mut().for_each(Model::on_revival);
+        self.tell(format!("{end:?}"));
+    }
+
+    fn retire(&mut self) {
+        self.product.retire(self.now);
+        self.models.iter_mut().for_each(Model::on_retirement);
+        self.tell("retire".into());
+    }
+}

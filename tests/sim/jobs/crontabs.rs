@@ -1,0 +1,148 @@
+//! The laws of `kit::jobs::crontabs`. Real are the attempt, its schedule and its doubts.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use kit::jobs::Violation;
+use kit::jobs::crontabs::{self, Tick};
+
+use crate::claim::ClaimId;
+use crate::key::Key;
+use crate::once::attempt::{Attempt, Request, Step};
+use crate::once::doubt::Doubt;
+use crate::once::edit::Cadence;
+use crate::once::job::JobNote;
+use crate::once::occasion::Occasion;
+use crate::once::period::Period;
+use crate::once::schedule::Schedule;
+use crate::once::{JobRecord, Once};
+
+/// 2027-03-01.
+const MONDAY_SECS: u64 = 1_803_859_200;
+const FEW_SEEDS: u64 = 20;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Bug {
+    OtherSchedulesUnseen,
+    OneProgramForAll,
+    DoubtsUnsaid,
+    MarksLost,
+    CopiesLost,
+}
+
+struct World {
+    bug: Option<Bug>,
+    records: BTreeMap<String, JobRecord>,
+}
+
+fn period(crontabs::Schedule { hours, shift }: crontabs::Schedule) -> Period {
+    let text = match hours {
+        ..=24 => format!("0 {shift}-23/{hours} * * *"),
+        _ => format!("0 {} * * {}", shift % 24, shift / 24 + 1),
+    };
+    Period::Cron(Box::new(Schedule::parse(&text).unwrap()))
+}
+
+fn now_ms(tick: &Tick) -> u64 {
+    (MONDAY_SECS + tick.hour * 3600) * 1000
+}
+
+impl World {
+    fn attempt(&self, tick: &Tick, claim: ClaimId) -> Attempt {
+        let now = Timestamp::from_millisecond(now_ms(tick).cast_signed()).unwrap();
+        let period = period(tick.schedule);
+        let interval = period.at(now, &TimeZone::UTC).unwrap();
+        let once = Once { keep: period.kept_for(&interval), id: interval.id, attempts: None, again: false };
+        let cadence = Cadence::new(period, TimeZone::UTC, now);
+        let occasion = Occasion { now, zone: TimeZone::UTC, cadence, doubts: Vec::new() };
+        let program = if self.bug == Some(Bug::OneProgramForAll) { "save" } else { tick.program };
+        let note = JobNote::new(&[Key::parse("a").unwrap()], program, &[], None).on(&occasion, &[]);
+        Attempt::new(&once, None, note, String::new(), [(claim, None)].into_iter()).on(occasion, true)
+    }
+
+    fn answer(&mut self, attempt: &mut Attempt, request: Request, tick: &mut Tick) {
+        let is_mark = request.is_about_mark();
+        match request {
+            Request::Read(id) => attempt.on_record(0, id.clone(), self.records.get(&id).cloned()),
+            Request::Offer(offer) => {
+                let is_lost =
+                    self.bug == Some(if is_mark { Bug::MarksLost } else { Bug::CopiesLost }) && offer.at_ms > 0;
+                let stored = self.records.get(&offer.id).filter(|stored| !offer.replaces(stored));
+                let kept = stored.cloned().unwrap_or_else(|| offer.dated(now_ms(tick)));
+                self.records.extend((!is_lost).then(|| (kept.id.clone(), kept.clone())));
+                attempt.on_record(0, offer.record.id, Some(kept));
+            }
+            Request::List => {
+                tick.has_listed = true;
+                let seen = self.records.values().filter(|_| self.bug != Some(Bug::OtherSchedulesUnseen));
+                attempt.on_list(seen.cloned().collect());
+            }
+            Request::Probe(_) => unreachable!("attempts have no limit"),
+        }
+    }
+
+    /// Returns the record that refuses the tick.
+    fn decide(&mut self, attempt: &mut Attempt, next: fn(&Attempt) -> Step, tick: &mut Tick) -> Option<JobRecord> {
+        loop {
+            match next(attempt) {
+                Step::Ask(_, request) => self.answer(attempt, request, tick),
+                Step::Refuse(_, record) => return Some(record),
+                Step::Proceed => return None,
+                Step::Await(..) => unreachable!("nothing is adopted"),
+            }
+        }
+    }
+
+    fn fire(&mut self, tick: &mut Tick, claim: ClaimId) {
+        let mut attempt = self.attempt(tick, claim);
+        let refused = self.decide(&mut attempt, |attempt| attempt.before_lock(false), tick).or_else(|| {
+            attempt = self.attempt(tick, claim);
+            self.decide(&mut attempt, Attempt::under_lock, tick)
+        });
+        tick.has_started = refused.is_none();
+        if self.bug != Some(Bug::DoubtsUnsaid) {
+            tick.said = attempt.doubts(refused.as_ref()).iter().map(Doubt::text).collect();
+        }
+        if let Some((_, success)) = attempt.success().filter(|_| !tick.fails) {
+            self.answer(&mut attempt, Request::Offer(success), tick);
+        }
+    }
+}
+
+fn play(seed: u64, bug: Option<Bug>) -> (Vec<Tick>, Vec<Violation>) {
+    let mut world = World { bug, records: BTreeMap::new() };
+    let mut ticks = crontabs::ticks(seed);
+    for (claim, tick) in (0..).zip(&mut ticks) {
+        world.fire(tick, ClaimId::from_bits(claim));
+    }
+    let violations = crontabs::check(&ticks);
+    (ticks, violations)
+}
+
+#[test]
+fn the_laws_hold_while_crontabs_are_edited() {
+    for seed in (kit::seed()..).take(kit::env_number("RLOCK_SEEDS").unwrap_or(FEW_SEEDS).try_into().unwrap()) {
+        let (ticks, violations) = play(seed, None);
+        let is_notable = |(_, tick): &(usize, &Tick)| tick.has_started || tick.has_listed || !tick.said.is_empty();
+        for (index, tick) in ticks.iter().enumerate().filter(is_notable).filter(|_| !violations.is_empty()) {
+            println!("{index}: {tick:?}");
+        }
+        assert!(violations.is_empty(), "RLOCK_SEED={seed}: {violations:#?}");
+    }
+}
+
+#[test]
+fn a_planted_bug_about_edits_or_doubts_is_caught() {
+    for (what, bug) in [
+        ("started after a success that began in its period", Bug::OtherSchedulesUnseen),
+        ("was repeated in silence", Bug::OtherSchedulesUnseen),
+        ("was dropped in silence", Bug::DoubtsUnsaid),
+        ("had a doubt without a cause", Bug::OneProgramForAll),
+        ("said a doubt again", Bug::MarksLost),
+        ("listed the records with nothing to do", Bug::CopiesLost),
+    ] {
+        let is_caught = |seed| play(seed, Some(bug)).1.iter().any(|violation| violation.what == what);
+        assert!((1..=FEW_SEEDS).any(is_caught), "{bug:?}");
+    }
+}

@@ -1,0 +1,273 @@
+//! The random events of one key: runs, skips, steps, losses, holds, readers and retirements, of several jobs and hosts.
+
+use std::time::Duration;
+
+use jiff::tz::TimeZone;
+use kit::Random;
+
+use crate::claim::record::{self, ACQUIRE, HOLD};
+use crate::claim::{ClaimId, ClaimOptions, Entry, Limit};
+use crate::exit::ExitKind;
+use crate::history::due::Due;
+use crate::history::timetable::Timetable;
+use crate::history::{ALREADY_DONE, BUCKETS_MS, Cause, LogEntry, LogEvent, RunResult};
+use crate::once::period::Period;
+use crate::once::schedule::Schedule;
+use crate::report::Owner;
+
+/// The clock starts in 2100, so that nothing expires by the server's own.
+const BEGINNING_MS: u64 = 4_102_444_800_000;
+const HOUR_MS: u64 = 3_600_000;
+/// Some need escapes, or mean something in a pattern of Lua.
+const HOSTS: [&str; 12] =
+    ["web1", "web2", "web-3.example", "wéb \"4\"\\%d/", "h5", "h6", "h7", "h8", "h9", "h10", "h11", "h12"];
+const NAMES: [&str; 3] = ["dump", "4", "a \"b\", ü\\/"];
+/// It stands for more names than a key keeps.
+const MANY: &str = "many";
+/// It would pass for members if it were not escaped.
+const LABEL: &str = r#"","host":"x","once_name":"y","expect_ms":7,"due_ms":7,"cmd":"rlock hold"#;
+
+#[derive(Clone, Debug)]
+pub(super) enum Event {
+    Grant(ClaimId),
+    /// The store notices that the lease has expired.
+    Loss(Entry),
+    Note(LogEntry),
+}
+
+impl Event {
+    pub(super) fn id(&self) -> ClaimId {
+        match self {
+            Self::Grant(id) => *id,
+            Self::Loss(held) => held.id,
+            Self::Note(note) => note.id.unwrap(),
+        }
+    }
+}
+
+/// Each event has its time.
+pub(super) struct Events {
+    random: Random,
+    now_ms: u64,
+    /// What the runs of this seed are drawn from. A seed with few kinds repeats each often.
+    limits: &'static [u32],
+    programs: &'static [&'static str],
+    hosts: &'static [&'static str],
+    names: &'static [&'static str],
+    failure_percent: u64,
+    pace_ms: u64,
+    timetable: Timetable,
+    /// The claims that were granted and have not reported their end, whether or not they still hold.
+    claims: Vec<Entry>,
+    notes: Vec<LogEntry>,
+}
+
+fn timetable(random: &mut Random) -> Timetable {
+    let period = match random.below(4) {
+        0 | 1 => Period::Cron(Box::new(Schedule::parse("0 * * * *").unwrap())),
+        2 => Period::Fixed(6 * 3600),
+        _ => Period::Fixed(24 * 3600),
+    };
+    let of = random.pick(&[Timetable::of_once_per, Timetable::of_expect]);
+    let overdue_after = random.one_in(3).then_some(Duration::from_secs(7200));
+    of(TimeZone::UTC, period).with_limits(overdue_after, Duration::ZERO)
+}
+
+impl Events {
+    pub(super) fn new(seed: u64) -> Self {
+        let mut random = Random::of(&[seed]);
+        let drawn = Self {
+            now_ms: BEGINNING_MS,
+            limits: random.pick(&[&[1][..], &[1], &[1, 0], &[0, 0, 0, 0, 0, 1], &[1, 3, 0]]),
+            programs: random.pick(&[
+                &["dump"][..],
+                &["dump", "prune"],
+                &[ACQUIRE, HOLD],
+                &["dump", "dump", ACQUIRE, HOLD],
+            ]),
+            hosts: &HOSTS[..random.pick(&[1, 2, 4, HOSTS.len()])],
+            names: &NAMES[..random.pick(&[0, 0, 1, 3])],
+            failure_percent: random.pick(&[15, 50, 85]),
+            timetable: timetable(&mut random),
+            pace_ms: random.pick(&[HOUR_MS / 30, 6 * HOUR_MS]),
+            claims: Vec::new(),
+            notes: Vec::new(),
+            random,
+        };
+        // These reach a first writer after readers, and the bounds on jobs and hosts.
+        match seed % 10 {
+            1 | 5 => Self { limits: &[0, 0, 0, 0, 0, 0, 0, 1], programs: &["dump"], failure_percent: 50, ..drawn },
+            3 => Self { limits: &[1], programs: &["dump"], names: &[MANY], ..drawn },
+            7 => Self { limits: &[1], programs: &["dump"], names: &[], hosts: &HOSTS, failure_percent: 85, ..drawn },
+            _ => drawn,
+        }
+    }
+
+    fn id(&mut self) -> ClaimId {
+        ClaimId::from_bits(u128::from(self.random.bits()) << 64 | u128::from(self.random.bits()))
+    }
+
+    /// Often the bound of a bucket.
+    fn duration_ms(&mut self) -> u64 {
+        self.random.pick(&BUCKETS_MS) - 1 + self.random.below(3)
+    }
+
+    fn name(&mut self) -> Option<String> {
+        match self.names {
+            [MANY] => Some(format!("job{}", self.random.below(200))),
+            names => names.get(self.random.index(names.len() + 1)).map(|&name| name.into()),
+        }
+    }
+
+    fn owner(&mut self) -> Owner {
+        let program = self.random.pick(self.programs);
+        let name = self.name();
+        let random = &mut self.random;
+        // Many hosts reach their bound only within one job.
+        let timetables = if self.hosts.len() == HOSTS.len() { 1 } else { 4 };
+        let is_run = ![ACQUIRE, HOLD].contains(&program);
+        let once_name = name.filter(|_| is_run);
+        let has_once = once_name.is_some() || is_run && random.percent(60);
+        let expect_ms = random.percent(70).then(|| random.pick(&[1, 24, 168]) * HOUR_MS);
+        Owner {
+            host: (!random.one_in(30)).then(|| random.pick(self.hosts).into()),
+            pid: Some(7),
+            cmd: Some(program.into()),
+            label: random.one_in(5).then(|| LABEL.into()),
+            acquired: program == ACQUIRE,
+            once: has_once.then(|| "v7".into()),
+            once_name,
+            expect_ms,
+            timetable: expect_ms.filter(|_| random.percent(80)).map(|_| u64::from(u32::MAX) - random.below(timetables)),
+            args: expect_ms.filter(|_| random.percent(80)).map(|_| random.below(4)),
+            overdue_ms: random.one_in(3).then_some(self.now_ms + HOUR_MS),
+            due_ms: expect_ms.filter(|_| random.percent(70)).map(|every_ms| (self.now_ms / every_ms + 2) * every_ms),
+            ..Owner::default()
+        }
+    }
+
+    /// What a run says of its timetable, which is edited now and then.
+    fn due(&mut self, claim: &Entry) -> Option<Due> {
+        if self.random.one_in(20) {
+            self.timetable = timetable(&mut self.random);
+        }
+        let granted_ms = self.random.percent(70).then_some(claim.since_ms);
+        let is_scheduled = record::due_ms(&claim.record).is_some() || self.random.one_in(9);
+        is_scheduled.then(|| self.timetable.due(claim.since_ms, granted_ms, self.now_ms))?
+    }
+
+    fn new_claim(&mut self) -> Entry {
+        let options = ClaimOptions { next: self.random.one_in(9), ..ClaimOptions::default() };
+        Entry {
+            id: self.id(),
+            limit: Limit::of(self.random.pick(self.limits)),
+            process: true,
+            // It has more digits than cjson writes.
+            number: self.now_ms * 1000 + 1,
+            since_ms: self.now_ms,
+            until_ms: self.now_ms + self.duration_ms(),
+            ttl_ms: 30_000,
+            record: self.owner().to_record(options),
+        }
+    }
+
+    /// The end of a run that was not granted the key.
+    fn refusal(&mut self) -> LogEntry {
+        let busy = LogEntry::finished(ExitKind::Busy, 75);
+        let end = match self.random.below(8) {
+            0..3 => LogEntry { outcome: Some(ALREADY_DONE.into()), code: Some(0), ..busy },
+            3..5 => busy,
+            5 => busy.with_cause(Some(Cause::TimedOut)),
+            6 => busy.with_cause(Some(self.random.pick(&[Cause::NoAttemptsLeft, Cause::Superseded]))),
+            _ => LogEntry::finished(ExitKind::Interrupted, 143).with_signal(Some(15)),
+        };
+        let claim = self.new_claim();
+        LogEntry { token: None, held_ms: None, ..self.note(&claim, end) }
+    }
+
+    /// How a command ends.
+    fn exit(&mut self) -> LogEntry {
+        let success = LogEntry::finished(ExitKind::Ok, 0);
+        if !self.random.percent(self.failure_percent) {
+            return success;
+        }
+        match self.random.below(8) {
+            0 => LogEntry { result: Some(RunResult::Failed), ..success.with_cause(Some(Cause::Stopped)) },
+            1 => LogEntry::finished(ExitKind::Lost, 79),
+            2 => LogEntry { result: Some(RunResult::ForceReleased), ..LogEntry::finished(ExitKind::Lost, 79) },
+            3 => LogEntry::finished(ExitKind::Ok, 2).with_stderr(Some("no \"space\"\n,\"stderr\":\"}")),
+            _ => LogEntry::finished(ExitKind::Ok, 1),
+        }
+    }
+
+    fn end(&mut self, claim: &Entry) -> LogEntry {
+        let mut end = self.exit();
+        if record::is_acquire_or_hold(&claim.record) && end.result == Some(RunResult::Succeeded) {
+            end = LogEntry { result: Some(RunResult::Released), outcome: Some("released".into()), code: None, ..end };
+        }
+        LogEntry { renewals: self.random.percent(80).then_some(3), ..self.note(claim, end) }
+    }
+
+    fn note(&mut self, claim: &Entry, end: LogEntry) -> LogEntry {
+        LogEntry {
+            id: Some(claim.id),
+            limit: Some(claim.limit),
+            token: Some(claim.number),
+            record: claim.record.clone(),
+            held_ms: Some(self.duration_ms()),
+            waited_ms: Some(self.duration_ms()),
+            ..end.with_due(self.due(claim))
+        }
+    }
+
+    fn revocation(&mut self, claim: &Entry) -> LogEntry {
+        LogEntry {
+            result: Some(RunResult::ForceReleased),
+            held_ms: Some(self.duration_ms()),
+            by: Some(self.owner().to_members()),
+            reason: Some("stuck".into()),
+            ..LogEntry::about(LogEvent::Condemned, claim)
+        }
+    }
+
+    fn event(&mut self) -> Event {
+        if self.claims.is_empty() || self.random.one_in(8) {
+            let claim = self.new_claim();
+            self.claims.push(claim.clone());
+            return Event::Grant(claim.id);
+        }
+        let at = self.random.index(self.claims.len());
+        let claim = self.claims[at].clone();
+        let note = match self.random.below(100) {
+            0..8 => return Event::Loss(claim),
+            // It is restored.
+            8..10 => return Event::Grant(claim.id),
+            10..13 => self.revocation(&claim),
+            13 => LogEntry::retirement(self.id(), self.owner().to_members()),
+            14..19 if !self.notes.is_empty() => self.random.pick(&self.notes),
+            19..31 => {
+                let exit = self.exit();
+                self.note(&claim, exit).into_step()
+            }
+            31..50 => self.refusal(),
+            _ => {
+                self.claims.remove(at);
+                self.end(&claim)
+            }
+        };
+        self.notes.push(note.clone());
+        Event::Note(note)
+    }
+}
+
+impl Iterator for Events {
+    type Item = (u64, Event);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        // A failure in the millisecond of a retirement would count as one before it.
+        let least_ms = self.notes.last().is_some_and(LogEntry::is_retirement).into();
+        let longest_ms = self.random.pick(&[1, 1000, self.pace_ms, 4 * self.pace_ms, 12 * self.pace_ms]);
+        self.now_ms += self.random.between(least_ms, longest_ms);
+        Some((self.now_ms, self.event()))
+    }
+}

@@ -1,0 +1,186 @@
+//! `export` and `import`, as users run them.
+
+mod round_trips;
+
+use std::fs;
+
+use kit::{Directory, Done, Fixture, Quorum, TestStore, pasted};
+
+fn rlock(fixture: &Fixture<impl TestStore>, line: &str) -> Done {
+    fixture.rlock(pasted(line)).done()
+}
+
+fn export(fixture: &Fixture<impl TestStore>) -> String {
+    rlock(fixture, "export").code(0).stdout
+}
+
+fn import(fixture: &Fixture<impl TestStore>, export: &str) -> Done {
+    fixture.write("export", export);
+    fixture.rlock(["import"]).stdin(fs::File::open(fixture.path("export")).unwrap()).done()
+}
+
+/// A local store after these lines, whatever their exit codes.
+fn after(lines: &[&str]) -> Fixture<Directory> {
+    let fixture = Fixture::new();
+    for line in lines {
+        rlock(&fixture, line);
+    }
+    fixture
+}
+
+fn state(fixture: &Fixture<impl TestStore>, key: &str) -> String {
+    fixture.rlock(["status", "--json", key]).done().json()[0]["state"].as_str().unwrap().into()
+}
+
+fn keys_in(export: &Done) -> Vec<String> {
+    export.json().iter().filter_map(|line| Some(line["key"].as_str()?.into())).collect()
+}
+
+on_record_stores!(stores_merge_in_any_order keys_without_a_log_are_found);
+
+#[test]
+fn on_redis_and_in_a_directory() {
+    stores_merge_in_any_order(&Fixture::single());
+    stores_merge_in_any_order(&after(&[]));
+    keys_without_a_log_are_found(&Fixture::single());
+    keys_without_a_log_are_found(&after(&[]));
+}
+
+fn stores_merge_in_any_order<S: TestStore>(new: &Fixture<S>) {
+    let failed = "run -k a --once v1 false";
+    let hosts = [
+        after(&[
+            failed,
+            failed,
+            failed,
+            "run -k b true",
+            "run -k c -k x --once v1 true",
+            "run -k d --supersede=7 true",
+        ]),
+        after(&["run -k a --once v1 true", "run -k b false", "run -k c --once v1 true", "run -k d --supersede=5 true"]),
+    ];
+    for host in [0, 1, 0] {
+        import(new, &export(&hosts[host])).code((!new.options().supersede).into());
+    }
+    assert_eq!([state(new, "a"), state(new, "b")], ["ok", "failing"]);
+    for keys in ["-k a", "-k c", "-k c -k x"] {
+        let line = format!("run {keys} --once v1 --skip --report - true");
+        let skipped = rlock(new, &line).code(0);
+        assert!(skipped.json()[0]["outcome"] == "already_done" && skipped.stderr.is_empty(), "{skipped:?}");
+    }
+    rlock(new, "run -k d --supersede=6 true").code(if new.options().supersede { 75 } else { 78 });
+}
+
+fn keys_without_a_log_are_found<S: TestStore>(old: &Fixture<S>) {
+    rlock(old, "export").code(1);
+    rlock(old, "run --log-entries 0 -k job:é --once v1 true").code(0);
+    let option = if old.options().supersede { "--supersede=7" } else { "--once=v7" };
+    rlock(old, &format!("run --log-entries 0 -k other {option} true")).code(0);
+    assert_eq!(keys_in(&rlock(old, "export").code(0)), ["job:é", "other"]);
+    assert_eq!(keys_in(&rlock(old, "export 'job:*'").code(0)), ["job:é"]);
+    assert_eq!(keys_in(&rlock(old, "export none other").code(0)), ["other"]);
+}
+
+#[test]
+fn an_old_export_brings_back_nothing_that_has_ended() {
+    let store = Fixture::single();
+    rlock(&store, "run -k retired --once v1 --once-name gone false").code(1);
+    rlock(&store, "acquire -k frozen --ttl 1h").code(0);
+    rlock(&store, "force-release --yes frozen").code(0);
+    assert_eq!(state(&store, "frozen"), "failing");
+    let old = export(&store);
+    rlock(&store, "retire retired").code(0);
+    rlock(&store, "run -k retired true").code(0);
+    let claim = rlock(&store, "acquire -k frozen --ttl 1h").code(0).stdout;
+    rlock(&store, &format!("release {claim}")).code(0);
+    import(&store, &old).code(0);
+    assert_eq!([state(&store, "retired"), state(&store, "frozen")], ["ok", "idle"]);
+}
+
+#[test]
+fn a_cut_export_names_its_line_and_can_be_imported_again() {
+    let whole = export(&after(&["run -k a true", "run -k b false"]));
+    let new = after(&[]);
+    import(&new, &whole[..whole.len() - 40]).assert_message(78, &["stdin, line 3", "imported 1 key;"]);
+    import(&new, &whole).assert_only_message(0, "imported 2 keys");
+    assert_eq!([state(&new, "a"), state(&new, "b")], ["ok", "failing"]);
+    rlock(&new, "import none").assert_message(64, &["cannot open none"]);
+}
+
+#[test]
+fn damage_keeps_no_other_key_from_being_imported() {
+    let whole = export(&after(&["run -k a --once v1 true", "run -k b --once v1 false"]));
+    let new = after(&[]);
+    new.write("edited", whole.replacen("v1", "v2", 1));
+    new.write("sound", export(&after(&["run -k c true"])));
+    rlock(&new, "import edited sound").assert_message(78, &["edited, line 2", "imported 2 keys"]);
+    assert_eq!([state(&new, "b"), state(&new, "c")], ["failing", "ok"]);
+
+    let damaged = after(&["run -k a --once v1 true"]);
+    fs::write(damaged.store.path().join("once/a"), "x").unwrap();
+    assert!(import(&damaged, &whole).code(78).stderr.contains("`a`: not fully imported"));
+    assert_eq!(state(&damaged, "b"), "failing");
+}
+
+#[test]
+fn a_pattern_or_a_url_that_may_be_a_mistake_is_named() {
+    let store = after(&["run -k a -k b --once v1 true"]);
+    assert!(rlock(&store, "export -q a").code(0).stderr.contains("`a`: a job has further keys"));
+    assert_eq!(rlock(&store, "export -q a b c").code(0).stderr, "rlock: `c`: has no records; check the spelling\n");
+    import(&store, &export(&store)).assert_only_message(0, "the export comes from the same URL");
+}
+
+#[test]
+fn both_name_what_is_left_behind() {
+    let old = after(&["acquire -k frozen --ttl 1h", "run -k built --supersede=7 true", "run -k pool --permits 2 true"]);
+    let _holder = old.holder_until_go(&[]);
+    let exported = rlock(&old, "export").code(0);
+    let imported = import(&Fixture::<Quorum<3>>::new(), &exported.stdout).code(1);
+    let says = |done: &Done, key: &str, text| done.stderr.lines().any(|line| line.contains(key) && line.contains(text));
+    for done in [&exported, &imported] {
+        assert!(says(done, "`frozen`", "take any freeze again") && says(done, "`job`", "holds it"), "{done:?}");
+    }
+    assert!(says(&imported, "`built`", "lacks --supersede") && says(&imported, "`pool`", "permits"), "{imported:?}");
+    assert_eq!(rlock(&old, "export -q").code(0).stderr, "");
+}
+
+#[test]
+fn a_damaged_key_is_named_and_the_others_move() {
+    let old = after(&["run -k a --once v1 true", "run -k b --once v1 true"]);
+    fs::write(old.store.path().join("once/a"), "x").unwrap();
+    let exported = rlock(&old, "export -q").code(78);
+    assert!(exported.stderr.contains("`a`: not fully exported"), "{exported:?}");
+    let new = after(&[]);
+    assert!(import(&new, &exported.stdout).code(1).stderr.contains("`a`: the export lacks"));
+    assert!(rlock(&new, "run -k b --once v1 -v true").stderr.contains("was done"));
+}
+
+#[test]
+fn the_advised_rights_suffice_and_an_export_cannot_write() {
+    let store = Fixture::single();
+    let as_user = |user: &str, line: &str| {
+        let url = store.url().replace("://", &format!("://{user}:pw@"));
+        let rule = store.rlock(["doctor", "--acl=job:*", "--for", user]).env("RLOCK_URL", &url).done().code(0).stdout;
+        let words = pasted(&format!("{} on '>pw'", rule.trim()));
+        store.redis::<()>(&words.iter().map(String::as_str).collect::<Vec<_>>());
+        store.rlock(pasted(line)).env("RLOCK_URL", url).done()
+    };
+    store.write("file", export(&after(&["run -k job:a --once v1 --supersede=1 false"])));
+    as_user("export", "import file").code(77);
+    as_user("import", "import file").code(0);
+    let line = as_user("export", "export").code(0).json().remove(1);
+    assert!(line["once"][0]["id"] == "v1" && line["build"].is_string() && line["totals"].is_object(), "{line}");
+    rlock(&store, "run -k other --once v1 true").code(0);
+    assert!(as_user("export", "export").code(77).stderr.contains("`other`: not fully exported"));
+}
+
+/// The file stays as it is, so that every later release is known to read it.
+#[test]
+fn an_export_of_format_1_is_read() {
+    let new = after(&[]);
+    import(&new, include_str!("transfers/format-1.jsonl")).code(0);
+    assert_eq!([state(&new, "job:done"), state(&new, "job:failed")], ["ok", "failing"]);
+    assert!(rlock(&new, "run -k job:done --once v1 -v true").code(0).stderr.contains("was done on web1"));
+    rlock(&new, "run -k job:failed --once v1 --attempts 1 false").code(75);
+    rlock(&new, "run -k job:done --supersede=41 true").code(75);
+}
