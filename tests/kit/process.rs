@@ -22,6 +22,15 @@ use crate::{PATIENCE, until, within};
 /// A command that logs TERM in `got` and exits.
 pub const EXITS_ON_TERM: &str = "trap 'echo TERM > got; exit 0' TERM; echo $$ > pid; while :; do sleep 0.05; done";
 
+/// A program for `perl -e` that writes its pid, logs signals in `got`, and exits once `stop` exists. A shell would not
+/// do: it merges signals, and bash 5.2 spins for ever on an INT that comes just as it begins to wait for a child.
+pub const LOGS_SIGNALS: &str = r#"
+    sub note { my ($name, $text) = @_; open my $file, ">>", $name or die; print $file "$text\n"; }
+    for my $signal (qw(TERM INT HUP QUIT USR1 USR2 CONT WINCH)) { $SIG{$signal} = sub { note("got", $signal) }; }
+    note("keeper", getppid);
+    note("pid", $$);
+    select undef, undef, undef, 0.01 until -e "stop";"#;
+
 /// A command with a background child and a child in its own session. Each writes its pid and loops forever.
 pub const TREE: &str = "echo $$ > first; \
     sh -c 'echo $$ > child; while :; do sleep 0.01; done' & \

@@ -4,21 +4,18 @@ use std::os::unix::process::CommandExt;
 use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{dies, is_alive, send, until};
+use kit::{LOGS_SIGNALS, dies, is_alive, send, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::Fixture;
-
-const TRAPS: &str = "for s in TERM INT HUP QUIT USR1 USR2 WINCH; do trap \"echo $s >> got\" $s; done; echo $$ > pid; \
-                     while ! [ -e stop ]; do read -t 1 x < fifo 2>/dev/null || :; sleep 0.01; done";
 
 #[test]
 fn each_signal_reaches_the_command_once() {
     for name in ["TERM", "INT", "HUP", "QUIT", "USR1", "USR2", "WINCH"] {
         let signal: Signal = format!("SIG{name}").parse().unwrap();
         let fixture = Fixture::new();
-        let run = fixture.run("job", &["--", "bash", "-c", TRAPS]).start();
+        let run = fixture.run("job", &["--", "perl", "-e", LOGS_SIGNALS]).start();
         fixture.written("pid");
         run.signal(signal);
         until(&format!("{signal} arrives"), || !fixture.lines("got").is_empty());
@@ -31,7 +28,7 @@ fn each_signal_reaches_the_command_once() {
 #[test]
 fn no_forward_leaves_it_to_the_sender() {
     let fixture = Fixture::new();
-    let run = fixture.run("job", &["--no-forward", "--", "bash", "-c", TRAPS]).start();
+    let run = fixture.run("job", &["--no-forward", "--", "perl", "-e", LOGS_SIGNALS]).start();
     let pid = fixture.written("pid");
     run.signal(Signal::SIGUSR1);
     send(&pid, Signal::SIGUSR2);

@@ -2,31 +2,21 @@
 
 use std::fs;
 
-use kit::{TestStore, dies, is_alive, send, state, until};
+use kit::{LOGS_SIGNALS, TestStore, dies, is_alive, send, state, until};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
 use crate::support::tmux::Terminal;
-
-/// Writes its pid, logs signals, and exits with 5 once `stop` exists. Perl, because a shell merges two signals that
-/// arrive in quick succession.
-const LOGGER: &str = r#"
-    sub note { my ($name, $text) = @_; open my $file, ">>", $name or die; print $file "$text\n"; }
-    for my $signal (qw(INT TERM HUP USR1 CONT WINCH)) { $SIG{$signal} = sub { note("got", $signal) }; }
-    note("keeper", getppid);
-    note("pid", $$);
-    select undef, undef, undef, 0.01 until -e "stop";
-    exit 5;"#;
 
 fn parent_of(pid: &str) -> String {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     stat.rsplit(')').next().unwrap().split_whitespace().nth(1).unwrap().to_owned()
 }
 
-/// Starts [`LOGGER`] from the shell; returns its pid and rlock's.
+/// Starts [`LOGS_SIGNALS`] from the shell, to exit with 5. Returns its pid and rlock's.
 fn logger(terminal: &Terminal<impl TestStore>, args: &str) -> (String, String) {
     let fixture = terminal.fixture;
-    fixture.write("logger", LOGGER);
+    fixture.write("logger", format!("{LOGS_SIGNALS} exit 5;"));
     terminal.line(&format!("$R run -k job {args} -- perl logger"));
     (fixture.written("pid"), parent_of(&fixture.written("keeper")))
 }
