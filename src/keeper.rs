@@ -296,6 +296,11 @@ impl Keeper {
         self.shared.is_cut_short()
     }
 
+    /// Whether rlock is to send the first signal for a lost lease. If so, the keeper no longer sends it.
+    pub(crate) fn take_first_signal(&self) -> bool {
+        self.shared.take_first_signal()
+    }
+
     /// By when the keeper has sent KILL to a live tree, if it has.
     pub(crate) fn killed_at(&self) -> Option<BootInstant> {
         self.shared.killed_at().map(|at| at.min(BootInstant::now()))

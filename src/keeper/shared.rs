@@ -18,9 +18,10 @@ const IS_SUSPENDED: usize = 5;
 const IS_CUT_SHORT: usize = 6;
 const KILLED_AT: usize = 7;
 const IS_LEFT: usize = 8;
+const IS_SIGNALLED: usize = 9;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SharedState(&'static [AtomicU64; 9]);
+pub(super) struct SharedState(&'static [AtomicU64; 10]);
 
 impl SharedState {
     pub(super) fn new() -> io::Result<Self> {
@@ -94,6 +95,12 @@ impl SharedState {
 
     pub(super) fn is_cut_short(self) -> bool {
         self.0[IS_CUT_SHORT].load(Ordering::SeqCst) != 0
+    }
+
+    /// Whether the caller is to send the first signal for a lost lease. Only the first caller is: many programs take a
+    /// second TERM as the order to exit at once.
+    pub(super) fn take_first_signal(self) -> bool {
+        self.0[IS_SIGNALLED].swap(1, Ordering::SeqCst) == 0
     }
 
     /// Records that rlock closes its socket on purpose, and has said why.

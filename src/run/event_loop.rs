@@ -425,8 +425,12 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     fn signal_tree(&self, number: i32) {
         let job = &self.resources.job;
+        let is_lost = self.context.outcome == ExitKind::Lost;
+        if is_lost && self.keeper().is_some_and(|keeper| !keeper.take_first_signal()) {
+            return;
+        }
         let is_sent = job.signal_tree(number, self.kill_at());
-        if !is_sent && self.context.outcome == ExitKind::Lost {
+        if !is_sent && is_lost {
             // The supervisor learns of it from the command's end.
             job.kill_tree(BootInstant::now());
         }

@@ -101,3 +101,21 @@ fn a_late_kill_shows_on_stderr_in_the_report_and_in_the_log() {
     let history = fixture.rlock(["history", "--json", "job"]).done().json();
     assert!(history.iter().any(|entry| entry["killed_late_ms"] == late_ms), "{history:?}");
 }
+
+#[test]
+#[ignore = "needs strace"]
+fn a_slow_rlock_and_its_keeper_send_the_first_signal_once() {
+    // rlock is overtaken by its keeper while it signals, or while it looks at the tree before that.
+    for delay in ["pidfd_send_signal:delay_enter=300ms", "openat:delay_enter=40ms"] {
+        let fixture = Fixture::new();
+        let run = fixture.run("job", &["--ttl=9s", "--kill-after=3s", "--", "perl", "-e", kit::LOGS_SIGNALS]);
+        let run = run.under(&["strace", "-o/dev/null", &format!("--inject={delay}")]).start();
+        let pid = fixture.written("pid");
+        fixture.server().freeze();
+        dies(&pid);
+        fixture.server().thaw();
+        run.done().code(79);
+        let terms = fixture.lines("got").into_iter().filter(|signal| signal == "TERM");
+        assert_eq!(terms.count(), 1, "{delay}");
+    }
+}

@@ -46,6 +46,9 @@ impl KeeperProcess {
         self.has_signalled = true;
         self.note_cut_short();
         self.time_to_die = timing::time_to_die(self.tree.workload(BootInstant::now()));
+        if !self.shared.take_first_signal() {
+            return;
+        }
         match self.tree.signal_before(self.spec.signal, kill_at) {
             Some(survivors) => self.emit(KeeperEvent::Signalled { left: capped(survivors) }),
             None => self.kill_tree(None),
