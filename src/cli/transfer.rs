@@ -11,8 +11,8 @@ use clap::{Subcommand, ValueHint};
 pub(crate) enum TransferArgs {
     /// Print a store's records, for a move or a backup.
     ///
-    /// Prints a line of JSON for each key: its IDs of --once, its highest build, and what `rlock status` knows of its
-    /// jobs. Locks, tokens and most log entries are left behind. It needs only the right to read. See
+    /// Prints a line of JSON for each key: the IDs that --once has recorded, the highest build, and what `rlock status`
+    /// knows of its jobs. Locks, tokens and most log entries are not exported. It needs only the right to read. See
     /// rlock-changing-stores(7).
     #[command(after_long_help = AFTER_EXPORT)]
     Export {

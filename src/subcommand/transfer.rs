@@ -5,6 +5,7 @@ mod file;
 mod import;
 mod key_sets;
 mod lines;
+mod refused;
 mod tally;
 
 pub(crate) use self::export::export;

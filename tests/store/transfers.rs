@@ -123,9 +123,30 @@ fn damage_keeps_no_other_key_from_being_imported() {
 }
 
 #[test]
+fn a_bad_export_keeps_none_that_follow_in_its_stream_from_being_imported() {
+    let bad = export(&after(&["run -k a true", "run -k b true"]));
+    let following = export(&after(&["run -k c true"])) + &export(&after(&["run -k d true"]));
+    let without_end = &bad[..=bad.trim_end().rfind('\n').unwrap()];
+    let newer = bad.replace(r#"export":1"#, r#"export":2"#);
+    for first in [without_end, &bad[..bad.len() - 40], &newer, "Welcome to web1\n"] {
+        let new = after(&[]);
+        import(&new, &format!("{first}{following}")).code(78);
+        assert_eq!([state(&new, "c"), state(&new, "d")], ["ok"; 2], "{first}");
+    }
+}
+
+#[test]
+fn each_damaged_line_is_named_with_its_key() {
+    let whole = export(&after(&["run -k a --once v1 true", "run -k b true", "run -k c --once v1 true"]));
+    let stderr = import(&after(&[]), &whole.replace("v1", "v2")).code(78).stderr;
+    let lines: Vec<_> = stderr.lines().collect();
+    assert!(lines[0].contains("line 2: the line of `a`") && lines[1].contains("line 4: the line of `c`"), "{stderr}");
+}
+
+#[test]
 fn a_pattern_or_a_url_that_may_be_a_mistake_is_named() {
     let store = after(&["run -k a -k b --once v1 true"]);
-    assert!(rlock(&store, "export -q a").code(0).stderr.contains("`a`: a job has further keys"));
+    assert!(rlock(&store, "export -q a").code(0).stderr.contains("`a`: a job locks it with other keys"));
     assert_eq!(rlock(&store, "export -q a b c").code(0).stderr, "rlock: `c`: has no records; check the spelling\n");
     import(&store, &export(&store)).assert_only_message(0, "the export comes from the same URL");
 }
@@ -172,6 +193,19 @@ fn the_advised_rights_suffice_and_an_export_cannot_write() {
     assert!(line["once"][0]["id"] == "v1" && line["build"].is_string() && line["totals"].is_object(), "{line}");
     rlock(&store, "run -k other --once v1 true").code(0);
     assert!(as_user("export", "export").code(77).stderr.contains("`other`: not fully exported"));
+    store.write("file", export(&after(&["run -k adhoc true", "run -k job:b true"])).repeat(2));
+    assert!(as_user("import", "import file").code(77).stderr.contains("`adhoc`: not fully imported"));
+    assert_eq!(state(&store, "job:b"), "ok");
+}
+
+#[test]
+fn a_wrong_password_is_not_tried_for_every_key() {
+    let store = Fixture::single();
+    store.write("file", export(&after(&["run -k a true", "run -k b true", "run -k c true", "run -k d true"])));
+    let url = store.url().replace("://", "://nobody:pw@");
+    store.rlock(["import", "file"]).env("RLOCK_URL", url).done().assert_only_message(77, "nobody");
+    let errors: String = store.redis(&["INFO", "errorstats"]);
+    assert!(errors.contains("WRONGPASS:count=2"), "{errors}");
 }
 
 /// The file stays as it is, so that every later release is known to read it.

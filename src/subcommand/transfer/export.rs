@@ -16,7 +16,7 @@ use crate::store::{glob, together};
 use crate::subcommand::client::Client;
 use crate::subcommand::damage::why_damaged;
 use crate::subcommand::search::search;
-use crate::text::short_ms;
+use crate::text::instant;
 
 const REFUSED: &str =
     "this user may not read the records (-v says why); give a pattern, or see the rights in rlock-changing-stores(7)";
@@ -65,9 +65,11 @@ pub(crate) fn export(settings: &Settings, pattern: Option<&str>) -> anyhow::Resu
 fn holder_of(lock: &KeyView) -> Option<String> {
     let holder = lock.oldest_running().or(lock.holders.first())?;
     let who = holder.who.shown();
-    Some(if holder.who.acquired || holder.ended {
-        let left = short_ms(holder.left_ms);
-        format!("{who} keeps it for {left} more; locks do not move, so take any freeze again in the new store")
+    let end = instant(wall_ms().saturating_add(holder.left_ms));
+    Some(if holder.who.acquired {
+        format!("{who} keeps it until {end}; locks do not move, so take any freeze again in the new store")
+    } else if holder.ended {
+        format!("{who} keeps it until {end} (--hold-at-least); locks do not move, so the job may run again sooner")
     } else {
         format!("{who} holds it; locks do not move, so export again after that run has ended")
     })
@@ -146,7 +148,8 @@ impl Export<'_> {
             self.tally.remark(key, "has no records; check the spelling".into());
         }
         for key in self.key_sets.incomplete() {
-            let text = "a job has further keys, and would repeat its finished work without them; export those keys too";
+            let text =
+                "a job locks it with other keys, and would repeat its work without them; export all keys of that job";
             self.tally.remark(key, text.into());
         }
     }

@@ -3,7 +3,8 @@
 //! An import cannot be undone, so each key has a checksum: one wrong digit in a build could block a key for a year.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, ErrorKind};
+use std::io::{self, BufRead, ErrorKind};
+use std::mem;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -12,6 +13,7 @@ use super::lines::{LONGEST_LINE, Lines};
 use crate::exit::{Error, ExitKind};
 use crate::history::Totals;
 use crate::key::Key;
+use crate::report::ticked;
 use crate::store::policy::fnv1a;
 use crate::store::transfer::Work;
 use crate::text::{ascii_json, instant};
@@ -21,6 +23,8 @@ const FORMAT: u64 = 1;
 const HEADER: &str = "rlock_export";
 const END: &str = "end_of_keys";
 const SUM: &str = "sum";
+/// After so many lines in a row that are no JSON objects, the input is taken for another kind of file.
+const MOST_FOREIGN_LINES: usize = 1000;
 
 /// All that an export has of one key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -67,92 +71,167 @@ fn checksum(value: &Value) -> String {
     format!("{:016x}", fnv1a(value.to_string().bytes().map(u64::from)))
 }
 
-/// Reads one export, or several that follow each other.
+/// Reads one export, or several that follow each other. It goes on after an error, since a backup may be all that is
+/// left, and the next export may be another host's.
 pub(super) struct Reader<R> {
     name: String,
     lines: Lines<R>,
-    /// How many keys the present export has had; `None` outside of an export.
-    keys: Option<u64>,
+    /// The header that has followed a cut line without a line break.
+    glued_header: Option<Vec<u8>>,
+    place: Place,
     /// The store in the last header.
     source: Option<String>,
-    /// The error for the first line that was passed over, and how many such lines there were.
-    damage: Option<(Error, usize)>,
+    /// How many lines in a row have been no JSON objects.
+    foreign_lines: usize,
+}
+
+#[derive(Clone, Copy)]
+enum Place {
+    BeforeExport,
+    /// With the number of its keys so far.
+    InExport(u64),
+    /// In text that cannot be used, up to the next header.
+    Passing,
+    AtEnd,
+}
+
+impl<R: BufRead> Iterator for Reader<R> {
+    type Item = Result<(Key, Exported), Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        while !matches!(self.place, Place::AtEnd) {
+            let read = match self.next_line() {
+                Ok(Some(line)) => self.read_line(&line),
+                Ok(None) => self.read_end().map(|()| None),
+                Err(error) => Err(self.unreadable(&error)),
+            };
+            if let Some(item) = read.transpose() {
+                return Some(item);
+            }
+        }
+        None
+    }
 }
 
 impl<R: BufRead> Reader<R> {
     pub(super) fn new(name: String, input: R) -> Self {
-        Self { name, lines: Lines::new(input), keys: None, source: None, damage: None }
+        Self {
+            name,
+            lines: Lines::new(input),
+            glued_header: None,
+            place: Place::BeforeExport,
+            source: None,
+            foreign_lines: 0,
+        }
     }
 
     pub(super) fn source(&self) -> Option<&str> {
         self.source.as_deref()
     }
 
-    /// `None` after the end of a whole export. A damaged line is reported last, since a backup may be all that is left.
-    pub(super) fn next(&mut self) -> Result<Option<(Key, Exported)>, Error> {
-        let next = self.next_sound();
-        match self.damage.take_if(|_| !matches!(next, Ok(Some(_)))) {
-            None => next,
-            Some((first, 1)) => Err(first),
-            Some((first, count)) => Err(ExitKind::Config.error(format!("{count} lines are damaged; {first}"))),
+    fn next_line(&mut self) -> io::Result<Option<Vec<u8>>> {
+        if let Some(header) = self.glued_header.take() {
+            return Ok(Some(header));
+        }
+        let mut line = self.lines.next()?;
+        self.glued_header = line.as_mut().and_then(|line| Some(line.split_off(header_within(line)?)));
+        Ok(line)
+    }
+
+    fn read_line(&mut self, line: &[u8]) -> Result<Option<(Key, Exported)>, Error> {
+        let value: Value = serde_json::from_slice(line).unwrap_or_default();
+        self.foreign_lines = if value.is_object() { 0 } else { self.foreign_lines + 1 };
+        if self.foreign_lines > MOST_FOREIGN_LINES {
+            return Err(self.give_up(&format!("more than {MOST_FOREIGN_LINES} lines in a row are no records")));
+        }
+        let number = |name| value.get(name).and_then(Value::as_u64);
+        match (self.place, number(HEADER), number(END)) {
+            (_, Some(format @ 1..), _) => self.read_header(format, value["store"].as_str()).map(|()| None),
+            (Place::InExport(keys), _, Some(all)) => {
+                self.place = Place::BeforeExport;
+                let miscounted =
+                    || self.error(&format!("the export should have {all} keys, but has {keys}; export again"));
+                if keys == all { Ok(None) } else { Err(miscounted()) }
+            }
+            (Place::InExport(_), ..)
+                if !value.is_object() && (self.glued_header.is_some() || !self.lines.is_whole()) =>
+            {
+                self.place = Place::Passing;
+                Err(self.error("the export is cut in this line; export again"))
+            }
+            (Place::InExport(keys), ..) => {
+                self.place = Place::InExport(keys + 1);
+                decode(value).map(Some).ok_or_else(|| self.damaged(line))
+            }
+            (Place::BeforeExport, ..) => {
+                self.place = Place::Passing;
+                let advice = "give the output of `rlock export`, uncompressed and unchanged";
+                Err(self.error(&format!("this line is not part of an export; {advice}")))
+            }
+            (Place::Passing | Place::AtEnd, ..) => Ok(None),
         }
     }
 
-    fn next_sound(&mut self) -> Result<Option<(Key, Exported)>, Error> {
-        while let Some(value) = self.next_value()? {
-            let number = |name| value.get(name).and_then(Value::as_u64);
-            self.keys = match (self.keys, number(HEADER), number(END)) {
-                (None, Some(FORMAT), _) => {
-                    self.source = value["store"].as_str().map(Into::into);
-                    Some(0)
-                }
-                (None, Some(format @ 1..), _) => {
-                    return Err(self.error(&format!("format {format} needs a newer rlock; upgrade this host")));
-                }
-                (None, ..) => {
-                    return Err(self.error("no export begins here; give the unchanged output of `rlock export`"));
-                }
-                (Some(_), Some(_), _) => return Err(self.error("the export before this line is cut; export again")),
-                (Some(keys), _, Some(all)) if keys == all => None,
-                (Some(keys), _, Some(all)) => {
-                    return Err(self.error(&format!("the export should have {all} keys, but has {keys}; export again")));
-                }
-                (Some(keys), ..) => {
-                    self.keys = Some(keys + 1);
-                    if let Some(found) = decode(value) {
-                        return Ok(Some(found));
-                    }
-                    let error = self.error("this line is cut, damaged or edited; export again");
-                    self.damage.get_or_insert((error, 0)).1 += 1;
-                    continue;
-                }
-            };
+    fn read_header(&mut self, format: u64, store: Option<&str>) -> Result<(), Error> {
+        let is_cut = matches!(self.place, Place::InExport(_));
+        let mut faults = Vec::from_iter(is_cut.then(|| "the export before this line is cut; export again".to_owned()));
+        if format == FORMAT {
+            self.place = Place::InExport(0);
+            self.source = store.map(Into::into);
+        } else {
+            self.place = Place::Passing;
+            faults.push(format!("format {format} needs a newer rlock; upgrade this host"));
         }
-        match self.keys {
-            Some(_) => Err(self.error("the export is cut after this line; export again")),
-            None if self.lines.number() == 0 => {
+        if faults.is_empty() { Ok(()) } else { Err(self.error(&faults.join("; "))) }
+    }
+
+    fn read_end(&mut self) -> Result<(), Error> {
+        match mem::replace(&mut self.place, Place::AtEnd) {
+            Place::InExport(_) => Err(self.error("the export is cut after this line; export again")),
+            _ if self.lines.number() == 0 => {
                 Err(ExitKind::Config.error(format!("{} is empty; check whether `rlock export` has failed", self.name)))
             }
-            None => Ok(None),
+            _ => Ok(()),
         }
     }
 
-    /// A line that is no JSON is null.
-    fn next_value(&mut self) -> Result<Option<Value>, Error> {
-        let line = self.lines.next().map_err(|error| match error.kind() {
-            ErrorKind::InvalidData => self.error(&format!(
-                "a line may have {} MiB at most; give the output of `rlock export`",
-                LONGEST_LINE >> 20
-            )),
+    fn unreadable(&mut self, error: &io::Error) -> Error {
+        self.place = Place::AtEnd;
+        match error.kind() {
+            ErrorKind::InvalidData => self.give_up(&format!("a line may have {} MiB at most", LONGEST_LINE >> 20)),
             ErrorKind::IsADirectory => ExitKind::Usage.error(format!("{} is a directory; name the files", self.name)),
             _ => ExitKind::Os.error(format!("cannot read {}: {error}", self.name)),
-        })?;
-        Ok(line.map(|line| serde_json::from_slice(&line).unwrap_or_default()))
+        }
+    }
+
+    /// The input may be endless.
+    fn give_up(&mut self, why: &str) -> Error {
+        self.place = Place::AtEnd;
+        self.error(&format!("{why}, so the rest is not read; give the output of `rlock export`"))
+    }
+
+    fn damaged(&self, line: &[u8]) -> Error {
+        let what = key_in(line).map_or("this line".into(), |key| format!("the line of {}", ticked(key.as_str())));
+        self.error(&format!("{what} is cut, damaged or edited, and is left out; export again"))
     }
 
     fn error(&self, text: &str) -> Error {
         ExitKind::Config.error(format!("{}, line {}: {text}", self.name, self.lines.number()))
     }
+}
+
+/// Where a header begins, if that is not at the start of the line.
+fn header_within(line: &[u8]) -> Option<usize> {
+    let start = line.iter().rposition(|byte| *byte == b'{').filter(|start| *start > 0)?;
+    serde_json::from_slice::<Value>(&line[start..]).ok()?.get(HEADER).map(|_| start)
+}
+
+/// The key in a line that may be no JSON. Within a string, these quotes would be escaped.
+fn key_in(line: &[u8]) -> Option<Key> {
+    let line = String::from_utf8_lossy(line);
+    let (_, rest) = line.split_once(r#""key":"#)?;
+    let key = serde_json::Deserializer::from_str(rest).into_iter::<String>().next()?.ok()?;
+    Key::parse(&key).ok()
 }
 
 fn decode(mut value: Value) -> Option<(Key, Exported)> {
@@ -177,8 +256,7 @@ mod tests {
     }
 
     fn read(bytes: &[u8]) -> Result<Vec<(Key, Exported)>, Error> {
-        let mut reader = Reader::new("f".into(), bytes);
-        std::iter::from_fn(|| reader.next().transpose()).collect()
+        Reader::new("f".into(), bytes).collect()
     }
 
     #[test]
@@ -187,9 +265,9 @@ mod tests {
         let lines: Vec<_> = file.split_inclusive('\n').collect();
         for (text, expected) in [
             ("\n".into(), "f is empty"),
-            ("\n\nhello\n".into(), "line 3: no export begins"),
+            ("\n\nhello\n".into(), "line 3: this line is not part of an export"),
             (file.replace(r#"export":1"#, r#"export":2"#), "line 1: format 2 needs a newer rlock"),
-            (file.replace(":42", ":92"), "line 2: this line is cut, damaged"),
+            (file.replace(":42", ":92"), "line 2: the line of `job:é😀` is cut, damaged"),
             (lines[..2].concat(), "line 2: the export is cut"),
             (lines[..2].concat() + &file, "line 3: the export before this line is cut"),
             ([lines[0], lines[2]].concat(), "line 2: the export should have 1 keys, but has 0"),
@@ -204,9 +282,11 @@ mod tests {
     #[test]
     fn an_endless_input_is_refused() {
         for byte in [0, b'x'] {
-            let mut reader = Reader::new("f".into(), std::io::BufReader::new(std::io::repeat(byte)));
-            assert!(reader.next().unwrap_err().to_string().contains("line 1: a line may have 4 MiB"));
+            let last = Reader::new("f".into(), io::BufReader::new(io::repeat(byte))).last();
+            assert!(last.unwrap().unwrap_err().to_string().contains("line 1: a line may have 4 MiB"));
         }
+        let last = Reader::new("f".into(), "y\n".repeat(5000).as_bytes()).last();
+        assert!(last.unwrap().unwrap_err().to_string().contains("line 1001: more than 1000 lines"));
     }
 
     proptest! {
@@ -230,7 +310,15 @@ mod tests {
             let at = at.index(bytes.len());
             prop_assert!(read(&bytes[..at]).is_err());
             bytes[at] = byte;
+            prop_assert!(Reader::new("f".into(), &bytes[..]).flatten().all(|found| found == sample));
             prop_assert!(read(&bytes).map_or(true, |keys| keys == [sample]));
+        }
+
+        #[test]
+        fn an_export_is_read_wherever_the_one_before_it_is_cut(at: prop::sample::Index) {
+            let (cut, whole) = (file_of(&sample("x")), sample("y"));
+            let stream = format!("{}{}", &cut[..at.index(cut.len())], file_of(&whole));
+            prop_assert_eq!(Reader::new("f".into(), stream.as_bytes()).flatten().last(), Some(whole));
         }
     }
 }

@@ -5,6 +5,7 @@ use std::io::{self, BufRead, BufReader, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use super::file::{Exported, Reader};
+use super::refused::Refused;
 use super::tally::Tally;
 use crate::claim::Limit;
 use crate::exit::{Error, Exit, ExitKind};
@@ -23,8 +24,10 @@ struct Import<'a> {
     client: Client<'a>,
     tally: Tally,
     code: ExitKind,
-    /// What is wrong with the last file that was not read whole.
-    bad_file: Option<Error>,
+    /// The last error that the import has gone on after. The earlier ones are printed.
+    last_error: Option<anyhow::Error>,
+    /// The keys that this user may not write.
+    refused: Refused,
     /// An export names this store's URL: a restore, or a move for which both sides got the same URL by mistake.
     has_same_url: bool,
 }
@@ -37,14 +40,26 @@ pub(crate) fn import(settings: &Settings, files: &[PathBuf]) -> anyhow::Result<E
         client: Client::open(settings)?,
         tally: Tally::new("imported"),
         code: ExitKind::Ok,
-        bad_file: None,
+        last_error: None,
+        refused: Refused::default(),
         has_same_url: false,
     };
     let merged = files.iter().try_for_each(|path| import.merge_file(path));
-    let Import { client, tally, code, bad_file, has_same_url } = import;
+    let is_stopped = merged.is_err();
+    if let Some(error) = merged.err().or_else(|| import.refused.take_last()) {
+        import.note_error(error);
+    }
+    let Import { client, mut tally, code, last_error, refused, has_same_url } = import;
+    // If no key has passed, the store's refusal says it all.
+    if tally.keys() > 0 {
+        for key in refused.keys() {
+            tally.remark(key, "not fully imported: this user may not write the records".into());
+        }
+    }
     tally.report(&client);
-    if let Some(error) = merged.err().or(bad_file.map(Into::into)) {
-        let text = format!("{error:#} ({}; it is safe to repeat the import)", tally.so_far());
+    if let Some(error) = last_error {
+        let end = if is_stopped { " and stopped" } else { "" };
+        let text = format!("{error:#} ({}{end}; it is safe to repeat the import)", tally.so_far());
         return Err(if tally.keys() == 0 { error } else { ExitKind::of(&error).error(text).into() });
     }
     if settings.output.quiet == 0 {
@@ -71,35 +86,44 @@ fn open(path: &Path) -> Result<Reader<Box<dyn BufRead>>, Error> {
 impl Import<'_> {
     fn merge_file(&mut self, path: &Path) -> anyhow::Result<()> {
         let mut reader = open(path)?;
-        while let Some((key, exported)) = self.next_key(&mut reader) {
-            if let Err(error) = self.merge(&key, &exported) {
-                let why = why_damaged(&error).ok_or(error)?;
-                self.tally.remark(&key, format!("not fully imported: {why}"));
-                self.code = ExitKind::Config;
-                continue;
+        for item in &mut reader {
+            match item {
+                Ok((key, exported)) => self.import_key(&key, &exported)?,
+                Err(error) => self.note_error(error.into()),
             }
-            if let Some(why) = &exported.unread {
-                self.leave_out(&key, format!("the export lacks some records: {why}"));
-            }
-            let remarks = [exported.held.clone(), self.unusable(&exported), self.lower_tokens(&exported)];
-            for text in remarks.into_iter().flatten() {
-                self.tally.remark(&key, text);
-            }
-            self.tally.count_key();
-            self.tally.show_progress(&self.client);
         }
         self.has_same_url |= reader.source() == Some(&self.client.store.name());
         Ok(())
     }
 
-    /// A bad file does not keep the other files from being imported.
-    fn next_key(&mut self, reader: &mut Reader<impl BufRead>) -> Option<(Key, Exported)> {
-        reader.next().unwrap_or_else(|error| {
-            if let Some(earlier) = self.bad_file.replace(error) {
-                self.client.logger.log(&Notice::Error(&earlier));
+    /// Fails only if the next key would fail too.
+    fn import_key(&mut self, key: &Key, exported: &Exported) -> anyhow::Result<()> {
+        if let Err(error) = self.merge(key, exported) {
+            if ExitKind::of(&error) == ExitKind::Refused {
+                return self.refused.add(key, error);
             }
-            None
-        })
+            let why = why_damaged(&error).ok_or(error)?;
+            self.tally.remark(key, format!("not fully imported: {why}"));
+            self.code = ExitKind::Config;
+            return Ok(());
+        }
+        if let Some(why) = &exported.unread {
+            self.leave_out(key, format!("the export lacks some records, and has said: {why}"));
+        }
+        let remarks = [exported.held.clone(), self.unusable(exported), self.lower_tokens(exported)];
+        for text in remarks.into_iter().flatten() {
+            self.tally.remark(key, text);
+        }
+        self.tally.count_key();
+        self.tally.show_progress(&self.client);
+        Ok(())
+    }
+
+    fn note_error(&mut self, error: anyhow::Error) {
+        if let Some(earlier) = self.last_error.replace(error) {
+            self.client.logger.log(&Notice::Error(&earlier));
+            self.client.flush();
+        }
     }
 
     fn merge(&mut self, key: &Key, Exported { work, totals, .. }: &Exported) -> anyhow::Result<()> {
@@ -147,8 +171,8 @@ impl Import<'_> {
         let store = &self.client.store;
         let is_ahead =
             exported.token.is_some_and(|token| token / 1000 > store.connection().now_ms + CLOCK_TOLERANCE_MS);
-        let text =
-            "tokens may start lower in the new store; reset each resource that checks them (see rlock-fencing(7))";
+        let text = "if this store is new or has lost its data, tokens may start lower; then reset each resource that \
+                    checks them (see rlock-fencing(7))";
         (is_ahead || !store.has_clock_tokens()).then(|| text.into())
     }
 }

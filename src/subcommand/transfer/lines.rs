@@ -26,6 +26,11 @@ impl<R: BufRead> Lines<R> {
         self.number
     }
 
+    /// Whether that line has ended with a line break.
+    pub(super) fn is_whole(&self) -> bool {
+        matches!(self.previous, b'\r' | b'\n')
+    }
+
     /// The next line that is not blank. One that is too long is [`io::ErrorKind::InvalidData`].
     pub(super) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut line = Vec::new();
