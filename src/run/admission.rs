@@ -15,6 +15,9 @@ use crate::once::doubt::Doubt;
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
+/// A check ends after this many times `--store-timeout`, even if every query has an answer.
+const MOST_TIMEOUTS: u32 = 4;
+
 /// What is due. A `usize` is the index of a key.
 #[derive(Debug)]
 pub(super) enum AdmissionAction {
@@ -77,6 +80,8 @@ pub(super) struct Admission {
     sent: Option<(usize, Query)>,
     not_before: BootInstant,
     pause: Duration,
+    /// When the lease is due for renewal, and the time between two renewals.
+    renewal: Option<(BootInstant, Duration)>,
     last_error: StoreError,
 }
 
@@ -93,6 +98,7 @@ impl Admission {
             sent: None,
             not_before: at,
             pause: timing::FIRST_PAUSE,
+            renewal: None,
             last_error: StoreError::Indeterminate(format!("{} did not answer", terms.store)),
             terms,
         }
@@ -106,6 +112,7 @@ impl Admission {
         self.phase = Phase::Recording;
         self.began = now;
         self.deadline = deadline;
+        self.not_before = now;
         self.pause = timing::FIRST_PAUSE;
         true
     }
@@ -113,6 +120,15 @@ impl Admission {
     /// See [`Attempt::doubts`].
     pub(super) fn doubts(&self, refused: Option<&JobRecord>) -> Vec<Doubt> {
         self.terms.attempt.as_ref().map(|attempt| attempt.doubts(refused)).unwrap_or_default()
+    }
+
+    /// Takes a grant or a renewal for `ttl`, whose request was `sent` then.
+    pub(super) fn on_lease(&mut self, sent: BootInstant, ttl: Duration, now: BootInstant) {
+        if self.phase == Phase::UnderLock {
+            let interval = timing::renew_every(ttl);
+            self.renewal = Some((sent + interval, interval));
+            self.not_before = self.not_before.min(now);
+        }
     }
 
     /// Brings the deadline forward.
@@ -138,6 +154,9 @@ impl Admission {
         now: BootInstant,
     ) -> Option<(String, BootInstant, BootInstant)> {
         let (index, query) = self.sent.take().filter(|_| self.phase != Phase::Idle)?;
+        if self.phase != Phase::Recording && answer.is_ok() {
+            self.plan_after_answer(now);
+        }
         match (query, answer, &mut self.terms.attempt) {
             (Query::Once(request), Err(_), Some(attempt)) if request.is_about_mark() => attempt.forgo_marks(),
             (_, Err(error), _) if error != StoreError::Cancelled => return self.on_error(error, now),
@@ -156,6 +175,15 @@ impl Admission {
             _ => {}
         }
         None
+    }
+
+    /// A query interrupts a renewal. On a slow store a series of them would use up the lease, and the command would be
+    /// stopped as soon as it has started. So a renewal that is due comes first.
+    fn plan_after_answer(&mut self, now: BootInstant) {
+        let renewal = self.renewal.filter(|(due, _)| now >= *due);
+        let latest = self.began + self.terms.store_timeout * MOST_TIMEOUTS;
+        self.not_before = renewal.map_or(now, |(_, interval)| now + interval).min(latest);
+        self.deadline = (self.not_before + self.terms.store_timeout).min(latest);
     }
 
     /// Takes the reason why the query has no answer yet. Returns as [`Self::on_answer`] does.
@@ -201,6 +229,7 @@ impl Admission {
                 _ => AdmissionAction::Undecided(self.last_error.clone(), now.since(self.began)),
             },
             AdmissionAction::Send(..) if self.sent.is_some() || now < self.not_before => return None,
+            AdmissionAction::Admit(_) if now < self.not_before => return None,
             AdmissionAction::Send(index, query) => {
                 self.sent = Some((index, query.clone()));
                 return Some(AdmissionAction::Send(index, query));

@@ -249,6 +249,11 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             } else if matches!(input, Input::Renewed { .. }) {
                 self.follow_ttl();
             }
+            if let Input::Granted { sent, .. } | Input::Renewed { sent, .. } = input
+                && let Some(admission) = &mut self.admission
+            {
+                admission.on_lease(sent, self.context.ttl, BootInstant::now());
+            }
             self.feed(input);
             if matches!(input, Input::Renewed { .. }) && self.count_at.is_none() {
                 self.plan_count();

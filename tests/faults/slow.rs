@@ -156,8 +156,21 @@ fn a_job_outlasts_a_redis_whose_every_answer_is_late() {
         || outlasts_late_answers(Cluster::start(), |cluster| ports(cluster.servers())),
         || outlasts_late_answers(Quorum::<3>::start(), |quorum| ports(quorum.servers())),
         starts_and_releases_on_a_late_redis,
+        || renews_while_it_decides(&["--once=v1"]),
+        || renews_while_it_decides(&["--once-per=day", "--attempts=1"]),
         shows_the_status_of_a_late_redis,
     ]);
+}
+
+/// As at the default ttl with answers that are 5 s late, the queries under the lock take most of a lease.
+fn renews_while_it_decides(options: &[&str]) {
+    let fixture = Fixture::single();
+    let links = Links::before(&fixture.url(), &[fixture.server().port()]);
+    links.set(Way::Late(Duration::from_secs(2)));
+    let run = job(&fixture, &links.url, &[&["--ttl=12s", "--store-timeout=7s"], options].concat());
+    sleep(Duration::from_secs(12));
+    links.set(Way::Open);
+    assert_survives(&fixture, run);
 }
 
 fn starts_and_releases_on_a_late_redis() {
