@@ -105,7 +105,8 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
         && args.unlock
     {
         let wait = settings::chosen_wait(args.lock.wait.as_ref())?;
-        return Ok(run::holding::unlock(settings::hold::descriptor(args)?, wait)?);
+        let keys = settings::hold::keys_to_unlock(args)?;
+        return Ok(run::holding::unlock(settings::hold::descriptor(args)?, &keys, wait)?);
     }
     let (settings, task) = Settings::read(cli)?;
     match task {

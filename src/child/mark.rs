@@ -20,6 +20,8 @@ const RANDOM_BITS: i64 = (1 << 48) - 8;
 const SERVED: i64 = 2;
 /// Where it has another while only other readers keep its shared lock.
 const LEFT_TO_READERS: i64 = 4;
+/// Where the descriptor itself has another until `hold` has the lock.
+const ASKING: i64 = 6;
 /// A lock of the background process at this offset plus a pid says that it serves that process, with or without a mark.
 const FOLLOWED: i64 = 0x726d << 48;
 
@@ -41,6 +43,12 @@ impl Mark {
         descriptor.locked_bytes().into_iter().filter_map(Self::at).collect()
     }
 
+    /// Those of them whose `hold` has got its lock.
+    pub(crate) fn granted_on(descriptor: Descriptor) -> Vec<Self> {
+        let bytes = descriptor.locked_bytes();
+        bytes.iter().copied().filter_map(Self::at).filter(|mark| !bytes.contains(&(mark.0 + ASKING))).collect()
+    }
+
     /// The marks of all of this process's descriptors.
     pub(crate) fn all_inherited() -> Vec<Self> {
         Descriptor::all_of(Pid::this()).flat_map(Self::all_on).collect()
@@ -53,11 +61,17 @@ impl Mark {
     }
 
     pub(crate) fn set(self, descriptor: impl AsFd) -> nix::Result<()> {
+        byte_locks::lock(&descriptor, self.0 + ASKING)?;
         byte_locks::lock(descriptor, self.0)
     }
 
+    pub(crate) fn end_asking(self, descriptor: impl AsFd) {
+        byte_locks::unlock(descriptor, self.0 + ASKING);
+    }
+
     pub(crate) fn remove(self, descriptor: impl AsFd) {
-        byte_locks::unlock(descriptor, self.0);
+        byte_locks::unlock(&descriptor, self.0);
+        self.end_asking(descriptor);
     }
 
     /// Whether `descriptor` is a copy of the marked one.

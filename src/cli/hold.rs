@@ -4,7 +4,8 @@
 
 use std::ffi::OsString;
 
-use clap::{Args, ValueHint};
+use clap::builder::Resettable;
+use clap::{Arg, Args, Id, ValueHint};
 
 use super::acquire_release::Format;
 use super::lock::LockArgs;
@@ -13,15 +14,20 @@ use super::run::{OnLostArg, RunArgs};
 /// The arguments of `hold`.
 #[derive(Debug, Args)]
 #[command(after_long_help = AFTER_HOLD, override_usage = "rlock hold [OPTIONS] -k <KEY> <FD>\n       rlock hold -u <FD>")]
+#[command(mut_args = as_in_flock)]
 pub(crate) struct HoldArgs {
     /// Which lock to take.
     #[command(flatten)]
     pub(crate) lock: LockArgs,
     /// Release the descriptor's locks now
     ///
-    /// rlock waits until the locks are released, for at most a minute. --wait changes this limit.
-    #[arg(short, long, conflicts_with = "keys")]
+    /// With -k, rlock releases only the lock that has this key. rlock waits until the locks are released, for at most a
+    /// minute. --wait changes this limit.
+    #[arg(short, long)]
     pub(crate) unlock: bool,
+    /// flock's options for a command, which it ignores with a descriptor.
+    #[arg(short = 'o', long = "close", short_alias = 'F', alias = "no-fork", hide = true)]
+    _for_command: bool,
     /// How long the lease lasts unless renewed, 2s to 24h [default: 30s]
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub(crate) ttl: Option<String>,
@@ -93,6 +99,18 @@ impl HoldArgs {
             hold_tree: true,
             ..RunArgs::with_only(self.lock.copied())
         }
+    }
+}
+
+/// Takes what flock takes, since a converted script may not test the exit code: -n beats -w, and the last of -s and -x
+/// counts.
+fn as_in_flock(arg: Arg) -> Arg {
+    let without_conflicts = |arg: Arg| arg.conflicts_with(Resettable::<Id>::Reset);
+    match arg.get_id().as_str() {
+        "keys" => arg.required(false).required_unless_present("unlock"),
+        "nonblock" => without_conflicts(arg).alias("nonblocking"),
+        "exclusive" => without_conflicts(arg).conflicts_with("permits").overrides_with("shared"),
+        _ => arg,
     }
 }
 

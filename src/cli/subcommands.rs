@@ -49,7 +49,7 @@ pub enum TaskArgs {
     /// the lock; the file is any file or directory on this host, and is not changed.
     ///
     /// If the lease is lost or that rlock is killed, the processes that have the descriptor, and their descendants, are
-    /// dead before the lock passes on. An interactive shell is never signalled. See rlock-scripts(7).
+    /// dead before the lock passes on. A shell at which you type is never signalled. See rlock-scripts(7).
     #[expect(private_interfaces, reason = "new items are not public")]
     Hold(Box<super::HoldArgs>),
     /// Take a lock and leave it held, for the later steps of a script.

@@ -30,6 +30,7 @@ use crate::claim::Limit;
 use crate::cli::Format;
 use crate::clock::BootInstant;
 use crate::exit::{Error, Exit, ExitKind};
+use crate::key::Key;
 use crate::lock::inherited::ClaimList;
 use crate::report::{Logger, Notice};
 use crate::settings::{Command, RunSettings, Settings};
@@ -157,6 +158,7 @@ impl Request<'_> {
             let ended = sys::wait_child(Some(pid), WaitPidFlag::WEXITED)?;
             let is_closed = socket.read_to_end(&mut message).is_ok();
             if let Some(text) = message.strip_suffix(&[HELD]).filter(|_| ended.is_none()) {
+                self.descriptor.mark.end_asking(&self.descriptor);
                 claim_output::print(text.to_vec())?;
                 return Ok(Answer::Granted);
             }
@@ -246,11 +248,20 @@ fn wait_until(limit: Duration, mut is_done: impl FnMut() -> bool) -> bool {
     true
 }
 
-/// `hold --unlock`: ends every lock on the descriptor, and waits for the releases.
-pub(crate) fn unlock(fd: RawFd, wait: Option<Duration>) -> Result<Exit, Error> {
+/// `hold --unlock`: ends the descriptor's locks on `keys`, or all of them, and waits for the releases. As under flock, a
+/// `hold` that is still waiting waits on.
+pub(crate) fn unlock(fd: RawFd, keys: &[Key], wait: Option<Duration>) -> Result<Exit, Error> {
     let descriptor = descriptor::take(fd)?;
-    let marks = Mark::all_on(Descriptor::own(fd));
-    let was_held = marks.iter().all(|mark| mark.is_served(&descriptor));
+    let granted = Mark::granted_on(Descriptor::own(fd));
+    let named: Vec<_> = register::holds_of(keys).into_iter().filter_map(Mark::served_by).collect();
+    let (marks, others): (Vec<_>, Vec<_>) =
+        granted.into_iter().partition(|mark| keys.is_empty() || named.contains(mark) || !mark.is_served(&descriptor));
+    if marks.is_empty() && !others.is_empty() {
+        let text = format!("descriptor {fd} has no lock on that key; to release its other locks, omit -k");
+        return Err(ExitKind::Usage.error(text));
+    }
+    // Another process of the script may be unlocking too. It removes the mark before the lock ends.
+    let was_held = marks.iter().all(|mark| mark.is_served(&descriptor) || !mark.is_at(Descriptor::own(fd)));
     for mark in &marks {
         mark.remove(&descriptor);
     }

@@ -6,9 +6,10 @@ use std::path::Path;
 use super::given::Given;
 use super::sources::Sources;
 use super::table::{self, Spec};
-use super::{Command, ReportTarget, RunSettings, Task};
+use super::{Command, ReportTarget, RunSettings, Task, values};
 use crate::cli::{Format, Global, HoldArgs, OnLostArg};
 use crate::exit::{Error, ExitKind};
+use crate::key::Key;
 use crate::lock::lease::OnLost;
 
 /// `run` has the settings that the same options would give a run.
@@ -50,6 +51,10 @@ fn is_own_file(report: &ReportTarget) -> bool {
 fn is_descriptor(path: &Path) -> bool {
     ["/dev/fd", "/dev/stdin", "/dev/stdout", "/dev/stderr"].iter().any(|start| path.starts_with(start))
         || path.parent().is_some_and(|folder| folder.ends_with("self/fd"))
+}
+
+pub(crate) fn keys_to_unlock(args: &HoldArgs) -> Result<Vec<Key>, Error> {
+    values::keys(&args.lock.keys)
 }
 
 pub(crate) fn descriptor(args: &HoldArgs) -> Result<RawFd, Error> {

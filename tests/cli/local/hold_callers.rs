@@ -21,7 +21,6 @@ fn mistakes_are_explained_and_take_no_lock() {
         ("9> file", "--once x 9", "exit code"),
         ("9> file", "--on-lost pause 9", "cannot pause"),
         ("9> file", "--report - 9", "its own path"),
-        ("9> file", "-u 9", "cannot be used with"),
     ] {
         let text = format!("exec {redirections}; \"$R\" hold -k job {arguments}; exit $?");
         fixture.through("bash", &["-c", &text]).done().assert_only_message(64, part);

@@ -177,6 +177,14 @@ fn unlock_returns_once_every_lock_of_the_descriptor_is_free() {
 }
 
 #[test]
+fn unlock_with_a_key_leaves_the_other_locks_of_the_descriptor() {
+    let fixture = Fixture::new();
+    let text = r#"exec 9> file; hold 9; "$R" hold -k other 9; hold -u 9; "$R" run -n -k job echo free
+        hold -u 9 2>&1 | grep -o 'no lock on that key'; "$R" ttl other > /dev/null; echo $?"#;
+    script(&fixture, text).done().is(0, "free\nno lock on that key\n0\n");
+}
+
+#[test]
 fn the_script_gets_its_claim_and_never_waits_for_itself() {
     let fixture = Fixture::new();
     let text = r#"exec 9> file; variables=$(hold --format sh 9 2>&1) || exit
