@@ -4,7 +4,7 @@ use std::iter;
 
 use super::fold::{Folded, Line};
 use crate::claim::Limit;
-use crate::history::{LogEntry, LogEvent, word};
+use crate::history::{LogEntry, LogEvent, RunResult, word};
 use crate::report::table::{Shrink, aligned, aligned_within, drop_domains, fits, wrapped};
 use crate::report::{Owner, revoked_by};
 use crate::signal;
@@ -104,12 +104,23 @@ fn details(entry: &LogEntry, owner: &Owner) -> String {
     let slot = owner.slot.map(|slot| format!("slot {slot}"));
     let by = revoked_by(entry).or_else(|| Some(format!("by {}", Owner::from_members(entry.released_by()?).shown())));
     let late = entry.killed_late_ms().map(|late_ms| format!("killed {} late", short_ms(late_ms)));
-    let details: Vec<String> = [outcome, code, signal, late, cause, token, slot, build, once, unproven, by]
+    let unreported = why_unreported(entry, owner).map(Into::into);
+    let details: Vec<String> = [outcome, unreported, code, signal, late, cause, token, slot, build, once, unproven, by]
         .into_iter()
         .flatten()
         .chain(unknown)
         .collect();
     shown(&details.join(", "), 500)
+}
+
+/// What is known of a loss that the run could not log itself. Only its keeper logs an outcome without a code.
+fn why_unreported(entry: &LogEntry, owner: &Owner) -> Option<&'static str> {
+    match (&entry.outcome, entry.code) {
+        _ if entry.result != Some(RunResult::Lost) || owner.acquired => None,
+        (None, _) => Some("its rlock was killed, stopped or cut off"),
+        (Some(_), None) => Some("its rlock was killed"),
+        (Some(_), Some(_)) => None,
+    }
 }
 
 /// The fencing token, which only an exclusive holder has.

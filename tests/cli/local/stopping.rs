@@ -145,6 +145,10 @@ impl Case {
         };
         let has_words = || next.stderr.contains(words) || fixture.lines(file).concat().contains(words);
         until(&format!("{self:?} says `{words}`"), has_words);
+        if matches!(self.way, Way::KillRlock | Way::StopRlock) && self.subcommand != Subcommand::Fence {
+            let history = fixture.rlock(["history", "job"]).done().stdout;
+            assert!(history.contains("its rlock was killed"), "{self:?}: {history}");
+        }
         if self.way == Way::StopRlock && is_alive(&rlock) {
             send(&rlock, Signal::SIGKILL);
         }
