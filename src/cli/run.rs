@@ -68,7 +68,8 @@ pub struct RunArgs {
     pub expect: Option<String>,
     /// Count the job as overdue this long after a scheduled time, or the start of a period, without a success
     ///
-    /// The time can be from 1s to a year. The option needs --once-per, or a cron expression for --expect.
+    /// The time can be from 1s to a year. The option needs --once-per, or an --expect with a cron expression or a
+    /// period such as day.
     ///
     /// Without this option, two rules apply. If a job has a cron expression, last started on time and is not running,
     /// it is overdue an hour after its next scheduled time. Any other job is overdue after a whole period without a
@@ -79,7 +80,7 @@ pub struct RunArgs {
     ///
     /// Use this for a command that ends with a warning when its work is done, such as rsync with 24. rlock exits 0, and
     /// --once and the log see a success. The log and the report keep the real code as command_code. rlock's own codes
-    /// and a death by signal never count as 0.
+    /// and a death by signal never count as 0. With -c, the command is the shell, so its exit code counts.
     #[arg(long, value_name = "LIST", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub success_codes: Option<String>,
     /// What to do when the lease is about to be lost [default: terminate]

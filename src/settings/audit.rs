@@ -84,7 +84,7 @@ impl Audit {
                 sentences.extend(given.map(|given| format!("{} {why}", given.name)));
             };
             if is_only_for_acquire(&sources) {
-                note(table::TTL, "suits only acquire, since run and hold take at most 24h");
+                note(table::TTL, "suits only acquire; run and hold take at most 24h, so without --ttl they exit 78");
             }
             if sources.is_on(table::SKIP) {
                 note(table::CONFLICT_EXIT_CODE, "has no effect beside `skip`");

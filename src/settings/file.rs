@@ -227,10 +227,10 @@ mod tests {
         for (text, error) in [
             (
                 "url = 'x'\n\nlease = 3\n",
-                "/f.toml:3: unknown key `lease`; the file takes tables such as [keys.\"KEY\"], and these long options: accept,",
+                "/f.toml:3: unknown setting `lease`; the file takes tables such as [keys.\"KEY\"], and these long options: accept,",
             ),
-            ("tll = 3\n", "/f.toml:1: unknown key `tll`; write `ttl`"),
-            ("store_timeout = 3\n", "/f.toml:1: unknown key `store_timeout`; write `store-timeout`"),
+            ("tll = 3\n", "/f.toml:1: unknown setting `tll`; write `ttl`"),
+            ("store_timeout = 3\n", "/f.toml:1: unknown setting `store_timeout`; write `store-timeout`"),
             ("ttl = true\n", "/f.toml:1: `ttl` must be a duration"),
             ("ttl = 0x10\n", "/f.toml:1: `ttl` must be a duration"),
             ("\nquiet = 1\n", "/f.toml:2: `quiet` must be true or false"),
@@ -241,8 +241,8 @@ mod tests {
             ("url = []\n", "/f.toml:1: `url` must be one URL"),
             ("ttl = 3\nttl = 4\n", "/f.toml:2: duplicate key"),
             ("ttl = \n", "/f.toml:1: "),
-            ("[run]\nttl = 3\n", "/f.toml:1: unknown key `run`"),
-            ("key = 'a'\n", "/f.toml:1: unknown key `key`"),
+            ("[run]\nttl = 3\n", "/f.toml:1: unknown setting `run`"),
+            ("key = 'a'\n", "/f.toml:1: unknown setting `key`"),
         ] {
             let message = parse(text).err().unwrap();
             assert!(message.starts_with(error) && !message.contains('\n'), "{text:?}: {message}");

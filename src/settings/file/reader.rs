@@ -150,14 +150,14 @@ fn unknown(name: &str, level: Level) -> String {
         if is_plain { &format!(" `{}`", abridged(name, 60)) } else { ", which is not shown since it may be a URL" };
     if let Some(setting) = table::nearest(name) {
         let place = misplaced(setting, level).map(|why| format!(", which {why}")).unwrap_or_default();
-        return format!("unknown key{shown}; write `{}`{place}", setting.name());
+        return format!("unknown setting{shown}; write `{}`{place}", setting.name());
     }
     let (taker, known): (_, Vec<_>) = if level == Level::Top {
         ("the file takes tables such as [keys.\"KEY\"], and", table::file_keys().map(|(name, _)| name).collect())
     } else {
         ("a table takes", SETTINGS.iter().filter(|it| it.scope() != Scope::Top).map(|it| it.name()).collect())
     };
-    format!("unknown key{shown}; {taker} these long options: {}", known.join(", "))
+    format!("unknown setting{shown}; {taker} these long options: {}", known.join(", "))
 }
 
 fn misplaced(setting: &Spec, level: Level) -> Option<&'static str> {

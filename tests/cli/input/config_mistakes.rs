@@ -6,7 +6,7 @@ use super::job_tables::{configured, rlock};
 
 /// Lines of a table that cannot be read, each with a part of its message.
 const UNREADABLE: [(&str, &str); 8] = [
-    ("max_runtime = '1h'", "config:2: unknown key `max_runtime`; write `max-runtime`"),
+    ("max_runtime = '1h'", "config:2: unknown setting `max_runtime`; write `max-runtime`"),
     ("max-runtime = true", "config:2: `max-runtime` must be a duration"),
     ("max_runtime = 1h", "config:2: string values must be quoted, expected literal string; at `max-runtime`"),
     ("label = 'open", "config:2: "),
@@ -61,7 +61,7 @@ fn status_names_the_jobs_of_a_glob_or_the_top_level_unless_they_override_the_val
 fn doctor_checks_every_table_with_the_store_down() {
     let fixture = configured("[keys.a]\nmax-runtime = '1h30'\nsignal = 'X'\n[keys.'b*']\nexpct = '1h'");
     let doctor = rlock(&fixture, "doctor --url unix:///proc/none --store-timeout 0.1").code(69).stderr;
-    for part in ["config:2: `max-runtime`", "config:3: `signal`", "config:5: unknown key `expct`"] {
+    for part in ["config:2: `max-runtime`", "config:3: `signal`", "config:5: unknown setting `expct`"] {
         assert!(doctor.contains(part), "{doctor}");
     }
 }
@@ -162,7 +162,7 @@ fn a_misspelt_bound_does_not_let_force_release_trim_the_log() {
 #[test]
 fn a_misspelt_name_gets_a_suggestion() {
     for (text, part) in [
-        ("[keys.job]\nexpct = '1h'", "unknown key `expct`; write `expect`"),
+        ("[keys.job]\nexpct = '1h'", "unknown setting `expct`; write `expect`"),
         ("expct = '1h'", "write `expect`, which belongs to one job"),
         ("[keys.job]\nOnce_Per = 'day'", "write `once-per`"),
         (
