@@ -25,9 +25,6 @@ pub(crate) struct HoldArgs {
     /// minute. --wait changes this limit.
     #[arg(short, long)]
     pub(crate) unlock: bool,
-    /// flock's options for a command, which it ignores with a descriptor.
-    #[arg(short = 'o', long = "close", short_alias = 'F', alias = "no-fork", hide = true)]
-    _for_command: bool,
     /// How long the lease lasts unless renewed, 2s to 24h [default: 30s]
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub(crate) ttl: Option<String>,
