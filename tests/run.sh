@@ -9,7 +9,7 @@ usage() {
     cat <<END
 usage: tests/run.sh [--all | --ignored | --long | --install] [TARGET...]
 
-Without an option it runs the tests that need only Rust, its C compiler, Perl and Redis, in about 13 minutes with their
+Without an option it runs the tests that need only Rust, its C compiler, Perl and Redis, in about 18 minutes with their
 build. Any user can run them. For root on Debian it installs Redis. The others are shown as ignored, with the reason.
 
   --all       also run the tests that are slow, or need root or another program
