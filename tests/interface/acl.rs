@@ -1,12 +1,13 @@
 //! The ACL rules that the releases gave out still suffice. An administrator does not revisit them at an upgrade.
 
-use kit::{Cluster, Cmd, Fixture, PgServer, Quorum, Redis, Sentinel, Server, TestStore, pasted, until};
+use kit::{Cluster, Cmd, Directory, Fixture, PgServer, Quorum, Redis, Sentinel, Server, TestStore, pasted, until};
 
-use crate::facts::{FULLY_RECORDED, Facts, SINCE_0_3, recorded};
+use crate::facts::{FULLY_RECORDED, Facts, SINCE_0_3, SINCE_0_4, recorded};
 use crate::{output, started, typed};
 
-const SUBCOMMANDS: &str =
-    "run hold acquire renew release force-release inspect ttl list history stats check metrics status retire doctor";
+const SUBCOMMANDS: &str = "run hold acquire renew release force-release inspect ttl list history stats check metrics \
+    status retire export import doctor";
+const READERS: &str = "inspect ttl list history stats check metrics status export";
 
 /// A store that has a user for each subcommand, of the same name.
 struct Limited<'a, P>(&'a Fixture<P>);
@@ -64,6 +65,16 @@ impl<'a, P: TestStore> Limited<'a, P> {
         self.works("run -k job:e --expect 1h --keep-stderr true");
         assert!(self.works("status job:e").contains("expected every 1h"));
         self.works("retire job:e");
+    }
+
+    /// The subcommands that 0.4.0 has added.
+    fn exports_and_imports(&self) {
+        assert!(self.works("export job:*").contains(r#""key":"job:o""#));
+        let old = Fixture::<Directory>::new();
+        output(&old, "run -k job:moved --once a --supersede=2 true");
+        self.0.write("export", output(&old, "export"));
+        self.works("import export");
+        assert_eq!(self.works("run -k job:moved --once a echo ran"), "");
     }
 
     fn contends(&self) {
@@ -139,6 +150,9 @@ fn suffices_on_one_server<'a>(fixture: &'a Fixture<Redis>, release: &str, name: 
     limited.removes_foreign_locks();
     if SINCE_0_3.contains(&release) {
         limited.holds_and_retires();
+    }
+    if SINCE_0_4.contains(&release) {
+        limited.exports_and_imports();
     }
     limited
 }
@@ -255,12 +269,15 @@ fn doctors_statements_suffice_on_postgres() {
         server.sql("CREATE ROLE locker ROLE app; CREATE ROLE reader");
         server.sql(&recorded(release, "acl-postgres.sql"));
         for user in SUBCOMMANDS.split(' ') {
-            let is_reader = "inspect ttl list history stats check metrics status".split(' ').any(|name| name == user);
+            let is_reader = READERS.split(' ').any(|name| name == user);
             let role = if is_reader { "reader" } else { "locker" };
             server.sql(&format!("CREATE USER \"{user}\" PASSWORD 'pw' IN ROLE {role}"));
         }
         let limited = Limited(&fixture);
         limited.locks_and_inspects();
         limited.holds_and_retires();
+        if SINCE_0_4.contains(release) {
+            limited.exports_and_imports();
+        }
     }
 }

@@ -20,6 +20,9 @@ const LINES: &[&str] = &[
     "run -k free --no-such-option true",
     "run -k free --config missing true",
     "run -k free --report missing/report true",
+    "run -k tolerant --success-codes 1 false",
+    "run -k tolerant --success-codes 2 false",
+    "run -k nightly --expect day --overdue-after 1h true",
     "run -k held -n true",
     "run -k held -w 0.5 true",
     "run -k held -n -E 9 true",
@@ -56,6 +59,11 @@ const LINES: &[&str] = &[
     "hold -k free 77",
     "metrics",
     "metrics --output missing/file",
+    "export",
+    "export none",
+    "import",
+    "import missing",
+    "import plain",
     "force-release held",
     "force-release --yes free",
     "force-release --yes held --claim 0123456789abcdef0123456789abcdef",
@@ -87,6 +95,7 @@ const ON_A_STORE: &[&str] = &[
     "metrics",
     "status",
     "retire free",
+    "export",
     "doctor",
 ];
 
@@ -118,7 +127,7 @@ fn exit_codes_remain() {
     for line in LINES {
         note(line, typed(&fixture, &reported(line)).done());
     }
-    for line in ["-k script 9", "-n -k held 9", "-n -E 9 -k held 9", "-u 9"] {
+    for line in ["-k script 9", "-n -k held 9", "-n -E 9 -k held 9", "-n -E 0 -k held 9", "-n -w 1 -k held 9", "-u 9"] {
         let script = format!("exec 9< plain; \"$R\" hold {line}");
         note(&format!("hold {line}"), fixture.through("sh", &["-c", &script]).done());
     }

@@ -6,13 +6,16 @@ use std::fs;
 use std::path::PathBuf;
 
 /// Oldest first.
-pub(crate) const RELEASES: &[&str] = &["3073d74", "2b857de", "4c7f1f7", "6ddf7f6"];
+pub(crate) const RELEASES: &[&str] = &["3073d74", "2b857de", "4c7f1f7", "6ddf7f6", "0effb77"];
 
 /// Of the first release, only the version and the ACL are recorded.
 pub(crate) const FULLY_RECORDED: &[&str] = RELEASES.split_at(1).1;
 
 /// The releases that have PostgreSQL, `hold`, `status` and `retire`.
 pub(crate) const SINCE_0_3: &[&str] = RELEASES.split_at(3).1;
+
+/// The releases that have `export` and `import`.
+pub(crate) const SINCE_0_4: &[&str] = RELEASES.split_at(4).1;
 
 const WIDTH: usize = 120;
 

@@ -93,6 +93,8 @@ fn options_and_steps<P: TestStore>(fixture: &Fixture<P>, facts: &mut Facts) {
     for line in ["inspect once", "history once", "stats once", "check once --max-age 1h"] {
         facts.add_output(fixture, line);
     }
+    output(fixture, "run -k tolerant --success-codes 1 --report report false");
+    facts.add_output(fixture, "history tolerant");
     if fixture.options().slots {
         output(fixture, "run -k pool --permits 2 --report report true");
     }
@@ -111,7 +113,7 @@ fn options_and_steps<P: TestStore>(fixture: &Fixture<P>, facts: &mut Facts) {
     facts.add_json("--report", &fixture.reports("report"));
 }
 
-/// Jobs that are expected, failing, held and retired.
+/// Jobs that are expected, failing, held, stuck and retired.
 fn monitored_jobs<P: TestStore>(fixture: &Fixture<P>, facts: &mut Facts) {
     output(fixture, "run -k watched:daily --once-per day --once-name name true");
     output(fixture, "run -k watched:failing --expect 1h true");
@@ -121,6 +123,9 @@ fn monitored_jobs<P: TestStore>(fixture: &Fixture<P>, facts: &mut Facts) {
         facts.add_output(fixture, line);
     }
     facts.add_output(fixture, "inspect -v watched:daily watched:failing");
+    let _stuck = started(fixture, typed(fixture, "run -k stuck --ttl 1h --warn-held 0.1"));
+    until("the job is stuck", || !typed(fixture, "status stuck").done().status.success());
+    facts.add_output(fixture, "status stuck");
     output(fixture, "retire watched:failing");
     facts.add_output(fixture, "history watched:failing");
 }

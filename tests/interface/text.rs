@@ -1,9 +1,12 @@
 //! The columns of tables, the lines that monitoring reads, and the metrics.
 
-use kit::{Fixture, Quorum};
+use kit::{Clocks, Directory, Fixture, Quorum};
 
 use crate::facts::Facts;
 use crate::{output, typed};
+
+const DAY_MS: u64 = 24 * 3_600_000;
+const SOME_NOON_MS: u64 = 20_000 * DAY_MS + DAY_MS / 2;
 
 /// The cells of a table's first line, without the note on the time zone that follows the last column.
 fn cells(table: &str) -> Vec<&str> {
@@ -42,6 +45,11 @@ fn columns_keep_their_order() {
     facts.begin_with("columns.txt");
 }
 
+/// A label with its value, or only its name if the value is a host's name or a message.
+fn without_free_text(label: &str) -> &str {
+    ["host=", "reason="].into_iter().find(|name| label.starts_with(name)).unwrap_or(label)
+}
+
 /// Adds each metric's type, and each series' labels with their values.
 fn add_metrics(facts: &mut Facts, source: &str, text: &str) {
     for line in text.lines().filter(|line| !line.starts_with("# HELP ")) {
@@ -50,7 +58,7 @@ fn add_metrics(facts: &mut Facts, source: &str, text: &str) {
             facts.add(&format!("{source} {name}"), [kind]);
         } else {
             let (name, rest) = line.split_once('{').unwrap();
-            facts.add(&format!("{source} {name}"), rest.split_once('}').unwrap().0.split(','));
+            facts.add(&format!("{source} {name}"), rest.split_once('}').unwrap().0.split(',').map(without_free_text));
         }
     }
 }
@@ -63,5 +71,13 @@ fn metrics_keep_their_names_and_labels() {
     add_metrics(&mut facts, "run", &fixture.written("run.prom"));
     output(&fixture, "acquire -k job --ttl 1h");
     add_metrics(&mut facts, "metrics", &output(&fixture, "metrics"));
+    // A problem, and a success after missed days.
+    let clocks = Clocks::new();
+    let directory = Fixture::<Directory>::new();
+    let on_day = |day: u64, line: &str| clocks.at(SOME_NOON_MS + day * DAY_MS, typed(&directory, line)).done();
+    on_day(0, "run -k job --expect day true").code(0);
+    on_day(3, "run -k job --expect day true").code(0);
+    on_day(3, "run -k job false").code(1);
+    add_metrics(&mut facts, "metrics", &on_day(3, "metrics").code(0).stdout);
     facts.include("metrics.txt");
 }

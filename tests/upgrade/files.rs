@@ -12,10 +12,11 @@ const FIRST: &str = include_str!("fixtures/3073d74-files.txt");
 const SECOND: &str = include_str!("fixtures/2b857de-files.txt");
 const THIRD: &str = include_str!("fixtures/4c7f1f7-files.txt");
 const FOURTH: &str = include_str!("fixtures/6ddf7f6-files.txt");
+const FIFTH: &str = include_str!("fixtures/0effb77-files.txt");
 
 #[test]
 fn the_fence_state_of_each_release_keeps_its_token() {
-    for text in [SECOND, THIRD, FOURTH] {
+    for text in [SECOND, THIRD, FOURTH, FIFTH] {
         let snapshot = Snapshot::parse(text);
         let section = snapshot.get(&["fence"]);
         let fixture = Fixture::<Directory>::new();
@@ -41,7 +42,7 @@ fn accepts(build: Build, fixture: &Fixture<Directory>, setting: &str) -> bool {
 #[test]
 fn every_setting_of_each_release_is_accepted() {
     let fixture = Fixture::<Directory>::new();
-    for text in [FIRST, SECOND, THIRD, FOURTH] {
+    for text in [FIRST, SECOND, THIRD, FOURTH, FIFTH] {
         for setting in Snapshot::parse(text).get(&["config"]).text.lines() {
             assert!(accepts(Present, &fixture, setting), "{setting}");
         }
@@ -51,7 +52,7 @@ fn every_setting_of_each_release_is_accepted() {
 
 #[test]
 fn the_settings_of_each_release_take_effect() {
-    for text in [FIRST, SECOND, THIRD, FOURTH] {
+    for text in [FIRST, SECOND, THIRD, FOURTH, FIFTH] {
         let snapshot = Snapshot::parse(text);
         let is_chosen = |line: &&str| ["label ", "ttl ", "nonblock "].iter().any(|name| line.starts_with(name));
         let settings: Vec<_> = snapshot.get(&["config"]).text.lines().filter(is_chosen).collect();

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::Build::Present;
 use crate::snapshot::{Snapshot, renumbered};
 use crate::stored::Stored as _;
-use crate::stored::local::{Checksum, FIRST, FOURTH, RecordCopy, SECOND, THIRD, edited, write_files};
+use crate::stored::local::{Checksum, FIFTH, FIRST, FOURTH, RecordCopy, SECOND, THIRD, edited, write_files};
 
 const OF_FIRST_RELEASE: (&str, Checksum) = ("rlock1", Checksum::First);
 const LAYOUT_2: (&str, Checksum) = ("rlock2", Checksum::Second);
@@ -83,10 +83,10 @@ fn a_revoked_holder_of_the_first_release_can_still_read_the_record() {
 
 #[test]
 fn after_a_reboot_the_unchanged_bytes_of_each_release_give_their_last_token() {
-    for text in [FIRST, SECOND, THIRD, FOURTH] {
+    for text in [FIRST, SECOND, THIRD, FOURTH, FIFTH] {
         let snapshot = Snapshot::parse(text);
         let fixture = Fixture::<Directory>::new();
-        write_files(&fixture.store, &snapshot, |_, text| text.to_owned());
+        write_files(&fixture.store.path(), &snapshot, |_, text| text.to_owned());
         let then: Value = serde_json::from_str(&snapshot.get(&["inspect", "kept"]).text).unwrap();
         assert_eq!(then["holders"][0]["token"], fixture.inspect("kept").number);
     }

@@ -5,7 +5,7 @@ use std::thread;
 use kit::{Cluster, ConsulPrefix, Directory, Etcd, Fixture, Postgres, Quorum, Redis, Sentinel, TestStore, ZooKeeper};
 use nix::sys::signal::Signal;
 
-use crate::Build::{self, First, Fourth, Present, Second, Third};
+use crate::Build::{self, Fifth, First, Fourth, Present, Second, Third};
 
 const ROUNDS: usize = 10;
 /// Together more than a local record has room for, so that the queue file is used.
@@ -48,6 +48,9 @@ fn upgrade<P: TestStore>(release: Build, store: &str) {
         }
         if release >= Fourth {
             monitoring(&fixture, one, other);
+        }
+        if release >= Fifth {
+            transfer(&fixture, one, other);
         }
     }
     if release == Second && fixture.options().next {
@@ -179,7 +182,7 @@ fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
         }
         let stats = Present.on(fixture, &format!("stats --json {key}")).done().code(0).json().remove(0);
         assert_eq!([&stats["busy"], &stats["released"], &stats["lost"]], [1, 1, 0], "{stats}");
-    } else if !has_records(fixture) || [one, other].contains(&Fourth) {
+    } else if !has_records(fixture) || one >= Fourth && other >= Fourth {
         let [own, mut others] = [one, other].map(|build| {
             let entries = build.on(fixture, &format!("history --json {key}")).done().code(0).json();
             entries.iter().map(|entry| format!("{} {}", entry["event"], entry["token"])).collect::<Vec<_>>()
@@ -227,6 +230,18 @@ fn monitoring(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     other.on(fixture, &format!("retire {key}")).done().code(0);
     let retired = status(one).stdout;
     assert!(!retired.contains("failing") && !retired.contains("expected"), "{retired}");
+}
+
+/// `other` imports what `one` has exported.
+fn transfer(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
+    let old = Fixture::<Directory>::new();
+    let options = format!("-k moved-by-{} --once id", one.name());
+    one.run(&old, &options, "true").done().code(0);
+    fixture.write("export", one.on(&old, "export").done().code(0).stdout);
+    other.on(fixture, "import export").done().code(0);
+    for build in [one, other] {
+        assert_eq!(build.run(fixture, &options, "echo ran").done().code(0).stdout, "");
+    }
 }
 
 /// Both builds know the queue options, and each obeys those of the other, as far as the store has them.
@@ -315,15 +330,15 @@ macro_rules! on {
 }
 
 on! {
-    local: Directory, [First, Second, Third, Fourth];
-    redis: Redis, [First, Second, Third, Fourth];
-    sentinel: Sentinel, [Second, Third, Fourth];
-    cluster: Cluster, [Second, Third, Fourth];
-    quorum: Quorum<3>, [Second, Third, Fourth];
-    postgres: Postgres, [Fourth];
-    etcd: Etcd, [Second, Third, Fourth];
-    zookeeper: ZooKeeper, [Second, Third, Fourth];
-    consul: ConsulPrefix, [Second, Third, Fourth];
+    local: Directory, [First, Second, Third, Fourth, Fifth];
+    redis: Redis, [First, Second, Third, Fourth, Fifth];
+    sentinel: Sentinel, [Second, Third, Fourth, Fifth];
+    cluster: Cluster, [Second, Third, Fourth, Fifth];
+    quorum: Quorum<3>, [Second, Third, Fourth, Fifth];
+    postgres: Postgres, [Fourth, Fifth];
+    etcd: Etcd, [Second, Third, Fourth, Fifth];
+    zookeeper: ZooKeeper, [Second, Third, Fourth, Fifth];
+    consul: ConsulPrefix, [Second, Third, Fourth, Fifth];
 }
 
 #[test]
@@ -346,7 +361,7 @@ fn all_builds_take_turns_in_one_directory() {
     fixture.go();
     holder.done().is(0, "");
     tokens.extend(waiters.into_iter().map(|waiter| waiter.done().code(0).stdout.trim().parse::<u64>().unwrap()));
-    tokens.extend([Second, Third, Fourth, Present].map(|build| build.token(&fixture, "job")));
+    tokens.extend([Second, Third, Fourth, Fifth, Present].map(|build| build.token(&fixture, "job")));
     First.on(&fixture, "run -k job true").done().assert_message(78, &[REFUSAL]);
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
@@ -354,7 +369,8 @@ fn all_builds_take_turns_in_one_directory() {
 #[test]
 #[ignore = "long: runs the releases, which tests/upgrades.sh builds"]
 fn redis_is_flushed_and_a_waiter_of_one_build_protects_a_holder_of_the_other() {
-    for (one, other) in [(Third, Present), (Present, Third), (Fourth, Present), (Present, Fourth)] {
+    for (one, other) in [Third, Fourth, Fifth].into_iter().flat_map(|release| [(release, Present), (Present, release)])
+    {
         let fixture = Fixture::single();
         fixture.fifo("go");
         let holder = one.run(&fixture, "-k job --ttl 1h", HOLDER).start();

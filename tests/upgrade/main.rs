@@ -24,11 +24,12 @@ enum Build {
     Second,
     Third,
     Fourth,
+    Fifth,
     Present,
 }
 
 /// The release whose fixtures `tests/upgrades.sh --capture` writes.
-const LATEST: Build = Build::Fourth;
+const LATEST: Build = Build::Fifth;
 
 impl Build {
     fn name(self) -> &'static str {
@@ -37,6 +38,7 @@ impl Build {
             Self::Second => "2b857de",
             Self::Third => "4c7f1f7",
             Self::Fourth => "6ddf7f6",
+            Self::Fifth => "0effb77",
             Self::Present => "present",
         }
     }

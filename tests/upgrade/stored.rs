@@ -5,13 +5,16 @@
 
 mod consul;
 mod etcd;
+mod export;
 mod jobs;
 pub(crate) mod local;
+mod mirror;
 mod options;
 mod postgres;
 mod records;
 mod recovery;
 mod redis;
+mod schedules;
 mod zk;
 
 use std::collections::BTreeMap;
@@ -63,6 +66,7 @@ fn start(fixture: &Fixture<impl TestStore>, options: &str) -> Running {
 fn run_jobs<P: Stored>(fixture: &Fixture<P>) -> (Vec<&'static str>, Vec<Running>) {
     // These go first, since they take a while and leave no waiters.
     let mut keys = jobs::run_jobs(fixture);
+    schedules::run_jobs(fixture);
     keys.extend([PAST, "job", "a/b", "pool"]);
     LATEST.on(fixture, &format!("run -k {PAST} true")).done().code(0);
     LATEST.on(fixture, &format!("run -k {PAST} false")).done().code(1);
@@ -106,6 +110,8 @@ fn capture<P: Stored>(name: &str) {
     for line in jobs::REPORTS {
         add_report(&mut snapshot, &fixture, line);
     }
+    schedules::add_reports(&mut snapshot, &fixture);
+    export::add_file(&mut snapshot, &fixture);
     snapshot.save(name);
 }
 
@@ -349,6 +355,45 @@ fn the_zookeeper_nodes_of_the_fourth_release_are_read_whole() {
 #[ignore = "needs Consul"]
 fn the_consul_keys_of_the_fourth_release_are_read_whole() {
     check::<ConsulPrefix>(include_str!("fixtures/6ddf7f6-consul.txt"));
+}
+
+#[test]
+fn the_directory_of_the_fifth_release_is_read_whole() {
+    check::<Directory>(local::FIFTH);
+}
+
+#[test]
+fn the_redis_keys_of_the_fifth_release_are_read_whole() {
+    check::<Servers<1>>(include_str!("fixtures/0effb77-redis.txt"));
+}
+
+#[test]
+fn the_quorum_of_the_fifth_release_is_read_whole() {
+    check::<Servers<3>>(include_str!("fixtures/0effb77-quorum.txt"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_postgres_tables_of_the_fifth_release_are_read_whole() {
+    check::<Database>(include_str!("fixtures/0effb77-postgres.txt"));
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn the_etcd_keys_of_the_fifth_release_are_read_whole() {
+    check::<Etcd>(include_str!("fixtures/0effb77-etcd.txt"));
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn the_zookeeper_nodes_of_the_fifth_release_are_read_whole() {
+    check::<ZooKeeper>(include_str!("fixtures/0effb77-zk.txt"));
+}
+
+#[test]
+#[ignore = "needs Consul"]
+fn the_consul_keys_of_the_fifth_release_are_read_whole() {
+    check::<ConsulPrefix>(include_str!("fixtures/0effb77-consul.txt"));
 }
 
 #[test]

@@ -8,8 +8,8 @@ use crate::LATEST;
 use crate::snapshot::Snapshot;
 
 /// The reports that show these jobs, beside those that every key gets.
-pub(super) const REPORTS: [&str; 5] =
-    ["status expected", "status daily", "status retired", "status failing", "history --failed mended"];
+pub(super) const REPORTS: [&str; 4] =
+    ["status expected", "status retired", "status failing", "history --failed mended"];
 
 /// Returns the keys of the jobs.
 pub(super) fn run_jobs(fixture: &Fixture<impl Stored>) -> Vec<&'static str> {
@@ -20,6 +20,7 @@ pub(super) fn run_jobs(fixture: &Fixture<impl Stored>) -> Vec<&'static str> {
     succeed("run -k retired --expect 1h true");
     succeed("retire retired");
     fail("-k failing --keep-stderr");
+    succeed("run -k tolerated --success-codes 1 false");
     succeed("run -k named --once id --once-name first true");
     succeed("run -k named -k other --once id true");
 
@@ -34,7 +35,7 @@ pub(super) fn run_jobs(fixture: &Fixture<impl Stored>) -> Vec<&'static str> {
     }
     succeed("force-release --yes --now cleared");
     fill_log(fixture);
-    vec!["expected", "daily", "retired", "failing", "named", "mended", "cleared", "compacted"]
+    vec!["expected", "daily", "retired", "failing", "tolerated", "named", "mended", "cleared", "compacted"]
 }
 
 /// Runs a job until its log has a head and a part, on a store that has those.

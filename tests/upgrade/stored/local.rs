@@ -16,6 +16,7 @@ pub(crate) const FIRST: &str = include_str!("../fixtures/3073d74-local.txt");
 pub(crate) const SECOND: &str = include_str!("../fixtures/2b857de-local.txt");
 pub(crate) const THIRD: &str = include_str!("../fixtures/4c7f1f7-local.txt");
 pub(crate) const FOURTH: &str = include_str!("../fixtures/6ddf7f6-local.txt");
+pub(crate) const FIFTH: &str = include_str!("../fixtures/0effb77-local.txt");
 
 /// The size of a slot in the queue file.
 const SLOT: usize = 4096;
@@ -48,12 +49,12 @@ impl Stored for Directory {
         }
     }
 
-    /// A record gets this boot's id and clock, and a log or an ID present times. No other byte changes.
+    /// A record gets this boot's id and clock, and a build, a log or an ID present times. No other byte changes.
     fn load(&self, snapshot: &Snapshot) -> Tokens {
         let now_ms = wall_ms();
         let origin_us = (snapshot.at_ms() - EARLIER_MS) * 1000 - us(BootInstant::now().since_boot());
-        write_files(self, snapshot, |name, text| {
-            if name.starts_with("logs/") || name.starts_with("once/") {
+        write_files(&self.path(), snapshot, |name, text| {
+            if ["builds/", "logs/", "once/"].iter().any(|folder| name.starts_with(folder)) {
                 snapshot.moved_to(now_ms, text, &["at_ms", "due_ms"])
             } else if name.ends_with("/queue") || text.is_empty() {
                 text.to_owned()
@@ -69,9 +70,9 @@ impl Stored for Directory {
 }
 
 /// Writes the files of a fixture. `edit` gets the path and the text of each section.
-pub(crate) fn write_files(place: &Directory, snapshot: &Snapshot, edit: impl Fn(&str, &str) -> String) {
+pub(crate) fn write_files(store: &Path, snapshot: &Snapshot, edit: impl Fn(&str, &str) -> String) {
     for section in snapshot.all("file") {
-        let path = place.path().join(&section.words[1]);
+        let path = store.join(&section.words[1]);
         DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap()).unwrap();
         let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(path).unwrap();
         file.write_all_at(edit(&section.words[1], &section.text).as_bytes(), section.number(2)).unwrap();
@@ -121,7 +122,7 @@ pub(crate) fn edited(text: &str, edit: impl FnOnce(&str) -> String) -> String {
     format!("{layout} {generation:016x} {:08x} {:016x}\n{json}", json.len(), checksum.of(generation, &json))
 }
 
-fn entries(folder: &Path) -> Vec<PathBuf> {
+pub(super) fn entries(folder: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<_> = fs::read_dir(folder).into_iter().flatten().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     paths
@@ -140,6 +141,7 @@ fn the_claim_file_of_each_release_admits_a_step() {
     admits_a_step(SECOND);
     admits_a_step(THIRD);
     admits_a_step(FOURTH);
+    admits_a_step(FIFTH);
 }
 
 fn admits_a_step(text: &str) {

@@ -9,8 +9,11 @@ use crate::Build::Present;
 use crate::LATEST;
 use crate::snapshot::Snapshot;
 
-const RELEASES: [&str; 2] =
-    [include_str!("../fixtures/4c7f1f7-recovery.txt"), include_str!("../fixtures/6ddf7f6-recovery.txt")];
+const RELEASES: [&str; 3] = [
+    include_str!("../fixtures/4c7f1f7-recovery.txt"),
+    include_str!("../fixtures/6ddf7f6-recovery.txt"),
+    include_str!("../fixtures/0effb77-recovery.txt"),
+];
 
 #[test]
 fn a_holder_that_a_release_awaits_holds_until_it_is_released() {

@@ -1,0 +1,42 @@
+//! The section `export` of a fixture is the file that the release's `rlock export` printed for that store.
+
+use kit::{Clocks, Cmd, Directory, Fixture, TestStore};
+
+use super::{local, schedules};
+use crate::Build::Present;
+use crate::LATEST;
+use crate::snapshot::Snapshot;
+
+pub(super) fn add_file(snapshot: &mut Snapshot, fixture: &Fixture<impl TestStore>) {
+    snapshot.add("export", &LATEST.on(fixture, "export -q").done().code(0).stdout);
+}
+
+#[test]
+fn the_export_of_each_store_is_imported_whole() {
+    let clocks = Clocks::new();
+    for text in [
+        local::FIFTH,
+        include_str!("../fixtures/0effb77-redis.txt"),
+        include_str!("../fixtures/0effb77-quorum.txt"),
+        include_str!("../fixtures/0effb77-postgres.txt"),
+        include_str!("../fixtures/0effb77-etcd.txt"),
+        include_str!("../fixtures/0effb77-zk.txt"),
+        include_str!("../fixtures/0effb77-consul.txt"),
+    ] {
+        let snapshot = Snapshot::parse(text);
+        let fixture = Fixture::<Directory>::new();
+        // The file has checksums, so its times stay as they are, and the clock is turned back.
+        let then = |command: Cmd| clocks.at(snapshot.at_ms(), command).done();
+        fixture.write("export", &snapshot.get(&["export"]).text);
+        then(Present.on(&fixture, "import export")).code(0);
+        schedules::check(&fixture, &snapshot);
+        let run = |options| then(Present.run(&fixture, options, "echo ran"));
+        assert_eq!(run("-k once --once done").code(0).stdout, "");
+        run("-k once --once failed --attempts 1").code(75);
+        assert!(then(Present.on(&fixture, "status failing")).code(1).stdout.contains("disk full"));
+        // A quorum and Consul have no builds.
+        if snapshot.all("inspect").any(|section| section.words[1] == "built") {
+            run("-k built --supersede=6").assert_message(75, &["by build 7"]);
+        }
+    }
+}

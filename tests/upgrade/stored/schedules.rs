@@ -1,0 +1,92 @@
+//! The jobs and schedules in a key's totals. A schedule depends on the time of day, so these tests turn the clocks back
+//! to the capture instead of changing stored times.
+
+use kit::{Clocks, Directory, Done, Fixture, TestStore, pasted};
+use serde_json::Value;
+
+use super::postgres::Database;
+use super::redis::Servers;
+use super::{Stored, Tokens, covers, local};
+use crate::Build::Present;
+use crate::LATEST;
+use crate::snapshot::Snapshot;
+
+const KEYS: [&str; 4] = ["each-day", "nightly", "edited", "two-jobs"];
+const DAY_MS: u64 = 24 * 3_600_000;
+
+/// Runs the latest release with its host's clock set to the store's, which may be far behind during a capture.
+fn run_release(fixture: &Fixture<impl TestStore>, clocks: &Clocks, line: &str) -> Done {
+    let words = pasted(line);
+    let args: Vec<_> = words.iter().map(String::as_str).collect();
+    clocks.at(fixture.inspect("job").now_ms, LATEST.with(fixture, &args)).done()
+}
+
+/// The logs are so short that the local store moves the schedules into its totals.
+pub(super) fn run_jobs(fixture: &Fixture<impl TestStore>) {
+    let clocks = Clocks::new();
+    for (options, command, code) in [
+        ("-k each-day --once-per day", "true", 0),
+        ("-k nightly --expect '0 3 * * *' --overdue-after 2h --warn-held 1h", "true", 0),
+        ("-k nightly", "true", 0),
+        ("-k edited --expect '0 3 * * *'", "true", 0),
+        ("-k edited --expect '0 4 * * *'", "true", 0),
+        ("-k two-jobs --once-per week --once-name first", "false", 1),
+        ("-k two-jobs --once-per week --once-name second", "true", 0),
+    ] {
+        run_release(fixture, &clocks, &format!("run --log-entries 1 {options} {command}")).code(code);
+    }
+}
+
+/// Adds a section `schedule KEY` with the status of each job.
+pub(super) fn add_reports(snapshot: &mut Snapshot, fixture: &Fixture<impl TestStore>) {
+    let clocks = Clocks::new();
+    for key in KEYS {
+        let mut status = run_release(fixture, &clocks, &format!("status --json {key}")).json().remove(0);
+        status.as_object_mut().unwrap().retain(|name, _| !name.ends_with("_age_ms"));
+        snapshot.add(&format!("schedule {key}"), &status.to_string());
+    }
+}
+
+/// Asserts that the present build judges each job as the release did, and raises the alarm after a missed night.
+pub(super) fn check(fixture: &Fixture<impl Stored>, snapshot: &Snapshot) {
+    let clocks = Clocks::new();
+    let status_at = |now_ms: u64, key: &str| {
+        fixture.store.set_clock(now_ms);
+        clocks.at(now_ms, Present.with(fixture, &["status", "--json", key])).done().json().remove(0)
+    };
+    for key in KEYS {
+        let mut then: Value = serde_json::from_str(&snapshot.get(&["schedule", key]).text).unwrap();
+        // Each server of a quorum has its own time of a success.
+        then.as_object_mut().unwrap().remove("last_success_at");
+        let now = status_at(snapshot.at_ms(), key);
+        assert!(covers(&now, &then, &Tokens::new()), "now:\n{now}\nthen:\n{then}");
+    }
+    assert_eq!(status_at(snapshot.at_ms() + 2 * DAY_MS, "nightly")["state"], "overdue");
+}
+
+fn check_on<P: Stored>(text: &str) {
+    let snapshot = Snapshot::parse(text);
+    let fixture = Fixture::<P>::new();
+    fixture.store.load(&snapshot);
+    check(&fixture, &snapshot);
+}
+
+#[test]
+fn the_schedules_in_a_directory_are_judged_as_before() {
+    let snapshot = Snapshot::parse(local::FIFTH);
+    let fixture = Fixture::<Directory>::new();
+    local::write_files(&fixture.store.path(), &snapshot, |_, text| text.to_owned());
+    check(&fixture, &snapshot);
+}
+
+#[test]
+fn the_schedules_on_redis_and_a_quorum_are_judged_as_before() {
+    check_on::<Servers<1>>(include_str!("../fixtures/0effb77-redis.txt"));
+    check_on::<Servers<3>>(include_str!("../fixtures/0effb77-quorum.txt"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_schedules_on_postgres_are_judged_as_before() {
+    check_on::<Database>(include_str!("../fixtures/0effb77-postgres.txt"));
+}
