@@ -4,8 +4,8 @@
 # RLOCK_TEST_BINARY names a build to use.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
 enter() {
     xdotool type "$1"

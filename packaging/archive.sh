@@ -7,8 +7,8 @@ binary=$(realpath -e "${1:?give a static build of rlock}")
 target=${2:?give its target}
 output=$(realpath -e "${3:?give a directory}")
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

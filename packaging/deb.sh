@@ -6,8 +6,8 @@ set -euo pipefail
 [[ ${1:?give a release build of rlock} == --tools ]] || binary=$(realpath -e "$1")
 [[ $1 == --tools ]] || output=$(realpath -e "${2:?give a directory}")
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
 need jq jq
 need lintian lintian

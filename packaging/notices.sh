@@ -4,8 +4,8 @@
 # Prints the licences of all that a build for TARGET links. Needs Debian, jq, w3m and, for a static build, musl-tools.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 target=${1:?give a target, such as x86_64-unknown-linux-musl}
 
 echo "rlock contains the following works of others."

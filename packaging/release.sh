@@ -7,8 +7,8 @@
 # Needs root on Debian, and micromamba unless Rust's targets for musl are installed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
 tag=v$(rlock_version)
 [[ ${1:-$tag} == "$tag" ]] || die "Cargo.toml has the version of $tag, not '$1'; usage: packaging/release.sh [TAG]"
@@ -28,7 +28,7 @@ make_archive() (
     binary=$build/packaging/$target/dist/rlock
     packaging/archive.sh "$binary" "$target" "$work"
     if [[ $1 == "$(uname -m)" ]]; then
-        tests/archive.sh "$work"/*-"$target".tar.gz
+        scripts/archive.sh "$work"/*-"$target".tar.gz
     else
         # qemu-user cannot run the keeper.
         "qemu-$1" "$binary" --version
@@ -48,7 +48,7 @@ make_archive aarch64
 make_archive x86_64
 cargo build --profile dist --locked --bin rlock --target-dir "$build/packaging"
 packaging/deb.sh "$build/packaging/dist/rlock" "$work"
-tests/deb.sh "$work"/*.deb
+scripts/deb.sh "$work"/*.deb
 
 rm -rf "$build/dist"
 install -D -m 644 -t "$build/dist" "$work"/*

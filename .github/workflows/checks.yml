@@ -22,7 +22,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # tests/upgrades.sh builds the earlier releases.
+          # scripts/upgrades.sh builds the earlier releases.
           fetch-depth: 0
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
@@ -48,11 +48,11 @@ jobs:
         run: |
           apt-get update -q
           apt-get install -y -q --no-install-recommends maven python3-pip
-          tests/run.sh --long
+          scripts/test.sh --long
 
       - name: Advisories
         if: ${{ !cancelled() }}
-        run: '"$(tests/tool.sh cargo-deny)/cargo-deny" --locked check advisories'
+        run: '"$(scripts/tool.sh cargo-deny)/cargo-deny" --locked check advisories'
 
       - if: github.ref_type == 'tag'
         run: packaging/release.sh "$GITHUB_REF_NAME"

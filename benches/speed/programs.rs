@@ -20,7 +20,7 @@ fn succeeds(command: &mut Command) -> bool {
 
 /// Installs the tests' Consul if that is possible.
 pub(crate) fn has_consul() -> bool {
-    Command::new(format!("{CHECKOUT}/tests/consul.sh")).arg("--path").output().is_ok_and(|done| done.status.success())
+    Command::new(format!("{CHECKOUT}/scripts/consul.sh")).arg("--path").output().is_ok_and(|done| done.status.success())
 }
 
 /// The static floor uses musl, as the static rlock does.

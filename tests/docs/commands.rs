@@ -16,7 +16,7 @@ use crate::{pages, read, stores};
 const IN_CHECKOUT: &str = "Try it";
 
 /// The README's test command. It runs this test, and CI runs it.
-const TEST_COMMAND: &str = "tests/run.sh";
+const TEST_COMMAND: &str = "scripts/test.sh";
 
 /// The page whose sections build on each other, from a host without a config file.
 const GUIDE: &str = "docs/guide.md";
@@ -33,12 +33,12 @@ const NOT_RUN: &[(&str, &[&str])] = &[
     // Run or compared with the program by tests/cli.
     ("docs/ci.md", &["GitHub Actions", "GitLab CI", "Jenkins"]),
     ("docs/redis.md", &["Commands by subcommand"]),
-    // tests/archive.sh, tests/deb.sh and tests/store do the same with commands of their own.
+    // scripts/archive.sh, scripts/deb.sh and tests/store do the same with commands of their own.
     ("docs/install.md", &["Static binary", "Debian package"]),
     ("docs/postgres.md", &["Rights"]),
     ("docs/etcd.md", &["Permissions"]),
     ("docs/consul.md", &["Sessions and the lock delay", "Access"]),
-    // Run by tests/guest.sh.
+    // Run by scripts/guest.sh.
     ("docs/cron.md", &["A cron job at shutdown"]),
     // Run by no test.
     ("docs/fencing.md", &["MariaDB", "An object store", "ZooKeeper"]),

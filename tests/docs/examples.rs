@@ -53,7 +53,7 @@ fn systemd_takes_the_units() {
     passes(["backup.service", "backup.timer"].map(|name| as_block(name, &format!("ini /etc/systemd/system/{name}"))));
 }
 
-/// It needs a running systemd, so only `tests/guest.sh` starts it.
+/// It needs a running systemd, so only `scripts/guest.sh` starts it.
 #[test]
 #[ignore = "needs root, iproute2 and systemd"]
 fn systemd_takes_the_standby() {

@@ -129,7 +129,7 @@ fn the_example_config_is_valid_with_every_setting_uncommented() {
 fn the_scripts_are_clean() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let scripts =
-        ["install.sh", "tests/run.sh", "benches/peers.sh", ".ci/run", "src/subcommand/completions/dynamic.bash"];
+        ["install.sh", "scripts/test.sh", "benches/peers.sh", ".ci/run", "src/subcommand/completions/dynamic.bash"];
     let checked = Command::new("shellcheck").arg("--external-sources").args(scripts).current_dir(root).output();
     let checked = checked.expect("shellcheck");
     assert!(checked.status.success(), "{}", printed(&checked));

@@ -57,6 +57,7 @@ fn every_path_of_the_repository_that_a_page_names_exists() {
         ".github/",
         "assets/",
         "packaging/",
+        "scripts/",
     ];
     let mut missing = Vec::new();
     for path in pages() {

@@ -141,12 +141,12 @@ fn only_sys_knows_linux() {
 /// A file that no `mod`, `include_str!` or script names would rot unnoticed.
 #[test]
 fn every_file_is_used() {
-    let all = files(&["src", "tests", "benches", ".ci/run"]);
+    let all = files(&["src", "tests", "benches", "scripts", ".ci/run"]);
     let is_used = |path: &str| {
         let (folder, name) = path.rsplit_once('/').unwrap();
         let stem = name.strip_suffix(".rs");
         let is_root = matches!(name, "main.rs" | "lib.rs" | "mod.rs" | "Cargo.toml")
-            || matches!(folder, "tests" | "tests/guest/scenarios" | "benches" | ".ci");
+            || matches!(folder, "tests" | "scripts" | "scripts/guest/scenarios" | "benches" | ".ci");
         let parents = [".rs", "/main.rs", "/lib.rs", "/mod.rs"].map(|end| format!("{folder}{end}"));
         let mut users =
             all.iter().filter(|(user, _)| if stem.is_some() { parents.contains(user) } else { user != path });

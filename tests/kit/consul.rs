@@ -19,9 +19,9 @@ pub const CONSUL_ROOT: &str = "root-token";
 
 /// The `consul` program of the version that `RLOCK_CONSUL` names. It is installed at its first use.
 static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../consul.sh");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/consul.sh");
     let done = Command::new(script).arg("--path").stderr(Stdio::inherit()).output().unwrap();
-    assert!(done.status.success(), "tests/consul.sh cannot install Consul");
+    assert!(done.status.success(), "scripts/consul.sh cannot install Consul");
     Path::new(String::from_utf8(done.stdout).unwrap().trim_end()).join("consul")
 });
 

@@ -71,7 +71,7 @@ impl Deployment {
             "quorum3" => Self::Three(Box::new(Quorum::start())),
             "quorum5" => Self::Five(Box::new(Quorum::start())),
             "consul" => Self::Other(Box::new(crate::ConsulPrefix::alone())),
-            other => panic!("RLOCK_DEPLOYMENT={other} is none of those in tests/deployments.sh"),
+            other => panic!("RLOCK_DEPLOYMENT={other} is none of those in scripts/deployments.sh"),
         }
     }
 

@@ -9,9 +9,9 @@ use crate::{Killed, free_port, until};
 
 /// It is installed at its first use.
 static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../kvrocks.sh");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/kvrocks.sh");
     let done = Command::new(script).stderr(Stdio::inherit()).output().unwrap();
-    assert!(done.status.success(), "tests/kvrocks.sh cannot install Kvrocks");
+    assert!(done.status.success(), "scripts/kvrocks.sh cannot install Kvrocks");
     Path::new(String::from_utf8(done.stdout).unwrap().trim_end()).join("kvrocks")
 });
 

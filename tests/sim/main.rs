@@ -9,7 +9,7 @@
 //! | `RLOCK_SEEDS=1000000 RLOCK_FIRST=4000 cargo test --test sim the_laws` | a million others |
 //! | `RLOCK_SEED=7 cargo test --test sim the_laws -- --nocapture` | the trace of one seed, reproducible on the same commit |
 //! | `RLOCK_MEASURE=20 cargo test --test sim measure -- --include-ignored --nocapture --test-threads=1` | how the timing constants perform |
-//! | `tests/sim/tune.sh` | how other values would |
+//! | `scripts/tune.sh` | how other values would |
 //!
 //! # What is real
 //!

@@ -1,6 +1,6 @@
 //! Measures how the constants of `timing.rs` perform: needlessly lost leases, hand-over time, and lost queue places.
 //! `RLOCK_MEASURE=n cargo test --test sim measure -- --include-ignored --nocapture` measures the current values;
-//! `tests/sim/tune.sh` compares them with others. The tables below come from `tune.sh 6`.
+//! `scripts/tune.sh` compares them with others. The tables below come from `tune.sh 6`.
 //!
 //! # The lease
 //!

@@ -1,4 +1,4 @@
-//! What is particular to Consul. `tests/consul.sh` adds the long forms and a newer server.
+//! What is particular to Consul. `scripts/consul.sh` adds the long forms and a newer server.
 
 mod access;
 mod clients;

@@ -1,4 +1,4 @@
-//! What is particular to etcd. `tests/etcd.sh` runs this on other versions, with the long forms.
+//! What is particular to etcd. `scripts/etcd.sh` runs this on other versions, with the long forms.
 
 mod access;
 mod clients;

@@ -68,7 +68,7 @@ fn the_settings_of_each_release_take_effect() {
 }
 
 #[test]
-#[ignore = "writes fixtures: tests/upgrades.sh --capture"]
+#[ignore = "writes fixtures: scripts/upgrades.sh --capture"]
 fn capture_files() {
     let fixture = Fixture::<Directory>::new();
     let mut snapshot = Snapshot::default();

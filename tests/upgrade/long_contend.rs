@@ -320,7 +320,7 @@ fn slots(fixture: &Fixture<impl TestStore>, release: Build) {
 macro_rules! on {
     ($($name:ident: $place:ty, $releases:expr;)*) => {$(
         #[test]
-        #[ignore = "long: runs the releases, which tests/upgrades.sh builds"]
+        #[ignore = "long: runs the releases, which scripts/upgrades.sh builds"]
         fn $name() {
             for release in $releases {
                 upgrade::<$place>(release, stringify!($name));
@@ -342,7 +342,7 @@ on! {
 }
 
 #[test]
-#[ignore = "long: runs the releases, which tests/upgrades.sh builds"]
+#[ignore = "long: runs the releases, which scripts/upgrades.sh builds"]
 fn all_builds_take_turns_in_one_directory() {
     let fixture = Fixture::<Directory>::new();
     fixture.fifo("go");
@@ -367,7 +367,7 @@ fn all_builds_take_turns_in_one_directory() {
 }
 
 #[test]
-#[ignore = "long: runs the releases, which tests/upgrades.sh builds"]
+#[ignore = "long: runs the releases, which scripts/upgrades.sh builds"]
 fn redis_is_flushed_and_a_waiter_of_one_build_protects_a_holder_of_the_other() {
     for (one, other) in [Third, Fourth, Fifth].into_iter().flat_map(|release| [(release, Present), (Present, release)])
     {
@@ -392,7 +392,7 @@ fn redis_is_flushed_and_a_waiter_of_one_build_protects_a_holder_of_the_other() {
 
 /// Nothing can keep the first release from running beside a record that the second wrote last.
 #[test]
-#[ignore = "long: runs the releases, which tests/upgrades.sh builds"]
+#[ignore = "long: runs the releases, which scripts/upgrades.sh builds"]
 fn a_holder_that_the_first_release_has_overtaken_says_so() {
     let fixture = Fixture::<Directory>::new();
     let holder = fixture.holder_until_go(&["--ttl", "1h"]);

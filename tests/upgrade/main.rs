@@ -1,5 +1,5 @@
 //! Upgrades never break a lock. Most tests load what each release stored into real stores; the long forms run
-//! the releases themselves, and `tests/upgrades.sh` builds those.
+//! the releases themselves, and `scripts/upgrades.sh` builds those.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 #![allow(clippy::print_stdout, reason = "the figures of the long tests")]
@@ -28,7 +28,7 @@ enum Build {
     Present,
 }
 
-/// The release whose fixtures `tests/upgrades.sh --capture` writes.
+/// The release whose fixtures `scripts/upgrades.sh --capture` writes.
 const LATEST: Build = Build::Fifth;
 
 impl Build {
@@ -49,7 +49,7 @@ impl Build {
             return fixture.rlock(args);
         }
         let variable = format!("RLOCK_RELEASE_{}", self.name().to_uppercase());
-        let program = std::env::var(&variable).unwrap_or_else(|_| panic!("tests/upgrades.sh sets {variable}"));
+        let program = std::env::var(&variable).unwrap_or_else(|_| panic!("scripts/upgrades.sh sets {variable}"));
         fixture.through(&program, args)
     }
 

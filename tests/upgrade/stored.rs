@@ -397,7 +397,7 @@ fn the_consul_keys_of_the_fifth_release_are_read_whole() {
 }
 
 #[test]
-#[ignore = "writes fixtures: tests/upgrades.sh --capture"]
+#[ignore = "writes fixtures: scripts/upgrades.sh --capture"]
 fn capture_stores() {
     capture::<Directory>("local");
     capture::<Servers<1>>("redis");

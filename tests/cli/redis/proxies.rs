@@ -37,7 +37,8 @@ impl Twemproxy {
             let mut proxy = Command::new("nutcracker");
             proxy.arg("-c").arg(&file).args(["-a", "127.0.0.1", "-s", &free_port().to_string()]);
             proxy.arg("-o").arg(dir.path().join("log")).stdout(Stdio::null()).stderr(Stdio::null());
-            let mut child = Killed(proxy.spawn().expect("nutcracker must be installed; tests/run.sh --all does that"));
+            let mut child =
+                Killed(proxy.spawn().expect("nutcracker must be installed; scripts/test.sh --all does that"));
             let is_up = until("twemproxy listens or ends", || {
                 let is_open = TcpStream::connect(("127.0.0.1", port)).is_ok();
                 (is_open || child.0.try_wait().unwrap().is_some()).then_some(is_open)

@@ -85,7 +85,7 @@ fn a_haproxy_may_cut_idle_connections_and_long_requests() {
     let route = format!("bind 127.0.0.1:{port}\nserver one 127.0.0.1:{}", fixture.server().port());
     fixture.write("haproxy.cfg", format!("global\nmaxconn 100\nlisten redis\n{timeouts}\n{route}\n"));
     let proxy = Command::new("haproxy").arg("-f").arg(fixture.path("haproxy.cfg")).stderr(Stdio::null()).spawn();
-    let _proxy = Killed(proxy.expect("haproxy must be installed; tests/run.sh --all does that"));
+    let _proxy = Killed(proxy.expect("haproxy must be installed; scripts/test.sh --all does that"));
     until("it listens", || TcpStream::connect(("127.0.0.1", port)).is_ok());
     the_key_passes(&fixture, &format!("redis://127.0.0.1:{port}"), || renewals(&fixture, 4));
 }

@@ -32,7 +32,7 @@ fn rlock_and_etcdctl_exclude_each_other_and_share_their_tokens() {
 }
 
 #[test]
-#[ignore = "long: needs the Go program that tests/etcd.sh builds"]
+#[ignore = "long: needs the Go program that scripts/etcd.sh builds"]
 fn long_rlock_and_the_mutex_of_go_exclude_each_other() {
     let fixture = Fixture::new();
     contend(&fixture, || {

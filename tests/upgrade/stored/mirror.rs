@@ -35,7 +35,7 @@ fn roots_copy_keeps_records_builds_and_failures() {
 }
 
 #[test]
-#[ignore = "writes fixtures: tests/upgrades.sh --capture"]
+#[ignore = "writes fixtures: scripts/upgrades.sh --capture"]
 fn capture_mirror() {
     let fixture = Fixture::<Directory>::new();
     for (line, code) in [("-k once --once done true", 0), ("-k built --supersede=7 true", 0), ("-k failing false", 1)] {

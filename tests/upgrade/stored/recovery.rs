@@ -45,7 +45,7 @@ fn allow_eviction(server: &Server) {
 }
 
 #[test]
-#[ignore = "writes fixtures: tests/upgrades.sh --capture"]
+#[ignore = "writes fixtures: scripts/upgrades.sh --capture"]
 fn capture_recovery() {
     let fixture = Fixture::<Servers<1>>::new();
     let [server] = &fixture.store.0;

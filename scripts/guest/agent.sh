@@ -12,7 +12,7 @@ while read -r file stage <&3; do
     (
         cd /root || exit
         export HOME=/root
-        # shellcheck source=tests/guest/checks.sh
+        # shellcheck source=scripts/guest/checks.sh
         source $tests/checks.sh
         # shellcheck source=/dev/null
         source "$tests/$file"

@@ -2,16 +2,16 @@
 # Runs the tests of the Consul store, long forms included, on Consul 1.14. The first run builds that with Go, which
 # takes some minutes. Other tests use 1.7 from conda-forge, unless RLOCK_CONSUL=1.14.
 #
-#   tests/consul.sh           the tests
-#   tests/consul.sh --path    installs the version in use under target/servers, and prints its directory
+#   scripts/consul.sh           the tests
+#   scripts/consul.sh --path    installs the version in use under target/servers, and prints its directory
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
 if [[ ${1-} != --path ]]; then
     export RLOCK_CONSUL=${RLOCK_CONSUL:-1.14}
-    tests/consul.sh --path >/dev/null
+    scripts/consul.sh --path >/dev/null
     run_store_tests consul
     exit
 fi

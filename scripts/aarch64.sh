@@ -13,7 +13,7 @@ libraries=/usr/aarch64-linux-gnu
 build=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
 die() {
-    echo "tests/aarch64.sh: $*" >&2
+    echo "scripts/aarch64.sh: $*" >&2
     exit 1
 }
 

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # A user logs in by ssh and out again while their jobs hold keys. logind then empties their part of /dev/shm.
-# shellcheck source=tests/guest/claims.sh
+# shellcheck source=scripts/guest/claims.sh
 source /opt/tests/guest/claims.sh
 
 boot_1() {

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Installs the static binary as a user would, and runs the command-line suite on it.
 #
-#   tests/static.sh                     the optimised build, and the whole suite
-#   tests/static.sh --short             an unoptimised build, and the core of the suite: what CI does
-#   tests/static.sh --short --no-run    only builds
+#   scripts/static.sh                     the optimised build, and the whole suite
+#   scripts/static.sh --short             an unoptimised build, and the core of the suite: what CI does
+#   scripts/static.sh --short --no-run    only builds
 #
-# Needs what tests/run.sh --all needs. If Rust's target for musl is not installed, tests/musl.sh builds it.
+# Needs what scripts/test.sh --all needs. If Rust's target for musl is not installed, scripts/musl.sh builds it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
 # Where musl differs from glibc: starting a program, signal numbers, scheduling, and looking up names.
 C_LIBRARY='^local::run::(hosts|inheritance|startup)::|^redis::open_connections::the_last_good_address|::tls::the_files'
@@ -37,7 +37,7 @@ chroot "$prefix" /bin/rlock --version
 
 export RLOCK_TEST_BINARY=$prefix/bin/rlock
 if [[ ${1-} == --short ]]; then
-    tests/deployments.sh --short tcp local
+    scripts/deployments.sh --short tcp local
     run_matching cli "$C_LIBRARY" "$LONG" --include-ignored --quiet
 else
     begin_long_form

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # The package is installed again, and temporary files are cleaned, while jobs hold keys.
-# shellcheck source=tests/guest/claims.sh
+# shellcheck source=scripts/guest/claims.sh
 source /opt/tests/guest/claims.sh
 
 boot_1() {

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# usage: tests/guest.sh [PACKAGE.deb] [SCENARIO...]
+# usage: scripts/guest.sh [PACKAGE.deb] [SCENARIO...]
 #
 # Installs the Debian package in a guest with systemd, cron, sshd, Redis, PostgreSQL and Docker, and runs the scenarios
-# of tests/guest/scenarios there, each from the same snapshot. Without a package, it builds one.
+# of scripts/guest/scenarios there, each from the same snapshot. Without a package, it builds one.
 #
 # Needs root on Debian. The guest is emulated and has no network. Its image and the logs are kept in target/guest.
 set -euo pipefail
@@ -12,8 +12,8 @@ if [[ ${1-} == *.deb ]]; then
     shift
 fi
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
 # How long the guest may print nothing, in seconds.
 PATIENCE=600
@@ -103,10 +103,10 @@ run_scenario() {
 }
 
 scenarios=("$@")
-(($# > 0)) || mapfile -t scenarios < <(basename -s .sh tests/guest/scenarios/*.sh)
+(($# > 0)) || mapfile -t scenarios < <(basename -s .sh scripts/guest/scenarios/*.sh)
 for scenario in "${scenarios[@]}"; do
-    [[ -f tests/guest/scenarios/$scenario.sh ]] ||
-        die "'$scenario' is no package and no scenario of tests/guest/scenarios; usage: $0 [PACKAGE.deb] [SCENARIO...]"
+    [[ -f scripts/guest/scenarios/$scenario.sh ]] ||
+        die "'$scenario' is no package and no scenario of scripts/guest/scenarios; usage: $0 [PACKAGE.deb] [SCENARIO...]"
 done
 ((EUID == 0)) || die "run it as root, since it builds the guest in a chroot"
 [[ $(uname -m) == x86_64 ]] || die "the guest is for x86_64, and so must this host be"
@@ -122,10 +122,10 @@ build=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 logs=$build/guest/logs
 rm -rf "$logs"
 mkdir -p "$logs"
-image=$build/guest/image-$(cat tests/guest/build.sh /etc/os-release | sha256sum | cut -c 1-12)
+image=$build/guest/image-$(cat scripts/guest/build.sh /etc/os-release | sha256sum | cut -c 1-12)
 if [[ ! -d $image ]]; then
     rm -rf --one-file-system "$build"/guest/image-*
-    tests/guest/build.sh "$image"
+    scripts/guest/build.sh "$image"
 fi
 
 qemu=
@@ -137,7 +137,7 @@ if [[ -z $deb ]]; then
     deb=$(echo "$work"/rlock_*.deb)
 fi
 cp "$deb" "$work/rlock.deb"
-tar -c -f "$work/tests.tar" -C tests guest -C "$work" rlock.deb
+tar -c -f "$work/tests.tar" -C scripts guest -C "$work" rlock.deb
 
 SECONDS=0
 make_snapshot
@@ -149,4 +149,4 @@ for scenario in "${scenarios[@]}"; do
     echo "    took $((SECONDS - started)) s"
 done
 ((${#failures[@]} == 0)) || die "FAILED after $SECONDS s: ${failures[*]}; the consoles are in $logs"
-echo "tests/guest.sh: ${#scenarios[@]} scenarios passed in $SECONDS s"
+echo "scripts/guest.sh: ${#scenarios[@]} scenarios passed in $SECONDS s"

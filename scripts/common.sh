@@ -21,7 +21,7 @@ begin_long_form() {
     export CARGO_PROFILE_TEST_OPT_LEVEL=1
     export RLOCK_FIRST=${RLOCK_FIRST:-$((RANDOM << 30 | RANDOM << 15 | RANDOM))}
     export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$RLOCK_FIRST}
-    echo "tests/${0##*/}: the seeds are RLOCK_FIRST=$RLOCK_FIRST PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
+    echo "scripts/${0##*/}: the seeds are RLOCK_FIRST=$RLOCK_FIRST PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
 }
 
 # cargo_test TARGET [ARGUMENT...]: the arguments go to the test program. TARGET is `lib` for the unit tests.
@@ -31,7 +31,7 @@ cargo_test() {
     shift
     # rlock would rightly go on ignoring the signals that nohup or a background job ignores.
     env --default-signal=HUP,INT,QUIT \
-        cargo test --locked --config "target.'cfg(unix)'.runner = 'tests/runner.sh'" "${selection[@]}" -- "$@"
+        cargo test --locked --config "target.'cfg(unix)'.runner = 'scripts/runner.sh'" "${selection[@]}" -- "$@"
 }
 
 # test_names TARGET [ARGUMENT...]: one name a line.
@@ -100,6 +100,6 @@ rlock_version() {
 use_musl() {
     local bin
     [[ ! -d $(rustc --print target-libdir --target "$1") ]] || return 0
-    bin=$(tests/musl.sh "$1")
+    bin=$(scripts/musl.sh "$1")
     export PATH=$bin:$PATH RUSTC=$bin/rustc
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# usage: tests/guest/build.sh DIRECTORY
+# usage: scripts/guest/build.sh DIRECTORY
 #
-# Builds the guest of tests/guest.sh: a kernel, an initrd and a disk. It has this host's release of Debian, because a
+# Builds the guest of scripts/guest.sh: a kernel, an initrd and a disk. It has this host's release of Debian, because a
 # package depends on the libraries that it was built with.
 set -euo pipefail
 output=${1:?give a directory}

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Runs the tests. See tests/run.sh --help.
+# Runs the tests. See scripts/test.sh --help.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
 usage() {
     cat <<END
-usage: tests/run.sh [--all | --ignored | --long | --install] [TARGET...]
+usage: scripts/test.sh [--all | --ignored | --long | --install] [TARGET...]
 
 Without an option it runs the tests that need only Rust, its C compiler, Perl and Redis, in about 18 minutes with their
 build. Any user can run them. For root on Debian it installs Redis. The others are shown as ignored, with the reason.
@@ -114,7 +114,7 @@ finish_step() {
 }
 
 run_target() {
-    # The tests that `capture` replace fixtures, which only tests/upgrades.sh does.
+    # The tests that `capture` replace fixtures, which only scripts/upgrades.sh does.
     local unwanted="$LONG|::capture_"
     # Nearly all of this target's time is spent waiting for leases.
     [[ $1 != cli ]] || local -x RUST_TEST_THREADS=$cli_threads
@@ -174,7 +174,7 @@ run_long_scripts() {
         RLOCK_ENSEMBLE=$store RLOCK_SECONDS=600 RLOCK_LANES=2 step "chaos $store" cargo_test chaos --include-ignored whatever
     done
     for script in deployments servers upgrades etcd zookeeper consul postgres static aarch64 oldest-rust guest; do
-        step "$script.sh" "tests/$script.sh"
+        step "$script.sh" "scripts/$script.sh"
     done
 }
 
@@ -196,7 +196,7 @@ for argument; do
         ;;
     --all | --ignored | --long | --install) mode=$argument ;;
     *)
-        [[ " ${all_targets[*]} " == *" $argument "* ]] || die "'$argument' is no option and no target; try: tests/run.sh --help"
+        [[ " ${all_targets[*]} " == *" $argument "* ]] || die "'$argument' is no option and no target; try: scripts/test.sh --help"
         targets+=("$argument")
         ;;
     esac
@@ -207,10 +207,10 @@ need_basics
 [[ -z $mode ]] || need_everything
 [[ $mode != --long ]] || need_containers
 install_missing
-[[ -z $mode ]] || tests/consul.sh --path >/dev/null
-[[ -z $mode ]] || tests/kvrocks.sh >/dev/null
-[[ -z $mode ]] || tests/tool.sh actionlint >/dev/null
-[[ -z $mode ]] || tests/tool.sh kubernetes-server >/dev/null
+[[ -z $mode ]] || scripts/consul.sh --path >/dev/null
+[[ -z $mode ]] || scripts/kvrocks.sh >/dev/null
+[[ -z $mode ]] || scripts/tool.sh actionlint >/dev/null
+[[ -z $mode ]] || scripts/tool.sh kubernetes-server >/dev/null
 [[ $mode != --install ]] || exit 0
 [[ $mode == --long ]] || export RLOCK_TEST_LIMIT=${RLOCK_TEST_LIMIT:-20m}
 
@@ -230,10 +230,10 @@ printf '\nSummary\n'
 printf '  %s\n' "${summary[@]}"
 [[ $mode != --long ]] || echo "  RLOCK_FIRST=$RLOCK_FIRST repeats the seeds"
 if ((status != 0)); then
-    echo "tests/run.sh: FAILED after $SECONDS s; the logs are in $logs"
+    echo "scripts/test.sh: FAILED after $SECONDS s; the logs are in $logs"
 elif [[ -z $mode ]]; then
-    echo "tests/run.sh: passed in $SECONDS s; for the ignored tests, see tests/run.sh --help"
+    echo "scripts/test.sh: passed in $SECONDS s; for the ignored tests, see scripts/test.sh --help"
 else
-    echo "tests/run.sh: passed in $SECONDS s"
+    echo "scripts/test.sh: passed in $SECONDS s"
 fi
 ((status == 0))

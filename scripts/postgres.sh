@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Runs the tests of PostgreSQL on other versions, from conda-forge.
 #
-#   tests/postgres.sh         the oldest that rlock supports, and the newest
-#   tests/postgres.sh 16 17   those named
+#   scripts/postgres.sh         the oldest that rlock supports, and the newest
+#   scripts/postgres.sh 16 17   those named
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
 command -v micromamba >/dev/null || die "the servers come from conda-forge; install micromamba"
 # The user postgres must be able to run them, wherever the project is.
@@ -24,5 +24,5 @@ for version; do
     "$RLOCK_POSTGRES/postgres" --version
     run_matching store postgres "$LONG" --include-ignored
     run_matching chaos postgres "$LONG" --include-ignored
-    tests/deployments.sh --short postgres postgres_pooled
+    scripts/deployments.sh --short postgres postgres_pooled
 done

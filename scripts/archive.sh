@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# usage: tests/archive.sh ARCHIVE
+# usage: scripts/archive.sh ARCHIVE
 #
 # Installs from the archive into an empty root, runs a command under a lock there, and uninstalls. Needs root.
 set -euo pipefail
@@ -25,4 +25,4 @@ PREFIX=$root "$work/unpacked/install.sh" --uninstall >/dev/null
 echo false >"$work/unpacked/rlock"
 (PREFIX=$root "$work/unpacked/install.sh" 2>&1 || true) | grep -q 'does not run here'
 [[ -z $(find "$root"/{bin,share} -type f) ]]
-echo "tests/archive.sh: ok"
+echo "scripts/archive.sh: ok"

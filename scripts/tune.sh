@@ -1,11 +1,11 @@
 #!/bin/sh
 # Prints a table of how other values of the constants in src/timing.rs perform in the simulator.
 #
-#   tests/sim/tune.sh [N]     N scales the sample (RLOCK_MEASURE); the default of 10 takes about half an hour
+#   scripts/tune.sh [N]     N scales the sample (RLOCK_MEASURE); the default of 10 takes about half an hour
 #
 # Each row applies one change to a copy of the tree. The first row is the baseline.
 set -eu
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/.."
 
 RLOCK_MEASURE=${1:-10}
 export RLOCK_MEASURE

@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
 # Lets each release and the present build contend on every store. It builds the releases from the git history.
 #
-#   tests/upgrades.sh                 all stores, a few minutes
-#   tests/upgrades.sh local etcd      those named
-#   tests/upgrades.sh --capture       adds what the latest release stores to tests/upgrade/fixtures; needs root
+#   scripts/upgrades.sh                 all stores, a few minutes
+#   scripts/upgrades.sh local etcd      those named
+#   scripts/upgrades.sh --capture       adds what the latest release stores to tests/upgrade/fixtures; needs root
 #
 # A variable such as RLOCK_RELEASE_4C7F1F7 may name a binary that is already built, by absolute path.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # Each test runs ten workers.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-2}
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
 commits=(3073d74 2b857de 4c7f1f7 6ddf7f6 0effb77)
 [[ ${1-} != --capture ]] || commits=("${commits[-1]}")
@@ -23,7 +23,7 @@ for commit in "${commits[@]}"; do
     source=$releases/$commit
     if [[ ! -x $source/rlock ]]; then
         if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
-            echo "tests/upgrades.sh: the history lacks $commit; run git fetch --unshallow, or set $variable" >&2
+            echo "scripts/upgrades.sh: the history lacks $commit; run git fetch --unshallow, or set $variable" >&2
             exit 66
         fi
         mkdir -p "$source"

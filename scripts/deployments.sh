@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
 # Runs the command-line suite on other deployments than one plain Redis and one private directory.
 #
-#   tests/deployments.sh                  all of them, some minutes each
-#   tests/deployments.sh tls cluster      those named; also `tcp` and `local`, on which the suite runs by default
-#   tests/deployments.sh --short          only the tests in tests/cli/core.txt: what CI does
+#   scripts/deployments.sh                  all of them, some minutes each
+#   scripts/deployments.sh tls cluster      those named; also `tcp` and `local`, on which the suite runs by default
+#   scripts/deployments.sh --short          only the tests in tests/cli/core.txt: what CI does
 #
-# Needs what tests/run.sh --all needs. It counts the tests that do not apply to a store; tests/kit/skips.rs pins the
+# Needs what scripts/test.sh --all needs. It counts the tests that do not apply to a store; tests/kit/skips.rs pins the
 # reasons that each store may have. The logs are kept in target/deployments.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
 # What knows neither Redis's protocol nor its keys.
 ANY_STORE='^redis::(locks|nested|output|run|signals|subcommands|random_signals|local_first|lost_lease|setuid)::'

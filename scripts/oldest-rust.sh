@@ -2,10 +2,10 @@
 # Builds rlock with the rust-version of Cargo.toml, and runs a command with it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
-PATH=$(tests/tool.sh rust):$PATH
+PATH=$(scripts/tool.sh rust):$PATH
 rustc --version
 store=$(mktemp -d)
 trap 'rm -rf "$store"' EXIT

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# usage: tests/tool.sh NAME
+# usage: scripts/tool.sh NAME
 #
 # Installs a tool from conda-forge under target/tools, and prints the directory of its programs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
 case ${1-} in
 actionlint) version=1.7.12 ;;

@@ -1,5 +1,5 @@
 #!/bin/sh
-# usage: tests/deb.sh PACKAGE
+# usage: scripts/deb.sh PACKAGE
 #
 # Installs, runs and removes the package in a root that holds nothing but its dependencies. Needs root, on Debian or a
 # derivative.
@@ -53,4 +53,4 @@ unshare --mount-proc="$root/proc" chroot "$root" /usr/bin/rlock run --url local:
 dpkg_in_root --remove rlock
 files | diff "$work/before" -
 test -s "$root/var/lib/rlock-root/logs/job"
-echo "tests/deb.sh: ok"
+echo "scripts/deb.sh: ok"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# usage: tests/musl.sh [TARGET]
+# usage: scripts/musl.sh [TARGET]
 #
 # Builds Rust's standard library for musl, for a host on which `rustup target add` is not possible. Prints
 # a directory to put first in PATH, whose rustc has that target. The toolchain itself is left as it is.

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Runs etcd's tests, with their long forms, on other versions than the one in PATH.
 #
-#   tests/etcd.sh               3.3, which has only /v3beta, and 3.6, also against Go's concurrency.Mutex
-#   tests/etcd.sh --path 3.6    prints a directory to put first in PATH, for any other test
+#   scripts/etcd.sh               3.3, which has only /v3beta, and 3.6, also against Go's concurrency.Mutex
+#   scripts/etcd.sh --path 3.6    prints a directory to put first in PATH, for any other test
 #
 # 3.3 comes from conda-forge (micromamba), which has nothing after 3.4; 3.6 is built from its Go modules, in about three
 # minutes. They are kept in target/servers.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
 cache=$(realpath -m "${CARGO_TARGET_DIR:-target}/servers")
 
@@ -20,7 +20,7 @@ fetch() (
     3.3) micromamba create -q -y -p "$dir" --override-channels -c conda-forge etcd=3.3 ;;
     3.6)
         mkdir -p "$dir"
-        cp tests/etcd/mutex.go "$dir"
+        cp scripts/etcd/mutex.go "$dir"
         cd "$dir"
         echo 'module mutex' >go.mod
         go get go.etcd.io/etcd/{server,etcdctl}/v3@v3.6.5
@@ -29,7 +29,7 @@ fetch() (
         go build -o bin/etcd go.etcd.io/etcd/server/v3
         ;;
     *)
-        echo "tests/etcd.sh: no version is called '$1'; choose 3.3 or 3.6"
+        echo "scripts/etcd.sh: no version is called '$1'; choose 3.3 or 3.6"
         exit 64
         ;;
     esac >&2

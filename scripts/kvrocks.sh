@@ -2,8 +2,8 @@
 # Installs Kvrocks from conda-forge under target/servers, and prints its directory.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# shellcheck source=tests/common.sh
-source tests/common.sh
+# shellcheck source=scripts/common.sh
+source scripts/common.sh
 
 version=2.14
 dir=$(realpath -m "${CARGO_TARGET_DIR:-target}/servers")/kvrocks-$version/package

@@ -1,4 +1,4 @@
-<!-- The jars that tests/zookeeper.sh runs a server from. -->
+<!-- The jars that scripts/zookeeper.sh runs a server from. -->
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>rlock</groupId>
