@@ -27,7 +27,7 @@ valkey-9.1 valkey-server=9.1'
 # lost lease.
 LANES=4
 # The modules of the store suite that are about Redis.
-ON_REDIS='^(connection|history|lua_parity|once|quorum|recovery|routing|script|suite|tokens|tombstones)::'
+ON_REDIS='^(connection|history|once|quorum|recovery|routing|script|suite|tokens|tombstones)::'
 # The tests in those modules that start no Redis.
 ON_OTHER_STORES='local::|directory|etcd|zk|consul|postgres'
 
@@ -87,7 +87,7 @@ fi
 
 (($# > 0)) || set -- "${known[@]}"
 for name; do fetch "$name"; done
-cargo test -q --locked --no-run --test store --test chaos
+cargo test -q --locked --no-run --lib --test store --test chaos
 
 failed=()
 for name; do
@@ -97,6 +97,7 @@ for name; do
         unwanted+='|tls'
     fi
     check "$name" store "$ON_REDIS" "$unwanted" || failed+=("$name")
+    check "$name" lib script::parity:: "$unwanted" || failed+=("$name")
 done
 
 # Worlds mostly wait, so the servers share the lanes.

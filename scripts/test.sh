@@ -150,15 +150,16 @@ run_targets() {
 # The tests that a variable makes longer, and the scripts.
 run_long_scripts() {
     local random='::(random_signals|syscall_errors|races|once_periods)::|::jobs_outlive_an_outage|::stats_history_metrics'
+    local simulators='(claim|lock_set|recovery|supervisor)::simulator::'
     RLOCK_KILLS=1000 RLOCK_ERRORS=1000 RLOCK_EVERY_CALL=1 RLOCK_OUTAGE=90 RLOCK_RUNS=1000 \
         step "cli random" run_matching cli "$random" "$LONG" --include-ignored
     RLOCK_ROUNDS=30 step "cli rounds" cargo_test cli hold::random_ status::random_ eviction::of_random
     RLOCK_SECTIONS=200 step "store zk" run_matching store ^zk::clients:: "$LONG" --include-ignored
     RLOCK_GAMES=500 step "store local" run_matching store ^local::parity:: "$LONG" --include-ignored
-    RLOCK_SEED=$RLOCK_FIRST RLOCK_OPS=150000 step "store losses" cargo_test store lua_parity::losses::
+    RLOCK_SEED=$RLOCK_FIRST RLOCK_OPS=150000 step "store losses" cargo_test lib script::parity::losses::
     RLOCK_ROUNDS=50 step "faults loss" run_matching faults ^recovery:: "$LONG" --include-ignored
-    RLOCK_SEEDS=100000 step "sim seeds" cargo_test sim --include-ignored the_laws
-    step "sim others" cargo_test sim --include-ignored
+    RLOCK_SEEDS=100000 step "sim seeds" run_matching lib "$simulators.*the_laws" '^$' --include-ignored
+    step "sim others" run_matching lib "$simulators" '^$' --include-ignored
     RLOCK_SEEDS=50000 step "sim jobs" cargo_test lib run::simulator::the_laws
     RLOCK_SEEDS=100000 step "sim failover" cargo_test lib confirm::simulator::the_laws
     RLOCK_SEEDS=100000 step "sim postgres" cargo_test lib postgres::simulator

@@ -11,7 +11,7 @@ RLOCK_MEASURE=${1:-10}
 export RLOCK_MEASURE
 copy=$(mktemp -d)
 trap 'rm -rf "$copy"' EXIT
-cp -r Cargo.toml Cargo.lock src tests benches README.md "$copy"
+cp -r Cargo.toml Cargo.lock src tests benches docs examples README.md "$copy"
 timing=$copy/src/timing.rs
 cp "$timing" "$copy/as-it-is"
 export CARGO_TARGET_DIR="$PWD/target/tune"
@@ -29,7 +29,7 @@ variant() {
             exit 1
         fi
     done
-    output=$(cd "$copy" && cargo test -q --locked --test sim measure_variant -- --ignored --nocapture 2>&1) || {
+    output=$(cd "$copy" && cargo test -q --locked --lib measure_variant -- --ignored --nocapture 2>&1) || {
         echo "$output" >&2
         exit 1
     }

@@ -16,6 +16,8 @@ mod options;
 pub mod order;
 mod queue;
 pub(crate) mod record;
+#[cfg(test)]
+mod simulator;
 mod slots;
 
 use serde::{Deserialize, Serialize};

@@ -13,10 +13,6 @@
 // Elsewhere the library is empty, so that the one error in `main.rs` is not buried under hundreds.
 #![cfg(target_os = "linux")]
 
-// A simulator among the unit tests includes a model from `tests/kit`, which knows this crate by its name.
-#[cfg(test)]
-extern crate self as rlock;
-
 #[doc(hidden)]
 pub mod child;
 #[doc(hidden)]
@@ -58,6 +54,8 @@ pub mod subcommand;
 mod suggestion;
 #[doc(hidden)]
 pub mod sys;
+#[cfg(test)]
+mod testing;
 #[doc(hidden)]
 pub mod text;
 #[doc(hidden)]

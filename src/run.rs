@@ -90,7 +90,5 @@ fn supervise(
     result
 }
 
-// It drives private items, which a test target cannot reach.
 #[cfg(test)]
-#[path = "../tests/sim/jobs/mod.rs"]
 mod simulator;

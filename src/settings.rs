@@ -276,7 +276,5 @@ impl Settings {
 #[cfg(test)]
 mod tests;
 
-// It drives private items, which a test target cannot reach.
 #[cfg(test)]
-#[path = "../tests/sim/fleet/mod.rs"]
 mod fleet;

@@ -2,7 +2,7 @@
 //! that concerns one module only is declared there. Nothing here reads a clock.
 //!
 //! The figures come from simulations of the locking rule under message loss, delay, pauses and clock drift.
-//! `tests/sim/measure.rs` compares the chosen values with alternatives.
+//! `src/run/supervisor/simulator/measure.rs` compares the chosen values with alternatives.
 
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ pub fn rest(position: usize, expiry: Option<Duration>) -> Duration {
 /// The last position whose waiter refreshes within the window.
 pub const NEAR: usize = 100;
 
-/// The refresh interval at the back of a crowd: half a heartbeat. `tests/sim/measure.rs` has the alternatives.
+/// The refresh interval at the back of a crowd: half a heartbeat.
 pub const CROWD_REFRESH: Duration = Duration::from_secs(5);
 
 /// [`rest`] for a waiter that gets wake-ups: [`LONGEST_REFRESH`], or 75 commands a minute with one BLPOP for each. Each

@@ -1,6 +1,9 @@
 //! Claims that are held together or not at all: acquired in order, all lost if one is lost, released in reverse. The
 //! rest of a run sees one claim, whose lease is the shortest of all.
 
+#[cfg(test)]
+mod simulator;
+
 use std::collections::HashMap;
 use std::mem;
 use std::time::Duration;

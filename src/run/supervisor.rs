@@ -6,6 +6,8 @@ mod deferred_start;
 mod hold_tree;
 mod no_lease;
 mod pause;
+#[cfg(test)]
+mod simulator;
 mod stage;
 
 use std::mem;

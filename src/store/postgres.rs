@@ -141,7 +141,5 @@ impl Recovers for Postgres {
     }
 }
 
-// It drives private items, which a test target cannot reach.
 #[cfg(test)]
-#[path = "../../tests/sim/promotions/mod.rs"]
 mod simulator;

@@ -50,8 +50,17 @@ fn parse<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<(String
 /// The modules of src (`store/redis/url`), except those that contain only tests.
 fn modules() -> Vec<(String, syn::File)> {
     let files = files(&["src"]);
-    let modules = files.iter().filter_map(|(path, text)| Some((path["src/".len()..].strip_suffix(".rs")?, &**text)));
-    parse(modules.filter(|(module, _)| !module.ends_with("tests")))
+    let texts = files.iter().filter_map(|(path, text)| Some((path["src/".len()..].strip_suffix(".rs")?, &**text)));
+    let for_tests: Vec<_> = texts.clone().flat_map(|(module, text)| test_modules(module, text)).collect();
+    parse(texts.filter(|(module, _)| !for_tests.iter().any(|parent| is_within(module, parent))))
+}
+
+/// The modules that the file of `parent` declares under `#[cfg(test)]`.
+fn test_modules(parent: &str, text: &str) -> Vec<String> {
+    let folder = if parent == "lib" { String::new() } else { format!("{parent}/") };
+    let items = text.split("#[cfg(test)]\n").skip(1).filter_map(|rest| rest.lines().next());
+    let names = items.filter_map(|item| item.split_once("mod ")?.1.strip_suffix(';'));
+    names.map(|name| format!("{folder}{name}")).collect()
 }
 
 /// A macro's arguments as an expression, because syn does not look inside macros. Empty if they are not Rust syntax.

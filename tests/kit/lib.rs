@@ -25,7 +25,6 @@ mod proxy;
 mod quorum;
 mod random;
 pub mod record;
-pub mod recovery;
 mod sentinel;
 mod server;
 mod skips;

@@ -263,3 +263,17 @@ pub fn free_port() -> u16 {
     }
     panic!("other processes have reserved all ports from {FIRST} on");
 }
+
+/// Gives a Lua script the function `expiry(key)`, which is PEXPIRETIME. Before Redis 7, a PTTL within a known
+/// millisecond says the same.
+pub fn with_expiry(script: &str) -> String {
+    let function = "
+local function expiry(key)
+  if redis.REDIS_VERSION then return redis.call('PEXPIRETIME', key) end
+  local function now() local clock = redis.call('TIME') return clock[1] * 1000 + math.floor(clock[2] / 1000) end
+  local before, left, after = now(), redis.call('PTTL', key), now()
+  return left < 0 and left or before == after and before + left or expiry(key)
+end
+";
+    [function, script].concat()
+}

@@ -13,7 +13,6 @@ mod crowds;
 mod etcd;
 mod history;
 mod local;
-mod lua_parity;
 mod many_jobs;
 mod neighbours;
 mod once;

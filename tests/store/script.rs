@@ -146,7 +146,7 @@ fn expiry_follows_the_servers_clock() {
     let reply = run(&mut connection, &job(), &acquire_op(FIRST, Limit::EXCLUSIVE)).expect("granted");
     let told = script::read(&acquire_op(FIRST, Limit::EXCLUSIVE), &reply).expect("a valid reply");
     assert!((seconds * 1000..seconds * 1000 + 60_000).contains(&told.now_ms));
-    let expiry = crate::support::with_expiry("return expiry(KEYS[1])");
+    let expiry = kit::with_expiry("return expiry(KEYS[1])");
     let ends: u64 = redis::cmd("EVAL").arg(expiry).arg(1).arg("job:backup").query(&mut connection).expect("the expiry");
     assert_eq!(ends, told.now_ms + 30_000);
     set(&mut connection, &["SET", "job:other", "somebody", "PX", "20000"]);

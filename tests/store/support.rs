@@ -129,20 +129,6 @@ pub(crate) fn run(server: &kit::Server, args: &[&str]) {
     redis::Cmd::new().arg(args).exec(&mut server.connect()).unwrap();
 }
 
-/// Gives a Lua script the function `expiry(key)`, which is PEXPIRETIME. Before Redis 7, a PTTL within a known
-/// millisecond says the same.
-pub(crate) fn with_expiry(script: &str) -> String {
-    let function = "
-local function expiry(key)
-  if redis.REDIS_VERSION then return redis.call('PEXPIRETIME', key) end
-  local function now() local clock = redis.call('TIME') return clock[1] * 1000 + math.floor(clock[2] / 1000) end
-  local before, left, after = now(), redis.call('PTTL', key), now()
-  return left < 0 and left or before == after and before + left or expiry(key)
-end
-";
-    [function, script].concat()
-}
-
 /// Makes a test of each function for etcd, ZooKeeper and Consul. It takes a fixture on any of them.
 macro_rules! on_consensus_stores {
     ($($test:ident)*) => {

@@ -16,9 +16,7 @@ use crate::history::{History, KEPT_FAILURES, LogEntry, LogEvent, RunResult, Tota
 use crate::key::Key;
 use crate::store::{StoreResult, policy};
 
-// It drives private items, which a test target cannot reach.
 #[cfg(test)]
-#[path = "../../../tests/sim/totals/mod.rs"]
 mod parity;
 
 /// The most entries per stream in a shared exchange: 32 streams × 200 × 1.5 KiB are under 10 MiB, and the failures

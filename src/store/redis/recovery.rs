@@ -11,6 +11,11 @@
 //! * A server that has just started or been promoted grants nothing new for a *grace*, which protects holders that
 //!   nobody waits behind. Holders that no witness can name get at least that time.
 
+#[cfg(test)]
+pub(crate) mod model;
+#[cfg(test)]
+mod simulator;
+
 use std::collections::HashMap;
 use std::time::Duration;
 

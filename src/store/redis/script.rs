@@ -1,5 +1,8 @@
 //! The interface of the script in `lua/`: its source, its calls and its replies. No I/O.
 
+#[cfg(test)]
+mod parity;
+
 use std::fmt;
 
 use redis::{Arg, Cmd, Value};

@@ -6,9 +6,7 @@ mod question;
 mod stake;
 mod voters;
 
-// It drives private items, which a test target cannot reach.
 #[cfg(test)]
-#[path = "../../../../tests/sim/failover/mod.rs"]
 mod simulator;
 
 use std::time::Duration;

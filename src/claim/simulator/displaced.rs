@@ -1,0 +1,23 @@
+//! How long the rule remembers who has displaced a waiter.
+
+use crate::claim::{AcquireRequest, Memory, Op, State};
+
+/// A waiter can be displaced twice if its tombstone is lost, and the second one ends earlier if the clock is set back.
+#[test]
+fn a_waiter_that_is_displaced_again_is_remembered_as_long_as_its_new_tombstone() {
+    let superseding = |claim| {
+        Op::Ask(AcquireRequest {
+            record: format!(r#""supersede":true,"build":{claim}"#),
+            ..crate::testing::acquire_request(claim, true)
+        })
+    };
+    let mut memory = Memory::default();
+    for now_us in [100_000_000, 90_000_000] {
+        let mut state = State::default();
+        for claim in 1..=3 {
+            memory.apply(&mut state, &superseding(claim), now_us);
+        }
+        let remembered: Vec<_> = memory.displaced.iter().map(|it| (it.claim, it.until_ms)).collect();
+        assert_eq!(remembered, [(crate::testing::id(2), state.traces[0].until_ms)]);
+    }
+}

@@ -1,0 +1,182 @@
+//! The laws of `kit::jobs`, with simulated time and stores.
+//!
+//! Real are the admission of a run, the locking rule, and the records that etcd, ZooKeeper and Consul share. The claims'
+//! requests, the claim files and the commands are modelled. Other runs act between any two requests of a run.
+//!
+//! ```sh
+//! RLOCK_SEEDS=100000 cargo test --lib run::simulator
+//! RLOCK_SEED=7 cargo test --lib run::simulator::the_laws
+//! ```
+
+mod crontabs;
+mod owner;
+mod store;
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use kit::Random;
+use kit::jobs::{self, KEYS, Mix, Run, Tally, Time, Violation};
+
+use self::owner::Owner;
+use self::store::Server;
+
+const SEEDS: u64 = 1000;
+/// The default for `RLOCK_SEEDS`.
+const FEW_SEEDS: u64 = 200;
+const LONGEST_WORLD_MS: u64 = 300_000;
+
+/// Who decides on `--supersede`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Kind {
+    Rule,
+    Records,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Bug {
+    KeysIgnored,
+    NestedRunRecords,
+    SuccessNotSent,
+    NoCheckBeforeLock,
+    RepeatSupersedes,
+    NoAnnouncement,
+    ArrivalsForgotten,
+    SkipToldAsSuccess,
+}
+
+struct World {
+    kind: Kind,
+    bug: Option<Bug>,
+    random: RefCell<Random>,
+    now_ms: Cell<u64>,
+    time: Cell<Time>,
+    server: RefCell<Server>,
+    /// One that is borrowed is in the middle of a request.
+    owners: Vec<RefCell<Owner>>,
+    /// The freeze that lends its claim.
+    lender: Cell<Option<usize>>,
+    /// The live adopters, each with its freeze.
+    adopters: RefCell<Vec<(usize, usize)>>,
+}
+
+thread_local! {
+    /// A store must be `Send`, so it cannot hold its world.
+    static WORLD: RefCell<Option<Rc<World>>> = const { RefCell::new(None) };
+}
+
+impl World {
+    fn current() -> Rc<Self> {
+        WORLD.with_borrow(Clone::clone).unwrap()
+    }
+
+    fn has(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
+    }
+
+    fn tick(&self) -> Time {
+        self.time.update(|time| time + 1);
+        self.time.get()
+    }
+
+    /// Lets the next owner act, if that is due by `latest_ms`.
+    fn step(&self, latest_ms: u64) -> bool {
+        let due = self.owners.iter().filter_map(|owner| Some((owner.try_borrow().ok()?.due_ms?, owner)));
+        let Some((due_ms, owner)) = due.filter(|(at, _)| *at <= latest_ms).min_by_key(|(at, _)| *at) else {
+            return false;
+        };
+        self.now_ms.set(due_ms.max(self.now_ms.get()));
+        owner.borrow_mut().step(self);
+        true
+    }
+}
+
+fn mix(kind: Kind) -> Mix {
+    Mix { supersede: true, next: kind == Kind::Rule, names: true }
+}
+
+fn play(seed: u64, kind: Kind, bug: Option<Bug>) -> (Vec<Run>, Vec<Violation>) {
+    let owners = jobs::plan(seed, mix(kind)).into_iter().enumerate().map(|(index, job)| Owner::new(index, job).into());
+    let world = Rc::new(World {
+        kind,
+        bug,
+        random: Random::of(&[seed]).into(),
+        now_ms: Cell::new(0),
+        time: Cell::new(0),
+        server: RefCell::default(),
+        owners: owners.collect(),
+        lender: Cell::new(None),
+        adopters: RefCell::default(),
+    });
+    WORLD.set(Some(Rc::clone(&world)));
+    while world.step(LONGEST_WORLD_MS) {}
+    assert!(world.owners.iter().all(|owner| owner.borrow().due_ms.is_none()), "RLOCK_SEED={seed}: a run never ends");
+    let runs: Vec<_> = world.owners.iter().map(|owner| owner.borrow().run.clone()).collect();
+    let violations = jobs::check(&runs, &KEYS.map(|key| (key, store::shown(&world, key))).into());
+    (runs, violations)
+}
+
+fn the_laws_hold(kind: Kind, seeds: u64) {
+    let only = kit::env_number("RLOCK_SEED");
+    let count = only.map_or(kit::env_number("RLOCK_SEEDS").unwrap_or(seeds), |_| 1);
+    let mut tally = Tally::default();
+    for seed in kit::seed()..kit::seed() + count {
+        let (runs, violations) = play(seed, kind, None);
+        for (index, run) in runs.iter().enumerate().filter(|_| !violations.is_empty()) {
+            println!("{index}: {run:?}");
+        }
+        assert!(violations.is_empty(), "RLOCK_SEED={seed}: {violations:#?}");
+        tally.add(&runs);
+    }
+    println!("{kind:?}: {tally:?}");
+    assert!(only.is_some() || tally.covers(mix(kind)));
+}
+
+#[test]
+fn the_laws_hold_under_the_rule() {
+    the_laws_hold(Kind::Rule, FEW_SEEDS);
+}
+
+#[test]
+fn the_laws_hold_over_records() {
+    the_laws_hold(Kind::Records, FEW_SEEDS);
+}
+
+#[test]
+#[ignore = "slow: takes 40 s"]
+fn the_laws_hold_under_the_rule_at_length() {
+    the_laws_hold(Kind::Rule, SEEDS);
+}
+
+#[test]
+#[ignore = "slow: takes 40 s"]
+fn the_laws_hold_over_records_at_length() {
+    the_laws_hold(Kind::Records, SEEDS);
+}
+
+#[test]
+fn the_seeds_that_once_failed_pass() {
+    for (seed, kind) in [(1373, Kind::Rule), (6387, Kind::Records)] {
+        let (_, violations) = play(seed, kind, None);
+        assert!(violations.is_empty(), "RLOCK_SEED={seed}: {violations:#?}");
+    }
+}
+
+#[test]
+fn a_planted_bug_against_each_law_is_caught() {
+    for (law, bug) in [
+        (1, Bug::KeysIgnored),
+        (1, Bug::NestedRunRecords),
+        (2, Bug::SuccessNotSent),
+        (3, Bug::NoCheckBeforeLock),
+        (3, Bug::RepeatSupersedes),
+        (4, Bug::NoAnnouncement),
+        (4, Bug::ArrivalsForgotten),
+        (5, Bug::SkipToldAsSuccess),
+    ] {
+        for kind in [Kind::Rule, Kind::Records] {
+            let is_caught = |seed| play(seed, kind, Some(bug)).1.iter().any(|violation| violation.law == law);
+            assert!((1..=SEEDS).any(is_caught), "{bug:?} under {kind:?}");
+        }
+    }
+}

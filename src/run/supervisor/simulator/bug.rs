@@ -1,0 +1,66 @@
+//! Bugs planted in the modelled parts. The laws must catch each within [`SEEDS`] seeds.
+
+use super::plan::Plan;
+use super::seeds::first_to_break;
+
+const SEEDS: u64 = 1000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bug {
+    /// The deadline counts from the reply instead of the request.
+    DeadlineFromReply,
+    /// An unanswered request extends the deadline.
+    DeadlineFromUnanswered,
+    /// A claim asks again after its release.
+    IdUsedAgain,
+    /// A wait ends without its release.
+    NoRelease,
+    /// A release frees the key no matter who holds it.
+    ReleaseOfAnybody,
+    /// Signals reach only the command's first process.
+    SignalToOnePid,
+    /// The keeper never stops the command.
+    NoKeeper,
+    /// Waiters never expire.
+    HeartbeatIgnored,
+    /// A renewal follows the release.
+    RenewAfterRelease,
+    /// The server wakes no waiter, and no waiter polls.
+    NoWakeUp,
+    /// A release leaves no tombstone.
+    NoTombstone,
+    /// A paused command is continued without a renewal.
+    ResumeUnrenewed,
+    /// A claim that is restored does not get its slot back.
+    SlotNotRestored,
+    /// The store does not remember who had a slot last.
+    SlotUseForgotten,
+    /// The store does not remember the highest build.
+    BuildForgotten,
+}
+
+/// Part of the message of the law that must catch each bug.
+const CAUGHT_BY: [(Bug, &str); 13] = [
+    (Bug::ResumeUnrenewed, "resumed after its lease"),
+    (Bug::DeadlineFromReply, "deadline later than its lease"),
+    (Bug::DeadlineFromUnanswered, "deadline later than its lease"),
+    (Bug::IdUsedAgain, "uses its id after its release"),
+    (Bug::NoRelease, "got the key after its run ended"),
+    (Bug::ReleaseOfAnybody, "was removed by Drop"),
+    (Bug::SignalToOnePid, "runs without a lease"),
+    (Bug::NoKeeper, "died after its lease"),
+    (Bug::HeartbeatIgnored, "was free"),
+    (Bug::RenewAfterRelease, "uses its id after its release"),
+    (Bug::NoWakeUp, "was free"),
+    (Bug::NoTombstone, "got the key after its run ended"),
+    (Bug::BuildForgotten, "is below the build"),
+];
+
+#[test]
+fn every_bug_is_caught() {
+    for (bug, law) in CAUGHT_BY {
+        let caught = first_to_break(law, SEEDS, Some(bug), Plan::of);
+        let caught = caught.unwrap_or_else(|| panic!("{bug:?} was not caught by \"{law}\" in {SEEDS} seeds"));
+        println!("{bug:?}: seed {} {}", caught.seed, caught.law);
+    }
+}

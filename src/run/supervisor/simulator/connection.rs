@@ -1,0 +1,124 @@
+//! The worker's side of the connection: what it waits for, and how each wait ends.
+
+use std::time::Duration;
+
+use super::owner::Owner;
+use crate::claim::{AcquireResult, Detail, Op, OpResult};
+use crate::clock::BootInstant;
+use crate::lock::claimant;
+use crate::store::{ConnectionState, KeyStatus, StoreError};
+use crate::timing;
+
+/// As in the Redis store: how late a BLPOP may time out, and the shortest wait that is worth a BLPOP.
+const TICK: Duration = Duration::from_millis(110);
+const LEAST_WAIT: Duration = Duration::from_millis(50);
+
+/// A request to the server.
+#[derive(Clone, Debug)]
+pub(crate) enum Call {
+    Op(Op),
+    Inspect,
+    /// BLPOP on the claim's wake list.
+    Listen(Duration),
+}
+
+/// The server's reply.
+#[derive(Clone, Debug)]
+pub(crate) enum Response {
+    Op(OpResult, Option<Detail>),
+    Status,
+    WakeUp(bool),
+}
+
+/// How a wait ended.
+#[derive(Clone, Debug)]
+pub(crate) enum Woken {
+    Response(Response, Duration),
+    Failed(StoreError),
+    Time,
+}
+
+/// What the claim waits for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Waits {
+    /// The reply to a request.
+    Reply { sent: BootInstant },
+    /// A wake-up, in BLPOP.
+    WakeUp { until: BootInstant },
+    /// The remainder of such a wait, too short for a BLPOP.
+    Remainder { until: BootInstant },
+    /// An instant, or a command.
+    Rest,
+}
+
+/// A claim's end of a connection to the server.
+#[derive(Default)]
+pub(crate) struct Connection {
+    pub(crate) is_up: bool,
+    round_trips: [Option<Duration>; 2],
+    /// When the last acquire request was answered with a place in the queue.
+    queued: Option<BootInstant>,
+}
+
+impl Connection {
+    pub(crate) fn shown(&self) -> ConnectionState {
+        let round_trip = self.round_trips.into_iter().flatten().min();
+        ConnectionState { round_trip, is_up: self.is_up, ..ConnectionState::default() }
+    }
+
+    /// The BLPOP that fits into `left`, unless it would be too short.
+    pub(crate) fn listen(&self, left: Duration) -> Option<Call> {
+        let round_trip = self.shown().round_trip.unwrap_or_default();
+        left.checked_sub(TICK + round_trip * 3).filter(|rest| *rest > LEAST_WAIT).map(Call::Listen)
+    }
+}
+
+impl Owner {
+    /// Tells the claimant how its wait ended. If the wait continues, returns its end instead.
+    pub(crate) fn handle_result(&mut self, now: BootInstant, woken: Woken, is_blind: bool) -> Option<BootInstant> {
+        let Some(claimant) = &mut self.claimant else { return None };
+        let is_cancelled = matches!(woken, Woken::Failed(StoreError::Cancelled));
+        if !matches!(self.waits, Waits::Rest | Waits::Remainder { .. }) {
+            self.connection.is_up = !matches!(woken, Woken::Failed(_));
+        }
+        let rest = if is_blind { |_, _| Duration::from_secs(24 * 3600) } else { timing::rest_in_crowd };
+        match (self.waits, woken) {
+            (Waits::Reply { sent }, Woken::Response(response, round_trip)) => {
+                self.connection.round_trips = [Some(round_trip), self.connection.round_trips[0]];
+                self.connection.queued = match response {
+                    Response::Op(OpResult::Ask(AcquireResult::Waiting { .. }), _) => Some(now),
+                    _ => None,
+                };
+                let received = match response {
+                    Response::Op(result, detail) => {
+                        claimant.note_detail(detail);
+                        claimant::Response::Said(result)
+                    }
+                    _ => claimant::Response::Look(KeyStatus::default()),
+                };
+                claimant.on_response((sent, now), &self.connection.shown(), rest, Ok(received));
+            }
+            (Waits::Reply { sent }, Woken::Failed(error)) => {
+                claimant.on_response((sent, now), &self.connection.shown(), rest, Err(error));
+            }
+            (Waits::WakeUp { until }, Woken::Response(Response::WakeUp(false), _)) => {
+                let is_due = self.connection.queued.is_some_and(|answered| now >= answered + timing::EARLY_REFRESH);
+                if !is_due || self.connection.listen(until.since(now)).is_some() {
+                    return Some(until);
+                }
+                claimant.listened(now, until, Ok(true));
+            }
+            (Waits::WakeUp { until }, Woken::Response(..)) => claimant.listened(now, until, Ok(true)),
+            (Waits::WakeUp { until } | Waits::Remainder { until }, Woken::Failed(error)) => {
+                claimant.listened(now, until, Err(error));
+            }
+            (Waits::Remainder { until }, _) => claimant.listened(now, until, Ok(false)),
+            (Waits::Rest, _) | (_, Woken::Time) => {}
+        }
+        if is_cancelled {
+            self.is_cancel_fired = false;
+            claimant.interrupted(self.commands.pop_front(), now);
+        }
+        None
+    }
+}

@@ -1,0 +1,116 @@
+//! A year of thirteen jobs on three hosts in Berlin, with outages, failures, hangs, retirements and edits. rlock misses
+//! no alarm and raises no false one, repeats and drops no run, and mails nothing but one doubt for an edit.
+//!
+//! Real are the command line, the decision of `--once`, the totals, the judgement of `status` and the metrics
+//! (`product.rs`). Cron, the store and the commands are simulated. `model.rs` says what must happen.
+//!
+//! ```sh
+//! RLOCK_SEEDS=100 cargo test --lib settings::fleet
+//! RLOCK_SEED=7 cargo test --lib settings::fleet::a_year -- --nocapture
+//! ```
+
+mod alerts;
+mod calendar;
+mod crontab;
+mod model;
+mod plan;
+mod product;
+mod world;
+
+use std::cell::RefCell;
+
+use jiff::tz::TimeZone;
+use kit::Random;
+
+use self::model::{Duty, Reason};
+use self::plan::Outages;
+use self::world::{Mismatch, Tally, World};
+
+/// The default for `RLOCK_SEEDS`.
+const SEEDS: u64 = 1;
+/// A planted bug must show within so many years.
+const PATIENCE: u64 = 5;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Bug {
+    ScheduleNotLogged,
+    NameNotLogged,
+    HostNotLogged,
+    WarnHeldNotLogged,
+    RetirementNotLogged,
+    HolderNotSeen,
+    NoSummerTime,
+    MetricRenamed,
+    SuccessNotRecorded,
+    FailureRecordedAsDone,
+    EditsIgnored,
+    OtherArguments,
+}
+
+thread_local! {
+    static ZONE: RefCell<Option<TimeZone>> = const { RefCell::new(None) };
+}
+
+/// The zone of the simulated hosts, while this thread plays them. `TZ` would change that of all tests.
+pub(super) fn zone() -> Option<TimeZone> {
+    ZONE.with_borrow(Clone::clone)
+}
+
+/// Plays the keys that are `wanted`. Each has random numbers of its own, so it has the same year without the others.
+fn play(seed: u64, wanted: impl Fn(&str) -> bool, bug: Option<Bug>, tally: &mut Tally) {
+    let is_fixed = bug == Some(Bug::NoSummerTime);
+    ZONE.set(Some(if is_fixed { TimeZone::fixed(jiff::tz::offset(1)) } else { calendar::berlin() }));
+    let outages = Outages::new(&mut Random::of(&[seed]));
+    for (index, (key, jobs)) in (0..).zip(crontab::FLEET.iter()).filter(|(_, (key, _))| wanted(key)) {
+        World::play(key, jobs, &outages, Random::of(&[seed, index]), bug, tally);
+    }
+    ZONE.set(None);
+}
+
+fn assert_no_mismatch(seed: u64, tally: &Tally) {
+    let lines = tally.mismatches.iter().map(|(kind, (count, first))| format!("{count} of {kind:?}, first on {first}"));
+    assert!(tally.mismatches.is_empty(), "RLOCK_SEED={seed}\n{}", lines.collect::<Vec<_>>().join("\n"));
+}
+
+#[test]
+fn a_year_has_no_missed_and_no_false_alarm() {
+    let only = kit::env_number("RLOCK_SEED");
+    let count = only.map_or(kit::env_number("RLOCK_SEEDS").unwrap_or(SEEDS), |_| 1);
+    let mut tally = Tally::default();
+    for seed in kit::seed()..kit::seed() + count {
+        play(seed, |_| true, None, &mut tally);
+        assert_no_mismatch(seed, &tally);
+    }
+    println!("{tally:?}");
+    let looks = |duty| tally.looks.get(&duty).copied().unwrap_or(0);
+    assert!(looks(Duty::May) * 50 < looks(Duty::Must) + looks(Duty::MustNot), "the model leaves too much open");
+    let reasons = [Reason::Failure, Reason::Host, Reason::Overdue, Reason::Stuck];
+    assert!(only.is_some() || tally.reasons.keys().eq(&reasons), "some reason never came alone");
+}
+
+#[test]
+fn each_planted_bug_is_caught() {
+    for (bug, key, mismatch) in [
+        (Bug::ScheduleNotLogged, "sync", Mismatch::MissedAlarm),
+        (Bug::ScheduleNotLogged, "sync", Mismatch::MissNotShown),
+        (Bug::NameNotLogged, "app", Mismatch::MissedAlarm),
+        (Bug::HostNotLogged, "report", Mismatch::MissedAlarm),
+        (Bug::HostNotLogged, "clean", Mismatch::HostNotNamed),
+        (Bug::WarnHeldNotLogged, "clean", Mismatch::MissedAlarm),
+        (Bug::RetirementNotLogged, "poll", Mismatch::FalseAlarm),
+        (Bug::HolderNotSeen, "leader", Mismatch::FalseAlarm),
+        (Bug::NoSummerTime, "sync", Mismatch::MissedAlarm),
+        (Bug::MetricRenamed, "poll", Mismatch::AlertsDiffer),
+        (Bug::SuccessNotRecorded, "archive", Mismatch::RepeatedRun),
+        (Bug::FailureRecordedAsDone, "archive", Mismatch::DroppedRun),
+        (Bug::EditsIgnored, "invoice", Mismatch::RepeatedRun),
+        (Bug::OtherArguments, "archive", Mismatch::NeedlessMail),
+    ] {
+        let is_caught = |seed| {
+            let mut tally = Tally::default();
+            play(seed, |other| other == key, Some(bug), &mut tally);
+            tally.mismatches.contains_key(&mismatch)
+        };
+        assert!((1..=PATIENCE).any(is_caught), "{bug:?} makes no {mismatch:?}");
+    }
+}

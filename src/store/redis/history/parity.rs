@@ -1,0 +1,232 @@
+//! On random runs, the script and [`Totals`] keep the same totals and log the same entries.
+//!
+//! The script runs on a real server, without the locking rule and on the test's clock. The totals are compared whole
+//! after each event, so a new member needs no change here.
+//!
+//! ```sh
+//! RLOCK_SEEDS=10000 cargo test --lib history::parity
+//! RLOCK_SEED=7 cargo test --lib history::parity::the_totals
+//! ```
+
+mod events;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kit::Server;
+use redis::{Cmd, Connection, Value as Reply};
+use serde_json::{Value, json};
+
+use self::events::{Event, Events};
+use crate::claim::{ClaimId, Op};
+use crate::clock::ms;
+use crate::history::{History, KEPT_FAILURES, LogEntry, Retention, Totals};
+use crate::key::Key;
+use crate::store::policy;
+use crate::store::redis::layout::{LOG_KEYS, side_key};
+use crate::store::redis::script::Call;
+
+const SOURCE: &str = concat!(include_str!("../lua/jobs.lua"), include_str!("../lua/log.lua"));
+/// The default for `RLOCK_SEEDS`.
+const SEEDS: u64 = 40;
+/// The events of one seed.
+const EVENTS: usize = 100;
+/// Nothing is cut off.
+const RETENTION: Retention = Retention { entries: EVENTS, age: Duration::from_secs(390 * 86_400) };
+/// How far the server's own clock may have run while the totals were not written.
+const SLACK_MS: u64 = 600_000;
+
+/// Stands in for the rest of the script. It replies with the totals and their time to live.
+const DRIVER: &str = "
+local id, now_us, what, limit, token, held_ms, record = ARGV[2], tonumber(ARGV[4]), unpack(ARGV, 5)
+local now = math.floor(now_us / 1000)
+log.set_clock(now_us)
+if what == 'grant' then
+  log.holder(id, '')
+elseif what == 'loss' then
+  local e = { id = id, limit = tonumber(limit), token = tonumber(token), tail = ',' .. record }
+  log.event(now, 'lost', e, 'held_ms', tonumber(held_ms))
+else
+  log.note(now)
+end
+return { redis.call('GET', KEYS[11]) or '{}', math.max(redis.call('PTTL', KEYS[11]), 0) }
+";
+
+/// The log as a store in Rust keeps it.
+#[derive(Default)]
+struct Expected {
+    log: History,
+    open: BTreeSet<ClaimId>,
+}
+
+impl Expected {
+    fn add(&mut self, at_ms: u64, event: &Event) {
+        let entry = match event {
+            Event::Grant(id) => {
+                self.open.insert(*id);
+                return;
+            }
+            Event::Loss(held) => policy::loss(held),
+            Event::Note(note) => note.clone(),
+        };
+        let is_open = entry.result.is_some() && self.open.remove(&event.id());
+        self.log.entries.extend(self.log.totals.add(LogEntry { at_ms, ..entry }, is_open));
+        self.log.totals.kept_ms = Some(ms(RETENTION.of_totals()));
+    }
+
+    fn kept_ms(&self) -> u64 {
+        self.log.totals.kept_ms.map_or(0, |_| ms(self.log.totals.kept_for(RETENTION.of_totals(), false)))
+    }
+}
+
+struct Script {
+    connection: Connection,
+    sha1: String,
+    key: Key,
+}
+
+impl Script {
+    fn load(server: &Server, source: &str) -> Self {
+        let mut connection = server.connect();
+        let sha1 = redis::cmd("SCRIPT").arg("LOAD").arg([source, DRIVER].concat()).query(&mut connection).unwrap();
+        Self { connection, sha1, key: Key::parse("job").unwrap() }
+    }
+
+    fn command(&self, at_us: u64, event: &Event) -> Cmd {
+        let call = Call::of(&self.key, &Op::Drop { id: event.id(), ttl_ms: 0 }).with(&at_us);
+        let call = match event {
+            Event::Grant(_) => call.with(&"grant").logging(RETENTION, None),
+            Event::Loss(held) => {
+                let call = call.with(&"loss").with(&u32::from(held.limit)).with(&held.number);
+                call.with(&(held.until_ms - held.since_ms)).with(&held.record).logging(RETENTION, None)
+            }
+            Event::Note(note) => call.with(&"note").logging(RETENTION, Some(note)),
+        };
+        call.command("EVALSHA", &self.sha1)
+    }
+
+    /// The totals after each event, and their time to live.
+    fn play(&mut self, events: &[(u64, Event)]) -> Vec<(String, u64)> {
+        let mut pipe = redis::pipe();
+        pipe.cmd("FLUSHDB").ignore();
+        for (index, (at_ms, event)) in (0..).zip(events) {
+            pipe.add_command(self.command(at_ms * 1000 + index, event));
+        }
+        pipe.query(&mut self.connection).unwrap()
+    }
+
+    /// The log as a client reads it, and the stream of the last failures.
+    fn read(&mut self) -> (History, Vec<LogEntry>) {
+        let [_, totals, log, minor, failed] = LOG_KEYS.map(|name| side_key(&self.key, name));
+        let mut pipe = redis::pipe();
+        pipe.cmd("TIME").hvals("nothing").get(totals);
+        for (stream, most) in [(log, EVENTS), (minor, EVENTS), (failed, KEPT_FAILURES)] {
+            pipe.cmd("XREVRANGE").arg(stream).arg(&["+", "-", "COUNT"]).arg(most);
+        }
+        let replies: Vec<Reply> = pipe.query(&mut self.connection).unwrap();
+        let kept = super::items(&replies[5]).iter().rev().map(|element| super::entry(element).unwrap().1);
+        (super::decode(&replies, EVENTS).unwrap(), kept.collect())
+    }
+
+    /// The error says what differs first.
+    fn compare(&mut self, events: &[(u64, Event)]) -> Result<(), String> {
+        let mut expected = Expected::default();
+        for ((at_ms, event), (text, kept_ms)) in events.iter().zip(self.play(events)) {
+            expected.add(*at_ms, event);
+            let totals = serde_json::from_str(&text).map_err(|error| format!("{error}: {text}"))?;
+            let after = |what| format!("at {at_ms}, after {event:?}\n{what}");
+            same("totals", &comparable(&expected.log.totals), &comparable(&totals)).map_err(after)?;
+            if kept_ms.abs_diff(expected.kept_ms()) > SLACK_MS {
+                return Err(after(format!("Rust keeps the totals for {} ms, Lua for {kept_ms}", expected.kept_ms())));
+            }
+        }
+        let (read, kept) = self.read();
+        same("failures", &json!(expected.log.totals.failures()), &json!(read.totals.failures()))?;
+        same("kept", &json!(expected.log.totals.kept_failures()), &json!(kept))?;
+        same("entries", &json!(expected.log.entries), &json!(read.entries))
+    }
+}
+
+fn events(seed: u64) -> Vec<(u64, Event)> {
+    Events::new(seed).take(EVENTS).collect()
+}
+
+/// Without the last failures, which Redis has in a stream.
+fn comparable(totals: &Totals) -> Value {
+    let mut totals = totals.clone();
+    totals.forget_failures_before(u64::MAX);
+    let mut value = json!(totals);
+    parse_texts(&mut value);
+    value
+}
+
+/// The totals keep entries as text, in which the order of the members may differ.
+fn parse_texts(value: &mut Value) {
+    match value {
+        Value::String(text) if text.starts_with('{') => *value = serde_json::from_str(text).unwrap_or(json!(text)),
+        Value::Array(items) => items.iter_mut().for_each(parse_texts),
+        Value::Object(members) => members.values_mut().for_each(parse_texts),
+        _ => {}
+    }
+}
+
+/// The error has the path of the first difference.
+fn same(path: &str, rust: &Value, lua: &Value) -> Result<(), String> {
+    match (rust, lua) {
+        _ if rust == lua => return Ok(()),
+        (Value::Object(members), Value::Object(_)) => {
+            members.iter().try_for_each(|(name, value)| same(&format!("{path}.{name}"), value, &lua[name]))?;
+        }
+        (Value::Array(items), Value::Array(_)) => {
+            items.iter().enumerate().try_for_each(|(at, item)| same(&format!("{path}[{at}]"), item, &lua[at]))?;
+        }
+        _ => {}
+    }
+    Err(format!("{path} in Rust: {rust}\n{path} in Lua:  {lua}"))
+}
+
+#[test]
+fn the_totals_of_lua_and_rust_agree() {
+    let first = kit::env_number("RLOCK_SEED");
+    let count = first.map_or(kit::env_number("RLOCK_SEEDS").unwrap_or(SEEDS), |_| 1);
+    let server = Server::start();
+    let mut script = Script::load(&server, SOURCE);
+    for seed in kit::seed()..kit::seed() + count {
+        script.compare(&events(seed)).unwrap_or_else(|what| panic!("RLOCK_SEED={seed}: {what}"));
+    }
+}
+
+#[test]
+fn a_planted_fault_in_the_script_is_caught() {
+    let server = Server::start();
+    let mut script = Script::load(&server, SOURCE);
+    let with_replies = |events: Vec<_>| (events.clone(), script.play(&events));
+    let rounds: Vec<_> = (1..=SEEDS).map(events).map(with_replies).collect();
+    for (right, wrong) in [
+        ("ms <= bound", "ms < bound"),
+        (" and not was_lost\n", "\n"),
+        ("entry.cause ~= 'timed_out'", "true"),
+        ("failure.id ~= entry.id", "true"),
+        ("LONGEST_AGE + every", "LONGEST_AGE"),
+        ("totals.last_success_ms == totals.reader_success_ms", "false"),
+        ("local MOST_JOBS = 32", "local MOST_JOBS = 33"),
+        ("local MOST_HOSTS = 8", "local MOST_HOSTS = 9"),
+        ("old.next_ms < new.period_ms", "old.next_ms <= new.period_ms"),
+        ("old.period_ms == new.period_ms", "false"),
+        ("earlier.repeated or ", ""),
+        ("has_args and 2 or 0", "0"),
+        ("    job.replaced = nil\n", ""),
+        ("hosts[host] = nil\n    elseif", "elseif"),
+        ("\"rlock hold\"", "\"rlock held\""),
+    ] {
+        assert!(SOURCE.contains(right), "the script no longer has `{right}`; plant another fault");
+        let mut script = Script::load(&server, &SOURCE.replace(right, wrong));
+        // A seed is compared only if it makes a difference to the script, which is far quicker to find out.
+        let is_caught = |(events, right): &(Vec<_>, Vec<(String, u64)>)| {
+            let differs =
+                |(one, other): (&(String, u64), &(String, u64))| one.0 != other.0 || one.1.abs_diff(other.1) > SLACK_MS;
+            script.play(events).iter().zip(right).any(differs) && script.compare(events).is_err()
+        };
+        assert!(rounds.iter().any(is_caught), "`{wrong}` for `{right}`");
+    }
+}

@@ -1,0 +1,97 @@
+//! The law of progress: once faults end and all holders have released, the first waiter is served within the grace.
+//!
+//! It holds for each place too. A waiter that fits beside the holders is served, unless the server lacks one of them.
+//!
+//! A claim has *released* if the server has got its release and has lost nothing since. After a loss, one that had
+//! released looks just like one that is cut off, so it counts as a holder for as long as anybody says that it may hold.
+//! Nor can the server tell that all have released under a marker whose list it has lost, or that no run has adopted a
+//! claim which is revoked while it lacks the entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::claim::{AcquireResult, ClaimId, Entry, Limit, Op, OpResult};
+use crate::store::redis::recovery::Witness;
+use crate::store::redis::recovery::model::{Awaited, Keys};
+
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The latest end that each claim's lease can have, by what the server has stored or been told.
+    may_hold_until_ms: BTreeMap<ClaimId, u64>,
+    /// When the server last had each as a holder.
+    stored_at_ms: BTreeMap<ClaimId, u64>,
+    released: BTreeSet<ClaimId>,
+    /// The clients that have reached the server since the last loss. The first request of each may bring news of it.
+    heard: BTreeSet<ClaimId>,
+    /// Since when the first waiter has been refused with no holder in its way.
+    refused_since_ms: Option<u64>,
+}
+
+impl Progress {
+    pub(super) fn on_loss(&mut self) {
+        self.released.clear();
+        self.heard.clear();
+    }
+
+    /// The server has these holders, or has been told of them.
+    pub(super) fn note_holders(&mut self, now_ms: u64, holders: &[Entry]) {
+        for held in holders {
+            let renewed_until_ms = if held.process { now_ms + held.ttl_ms } else { 0 };
+            let until_ms = self.may_hold_until_ms.entry(held.id).or_default();
+            *until_ms = held.until_ms.max(renewed_until_ms).max(*until_ms);
+        }
+    }
+
+    /// `op` has run, and left `keys`. Returns for how long the first waiter has been refused with nobody in its way.
+    pub(super) fn needless_wait_ms(
+        &mut self,
+        now_ms: u64,
+        keys: &Keys,
+        op: &Op,
+        witness: Option<&Witness>,
+        result: &OpResult,
+    ) -> u64 {
+        self.note_holders(now_ms, &keys.state.holders);
+        self.note_holders(now_ms, witness.map_or(&[], |witness| &witness.holders));
+        self.stored_at_ms.extend(keys.state.holders.iter().map(|held| (held.id, now_ms)));
+        if let Some(witness) = witness.filter(|witness| witness.count > witness.holders.len()) {
+            self.note_counted(now_ms, witness);
+        }
+        let is_first_request = self.heard.insert(op.id());
+        if is_first_request {
+            self.refused_since_ms = None;
+        }
+        match (op, result) {
+            (Op::Ask(request), OpResult::Ask(AcquireResult::Waiting { position: 1, .. }))
+                if keys.marker_until_ms.is_none() && self.has_room(now_ms, keys, request.limit) =>
+            {
+                return now_ms - *self.refused_since_ms.get_or_insert(now_ms);
+            }
+            (_, OpResult::Ask(AcquireResult::Waiting { position: 1, .. } | AcquireResult::Granted { .. })) => {
+                self.refused_since_ms = None;
+            }
+            (Op::Condemn { id, .. }, _) if keys.awaited.contains_key(&Awaited::Claim(*id)) => {}
+            (Op::Drop { id, .. } | Op::Condemn { id, .. }, _) => {
+                self.released.insert(*id);
+            }
+            _ => {}
+        }
+        0
+    }
+
+    /// A witness that gives only the number of some holders speaks for all that held at its time.
+    fn note_counted(&mut self, now_ms: u64, witness: &Witness) {
+        let longest_ms = witness.holders.iter().map(|seen| seen.ttl_ms).max().unwrap_or_default();
+        for (id, until_ms) in &mut self.may_hold_until_ms {
+            if self.stored_at_ms.get(id) >= Some(&witness.seen_ms) {
+                *until_ms = (now_ms + longest_ms).max(*until_ms);
+            }
+        }
+    }
+
+    fn has_room(&self, now_ms: u64, keys: &Keys, limit: Limit) -> bool {
+        let may_hold = |(id, until_ms): &(&ClaimId, &u64)| **until_ms > now_ms && !self.released.contains(id);
+        let stored: Option<Vec<_>> =
+            self.may_hold_until_ms.iter().filter(may_hold).map(|(id, _)| keys.holder(*id)).collect();
+        stored.is_some_and(|all| all.iter().map(|held| held.limit).fold(limit, Limit::stricter).allows(all.len() + 1))
+    }
+}

@@ -1,0 +1,36 @@
+//! Helpers that several simulators share. `kit` links its own copy of this crate, so its functions that return rlock's
+//! types are of no use to a unit test.
+
+pub(crate) mod clock;
+
+use kit::Random;
+
+use crate::claim::{AcquireRequest, ClaimId, ClaimOptions, Limit};
+
+/// The ID of the simulated claim with this index.
+pub(crate) fn id(claim: usize) -> ClaimId {
+    ClaimId::from_bits(claim as u128)
+}
+
+/// The inverse of [`id`].
+pub(crate) fn claim(id: ClaimId) -> usize {
+    usize::from_str_radix(&id.to_string()[16..], 16).expect("a claim of ours")
+}
+
+/// [`kit::acquire_request`] with this crate's types.
+pub(crate) fn acquire_request(bits: u128, wait: bool) -> AcquireRequest {
+    let kit_request = kit::acquire_request(bits, wait);
+    AcquireRequest {
+        id: ClaimId::from_bits(bits),
+        limit: Limit::EXCLUSIVE,
+        ttl_ms: kit_request.ttl_ms,
+        process: kit_request.process,
+        wait,
+        record: kit_request.record,
+    }
+}
+
+/// [`kit::random_options`] with this crate's types.
+pub(crate) fn random_options(random: &mut Random) -> ClaimOptions {
+    ClaimOptions::of(&kit::random_options(random).applied_to(""))
+}
