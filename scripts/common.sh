@@ -42,22 +42,24 @@ test_names() {
 # run_matching TARGET WANTED UNWANTED [ARGUMENT...]: runs the tests whose names match the first regular expression, but
 # not the second.
 run_matching() {
-    local target=$1 wanted=$2 unwanted=$3 names name skips=()
+    local target=$1 wanted=$2 unwanted=$3 names chosen
     shift 3
     names=$(set -o pipefail && test_names "$target") || return
-    for name in $names; do
-        [[ $name =~ $wanted && ! $name =~ $unwanted ]] || skips+=(--skip "$name")
-    done
-    cargo_test "$target" --exact "${skips[@]}" "$@"
+    mapfile -t chosen < <(grep -E "$wanted" <<<"$names" | grep -Ev "$unwanted")
+    if ((${#chosen[@]} == 0)); then
+        echo "$0: no test of $target matches $wanted" >&2
+        return 1
+    fi
+    cargo_test "$target" --exact "${chosen[@]}" "$@"
 }
 
-# run_store_tests PATTERN: the tests of one store, long forms included. A crowd takes the whole of a small machine, and
+# run_store_tests NAME: the tests of one store, long forms included. A crowd takes the whole of a small machine, and
 # its requests grow with its time, so those tests run alone.
 run_store_tests() {
     local status=0
     begin_long_form
-    run_matching store "$1" ^crowds:: --include-ignored || status=1
-    run_matching store "^crowds::.*$1" '^$' --include-ignored --test-threads=1 || status=1
+    run_matching integration "^store::.*$1" ::crowds:: --include-ignored || status=1
+    run_matching integration "^store::crowds::.*$1" '^$' --include-ignored --test-threads=1 || status=1
     return $status
 }
 

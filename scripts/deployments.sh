@@ -13,35 +13,35 @@ cd "$(dirname "$0")/.."
 source scripts/common.sh
 
 # What knows neither Redis's protocol nor its keys.
-ANY_STORE='^redis::(locks|nested|output|run|signals|subcommands|random_signals|local_first|lost_lease|setuid)::'
+ANY_STORE='^cli::redis::(locks|nested|output|run|signals|subcommands|random_signals|local_first|lost_lease|setuid)::'
 # Tests beside this one would rightly be warned of a slow store.
 CROWD=::two_hundred_contenders
 
-# run TARGET WANTED [UNWANTED]: on the present deployment.
+# run WANTED [UNWANTED]: on the present deployment.
 run() {
-    RLOCK_DEPLOYMENT=${name#local} run_matching "$1" "$2" "$LONG${3:+|$3}" --include-ignored >>"$log" 2>&1 ||
+    RLOCK_DEPLOYMENT=${name#local} run_matching integration "$1" "$LONG${2:+|$2}" --include-ignored >>"$log" 2>&1 ||
         has_failed=yes
 }
 
 run_everything() {
     case $name in
     etcd | zk | consul | postgres*)
-        run cli "$ANY_STORE" $CROWD
-        run cli "^redis::.*$CROWD"
+        run "$ANY_STORE" $CROWD
+        run "^cli::redis::.*$CROWD"
         ;;
-    *) run cli "^$half::" ;;
+    *) run "^cli::$half::" ;;
     esac
     # The store suite has a line for each of the others.
-    [[ $name != @(unix|group) ]] || run store "$half::"
+    [[ $name != @(unix|group) ]] || run "^store::(.*::)?$half::"
 }
 
 # The lines of core.txt as alternatives of a regular expression. One that names no test is an error.
 core_pattern() {
     local names starts start
-    names=$(test_names cli)
+    names=$(test_names integration)
     mapfile -t starts < <(grep -v '^#' tests/cli/core.txt)
     for start in "${starts[@]}"; do
-        grep -q "^redis::$start" <<<"$names" || die "tests/cli/core.txt: no test is called $start"
+        grep -q "^cli::redis::$start" <<<"$names" || die "tests/cli/core.txt: no test is called $start"
     done
     local IFS='|'
     echo "${starts[*]}"
@@ -54,7 +54,7 @@ if [[ ${1-} == --short ]]; then
 else
     begin_long_form
 fi
-cargo test -q --locked --no-run --test cli
+cargo test -q --locked --no-run --test integration
 
 # The members of the group must be able to run rlock, wherever the project is.
 bin=$(mktemp -d)
@@ -77,7 +77,7 @@ for name; do
     has_failed=
     : >"$log"
     if [[ $core ]]; then
-        run cli "^$half::($core)"
+        run "^cli::$half::($core)"
     else
         run_everything
     fi

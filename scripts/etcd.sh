@@ -41,10 +41,11 @@ if [[ ${1-} == --path ]]; then
     exit
 fi
 
+begin_long_form
 (($# > 0)) || set -- 3.3 3.6
 for version; do
     fetch "$version"
-    filter=etcd::
-    [[ $version != 3.3 ]] || filter=suite::etcd::
-    PATH=$cache/etcd-$version/bin:$PATH RLOCK_SECTIONS=200 run_store_tests $filter
+    tests=(run_store_tests etcd::)
+    [[ $version != 3.3 ]] || tests=(cargo_test integration --include-ignored store::suite::etcd::)
+    PATH=$cache/etcd-$version/bin:$PATH RLOCK_SECTIONS=200 "${tests[@]}"
 done

@@ -22,7 +22,7 @@ for version; do
     # That psql ignores HOME, and prints only the last of several results.
     [[ $version != 14 ]] || ln -sf "$(find /usr/lib/postgresql -name psql | sort -V | tail -n 1)" "$RLOCK_POSTGRES/psql"
     "$RLOCK_POSTGRES/postgres" --version
-    run_matching store postgres "$LONG" --include-ignored
+    run_matching integration '^store::.*postgres' "$LONG" --include-ignored
     run_matching chaos postgres "$LONG" --include-ignored
     scripts/deployments.sh --short postgres postgres_pooled
 done

@@ -27,7 +27,7 @@ valkey-9.1 valkey-server=9.1'
 # lost lease.
 LANES=4
 # The modules of the store suite that are about Redis.
-ON_REDIS='^(connection|history|once|quorum|recovery|routing|script|suite|tokens|tombstones)::'
+ON_REDIS='^store::(connection|history|once|quorum|recovery|routing|script|suite|tokens|tombstones)::'
 # The tests in those modules that start no Redis.
 ON_OTHER_STORES='local::|directory|etcd|zk|consul|postgres'
 
@@ -87,7 +87,7 @@ fi
 
 (($# > 0)) || set -- "${known[@]}"
 for name; do fetch "$name"; done
-cargo test -q --locked --no-run --lib --test store --test chaos
+cargo test -q --locked --no-run --lib --test integration --test chaos
 
 failed=()
 for name; do
@@ -96,7 +96,7 @@ for name; do
         echo "$name: this build has no TLS, so those tests are left out"
         unwanted+='|tls'
     fi
-    check "$name" store "$ON_REDIS" "$unwanted" || failed+=("$name")
+    check "$name" integration "$ON_REDIS" "$unwanted" || failed+=("$name")
     check "$name" lib script::parity:: "$unwanted" || failed+=("$name")
 done
 

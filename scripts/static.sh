@@ -12,7 +12,7 @@ cd "$(dirname "$0")/.."
 source scripts/common.sh
 
 # Where musl differs from glibc: starting a program, signal numbers, scheduling, and looking up names.
-C_LIBRARY='^local::run::(hosts|inheritance|startup)::|^redis::open_connections::the_last_good_address|::tls::the_files'
+C_LIBRARY='^cli::local::run::(hosts|inheritance|startup)::|^cli::redis::open_connections::the_last_good_address|^cli::.*::tls::the_files'
 
 prefix=$(realpath -m "${CARGO_TARGET_DIR:-target}/static")
 
@@ -38,9 +38,9 @@ chroot "$prefix" /bin/rlock --version
 export RLOCK_TEST_BINARY=$prefix/bin/rlock
 if [[ ${1-} == --short ]]; then
     scripts/deployments.sh --short tcp local
-    run_matching cli "$C_LIBRARY" "$LONG" --include-ignored --quiet
+    run_matching integration "$C_LIBRARY" "$LONG" --include-ignored --quiet
 else
     begin_long_form
     # The tests of periods set rlock's clock with LD_PRELOAD.
-    run_matching cli . "$LONG|^standalone::(alerts|once_edits|once_periods)::" --include-ignored
+    run_matching integration ^cli:: "$LONG|::standalone::(alerts|once_edits|once_periods)::" --include-ignored
 fi

@@ -24,7 +24,7 @@ tools under target. --long also needs Go, Maven, pip and the git history. A test
 
 A TARGET is one of: ${all_targets[*]}
 With a TARGET, --long leaves out the long scripts. The logs are kept in $logs.
-To run single tests, use cargo: cargo test --test cli -- --include-ignored local::fence::
+To run single tests, use cargo: cargo test --test integration -- --include-ignored cli::local::fence::
 END
 }
 
@@ -117,7 +117,7 @@ run_target() {
     # The tests that `capture` replace fixtures, which only scripts/upgrades.sh does.
     local unwanted="$LONG|::capture_"
     # Nearly all of this target's time is spent waiting for leases.
-    [[ $1 != cli ]] || local -x RUST_TEST_THREADS=$cli_threads
+    [[ $1 != integration ]] || local -x RUST_TEST_THREADS=$cli_threads
     case $mode in
     '') cargo_test "$1" ;;
     --all) run_matching "$1" . "$unwanted" --include-ignored ;;
@@ -152,12 +152,12 @@ run_long_scripts() {
     local random='::(random_signals|syscall_errors|races|once_periods)::|::jobs_outlive_an_outage|::stats_history_metrics'
     local simulators='(claim|lock_set|recovery|supervisor)::simulator::'
     RLOCK_KILLS=1000 RLOCK_ERRORS=1000 RLOCK_EVERY_CALL=1 RLOCK_OUTAGE=90 RLOCK_RUNS=1000 \
-        step "cli random" run_matching cli "$random" "$LONG" --include-ignored
-    RLOCK_ROUNDS=30 step "cli rounds" cargo_test cli hold::random_ status::random_ eviction::of_random
-    RLOCK_SECTIONS=200 step "store zk" run_matching store ^zk::clients:: "$LONG" --include-ignored
-    RLOCK_GAMES=500 step "store local" run_matching store ^local::parity:: "$LONG" --include-ignored
+        step "cli random" run_matching integration "^cli.*($random)" "$LONG" --include-ignored
+    RLOCK_ROUNDS=30 step "cli rounds" cargo_test integration hold::random_ status::random_ eviction::of_random
+    RLOCK_SECTIONS=200 step "store zk" run_matching integration ^store::zk::clients:: "$LONG" --include-ignored
+    RLOCK_GAMES=500 step "store local" run_matching integration ^store::local::parity:: "$LONG" --include-ignored
     RLOCK_SEED=$RLOCK_FIRST RLOCK_OPS=150000 step "store losses" cargo_test lib script::parity::losses::
-    RLOCK_ROUNDS=50 step "faults loss" run_matching faults ^recovery:: "$LONG" --include-ignored
+    RLOCK_ROUNDS=50 step "faults loss" run_matching integration ^faults::recovery:: "$LONG" --include-ignored
     RLOCK_SEEDS=100000 step "sim seeds" run_matching lib "$simulators.*the_laws" '^$' --include-ignored
     step "sim others" run_matching lib "$simulators" '^$' --include-ignored
     RLOCK_SEEDS=50000 step "sim jobs" cargo_test lib run::simulator::the_laws
@@ -165,7 +165,7 @@ run_long_scripts() {
     RLOCK_SEEDS=100000 step "sim postgres" cargo_test lib postgres::simulator
     RLOCK_SEEDS=100 step "sim fleet" cargo_test lib settings::fleet::a_year
     RLOCK_SEEDS=10000 step "sim totals" cargo_test lib history::parity::the_totals
-    RLOCK_WORLDS=20 step "store moves" cargo_test store --include-ignored transfers::round_trips
+    RLOCK_WORLDS=20 step "store moves" cargo_test integration --include-ignored transfers::round_trips
     RLOCK_WORLDS=30 step "chaos jobs" cargo_test chaos --include-ignored the_right_job
     RLOCK_WORLDS=10 step "chaos cuts" run_matching chaos '^(partitions|heals)_of' "$LONG" --ignored
     PROPTEST_CASES=10000 step "lib cases" cargo_test lib
@@ -179,11 +179,7 @@ run_long_scripts() {
     done
 }
 
-all_targets=(lib)
-for path in tests/*/main.rs tests/*.rs; do
-    path=${path%/main.rs}
-    all_targets+=("$(basename "$path" .rs)")
-done
+all_targets=(lib integration keeper chaos fuzz)
 logs=${CARGO_TARGET_DIR:-target}/test-logs
 cli_threads=$((RUST_TEST_THREADS * 2))
 

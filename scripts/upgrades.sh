@@ -39,8 +39,8 @@ done
 if [[ ${1-} == --capture ]]; then
     # Claims record their host, and no fixture may have the name of this one.
     export -f cargo_test
-    exec unshare --uts bash -c 'hostname localhost && cargo_test upgrade --ignored ::capture_'
+    exec unshare --uts bash -c 'hostname localhost && cargo_test integration --ignored ::capture_'
 fi
 begin_long_form
-filters=("${@/#/contend::}")
-cargo_test upgrade --ignored --show-output "${filters[@]:-contend::}"
+filters=("${@/#/long_contend::}")
+cargo_test integration --ignored --show-output "${filters[@]:-long_contend::}"

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kit::{Cluster, Cmd, Sentinel, Server, TestStore as _, pasted, rlock, until};
 
-use crate::{files_in, pages, read};
+use crate::docs::{files_in, pages, read};
 
 /// Placeholders, and Consul's paths.
 const NOT_REDIS_KEYS: [&str; 2] = ["KEY", "job/sync"];

@@ -2,7 +2,7 @@
 
 use kit::{Directory, Done, Etcd, Fixture, PgServer, Redis, TestStore, binary};
 
-use crate::root;
+use crate::docs::root;
 
 /// Runs that have succeeded on the old store.
 const DONE: [&str; 7] = [

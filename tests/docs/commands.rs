@@ -9,8 +9,8 @@ use std::thread;
 use rlock::cli::{self, ParseExit};
 
 use self::host::{Step, Workdir};
-use crate::markdown::{Block, Section, blocks, inline_code, sections};
-use crate::{pages, read, stores};
+use crate::docs::markdown::{Block, Section, blocks, inline_code, sections};
+use crate::docs::{pages, read, stores};
 
 /// The section of the README that begins in a checkout.
 const IN_CHECKOUT: &str = "Try it";

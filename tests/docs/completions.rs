@@ -5,7 +5,7 @@ use std::process::Command;
 use rlock::cli::Shell;
 use rlock::subcommand::completions::script;
 
-use crate::{assert_current, root};
+use crate::docs::{assert_current, root};
 
 const BASH: &str = "completions/rlock.bash";
 const ZSH: &str = "completions/_rlock";

@@ -1,9 +1,9 @@
 //! The files of examples/, each checked by its own tool and then run. `fleet.rs` has the alert rules.
 
-use crate::commands::host::{self, Step, Workdir};
-use crate::commands::{steps, with_login};
-use crate::markdown::sections;
-use crate::{read, tool};
+use crate::docs::commands::host::{self, Step, Workdir};
+use crate::docs::commands::{steps, with_login};
+use crate::docs::markdown::sections;
+use crate::docs::{read, tool};
 
 /// Has an API server validate the file, and runs the command that it has understood twice.
 const KUBERNETES: &str = r#"

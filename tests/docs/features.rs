@@ -3,7 +3,7 @@
 use rlock::store::{Limits, Store};
 use rlock::text::short;
 
-use crate::{assert_current, read};
+use crate::docs::{assert_current, read};
 
 pub(crate) const STORES_PAGE: &str = "docs/stores.md";
 

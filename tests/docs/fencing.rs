@@ -10,7 +10,7 @@ use kit::{Cmd, Done, Etcd, Fixture, Redis, Running, binary, dies, send, state, u
 use nix::sys::signal::Signal;
 use nix::unistd::{User, geteuid};
 
-use crate::{markdown, read};
+use crate::docs::{markdown, read};
 
 /// The setup and the script under a heading.
 fn blocks(heading: &str) -> [String; 2] {

@@ -1,6 +1,6 @@
 //! Extracts the JSON fields and their doc comments from the source, so that the manual cannot omit one.
 
-use crate::{files_in, read};
+use crate::docs::{files_in, read};
 
 /// A module of the source, and a type in it or below it.
 pub(crate) type Type = (&'static str, &'static str);

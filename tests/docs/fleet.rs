@@ -1,9 +1,9 @@
 //! The fleet example of docs/once.md, under real cron daemons and with the alert rules of examples/.
 
-use crate::commands::host::{self, Step, Workdir};
-use crate::commands::with_login;
-use crate::markdown::blocks;
-use crate::read;
+use crate::docs::commands::host::{self, Step, Workdir};
+use crate::docs::commands::with_login;
+use crate::docs::markdown::blocks;
+use crate::docs::read;
 
 /// `tick HOST…` lets the cron daemon of each host reach a tenth minute, and waits until its run is in the log.
 /// `alerts TIME NAME…` checks which alerts fire if the metrics stay as they are. promtool's clock begins an hour ago.

@@ -6,7 +6,7 @@ use clap::CommandFactory as _;
 use rlock::cli::Cli;
 use rlock::exit;
 
-use crate::{assert_current, read};
+use crate::docs::{assert_current, read};
 
 pub(crate) const EXIT_CODES_PAGE: &str = "docs/exit-codes.md";
 

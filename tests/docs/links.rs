@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use crate::markdown::{heading, inline_code, links, prose};
-use crate::{pages, read, root};
+use crate::docs::markdown::{heading, inline_code, links, prose};
+use crate::docs::{pages, read, root};
 
 /// The anchor that GitHub and GitLab give a heading.
 fn anchor(heading: &str) -> String {

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use kit::Done;
 
-use crate::{assert_current, files_in, markdown, read, root};
+use crate::docs::{assert_current, files_in, markdown, read, root};
 
 /// The SEE ALSO section for pages with these names and section numbers.
 fn see_also(pages: &[(String, u8)]) -> String {
@@ -58,7 +58,7 @@ fn the_pages_that_were_released_still_exist() {
 
 #[test]
 fn every_page_that_the_manual_names_exists() {
-    for path in files_in("man").into_iter().chain(crate::pages()) {
+    for path in files_in("man").into_iter().chain(crate::docs::pages()) {
         let text = read(&path).replace("\\-", "-").replace("\\fR", "").replace(" (", "(");
         for (at, _) in text.match_indices("rlock-") {
             let rest = text[at..].trim_start_matches(|c: char| c.is_ascii_lowercase() || c == '-');

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use crate::commands::host::{self, Step, Workdir};
-use crate::markdown::blocks;
-use crate::read;
+use crate::docs::commands::host::{self, Step, Workdir};
+use crate::docs::markdown::blocks;
+use crate::docs::read;
 
 /// `programs` has those that the host lacks.
 fn never_overlaps(heading: &str, programs: Option<&Path>) {

@@ -2,9 +2,9 @@
 
 use kit::{Cluster, ConsulPrefix, Etcd, Fixture, PgServer, Quorum, Sentinel, TestStore, ZooKeeper};
 
-use crate::commands::steps::console;
-use crate::markdown::{Block, blocks};
-use crate::read;
+use crate::docs::commands::steps::console;
+use crate::docs::markdown::{Block, blocks};
+use crate::docs::read;
 
 const PAGES: [&str; 6] = ["consul", "etcd", "postgres", "redis-failover", "redis-quorum", "zookeeper"];
 

@@ -4,8 +4,8 @@ use std::process::Command;
 
 use kit::Done;
 
-use crate::markdown::blocks;
-use crate::{pages, read, tool};
+use crate::docs::markdown::blocks;
+use crate::docs::{pages, read, tool};
 
 fn indented(text: &str, by: usize) -> String {
     text.lines().flat_map(|line| [" ".repeat(by), line.into(), "\n".into()]).collect()

@@ -5,7 +5,7 @@ use rlock::net::cancel::Cancel;
 use rlock::registry::Url;
 use rlock::store::{Options, StoreError};
 
-use crate::in_parallel;
+use crate::faults::in_parallel;
 
 /// What the rules that 0.2.0 advised for a cluster lack.
 const OLD_RULE: &str = "-wait -cluster +cluster|slots";

@@ -3,7 +3,7 @@ use std::time::Duration;
 use kit::{Fate, Proxy, until};
 use rlock::timing;
 
-use crate::Fixture;
+use crate::faults::Fixture;
 
 /// Counts all of rlock's requests.
 fn requests(fixture: &Fixture) -> u64 {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kit::{Running, dies};
 use nix::sys::signal::{Signal, killpg};
 
-use crate::Fixture;
+use crate::faults::Fixture;
 
 const LINE: &str = r#"echo "$RLOCK_CLAIM" > claim; sleep 600"#;
 

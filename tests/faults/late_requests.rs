@@ -5,7 +5,7 @@ use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 use serde_json::Value;
 
-use crate::{Fixture, assert_gave_up, in_parallel};
+use crate::faults::{Fixture, assert_gave_up, in_parallel};
 
 /// The holder's id and the queue: everything that a late request could change.
 fn state(fixture: &Fixture) -> (Option<Value>, Vec<String>) {

@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 use serde_json::Value;
 
-use crate::{Fixture, assert_gave_up, await_renewal, in_parallel};
+use crate::faults::{Fixture, assert_gave_up, await_renewal, in_parallel};
 
 /// The next holder's command: logs any process of the old tree that is still alive.
 const NEXT: &str = "for name in first child session; do \

@@ -6,7 +6,7 @@ use kit::{
 };
 use rlock::store::KeyStatus;
 
-use crate::in_parallel;
+use crate::faults::in_parallel;
 
 /// Logs an overlap or its token.
 const GUARDED: &str = "mkdir inside || echo overlap >> tokens; echo $RLOCK_TOKEN >> tokens; rmdir inside";

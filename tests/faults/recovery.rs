@@ -1,4 +1,4 @@
-//! The long form: `RLOCK_ROUNDS=50 cargo test --test faults recovery -- --nocapture`.
+//! The long form: `RLOCK_ROUNDS=50 cargo test --test integration faults::recovery -- --nocapture`.
 
 mod lock_kinds;
 mod round;
@@ -32,7 +32,7 @@ fn rivals(round: &mut Round) {
 }
 
 /// Kills the server, and starts it without its data a second later.
-fn crash(fixture: &mut crate::Fixture) {
+fn crash(fixture: &mut crate::faults::Fixture) {
     // A holder tries again no sooner than a second after its grant, which would be just as the server is back.
     thread::sleep(Duration::from_secs(1));
     fixture.stop();
@@ -40,12 +40,12 @@ fn crash(fixture: &mut crate::Fixture) {
     fixture.restart();
 }
 
-fn flush(fixture: &mut crate::Fixture) {
+fn flush(fixture: &mut crate::faults::Fixture) {
     fixture.redis::<()>(&["FLUSHALL"]);
 }
 
-fn with_waiters(fault: fn(&mut crate::Fixture)) -> Tally {
-    let mut fixture = crate::Fixture::single();
+fn with_waiters(fault: fn(&mut crate::faults::Fixture)) -> Tally {
+    let mut fixture = crate::faults::Fixture::single();
     let mut round = holders(&fixture);
     rivals(&mut round);
     round.await_waiters(fixture.server());
@@ -54,7 +54,7 @@ fn with_waiters(fault: fn(&mut crate::Fixture)) -> Tally {
 }
 
 fn restart_before_new_runs() -> Tally {
-    let mut fixture = crate::Fixture::single();
+    let mut fixture = crate::faults::Fixture::single();
     let mut round = holders(&fixture);
     crash(&mut fixture);
     rivals(&mut round);
@@ -89,7 +89,7 @@ fn turn_over(server: &Server) {
 
 fn eviction() -> Tally {
     let config = ["maxmemory 4mb", "maxmemory-policy volatile-lru", "notify-keyspace-events Ke"];
-    let fixture = crate::Fixture::on(Server::with(&config));
+    let fixture = crate::faults::Fixture::on(Server::with(&config));
     let mut round = holders(&fixture);
     turn_over(fixture.server());
     rivals(&mut round);

@@ -1,6 +1,6 @@
 use kit::{Cluster, Fixture, Sentinel, Server, TestStore, until};
 
-use crate::in_parallel;
+use crate::faults::in_parallel;
 
 /// The permissions that the rules of earlier releases lack.
 const LOGINS: [&str; 3] = ["+@all", "-wait -cluster +cluster|slots", "-wait -info -cluster +cluster|slots"];

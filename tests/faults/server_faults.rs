@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 use serde_json::Value;
 
-use crate::{Fixture, assert_gave_up, await_renewal};
+use crate::faults::{Fixture, assert_gave_up, await_renewal};
 
 /// Injects a fault while one run holds for 5 s and another waits; neither may notice.
 fn is_not_noticed(mut fixture: Fixture, what: &str, meanwhile: impl FnOnce(&mut Fixture)) {

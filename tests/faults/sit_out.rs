@@ -38,7 +38,7 @@ fn a_step_forward_gives_no_vote_or_else_doctor_says_so() {
 
 #[test]
 fn a_step_back_does_not_prolong_the_sit_out() {
-    crate::in_parallel([&[][..], &["rename-command MEMORY ''"]], |lines| {
+    crate::faults::in_parallel([&[][..], &["rename-command MEMORY ''"]], |lines| {
         for is_seen in [false, true] {
             on(&stepped(-HOUR_MS, is_seen, lines), "3s", "run -q -k job --ttl 3s -w 30 true").done().code(0);
         }

@@ -135,7 +135,7 @@ fn shows_the_status_of_a_late_redis() {
 }
 
 fn side_by_side(cases: &[fn()]) {
-    crate::in_parallel(cases, |case| case());
+    crate::faults::in_parallel(cases, |case| case());
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use kit::{Cluster, Cmd, Directory, Fixture, PgServer, Quorum, Redis, Sentinel, Server, TestStore, pasted, until};
 
-use crate::facts::{FULLY_RECORDED, Facts, SINCE_0_3, SINCE_0_4, recorded};
-use crate::{output, started, typed};
+use crate::interface::facts::{FULLY_RECORDED, Facts, SINCE_0_3, SINCE_0_4, recorded};
+use crate::interface::{output, started, typed};
 
 const SUBCOMMANDS: &str = "run hold acquire renew release force-release inspect ttl list history stats check metrics \
     status retire export import doctor";

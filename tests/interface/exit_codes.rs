@@ -5,8 +5,8 @@ use std::os::unix::process::ExitStatusExt as _;
 use kit::{Done, Fixture, Redis, TestStore};
 use nix::sys::signal::Signal;
 
-use crate::facts::Facts;
-use crate::{output, started, typed};
+use crate::interface::facts::Facts;
+use crate::interface::{output, started, typed};
 
 /// The key `held` is held, `free` is free, and the file `fence` has seen token 5.
 const LINES: &[&str] = &[

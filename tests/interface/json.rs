@@ -6,8 +6,8 @@ use kit::{
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::facts::{Facts, SINCE_0_3};
-use crate::{output, started, typed};
+use crate::interface::facts::{Facts, SINCE_0_3};
+use crate::interface::{output, started, typed};
 
 /// Fields whose values are a fixed set, which scripts compare with.
 const ENUMERATED: [&str; 8] = ["v", "cause", "outcome", "event", "result", "status", "kind", "state"];

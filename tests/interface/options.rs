@@ -2,8 +2,8 @@
 
 use kit::{Directory, Fixture, rlock};
 
-use crate::facts::Facts;
-use crate::{output, typed};
+use crate::interface::facts::Facts;
+use crate::interface::{output, typed};
 
 /// The long help, with one line for each paragraph.
 fn help(subcommand: Option<&str>) -> String {

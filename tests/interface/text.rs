@@ -2,8 +2,8 @@
 
 use kit::{Clocks, Directory, Fixture, Quorum};
 
-use crate::facts::Facts;
-use crate::{output, typed};
+use crate::interface::facts::Facts;
+use crate::interface::{output, typed};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 const SOME_NOON_MS: u64 = 20_000 * DAY_MS + DAY_MS / 2;

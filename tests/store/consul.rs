@@ -19,7 +19,7 @@ use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewRequest, RenewResu
 use rlock::clock::BootInstant;
 use serde_json::{Value, json};
 
-use crate::support::{StoreExt as _, runs};
+use crate::store::support::{StoreExt as _, runs};
 
 type Fixture = kit::Fixture<ConsulPrefix>;
 

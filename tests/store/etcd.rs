@@ -16,7 +16,7 @@ use kit::{Calls as _, Etcd, Fate, Proxy, TTL, TestStore as _, ample, etcd_url, i
 use rlock::claim::{AcquireResult, RenewRequest, RenewResult};
 use rlock::store::ClaimOutcome;
 
-use crate::support::{StoreExt as _, runs};
+use crate::store::support::{StoreExt as _, runs};
 
 type Fixture = kit::Fixture<Etcd>;
 

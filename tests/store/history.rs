@@ -10,7 +10,7 @@ use rlock::history::{History, LogEntry, LogEvent, MOST_ENTRIES, Retention, RunRe
 use rlock::registry::Url;
 use rlock::store::{Options, SearchEvent, Store};
 
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 fn note(claim: u128, result: RunResult) -> LogEntry {
     let event = if result == ForceReleased { LogEvent::Condemned } else { LogEvent::Finished };

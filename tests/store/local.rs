@@ -17,7 +17,7 @@ use kit::{promptly, record};
 use rlock::claim::ClaimId;
 use rlock::store::Store;
 
-use crate::support::{StoreExt as _, is_misconfigured};
+use crate::store::support::{StoreExt as _, is_misconfigured};
 
 const HOUR_MS: u64 = 3_600_000;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kit::{Fixture, Random};
 
-use crate::other_client::{Item, OtherClient};
+use crate::store::other_client::{Item, OtherClient};
 
 on_consensus_stores!(no_subcommand_changes_data_and_data_blocks_no_run);
 

@@ -7,7 +7,7 @@ use kit::{Directory, Random, TestStore as _, ample, id, key, open};
 use rlock::once::OnceRecord;
 use rlock::store::Store;
 
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 pub(crate) fn record(name: &str) -> OnceRecord {
     let host = "db1".into();

@@ -11,8 +11,8 @@ use rlock::history::LogEntry;
 use rlock::once::OnceRecord;
 use serde_json::{Value, json};
 
-use crate::once::{offer, record};
-use crate::other_client::OtherClient;
+use crate::store::once::{offer, record};
+use crate::store::other_client::OtherClient;
 
 on_record_stores!(
     a_queue_and_a_crowd_of_skips_are_counted_exactly

@@ -9,7 +9,7 @@ use rlock::history::LogEvent;
 use rlock::store::redis::script::side_key;
 use rlock::store::{Recovery, Store, StoreError, StoreResult};
 
-use crate::support::{StoreExt as _, run};
+use crate::store::support::{StoreExt as _, run};
 
 const JOB: &str = "job";
 const HOUR: Duration = Duration::from_secs(3600);

@@ -8,7 +8,7 @@ use kit::Server;
 use rlock::claim::RenewResult;
 use rlock::store::Store;
 
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 #[track_caller]
 fn still_holds(store: &mut dyn Store, name: &str, claim: u128) {

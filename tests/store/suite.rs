@@ -7,9 +7,9 @@ use kit::{Calls as _, TTL, acquire_request, after, ample, id, key, open};
 use rlock::claim::{AcquireRequest, AcquireResult, Entry, Limit, RenewResult, RevokeResult};
 use rlock::store::{Requirement, Store, StoreError};
 
-use crate::history::{the_log_counts_each_run_once, the_totals_outlast_a_flood_of_entries};
-use crate::once::the_highest_record_stays_whatever_the_order_of_the_offers;
-use crate::support::{StoreExt as _, WAKE_UP, runs};
+use crate::store::history::{the_log_counts_each_run_once, the_totals_outlast_a_flood_of_entries};
+use crate::store::once::the_highest_record_stays_whatever_the_order_of_the_offers;
+use crate::store::support::{StoreExt as _, WAKE_UP, runs};
 
 /// Runs each test on a fresh [`kit::TestStore`] of this type. A test that is missing from the list is reported as dead
 /// code.

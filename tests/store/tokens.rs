@@ -2,7 +2,7 @@
 
 use kit::{Directory, Server, TestStore as _, open, until};
 
-use crate::support::{StoreExt as _, run};
+use crate::store::support::{StoreExt as _, run};
 
 /// Each claim queues behind the holder and gets the key by its release. `RLOCK_HAND_OVERS` overrides `count`.
 fn hand_over_many_times(url: &str, count: u64) {

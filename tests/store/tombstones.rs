@@ -6,7 +6,7 @@ use kit::{Calls as _, Directory, Server, TestStore as _, ample, id, key, record}
 use rlock::claim::{AcquireRequest, AcquireResult, MANY_TRACES, Op, RenewRequest, RenewResult};
 use rlock::store::Store;
 
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 const DAY_MS: u64 = 86_400_000;
 

@@ -11,7 +11,7 @@ use kit::{acquire_request, after, ample, id, key, open, promptly, until};
 use rlock::claim::{AcquireRequest, AcquireResult, RenewResult};
 use rlock::store::{Store, StoreError};
 
-use crate::support::{StoreExt as _, runs};
+use crate::store::support::{StoreExt as _, runs};
 
 type Fixture = kit::Fixture<ZooKeeper>;
 

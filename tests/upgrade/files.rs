@@ -4,9 +4,9 @@ use std::fs;
 
 use kit::{Directory, Fixture};
 
-use crate::Build::{self, Present};
-use crate::LATEST;
-use crate::snapshot::Snapshot;
+use crate::upgrade::Build::{self, Present};
+use crate::upgrade::LATEST;
+use crate::upgrade::snapshot::Snapshot;
 
 const FIRST: &str = include_str!("fixtures/3073d74-files.txt");
 const SECOND: &str = include_str!("fixtures/2b857de-files.txt");

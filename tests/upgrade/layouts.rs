@@ -7,10 +7,10 @@ use kit::{Directory, Fixture};
 use nix::fcntl::{Flock, FlockArg};
 use serde_json::Value;
 
-use crate::Build::Present;
-use crate::snapshot::{Snapshot, renumbered};
-use crate::stored::Stored as _;
-use crate::stored::local::{Checksum, FIFTH, FIRST, FOURTH, RecordCopy, SECOND, THIRD, edited, write_files};
+use crate::upgrade::Build::Present;
+use crate::upgrade::snapshot::{Snapshot, renumbered};
+use crate::upgrade::stored::Stored as _;
+use crate::upgrade::stored::local::{Checksum, FIFTH, FIRST, FOURTH, RecordCopy, SECOND, THIRD, edited, write_files};
 
 const OF_FIRST_RELEASE: (&str, Checksum) = ("rlock1", Checksum::First);
 const LAYOUT_2: (&str, Checksum) = ("rlock2", Checksum::Second);

@@ -5,7 +5,7 @@ use std::thread;
 use kit::{Cluster, ConsulPrefix, Directory, Etcd, Fixture, Postgres, Quorum, Redis, Sentinel, TestStore, ZooKeeper};
 use nix::sys::signal::Signal;
 
-use crate::Build::{self, Fifth, First, Fourth, Present, Second, Third};
+use crate::upgrade::Build::{self, Fifth, First, Fourth, Present, Second, Third};
 
 const ROUNDS: usize = 10;
 /// Together more than a local record has room for, so that the queue file is used.

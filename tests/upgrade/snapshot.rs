@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::fs;
 
-use crate::LATEST;
+use crate::upgrade::LATEST;
 
 pub(crate) struct Section {
     pub(crate) words: Vec<String>,

@@ -25,9 +25,9 @@ use serde_json::Value;
 
 use self::postgres::Database;
 use self::redis::Servers;
-use crate::Build::{self, Present};
-use crate::LATEST;
-use crate::snapshot::{Section, Snapshot};
+use crate::upgrade::Build::{self, Present};
+use crate::upgrade::LATEST;
+use crate::upgrade::snapshot::{Section, Snapshot};
 
 /// A store's clock is set this far before the capture, so no heartbeat expires and the clock yields no greater token.
 const EARLIER_MS: u64 = 600_000;

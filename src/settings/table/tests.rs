@@ -42,7 +42,7 @@ fn the_list_in_the_manual_is_current() {
     if std::env::var_os("RLOCK_BLESS").is_some() {
         return std::fs::write(path, current).unwrap();
     }
-    assert!(page == current, "RLOCK_BLESS=1 cargo test --lib --test docs current rewrites {path}");
+    assert!(page == current, "RLOCK_BLESS=1 cargo test --lib --test integration current rewrites {path}");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use clap::CommandFactory as _;
 use kit::{Server, rlock, until};
 
 use super::{as_app, at, doctor, paste};
-use crate::support::manual;
+use crate::cli::support::manual;
 
 /// Runs each subcommand as a user who has only that subcommand's rule.
 pub(super) fn each_rule_suffices(url: &str, servers: &[Server]) {

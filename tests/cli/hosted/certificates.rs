@@ -4,7 +4,7 @@ use std::fs;
 
 use kit::{Cmd, Tls};
 
-use crate::doctor::finds;
+use crate::cli::doctor::finds;
 
 /// A server whose certificate `openssl` has made with these arguments, from the request `csr`.
 fn presenting(arguments: &str, version: &str) -> Tls {

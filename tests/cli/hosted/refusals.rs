@@ -3,7 +3,7 @@
 use kit::{Quorum, Redis, Server, TestStore as _, pasted};
 
 use super::{rlock, without};
-use crate::doctor::finds;
+use crate::cli::doctor::finds;
 
 type Fixture = kit::Fixture<Redis>;
 

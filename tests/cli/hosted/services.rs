@@ -3,7 +3,7 @@
 use kit::{Certificates, Cluster, Fate, Kvrocks, Proxy, Sentinel, Server, Tls, promptly};
 
 use super::{Fixture, rlock, serving, without};
-use crate::doctor::finds;
+use crate::cli::doctor::finds;
 
 /// What no provider offers.
 const ADMINISTRATION: &str = "CONFIG DEBUG SAVE BGSAVE BGREWRITEAOF SHUTDOWN REPLICAOF SLAVEOF MODULE";

@@ -53,7 +53,7 @@ fn a_job_runs_once_and_skips_unless_the_command_line_says_otherwise() {
     {
         rlock(&fixture, &format!("run -k job {options} echo ran")).is(0, out);
     }
-    let nested = format!("run -k job --unset once-per {} run -k job", crate::program());
+    let nested = format!("run -k job --unset once-per {} run -k job", crate::cli::program());
     rlock(&fixture, &format!("{nested} echo ran")).is(0, "ran\n");
     rlock(&fixture, &format!("{nested} --expect 1h true")).assert_only_message(0, "does not count for --expect");
     let _holder = fixture.holder_until_go(&[]);
@@ -69,12 +69,13 @@ fn a_job_runs_once_and_skips_unless_the_command_line_says_otherwise() {
 #[test]
 fn an_overridden_value_does_not_come_back_in_a_nested_run() {
     let fixture = configured("max-runtime = '1ms'\nlabel = 'top'\n[keys.job]\nmax-runtime = '1h'\nlabel = false");
-    let report = rlock(&fixture, &format!("run -k job {} run -k job --report - sleep 0.2", crate::program())).code(0);
+    let report =
+        rlock(&fixture, &format!("run -k job {} run -k job --report - sleep 0.2", crate::cli::program())).code(0);
     assert_eq!(report.json()[0]["label"].as_str(), None);
     fixture.write("config", "max-runtime = '1ms'\n[keys.job]\nmax-runtime = '1h'");
-    rlock(&fixture, &format!("run -k job {} run -k job sleep 0.2", crate::program())).is(0, "");
+    rlock(&fixture, &format!("run -k job {} run -k job sleep 0.2", crate::cli::program())).is(0, "");
     fixture.write("config", "max-runtime = '1h'\n[keys.job]\nmax-runtime = '1ms'");
-    rlock(&fixture, &format!("run -k job --max-runtime 1h {} run -k job sleep 0.2", crate::program())).is(0, "");
+    rlock(&fixture, &format!("run -k job --max-runtime 1h {} run -k job sleep 0.2", crate::cli::program())).is(0, "");
 }
 
 #[test]

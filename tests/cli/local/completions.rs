@@ -6,8 +6,8 @@ use std::path::Path;
 use kit::{Directory, Running};
 
 use super::Fixture;
-use crate::program;
-use crate::support::tmux::Terminal;
+use crate::cli::program;
+use crate::cli::support::tmux::Terminal;
 
 /// Keys that each need different quoting.
 const KEYS: [&str; 5] = ["job:backup", "job:my key", "it's", r#"q"uo\te"#, "鍵"];

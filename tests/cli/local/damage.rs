@@ -17,7 +17,7 @@ use rlock::clock::BootInstant;
 
 use super::Fixture;
 use super::dead_processes::fixture_with_go;
-use crate::program;
+use crate::cli::program;
 
 /// A small file system mounted for one test.
 struct Disk(tempfile::TempDir);

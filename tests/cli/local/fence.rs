@@ -8,7 +8,7 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
-use crate::support::tmux::Terminal;
+use crate::cli::support::tmux::Terminal;
 
 /// Runs until [`Fixture::go`].
 const UNTIL_GO: &str = "echo $$ > pid; read x < go";

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 
 use super::Fixture;
-use crate::program;
+use crate::cli::program;
 
 const USERS: [&str; 3] = ["daemon", "bin", "root"];
 

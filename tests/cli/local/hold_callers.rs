@@ -5,7 +5,7 @@ use nix::sys::signal::Signal;
 use rlock::report::Owner;
 
 use super::Fixture;
-use crate::support::tmux::Terminal;
+use crate::cli::support::tmux::Terminal;
 
 #[test]
 fn mistakes_are_explained_and_take_no_lock() {

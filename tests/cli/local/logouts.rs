@@ -1,6 +1,6 @@
 //! When a user logs out, logind deletes all their files in /dev/shm.
 
-use crate::support::sandbox::in_sandbox;
+use crate::cli::support::sandbox::in_sandbox;
 
 /// Runs a script of tom's, in which `./logout` does what logind does. It must say nothing on stderr.
 #[track_caller]

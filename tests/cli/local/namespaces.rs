@@ -1,6 +1,6 @@
 //! Containers that share a directory, but not the boot id or the clock.
 
-use crate::support::sandbox::in_sandbox;
+use crate::cli::support::sandbox::in_sandbox;
 
 /// A directory shared by two boot ids. Commands run by `other` see a different one, as in a system container.
 const TWO_BOOTS: &str = "export RLOCK_URL=local:$PWD/locks; echo another > boot; \

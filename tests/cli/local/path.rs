@@ -8,7 +8,7 @@ use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 
 use super::Fixture;
-use crate::support::sandbox::in_sandbox;
+use crate::cli::support::sandbox::in_sandbox;
 
 /// Runs rlock on each of these store paths in a sandbox; returns each exit code and output.
 fn at_each(set_up: &str, paths: &[&str]) -> Vec<(String, String)> {

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use super::Fixture;
-use crate::support::sandbox::in_sandbox;
+use crate::cli::support::sandbox::in_sandbox;
 
 /// `reboot` empties /run and changes the boot id. `cut` first fills the files of the keys and logs below $1 with zeros.
 const HOST: &str = r"

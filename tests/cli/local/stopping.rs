@@ -9,8 +9,8 @@ use nix::sys::signal::Signal;
 use rlock::report::Owner;
 
 use super::Fixture;
-use crate::support::sandbox::in_sandbox;
-use crate::support::suspend::stop_between_operations;
+use crate::cli::support::sandbox::in_sandbox;
+use crate::cli::support::suspend::stop_between_operations;
 
 /// Notes TERM, but works on until the test is over.
 const WORK: &str = "trap 'echo > term' TERM; echo $$ > pid; while [ -e work ]; do sleep 0.2 & wait; done";

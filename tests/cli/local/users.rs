@@ -1,7 +1,7 @@
 //! Ownership and default location of the directory.
 
 use super::Fixture;
-use crate::support::sandbox::in_sandbox;
+use crate::cli::support::sandbox::in_sandbox;
 
 const NOTICE: &str = "rlock: no store is configured: locking on this host only, in local:";
 

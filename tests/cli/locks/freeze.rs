@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 
 use super::super::subcommands::acquire_release::acquire;
 use super::Fixture;
-use crate::support::sandbox::ELSEWHERE;
+use crate::cli::support::sandbox::ELSEWHERE;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 

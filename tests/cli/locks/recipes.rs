@@ -4,7 +4,7 @@ use kit::{Running, until};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
-use crate::support::manual::{example, shell};
+use crate::cli::support::manual::{example, shell};
 
 #[test]
 fn each_job_gets_another_member_of_a_named_pool() {

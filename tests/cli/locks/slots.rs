@@ -10,7 +10,7 @@ use nix::unistd::Pid;
 use rlock::clock::BootInstant;
 
 use super::Fixture;
-use crate::support::paused::{Beating, ends, pausing};
+use crate::cli::support::paused::{Beating, ends, pausing};
 
 const PRINT: &str = "echo ${RLOCK_SLOT-none}";
 

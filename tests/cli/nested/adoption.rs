@@ -7,9 +7,9 @@ use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 
 use super::Fixture;
-use crate::program;
-use crate::support::job::Job;
-use crate::support::sandbox::ELSEWHERE;
+use crate::cli::program;
+use crate::cli::support::job::Job;
+use crate::cli::support::sandbox::ELSEWHERE;
 
 /// A run of `job` whose shell line can start rlock as `$R`.
 fn around(fixture: &Fixture, options: &[&str], line: &str) -> Cmd {
@@ -227,7 +227,7 @@ fn the_keeper_of_a_killed_adopter_holds_the_owner_back_until_the_tree_is_dead() 
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", outer.inside().claim).start();
     inner.inside();
     let _next = queue_stranger(&fixture);
-    let suspended = crate::support::suspend::suspend([&adopter.keeper()]);
+    let suspended = crate::cli::support::suspend::suspend([&adopter.keeper()]);
     adopter.signal(Signal::SIGKILL);
     outer.exit(0);
     outlasts_its_lease(&fixture);

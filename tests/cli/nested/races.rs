@@ -8,7 +8,7 @@ use std::time::Duration;
 use kit::{Cmd, Fixture, Killed, Running, TestStore, until, within};
 use nix::sys::signal::Signal;
 
-use crate::support::job::Job;
+use crate::cli::support::job::Job;
 
 /// How long a side that may rightly be blocked gets to go wrong. A whole run takes about a fifth of this.
 const CHANCE: Duration = Duration::from_millis(50);

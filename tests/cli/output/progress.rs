@@ -3,7 +3,7 @@
 use kit::{PATIENCE, Running, TestStore, until, within};
 
 use super::Fixture;
-use crate::support::tmux::{Terminal, raw};
+use crate::cli::support::tmux::{Terminal, raw};
 
 /// Holds `key` until `go` exists.
 fn holder(fixture: &Fixture, key: &str) -> Running {

@@ -5,7 +5,7 @@ use std::fs;
 use kit::rlock;
 
 use super::Fixture;
-use crate::program;
+use crate::cli::program;
 
 #[test]
 fn times_out_of_range_are_refused_with_the_range() {

@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 
 use super::Fixture;
 use super::subcommands::acquire_release::acquire;
-use crate::support::sandbox::ELSEWHERE;
+use crate::cli::support::sandbox::ELSEWHERE;
 
 /// Has the server refuse a release of `claim`.
 fn refuse_release(fixture: &Fixture, claim: &str) {

@@ -8,7 +8,7 @@ use rlock::claim::AcquireRequest;
 use rlock::clock::BootInstant;
 
 use super::Fixture;
-use crate::support::tmux::{Terminal, raw};
+use crate::cli::support::tmux::{Terminal, raw};
 
 /// A server with a million unrelated keys.
 fn many() -> Fixture {

@@ -5,7 +5,7 @@ use nix::sys::signal::Signal;
 
 use super::Fixture;
 use super::subcommands::acquire_release::acquire;
-use crate::support::job::Job;
+use crate::cli::support::job::Job;
 
 #[test]
 fn a_claim_whose_release_is_still_on_its_way_is_not_adopted() {

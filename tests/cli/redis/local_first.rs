@@ -27,7 +27,7 @@ fn one_waiter_per_host_stands_in_the_servers_queue_and_each_host_keeps_its_order
             let line = format!(
                 "mkdir inside && echo {at} >> {name} && echo $RLOCK_TOKEN >> tokens && \
                  {} inspect --json job >> seen && rmdir inside",
-                crate::program()
+                crate::cli::program()
             );
             runs.push(start(&fixture, host, &["-c", &line]));
             host.held("job");
@@ -158,7 +158,7 @@ fn losing_either_level_stops_the_command_and_frees_both() {
 fn a_nested_run_does_not_wait_for_its_parents_local_claim() {
     let fixture = Fixture::new();
     let host = boot();
-    let inner = [crate::program(), "run", "-n", "--local-first", "-kjob", "-kother", "echo", "in"];
+    let inner = [crate::cli::program(), "run", "-n", "--local-first", "-kjob", "-kother", "echo", "in"];
     start(&fixture, &host, &inner).done().is(0, "in\n");
 }
 
@@ -175,7 +175,7 @@ fn comes_too_late_to_adopt(wrapper: &str) {
     let host = boot();
     fixture.fifo("go");
     let line = &format!("(read x < go; {wrapper} $R run -q --local-first -k job true; echo $? > code) &");
-    let outer = fixture.run("job", &["-q", "--local-first", "-c", line]).env("R", crate::program());
+    let outer = fixture.run("job", &["-q", "--local-first", "-c", line]).env("R", crate::cli::program());
     // The outer run stops as soon as it has closed its claim file.
     let tracer = ["strace", "-o", "trace", "-e", "trace=ftruncate", "-e", "inject=ftruncate:signal=STOP:when=1"];
     let outer = host.hosting(outer.under(&tracer)).start();
@@ -208,7 +208,7 @@ fn a_waiter_on_the_host_deadlocks_no_nested_run() {
     fixture.fifo("go");
     let line =
         "read x < go; $R run -n --local-first -k later echo in; RLOCK_CLAIM= $R run -n --local-first -k job true";
-    let outer = host.hosting(fixture.run("job", &["-c", line]).env("R", crate::program())).start();
+    let outer = host.hosting(fixture.run("job", &["-c", line]).env("R", crate::cli::program())).start();
     fixture.held("job");
     let waiter = start(&fixture, &host, &["-klater", "true"]);
     fixture.waiting("job", 1);

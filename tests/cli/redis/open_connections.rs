@@ -9,7 +9,7 @@ use kit::{Fate, Proxy, Running, copied, until};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
-use crate::program;
+use crate::cli::program;
 
 /// A change to the server.
 pub(super) type Act = fn(&Fixture);

@@ -9,9 +9,9 @@ use rlock::clock::{BootInstant, wall_ms};
 
 use super::Fixture;
 use super::setuid::{BECOME_ROOT, install_setuid, privileged};
-use crate::support::paused::{Beating, OPTIONS, beater, ends, pausing};
-use crate::support::suspend::suspend;
-use crate::support::tmux::Terminal;
+use crate::cli::support::paused::{Beating, OPTIONS, beater, ends, pausing};
+use crate::cli::support::suspend::suspend;
+use crate::cli::support::tmux::Terminal;
 
 type CutOff<'a> = (Running, Beating<'a, kit::Redis>, Proxy);
 
@@ -33,7 +33,7 @@ fn cut_off_unpinned(fixture: &Fixture) -> CutOff<'_> {
     cut_off_under(fixture, &["perl", "-e", line, &libc::SYS_prctl.to_string()], &[])
 }
 
-/// The long form: `RLOCK_OUTAGE=90 cargo test --test cli jobs_outlive -- --nocapture`.
+/// The long form: `RLOCK_OUTAGE=90 cargo test --test integration jobs_outlive -- --nocapture`.
 fn outage(has_waiters: bool) {
     let (seconds, ttl, jobs) = env_number("RLOCK_OUTAGE").map_or((4, 3, 4), |seconds| (seconds, 9, 20));
     let mut fixture = Fixture::on(Server::with(&["appendonly yes", "appendfsync always"]));

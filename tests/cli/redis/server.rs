@@ -10,7 +10,7 @@ use redis::Value;
 use rlock::clock::BootInstant;
 
 use super::Fixture;
-use crate::support::tmux::Terminal;
+use crate::cli::support::tmux::Terminal;
 
 #[test]
 fn a_dead_store_is_69_within_the_store_timeout_and_never_75() {

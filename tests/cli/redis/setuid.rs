@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::{Uid, User, geteuid};
 
 use super::Fixture;
-use crate::program;
+use crate::cli::program;
 
 /// Becomes root, writes its pid to `privileged` and sleeps.
 pub(super) const BECOME_ROOT: &str =

@@ -4,7 +4,7 @@ use kit::send;
 use nix::sys::signal::Signal;
 
 use super::Fixture;
-use crate::program;
+use crate::cli::program;
 
 #[test]
 fn every_code_of_the_command_comes_through() {

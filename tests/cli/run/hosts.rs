@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 
 use super::Fixture;
-use crate::program;
+use crate::cli::program;
 
 #[test]
 fn sixteen_descriptors_are_enough() {

@@ -5,10 +5,10 @@ use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
 use nix::sys::signal::killpg;
 
 use super::Fixture;
-use crate::program;
-use crate::support::paused::{Beating, OPTIONS, beater, ends, pausing};
-use crate::support::suspend::suspend;
-use crate::support::tmux::Terminal;
+use crate::cli::program;
+use crate::cli::support::paused::{Beating, OPTIONS, beater, ends, pausing};
+use crate::cli::support::suspend::suspend;
+use crate::cli::support::tmux::Terminal;
 
 fn stopped<'a, P: kit::TestStore>(fixture: &'a kit::Fixture<P>, args: &[&str]) -> (Running, Beating<'a, P>) {
     let (run, tree) = Beating::start(fixture, pausing(fixture, args));

@@ -10,7 +10,7 @@ use kit::{Cmd, Done, copied, is_alive, until};
 use nix::unistd::geteuid;
 
 use super::Fixture;
-use crate::program;
+use crate::cli::program;
 
 /// `rlock run` of a command that creates `ran`, started by the wrapper command `through`.
 fn run(fixture: &Fixture, through: &[&str], rlock: &str) -> Cmd {

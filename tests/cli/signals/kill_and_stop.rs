@@ -8,8 +8,8 @@ use rlock::claim::ClaimId;
 use rlock::clock::BootInstant;
 
 use super::Fixture;
-use crate::program;
-use crate::support::suspend::{stop_between_operations, suspend};
+use crate::cli::program;
+use crate::cli::support::suspend::{stop_between_operations, suspend};
 
 struct Tree {
     run: Running,

@@ -6,7 +6,7 @@ use kit::{LOGS_SIGNALS, TestStore, dies, is_alive, send, state, until};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
-use crate::support::tmux::Terminal;
+use crate::cli::support::tmux::Terminal;
 
 fn parent_of(pid: &str) -> String {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();

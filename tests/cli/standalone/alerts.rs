@@ -7,7 +7,7 @@ use kit::{Clocks, Cmd, Directory, Done, Fixture};
 use rlock::clock::ms;
 use serde_json::Value;
 
-use crate::support::manual;
+use crate::cli::support::manual;
 
 /// A host on UTC. Times are in 2027, whose January begins with a Friday.
 struct Host {

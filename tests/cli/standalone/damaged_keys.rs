@@ -5,7 +5,7 @@ use std::path::Path;
 
 use kit::{Directory, Fixture, Quorum, Redis, Server, TestStore};
 
-use crate::support::tmux::Terminal;
+use crate::cli::support::tmux::Terminal;
 
 fn holding<P: TestStore>(fixture: Fixture<P>, bad: &str) -> Fixture<P> {
     fixture.rlock(["acquire", "--ttl=1h", "-k", "ant", "-k", bad, "-k", "zebra"]).done().code(0);

@@ -2,7 +2,7 @@
 
 use kit::{Certificates, Directory, Done, Fixture, Server};
 
-use crate::program;
+use crate::cli::program;
 
 /// The failures of a run under each low limit, whose message names `what` and the lack of descriptors.
 fn failures(fixture: &Fixture<Directory>, options: &[&str], what: &str) -> Vec<Done> {

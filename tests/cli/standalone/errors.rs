@@ -12,8 +12,8 @@ use std::time::Duration;
 use kit::{Done, Running, full_pipe};
 use rlock::clock::BootInstant;
 
-use crate::program;
-use crate::support::socket_server::Server;
+use crate::cli::program;
+use crate::cli::support::socket_server::Server;
 
 /// rlock without a store, with this environment.
 fn rlock(args: &[&str], environment: &[(&str, &str)]) -> Done {

@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use rlock::claim::{AcquireResult, ClaimId, RenewRequest, RenewResult};
 use rlock::clock::BootInstant;
 
-use crate::support::socket_server::Server;
+use crate::cli::support::socket_server::Server;
 
 const DB1: &str = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump""#;
 const ID: ClaimId = ClaimId::from_bits(1);

@@ -9,8 +9,8 @@ use rlock::claim::{AcquireRequest, Op};
 use rlock::clock::BootInstant;
 use serde_json::json;
 
-use crate::support::manual;
-use crate::support::tmux::Terminal;
+use crate::cli::support::manual;
+use crate::cli::support::tmux::Terminal;
 
 /// Stands in for the minute and a half after which the tombstones of `job` expire.
 pub(crate) trait Tombstones {

@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use kit::{Running, promptly};
 
-use crate::support::socket_server::Server;
+use crate::cli::support::socket_server::Server;
 
 const DB1: &str = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump","label":"nightly""#;
 const DB2: &str = r#""host":"db2","pid":7,"user":"app","cmd":"sh""#;

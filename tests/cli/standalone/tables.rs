@@ -3,7 +3,7 @@
 use kit::{Directory, Fixture};
 use rlock::text::columns;
 
-use crate::support::tmux::{Terminal, raw};
+use crate::cli::support::tmux::{Terminal, raw};
 
 const HOST: &str = "ip-10-120-33-207.eu-central-1.compute.internal";
 const KEY: &str = "job:reports:europe";

@@ -7,9 +7,9 @@ use nix::sys::signal::Signal;
 
 use super::super::nested::adoption::outlasts_its_lease;
 use super::Fixture;
-use crate::program;
-use crate::support::job::Job;
-use crate::support::sandbox::ELSEWHERE;
+use crate::cli::program;
+use crate::cli::support::job::Job;
+use crate::cli::support::sandbox::ELSEWHERE;
 
 /// Acquires `job` and returns the claim reference.
 #[track_caller]

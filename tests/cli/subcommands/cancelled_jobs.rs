@@ -6,9 +6,9 @@ use kit::{Running, is_alive, until};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
-use crate::support::manual;
-use crate::support::pipeline::{Pipeline, Step, gitlab_example};
-use crate::support::runner::{Executor, Nesting, Runner, tree};
+use crate::cli::support::manual;
+use crate::cli::support::pipeline::{Pipeline, Step, gitlab_example};
+use crate::cli::support::runner::{Executor, Nesting, Runner, tree};
 
 /// The step that is named in `block` says so, and goes on until the test is over. It takes a moment to stop.
 const WORK: &str = "#!/bin/sh\ngrep -q $0 block || exit 0\ntrap 'sleep 0.3; exit 1' TERM\necho $$ > blocked\n\

@@ -1,11 +1,11 @@
 //! The shell lines are the manual's; what each CI system does around them is imitated.
 
 use super::Fixture;
-use crate::program;
-use crate::support::manual;
-use crate::support::pipeline::{Pipeline, gitlab_example};
-use crate::support::runner::{Executor, Runner};
-use crate::support::sandbox::ELSEWHERE;
+use crate::cli::program;
+use crate::cli::support::manual;
+use crate::cli::support::pipeline::{Pipeline, gitlab_example};
+use crate::cli::support::runner::{Executor, Runner};
+use crate::cli::support::sandbox::ELSEWHERE;
 
 /// Logs its name and a missing lock, then does what the test has put into `then`.
 const WORK: &str = "#!/bin/sh\necho $0 >> log\nrlock ttl job:deploy > /dev/null || echo unlocked >> log\n. ./then\n";

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::Fixture;
 use super::acquire_release::acquire;
-use crate::support::sandbox::ELSEWHERE;
-use crate::support::tmux::raw;
+use crate::cli::support::sandbox::ELSEWHERE;
+use crate::cli::support::tmux::raw;
 
 /// These fields of each line that rlock prints.
 fn fields<const N: usize>(fixture: &Fixture, line: &str, names: [&str; N]) -> Value {

@@ -136,7 +136,7 @@ fn a_script_that_has_died_of_term_was_not_killed_late() {
     let script = in_shell(&fixture, "sh", text).start();
     fixture.written("began");
     let rlock = rlock::report::Owner::from_members(&fixture.held("job").record).pid.unwrap().to_string();
-    crate::support::suspend::stop_between_operations(&rlock);
+    crate::cli::support::suspend::stop_between_operations(&rlock);
     script.ended();
     fixture.freed("job");
     send(&rlock, Signal::SIGCONT);

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use super::super::subcommands::acquire_release::acquire;
 use super::Fixture;
-use crate::standalone::history::Tombstones as _;
-use crate::support::sandbox::ELSEWHERE;
+use crate::cli::standalone::history::Tombstones as _;
+use crate::cli::support::sandbox::ELSEWHERE;
 
 const LANES: u64 = 20;
 

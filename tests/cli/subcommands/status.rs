@@ -5,8 +5,8 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use super::Fixture;
-use crate::support::sandbox::ELSEWHERE;
-use crate::support::tmux::Terminal;
+use crate::cli::support::sandbox::ELSEWHERE;
+use crate::cli::support::tmux::Terminal;
 
 fn rlock(fixture: &Fixture, line: &str) -> Done {
     fixture.rlock(line.split(' ')).done()

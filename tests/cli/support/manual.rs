@@ -4,7 +4,7 @@ use std::path::Path;
 
 use kit::{Cmd, Fixture, TestStore};
 
-use crate::program;
+use crate::cli::program;
 
 /// A file of the project.
 pub(crate) fn read(path: &str) -> String {

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use kit::{Cmd, PATIENCE, copied};
 
-use crate::program;
+use crate::cli::program;
 
 /// A wrapper under which no claim file is visible, as on another host.
 pub(crate) const ELSEWHERE: [&str; 6] =

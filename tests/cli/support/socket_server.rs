@@ -7,7 +7,7 @@ use kit::{Calls as _, Cmd, Done, Watchdog, ample, key};
 use rlock::claim::{AcquireRequest, AcquireResult};
 use rlock::store::{KeyStatus, Store};
 
-use crate::program;
+use crate::cli::program;
 
 /// A server reached over its unix socket. Unlike a fixture, threads can share it.
 pub(crate) struct Server(pub(crate) kit::Server);

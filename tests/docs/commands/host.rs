@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::{files_in, root};
+use crate::docs::{files_in, root};
 
 /// The timeout for a host, in seconds; long enough for a build.
 const TIMEOUT: &str = "1200";

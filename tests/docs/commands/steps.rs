@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use rlock::settings::DEFAULT_PATH;
 
 use super::host::Step;
-use crate::markdown::{Block, Section};
+use crate::docs::markdown::{Block, Section};
 
 /// Acquires, waits for, inspects and force-releases a lock, using the config file.
 const ALL_OPERATIONS: &str = "

@@ -9,8 +9,8 @@ use rlock::exit;
 use rlock::settings::{DEFAULT_PATH, file_keys};
 
 use super::{see_also, topics};
-use crate::fields;
-use crate::help::exit_codes;
+use crate::docs::fields;
+use crate::docs::help::exit_codes;
 
 const ENVIRONMENT: [(&str, &str); 14] = [
     ("RLOCK_URL", "The store, unless --url is given. May contain a password."),

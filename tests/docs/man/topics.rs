@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::see_also;
-use crate::features::{STORES_PAGE, stores_page};
-use crate::help::{EXIT_CODES_PAGE, exit_codes_page};
-use crate::markdown::{cells, links, sections};
-use crate::{files_in, read};
+use crate::docs::features::{STORES_PAGE, stores_page};
+use crate::docs::help::{EXIT_CODES_PAGE, exit_codes_page};
+use crate::docs::markdown::{cells, links, sections};
+use crate::docs::{files_in, read};
 
 /// Pages about the repository, which are of no use on a host.
 const NOT_INSTALLED: [&str; 5] = ["architecture", "benchmarks", "contributing", "formats", "mechanisms"];

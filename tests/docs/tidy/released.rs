@@ -29,11 +29,11 @@ fn breaks(released: &BTreeSet<String>, ours: &BTreeSet<String>) -> Vec<String> {
 fn the_public_items_are_those_of_the_release() {
     let ours = listing::of(&modules());
     if let Ok(release) = std::env::var("RLOCK_RECORD") {
-        let path = crate::root(&format!("tests/interface/{release}/rust.txt"));
+        let path = crate::docs::root(&format!("tests/interface/{release}/rust.txt"));
         assert!(!path.exists(), "{release}/rust.txt is recorded already");
         std::fs::write(path, Vec::from_iter(ours.clone()).join("\n") + "\n").unwrap();
     }
-    assert_none(breaks(&crate::read(RELEASED).lines().map(Into::into).collect(), &ours));
+    assert_none(breaks(&crate::docs::read(RELEASED).lines().map(Into::into).collect(), &ours));
 }
 
 const SAMPLE: &str = "pub mod a { pub fn f(x: u8) -> S {} #[derive(Clone)] pub struct S { pub x: u8 } pub enum E { A }

@@ -7,7 +7,7 @@ use rlock::key::Key;
 
 use super::round::{Round, Tally, await_blocked, is_queued, repeat};
 use super::{crash, flush};
-use crate::Fixture;
+use crate::faults::Fixture;
 
 fn holders(fixture: &Fixture) -> Round {
     let mut round = Round::new(fixture);

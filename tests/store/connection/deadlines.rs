@@ -11,7 +11,7 @@ use rlock::claim::AcquireResult;
 use rlock::clock::BootInstant;
 use rlock::store::{Store, StoreError};
 
-use crate::support::{StoreExt as _, assume_an_idle_machine, tolerance};
+use crate::store::support::{StoreExt as _, assume_an_idle_machine, tolerance};
 
 /// Runs `request` with a deadline in a second, which leaves time to send it, and checks that it fails then.
 pub(super) fn ends_in_time<T: std::fmt::Debug>(

@@ -4,7 +4,7 @@ use kit::{Server, ample, key, open};
 use rlock::claim::AcquireResult;
 use rlock::store::{Foreign, Store};
 
-use crate::support::{StoreExt as _, is_misconfigured, run};
+use crate::store::support::{StoreExt as _, is_misconfigured, run};
 
 fn seen(store: &mut dyn Store, text: &str) -> Foreign {
     store.inspect(text).foreign.expect(text)

@@ -5,7 +5,7 @@ use rlock::claim::{Entry, Limit, Op};
 use rlock::clock::BootInstant;
 use rlock::store::redis::script::{Call, entry_text};
 
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 #[test]
 fn a_marker_whose_holders_were_evicted_is_foreign_and_can_be_removed_until_one_returns() {

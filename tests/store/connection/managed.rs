@@ -6,7 +6,7 @@ use rlock::registry::Url;
 use rlock::store::doctor::DoctorRequest;
 use rlock::store::{Options, StoreError};
 
-use crate::support::{StoreExt as _, is_misconfigured, run};
+use crate::store::support::{StoreExt as _, is_misconfigured, run};
 
 fn without(commands: &str) -> Server {
     let lines: Vec<_> = commands.split(' ').map(|name| format!("rename-command {name} hidden-{name}")).collect();

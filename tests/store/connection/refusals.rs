@@ -12,10 +12,10 @@ use rlock::net::cancel::Cancel;
 use rlock::registry::Url;
 use rlock::store::{Options, Store, StoreError};
 
-use crate::support::{StoreExt as _, is_misconfigured};
+use crate::store::support::{StoreExt as _, is_misconfigured};
 
 fn run(server: &Server, command: &str) {
-    crate::support::run(server, &command.split(' ').collect::<Vec<_>>());
+    crate::store::support::run(server, &command.split(' ').collect::<Vec<_>>());
 }
 
 /// Runs a command suggested by an error message, split as a shell would split it.

@@ -3,7 +3,7 @@
 use kit::{Calls as _, Fate, Proxy, Server, Tls, acquire_request, after, key, open, promptly};
 use rlock::store::StoreError;
 
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 const USER: &str = "user app on >secret ~* +@all";
 

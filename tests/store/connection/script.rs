@@ -3,7 +3,7 @@
 use kit::{Calls as _, Server, acquire_request, ample, cut, id, key, open};
 use rlock::claim::{AcquireResult, RenewResult};
 
-use crate::support::{StoreExt as _, is_misconfigured};
+use crate::store::support::{StoreExt as _, is_misconfigured};
 
 #[test]
 fn the_script_is_sent_once_and_again_when_it_was_lost() {

@@ -8,7 +8,7 @@ use kit::{
 use rlock::store::StoreError;
 
 use super::deadlines::ends_in_time;
-use crate::support::{StoreExt as _, assume_an_idle_machine, run};
+use crate::store::support::{StoreExt as _, assume_an_idle_machine, run};
 
 #[test]
 #[ignore = "needs openssl"]

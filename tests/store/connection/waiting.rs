@@ -4,7 +4,7 @@ use kit::{Calls as _, Proxy, Server, Way, after, id, key, open};
 use rlock::store::Store;
 use rlock::timing;
 
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 /// A server on which claim 1 holds, and that claim's store.
 fn held() -> (Server, Box<dyn Store>) {

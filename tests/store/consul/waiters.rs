@@ -7,7 +7,7 @@ use kit::{ConsulPrefix, Fate, Proxy, Running, TestStore as _, consul_url, open, 
 use nix::sys::signal::Signal;
 
 use super::{Fixture, assert_nothing_is_left, destroy};
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 fn tickets(place: &ConsulPrefix) -> usize {
     place.agent.call("GET", &format!("kv/{}/job.rlock-waiter-?keys", place.prefix), "").as_array().map_or(0, Vec::len)

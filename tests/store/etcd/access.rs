@@ -4,7 +4,7 @@ use kit::{Certificates, Etcd, TestStore as _, etcd_url, free_port, open, until};
 use rlock::claim::RenewResult;
 
 use super::Fixture;
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 /// User `app` may use the keys that begin with `job`.
 pub(super) fn enable_logins(etcd: &Etcd) {

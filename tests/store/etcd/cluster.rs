@@ -7,7 +7,7 @@ use kit::{
 };
 use nix::sys::signal::Signal;
 
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 const WAITERS: usize = 20;
 /// Rides out 6 s without a leader.

@@ -3,7 +3,7 @@
 use kit::{Etcd, Fate, Proxy, TestStore as _, etcd_url, open};
 
 use super::Fixture;
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 /// Puts an `x` at each name that this format makes of a number up to `count`.
 fn fill(etcd: &Etcd, format: &str, count: u32) {

@@ -11,7 +11,7 @@ use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult, RevokeResu
 use rlock::store::Store;
 
 use super::{Fixture, ticket};
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 fn metric(etcd: &Etcd, name: &str) -> u64 {
     until("etcd answers", || etcd.metric(name))

@@ -5,7 +5,7 @@ use rlock::claim::{AcquireRequest, AcquireResult};
 use rlock::clock::wall_ms;
 
 use super::{HOUR_MS, LocalDir};
-use crate::support::{StoreExt as _, is_misconfigured, runs};
+use crate::store::support::{StoreExt as _, is_misconfigured, runs};
 
 /// Makes the record look as it does after a reboot, or from a container with another boot id.
 fn of_another_boot(local: &LocalDir) {

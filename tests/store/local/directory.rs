@@ -13,7 +13,7 @@ use rlock::clock::BootInstant;
 use rlock::store::StoreError;
 
 use super::LocalDir;
-use crate::support::{StoreExt as _, assume_an_idle_machine, is_misconfigured, runs, tolerance};
+use crate::store::support::{StoreExt as _, assume_an_idle_machine, is_misconfigured, runs, tolerance};
 
 #[test]
 fn reading_creates_no_directory() {

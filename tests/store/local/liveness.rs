@@ -6,7 +6,7 @@ use kit::{Calls as _, TTL, ample, id, key, promptly, record};
 use rlock::claim::{AcquireResult, RenewResult};
 
 use super::LocalDir;
-use crate::support::{StoreExt as _, runs};
+use crate::store::support::{StoreExt as _, runs};
 
 #[test]
 fn a_claim_ends_with_the_last_copy_of_its_descriptor() {

@@ -14,7 +14,7 @@ use rlock::claim::{
 use rlock::store::{Store, StoreError};
 
 use super::{LocalDir, since_boot_us};
-use crate::support::kind;
+use crate::store::support::kind;
 
 const OPERATIONS: u64 = 6_000;
 const ROUND_LENGTH: u64 = 300;

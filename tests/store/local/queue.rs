@@ -10,7 +10,7 @@ use rlock::claim::{AcquireRequest, Limit, ReleaseResult};
 use rlock::store::Store;
 
 use super::{HOUR_MS, LocalDir};
-use crate::support::{StoreExt as _, runs};
+use crate::store::support::{StoreExt as _, runs};
 
 /// Claim 1 holds `job`, and the claims up to `last` wait. Those from 6 on are in the queue file.
 pub(super) fn crowd(local: &LocalDir, last: u128) -> Box<dyn Store> {

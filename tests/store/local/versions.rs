@@ -7,7 +7,7 @@ use rlock::claim::{AcquireResult, RenewResult};
 
 use super::queue::{crowd, hand_over};
 use super::{HOUR_MS, LocalDir};
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 fn text(local: &LocalDir, name: &str) -> String {
     fs::read_to_string(local.folder("job").join(name)).unwrap()

@@ -8,7 +8,7 @@ use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult};
 use rlock::store::StoreError;
 
 use super::{Fixture, connections, doctor, used};
-use crate::support::{StoreExt as _, runs};
+use crate::store::support::{StoreExt as _, runs};
 
 /// Lets the standby catch up, and then get nothing more.
 pub(super) fn detach(fixture: &Fixture, standby: &PgServer) {

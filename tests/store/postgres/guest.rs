@@ -10,7 +10,7 @@ use rlock::claim::{AcquireResult, RenewResult};
 use rlock::store::StoreError;
 
 use super::{Fixture, connections, doctor, has, used};
-use crate::support::{StoreExt as _, runs};
+use crate::store::support::{StoreExt as _, runs};
 
 #[test]
 #[ignore = "needs PostgreSQL"]

@@ -4,7 +4,7 @@ use kit::{PgServer, TestStore as _, until};
 use nix::sys::signal::Signal;
 
 use super::{Fixture, acl, as_owner, doctor, used};
-use crate::support::{StoreExt as _, runs};
+use crate::store::support::{StoreExt as _, runs};
 
 #[test]
 #[ignore = "needs PostgreSQL"]

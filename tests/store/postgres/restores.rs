@@ -7,7 +7,7 @@ use rlock::claim::RenewResult;
 use rlock::store::StoreError;
 
 use super::{acl, as_owner, used};
-use crate::support::{StoreExt as _, runs};
+use crate::store::support::{StoreExt as _, runs};
 
 /// Loading it waits for as long as the table `gate` of another schema has no row.
 const ORDERS: &str = "CREATE SCHEMA aside; CREATE TABLE aside.gate AS SELECT; \

@@ -3,7 +3,7 @@
 use kit::{PgServer, id};
 
 use super::{Fixture, doctor, used};
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 const TABLES: &str = "SELECT string_agg(DISTINCT schemaname, ',') FROM pg_stat_user_tables";
 

@@ -15,7 +15,7 @@ use rlock::store::{Cancel, Options, Store};
 use serde_json::{Value, json};
 
 use super::{counts, records, tidy};
-use crate::other_client::OtherClient;
+use crate::store::other_client::OtherClient;
 
 on_record_stores!(
     a_run_only_appends_and_the_log_keeps_to_its_bounds

@@ -7,8 +7,8 @@ use rlock::once::OnceRecord;
 use rlock::store::StoreError;
 
 use super::{APP, still_holds};
-use crate::once::{offer, record};
-use crate::support::{StoreExt as _, WAKE_UP, runs};
+use crate::store::once::{offer, record};
+use crate::store::support::{StoreExt as _, WAKE_UP, runs};
 
 #[test]
 fn each_operation_is_one_request_and_none_is_redirected() {

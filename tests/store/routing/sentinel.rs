@@ -5,7 +5,7 @@ use rlock::claim::RenewResult;
 use rlock::store::StoreError;
 
 use super::{APP, still_holds};
-use crate::support::{StoreExt as _, is_misconfigured};
+use crate::store::support::{StoreExt as _, is_misconfigured};
 
 #[test]
 fn each_operation_is_one_request_after_one_role_check() {

@@ -5,7 +5,7 @@ use std::fs;
 use kit::{Certificates, ZkServer, ZooKeeper, open, until};
 
 use super::Fixture;
-use crate::support::StoreExt as _;
+use crate::store::support::StoreExt as _;
 
 /// A server, and its port for TLS.
 fn with_tls(certificates: &Certificates, lines: &str) -> (ZooKeeper, u16) {

@@ -11,7 +11,7 @@ use nix::sys::signal::Signal::SIGCONT;
 use rlock::claim::{AcquireRequest, AcquireResult, RenewResult};
 use rlock::clock::BootInstant;
 
-use crate::support::{StoreExt as _, runs};
+use crate::store::support::{StoreExt as _, runs};
 
 struct Three {
     ensemble: ZkEnsemble,

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::records::refreshed;
 use super::{Stored, Tokens};
-use crate::snapshot::Snapshot;
+use crate::upgrade::snapshot::Snapshot;
 
 impl Stored for ConsulPrefix {
     fn dump(&self, snapshot: &mut Snapshot) {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::records::refreshed;
 use super::{EARLIER_MS, Stored, Tokens};
-use crate::snapshot::Snapshot;
+use crate::upgrade::snapshot::Snapshot;
 
 impl Stored for Etcd {
     fn dump(&self, snapshot: &mut Snapshot) {

@@ -3,9 +3,9 @@
 use kit::{Clocks, Cmd, Directory, Fixture, TestStore};
 
 use super::{local, schedules};
-use crate::Build::Present;
-use crate::LATEST;
-use crate::snapshot::Snapshot;
+use crate::upgrade::Build::Present;
+use crate::upgrade::LATEST;
+use crate::upgrade::snapshot::Snapshot;
 
 pub(super) fn add_file(snapshot: &mut Snapshot, fixture: &Fixture<impl TestStore>) {
     snapshot.add("export", &LATEST.on(fixture, "export -q").done().code(0).stdout);

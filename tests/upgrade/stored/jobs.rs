@@ -3,9 +3,9 @@
 use kit::Fixture;
 
 use super::{Stored, Tokens, assert_reports_alike};
-use crate::Build::Present;
-use crate::LATEST;
-use crate::snapshot::Snapshot;
+use crate::upgrade::Build::Present;
+use crate::upgrade::LATEST;
+use crate::upgrade::snapshot::Snapshot;
 
 /// The reports that show these jobs, beside those that every key gets.
 pub(super) const REPORTS: [&str; 4] =

@@ -9,8 +9,8 @@ use nix::fcntl::{Flock, FlockArg};
 use rlock::clock::{BootInstant, us, wall_ms};
 
 use super::{EARLIER_MS, Stored, Tokens};
-use crate::Build::Present;
-use crate::snapshot::{Snapshot, renumbered};
+use crate::upgrade::Build::Present;
+use crate::upgrade::snapshot::{Snapshot, renumbered};
 
 pub(crate) const FIRST: &str = include_str!("../fixtures/3073d74-local.txt");
 pub(crate) const SECOND: &str = include_str!("../fixtures/2b857de-local.txt");

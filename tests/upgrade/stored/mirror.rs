@@ -7,9 +7,9 @@ use kit::{Clocks, Cmd, Directory, Fixture};
 use rlock::clock::wall_ms;
 
 use super::local::{entries, write_files};
-use crate::Build::Present;
-use crate::LATEST;
-use crate::snapshot::Snapshot;
+use crate::upgrade::Build::Present;
+use crate::upgrade::LATEST;
+use crate::upgrade::snapshot::Snapshot;
 
 /// Runs the command on root's default store, with an empty `/run` and the fixture's directory as `/var/lib`.
 fn after_a_reboot(command: Cmd) -> Cmd {

@@ -3,8 +3,8 @@
 use kit::{Fixture, Running, TestStore};
 
 use super::start;
-use crate::Build::Present;
-use crate::LATEST;
+use crate::upgrade::Build::Present;
+use crate::upgrade::LATEST;
 
 /// Returns the keys of the jobs, and adds the runs that still hold or wait.
 pub(super) fn run_jobs(fixture: &Fixture<impl TestStore>, runs: &mut Vec<Running>) -> Vec<&'static str> {

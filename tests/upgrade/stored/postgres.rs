@@ -8,7 +8,7 @@ use kit::{Clocks, Cmd, PgServer, TestStore, free_port, postgres_program};
 use rlock::clock::wall_ms;
 
 use super::{AGE_MS, EARLIER_MS, Stored, Tokens};
-use crate::snapshot::Snapshot;
+use crate::upgrade::snapshot::Snapshot;
 
 /// A server with a clock that can be set.
 pub(super) struct Database {

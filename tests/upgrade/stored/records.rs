@@ -6,7 +6,7 @@ use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec;
 use serde_json::Value;
 
-use crate::snapshot::Snapshot;
+use crate::upgrade::snapshot::Snapshot;
 
 const TIMES: [&str; 4] = ["at_ms", "until_ms", "due_ms", "last_ms"];
 

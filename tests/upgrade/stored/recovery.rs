@@ -5,9 +5,9 @@ use nix::sys::signal::Signal;
 
 use super::redis::Servers;
 use super::{Stored as _, add_report, check, start};
-use crate::Build::Present;
-use crate::LATEST;
-use crate::snapshot::Snapshot;
+use crate::upgrade::Build::Present;
+use crate::upgrade::LATEST;
+use crate::upgrade::snapshot::Snapshot;
 
 const RELEASES: [&str; 3] = [
     include_str!("../fixtures/4c7f1f7-recovery.txt"),

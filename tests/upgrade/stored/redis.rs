@@ -4,7 +4,7 @@ use kit::{Server, TestStore};
 use rlock::clock::wall_ms;
 
 use super::{AGE_MS, EARLIER_MS, Stored, Tokens};
-use crate::snapshot::Snapshot;
+use crate::upgrade::snapshot::Snapshot;
 
 /// One server or a quorum, with clocks that can be set.
 pub(super) struct Servers<const N: usize>(pub(super) [Server; N]);

@@ -7,9 +7,9 @@ use serde_json::Value;
 use super::postgres::Database;
 use super::redis::Servers;
 use super::{Stored, Tokens, covers, local};
-use crate::Build::Present;
-use crate::LATEST;
-use crate::snapshot::Snapshot;
+use crate::upgrade::Build::Present;
+use crate::upgrade::LATEST;
+use crate::upgrade::snapshot::Snapshot;
 
 const KEYS: [&str; 4] = ["each-day", "nightly", "edited", "two-jobs"];
 const DAY_MS: u64 = 24 * 3_600_000;

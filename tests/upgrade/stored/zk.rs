@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::records::refreshed;
 use super::{Stored, Tokens};
-use crate::snapshot::Snapshot;
+use crate::upgrade::snapshot::Snapshot;
 
 const DUMP: &str = "
 def walk(path):

@@ -5,8 +5,6 @@
 //! `RLOCK_RECORD` to the folder's name. Add the output of `--version` and its ACL rules, and list it in `facts.rs`.
 //! With `RLOCK_RECORD`, `tests/docs/tidy/released.rs` records the public Rust items of the source.
 
-#![allow(clippy::unwrap_used, reason = "a helper fails its test by panicking")]
-
 mod acl;
 mod exit_codes;
 mod facts;

@@ -1,7 +1,5 @@
 //! Tests of the documentation: its commands work, its links resolve, and the generated files are up to date.
-//! `RLOCK_BLESS=1 cargo test --test docs current` rewrites the man pages, the completions and the generated tables.
-
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
+//! `RLOCK_BLESS=1 cargo test --test integration current` rewrites the man pages, the completions and the generated tables.
 
 mod acl;
 mod changing_stores;
@@ -69,7 +67,7 @@ fn assert_current(path: &str, text: &str) {
     let same_lines = found.lines().zip(text.lines()).take_while(|(a, b)| a == b).count();
     assert!(
         found == text,
-        "{path} is not current from line {}; RLOCK_BLESS=1 cargo test --test docs current rewrites it",
+        "{path} is not current from line {}; RLOCK_BLESS=1 cargo test --test integration current rewrites it",
         same_lines + 1
     );
 }

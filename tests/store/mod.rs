@@ -2,8 +2,6 @@
 //! name. `records` runs on the last four, and `crowds` and `neighbours` on the last three. The other modules are about
 //! Redis, and some about the local store too.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 #[macro_use]
 mod support;
 

@@ -1,9 +1,6 @@
 //! Upgrades never break a lock. Most tests load what each release stored into real stores; the long forms run
 //! the releases themselves, and `scripts/upgrades.sh` builds those.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-#![allow(clippy::print_stdout, reason = "the figures of the long tests")]
-
 /// Fence state and config files.
 mod files;
 /// The layouts and checksums of a local record.

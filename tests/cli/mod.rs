@@ -4,8 +4,6 @@
 //! The folders `locks`, `nested`, `output`, `run`, `signals` and `subcommands` hold what every store must do. They are
 //! compiled twice, as parts of `redis` and of `local`, so their tests have names like `local::run::lease::…`.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-#![allow(clippy::print_stdout, reason = "seeds and measurements")]
 #![allow(clippy::duplicate_mod, reason = "the same tests run on each store")]
 
 mod doctor;

@@ -3,8 +3,6 @@
 //!
 //! A lease that must last has a ttl of at least 6 s, which rides out a stall of 2 s. Tighter bounds are in long forms.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 type Fixture = kit::Fixture<kit::Redis>;
 
 /// Sentinel and Cluster: who vouches for a master, and what a login with few permissions pays for that.
