@@ -9,6 +9,9 @@ export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((2 * $(nproc)))}
 # Matches the names of the long forms. `--skip long_` would not do: it also matches a_long_queue.
 # shellcheck disable=SC2034 # the scripts use it
 LONG='(^|::)long_'
+# Matches the command-line tests that run on the store in RLOCK_DEPLOYMENT, by default the local one.
+# shellcheck disable=SC2034 # the scripts use it
+EVERY_STORE='^cli::(locks|nested|output|run|signals|subcommands)::'
 
 die() {
     echo "$0: $*" >&2

@@ -13,13 +13,13 @@ cd "$(dirname "$0")/.."
 source scripts/common.sh
 
 # What knows neither Redis's protocol nor its keys.
-ANY_STORE='^cli::redis::(locks|nested|output|run|signals|subcommands|random_signals|local_first|lost_lease|setuid)::'
+ANY_STORE="$EVERY_STORE|^cli::redis::(random_signals|local_first|lost_lease|setuid)::"
 # Tests beside this one would rightly be warned of a slow store.
 CROWD=::two_hundred_contenders
 
 # run WANTED [UNWANTED]: on the present deployment.
 run() {
-    RLOCK_DEPLOYMENT=${name#local} run_matching integration "$1" "$LONG${2:+|$2}" --include-ignored >>"$log" 2>&1 ||
+    RLOCK_DEPLOYMENT=$name run_matching integration "$1" "$LONG${2:+|$2}" --include-ignored >>"$log" 2>&1 ||
         has_failed=yes
 }
 
@@ -27,9 +27,9 @@ run_everything() {
     case $name in
     etcd | zk | consul | postgres*)
         run "$ANY_STORE" $CROWD
-        run "^cli::redis::.*$CROWD"
+        run $CROWD
         ;;
-    *) run "^cli::$half::" ;;
+    *) run "$EVERY_STORE|^cli::$half::" ;;
     esac
     # The store suite has a line for each of the others.
     [[ $name != @(unix|group) ]] || run "^store::(.*::)?$half::"
@@ -41,7 +41,7 @@ core_pattern() {
     names=$(test_names integration)
     mapfile -t starts < <(grep -v '^#' tests/cli/core.txt)
     for start in "${starts[@]}"; do
-        grep -q "^cli::redis::$start" <<<"$names" || die "tests/cli/core.txt: no test is called $start"
+        grep -q "^cli::$start" <<<"$names" || die "tests/cli/core.txt: no test is called $start"
     done
     local IFS='|'
     echo "${starts[*]}"
@@ -77,7 +77,7 @@ for name; do
     has_failed=
     : >"$log"
     if [[ $core ]]; then
-        run "^cli::$half::($core)"
+        run "^cli::($core)"
     else
         run_everything
     fi

@@ -12,7 +12,7 @@ cd "$(dirname "$0")/.."
 source scripts/common.sh
 
 # Where musl differs from glibc: starting a program, signal numbers, scheduling, and looking up names.
-C_LIBRARY='^cli::local::run::(hosts|inheritance|startup)::|^cli::redis::open_connections::the_last_good_address|^cli::.*::tls::the_files'
+C_LIBRARY='^cli::run::(hosts|inheritance|startup)::|^cli::redis::open_connections::the_last_good_address|^cli::.*::tls::the_files'
 
 prefix=$(realpath -m "${CARGO_TARGET_DIR:-target}/static")
 
@@ -43,4 +43,5 @@ else
     begin_long_form
     # The tests of periods set rlock's clock with LD_PRELOAD.
     run_matching integration ^cli:: "$LONG|::standalone::(alerts|once_edits|once_periods)::" --include-ignored
+    RLOCK_DEPLOYMENT=tcp run_matching integration "$EVERY_STORE" "$LONG" --include-ignored
 fi

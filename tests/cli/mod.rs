@@ -1,21 +1,27 @@
 //! The binary as users run it, on real stores. Each test has its own store and directory, and waits for facts rather
 //! than sleeping.
 //!
-//! The folders `locks`, `nested`, `output`, `run`, `signals` and `subcommands` hold what every store must do. They are
-//! compiled twice, as parts of `redis` and of `local`, so their tests have names like `local::run::lease::…`.
-
-#![allow(clippy::duplicate_mod, reason = "the same tests run on each store")]
+//! The folders `locks`, `nested`, `output`, `run`, `signals` and `subcommands` hold what every store must do. They run
+//! on the store that `RLOCK_DEPLOYMENT` names, by default the local one.
 
 mod doctor;
 mod hosted;
 mod input;
 mod local;
+mod locks;
 mod logins;
+mod nested;
+mod output;
 mod redis;
+mod run;
+mod signals;
 mod standalone;
+mod subcommands;
 mod support;
 
 use std::sync::LazyLock;
+
+type Fixture = kit::Fixture<kit::Deployed>;
 
 /// [`kit::binary`] as a string.
 fn program() -> &'static str {

@@ -208,8 +208,6 @@ fn suffices<'a, P: TestStore>(
 struct ThirdDatabase(Server);
 
 impl TestStore for ThirdDatabase {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         Self(Server::start())
     }

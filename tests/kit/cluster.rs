@@ -18,8 +18,6 @@ pub struct Cluster {
 }
 
 impl TestStore for Cluster {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         Self::with(&[])
     }

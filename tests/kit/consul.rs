@@ -168,8 +168,6 @@ impl ConsulPrefix {
 }
 
 impl TestStore for ConsulPrefix {
-    const DETECTS_DEATH: bool = false;
-
     fn own_server(&self) -> Option<u32> {
         (Arc::weak_count(&self.agent) == 0).then(|| self.agent.pid())
     }

@@ -1,5 +1,5 @@
 //! The Redis under the command-line suite: one server, or the deployment that `RLOCK_DEPLOYMENT` names. That may
-//! also be another kind of store, for the modules that know nothing of Redis, which so need not be compiled again.
+//! also be another kind of server, for the tests that know nothing of Redis.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -10,36 +10,10 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use rlock::clock::BootInstant;
 
-use crate::{Cluster, Fixture, PATIENCE, Quorum, Sentinel, Server, TestStore, Tls, until};
+use crate::{Cluster, Fixture, PATIENCE, Quorum, Sentinel, Server, TestStore, Tls, deployment_name, until};
 
 /// A waiter on a quorum pauses for at most a second between two tries; the rest is for a busy machine.
 const LONGEST_PAUSE: Duration = Duration::from_millis(1500);
-
-/// A [`TestStore`] of any type.
-trait AnyStore {
-    fn any_url(&self) -> String;
-    fn any_server(&self) -> String;
-    fn await_any(&self, key: &str, count: usize);
-    fn hold_any(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>>;
-}
-
-impl<P: TestStore> AnyStore for P {
-    fn any_server(&self) -> String {
-        self.own_server().expect("Fixture::alone").to_string()
-    }
-
-    fn any_url(&self) -> String {
-        self.url()
-    }
-
-    fn await_any(&self, key: &str, count: usize) {
-        self.await_contenders(key, count);
-    }
-
-    fn hold_any(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
-        self.hold_in_a_higher_layout(ms)
-    }
-}
 
 enum Deployment {
     Tcp([Server; 1]),
@@ -49,14 +23,14 @@ enum Deployment {
     Cluster(Cluster),
     Three(Box<Quorum<3>>),
     Five(Box<Quorum<5>>),
-    Other(Box<dyn AnyStore + Send>),
+    Other(Box<dyn TestStore + Send>),
 }
 
 impl Deployment {
     fn start() -> Self {
-        match std::env::var("RLOCK_DEPLOYMENT").unwrap_or_default().as_str() {
-            // `group` concerns the local store.
-            "" | "tcp" | "group" => Self::Tcp([Server::start()]),
+        match deployment_name().as_str() {
+            // The tests about Redis need a server whatever the others run on.
+            "tcp" | "local" | "group" => Self::Tcp([Server::start()]),
             "unix" => {
                 // Some tests run rlock as another user.
                 Self::Unix([Server::with(&["unixsocketperm 777"])])
@@ -100,6 +74,10 @@ impl Deployment {
     }
 }
 
+fn own_pid(store: &dyn TestStore) -> String {
+    store.own_server().expect("Fixture::alone").to_string()
+}
+
 /// A Redis deployment, and a connection to each of its masters.
 pub struct Redis {
     deployment: Deployment,
@@ -114,8 +92,6 @@ impl Redis {
 }
 
 impl TestStore for Redis {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         Self::new(Deployment::start())
     }
@@ -129,7 +105,7 @@ impl TestStore for Redis {
             Deployment::Cluster(place) => place.url(),
             Deployment::Three(place) => place.url(),
             Deployment::Five(place) => place.url(),
-            Deployment::Other(place) => place.any_url(),
+            Deployment::Other(place) => place.url(),
         }
     }
 
@@ -145,7 +121,7 @@ impl TestStore for Redis {
 
     fn hold_in_a_higher_layout(&self, ms: Option<u64>) -> Box<dyn Fn() -> Vec<u8>> {
         if let Deployment::Other(place) = &self.deployment {
-            return place.hold_any(ms);
+            return place.hold_in_a_higher_layout(ms);
         }
         let clients = self.redis_clients();
         let mut set = redis::Cmd::set("job", r#"{"rlock":2,"holders":"aside"}"#);
@@ -159,7 +135,7 @@ impl TestStore for Redis {
     /// A quorum stores nothing of a waiter, so watch a server for claims that retry.
     fn await_contenders(&self, key: &str, count: usize) {
         if let Deployment::Other(place) = &self.deployment {
-            return place.await_any(key, count);
+            return place.await_contenders(key, count);
         }
         let mut monitor = UnixStream::connect(self.deployment.masters()[0].socket()).unwrap();
         monitor.write_all(b"MONITOR\r\n").unwrap();
@@ -194,9 +170,9 @@ impl Fixture<Redis> {
 
     /// A fixture whose servers may be frozen or killed.
     pub fn alone() -> Self {
-        match std::env::var("RLOCK_DEPLOYMENT").as_deref() {
-            Ok("zk") => Self::at(Redis::new(Deployment::Other(Box::new(crate::ZooKeeper::alone())))),
-            Ok("postgres" | "postgres_pooled") => {
+        match deployment_name().as_str() {
+            "zk" => Self::at(Redis::new(Deployment::Other(Box::new(crate::ZooKeeper::alone())))),
+            "postgres" | "postgres_pooled" => {
                 Self::at(Redis::new(Deployment::Other(Box::new(crate::PgServer::start()))))
             }
             _ => Self::new(),
@@ -210,7 +186,7 @@ impl Fixture<Redis> {
 
     fn signal_other(&self, signal: Signal) {
         if let Deployment::Other(place) = &self.store.deployment {
-            crate::signal_family(&place.any_server(), signal);
+            crate::signal_family(&own_pid(&**place), signal);
         }
     }
 
@@ -232,7 +208,7 @@ impl Fixture<Redis> {
     pub fn freeze(&self) {
         self.store.deployment.masters().iter().for_each(Server::freeze);
         if let Deployment::Other(place) = &self.store.deployment {
-            crate::freeze_server(&place.any_server());
+            crate::freeze_server(&own_pid(&**place));
         }
         self.signal_other(Signal::SIGSTOP);
     }

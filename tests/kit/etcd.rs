@@ -118,8 +118,6 @@ impl Etcd {
 }
 
 impl TestStore for Etcd {
-    const DETECTS_DEATH: bool = false;
-
     fn own_server(&self) -> Option<u32> {
         self.process.as_ref().map(|process| process.0.id())
     }
@@ -215,8 +213,6 @@ impl EtcdCluster {
 }
 
 impl TestStore for EtcdCluster {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         Self::start_three(&std::env::temp_dir())
     }

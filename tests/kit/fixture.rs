@@ -23,9 +23,17 @@ use crate::{Cmd, PATIENCE, Running, binary, json_lines, open, rlock, until};
 /// Where locks are kept in a test.
 pub trait TestStore {
     /// Whether a key is free as soon as rlock and its keeper die, rather than when the lease expires.
-    const DETECTS_DEATH: bool;
+    fn detects_death() -> bool
+    where
+        Self: Sized,
+    {
+        false
+    }
 
-    fn start() -> Self;
+    fn start() -> Self
+    where
+        Self: Sized;
+
     fn url(&self) -> String;
 
     /// The process of the store's only server, if no other test uses it.
@@ -59,7 +67,9 @@ impl Directory {
 }
 
 impl TestStore for Directory {
-    const DETECTS_DEATH: bool = true;
+    fn detects_death() -> bool {
+        true
+    }
 
     fn start() -> Self {
         let directory = Self(tempfile::tempdir().unwrap());
@@ -134,7 +144,7 @@ impl<P: TestStore> Fixture<P> {
     }
 
     pub fn detects_death() -> bool {
-        P::DETECTS_DEATH
+        P::detects_death()
     }
 
     /// A file in the fixture's directory.

@@ -74,7 +74,7 @@ pub fn only_root() {
 }
 
 fn is_deployed() -> bool {
-    std::env::var("RLOCK_DEPLOYMENT").is_ok_and(|name| name == "group")
+    crate::deployment_name() == "group"
 }
 
 /// Creates a directory for the group, as an administrator would.

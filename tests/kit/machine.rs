@@ -6,7 +6,9 @@ use crate::{Cmd, Fixture, TestStore, rlock};
 pub struct Machine(tempfile::TempDir);
 
 impl TestStore for Machine {
-    const DETECTS_DEATH: bool = true;
+    fn detects_death() -> bool {
+        true
+    }
 
     fn start() -> Self {
         Self(tempfile::tempdir().unwrap())

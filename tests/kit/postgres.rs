@@ -189,8 +189,6 @@ impl Drop for PgServer {
 }
 
 impl TestStore for PgServer {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         Self::with("")
     }
@@ -224,8 +222,6 @@ fn shared_server() -> Arc<PgServer> {
 }
 
 impl<const POOLED: bool> TestStore for Postgres<POOLED> {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let server = shared_server();

@@ -23,8 +23,6 @@ impl<const N: usize> Quorum<N> {
 }
 
 impl<const N: usize> TestStore for Quorum<N> {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         let mut servers = [(); N].map(|()| thread::spawn(Server::start)).map(|started| started.join().unwrap());
         // The order in which rlock shows them.

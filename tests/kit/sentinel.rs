@@ -12,8 +12,6 @@ pub struct Sentinel {
 }
 
 impl TestStore for Sentinel {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         Self::with(&[], &[])
     }

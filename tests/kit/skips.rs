@@ -30,7 +30,7 @@ macro_rules! needs {
 pub fn skip(condition: &str) {
     let thread = std::thread::current();
     let test = thread.name().unwrap_or_default();
-    let deployment = std::env::var("RLOCK_DEPLOYMENT").unwrap_or_default();
+    let deployment = crate::deployment_name();
     let is_under_test = |store: &str| test.split("::").chain([&*deployment]).any(|name| name.starts_with(store));
     let mut lacking = MAY_LACK.iter().filter(|(store, _)| is_under_test(store)).flat_map(|(_, parts)| *parts);
     assert!(lacking.any(|part| condition.contains(part)), "the store has lost a capability: {condition}");

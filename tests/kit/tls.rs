@@ -100,8 +100,6 @@ impl Tls {
 }
 
 impl TestStore for Tls {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         Self::with(&[])
     }

@@ -172,8 +172,6 @@ impl ZooKeeper {
 }
 
 impl TestStore for ZooKeeper {
-    const DETECTS_DEATH: bool = false;
-
     fn own_server(&self) -> Option<u32> {
         self.own.as_ref().map(|(server, _)| server.pid())
     }

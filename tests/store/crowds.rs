@@ -131,8 +131,6 @@ mod consul {
     struct Counted(ConsulPrefix, Proxy, Arc<AtomicU64>);
 
     impl TestStore for Counted {
-        const DETECTS_DEATH: bool = false;
-
         fn start() -> Self {
             let place = ConsulPrefix::alone();
             let requests = Arc::new(AtomicU64::new(0));

@@ -21,7 +21,7 @@ const REFUSAL: &str = "a newer rlock keeps its locks here";
 
 /// The first release waits in a directory only until the present build has held the key.
 fn refuses<P: TestStore>(build: Build) -> bool {
-    build == First && P::DETECTS_DEATH
+    build == First && P::detects_death()
 }
 
 fn has_records(fixture: &Fixture<impl TestStore>) -> bool {

@@ -15,8 +15,6 @@ pub(crate) struct CrashingPostgres {
 }
 
 impl TestStore for CrashingPostgres {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         let mut server = PgServer::start();
         server.set("synchronous_commit", "off");

@@ -42,8 +42,6 @@ pub(super) struct Deployment {
 }
 
 impl TestStore for Deployment {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         Self::of(Kind::Sentinel)
     }

@@ -18,8 +18,6 @@ struct Service {
 }
 
 impl TestStore for Service {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         let server = Server::start();
         Self { url: server.url(), _parts: Box::new(server) }

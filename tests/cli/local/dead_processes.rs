@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 use rlock::clock::BootInstant;
 
 use super::Fixture;
-use super::signals::kill_and_stop::hand_over;
+use crate::cli::signals::kill_and_stop::hand_over;
 
 pub(super) fn fixture_with_go() -> Fixture {
     let fixture = Fixture::new();
@@ -31,7 +31,7 @@ fn median(mut times: Vec<Duration>) -> Duration {
 #[test]
 fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_50_ms() {
     // Interleaved, so that background load affects all three alike.
-    let took: Vec<_> = (0..TRIES).map(|_| [0, 1, 10].map(hand_over)).collect();
+    let took: Vec<_> = (0..TRIES).map(|_| [0, 1, 10].map(|count| hand_over(&Fixture::new(), count))).collect();
     let [without, one, ten] = [0, 1, 2].map(|at| median(took.iter().map(|times| times[at]).collect()));
     println!("handed over in {without:?}, past a dead waiter in {one:?}, past ten in {ten:?}");
     assert!(one <= without + kit::allowed(Duration::from_millis(50)), "{one:?} instead of {without:?}");

@@ -17,18 +17,4 @@ mod small_disk;
 mod stopping;
 mod users;
 
-// The tests that every store must pass.
-#[path = "../locks/mod.rs"]
-mod locks;
-#[path = "../nested/mod.rs"]
-mod nested;
-#[path = "../output/mod.rs"]
-mod output;
-#[path = "../run/mod.rs"]
-mod run;
-#[path = "../signals/mod.rs"]
-mod signals;
-#[path = "../subcommands/mod.rs"]
-mod subcommands;
-
 type Fixture = kit::Fixture<kit::Directory>;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use kit::{Running, until};
 use nix::sys::signal::Signal;
 
-use super::super::subcommands::acquire_release::acquire;
 use super::Fixture;
+use crate::cli::subcommands::acquire_release::acquire;
 use crate::cli::support::sandbox::ELSEWHERE;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);

@@ -16,7 +16,7 @@ const PRINT: &str = "echo ${RLOCK_SLOT-none}";
 
 /// Starts a holder of one of three permits, and checks its slot.
 #[track_caller]
-pub(crate) fn holder(fixture: &Fixture, name: &str, slot: &str) -> Running {
+pub(crate) fn holder(fixture: &kit::Fixture<impl kit::TestStore>, name: &str, slot: &str) -> Running {
     let run = fixture.run("job", &["--permits=3", "-c", &format!("{PRINT} > {name}; exec sleep 600")]).start();
     assert_eq!(fixture.written(name), slot);
     run

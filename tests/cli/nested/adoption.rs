@@ -357,7 +357,7 @@ fn waiting_for_an_ancestor_that_is_an_adopter_is_refused_too() {
     kit::needs!(fixture.capabilities().detached);
     let adopter = around(&fixture, &[], "env -u RLOCK_CLAIM $R run -qw 5 -k job echo");
     adopter
-        .env("RLOCK_CLAIM", super::super::subcommands::acquire_release::acquire(&fixture, &[]))
+        .env("RLOCK_CLAIM", crate::cli::subcommands::acquire_release::acquire(&fixture, &[]))
         .done()
         .assert_only_message(64, "RLOCK_CLAIM");
 }

@@ -7,7 +7,7 @@ use kit::{Done, Fate, Proxy, Server, until};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
-use super::subcommands::acquire_release::acquire;
+use crate::cli::subcommands::acquire_release::acquire;
 use crate::cli::support::sandbox::ELSEWHERE;
 
 /// Has the server refuse a release of `claim`.

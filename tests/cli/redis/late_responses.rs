@@ -4,7 +4,7 @@ use kit::{Proxy, Way, until};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
-use super::subcommands::acquire_release::acquire;
+use crate::cli::subcommands::acquire_release::acquire;
 use crate::cli::support::job::Job;
 
 #[test]

@@ -20,18 +20,4 @@ mod setuid;
 mod suggested_commands;
 mod wrong_protocol;
 
-// The tests that every store must pass.
-#[path = "../locks/mod.rs"]
-mod locks;
-#[path = "../nested/mod.rs"]
-mod nested;
-#[path = "../output/mod.rs"]
-mod output;
-#[path = "../run/mod.rs"]
-mod run;
-#[path = "../signals/mod.rs"]
-mod signals;
-#[path = "../subcommands/mod.rs"]
-mod subcommands;
-
 type Fixture = kit::Fixture<kit::Redis>;

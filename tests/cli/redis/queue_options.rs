@@ -4,8 +4,8 @@ use nix::sys::signal::Signal;
 use rlock::store::redis::script::side_key;
 
 use super::Fixture;
-use super::locks::slots::holder;
-use super::subcommands::acquire_release::acquire;
+use crate::cli::locks::slots::holder;
+use crate::cli::subcommands::acquire_release::acquire;
 
 const DAY: i64 = 24 * 60 * 60;
 

@@ -336,7 +336,7 @@ fn with_only_the_keeper_stopped_rlock_keeps_renewing() {
 #[test]
 fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s() {
     kit::needs!(Fixture::new().capabilities().grant_window);
-    let took = hand_over(1);
+    let took = hand_over(&Fixture::new(), 1);
     assert!(took <= allowed(Duration::from_secs(4)), "{took:?}");
 }
 
@@ -344,13 +344,12 @@ fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s() {
 #[ignore = "slow: takes 12 s"]
 fn ten_dead_waiters_cost_the_next_at_most_15_s() {
     kit::needs!(Fixture::new().capabilities().grant_window);
-    let took = hand_over(10);
+    let took = hand_over(&Fixture::new(), 10);
     assert!(took <= allowed(Duration::from_secs(15)), "{took:?}");
 }
 
 /// How long a hand-over takes if the first `count` waiters were killed just before it.
-pub(crate) fn hand_over(count: usize) -> Duration {
-    let fixture = Fixture::new();
+pub(crate) fn hand_over(fixture: &kit::Fixture<impl kit::TestStore>, count: usize) -> Duration {
     let holder = fixture.holder_until_go(&[]);
     let dead: Vec<_> = (1..=count).map(|at| fixture.waiter("job", at, &["--", "touch", "wrong"])).collect();
     let next = fixture.waiter("job", count + 1, &["--", "sh", "-c", "echo next > next"]);

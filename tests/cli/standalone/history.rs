@@ -12,26 +12,6 @@ use serde_json::json;
 use crate::cli::support::manual;
 use crate::cli::support::tmux::Terminal;
 
-/// Stands in for the minute and a half after which the tombstones of `job` expire.
-pub(crate) trait Tombstones {
-    fn forget_tombstones(&self);
-}
-
-impl Tombstones for Fixture<Directory> {
-    fn forget_tombstones(&self) {
-        fs::remove_dir_all(self.store.path().join("keys/job")).unwrap();
-    }
-}
-
-impl Tombstones for Fixture<Redis> {
-    fn forget_tombstones(&self) {
-        // The store tests of etcd and Consul remove theirs.
-        if self.speaks_redis() {
-            self.redis::<()>(&["DEL", "job:rlock1:gone:{job}"]);
-        }
-    }
-}
-
 fn on_a_server() -> Fixture<Redis> {
     Fixture::on(Server::start())
 }

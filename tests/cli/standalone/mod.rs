@@ -7,7 +7,7 @@ mod descriptors;
 mod errors;
 mod force_release;
 mod full_server;
-pub(crate) mod history;
+mod history;
 mod inspect;
 mod network;
 mod once_edits;

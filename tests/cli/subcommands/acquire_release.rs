@@ -5,15 +5,15 @@ use std::time::Duration;
 use kit::{Done, promptly, until};
 use nix::sys::signal::Signal;
 
-use super::super::nested::adoption::outlasts_its_lease;
 use super::Fixture;
+use crate::cli::nested::adoption::outlasts_its_lease;
 use crate::cli::program;
 use crate::cli::support::job::Job;
 use crate::cli::support::sandbox::ELSEWHERE;
 
 /// Acquires `job` and returns the claim reference.
 #[track_caller]
-pub(crate) fn acquire(fixture: &Fixture, options: &[&str]) -> String {
+pub(crate) fn acquire(fixture: &kit::Fixture<impl kit::TestStore>, options: &[&str]) -> String {
     let done = fixture.rlock([&["acquire", "-q", "-k", "job"], options].concat()).done().code(0);
     assert!(done.stderr.is_empty() && done.stdout.split_whitespace().count() == 1, "{done:?}");
     done.stdout.strip_suffix('\n').unwrap().to_owned()

@@ -10,9 +10,8 @@ use kit::{Running, until};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::super::subcommands::acquire_release::acquire;
 use super::Fixture;
-use crate::cli::standalone::history::Tombstones as _;
+use crate::cli::subcommands::acquire_release::acquire;
 use crate::cli::support::sandbox::ELSEWHERE;
 
 const LANES: u64 = 20;
@@ -290,6 +289,17 @@ fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
     }
 }
 
+/// Stands in for the minute and a half after which the tombstones of `job` expire. The store tests of etcd and Consul
+/// remove theirs.
+fn forget_tombstones(fixture: &Fixture) {
+    if let Some(directory) = fixture.url().strip_prefix("local:") {
+        std::fs::remove_dir_all(format!("{directory}/keys/job")).unwrap();
+    }
+    for mut server in kit::TestStore::redis_clients(&fixture.store) {
+        redis::Cmd::del("job:rlock1:gone:{job}").exec(&mut server).unwrap();
+    }
+}
+
 #[test]
 #[ignore = "needs root"]
 fn a_second_release_from_another_host_is_0_when_only_the_log_remembers_the_first() {
@@ -299,7 +309,7 @@ fn a_second_release_from_another_host_is_0_when_only_the_log_remembers_the_first
         let claim = acquire(&fixture, &[]);
         let release = || fixture.rlock(["release", &claim]).under(&ELSEWHERE).done().is(0, "");
         release();
-        fixture.forget_tombstones();
+        forget_tombstones(&fixture);
         (0..others).for_each(|_| fixture.run("job", &["true"]).done().is(0, ""));
         acquire(&fixture, &[]);
         release();

@@ -19,8 +19,6 @@ struct Three {
 }
 
 impl TestStore for Three {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         Self { ensemble: ZkEnsemble::start_three(dir.path()), _dir: dir }

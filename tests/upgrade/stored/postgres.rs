@@ -30,8 +30,6 @@ impl Database {
 }
 
 impl TestStore for Database {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         let clocks = Clocks::new();
         clocks.set_shared(wall_ms() - AGE_MS);

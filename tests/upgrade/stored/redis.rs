@@ -10,8 +10,6 @@ use crate::upgrade::snapshot::Snapshot;
 pub(super) struct Servers<const N: usize>(pub(super) [Server; N]);
 
 impl<const N: usize> TestStore for Servers<N> {
-    const DETECTS_DEATH: bool = false;
-
     fn start() -> Self {
         let servers = Self([(); N].map(|()| Server::with_own_clock(&[])));
         servers.set_clock(wall_ms() - AGE_MS);
