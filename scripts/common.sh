@@ -21,7 +21,7 @@ die() {
 # A long form asserts speed, and runs for long enough to repay an optimised build. It also tries new seeds, unless its
 # caller has chosen them.
 begin_long_form() {
-    export CARGO_PROFILE_TEST_OPT_LEVEL=1
+    export CARGO_PROFILE_TEST_OPT_LEVEL=1 RLOCK_FULL=1
     export RLOCK_FIRST=${RLOCK_FIRST:-$((RANDOM << 30 | RANDOM << 15 | RANDOM))}
     export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$RLOCK_FIRST}
     echo "scripts/${0##*/}: the seeds are RLOCK_FIRST=$RLOCK_FIRST PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
@@ -43,12 +43,12 @@ test_names() {
 }
 
 # run_matching TARGET WANTED UNWANTED [ARGUMENT...]: runs the tests whose names match the first regular expression, but
-# not the second.
+# not the second. It leaves out the copies of the core tests on Redis, because the scripts choose the store themselves.
 run_matching() {
     local target=$1 wanted=$2 unwanted=$3 names chosen
     shift 3
     names=$(set -o pipefail && test_names "$target") || return
-    mapfile -t chosen < <(grep -E "$wanted" <<<"$names" | grep -Ev "$unwanted")
+    mapfile -t chosen < <(grep -E "$wanted" <<<"$names" | grep -Ev "$unwanted|::on_redis::")
     if ((${#chosen[@]} == 0)); then
         echo "$0: no test of $target matches $wanted" >&2
         return 1

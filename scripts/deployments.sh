@@ -2,10 +2,10 @@
 # Runs the command-line suite on other deployments than one plain Redis and one private directory.
 #
 #   scripts/deployments.sh                  all of them, some minutes each
-#   scripts/deployments.sh tls cluster      those named; also `tcp` and `local`, on which the suite runs by default
-#   scripts/deployments.sh --short          only the tests in tests/cli/core.txt: what CI does
+#   scripts/deployments.sh tls cluster      those named; also `tcp` for one plain Redis, and `local`
+#   scripts/deployments.sh --short          only those that `kit::core_tests!` names: what the full tier does
 #
-# Needs what scripts/test.sh --all needs. It counts the tests that do not apply to a store; tests/kit/skips.rs pins the
+# Needs what scripts/test.sh --install installs. It counts the tests that do not apply to a store; tests/kit/skips.rs pins the
 # reasons that each store may have. The logs are kept in target/deployments.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -35,16 +35,9 @@ run_everything() {
     [[ $name != @(unix|group) ]] || run "^store::(.*::)?$half::"
 }
 
-# The lines of core.txt as alternatives of a regular expression. One that names no test is an error.
+# The names of the core tests, as alternatives of a regular expression.
 core_pattern() {
-    local names starts start
-    names=$(test_names integration)
-    mapfile -t starts < <(grep -v '^#' tests/cli/core.txt)
-    for start in "${starts[@]}"; do
-        grep -q "^cli::$start" <<<"$names" || die "tests/cli/core.txt: no test is called $start"
-    done
-    local IFS='|'
-    echo "${starts[*]}"
+    test_names integration | grep -v once_failed | sed -n 's/::on_redis::/::/p' | paste -sd '|'
 }
 
 core=
@@ -69,15 +62,15 @@ mkdir -p "$logs"
 failed=()
 for name; do
     case $name in
-    tcp | unix | tls | sentinel | cluster | quorum[35] | etcd | zk | consul | postgres | postgres_pooled) half=redis ;;
-    local | group) half=local ;;
+    tcp | unix | tls | sentinel | cluster | quorum[35] | etcd | zk | consul | postgres | postgres_pooled) half=redis other=local ;;
+    local | group) half=local other=redis ;;
     *) die "no deployment is called '$name'" ;;
     esac
     log=$logs/$name
     has_failed=
     : >"$log"
     if [[ $core ]]; then
-        run "^cli::($core)"
+        run "^($core)\$" "^cli::$other::"
     else
         run_everything
     fi

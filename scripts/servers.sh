@@ -3,7 +3,7 @@
 #
 #   scripts/servers.sh                          all of them
 #   scripts/servers.sh redis-6.2 valkey-9.1     those named
-#   scripts/servers.sh --short redis-6.2        fewer random operations and hand-overs, and one world: what CI does
+#   scripts/servers.sh --short redis-6.2        fewer random operations and hand-overs, and one world: what the full tier does
 #   scripts/servers.sh --path redis-6.2         prints a directory to put first in PATH, for any other test
 #
 # RLOCK_SECONDS is how long the worlds last on each server (default 60; 0 for none). Needs micromamba, and pip for the

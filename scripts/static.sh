@@ -2,10 +2,10 @@
 # Installs the static binary as a user would, and runs the command-line suite on it.
 #
 #   scripts/static.sh                     the optimised build, and the whole suite
-#   scripts/static.sh --short             an unoptimised build, and the core of the suite: what CI does
+#   scripts/static.sh --short             an unoptimised build, and the core of the suite: what the full tier does
 #   scripts/static.sh --short --no-run    only builds
 #
-# Needs what scripts/test.sh --all needs. If Rust's target for musl is not installed, scripts/musl.sh builds it.
+# Needs what scripts/test.sh --install installs. If Rust's target for musl is not installed, scripts/musl.sh builds it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/common.sh

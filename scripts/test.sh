@@ -7,37 +7,39 @@ source scripts/common.sh
 
 usage() {
     cat <<END
-usage: scripts/test.sh [--all | --ignored | --long | --install] [TARGET...]
+usage: scripts/test.sh --ci | --rest | --long | --install
 
-Without an option it runs the tests that need only Rust, its C compiler, Perl and Redis, in about 18 minutes with their
-build. Any user can run them. For root on Debian it installs Redis. The others are shown as ignored, with the reason.
+Runs tests that \`cargo test\` reports as ignored, because they are slow or need a server, root or another program.
 
-  --all       also run the tests that are slow, or need root or another program
-  --ignored   run only those
-  --long      run the long forms: measurements, assertions on speed, longer random tests, every deployment, other
-              versions of the servers, upgrades, other builds and the oldest Rust. They take hours, and want a quiet machine.
-  --install   only install what --all needs
+  --ci        those that .ci/run runs: the manual's commands, what releases have promised, the contract of the stores on
+              every store, and the main faults on Redis
+  --rest      all others but the long forms, and the random tests at their full length; .ci/run --full adds these
+  --long      the long forms: measurements, assertions on speed, longer random tests, every deployment, other versions of
+              the servers, upgrades, other builds and the oldest Rust. They take hours, and want a quiet machine.
+  --install   only install what the tests need
   --help      print this help
 
-These options need root on Debian, and micromamba. They install some 40 Debian packages, and Consul and other
-tools under target. --long also needs Go, Maven, pip and the git history. A test that lacks what it needs fails.
+It needs root on Debian, and micromamba. It installs some 40 Debian packages, and Consul and other tools under target.
+--long also needs Go, Maven, pip and the git history. A test that lacks what it needs fails. The logs are kept in $logs.
 
-A TARGET is one of: ${all_targets[*]}
-With a TARGET, --long leaves out the long scripts. The logs are kept in $logs.
 To run single tests, use cargo: cargo test --test integration -- --include-ignored cli::local::fence::
 END
 }
 
-need_basics() {
-    need cc gcc
-    need perl perl-base
-    need redis-server redis-server
-    need redis-cli redis-tools
-}
+# The ignored tests of the program `integration` that --ci runs.
+CI_TESTS='^(docs|interface|upgrade|store::suite|cli::redis::lost_lease)::'
+CI_TESTS+='|^faults::(failover|killed|late_requests|partition|recovery|server_faults)::'
+# Among those, this one builds rlock twice more.
+BUILDS=::the_readme_builds_and_installs_from_a_checkout
+# The tests that `capture` replace fixtures, which only scripts/upgrades.sh does.
+NEVER="$LONG|::capture_"
+# The simulators read no clock, so they can run on what the other tests leave of the processors.
+SIMULATORS='::(simulator|fleet)::'
 
 need_everything() {
     ((EUID == 0)) || die "$mode needs root, since it creates namespaces and acts as other users"
     need busybox busybox-static
+    need cc gcc
     need crontab cron
     need curl curl
     need dash dash
@@ -55,10 +57,13 @@ need_everything() {
     need man man-db
     need nutcracker nutcracker
     need openssl openssl
+    need perl perl-base
     need promtool prometheus
     need ps procps
     need psql postgresql-client
     need python3 python3
+    need redis-cli redis-tools
+    need redis-server redis-server
     need setfacl acl
     need shellcheck shellcheck
     need sqlite3 sqlite3
@@ -113,63 +118,75 @@ finish_step() {
     mapfile -t -O ${#summary[@]} summary < <(sed -En 's/^test (.*[^ ]) +\.\.\. FAILED$/    failed: \1/p' "$log")
 }
 
-run_target() {
-    # The tests that `capture` replace fixtures, which only scripts/upgrades.sh does.
-    local unwanted="$LONG|::capture_"
-    # Nearly all of this target's time is spent waiting for leases.
-    [[ $1 != integration ]] || local -x RUST_TEST_THREADS=$cli_threads
-    case $mode in
-    '') cargo_test "$1" ;;
-    --all) run_matching "$1" . "$unwanted" --include-ignored ;;
-    --ignored) run_matching "$1" . "$unwanted" --ignored ;;
-    # The scripts for etcd, Consul and upgrades build what those long forms need, and run them.
-    --long) run_matching "$1" "$LONG" '(^|::)(etcd|consul|long_contend)::' --ignored --test-threads=1 ;;
-    esac
+# Nearly all of the time of these tests is spent waiting for leases.
+run_cli() {
+    RUST_TEST_THREADS=$((RUST_TEST_THREADS * 2)) run_matching integration "$@"
 }
 
-# The simulator reads no clock, so it can run on what the other suites leave of the processors.
-run_simulator_beside() {
+run_ci() {
+    step ci run_matching integration "$CI_TESTS" "$NEVER|$BUILDS" --ignored
+}
+
+run_simulators_beside() {
     renice -n 19 -p $BASHPID >/dev/null
-    # It may have to wait for all of them, so the limit for one program does not suit it.
-    export RLOCK_TEST_LIMIT=1h
-    run_target sim
+    # It may have to wait for all of the others, so the limit for one program does not suit it.
+    RLOCK_TEST_LIMIT=1h run_matching lib "$SIMULATORS" "$NEVER" --include-ignored
 }
 
-run_targets() {
-    local target simulator=
-    if [[ $mode != --long && " $* " == *" sim "* ]] && (($# > 1)); then
-        start_step sim run_simulator_beside
-        simulator=$!
-    fi
-    for target; do
-        [[ $simulator && $target == sim ]] || step "$target" run_target "$target"
+run_rest() {
+    export RLOCK_FULL=1
+    start_step simulators run_simulators_beside
+    local simulators=$!
+    step lib run_matching lib . "$NEVER|$SIMULATORS" --include-ignored
+    step fuzz cargo_test fuzz --include-ignored
+    step cli run_cli ^cli:: "$NEVER|$CI_TESTS" --ignored
+    RLOCK_DEPLOYMENT=tcp step "cli on redis" run_cli "$EVERY_STORE" "$NEVER" --include-ignored
+    step others run_matching integration . "$NEVER|$CI_TESTS|^cli::" --ignored
+    step readme cargo_test integration --ignored $BUILDS
+    step keeper run_matching keeper . "$NEVER" --ignored
+    step chaos run_matching chaos . "$NEVER" --ignored
+    finish_step simulators "$simulators"
+}
+
+run_long_tests() {
+    local program
+    for program in lib integration keeper chaos; do
+        # The scripts for etcd, Consul and upgrades build what those long forms need, and run them.
+        step $program run_matching $program "$LONG" '::(etcd|consul|long_contend)::' --ignored --test-threads=1
     done
-    [[ -z $simulator ]] || finish_step sim "$simulator"
+    RLOCK_DEPLOYMENT=tcp \
+        step "cli on redis" run_matching integration "$EVERY_STORE(.*::)?long_" '^$' --ignored --test-threads=1
+}
+
+# on_both NAME WANTED: command-line tests on the local store, and those for every store on Redis too.
+on_both() {
+    step "$1" run_matching integration "^cli.*($2)" "$LONG" --include-ignored
+    RLOCK_DEPLOYMENT=tcp step "$1 on redis" run_matching integration "^cli.*($2)" "$LONG|^cli::(local|redis|standalone)::" \
+        --include-ignored
 }
 
 # The tests that a variable makes longer, and the scripts.
 run_long_scripts() {
     local random='::(random_signals|syscall_errors|races|once_periods)::|::jobs_outlive_an_outage|::stats_history_metrics'
     local simulators='(claim|lock_set|recovery|supervisor)::simulator::'
-    RLOCK_KILLS=1000 RLOCK_ERRORS=1000 RLOCK_EVERY_CALL=1 RLOCK_OUTAGE=90 RLOCK_RUNS=1000 \
-        step "cli random" run_matching integration "^cli.*($random)" "$LONG" --include-ignored
-    RLOCK_ROUNDS=30 step "cli rounds" cargo_test integration hold::random_ status::random_ eviction::of_random
+    RLOCK_KILLS=1000 RLOCK_ERRORS=1000 RLOCK_EVERY_CALL=1 RLOCK_OUTAGE=90 RLOCK_RUNS=1000 on_both "cli random" "$random"
+    RLOCK_ROUNDS=30 on_both "cli rounds" '::(hold|status)::random_|::eviction::of_random'
     RLOCK_SECTIONS=200 step "store zk" run_matching integration ^store::zk::clients:: "$LONG" --include-ignored
     RLOCK_GAMES=500 step "store local" run_matching integration ^store::local::parity:: "$LONG" --include-ignored
-    RLOCK_SEED=$RLOCK_FIRST RLOCK_OPS=150000 step "store losses" cargo_test lib script::parity::losses::
+    RLOCK_SEED=$RLOCK_FIRST RLOCK_OPS=150000 step "store losses" cargo_test lib --include-ignored script::parity::losses::
     RLOCK_ROUNDS=50 step "faults loss" run_matching integration ^faults::recovery:: "$LONG" --include-ignored
     RLOCK_SEEDS=100000 step "sim seeds" run_matching lib "$simulators.*the_laws" '^$' --include-ignored
     step "sim others" run_matching lib "$simulators" '^$' --include-ignored
     RLOCK_SEEDS=50000 step "sim jobs" cargo_test lib run::simulator::the_laws
     RLOCK_SEEDS=100000 step "sim failover" cargo_test lib confirm::simulator::the_laws
     RLOCK_SEEDS=100000 step "sim postgres" cargo_test lib postgres::simulator
-    RLOCK_SEEDS=100 step "sim fleet" cargo_test lib settings::fleet::a_year
-    RLOCK_SEEDS=10000 step "sim totals" cargo_test lib history::parity::the_totals
+    RLOCK_SEEDS=100 step "sim fleet" cargo_test lib --include-ignored settings::fleet::a_year
+    RLOCK_SEEDS=10000 step "sim totals" cargo_test lib --include-ignored history::parity::the_totals
     RLOCK_WORLDS=20 step "store moves" cargo_test integration --include-ignored transfers::round_trips
     RLOCK_WORLDS=30 step "chaos jobs" cargo_test chaos --include-ignored the_right_job
     RLOCK_WORLDS=10 step "chaos cuts" run_matching chaos '^(partitions|heals)_of' "$LONG" --ignored
-    PROPTEST_CASES=10000 step "lib cases" cargo_test lib
-    PROPTEST_CASES=100000 step "fuzz cases" cargo_test fuzz
+    PROPTEST_CASES=10000 step "lib cases" run_matching lib . "$LONG|$SIMULATORS|::parity::" --include-ignored
+    PROPTEST_CASES=100000 step "fuzz cases" cargo_test fuzz --include-ignored
     RLOCK_SECONDS=900 step "chaos redis" cargo_test chaos --include-ignored whatever
     for store in etcd zk consul; do
         RLOCK_ENSEMBLE=$store RLOCK_SECONDS=600 RLOCK_LANES=2 step "chaos $store" cargo_test chaos --include-ignored whatever
@@ -179,58 +196,49 @@ run_long_scripts() {
     done
 }
 
-all_targets=(lib integration keeper chaos fuzz)
 logs=${CARGO_TARGET_DIR:-target}/test-logs
-cli_threads=$((RUST_TEST_THREADS * 2))
-
-mode=
-targets=()
-for argument; do
-    case $argument in
-    -h | --help)
-        usage
-        exit
-        ;;
-    --all | --ignored | --long | --install) mode=$argument ;;
-    *)
-        [[ " ${all_targets[*]} " == *" $argument "* ]] || die "'$argument' is no option and no target; try: scripts/test.sh --help"
-        targets+=("$argument")
-        ;;
-    esac
-done
+mode=${1-}
+case $#:$mode in
+1:-h | 1:--help)
+    usage
+    exit
+    ;;
+1:--ci | 1:--rest | 1:--long | 1:--install) ;;
+*) die "give one of --ci, --rest, --long and --install; the quick tests are: cargo test" ;;
+esac
 
 command -v cargo >/dev/null || die "cargo is not in PATH; install Rust (https://rustup.rs)"
-need_basics
-[[ -z $mode ]] || need_everything
+need_everything
 [[ $mode != --long ]] || need_containers
 install_missing
-[[ -z $mode ]] || scripts/consul.sh --path >/dev/null
-[[ -z $mode ]] || scripts/kvrocks.sh >/dev/null
-[[ -z $mode ]] || scripts/tool.sh actionlint >/dev/null
-[[ -z $mode ]] || scripts/tool.sh kubernetes-server >/dev/null
+scripts/consul.sh --path >/dev/null
+scripts/kvrocks.sh >/dev/null
+scripts/tool.sh actionlint >/dev/null
+scripts/tool.sh kubernetes-server >/dev/null
 [[ $mode != --install ]] || exit 0
-[[ $mode == --long ]] || export RLOCK_TEST_LIMIT=${RLOCK_TEST_LIMIT:-20m}
 
-[[ $mode != --long ]] || begin_long_form
-# Without targets, build all at once, which keeps every core busy.
-((${#targets[@]} > 0)) || cargo test --locked --no-run --lib --tests
+if [[ $mode == --long ]]; then
+    begin_long_form
+else
+    export RLOCK_TEST_LIMIT=${RLOCK_TEST_LIMIT:-20m}
+fi
+# All at once, which keeps every core busy.
+cargo test --locked --no-run
 mkdir -p "$logs"
 summary=()
 status=0
 SECONDS=0
-run_targets "${targets[@]:-${all_targets[@]}}"
-if [[ $mode == --long && ${#targets[@]} == 0 ]]; then
+case $mode in
+--ci) run_ci ;;
+--rest) run_rest ;;
+--long)
+    run_long_tests
     run_long_scripts
-fi
+    ;;
+esac
 
 printf '\nSummary\n'
 printf '  %s\n' "${summary[@]}"
 [[ $mode != --long ]] || echo "  RLOCK_FIRST=$RLOCK_FIRST repeats the seeds"
-if ((status != 0)); then
-    echo "scripts/test.sh: FAILED after $SECONDS s; the logs are in $logs"
-elif [[ -z $mode ]]; then
-    echo "scripts/test.sh: passed in $SECONDS s; for the ignored tests, see scripts/test.sh --help"
-else
-    echo "scripts/test.sh: passed in $SECONDS s"
-fi
-((status == 0))
+((status == 0)) || die "FAILED after $SECONDS s; the logs are in $logs"
+echo "scripts/test.sh: passed in $SECONDS s"

@@ -301,6 +301,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: takes 5 s"]
     fn the_error_shows_how_to_pass_a_value_that_begins_with_a_dash() {
         let mut command = Cli::command();
         let mut count = 0;

@@ -1,9 +1,10 @@
-//! Helpers that several simulators share. `kit` links its own copy of this crate, so its functions that return rlock's
-//! types are of no use to a unit test.
+//! Helpers that several simulators and unit tests share. `kit` links its own copy of this crate, so its functions
+//! that return rlock's types are of no use here.
 
 pub(crate) mod clock;
 
 use kit::Random;
+use proptest::prelude::ProptestConfig;
 
 use crate::claim::{AcquireRequest, ClaimId, ClaimOptions, Limit};
 
@@ -33,4 +34,9 @@ pub(crate) fn acquire_request(bits: u128, wait: bool) -> AcquireRequest {
 /// [`kit::random_options`] with this crate's types.
 pub(crate) fn random_options(random: &mut Random) -> ClaimOptions {
     ClaimOptions::of(&kit::random_options(random).applied_to(""))
+}
+
+/// For a property test whose cases are costly: it tries `full` of them only in the full tier.
+pub(crate) fn scaled_cases(full: u64) -> ProptestConfig {
+    ProptestConfig::with_cases(kit::scaled(full).try_into().unwrap())
 }

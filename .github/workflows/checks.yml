@@ -6,6 +6,8 @@ on:
     tags: ['v*']
   pull_request:
   schedule:
+    # The full tier every night, and the long forms every Sunday.
+    - cron: '17 1 * * *'
     - cron: '17 2 * * 0'
 
 permissions:
@@ -35,16 +37,20 @@ jobs:
           rustup component add clippy rustfmt
           rustup target add aarch64-unknown-linux-musl x86_64-unknown-linux-musl
 
-      - if: github.event_name != 'schedule'
+      - if: github.event_name != 'schedule' && github.ref_type != 'tag'
         run: .ci/run
 
-      - if: github.event_name == 'schedule'
+      - name: Full tier
+        if: github.event.schedule == '17 1 * * *' || github.ref_type == 'tag'
+        run: .ci/run --full
+
+      - if: github.event.schedule == '17 2 * * 0'
         uses: actions/setup-go@v6
         with:
           go-version: stable
           cache: false
       - name: Long forms
-        if: github.event_name == 'schedule'
+        if: github.event.schedule == '17 2 * * 0'
         run: |
           apt-get update -q
           apt-get install -y -q --no-install-recommends maven python3-pip

@@ -22,7 +22,7 @@ use self::owner::Owner;
 use self::store::Server;
 
 const SEEDS: u64 = 1000;
-/// The default for `RLOCK_SEEDS`.
+/// How many seeds the full tier plays.
 const FEW_SEEDS: u64 = 200;
 const LONGEST_WORLD_MS: u64 = 300_000;
 
@@ -118,7 +118,7 @@ fn play(seed: u64, kind: Kind, bug: Option<Bug>) -> (Vec<Run>, Vec<Violation>) {
 
 fn the_laws_hold(kind: Kind, seeds: u64) {
     let only = kit::env_number("RLOCK_SEED");
-    let count = only.map_or(kit::env_number("RLOCK_SEEDS").unwrap_or(seeds), |_| 1);
+    let count = only.map_or(kit::seeds(seeds), |_| 1);
     let mut tally = Tally::default();
     for seed in kit::seed()..kit::seed() + count {
         let (runs, violations) = play(seed, kind, None);
@@ -163,6 +163,7 @@ fn the_seeds_that_once_failed_pass() {
 }
 
 #[test]
+#[ignore = "slow: takes 12 s"]
 fn a_planted_bug_against_each_law_is_caught() {
     for (law, bug) in [
         (1, Bug::KeysIgnored),

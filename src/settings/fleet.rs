@@ -73,6 +73,7 @@ fn assert_no_mismatch(seed: u64, tally: &Tally) {
 }
 
 #[test]
+#[ignore = "slow: takes 20 s"]
 fn a_year_has_no_missed_and_no_false_alarm() {
     let only = kit::env_number("RLOCK_SEED");
     let count = only.map_or(kit::env_number("RLOCK_SEEDS").unwrap_or(SEEDS), |_| 1);
@@ -89,6 +90,7 @@ fn a_year_has_no_missed_and_no_false_alarm() {
 }
 
 #[test]
+#[ignore = "slow: takes 12 s"]
 fn each_planted_bug_is_caught() {
     for (bug, key, mismatch) in [
         (Bug::ScheduleNotLogged, "sync", Mismatch::MissedAlarm),

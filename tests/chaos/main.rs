@@ -20,8 +20,8 @@
 //! `jobs.rs` has worlds of its own, for the laws of `--once` and `--supersede`, also in network partitions.
 //!
 //! ```sh
-//! cargo test --test chaos                                         # the tests of the checker, and six worlds
-//! cargo test --test chaos -- --include-ignored                    # what CI does, as root
+//! cargo test --test chaos                                         # the five laws, and the worlds that once failed
+//! cargo test --test chaos -- --include-ignored                    # all of it, as root
 //! RLOCK_SECONDS=1800 RLOCK_LANES=6 cargo test --test chaos whatever -- --ignored   # six worlds at a time
 //! RLOCK_SEED=7 RLOCK_WORLD=3 cargo test --test chaos whatever -- --ignored         # one world's schedule again
 //! RLOCK_ENSEMBLE=etcd RLOCK_LANES=2 cargo test --test chaos whatever -- --ignored  # or zk, consul
@@ -118,15 +118,19 @@ fn main() -> ExitCode {
     }
     let trials = vec![
         trial("the_checks_detect_planted_violations", history::self_test),
-        trial("a_signal_that_was_not_injected_is_detected", planted::crash),
-        trial("a_nested_run_that_vanishes_is_detected", planted::nested_crash),
-        trial("unavailable_without_an_outage_is_detected", planted::unavailable),
-        trial("busy_without_a_rival_is_detected", planted::busy),
-        trial("an_early_max_runtime_is_detected", planted::max_runtime),
-        trial("a_needless_loss_and_a_kill_instead_of_a_pause_are_detected", planted::loss),
-        trial("an_overlap_after_a_restart_needs_a_holder_out_of_reach", planted::overlap_after_restart),
-        trial("an_overlap_after_a_flush_needs_a_run_that_came_first", planted::overlap_after_flush),
-        trial("a_grant_of_a_kept_key_is_detected", planted::kept_key),
+        ignored("needs Redis", "a_signal_that_was_not_injected_is_detected", planted::crash),
+        ignored("needs Redis", "a_nested_run_that_vanishes_is_detected", planted::nested_crash),
+        ignored("needs Redis", "unavailable_without_an_outage_is_detected", planted::unavailable),
+        ignored("needs Redis", "busy_without_a_rival_is_detected", planted::busy),
+        ignored("needs Redis", "an_early_max_runtime_is_detected", planted::max_runtime),
+        ignored("needs Redis", "a_needless_loss_and_a_kill_instead_of_a_pause_are_detected", planted::loss),
+        ignored(
+            "needs Redis",
+            "an_overlap_after_a_restart_needs_a_holder_out_of_reach",
+            planted::overlap_after_restart,
+        ),
+        ignored("needs Redis", "an_overlap_after_a_flush_needs_a_run_that_came_first", planted::overlap_after_flush),
+        ignored("needs Redis", "a_grant_of_a_kept_key_is_detected", planted::kept_key),
         trial("pipelined_calls_get_their_own_replies", traffic::pipelined_calls_get_their_own_replies),
         trial("a_result_that_shows_nothing_does_not_pass", planted::inconclusive),
         ignored("slow: takes 10 s", "a_step_of_the_servers_clock_is_detected", clock_step),
@@ -134,12 +138,12 @@ fn main() -> ExitCode {
         ignored("slow: takes 15 s", "late_replies_move_no_deadline", late_answers),
         ignored("needs root", "paused_commands_resume_or_die_without_overlap", pauses),
         ignored("needs etcd", "side_by_side_with_other_wrappers", comparison::side_by_side),
-        trial("a_few_random_worlds_break_no_promise", || worlds(0, 2, false)),
-        trial("the_worlds_that_once_failed_on_redis_pass", once_failed_on_redis),
+        ignored("needs Redis", "a_few_random_worlds_break_no_promise", || worlds(0, 2, false)),
+        if_redis("the_worlds_that_once_failed_on_redis_pass", once_failed_on_redis),
         ignored("needs etcd, ZooKeeper and Consul", "those_that_once_failed_on_clusters_pass", once_failed_on_clusters),
         ignored("needs root", "whatever_fails_no_limit_is_exceeded", || worlds(SECONDS, LANES, true)),
         trial("the_right_job_runs_on_the_local_store", jobs::hold_on::<kit::Directory>),
-        trial("the_right_job_runs_on_redis", jobs::hold_on::<kit::Redis>),
+        ignored("needs Redis", "the_right_job_runs_on_redis", jobs::hold_on::<kit::Redis>),
         ignored("slow: takes 30 s", "the_right_job_runs_on_sentinel", jobs::hold_on::<kit::Sentinel>),
         ignored("slow: takes 30 s", "the_right_job_runs_on_a_cluster", jobs::hold_on::<kit::Cluster>),
         ignored("slow: takes 30 s", "the_right_job_runs_on_a_quorum", jobs::hold_on::<kit::Quorum<3>>),
@@ -183,6 +187,10 @@ fn ignored(reason: &str, name: &str, test: fn()) -> Trial {
     trial(name, test).with_kind(reason).with_ignored_flag(true)
 }
 
+fn if_redis(name: &str, test: fn()) -> Trial {
+    if kit::HAS_REDIS { trial(name, test) } else { ignored("redis-server is not installed", name, test) }
+}
+
 /// Plays random worlds in `lanes` threads, and starts new ones for `seconds`.
 fn worlds(seconds: u64, lanes: u64, may_mount: bool) {
     let seed = kit::seed();
@@ -224,7 +232,7 @@ fn worlds(seconds: u64, lanes: u64, may_mount: bool) {
 fn replay(ensemble: Option<&'static str>, worlds: &[(u64, u64)]) {
     let mut sum = Stats::default();
     // A cluster of three needs much of a small machine.
-    for batch in worlds.chunks(if ensemble.is_some() { 1 } else { 2 }) {
+    for batch in worlds.chunks(if ensemble.is_some() { 1 } else { usize::try_from(LANES).unwrap() }) {
         thread::scope(|scope| {
             let start = |&(seed, world)| scope.spawn(move || play(seed, world, ensemble, false));
             let playing: Vec<_> = batch.iter().map(start).collect();

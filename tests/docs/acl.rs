@@ -60,18 +60,21 @@ fn assert_the_user_suffices(url: &str, servers: &[Server]) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_advised_user_works_on_one_server() {
     let server = Server::start();
     assert_the_user_suffices(&server.url(), &[server]);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_advised_user_works_on_sentinel() {
     let sentinel = Sentinel::start();
     assert_the_user_suffices(&sentinel.url(), sentinel.servers());
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_advised_user_works_on_a_cluster() {
     let cluster = Cluster::start();
     assert_the_user_suffices(&cluster.url(), cluster.servers());

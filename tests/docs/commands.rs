@@ -16,7 +16,7 @@ use crate::docs::{pages, read, stores};
 const IN_CHECKOUT: &str = "Try it";
 
 /// The README's test command. It runs this test, and CI runs it.
-const TEST_COMMAND: &str = "scripts/test.sh";
+const TEST_COMMAND: &str = "cargo test";
 
 /// The page whose sections build on each other, from a host without a config file.
 const GUIDE: &str = "docs/guide.md";
@@ -130,7 +130,8 @@ fn every_block_is_run_or_listed() {
 #[test]
 fn ci_runs_the_test_command_of_the_readme() {
     assert!(blocks(&read("README.md")).iter().any(|block| block.text.trim() == TEST_COMMAND));
-    assert!(read(".ci/run").lines().any(|line| line.trim_start_matches("check ") == TEST_COMMAND));
+    let script = read(".ci/run");
+    assert!(script.contains(&format!(" {TEST_COMMAND} 2>&1 | tee ")) && script.contains("\ncheck quick_tier\n"));
 }
 
 #[test]

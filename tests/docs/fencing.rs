@@ -82,6 +82,7 @@ impl Example {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_host_rejects_a_frozen_holder() {
     Example::new("A host", "").check("cat app/version", "is too old");
 }

@@ -24,6 +24,7 @@ fn works_on<S: TestStore>(page: &str, index: usize) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn on_redis() {
     works_on::<Sentinel>("redis-failover", 0);
     works_on::<Cluster>("redis-failover", 1);

@@ -111,6 +111,7 @@ fn assert_none<T: std::fmt::Debug>(offenders: impl IntoIterator<Item = T>) {
 }
 
 #[test]
+#[ignore = "slow: takes 5 s"]
 fn dependencies_point_down() {
     assert!(["registry", "store/redis/url", "store/glob", "net/poll"].map(layer).is_sorted_by(|a, b| a < b));
     assert_none(paths::dependencies(&modules()).iter().flat_map(|(module, used)| {
@@ -125,6 +126,7 @@ fn dependencies_point_down() {
 }
 
 #[test]
+#[ignore = "slow: takes 8 s"]
 fn dependencies_have_no_cycles() {
     let mut modules = modules();
     modules.retain(|(module, _)| !is_within(module, "compat"));
@@ -132,6 +134,7 @@ fn dependencies_have_no_cycles() {
 }
 
 #[test]
+#[ignore = "slow: takes 5 s"]
 fn src_uses_all_its_public_items() {
     let mut unused = Items::of(&modules()).unused();
     // `edge.rs` forbids the use of these.
@@ -141,6 +144,7 @@ fn src_uses_all_its_public_items() {
 }
 
 #[test]
+#[ignore = "slow: takes 5 s"]
 fn only_sys_knows_linux() {
     for (module, file) in modules().iter().filter(|(module, _)| !is_within(module, "sys")) {
         assert_none(linux::uses(file).iter().map(|name| format!("{module} uses {name}")));
@@ -149,12 +153,13 @@ fn only_sys_knows_linux() {
 
 /// A file that no `mod`, `include_str!` or script names would rot unnoticed.
 #[test]
+#[ignore = "slow: takes 8 s"]
 fn every_file_is_used() {
     let all = files(&["src", "tests", "benches", "scripts", ".ci/run"]);
     let is_used = |path: &str| {
         let (folder, name) = path.rsplit_once('/').unwrap();
         let stem = name.strip_suffix(".rs");
-        let is_root = matches!(name, "main.rs" | "lib.rs" | "mod.rs" | "Cargo.toml")
+        let is_root = matches!(name, "main.rs" | "lib.rs" | "mod.rs" | "build.rs" | "Cargo.toml")
             || matches!(folder, "tests" | "scripts" | "scripts/guest/scenarios" | "benches" | ".ci");
         let parents = [".rs", "/main.rs", "/lib.rs", "/mod.rs"].map(|end| format!("{folder}{end}"));
         let mut users =

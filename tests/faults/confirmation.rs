@@ -41,6 +41,7 @@ fn job<P: TestStore>(fixture: &Fixture<P>, url: &str, id: &str) -> Done {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_sentinels_that_the_url_leaves_out_vouch_too() {
     let mut fixture = Fixture::at(Sentinel::start());
     let url = format!("redis+sentinel://{}/{SERVICE}", hosts(&fixture.store.sentinels()[..2]));
@@ -53,6 +54,7 @@ fn the_sentinels_that_the_url_leaves_out_vouch_too() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_sentinel_that_has_replaced_one_in_the_url_vouches_too() {
     let mut fixture = Fixture::at(Sentinel::start());
     let retired = kit::free_port();
@@ -63,6 +65,7 @@ fn a_sentinel_that_has_replaced_one_in_the_url_vouches_too() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_sentinel_has_one_vote_under_two_names_and_none_alone() {
     let mut fixture = Fixture::at(Sentinel::start());
     let [first, second] = [0, 1].map(|at| fixture.store.sentinels()[at].port());
@@ -86,6 +89,7 @@ fn a_sentinel_has_one_vote_under_two_names_and_none_alone() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_dead_replica_delays_no_run_that_may_not_read_cluster_nodes() {
     let mut fixture = settled(&[]);
     let url = with_login(fixture.store.servers(), &fixture.url(), OLD_RULE);
@@ -94,6 +98,7 @@ fn a_dead_replica_delays_no_run_that_may_not_read_cluster_nodes() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_run_that_a_frozen_replica_holds_up_names_the_permission_and_a_holder_goes_on() {
     in_parallel([OLD_RULE, "-cluster +cluster|slots"], |rules| {
         let fixture = settled(&[]);
@@ -114,6 +119,7 @@ fn a_run_that_a_frozen_replica_holds_up_names_the_permission_and_a_holder_goes_o
 
 /// As on a hosted service, the master knows its replica by an address that no client can reach.
 #[test]
+#[ignore = "needs Redis"]
 fn replicas_are_asked_at_the_addresses_that_a_cluster_announces() {
     let fixture = settled(&["replica-announce-port 1"]);
     let url = with_login(fixture.store.servers(), &fixture.url(), OLD_RULE);
@@ -123,6 +129,7 @@ fn replicas_are_asked_at_the_addresses_that_a_cluster_announces() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_run_that_must_wait_for_the_reports_of_replicas_names_the_permission() {
     let fixture = settled(&[]);
     // The replicas refuse this login.
@@ -135,6 +142,7 @@ fn a_run_that_must_wait_for_the_reports_of_replicas_names_the_permission() {
 
 /// MemoryDB feeds its replicas from a log of its own. A master without replicas or a backlog is the nearest to that.
 #[test]
+#[ignore = "needs Redis"]
 fn a_master_that_feeds_no_replica_waits_for_no_ping() {
     let fixture = settled(&["repl-backlog-ttl 1"]);
     let master = &fixture.store.servers()[0];
@@ -145,6 +153,7 @@ fn a_master_that_feeds_no_replica_waits_for_no_ping() {
 
 /// Behind one address, only `--wait-replicas` confirms an answer. This server has no replica, so it confirms none.
 #[test]
+#[ignore = "needs Redis"]
 fn an_answer_that_no_replica_has_puts_nobody_back() {
     let server = Server::start();
     let options = Options { replicas: 1, ..Options::default() };

@@ -35,6 +35,7 @@ fn requests_per_hand_over(waiters: usize, refreshes: f64) -> f64 {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_hand_over_costs_two_requests_or_three_however_many_wait() {
     // At most an acquire request and two BLPOPs per refresh. A stall causes retries, so one quick queue is enough.
     let most_refreshes = 3.0 / timing::REFRESH.as_secs_f64();
@@ -56,6 +57,7 @@ fn long_every_hand_over_costs_two_requests_or_three() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn on_a_busy_key_only_a_claim_that_may_come_back_gets_a_lasting_tombstone() {
     let fixture = Fixture::single();
     let gone = "job:rlock1:gone:{job}";

@@ -249,6 +249,7 @@ fn a_planned_failover_keeps_the_holder_and_the_queue() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_killed_master_leaves_the_holder_and_the_queue() {
     survives(Fault::Killed, "1");
 }
@@ -308,6 +309,7 @@ fn resharding_keeps_the_holder_and_the_queue() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn keys_on_three_masters_are_taken_in_order_and_any_can_be_force_released() {
     let fixture = Fixture::<Cluster>::new();
     let blocker = fixture.holder("b", &["--", "sleep", "60"]);
@@ -330,6 +332,7 @@ fn fits_in_16_descriptors<P: Replicated>() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_run_fits_in_16_descriptors() {
     both(fits_in_16_descriptors::<Sentinel>, fits_in_16_descriptors::<Cluster>);
 }
@@ -342,6 +345,7 @@ fn the_advised_command_removes<P: TestStore>(fixture: &Fixture<P>, master: &Serv
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_advised_command_finds_the_master_of_a_foreign_key() {
     let sentinel = Fixture::<Sentinel>::new();
     let cluster = Fixture::<Cluster>::new();

@@ -31,6 +31,7 @@ fn kill(run: &Running, is_for_group: bool) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_keeper_releases_every_key_and_the_job_is_not_done() {
     for is_for_group in [false, true] {
         let fixture = Fixture::new();
@@ -41,6 +42,7 @@ fn the_keeper_releases_every_key_and_the_job_is_not_done() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_keeper_honours_hold_at_least() {
     let fixture = Fixture::new();
     kill(&start(&fixture, &["--hold-at-least=10m"], LINE), false);
@@ -48,6 +50,7 @@ fn the_keeper_honours_hold_at_least() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_lease_stays_for_the_remote_work_of_a_client() {
     for is_for_group in [false, true] {
         let fixture = Fixture::new();
@@ -60,6 +63,7 @@ fn the_lease_stays_for_the_remote_work_of_a_client() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_claim_stays_while_its_owner_or_an_adopter_runs() {
     for killed in 0..2 {
         let fixture = Fixture::new();
@@ -74,6 +78,7 @@ fn a_claim_stays_while_its_owner_or_an_adopter_runs() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_keeper_gives_up_on_a_silent_store() {
     let fixture = Fixture::new();
     let run = start(&fixture, &["--store-timeout=1h"], LINE);

@@ -69,6 +69,7 @@ fn an_acquire_that_arrives_after_its_run_gave_up_admits_and_removes_nobody() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_acquire_that_arrives_after_its_run_was_told_to_stop_leaves_nothing() {
     let fixture = Fixture::new();
     let proxy = Proxy::before(fixture.server().port());
@@ -112,6 +113,7 @@ fn a_renewal_that_arrives_after_the_end_revives_nothing() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_release_whose_reply_is_lost_succeeds() {
     let fixture = Fixture::new();
     let proxy = Proxy::before(fixture.server().port());
@@ -131,6 +133,7 @@ fn a_release_whose_reply_is_lost_succeeds() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_command_that_ends_while_a_renewal_is_under_way_is_released_without_a_false_alarm() {
     let fixture = Fixture::new();
     let proxy = Proxy::before(fixture.server().port());
@@ -150,6 +153,7 @@ fn a_command_that_ends_while_a_renewal_is_under_way_is_released_without_a_false_
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_refusal_whose_reply_is_lost_ends_the_run_as_it_was_logged() {
     let fixture = Fixture::new();
     let proxy = Proxy::before(fixture.server().port());

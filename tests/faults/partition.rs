@@ -52,6 +52,7 @@ fn is_dead_before_the_key_passes(to_server: Way, to_client: Way) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_that_is_cut_off_is_dead_before_the_key_passes() {
     is_dead_before_the_key_passes(Way::Lost, Way::Lost);
 }
@@ -116,6 +117,7 @@ fn does_not_notice_a_cut_of(time: Duration) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_cut_that_costs_one_renewal_is_not_noticed() {
     does_not_notice_a_cut_of(Duration::from_millis(700));
 }
@@ -155,6 +157,7 @@ fn release_to_a_dead_connection() -> (Duration, Vec<String>) {
 
 /// A stall may cost the waiter its window, so one quick try is enough.
 #[test]
+#[ignore = "needs Redis"]
 fn a_connection_that_dies_during_a_wait_costs_a_refresh_and_no_place() {
     until("the first waiter keeps its place", || {
         let (took, order) = release_to_a_dead_connection();
@@ -163,6 +166,7 @@ fn a_connection_that_dies_during_a_wait_costs_a_refresh_and_no_place() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_whose_connection_broke_still_notices_force_release_at_once() {
     let fixture = Fixture::new();
     let proxy = Proxy::before(fixture.server().port());

@@ -84,6 +84,7 @@ impl Outage {
 const FAULTS: [Fault; 3] = [Fault::Killed, Fault::Frozen, Fault::CutOff];
 
 #[test]
+#[ignore = "needs Redis"]
 fn losing_two_of_five_disturbs_nothing() {
     in_parallel(FAULTS, |fault| {
         let args = ["--ttl", "6s", "-c", "echo > began; read x < go"];
@@ -101,6 +102,7 @@ fn losing_two_of_five_disturbs_nothing() {
 
 /// The command obeys TERM, which comes 2 s before the end.
 #[test]
+#[ignore = "needs Redis"]
 fn losing_three_of_five_ends_the_command_before_its_lease() {
     let args = ["--ttl", "9s", "--kill-after", "2s", "-c", EXITS_ON_TERM];
     in_parallel(FAULTS, |fault| Outage::begin(3, fault, &args, "pid").ends_the_command(&["pid"]));
@@ -140,6 +142,7 @@ fn ten_contenders_all_get_their_turn() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn of_several_that_do_not_wait_exactly_one_wins() {
     let fixture = Fixture::<Quorum<3>>::new();
     fixture.store.servers()[0].freeze();
@@ -158,6 +161,7 @@ fn of_several_that_do_not_wait_exactly_one_wins() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_frozen_server_finds_the_release_when_it_thaws() {
     let fixture = Fixture::<Quorum<3>>::new();
     let holder = fixture.holder_until_go(&[]);
@@ -172,6 +176,7 @@ fn a_frozen_server_finds_the_release_when_it_thaws() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_distant_server_outvotes_a_leftover() {
     let fixture = Fixture::<Quorum<3>>::new();
     let (proxies, url) = proxied(fixture.store.servers());
@@ -235,6 +240,7 @@ fn a_frozen_server_does_not_use_up_the_descriptors() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_claim_acquired_on_a_bare_majority_survives_the_loss_of_a_server() {
     let mut fixture = Fixture::<Quorum<3>>::new();
     fixture.store.servers_mut()[0].stop();
@@ -281,6 +287,7 @@ fn a_sit_out_counts_against_the_wait_but_a_dead_majority_does_not() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_short_run_names_a_dead_minority_in_one_line() {
     let mut fixture = Fixture::<Quorum<5>>::new();
     fixture.store.servers_mut()[..2].iter_mut().for_each(Server::stop);
@@ -331,6 +338,7 @@ fn restarted_servers_take_the_holder_back_and_elect_no_rival() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn renew_copies_an_acquired_claim_to_a_server_that_lacks_it() {
     let mut fixture = Fixture::<Quorum<3>>::new();
     fixture.store.servers_mut()[0].stop();
@@ -344,6 +352,7 @@ fn renew_copies_an_acquired_claim_to_a_server_that_lacks_it() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn every_kind_of_run_works_without_one_server() {
     let fixture = Fixture::<Quorum<3>>::new();
     fixture.store.servers()[1].freeze();
@@ -362,6 +371,7 @@ fn every_kind_of_run_works_without_one_server() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_commands_that_inspect_show_every_server() {
     let mut fixture = Fixture::<Quorum<5>>::new();
     fixture.store.servers_mut()[0].stop();
@@ -383,6 +393,7 @@ fn the_commands_that_inspect_show_every_server() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_foreign_lock_on_a_majority_is_respected_and_can_be_removed() {
     let fixture = Fixture::<Quorum<3>>::new();
     fixture.store.servers()[1..].iter().for_each(|server| redis(server, &["SET", "job", "other"]));
@@ -393,6 +404,7 @@ fn a_foreign_lock_on_a_majority_is_respected_and_can_be_removed() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_minority_that_refuses_the_login_is_warned_of() {
     let fixture = Fixture::<Quorum<3>>::new();
     redis(&fixture.store.servers()[0], &["CONFIG", "SET", "requirepass", "x"]);

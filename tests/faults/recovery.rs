@@ -138,6 +138,7 @@ fn planned_failover(leader: usize) -> Tally {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn no_command_overlaps_and_no_holder_is_stopped_when_a_server_loses_its_locks() {
     repeat(&[
         ("a restart, with waiters", &|| with_waiters(crash)),
@@ -160,6 +161,7 @@ fn no_command_overlaps_and_no_holder_is_stopped_in_a_failover() {
 
 /// A sentinel that answers over 100 ms later than the others is not waited for, so a busy machine gets three tries.
 #[test]
+#[ignore = "needs Redis"]
 fn acquire_takes_no_grant_from_a_master_that_any_sentinel_is_replacing() {
     let is_on_the_new_master = |_| {
         let fixture = Fixture::<Sentinel>::new();

@@ -53,6 +53,7 @@ fn jobs_go_on_in_a_cluster_while_replicas_are_frozen_or_dead() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn one_replica_and_one_sentinel_confirm_no_master_unless_that_is_turned_off() {
     let fixture = Fixture::at(Sentinel::start());
     fixture.store.sentinels()[1..].iter().for_each(Server::freeze);
@@ -67,6 +68,7 @@ fn one_replica_and_one_sentinel_confirm_no_master_unless_that_is_turned_off() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_run_waits_for_the_replicas_that_it_demands() {
     let fixture = Fixture::at(Sentinel::start());
     fixture.store.servers()[1].freeze();
@@ -77,6 +79,7 @@ fn a_run_waits_for_the_replicas_that_it_demands() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn doctor_approves_no_master_that_is_not_confirmed() {
     let fixture = Fixture::at(Sentinel::start());
     fixture.store.servers()[0].query::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
@@ -89,6 +92,7 @@ fn doctor_approves_no_master_that_is_not_confirmed() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_url_that_names_one_node_of_a_cluster_confirms_it_too() {
     let fixture = Fixture::<Cluster>::new();
     let servers = fixture.store.servers();
@@ -102,6 +106,7 @@ fn a_url_that_names_one_node_of_a_cluster_confirms_it_too() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_refusal_that_is_logged_stands_while_it_is_confirmed() {
     let fixture = Fixture::at(Sentinel::start());
     let master = &fixture.store.servers()[0];
@@ -118,6 +123,7 @@ fn a_refusal_that_is_logged_stands_while_it_is_confirmed() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_skipped_run_stays_until_its_log_entry_is_confirmed() {
     let cases = [("--supersede=2", "--supersede=1", 75), ("--once=v1", "--once=v1", 0)];
     in_parallel(cases, |(first, skipped, code)| {

@@ -31,6 +31,7 @@ fn token(value: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn brief_server_faults_go_unnoticed() {
     std::thread::scope(|scope| {
         let case = |what, config: &'static [&str], fault: fn(&mut Fixture)| {
@@ -70,6 +71,7 @@ fn await_refusal(fixture: &Fixture, word: &str) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_briefly_revoked_permission_goes_unnoticed() {
     let fixture = Fixture::new();
     fixture.redis::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all"]);
@@ -94,6 +96,7 @@ fn a_briefly_revoked_permission_goes_unnoticed() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_new_password_is_read_from_the_file_while_the_lock_is_held() {
     let fixture = Fixture::new();
     fixture.redis::<()>(&["CONFIG", "SET", "requirepass", "old"]);
@@ -140,6 +143,7 @@ fn long_a_demoted_server_ends_the_run_within_a_second_of_its_lease() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_restores_its_claim_at_once_after_an_empty_restart() {
     let mut fixture = Fixture::new();
     let holder = fixture.run("job", &["--ttl", "10m", "--", "sh", "-c", EXITS_ON_TERM]).start();
@@ -154,6 +158,7 @@ fn a_holder_restores_its_claim_at_once_after_an_empty_restart() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_server_that_came_back_with_another_holder_stops_the_command_at_once() {
     let mut fixture = Fixture::new();
     let holder = fixture.run("job", &["--ttl", "10m", "--", "sh", "-c", EXITS_ON_TERM]).start();
@@ -173,6 +178,7 @@ fn a_server_that_came_back_with_another_holder_stops_the_command_at_once() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn force_release_now_is_noticed_at_once() {
     let fixture = Fixture::new();
     let holder = fixture.run("job", &["--ttl", "10m", "--", "sh", "-c", EXITS_ON_TERM]).start();
@@ -188,6 +194,7 @@ fn force_release_now_is_noticed_at_once() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_side_key_of_the_wrong_type_is_named() {
     for side in ["queue", "gone", "token"] {
         let fixture = Fixture::new();
@@ -199,6 +206,7 @@ fn a_side_key_of_the_wrong_type_is_named() {
 
 /// Losing any single side key costs at most the order of the waiters, or one ttl of waiting.
 #[test]
+#[ignore = "needs Redis"]
 fn every_side_key_may_be_lost() {
     std::thread::scope(|scope| {
         for side in ["queue", "waiters", "holders", "token", "gone", "log"] {

@@ -20,6 +20,7 @@ fn on(servers: &[Server; 3], sit_out: &str, line: &str) -> Cmd {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_step_forward_gives_no_vote_or_else_doctor_says_so() {
     for (is_seen, lines) in [(false, &[][..]), (true, &[]), (false, &["rename-command MEMORY ''"])] {
         let servers = stepped(HOUR_MS, is_seen, lines);
@@ -37,6 +38,7 @@ fn a_step_forward_gives_no_vote_or_else_doctor_says_so() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_step_back_does_not_prolong_the_sit_out() {
     crate::faults::in_parallel([&[][..], &["rename-command MEMORY ''"]], |lines| {
         for is_seen in [false, true] {

@@ -205,6 +205,7 @@ fn a_job_outlasts_postgres_etcd_zk_and_consul_whose_every_answer_is_late() {
 
 /// The proxy loses all that the run's present connections carry, and passes later ones.
 #[test]
+#[ignore = "needs Redis"]
 fn a_connection_that_dies_in_silence_is_still_replaced() {
     let fixture = Fixture::single();
     let first_alive = Arc::new(AtomicUsize::new(0));

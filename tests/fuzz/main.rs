@@ -16,10 +16,10 @@ mod stored;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// Runs `share` thousandths of the default 256 cases; each caller picks a share that takes a second or two.
+/// Runs `share` thousandths of the default 256 cases in the full tier, where each caller takes a second or two.
 fn config(share: u32) -> ProptestConfig {
     let usual = ProptestConfig::default();
-    let cases = u32::try_from(u64::from(usual.cases) * u64::from(share) / 1000).unwrap_or(u32::MAX).max(1);
+    let cases = u32::try_from(kit::scaled(u64::from(usual.cases) * u64::from(share) / 1000)).unwrap_or(u32::MAX).max(1);
     ProptestConfig { cases, failure_persistence: None, ..usual }
 }
 

@@ -56,6 +56,7 @@ proptest! {
 
     /// Every operation succeeds, and the script never aborts, whatever the server's keys contain.
     #[test]
+    #[ignore = "needs Redis"]
     fn any_value_in_redis_is_handled(readers in 0..4_u128, puts in vec(put(), 1..6)) {
         thread_local!(static SERVER: Server = Server::start());
         SERVER.with(|server| {

@@ -158,12 +158,14 @@ fn suffices_on_one_server<'a>(fixture: &'a Fixture<Redis>, release: &str, name: 
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_rule_in_the_first_readme_suffices() {
     // That release had no `doctor`.
     suffices_on_one_server(&Fixture::single(), "3073d74", Some("readme"));
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_rule_in_each_later_manual_suffices() {
     for release in FULLY_RECORDED {
         suffices_on_one_server(&Fixture::single(), release, Some("readme")).satisfies_doctor();
@@ -171,6 +173,7 @@ fn the_rule_in_each_later_manual_suffices() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn doctors_rule_suffices() {
     for release in FULLY_RECORDED {
         for name in ["all", "no-star"] {
@@ -180,6 +183,7 @@ fn doctors_rule_suffices() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn doctors_rule_for_each_subcommand_suffices() {
     for release in FULLY_RECORDED {
         let fixture = Fixture::single();
@@ -218,6 +222,7 @@ impl TestStore for ThirdDatabase {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn doctors_rule_suffices_in_another_database() {
     for release in FULLY_RECORDED {
         let fixture = Fixture::<ThirdDatabase>::new();
@@ -226,6 +231,7 @@ fn doctors_rule_suffices_in_another_database() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn doctors_rule_suffices_under_sentinel() {
     for release in FULLY_RECORDED {
         let fixture = Fixture::<Sentinel>::new();
@@ -235,6 +241,7 @@ fn doctors_rule_suffices_under_sentinel() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn doctors_rule_suffices_in_a_cluster() {
     for release in FULLY_RECORDED {
         let fixture = Fixture::<Cluster>::new();
@@ -243,6 +250,7 @@ fn doctors_rule_suffices_in_a_cluster() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn doctors_rule_suffices_on_a_quorum() {
     for release in FULLY_RECORDED {
         let fixture = Fixture::<Quorum<3>>::new();
@@ -251,6 +259,7 @@ fn doctors_rule_suffices_on_a_quorum() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_rule_for_a_hosted_cluster_suffices() {
     for release in SINCE_0_3 {
         let fixture = Fixture::<Cluster>::new();

@@ -115,6 +115,7 @@ fn reported(line: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn exit_codes_remain() {
     let fixture = Fixture::single();
     let mut facts = Facts::default();

@@ -153,6 +153,7 @@ fn fields_remain_in_a_directory() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn fields_remain_on_redis() {
     let fixture = Fixture::single();
     let mut facts = json_of(&fixture);
@@ -168,6 +169,7 @@ fn fields_remain_on_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_fields_of_a_quorum_remain() {
     let mut fixture = Fixture::<Quorum<3>>::new();
     fixture.store.servers_mut()[2].stop();
@@ -226,6 +228,7 @@ fn the_fields_of_consul_remain() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_fields_of_a_run_in_trouble_remain() {
     let fixture = Fixture::<Redis>::on(Server::with_own_clock(&["user app on >pw ~* +@all"]));
     let mut facts = Facts::default();

@@ -71,6 +71,7 @@ fn possible_value(line: &str) -> Option<&str> {
 }
 
 #[test]
+#[ignore = "slow: takes 7 s"]
 fn subcommands_and_options_remain() {
     let mut facts = Facts::default();
     let top = help(None);

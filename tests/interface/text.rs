@@ -21,6 +21,7 @@ fn cells(table: &str) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn columns_keep_their_order() {
     let fixture = Fixture::single();
     let mut facts = Facts::default();
@@ -64,6 +65,7 @@ fn add_metrics(facts: &mut Facts, source: &str, text: &str) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn metrics_keep_their_names_and_labels() {
     let fixture = Fixture::single();
     let mut facts = Facts::default();

@@ -12,8 +12,10 @@ type Fixture = kit::Fixture<kit::Redis>;
 /// The first argument that makes this program act as rlock.
 pub(crate) const ROLE: &str = "rlock-through-adapters";
 
-pub(crate) const TESTS: &[crate::Test] =
-    named![an_adapted_store_keeps_its_slots_and_its_recovery, an_adapted_store_keeps_its_grace];
+pub(crate) const TESTS: &[crate::Test] = named![
+    an_adapted_store_keeps_its_slots_and_its_recovery => "needs Redis",
+    an_adapted_store_keeps_its_grace => "needs Redis",
+];
 
 pub(crate) fn main(args: &[OsString]) -> ExitCode {
     let cli = rlock::cli::parse(args.to_vec()).map_err(|_| "usage").unwrap();

@@ -75,7 +75,7 @@ fn main() -> ExitCode {
     let timed = [death::TESTS, large_trees::TESTS, busy_trees::TESTS].concat();
     let trials = tests.into_iter().map(trial).chain(timed.into_iter().map(long_form));
     let mut arguments = Arguments::from_args();
-    // Some tests measure how fast a tree dies.
-    arguments.test_threads = Some(1);
+    // The ignored tests measure how fast a tree dies. The others mostly wait.
+    arguments.test_threads = Some(if arguments.ignored || arguments.include_ignored { 1 } else { 8 });
     libtest_mimic::run(&arguments, trials.collect()).exit_code()
 }

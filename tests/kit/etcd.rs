@@ -47,7 +47,8 @@ impl Etcd {
     /// A server with further options, which may depend on its port.
     pub fn with(options: impl Fn(u16) -> Vec<String>) -> Self {
         let options = |port| [ALONE.map(String::from).into(), options(port)].concat();
-        Self::alone(&std::env::temp_dir(), options).expect("etcd must be installed; scripts/test.sh does that")
+        Self::alone(&std::env::temp_dir(), options)
+            .expect("etcd must be installed; scripts/test.sh --install does that")
     }
 
     /// Retries with new ports if another process took them first.

@@ -23,7 +23,7 @@ const ACCESS: &str =
 pub fn postgres_program(name: &str) -> PathBuf {
     let debians = || Some(fs::read_dir("/usr/lib/postgresql").ok()?.flatten().map(|it| it.path()).max()?.join("bin"));
     let directory = std::env::var_os("RLOCK_POSTGRES").map(PathBuf::from).or_else(debians);
-    directory.expect("PostgreSQL must be installed; scripts/test.sh --all does that").join(name)
+    directory.expect("PostgreSQL must be installed; scripts/test.sh --install does that").join(name)
 }
 
 /// The servers refuse to run as root.

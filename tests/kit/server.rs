@@ -178,6 +178,7 @@ impl Server {
 
     /// Returns whether the server came up.
     fn spawn(&mut self) -> bool {
+        crate::assert_marked_as_ignored();
         let path = self.dir.path();
         let mut config = format!(
             "port {}\nbind 127.0.0.1\nunixsocket {}\ndir {}\nsave \"\"\nappendonly no\n",

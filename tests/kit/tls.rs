@@ -37,7 +37,7 @@ impl Certificates {
     /// Runs `openssl` in the directory.
     pub fn openssl(&self, words: &str) {
         let done = Command::new("openssl").args(words.split_whitespace()).current_dir(self.0.path()).output();
-        let done = done.expect("openssl must be installed; scripts/test.sh --all does that");
+        let done = done.expect("openssl must be installed; scripts/test.sh --install does that");
         assert!(done.status.success(), "openssl {words}: {}", String::from_utf8_lossy(&done.stderr));
     }
 

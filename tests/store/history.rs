@@ -69,6 +69,7 @@ pub(crate) fn the_log_counts_each_run_once(url: &str) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
     let directory = Directory::start();
     let server = kit::Server::start();
@@ -84,6 +85,7 @@ fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_run_that_was_counted_as_lost_also_counts_as_a_success_if_it_resumes_and_succeeds() {
     let directory = Directory::start();
     let server = kit::Server::start();

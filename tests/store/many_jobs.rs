@@ -30,6 +30,7 @@ fn a_hundred_jobs_take_thirty_round_trips_on_a_cluster() {
 
 /// Its servers' clocks order the entries, so two reads need not be alike.
 #[test]
+#[ignore = "needs Redis"]
 fn a_hundred_jobs_take_thirty_round_trips_on_a_quorum() {
     let fixture = Fixture::<kit::Quorum<3>>::new();
     kit::log_runs(&fixture.url(), |_| 1);

@@ -53,6 +53,7 @@ pub(crate) fn the_highest_record_stays_whatever_the_order_of_the_offers(url: &st
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_last_thousand_ids_are_kept_and_any_within_its_two_periods() {
     let directory = Directory::start();
     let server = kit::Server::start();

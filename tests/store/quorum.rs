@@ -74,6 +74,7 @@ struct World<'a> {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn no_schedule_breaks_the_laws() {
     let server = Server::start();
     let redis = &mut server.connect();
@@ -109,6 +110,7 @@ fn no_schedule_breaks_the_laws() {
 
 /// Too rare for the exploration: the server misses the winning try, and a renewal counts on what an earlier one left.
 #[test]
+#[ignore = "needs Redis"]
 fn a_late_undo_spares_a_claim_that_was_renewed() {
     let server = Server::start();
     let mut store = kit::open(&server.url()).0;

@@ -73,6 +73,7 @@ fn promote(server: &Server) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn pinned_holders_outlast_the_eviction_of_every_key_with_a_ttl() {
     for limit in [1, 2] {
         let server = Server::with(&VOLATILE);
@@ -95,6 +96,7 @@ fn pinned_holders_outlast_the_eviction_of_every_key_with_a_ttl() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_kept_claim_stays_pinned() {
     let server = Server::with(&VOLATILE);
     let store = &mut *open(&server, Duration::ZERO);
@@ -105,6 +107,7 @@ fn a_kept_claim_stays_pinned() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_shared_holder_whose_token_was_evicted_is_not_taken_for_overtaken() {
     let server = Server::with(&VOLATILE);
     let store = &mut *open(&server, Duration::ZERO);
@@ -120,6 +123,7 @@ fn a_shared_holder_whose_token_was_evicted_is_not_taken_for_overtaken() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_pins_of_a_crash_never_block_and_go_with_the_next_claim() {
     let server = Server::with_own_clock(&VOLATILE);
     let crashed = &mut *open(&server, Duration::ZERO);
@@ -135,6 +139,7 @@ fn the_pins_of_a_crash_never_block_and_go_with_the_next_claim() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn every_key_has_a_ttl_under_any_other_policy() {
     let server = Server::start();
     promote(&server);
@@ -153,6 +158,7 @@ fn every_key_has_a_ttl_under_any_other_policy() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_server_that_has_just_started_only_lets_holders_reclaim() {
     let mut server = Server::with_own_clock(&[]);
     server.step_clock(2 * HOUR_MS);
@@ -173,6 +179,7 @@ fn a_server_that_has_just_started_only_lets_holders_reclaim() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_promotion_starts_a_grace() {
     // With its backlog, it would forget the promotion after a step of its clock.
     let server = Server::with_own_clock(&["repl-backlog-ttl 0"]);
@@ -195,6 +202,7 @@ fn a_promotion_starts_a_grace() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_server_that_has_written_much_since_its_promotion_has_no_grace() {
     let server = Server::with_own_clock(&[]);
     server.step_clock(HOUR_MS);
@@ -207,6 +215,7 @@ fn a_server_that_has_written_much_since_its_promotion_has_no_grace() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn without_the_right_to_info_there_is_no_grace_and_no_pin() {
     let server = Server::with(&VOLATILE);
     run(&server, &["ACL", "SETUSER", "default", "-info"]);
@@ -220,6 +229,7 @@ fn without_the_right_to_info_there_is_no_grace_and_no_pin() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_first_waiter_puts_back_more_than_eight_holders() {
     for (returning, is_free) in [(9, false), (10, true)] {
         let server = Server::start();
@@ -241,6 +251,7 @@ fn the_first_waiter_puts_back_more_than_eight_holders() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn holders_that_no_waiter_could_name_are_awaited_until_they_have_released() {
     let server = Server::with_own_clock(&[]);
     server.step_clock(2 * HOUR_MS);
@@ -262,6 +273,7 @@ fn holders_that_no_waiter_could_name_are_awaited_until_they_have_released() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_peer_that_comes_first_does_not_hide_a_flush_from_a_waiter() {
     for (limit, waiters_limit) in [(0, 1), (2, 2)] {
         let server = Server::with_own_clock(&[]);
@@ -282,6 +294,7 @@ fn a_peer_that_comes_first_does_not_hide_a_flush_from_a_waiter() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_lease_that_was_renewed_unseen_between_two_losses_is_awaited() {
     let server = Server::with_own_clock(&[]);
     let store = &mut *open(&server, Duration::ZERO);
@@ -302,6 +315,7 @@ fn a_lease_that_was_renewed_unseen_between_two_losses_is_awaited() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_first_use_of_a_key_is_no_loss_after_the_clock_is_set_back() {
     let server = Server::with_own_clock(&[]);
     let store = &mut *open(&server, Duration::ZERO);
@@ -315,6 +329,7 @@ fn the_first_use_of_a_key_is_no_loss_after_the_clock_is_set_back() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_shared_holder_reclaims_its_lost_hash_and_the_others_are_awaited() {
     let server = Server::start();
     let store = &mut *open(&server, Duration::ZERO);
@@ -327,6 +342,7 @@ fn a_shared_holder_reclaims_its_lost_hash_and_the_others_are_awaited() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_grant_that_was_served_past_a_missing_holder_is_withdrawn_for_good() {
     let server = Server::start();
     let store = &mut *open(&server, Duration::ZERO);
@@ -343,6 +359,7 @@ fn a_grant_that_was_served_past_a_missing_holder_is_withdrawn_for_good() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_grant_that_is_put_back_before_it_was_confirmed_gets_a_new_token() {
     let server = Server::start();
     let store = &mut *open(&server, Duration::ZERO);
@@ -355,6 +372,7 @@ fn a_grant_that_is_put_back_before_it_was_confirmed_gets_a_new_token() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_permit_without_a_process_is_put_back_and_leaves_the_others_free() {
     let server = Server::with_own_clock(&[]);
     let store = &mut *open(&server, Duration::ZERO);
@@ -372,6 +390,7 @@ fn a_permit_without_a_process_is_put_back_and_leaves_the_others_free() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_unproven_reclaim_is_in_the_log_and_the_totals() {
     let server = Server::start();
     let store = &mut *open(&server, Duration::ZERO);
@@ -388,6 +407,7 @@ fn an_unproven_reclaim_is_in_the_log_and_the_totals() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_expiry_or_a_release_is_no_loss() {
     let server = Server::with_own_clock(&[]);
     let store = &mut *open(&server, Duration::ZERO);
@@ -406,6 +426,7 @@ fn an_expiry_or_a_release_is_no_loss() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_expiry_is_no_loss_after_the_clock_is_set_back() {
     let server = Server::with_own_clock(&[]);
     let store = &mut *open(&server, Duration::ZERO);
@@ -420,6 +441,7 @@ fn an_expiry_is_no_loss_after_the_clock_is_set_back() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn after_the_clock_is_set_back_no_waiter_takes_a_slot_from_its_holder() {
     let server = Server::with_own_clock(&[]);
     let store = &mut *open(&server, Duration::from_millis(1));
@@ -443,6 +465,7 @@ fn after_the_clock_is_set_back_no_waiter_takes_a_slot_from_its_holder() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn after_a_rollback_a_permit_displaces_the_holder_that_had_left_and_not_one_without_a_process() {
     let mut server = Server::with_own_clock(&[]);
     let store = &mut *open(&server, Duration::ZERO);

@@ -64,6 +64,7 @@ fn everything(connection: &mut Connection, key: &Key) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn it_needs_no_more_than_the_keys_of_its_lock() {
     let server = Server::start();
     let mut connection = server.connect();
@@ -80,6 +81,7 @@ fn it_needs_no_more_than_the_keys_of_its_lock() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_refused_log_or_wake_up_undoes_nothing() {
     let server = Server::start();
     let mut connection = server.connect();
@@ -94,6 +96,7 @@ fn a_refused_log_or_wake_up_undoes_nothing() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn it_runs_in_a_cluster() {
     let server = Server::with(&["cluster-enabled yes"]);
     let mut connection = server.connect();
@@ -106,6 +109,7 @@ fn it_runs_in_a_cluster() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn renew_and_release_work_when_out_of_memory() {
     let server = Server::start();
     let mut connection = server.connect();
@@ -121,6 +125,7 @@ fn renew_and_release_work_when_out_of_memory() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_replica_says_so_on_every_path() {
     let server = Server::start();
     let mut connection = server.connect();
@@ -139,6 +144,7 @@ fn a_replica_says_so_on_every_path() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn expiry_follows_the_servers_clock() {
     let server = Server::start();
     let mut connection = server.connect();
@@ -156,6 +162,7 @@ fn expiry_follows_the_servers_clock() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_log_keeps_its_last_entries() {
     let server = Server::start();
     let mut connection = server.connect();
@@ -194,11 +201,13 @@ fn commands_in_a_crowd(size: u32) -> u64 {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_thousand_holders_and_waiters_take_no_more_commands_than_ten() {
     assert_eq!(commands_in_a_crowd(1000), commands_in_a_crowd(10));
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_index_that_disagrees_with_the_holders_is_rebuilt() {
     let server = Server::start();
     let mut connection = server.connect();
@@ -232,6 +241,7 @@ const AWAIT_STEP: &str = "local server = redis
     local redis = { call = call, pcall = server.pcall }";
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_step_back_of_the_clock_in_the_middle_of_the_script_loses_no_holder() {
     for limit in [Limit::EXCLUSIVE, Limit::SHARED] {
         let server = Server::with_own_clock(&[]);
@@ -250,6 +260,7 @@ fn a_step_back_of_the_clock_in_the_middle_of_the_script_loses_no_holder() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_scripts_sha1_is_current() {
     let server = Server::start();
     let mut connection = server.connect();

@@ -44,14 +44,14 @@ macro_rules! suite {
 suite!(consul, kit::ConsulPrefix, ignore = "needs Consul");
 suite!(local, kit::Directory);
 suite!(zk, kit::ZooKeeper, ignore = "needs ZooKeeper");
-suite!(redis, kit::Redis);
+suite!(redis, kit::Redis, ignore = "needs Redis");
 suite!(etcd, kit::Etcd, ignore = "needs etcd");
 suite!(postgres, kit::Postgres, ignore = "needs PostgreSQL");
 suite!(postgres_pooled, kit::Postgres<true>, ignore = "needs PgBouncer");
-suite!(sentinel, kit::Sentinel);
-suite!(cluster, kit::Cluster);
-suite!(quorum_of_3, kit::Quorum<3>);
-suite!(quorum_of_5, kit::Quorum<5>);
+suite!(sentinel, kit::Sentinel, ignore = "needs Redis");
+suite!(cluster, kit::Cluster, ignore = "needs Redis");
+suite!(quorum_of_3, kit::Quorum<3>, ignore = "needs Redis");
+suite!(quorum_of_5, kit::Quorum<5>, ignore = "needs Redis");
 suite!(tls, kit::Tls, ignore = "needs openssl");
 
 fn supports(store: &dyn Store, limit: Limit, detached: bool) -> bool {

@@ -25,6 +25,7 @@ fn hand_over_many_times(url: &str, count: u64) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn they_grow_over_hand_overs_on_redis() {
     hand_over_many_times(&Server::start().unix_url(), 300);
 }
@@ -64,18 +65,21 @@ fn grow_despite(url: &str, remembers: bool, mut disturb: impl FnMut()) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn they_grow_over_flushall() {
     let server = Server::start();
     grow_despite(&server.url(), false, || run(&server, &["FLUSHALL"]));
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn they_grow_over_a_restart_without_persistence() {
     let mut server = Server::start();
     grow_despite(&server.url(), false, || server.restart());
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn they_grow_over_the_expiry_of_the_side_keys() {
     let server = Server::start();
     let keys = || redis::cmd("KEYS").arg("*").query::<Vec<String>>(&mut server.connect()).unwrap();
@@ -89,6 +93,7 @@ fn they_grow_over_the_expiry_of_the_side_keys() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn they_grow_while_the_servers_clock_goes_back() {
     let server = Server::with_own_clock(&[]);
     let mut ahead_ms = 0;

@@ -40,6 +40,7 @@ fn churn(store: &mut dyn Store, jobs: usize, minutes: usize, mut skip: impl FnMu
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn ten_jobs_a_second_on_redis() {
     let server = Server::with_own_clock(&[]);
     let mut ahead_ms = 0;

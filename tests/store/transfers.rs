@@ -39,6 +39,7 @@ fn keys_in(export: &Done) -> Vec<String> {
 on_record_stores!(stores_merge_in_any_order keys_without_a_log_are_found);
 
 #[test]
+#[ignore = "needs Redis"]
 fn on_redis_and_in_a_directory() {
     stores_merge_in_any_order(&Fixture::single());
     stores_merge_in_any_order(&after(&[]));
@@ -82,6 +83,7 @@ fn keys_without_a_log_are_found<S: TestStore>(old: &Fixture<S>) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_old_export_brings_back_nothing_that_has_ended() {
     let store = Fixture::single();
     rlock(&store, "run -k retired --once v1 --once-name gone false").code(1);
@@ -152,6 +154,7 @@ fn a_pattern_or_a_url_that_may_be_a_mistake_is_named() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn both_name_what_is_left_behind() {
     let old = after(&["acquire -k frozen --ttl 1h", "run -k built --supersede=7 true", "run -k pool --permits 2 true"]);
     let _holder = old.holder_until_go(&[]);
@@ -177,6 +180,7 @@ fn a_damaged_key_is_named_and_the_others_move() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_advised_rights_suffice_and_an_export_cannot_write() {
     let store = Fixture::single();
     let as_user = |user: &str, line: &str| {
@@ -199,6 +203,7 @@ fn the_advised_rights_suffice_and_an_export_cannot_write() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_wrong_password_is_not_tried_for_every_key() {
     let store = Fixture::single();
     store.write("file", export(&after(&["run -k a true", "run -k b true", "run -k c true", "run -k d true"])));

@@ -244,6 +244,7 @@ fn the_directory_of_the_second_release_is_read_whole() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_redis_keys_of_the_first_release_are_read_whole() {
     let text = include_str!("fixtures/3073d74-redis.txt");
     let fixture = check::<Servers<1>>(text);
@@ -258,11 +259,13 @@ fn the_redis_keys_of_the_first_release_are_read_whole() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_redis_keys_of_the_second_release_are_read_whole() {
     check::<Servers<1>>(include_str!("fixtures/2b857de-redis.txt"));
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_quorum_of_the_second_release_is_read_whole() {
     check::<Servers<3>>(include_str!("fixtures/2b857de-quorum.txt"));
 }
@@ -291,11 +294,13 @@ fn the_directory_of_the_third_release_is_read_whole() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_redis_keys_of_the_third_release_are_read_whole() {
     check::<Servers<1>>(include_str!("fixtures/4c7f1f7-redis.txt"));
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_quorum_of_the_third_release_is_read_whole() {
     check::<Servers<3>>(include_str!("fixtures/4c7f1f7-quorum.txt"));
 }
@@ -324,11 +329,13 @@ fn the_directory_of_the_fourth_release_is_read_whole() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_redis_keys_of_the_fourth_release_are_read_whole() {
     check::<Servers<1>>(include_str!("fixtures/6ddf7f6-redis.txt"));
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_quorum_of_the_fourth_release_is_read_whole() {
     check::<Servers<3>>(include_str!("fixtures/6ddf7f6-quorum.txt"));
 }
@@ -363,11 +370,13 @@ fn the_directory_of_the_fifth_release_is_read_whole() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_redis_keys_of_the_fifth_release_are_read_whole() {
     check::<Servers<1>>(include_str!("fixtures/0effb77-redis.txt"));
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_quorum_of_the_fifth_release_is_read_whole() {
     check::<Servers<3>>(include_str!("fixtures/0effb77-quorum.txt"));
 }

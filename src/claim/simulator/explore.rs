@@ -303,6 +303,7 @@ fn shared_and_exclusive() {
 }
 
 #[test]
+#[ignore = "slow: takes 30 s"]
 fn permits_with_losses() {
     explore(&[2, 2, 3].map(|limit| Client { limit, ..EXCLUSIVE }), Budget { evictions: 1, lost: 0, ..budget() });
 }

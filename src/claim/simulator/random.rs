@@ -99,7 +99,7 @@ fn complete(op: &Op, limits: &[u32], granted: &[u64]) -> Op {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..crate::testing::scaled_cases(2000) })]
 
     #[test]
     fn the_laws_hold(moves in moves(), limits in vec(prop_oneof![3 => Just(1_u32), 2 => Just(0), 2 => 2..4_u32], 6)) {

@@ -470,7 +470,7 @@ impl World {
 
 #[test]
 fn all_keys_or_none_are_held_over_several_stores() {
-    the_laws_hold(kit::env_number("RLOCK_SEEDS").unwrap_or(100));
+    the_laws_hold(kit::seeds(100));
 }
 
 #[test]

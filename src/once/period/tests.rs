@@ -82,6 +82,7 @@ fn time(at: DateTime) -> (i8, i8) {
 }
 
 #[test]
+#[ignore = "slow: takes 30 s"]
 fn for_two_years_a_new_id_begins_exactly_when_cron_fires() {
     let cases: [(Period, Line); 10] = [
         (Period::Day, (false, |at| time(at) == (0, 0))),
@@ -121,6 +122,7 @@ fn for_two_years_a_new_id_begins_exactly_when_cron_fires() {
 }
 
 #[test]
+#[ignore = "slow: takes 9 s"]
 fn for_two_years_no_run_of_a_scheduler_in_another_zone_is_lost_without_doubt() {
     let cases: [(Period, Line); 6] = [
         (Period::Fixed(DAY_SECS), (false, |at| time(at) == (0, 15))),

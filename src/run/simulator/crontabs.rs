@@ -122,7 +122,7 @@ fn play(seed: u64, bug: Option<Bug>) -> (Vec<Tick>, Vec<Violation>) {
 
 #[test]
 fn the_laws_hold_while_crontabs_are_edited() {
-    for seed in (kit::seed()..).take(kit::env_number("RLOCK_SEEDS").unwrap_or(FEW_SEEDS).try_into().unwrap()) {
+    for seed in (kit::seed()..).take(kit::seeds(FEW_SEEDS).try_into().unwrap()) {
         let (ticks, violations) = play(seed, None);
         let is_notable = |(_, tick): &(usize, &Tick)| tick.has_started || tick.has_listed || !tick.said.is_empty();
         for (index, tick) in ticks.iter().enumerate().filter(is_notable).filter(|_| !violations.is_empty()) {

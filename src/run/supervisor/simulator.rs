@@ -3,7 +3,7 @@
 //!
 //! | | |
 //! |---|---|
-//! | `cargo test --lib supervisor::simulator` | 4,000 seeds, planted bugs, wrong clocks, short measurements |
+//! | `cargo test --lib supervisor::simulator` | 400 seeds, and wrong clocks |
 //! | `RLOCK_SEEDS=1000000 RLOCK_FIRST=4000 cargo test --lib supervisor::simulator::seeds::the_laws` | a million others |
 //! | `RLOCK_SEED=7 cargo test --lib supervisor::simulator::seeds::the_laws -- --nocapture` | the trace of one seed, reproducible on the same commit |
 //! | `RLOCK_MEASURE=20 cargo test --lib simulator::measure -- --include-ignored --nocapture --test-threads=1` | how the timing constants perform |
@@ -44,7 +44,7 @@
 //!
 //! A claim is exempt while the server has lost it, and after `force-release --now`; there are no other exemptions.
 //!
-//! `bug.rs` has the bugs that every test run plants in the modelled parts, to show that the laws catch them.
+//! `bug.rs` has bugs that are planted in the modelled parts, to show that the laws catch them.
 
 mod bug;
 mod checker;

@@ -180,6 +180,7 @@ fn a_table_can_turn_every_setting_of_a_job_off() {
 }
 
 #[test]
+#[ignore = "slow: takes 8 s"]
 fn doctor_finds_every_value_that_a_run_refuses_and_no_other_subcommand_stops_at_it() {
     let run = parsed("rlock run -k job -c true");
     let others = ["rlock status", "rlock force-release job", "rlock doctor -k job"].map(parsed);

@@ -269,6 +269,7 @@ const STEPS: [(&str, Step); 14] = [
 ];
 
 #[test]
+#[ignore = "slow: takes 12 s"]
 fn every_job_runs_after_a_power_cut_and_nothing_goes_back() {
     for is_mirrored in [false, true] {
         let mut machine = Machine::boot(in_memory(), is_mirrored, "first");

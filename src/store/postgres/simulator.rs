@@ -18,7 +18,7 @@ use self::runs::{Run, TTL_MS};
 use self::server::Server;
 use crate::claim::{ClaimId, ClaimOptions, Entry, Op, OpResult, RevokeResult, order};
 
-/// The default for `RLOCK_SEEDS`.
+/// How many seeds the full tier plays.
 const SEEDS: u64 = 500;
 const STEPS: usize = 300;
 const MOST_RUNS: u64 = 6;
@@ -118,7 +118,7 @@ fn the_laws_hold_through_promotions_that_lose_commits() {
     if let Some(seed) = kit::env_number("RLOCK_SEED") {
         return assert_eq!(play(seed, true).err(), None);
     }
-    let seeds = kit::seed()..kit::seed() + kit::env_number("RLOCK_SEEDS").unwrap_or(SEEDS);
+    let seeds = kit::seed()..kit::seed() + kit::seeds(SEEDS);
     let mut seen = BTreeSet::new();
     for seed in seeds {
         seen.extend(play(seed, false).unwrap_or_else(|law| panic!("RLOCK_SEED={seed} breaks the law that {law}")));

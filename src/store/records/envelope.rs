@@ -163,6 +163,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(crate::testing::scaled_cases(256))]
+
         #[test]
         fn content_reads_back_and_damage_causes_no_panic(texts: Vec<String>, at: Index, byte: u8) {
             let content = json!(texts);

@@ -55,12 +55,14 @@ pub(super) fn each_rule_suffices(url: &str, servers: &[Server]) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn each_rule_suffices_on_one_server() {
     let servers = [Server::start()];
     each_rule_suffices(&format!("{}/3", servers[0].url()), &servers);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn another_programs_lock_can_be_awaited_and_removed() {
     let server = Server::with(&["user app on >pw"]);
     let app = as_app(&server.url());

@@ -133,6 +133,7 @@ fn restarted(server: &mut Server) -> &Server {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_single_server_keeps_its_locks_over_a_restart() {
     let mut operator = Operator::new("18s");
     let mut servers = [operator.server()];
@@ -188,6 +189,7 @@ fn a_cache_keeps_its_locks_when_it_is_full() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn under_sentinel_jobs_outlive_the_master() {
     let mut operator = Operator::new("3s");
     let mut place = Sentinel::with_failover();

@@ -34,6 +34,7 @@ fn over_tls() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn under_sentinel() {
     let mut place = Sentinel::with(&DURABLE, &[]);
     let url = place.url();
@@ -69,6 +70,7 @@ fn under_sentinel() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn in_a_cluster() {
     let mut place = Cluster::with(&DURABLE);
     let url = place.url();
@@ -88,6 +90,7 @@ fn in_a_cluster() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn on_a_quorum() {
     let mut place = Quorum::<3>::start();
     // Either the servers keep their data, or they sit out after a restart.
@@ -107,6 +110,7 @@ fn on_a_quorum() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_quorum_of_one_server_under_two_names_and_its_replica_is_exposed() {
     let master = Server::with(&["repl-diskless-sync no"]);
     let replica = Server::with(&[DURABLE[0], &format!("replicaof 127.0.0.1 {}", master.port())]);

@@ -56,6 +56,7 @@ fn apply_fixes(server: &Server, report: &Value) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_default_server_is_safe_once_the_fixes_are_applied() {
     let server = Server::start();
     let text = doctor(&server.url(), "").code(1).stdout;
@@ -70,6 +71,7 @@ fn a_default_server_is_safe_once_the_fixes_are_applied() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_named_key_is_left_as_it_is() {
     let server = durable(&[]);
     at(&server.url(), "acquire -k job:a").done().code(0);
@@ -80,6 +82,7 @@ fn the_named_key_is_left_as_it_is() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn missing_permissions_are_found_with_rules_that_fix_them() {
     let server = durable(&["user app on >pw"]);
     let url = as_app(&server.url());
@@ -97,6 +100,7 @@ fn missing_permissions_are_found_with_rules_that_fix_them() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn replicas_are_weighed_against_wait_replicas() {
     let master = durable(&["repl-diskless-sync-delay 0"]);
     let replica = durable(&[&format!("replicaof 127.0.0.1 {}", master.port())]);
@@ -123,6 +127,7 @@ fn replicas_are_weighed_against_wait_replicas() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_wrong_clock_and_a_slow_link_are_measured() {
     let server = Server::with_own_clock(&DURABLE);
     let proxy = Proxy::before(server.port());
@@ -134,6 +139,7 @@ fn a_wrong_clock_and_a_slow_link_are_measured() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_store_that_cannot_be_judged_has_its_own_exit_code() {
     doctor(&format!("redis://127.0.0.1:{}", free_port()), "--store-timeout 0.2")
         .assert_only_message(69, "cannot be reached");

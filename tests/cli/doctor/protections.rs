@@ -20,6 +20,7 @@ fn is_protected(server: &Server, url: &str) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn each_missing_protection_is_named_with_the_rule_that_grants_it() {
     let server = durable(&[CACHE[0], CACHE[1], "user app on >pw ~* +@all -info -client -scan"]);
     let url = as_app(&server.url());
@@ -36,6 +37,7 @@ fn each_missing_protection_is_named_with_the_rule_that_grants_it() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_rule_for_run_has_the_protections() {
     let server = Server::with(&[CACHE[0], CACHE[1], "user app on >pw"]);
     let url = as_app(&server.url());
@@ -49,6 +51,7 @@ fn the_rule_for_run_has_the_protections() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_command_that_the_server_lacks_gets_no_rule() {
     let server = durable(&["rename-command HELLO ''"]);
     assert!(text(&finds(&server.url(), "", 0, "(tracking)"), "tracking", "fix").starts_with("have it enabled"));
@@ -56,6 +59,7 @@ fn a_command_that_the_server_lacks_gets_no_rule() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_reason_says_what_the_grace_covers() {
     let server = Server::start();
     for (grace, code, expected, why) in [
@@ -69,6 +73,7 @@ fn the_reason_says_what_the_grace_covers() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_quorum_has_neither_grace_nor_pins() {
     let servers = [(); 3].map(|()| Server::with(&CACHE));
     let url = servers.each_ref().map(Server::url).join(" ") + "?quorum-max-ttl=0";

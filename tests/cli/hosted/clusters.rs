@@ -5,6 +5,7 @@ use kit::{Cluster, Server};
 use super::{rlock, serving, without};
 
 #[test]
+#[ignore = "needs Redis"]
 fn it_leads_to_every_master_even_from_a_replica() {
     let cluster = Cluster::with(&[]);
     let [master, replica] = [0, 4].map(|at| cluster.servers()[at].url());
@@ -24,6 +25,7 @@ fn it_leads_to_every_master_even_from_a_replica() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_list_that_may_be_partial_says_so() {
     let cluster = Cluster::with(&["user app on >pw ~* +@all -cluster"]);
     let fixture = serving(cluster.servers()[0].url().replace("//", "//app:pw@"), cluster);
@@ -36,6 +38,7 @@ fn a_list_that_may_be_partial_says_so() {
 
 /// Behind a port mapping or a tunnel, the address that the node announces leads nowhere.
 #[test]
+#[ignore = "needs Redis"]
 fn a_single_master_is_used_at_the_address_in_the_url() {
     let elsewhere = format!("cluster-announce-port {}", kit::free_port());
     let server = Server::sharded(&["cluster-announce-ip 127.0.0.1", &elsewhere, &without("CONFIG")]);
@@ -45,6 +48,7 @@ fn a_single_master_is_used_at_the_address_in_the_url() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_database_is_for_the_cluster_to_accept_or_refuse() {
     let server = Server::sharded(&[]);
     let url = format!("redis+cluster://127.0.0.1:{}/1", server.port());

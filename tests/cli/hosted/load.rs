@@ -51,6 +51,7 @@ fn a_long_wait_is_quiet_but_passes_dead_waiters_in_time() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_waiter_behind_a_library_reads_one_key_for_each_poll() {
     let fixture = Fixture::on(Server::with(&["rename-command CLIENT ''"]));
     fixture.redis::<()>(&["SET", "job", "theirs", "PX", "3600000"]);
@@ -67,6 +68,7 @@ fn a_waiter_behind_a_library_reads_one_key_for_each_poll() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_literal_key_needs_no_scan_and_a_pattern_one_pass() {
     let fixture = Fixture::single();
     rlock(&fixture, "run -k job:a true").done().is(0, "");
@@ -86,6 +88,7 @@ fn a_literal_key_needs_no_scan_and_a_pattern_one_pass() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn many_keys_are_renewed_and_released_together() {
     let fixture = Fixture::single();
     let proxy = Proxy::on_replies(fixture.server().port(), |_| {

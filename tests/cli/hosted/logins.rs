@@ -22,6 +22,7 @@ fn as_app(fixture: &Fixture, args: &[&str]) -> Cmd {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn holders_and_waiters_outlast_a_rotation() {
     for source in ["--password-command=cat token", "--password-file=token"] {
         let fixture = with_token();
@@ -42,6 +43,7 @@ fn holders_and_waiters_outlast_a_rotation() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_config_files_command_is_for_its_own_url() {
     let fixture = with_token();
     let url = fixture.url().replace("//", "//app@");
@@ -57,6 +59,7 @@ fn the_config_files_command_is_for_its_own_url() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_command_that_fails_is_explained_without_its_output() {
     let fixture = with_token();
     for (line, code, why) in [
@@ -75,6 +78,7 @@ fn a_command_that_fails_is_explained_without_its_output() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_command_that_hangs_ends_at_the_time_limit_or_with_rlock() {
     let hangs = "--password-command=sleep 100 & echo $! > pid; wait";
     let fixture = with_token();
@@ -92,6 +96,7 @@ fn a_command_that_hangs_ends_at_the_time_limit_or_with_rlock() {
 
 /// The holder's command must be stopped in time while rlock waits for a token.
 #[test]
+#[ignore = "needs Redis"]
 fn a_command_that_hangs_does_not_delay_the_deadline() {
     let fixture = with_token();
     let command = "--password-command=cat token || sleep 100";
@@ -107,6 +112,7 @@ fn a_command_that_hangs_does_not_delay_the_deadline() {
 
 /// A helper may leave an agent behind, which `--hold-tree` would wait for if it were part of the tree.
 #[test]
+#[ignore = "needs Redis"]
 fn the_command_is_not_part_of_the_tree() {
     let fixture = with_token();
     fixture.write("agent", "echo $$; exec sleep 100 > /dev/null");
@@ -126,6 +132,7 @@ fn the_command_is_not_part_of_the_tree() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_slow_command_and_a_slow_login_get_the_whole_store_timeout() {
     let fixture = with_token();
     let proxy = Proxy::on_requests(fixture.server().port(), |_, request| {
@@ -142,6 +149,7 @@ fn a_slow_command_and_a_slow_login_get_the_whole_store_timeout() {
 
 /// Azure puts `ERR` before the code.
 #[test]
+#[ignore = "needs Redis"]
 fn a_refused_login_is_77_and_writes_nothing() {
     let fixture = with_token();
     let proxy = Proxy::rewriting(fixture.server().port(), &[("-WRONGPASS", "-ERR WRONGPASS")]);
@@ -155,6 +163,7 @@ fn a_refused_login_is_77_and_writes_nothing() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_registered_parameters_of_a_url_work() {
     let fixture = Fixture::on(Server::start());
     fixture.redis::<()>(&["ACL", "SETUSER", "default", ">p&w"]);

@@ -27,6 +27,7 @@ fn leaves_no_lock(fixture: &Fixture, url: &str, missing: &str) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn no_lock_or_waiter_remains_whichever_command_is_denied() {
     let fixture = Fixture::single();
     let url = fixture.url().replace("//", "//app:pw@");
@@ -43,6 +44,7 @@ fn no_lock_or_waiter_remains_whichever_command_is_denied() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn no_lock_remains_whichever_command_is_missing() {
     for name in commands_of_run() {
         let fixture = Fixture::on(Server::with(&[&without(name.split('|').next().unwrap())]));
@@ -51,6 +53,7 @@ fn no_lock_remains_whichever_command_is_missing() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn no_lock_remains_without_wait() {
     for (line, code, advice) in
         [("rename-command WAIT ''", 78, "drop --wait-replicas"), ("user default on nopass ~* +@all -wait", 77, "+wait")]
@@ -62,6 +65,7 @@ fn no_lock_remains_without_wait() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn doctor_does_not_advise_wait_replicas_without_wait() {
     let master = Server::with(&["repl-diskless-sync no", &without("WAIT")]);
     let _replica = Server::with(&[&format!("replicaof 127.0.0.1 {}", master.port())]);
@@ -71,6 +75,7 @@ fn doctor_does_not_advise_wait_replicas_without_wait() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_quorum_without_info_in_scripts_is_78() {
     let servers = [(); 3].map(|()| Server::with(&[&without("INFO")]));
     let urls = servers.each_ref().map(Server::url).join(" ");
@@ -85,6 +90,7 @@ fn a_quorum_without_info_in_scripts_is_78() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_accepted_finding_is_shown_but_does_not_count() {
     let fixture = Fixture::single();
     let url = fixture.url();

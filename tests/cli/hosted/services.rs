@@ -88,6 +88,7 @@ fn a_cluster_behind_one_name() {
 
 /// `ElastiCache` Serverless.
 #[test]
+#[ignore = "needs Redis"]
 fn a_serverless_cache() {
     let server = Server::sharded(&[EVICTION, NO_TRACKING, &without(ADMINISTRATION), &without("WAIT KEYS")]);
     works(&serving(server.url(), server), "persistence (eviction) (maintenance) (tracking)");
@@ -95,6 +96,7 @@ fn a_serverless_cache() {
 
 /// Redis Cloud and Redis Enterprise: shards behind a proxy that hides them, and no INFO in scripts.
 #[test]
+#[ignore = "needs Redis"]
 fn a_sharded_database_without_the_cluster_api() {
     let lines = [EVICTION, NO_TRACKING, "rename-command INFO OFNI", &without("CONFIG CLUSTER ASKING ROLE")];
     let server = Server::sharded(&lines);
@@ -112,6 +114,7 @@ fn a_sharded_database_without_the_cluster_api() {
 
 /// The discovery service of Redis Enterprise, as a sentinel that has no epochs, or no SENTINEL MASTER at all.
 #[test]
+#[ignore = "needs Redis"]
 fn a_discovery_service() {
     let place = Sentinel::with(&[&without("ROLE")], &[]);
     let imitations: [&[_]; 2] = [&[("config-epoch", "other-number")], &[("\r\nMASTER\r\n", "\r\nNOSUCH\r\n")]];
@@ -126,6 +129,7 @@ fn a_discovery_service() {
 
 /// Upstash.
 #[test]
+#[ignore = "needs Redis"]
 fn a_service_whose_info_hides_persistence_and_replication() {
     let server = Server::with(&["requirepass pw", NO_TRACKING, &without(ADMINISTRATION)]);
     let proxy = Proxy::rewriting(server.port(), &[("\naof_enabled:", "\nhidden_here:"), ("\nrole:", "\nhide:")]);
@@ -168,6 +172,7 @@ fn a_server_that_forbids_undeclared_keys() {
 
 /// Envoy answers TIME itself, with all microseconds since 1970 in the second field.
 #[test]
+#[ignore = "needs Redis"]
 fn a_proxy_with_its_own_time() {
     let server = Server::start();
     let proxy = Proxy::on_replies(server.port(), |chunk| {
@@ -184,6 +189,7 @@ fn a_proxy_with_its_own_time() {
 
 /// Envoy's INFO claims a cluster, and its reply to SCAN has that of each shard.
 #[test]
+#[ignore = "needs Redis"]
 fn a_proxy_with_a_scan_for_each_shard() {
     let server = Server::with(&[&without("CLUSTER")]);
     let inner = Proxy::rewriting(server.port(), &[("_mode:standalone", "_mode:cluster\r\nx")]);
@@ -200,6 +206,7 @@ fn a_proxy_with_a_scan_for_each_shard() {
 
 /// A plain read of a side key reaches another shard, and SCAN has a list for each.
 #[test]
+#[ignore = "needs Redis"]
 fn a_proxy_that_ignores_hash_tags() {
     let server = Server::start();
     let inner = Proxy::rewriting(server.port(), &[("*2\r\n$3\r\nGET\r\n$23\r\na:", "*2\r\n$3\r\nGET\r\n$23\r\nb:")]);

@@ -108,6 +108,7 @@ fn the_words_of_other_tools_lead_to_the_right_subcommand() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn other_spellings_of_a_url_name_the_same_store() {
     let fixture = Fixture::new();
     typed(&fixture, "acquire -k job").code(0);

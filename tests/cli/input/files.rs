@@ -20,6 +20,7 @@ fn saved(text: &str) -> [Vec<u8>; 5] {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_password_is_read_however_it_was_saved() {
     let fixture = Fixture::new();
     let server = Server::with(&["user app on \">pässword \" ~* +@all"]);

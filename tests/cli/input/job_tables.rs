@@ -169,6 +169,7 @@ fn an_expected_job_shows_before_its_first_run() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_expected_job_that_cannot_be_read_is_not_left_out() {
     let server = kit::Server::with(&["user default on nopass ~other* +@all"]);
     let fixture = configured(CONFIG);

@@ -17,6 +17,7 @@ fn a_huge_file_is_refused_without_being_read() {
 }
 
 #[test]
+#[ignore = "slow: takes 8 s"]
 fn no_error_repeats_a_huge_word() {
     let fixture = Fixture::new();
     let huge = "x".repeat(100_000);

@@ -29,6 +29,7 @@ fn median(mut times: Vec<Duration>) -> Duration {
 }
 
 #[test]
+#[ignore = "slow: takes 6 s"]
 fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_50_ms() {
     // Interleaved, so that background load affects all three alike.
     let took: Vec<_> = (0..TRIES).map(|_| [0, 1, 10].map(|count| hand_over(&Fixture::new(), count))).collect();

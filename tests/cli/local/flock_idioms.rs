@@ -90,6 +90,7 @@ fn agree_in(shell: &str) {
 }
 
 #[test]
+#[ignore = "slow: takes 15 s"]
 fn they_agree_in_bash() {
     agree_in("bash");
 }

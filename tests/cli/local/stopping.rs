@@ -173,27 +173,32 @@ fn check(way: Way, shapes: &[&'static str]) {
 }
 
 #[test]
+#[ignore = "slow: takes 15 s"]
 fn by_force_release_or_eviction() {
     check(Way::Revoke, &SHAPES);
 }
 
 #[test]
+#[ignore = "slow: takes 20 s"]
 fn by_max_runtime() {
     check(Way::MaxRuntime, &SHAPES);
 }
 
 #[test]
+#[ignore = "slow: takes 15 s"]
 fn by_term() {
     check(Way::Term, &SHAPES);
 }
 
 #[test]
+#[ignore = "slow: takes 6 s"]
 fn by_the_death_of_rlock_or_its_keeper() {
     check(Way::KillRlock, &SHAPES);
     check(Way::KillKeeper, &SHAPES);
 }
 
 #[test]
+#[ignore = "slow: takes 30 s"]
 fn by_a_stop_of_rlock() {
     check(Way::StopRlock, &SHAPES);
 }

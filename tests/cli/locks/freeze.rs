@@ -138,3 +138,8 @@ fn an_acquire_that_is_killed_before_it_has_printed_leaves_only_short_leases() {
         assert!(fixture.left(key) < Duration::from_secs(70), "{key}");
     }
 }
+
+kit::core_tests![
+    a_freeze_goes_before_the_queue_and_tells_blocked_runs_why,
+    acquire_and_renew_take_up_to_thirty_days_where_the_store_does
+];

@@ -251,3 +251,11 @@ fn hold_at_least_keeps_every_key_but_only_after_a_run() {
     fixture.run("a", &["-kb", "--hold-at-least=1h", "true"]).done().is(0, "");
     assert!(["a", "b"].iter().all(|key| fixture.left(key) > Duration::from_secs(3000)));
 }
+
+kit::core_tests![
+    a_kill_halfway_leaves_nothing,
+    a_long_lease_is_a_short_one_until_the_command_starts,
+    inspect_shows_the_set_of_a_holder_and_of_a_waiter,
+    one_busy_key_is_named_and_undoes_the_set,
+    opposite_orders_never_deadlock
+];

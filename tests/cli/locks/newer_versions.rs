@@ -77,3 +77,5 @@ fn a_higher_layout_is_waited_for() {
     let started = fixture.run("job", &["-q", "date", "+%s%3N"]).done().code(0).stdout;
     assert!(started.trim().parse::<u64>().unwrap() >= earliest);
 }
+
+kit::core_tests![a_higher_layout_is_waited_for];

@@ -8,6 +8,7 @@ use rlock::clock::BootInstant;
 use super::Fixture;
 
 #[test]
+#[ignore = "slow: takes 15 s"]
 fn a_hundred_waiters_run_in_order_and_no_two_at_once() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().ordered);

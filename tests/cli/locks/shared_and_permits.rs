@@ -254,6 +254,7 @@ fn inspect_and_list_show_every_claim_and_the_limit_in_force() {
 }
 
 #[test]
+#[ignore = "slow: takes 4 s"]
 fn force_release_stops_one_named_holder_or_all_before_the_next_starts() {
     let fixture = Fixture::new();
     kit::needs!(fixture.takes("-s"));
@@ -288,3 +289,12 @@ fn force_release_now_spares_the_waiters_that_take_the_freed_permits() {
         stop(run);
     }
 }
+
+kit::core_tests![
+    a_killed_holder_frees_its_permit_and_no_other,
+    a_stream_of_readers_does_not_starve_a_writer,
+    force_release_now_spares_the_waiters_that_take_the_freed_permits,
+    only_an_exclusive_run_gets_a_token,
+    racing_kinds_keep_every_limit,
+    the_smallest_limit_governs_while_its_claim_holds
+];

@@ -160,6 +160,7 @@ fn strike(fixture: &Fixture, victim: &Running, random: &mut Random) -> Option<Pi
 }
 
 #[test]
+#[ignore = "slow: takes 7 s"]
 fn no_slot_is_used_twice_at_once_under_random_faults() {
     contend(150);
 }
@@ -169,3 +170,5 @@ fn no_slot_is_used_twice_at_once_under_random_faults() {
 fn no_slot_is_used_twice_at_once_in_two_thousand_grants() {
     contend(2000);
 }
+
+kit::core_tests![a_command_gets_the_lowest_free_slot, permits_work_without_a_slot_where_the_store_has_none];

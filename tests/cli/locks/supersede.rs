@@ -241,3 +241,10 @@ fn a_store_that_cannot_reorder_its_waiters_says_so() {
         }
     }
 }
+
+kit::core_tests![
+    a_fix_that_adopts_a_claim_supersedes_older_builds_and_leaves_newer_ones,
+    a_store_that_cannot_reorder_its_waiters_says_so,
+    a_waiter_displaces_only_the_waiters_that_supersede_too,
+    the_highest_build_wins_and_an_equal_one_runs_again
+];

@@ -20,6 +20,7 @@ fn consuls_address_has_the_default_port_of_http() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_address_counts_in_any_spelling_but_not_if_it_cannot_be_read() {
     let behind = Server::start();
     let server = Proxy::on_requests(behind.port(), |_, request| {
@@ -56,6 +57,7 @@ fn an_address_counts_in_any_spelling_but_not_if_it_cannot_be_read() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn another_clients_tuning_is_ignored_and_any_other_parameter_is_refused() {
     let server = Server::start();
     for url in [server.url(), server.unix_url()] {

@@ -422,3 +422,9 @@ fn nothing_inside_a_run_can_prolong_its_lease() {
     around(&fixture, &[], "$R run -k job --hold-at-least 1h true").done().assert_message(0, &["not kept", "outer run"]);
     assert!(!fixture.is_held("job"));
 }
+
+kit::core_tests![
+    force_release_stops_the_owner_and_every_adopter_long_before_a_renewal_is_due,
+    the_same_or_less_is_adopted_and_an_upgrade_is_refused,
+    three_deep_and_across_another_key_there_is_one_claim_and_one_token
+];

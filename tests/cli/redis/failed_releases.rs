@@ -54,6 +54,7 @@ fn overtake(fixture: &Fixture) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn after_a_refused_release_the_claim_is_adopted_and_its_loss_is_reported() {
     let fixture = Fixture::single();
     let claim = acquire(&fixture, &["--ttl=1h"]);
@@ -65,6 +66,7 @@ fn after_a_refused_release_the_claim_is_adopted_and_its_loss_is_reported() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn after_a_release_that_was_declined_until_its_timeout_the_claim_is_adopted() {
     // If any attempt goes unanswered, as the last one may, the claim is rightly not adopted.
     until("a declined release leaves the claim open", || {
@@ -78,6 +80,7 @@ fn after_a_release_that_was_declined_until_its_timeout_the_claim_is_adopted() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn after_an_unanswered_release_the_claim_is_not_adopted_and_its_loss_is_reported() {
     for options in [&[][..], &["--log-entries=0"]] {
         let fixture = Fixture::single();
@@ -97,6 +100,7 @@ fn after_an_unanswered_release_the_claim_is_not_adopted_and_its_loss_is_reported
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_release_that_timed_out_keeps_adopters_out_and_can_be_repeated() {
     let fixture = Fixture::single();
     let claim = acquire(&fixture, &["--ttl=1h"]);
@@ -111,6 +115,7 @@ fn a_release_that_timed_out_keeps_adopters_out_and_can_be_repeated() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_release_that_arrived_without_a_response_was_in_time() {
     for options in [&[][..], &["--log-entries=0"]] {
         let fixture = Fixture::single();
@@ -123,6 +128,7 @@ fn a_release_that_arrived_without_a_response_was_in_time() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_key_that_is_refused_is_named_and_the_others_are_served() {
     // A key that can be read fails later than one that cannot.
     for rights in [&[][..], &["%R~*"]].into_iter().take(if Server::is_redis_6() { 1 } else { 2 }) {
@@ -146,6 +152,7 @@ fn a_key_that_is_refused_is_named_and_the_others_are_served() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_store_that_is_down_gets_every_key_named() {
     let fixture = Fixture::single();
     let claims = acquire(&fixture, &["-ka", "--ttl=1h"]);
@@ -170,6 +177,7 @@ fn a_release_in_the_wrong_database_says_that_it_found_nothing() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_log_overrules_a_claim_file_that_a_failed_release_of_version_0_1_emptied() {
     let fixture = Fixture::single();
     let claim = acquire(&fixture, &["--ttl=2s"]);

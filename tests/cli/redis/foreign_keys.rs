@@ -63,16 +63,19 @@ fn gets_its_share(fixture: &Fixture) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn rlock_gets_its_share_beside_three_that_poll() {
     gets_its_share(&Fixture::new());
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn rlock_gets_its_share_without_change_notifications() {
     gets_its_share(&without_tracking());
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_first_waiter_retries_whenever_the_key_has_changed() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().ordered);
@@ -98,6 +101,7 @@ fn the_first_waiter_retries_whenever_the_key_has_changed() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_key_that_stays_held_costs_little_and_only_its_first_waiter_watches() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().ordered);
@@ -120,6 +124,7 @@ fn a_key_that_stays_held_costs_little_and_only_its_first_waiter_watches() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn without_notifications_only_the_first_waiter_polls_and_pauses_in_between() {
     let fixture = without_tracking();
     fixture.redis::<()>(&["SET", "job", "x", "PX", "60000"]);
@@ -139,6 +144,7 @@ fn without_notifications_only_the_first_waiter_polls_and_pauses_in_between() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_first_waiter_takes_a_key_that_expires() {
     for fixture in [Fixture::new(), without_tracking()] {
         fixture.redis::<()>(&["SET", "job", "x", "PX", "1500"]);
@@ -153,6 +159,7 @@ fn the_first_waiter_takes_a_key_that_expires() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_watch_reconnects() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().ordered);

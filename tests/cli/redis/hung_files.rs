@@ -125,6 +125,7 @@ fn a_holder_outlives_a_tls_file_that_hangs() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_pipe_is_refused_at_once() {
     let fixture = super::Fixture::single();
     fixture.fifo("fifo");
@@ -136,6 +137,7 @@ fn a_pipe_is_refused_at_once() {
 
 /// The keeper can be forked only once the thread that read the file has gone.
 #[test]
+#[ignore = "needs Redis"]
 fn runs_with_a_config_file_start_their_keepers() {
     let fixture = super::Fixture::single();
     fixture.write("config", "ttl = '1m'\n");

@@ -21,6 +21,7 @@ fn many() -> Fixture {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_long_search_shows_progress_only_on_a_terminal() {
     let fixture = many();
     let _holder = fixture.holder("job", &["--", "sleep", "1000"]);
@@ -51,6 +52,7 @@ fn ctrl_c_ends_a_long_search_at_once_and_erases_its_progress() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_reader_that_has_seen_enough_ends_a_list_quietly() {
     let fixture = Fixture::new();
     let (mut store, _) = kit::open(&fixture.url());
@@ -67,6 +69,7 @@ fn a_reader_that_has_seen_enough_ends_a_list_quietly() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_search_without_a_terminal_dies_of_its_signals() {
     let fixture = many();
     let mut list = fixture.rlock(["list"]);

@@ -8,6 +8,7 @@ use crate::cli::subcommands::acquire_release::acquire;
 use crate::cli::support::job::Job;
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_claim_whose_release_is_still_on_its_way_is_not_adopted() {
     let fixture = Fixture::single();
     let proxy = Proxy::before(fixture.server().port());
@@ -30,6 +31,7 @@ fn a_claim_whose_release_is_still_on_its_way_is_not_adopted() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_adopter_does_not_start_without_the_stores_response_and_can_be_interrupted() {
     let fixture = Fixture::single();
     let claim = acquire(&fixture, &[]);
@@ -51,6 +53,7 @@ fn an_adopter_does_not_start_without_the_stores_response_and_can_be_interrupted(
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_release_that_failed_can_be_repeated() {
     let fixture = Fixture::new();
     let claim = acquire(&fixture, &[]);
@@ -64,6 +67,7 @@ fn a_release_that_failed_can_be_repeated() {
 
 /// On a quorum only the owner puts a claim back.
 #[test]
+#[ignore = "needs Redis"]
 fn an_adopter_reclaims_an_acquired_claim_that_the_server_lost() {
     let fixture = Fixture::new();
     let inner = Job::new(&fixture, "inner");
@@ -81,6 +85,7 @@ fn an_adopter_reclaims_an_acquired_claim_that_the_server_lost() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_adopter_outlasts_a_loss_while_its_owner_is_stopped() {
     let fixture = Fixture::new();
     let [outer, inner] = ["outer", "inner"].map(|name| Job::new(&fixture, name));
@@ -111,6 +116,7 @@ fn an_adopter_outlasts_a_loss_while_its_owner_is_stopped() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_acquire_that_cannot_release_its_first_key_says_how() {
     let fixture = Fixture::single();
     let _holder = fixture.holder_until_go(&[]);
@@ -128,6 +134,7 @@ fn an_acquire_that_cannot_release_its_first_key_says_how() {
 
 /// The main thread makes that request, which would time out only after 0.6 s.
 #[test]
+#[ignore = "needs Redis"]
 fn a_signal_ends_the_first_request_within_200_ms() {
     let fixture = Fixture::single();
     let is_prompt = |_| {

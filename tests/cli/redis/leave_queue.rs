@@ -74,6 +74,7 @@ fn holder(fixture: &Fixture) -> Running {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_waiter_far_back_leaves_in_time_with_only_one_connection() {
     for (deny, allow) in DENIALS {
         let fixture = Fixture::new();
@@ -94,6 +95,7 @@ fn a_waiter_far_back_leaves_in_time_with_only_one_connection() {
 
 /// Checked with MONITOR: each BLPOP times out early enough for a release to follow on the same connection.
 #[test]
+#[ignore = "needs Redis"]
 fn no_blocking_read_outlasts_the_time_allowed_for_leaving() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().ordered);
@@ -119,6 +121,7 @@ fn no_blocking_read_outlasts_the_time_allowed_for_leaving() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_waiter_leaves_a_frozen_store_in_time() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().ordered);
@@ -135,6 +138,7 @@ fn a_waiter_leaves_a_frozen_store_in_time() {
 
 /// The store goes silent behind a proxy after replying to the waiter's BLPOP, so the connection looks healthy.
 #[test]
+#[ignore = "needs Redis"]
 fn a_wait_behind_a_silent_proxy_times_out_on_time() {
     let fixture = Fixture::single();
     let _holder = holder(&fixture);

@@ -16,6 +16,7 @@ const DELETE_AND_TAKE: &str =
     "redis.call('DEL', KEYS[1]) return redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', 60000)";
 
 #[test]
+#[ignore = "needs Redis"]
 fn library_requests_see_a_held_key() {
     let fixture = Fixture::new();
     let run = fixture.holder("lock:job", &["--", "sleep", "100"]);
@@ -33,6 +34,7 @@ fn library_requests_see_a_held_key() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_release_that_does_not_compare_takes_the_key_from_its_next_holder() {
     let fixture = Fixture::new();
     fixture.redis::<()>(&["SET", "job", "theirs", "NX", "PX", "300"]);

@@ -26,6 +26,7 @@ fn take_away(fixture: &Fixture) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_key_that_another_took_stops_the_tree_and_is_left_alone() {
     for (line, args) in [(EXITS_ON_TERM, &[][..]), (IGNORES, &["--kill-after", "300ms"])] {
         let fixture = Fixture::alone();
@@ -46,6 +47,7 @@ fn a_key_that_another_took_stops_the_tree_and_is_left_alone() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn on_lost_kill_skips_the_signal_and_warn_lets_it_run() {
     let fixture = Fixture::alone();
     let run = fixture.run("job", &["--ttl", "2s", "--on-lost", "kill", "--", "sh", "-c", IGNORES]).start();
@@ -101,18 +103,21 @@ fn frozen(args: &[&str], line: &str) -> Fixture {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_frozen_server_ends_the_command_before_the_lease_could_pass() {
     let fixture = frozen(&[], EXITS_ON_TERM);
     assert_eq!(fixture.written("got"), "TERM");
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_command_that_ignores_the_signal_is_killed_in_time() {
     let fixture = frozen(&["--kill-after", "500ms"], IGNORES);
     assert_eq!(fixture.written("got"), "TERM");
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_command_that_ignores_the_signal_is_killed_although_renewing_works_again() {
     let fixture = Fixture::alone();
     let args = ["--ttl", "3s", "--kill-after", "1s", "--", "sh", "-c", IGNORES];
@@ -130,6 +135,7 @@ fn a_command_that_ignores_the_signal_is_killed_although_renewing_works_again() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_outage_below_the_tolerance_is_not_noticed() {
     // At 12 s: 2/3 of 12 s, less 2 s of grace, 0.12 s of slack, 0.122 s of margin and a try of 0.8 s leave 4.9 s.
     let fixture = Fixture::alone();
@@ -142,6 +148,7 @@ fn an_outage_below_the_tolerance_is_not_noticed() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_server_that_died_ends_the_command_in_time() {
     let mut fixture = Fixture::alone();
     let run = fixture.run("job", &["--ttl", "2s", "--", "sh", "-c", BEATS]).start();
@@ -153,6 +160,7 @@ fn a_server_that_died_ends_the_command_in_time() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_blocked_stderr_does_not_delay_the_stop() {
     let fixture = Fixture::alone();
     let (_reader, writer) = full_pipe();
@@ -167,6 +175,7 @@ fn a_blocked_stderr_does_not_delay_the_stop() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_frozen_acquire_leaves_no_ghost() {
     let fixture = Fixture::alone();
     fixture.freeze();
@@ -183,6 +192,7 @@ fn a_frozen_acquire_leaves_no_ghost() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn force_release_now_passes_the_key_at_once_and_removes_foreign_ones() {
     let fixture = Fixture::alone();
     let holder = fixture.run("job", &["--ttl", "3s", "--", "sh", "-c", EXITS_ON_TERM]).start();
@@ -242,6 +252,7 @@ fn a_privileged_process_is_named_and_rlock_exits_anyway() {
 kit::long_forms![a_command_that_ignores_the_signal_is_killed_although_renewing_works_again];
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_script_that_holds_is_stopped_when_its_key_is_taken() {
     let fixture = Fixture::alone();
     let trap = r#"trap '"$R" hold -u 9; exit $?' TERM"#;
@@ -252,3 +263,9 @@ fn a_script_that_holds_is_stopped_when_its_key_is_taken() {
     let stderr = script.done().code(79).stderr;
     assert!(stderr.contains("the lease is lost") && stderr.contains("had already been lost"), "{stderr}");
 }
+
+kit::core_tests![
+    a_frozen_server_ends_the_command_before_the_lease_could_pass,
+    a_server_that_died_ends_the_command_in_time,
+    force_release_now_passes_the_key_at_once_and_removes_foreign_ones
+];

@@ -58,6 +58,7 @@ pub(super) fn listening(fixture: &Fixture, count: usize) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_release_needs_no_new_login_and_no_new_connection() {
     for (deny, allow) in DENIALS {
         let fixture = Fixture::new();
@@ -109,6 +110,7 @@ fn a_renewal_needs_no_new_login_and_no_new_connection() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_terminated_waiter_with_only_one_connection_leaves_no_ghost() {
     for (deny, allow) in DENIALS {
         let fixture = Fixture::new();
@@ -173,6 +175,7 @@ fn a_release_needs_no_new_thread() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_revoked_grant_whose_reply_was_lost_is_released() {
     let fixture = Fixture::single();
     let swallows = Arc::new(AtomicBool::new(true));

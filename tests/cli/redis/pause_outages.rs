@@ -88,11 +88,13 @@ fn outage(has_waiters: bool) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn jobs_outlive_an_outage() {
     outage(false);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn jobs_outlive_an_outage_unless_a_waiter_comes_first() {
     outage(true);
 }
@@ -129,6 +131,7 @@ fn after_a_suspend_beyond_the_lease_the_tree_is_paused() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn hold_tree_pauses_what_the_command_left() {
     let fixture = Fixture::single();
     let (run, tree, proxy) = cut_off(&fixture, &["--hold-tree", "setsid", "--fork"]);
@@ -147,11 +150,13 @@ fn ends_in_a_pause(args: &[&str], act: impl FnOnce(&Fixture, &Running, &Proxy), 
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn term_kills_a_paused_command() {
     ends_in_a_pause(&[], |_, run, _| run.signal(SIGTERM), 79, "SIGTERM ends the run");
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_death_of_the_parent_kills_a_paused_command() {
     let fixture = Fixture::single();
     // In a session of its own, rlock gets no HUP from the kernel.
@@ -164,22 +169,26 @@ fn the_death_of_the_parent_kills_a_paused_command() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn max_runtime_kills_a_paused_command() {
     ends_in_a_pause(&["--max-runtime=5s"], |_, _, _| {}, 124, "during a pause");
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn pause_at_most_kills_a_paused_command() {
     ends_in_a_pause(&["--pause-at-most=2s"], |_, _, _| {}, 79, "--pause-at-most 2s");
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_death_of_the_keeper_kills_a_paused_command() {
     ends_in_a_pause(&[], |_, run, _| send(&run.keeper(), SIGKILL), 70, "the keeper");
 }
 
 /// The kernel sends HUP and CONT to the process group that this orphans.
 #[test]
+#[ignore = "needs Redis"]
 fn the_death_of_rlock_kills_a_paused_command() {
     let fixture = Fixture::single();
     let (run, tree, _proxy) = cut_off(&fixture, &[]);
@@ -196,6 +205,7 @@ fn mark_outlasts_a_pause(fixture: &Fixture) {
 
 /// The server has another name here, so only its log tells of the run, as on another host.
 #[test]
+#[ignore = "needs Redis"]
 fn force_release_reaches_a_paused_run_on_another_host() {
     let force = |fixture: &Fixture, _: &Running, proxy: &Proxy| {
         assert!(fixture.rlock(["inspect", "job"]).done().stdout.contains("(perl), or dead"));
@@ -207,6 +217,7 @@ fn force_release_reaches_a_paused_run_on_another_host() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_mark_on_a_holder_outlasts_its_longest_pause() {
     let fixture = Fixture::single();
     let _cut_off = cut_off(&fixture, &[]);
@@ -239,6 +250,7 @@ fn a_process_of_another_user_prevents_the_pause() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn without_ptrace_a_pause_works_but_a_stray_sigcont_kills() {
     let fixture = Fixture::single();
     let (run, tree, proxy) = cut_off_unpinned(&fixture);
@@ -255,6 +267,7 @@ fn without_ptrace_a_pause_works_but_a_stray_sigcont_kills() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_sigcont_that_follows_a_renewal_is_not_reported_as_a_failed_pause() {
     let fixture = Fixture::single();
     let (run, tree, proxy) = cut_off_unpinned(&fixture);

@@ -10,6 +10,7 @@ use crate::cli::subcommands::acquire_release::acquire;
 const DAY: i64 = 24 * 60 * 60;
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_reclaims_its_own_slot_after_a_flush() {
     let fixture = Fixture::single();
     let [first, _second] = ["1", "2"].map(|slot| holder(&fixture, slot, slot));
@@ -21,6 +22,7 @@ fn a_holder_reclaims_its_own_slot_after_a_flush() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn what_a_freeze_needs_outlasts_it() {
     let fixture = Fixture::single();
     let claim = acquire(&fixture, &["--ttl=30d", "--supersede=7"]);

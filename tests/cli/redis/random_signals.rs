@@ -181,11 +181,13 @@ fn is_keeper(pid: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn after_any_signal_at_any_time_the_tree_is_dead_before_the_key_passes() {
     play_cases(kit::seed());
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn so_it_is_with_the_seed_that_once_failed() {
     play_cases(1_796_077_081_500);
 }
@@ -206,3 +208,5 @@ fn play_cases(seed: u64) {
         }
     });
 }
+
+kit::core_tests![so_it_is_with_the_seed_that_once_failed];

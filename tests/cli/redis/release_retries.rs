@@ -21,6 +21,7 @@ fn ended_in_an_outage(options: &[&str]) -> (Fixture, Running) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_release_outlasts_an_outage_within_the_lease() {
     for (options, is_kept) in [(&["--ttl=1m"][..], false), (&["--ttl=1m", "--hold-at-least=1h"], true)] {
         let (mut fixture, run) = ended_in_an_outage(options);
@@ -36,6 +37,7 @@ fn the_release_outlasts_an_outage_within_the_lease() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn store_timeout_ends_the_retries_and_the_message_covers_the_lease() {
     let (mut fixture, run) = ended_in_an_outage(&["--ttl=10m", "--store-timeout=1s"]);
     let done = run.done();
@@ -46,6 +48,7 @@ fn store_timeout_ends_the_retries_and_the_message_covers_the_lease() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_stop_signal_cuts_the_retries_short() {
     let (_fixture, mut run) = ended_in_an_outage(&["--ttl=10m", "--store-timeout=10m"]);
     until("the keeper is dismissed", || !kit::is_alive(&run.keeper()));
@@ -70,6 +73,7 @@ fn where_an_outage_restarts_the_lease_the_message_says_so() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn no_reader_waits_for_the_release_of_a_hold() {
     let server = kit::Server::start();
     let proxy = kit::Proxy::before(server.port());

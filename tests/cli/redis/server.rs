@@ -13,6 +13,7 @@ use super::Fixture;
 use crate::cli::support::tmux::Terminal;
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_dead_store_is_69_within_the_store_timeout_and_never_75() {
     let fixture = Fixture::new();
     let dead = |args: &[&str]| rlock(["run", "-k", "job", "--store-timeout", "500ms"].iter().chain(args));
@@ -34,6 +35,7 @@ fn a_dead_store_is_69_within_the_store_timeout_and_never_75() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_wait_that_expires_without_any_reply_is_69_and_on_time() {
     let fixture = Fixture::new();
     fixture.freeze();
@@ -53,6 +55,7 @@ fn a_wait_that_expires_without_any_reply_is_69_and_on_time() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn nothing_is_left_without_a_ttl_and_no_queue() {
     let fixture = Fixture::new();
     let holder = fixture.holder_until_go(&[]);
@@ -70,6 +73,7 @@ fn nothing_is_left_without_a_ttl_and_no_queue() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn plain_set_excludes_rlock_and_is_excluded_by_it() {
     let fixture = Fixture::new();
     let run = fixture.holder("job", &["--", "sleep", "100"]);
@@ -98,6 +102,7 @@ fn plain_set_excludes_rlock_and_is_excluded_by_it() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_deleted_key_is_taken_again_with_its_old_token() {
     let fixture = Fixture::new();
     let run = fixture.run("job", &["--ttl", "3s", "--", "sh", "-c", "echo $RLOCK_TOKEN > token; exec sleep 4"]).start();
@@ -114,6 +119,7 @@ fn a_deleted_key_is_taken_again_with_its_old_token() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_free_key_is_1_and_one_without_expiry_is_minus_1() {
     let fixture = Fixture::new();
     fixture.redis::<()>(&["SET", "theirs", "x"]);
@@ -124,6 +130,7 @@ fn a_free_key_is_1_and_one_without_expiry_is_minus_1() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn inspecting_renewing_and_granting_work_on_a_server_out_of_memory() {
     let fixture = Fixture::on(Server::with(&["maxmemory-policy noeviction"]));
     let holder = fixture.run("job:a", &["--ttl", "3s", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"]).start();
@@ -150,6 +157,7 @@ fn inspecting_renewing_and_granting_work_on_a_server_out_of_memory() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn inspecting_needs_no_write_permission() {
     let fixture = Fixture::single();
     let _holder = fixture.holder("job:a", &["--", "sleep", "100"]);
@@ -165,6 +173,7 @@ fn inspecting_needs_no_write_permission() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_lost_wake_up_costs_at_most_a_refresh() {
     let fixture = Fixture::single();
     fixture.fifo("go");
@@ -186,6 +195,7 @@ fn a_lost_wake_up_costs_at_most_a_refresh() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_password_leaks_into_no_environment_command_line_or_output() {
     let fixture = Fixture::new();
     fixture.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
@@ -228,6 +238,7 @@ fn a_world_readable_password_file_causes_one_warning() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_failed_login_mentions_a_password_file_bound_to_another_url() {
     let fixture = Fixture::single();
     fixture.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
@@ -256,6 +267,7 @@ fn a_failed_login_mentions_a_password_file_bound_to_another_url() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn escape_sequences_of_others_never_reach_the_terminal() {
     let fixture = Fixture::new();
     fixture.redis::<()>(&["SET", "theirs", "x\u{1b}]0;title\u{7}\r\n"]);
@@ -282,6 +294,7 @@ fn replica(fixture: &Fixture) -> Server {
 
 /// WAIT covers only its own connection's writes, so it succeeds trivially on a new one.
 #[test]
+#[ignore = "needs Redis"]
 fn wait_is_sent_only_on_the_connection_that_got_the_grant() {
     let fixture = Fixture::single();
     let replica = replica(&fixture);
@@ -296,6 +309,7 @@ fn wait_is_sent_only_on_the_connection_that_got_the_grant() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_grant_that_too_few_replicas_have_is_released_and_nothing_runs() {
     let fixture = Fixture::single();
     let args = ["--wait-replicas", "1", "--report", "report", "--", "touch", "ran"];
@@ -329,6 +343,7 @@ fn a_renewal_that_too_few_replicas_have_does_not_count() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_step_of_the_servers_clock_causes_a_warning() {
     for (ahead_ms, words) in [(3_000, "was set forward by at least 2."), (-3_000, "was set back by at least 2.")] {
         let fixture = Fixture::on(Server::with_own_clock(&[]));
@@ -382,6 +397,7 @@ fn position(fixture: &Fixture) -> &'static str {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn run_and_inspect_describe_a_foreign_key_alike() {
     let fixture = Fixture::new();
     fixture.redis::<()>(&["SET", "timed", "2b8fd0a6c3f611ee8a6a0242ac120002", "PX", "600000"]);
@@ -489,6 +505,7 @@ fn a_wait_that_never_ends_by_itself_says_so_at_once() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_clock_that_is_set_back_keeps_nobody_out_for_longer_than_a_ttl() {
     let fixture = Fixture::on(Server::with_own_clock(&[]));
     let line = "echo $$ > pid; exec sleep 1000";

@@ -16,6 +16,7 @@ fn between<'a>(done: &'a Done, before: &str, after: &str) -> &'a str {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn suggested_rlock_commands_quote_the_key() {
     let fixture = Fixture::new();
     for name in NAMES {
@@ -36,6 +37,7 @@ fn suggested_rlock_commands_quote_the_key() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_line_for_redis_cli_names_the_user_and_the_key() {
     let fixture = Fixture::single();
     for (user, encoded) in [("app", "app"), ("we;ird'&-", "we%3bird%27%26-")] {
@@ -66,6 +68,7 @@ fn a_line_for_redis_cli_names_the_user_and_the_key() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_rule_for_a_user_names_that_user() {
     let fixture = Fixture::single();
     for (user, encoded) in [("we;ird'&#~", "we%3bird%27%26%23~"), ("$HOME", "$HOME"), ("*", "*")] {

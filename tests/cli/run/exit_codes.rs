@@ -7,6 +7,7 @@ use super::Fixture;
 use crate::cli::program;
 
 #[test]
+#[ignore = "slow: takes 8 s"]
 fn every_code_of_the_command_comes_through() {
     let fixture = Fixture::new();
     for code in 0..=255 {
@@ -158,3 +159,5 @@ fn the_report_may_go_to_a_descriptor_that_the_command_does_not_see() {
     assert!(!fixture.lines("fds").contains(&"7".to_owned()), "{:?}", fixture.lines("fds"));
     assert_eq!(fixture.report()["outcome"], "ran");
 }
+
+kit::core_tests![busy_is_75_with_the_holder_named, rlock_dies_of_the_commands_signal];

@@ -88,6 +88,7 @@ fn nesting_adopts_the_claim_on_the_same_key_and_appends_one_on_another() {
 }
 
 #[test]
+#[ignore = "slow: takes 4 s"]
 fn an_environment_that_is_too_long_for_the_command_is_126() {
     let fixture = Fixture::new();
     // 256 claims of 512 bytes, less 20: about the longest value the kernel accepts. Blanks triple when encoded, which is

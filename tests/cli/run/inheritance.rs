@@ -108,3 +108,5 @@ fn signals_are_forwarded_in_a_session_without_a_terminal() {
     assert_eq!(fixture.written("got"), "TERM");
     run.done().code(6);
 }
+
+kit::core_tests![the_environment_is_as_given_plus_three];

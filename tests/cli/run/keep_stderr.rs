@@ -157,3 +157,5 @@ fn the_first_write_after_the_reader_has_left_fails() {
     fixture.through("sh", &["-c", &script]).done().is(0, "");
     assert_eq!(fixture.report()["signal"], 13);
 }
+
+kit::core_tests![only_the_end_of_a_failure_is_kept_and_all_is_passed_on];

@@ -46,3 +46,5 @@ kit::long_forms![
     a_command_four_times_as_long_as_its_ttl_keeps_the_lock,
     the_key_is_gone_within_100_ms_of_the_commands_end,
 ];
+
+kit::core_tests![a_command_four_times_as_long_as_its_ttl_keeps_the_lock];

@@ -326,3 +326,10 @@ fn mistakes_are_usage_errors() {
         run(&fixture, &format!("{options} echo")).assert_only_message(64, part);
     }
 }
+
+kit::core_tests![
+    a_run_with_nothing_to_do_takes_no_lock,
+    an_id_runs_until_it_succeeds_and_then_exits_0_in_silence,
+    attempts_bound_the_starts_and_again_begins_afresh,
+    each_set_of_keys_is_a_job_of_its_own
+];

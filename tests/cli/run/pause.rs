@@ -185,3 +185,8 @@ fn a_limit_needs_a_pause_and_a_sane_length() {
     fixture.run("job", &["--pause-at-most=1m", "true"]).done().assert_message(64, &["add --on-lost pause"]);
     pausing(&fixture, &["--pause-at-most=25h"]).done().assert_message(64, &["--pause-at-most"]);
 }
+
+kit::core_tests![
+    one_overtaken_key_kills_the_command_while_it_is_stopped,
+    the_keeper_pauses_and_a_reader_in_between_does_no_harm
+];

@@ -103,6 +103,7 @@ fn give_store(fixture: &Fixture, user: u32) {
 /// Address randomisation decides where a memory limit strikes. That may be in libc or Rust's runtime, before `main` or
 /// while a thread starts, and then rlock prints nothing.
 #[test]
+#[ignore = "slow: takes 4 s"]
 fn out_of_memory() {
     let fixture = Fixture::new();
     let kib = 1 << 10;

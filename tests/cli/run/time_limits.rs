@@ -186,3 +186,5 @@ fn under_an_adopted_claim_a_chosen_grace_stays_and_the_message_has_the_one_in_fo
 }
 
 kit::long_forms![a_kept_lock_outlives_its_run_says_so_and_ends_by_itself];
+
+kit::core_tests![a_kept_lock_may_outlast_its_ttl_but_not_a_longer_run];

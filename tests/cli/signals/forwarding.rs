@@ -193,3 +193,5 @@ fn leftovers_of_a_signalled_command_die_before_the_key_is_free() {
         run.done().died(signal);
     }
 }
+
+kit::core_tests![a_signal_while_waiting_leaves_the_queue_and_runs_nothing];

@@ -400,3 +400,9 @@ kit::long_forms![
     a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s,
     ten_dead_waiters_cost_the_next_at_most_15_s,
 ];
+
+kit::core_tests![
+    a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s,
+    a_wholly_stopped_tree_is_dead_before_the_lease,
+    when_rlock_is_killed_its_tree_is_dead_within_100_ms_and_then_the_next_runs
+];

@@ -37,6 +37,7 @@ fn force_release_now(fixture: &Fixture) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_freeze_is_put_back_after_a_long_outage() {
     let mut fixture = Fixture::on(Server::with_own_clock(&[]));
     let claim = acquire(&fixture, "-x");
@@ -51,6 +52,7 @@ fn a_freeze_is_put_back_after_a_long_outage() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_that_ends_during_a_restart_blocks_nobody_else() {
     for (ending, signal) in [(0, Signal::SIGTERM), (9, Signal::SIGTERM), (0, Signal::SIGKILL), (9, Signal::SIGKILL)] {
         let mut fixture = Fixture::single();
@@ -80,6 +82,7 @@ fn a_holder_that_ends_during_a_restart_blocks_nobody_else() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_waiter_does_not_put_back_a_claim_that_was_ended_while_it_was_lost() {
     for (line, is_other_host) in [
         ("release CLAIM", true),
@@ -100,6 +103,7 @@ fn a_waiter_does_not_put_back_a_claim_that_was_ended_while_it_was_lost() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_unconfirmed_force_release_ends_no_lost_claim() {
     let fixture = Fixture::single();
     let claim = acquire(&fixture, "-x");
@@ -111,6 +115,7 @@ fn an_unconfirmed_force_release_ends_no_lost_claim() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_wait_for_a_holder_that_cannot_be_put_back_is_shown_and_cleared() {
     let fixture = Fixture::on(Server::with_own_clock(&[]));
     let holder = fixture.holder_until_go(&["--ttl=1h"]);
@@ -135,6 +140,7 @@ fn the_wait_for_a_holder_that_cannot_be_put_back_is_shown_and_cleared() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn every_remnant_of_a_shared_lock_is_shown_and_cleared() {
     let holders = "job:rlock1:holders:{job}";
     // The last is what a waiter of 0.2.0 leaves.
@@ -155,6 +161,7 @@ fn every_remnant_of_a_shared_lock_is_shown_and_cleared() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_grace_of_a_start_and_of_a_promotion_is_shown_while_it_lasts() {
     let fixture = promoted();
     let grace = "--recovery-grace=10m";
@@ -175,6 +182,7 @@ fn the_grace_of_a_start_and_of_a_promotion_is_shown_while_it_lasts() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_quorum_that_sits_out_says_until_when() {
     let fixture = kit::Fixture::<Quorum<3>>::new();
     let block = &inspect(&fixture, &["--url", &fixture.store.bare_url()])["blocks"][0];

@@ -91,6 +91,7 @@ fn an_unreadable_local_log_hides_no_other() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_damaged_log_on_redis_hides_no_other() {
     fn on(fixture: &Fixture<impl TestStore>, servers: &[Server]) {
         for server in servers {

@@ -129,6 +129,7 @@ fn a_store_that_refuses_at_once_is_retried_with_backoff() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_refused_login_is_77() {
     let server = Server(kit::Server::with(&["requirepass hunter2"]));
     server.rlock(&["inspect", "k"]).assert_only_message(77, "--password-file");

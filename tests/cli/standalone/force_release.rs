@@ -28,6 +28,7 @@ fn hold_until_revoked(server: &Server, dying: Duration) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_free_key_was_not_held() {
     let server = Server::start();
     server.rlock(&["force-release", "k"]).assert_only_message(0, "`k` was not held");
@@ -37,6 +38,7 @@ fn a_free_key_was_not_held() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn confirmation_without_a_terminal_is_64() {
     let server = Server::start();
     server.acquire("k", 1, 60_000, DB1);
@@ -47,6 +49,7 @@ fn confirmation_without_a_terminal_is_64() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_holder_is_told_to_stop_and_then_the_key_passes() {
     let server = Server::start();
     server.acquire("k", 1, 60_000, DB1);
@@ -65,6 +68,7 @@ fn the_holder_is_told_to_stop_and_then_the_key_passes() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_dead_holder_expires_with_its_lease() {
     let server = Server::start();
     server.acquire("k", 1, 2_000, DB1);
@@ -97,6 +101,7 @@ fn it_says_whom_it_waits_for_and_how_long() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn several_keys_are_released_in_turn() {
     let server = Server::start();
     server.acquire("a", 1, 2_000, DB1);
@@ -120,6 +125,7 @@ fn several_keys_are_released_in_turn() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn all_keys_are_confirmed_before_any_is_released() {
     let server = Server::start();
     for (key, id) in [("a", 1), ("b", 2), ("c", 3)] {
@@ -134,6 +140,7 @@ fn all_keys_are_confirmed_before_any_is_released() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_mark_that_the_store_lost_is_set_again() {
     let server = Server::start();
     server.acquire("k", 1, 60_000, DB1);
@@ -149,6 +156,7 @@ fn a_mark_that_the_store_lost_is_set_again() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn it_says_to_whom_the_key_has_passed() {
     let server = Server::start();
     server.acquire("k", 1, 2_000, DB1);
@@ -166,6 +174,7 @@ fn it_says_to_whom_the_key_has_passed() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_removal_with_a_late_reply_is_reported_as_done() {
     let server = Server::start();
     server.cli(&["SET", "s", "x"]);
@@ -193,6 +202,7 @@ fn a_removal_with_a_late_reply_is_reported_as_done() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn only_the_named_claim_is_removed() {
     let server = Server::start();
     server.acquire("k", 1, 60_000, DB1);
@@ -208,6 +218,7 @@ fn only_the_named_claim_is_removed() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn now_passes_the_key_in_the_same_step() {
     let server = Server::start();
     server.acquire("k", 1, 60_000, DB1);
@@ -226,6 +237,7 @@ fn now_passes_the_key_in_the_same_step() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_suggested_command_deletes_only_in_the_right_database() {
     let server = Server::start();
     server.cli(&["RPUSH", "l", "x"]);
@@ -240,6 +252,7 @@ fn the_suggested_command_deletes_only_in_the_right_database() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_foreign_key_is_removed_only_with_now() {
     let server = Server::start();
     server.cli(&["SET", "s", "x"]);
@@ -255,6 +268,7 @@ fn a_foreign_key_is_removed_only_with_now() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn on_a_terminal_it_shows_the_holder_and_asks() {
     let server = Server::start();
     server.acquire("k", 1, 60_000, DB1);
@@ -274,6 +288,7 @@ fn on_a_terminal_it_shows_the_holder_and_asks() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_signal_ends_the_wait_and_the_holder_stays_revoked() {
     let server = Server::start();
     server.acquire("k", 1, 60_000, DB1);

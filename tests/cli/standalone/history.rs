@@ -17,6 +17,7 @@ fn on_a_server() -> Fixture<Redis> {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn logging_a_run_takes_no_request_of_its_own() {
     let fixture = on_a_server();
     fixture.run("job", &["true"]).done().is(0, "");
@@ -27,6 +28,7 @@ fn logging_a_run_takes_no_request_of_its_own() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_quorum_counts_each_run_once_and_has_no_queue_to_bound() {
     let fixture = Fixture::<kit::Quorum<3>>::new();
     fixture.run("job", &["true"]).done().is(0, "");
@@ -41,6 +43,7 @@ fn a_quorum_counts_each_run_once_and_has_no_queue_to_bound() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn older_and_newer_entries_are_shown() {
     let fixture = on_a_server();
     let claim = id(1);
@@ -61,6 +64,7 @@ fn older_and_newer_entries_are_shown() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_failure_that_an_earlier_release_has_logged_is_the_last_failure() {
     let fixture = on_a_server();
     fixture.run("job", &["true"]).done().is(0, "");
@@ -71,6 +75,7 @@ fn a_failure_that_an_earlier_release_has_logged_is_the_last_failure() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_log_that_cannot_be_written_does_not_affect_the_lock() {
     let fixture = on_a_server();
     for side in ["log", "log-open", "log-totals", "log-minor", "log-failed"] {
@@ -101,6 +106,7 @@ fn a_damaged_key_does_not_stop_the_metrics_of_others() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_success_from_before_the_clock_was_set_back_does_not_satisfy_check() {
     let fixture = on_a_server();
     let ahead_ms = rlock::clock::wall_ms() + 3_600_000;
@@ -112,6 +118,7 @@ fn a_success_from_before_the_clock_was_set_back_does_not_satisfy_check() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn dead_waiters_behind_a_live_one_do_not_count_for_max_queue() {
     let fixture = on_a_server();
     let holder = fixture.holder_until_go(&[]);
@@ -140,6 +147,7 @@ fn stats_adds_up_and_fits_eighty_columns() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn stats_skips_the_logs_that_its_user_may_not_read() {
     let fixture = on_a_server();
     fixture.run("job", &["-k", "a", "true"]).done().is(0, "");
@@ -251,6 +259,7 @@ fn a_watch_without_a_terminal_prints_each_change_once_and_ends_with_its_reader()
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_examples_of_the_manual_work() {
     let fixture = on_a_server();
     let page = manual::read("docs/monitoring.md");
@@ -274,6 +283,7 @@ fn the_examples_of_the_manual_work() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_expected_job_is_remembered_until_long_after_it_is_overdue() {
     let server = kit::Server::start();
     let days_kept = |line: &str| {

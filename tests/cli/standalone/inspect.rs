@@ -10,6 +10,7 @@ const DB1: &str = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump","la
 const DB2: &str = r#""host":"db2","pid":7,"user":"app","cmd":"sh""#;
 
 #[test]
+#[ignore = "needs Redis"]
 fn inspect_shows_who_holds_and_who_waits() {
     let server = Server::start();
     server.acquire("job:a", 1, 60_000, DB1);
@@ -31,6 +32,7 @@ fn inspect_shows_who_holds_and_who_waits() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn inspect_is_1_when_one_is_free_and_json_is_one_object_a_line() {
     let server = Server::start();
     server.acquire("a", 1, 60_000, DB1);
@@ -51,6 +53,7 @@ fn inspect_is_1_when_one_is_free_and_json_is_one_object_a_line() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn inspect_shows_missed_renewals() {
     let server = Server::start();
     // The holder should renew every 2 s, so its lease outlasts a missed renewal by 4 s.
@@ -75,6 +78,7 @@ fn inspect_shows_missed_renewals() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_pattern_given_as_a_key_suggests_list() {
     let server = Server::start();
     for args in [&["inspect", "job:*"][..], &["ttl", "job:*"], &["force-release", "job:*"]] {
@@ -94,6 +98,7 @@ fn a_pattern_given_as_a_key_suggests_list() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_foreign_key_is_described() {
     let server = Server::start();
     server.cli(&["SET", "s", "x", "PX", "50000"]);
@@ -117,6 +122,7 @@ fn a_foreign_key_is_described() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn nothing_that_moves_a_cursor_is_printed_raw() {
     let server = Server::start();
     server.acquire("a", 1, 60_000, r#""host":"\u001b[2Jdb1","user":"\u202eu","cmd":"c\nd","label":"\u0007""#);
@@ -144,6 +150,7 @@ fn nothing_that_moves_a_cursor_is_printed_raw() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn ttl_prints_the_remaining_time() {
     let server = Server::start();
     server.acquire("a", 1, 60_000, DB1);
@@ -162,6 +169,7 @@ fn ttl_prints_the_remaining_time() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn list_shows_the_keys_in_order() {
     let server = Server::start();
     server.rlock(&["list"]).is(0, "");
@@ -185,6 +193,7 @@ fn list_shows_the_keys_in_order() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_reader_that_went_away_is_no_error() {
     let server = Server::start();
     server.acquire("a", 1, 60_000, DB1);

@@ -40,12 +40,14 @@ fn the_key_passes(fixture: &Fixture, url: &str, meanwhile: impl Fn()) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn without_blpop_everybody_polls() {
     let fixture = Fixture::on(Server::with(&[NO_BLPOP, NO_TRACKING]));
     the_key_passes(&fixture, &fixture.url(), || renewals(&fixture, 1));
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn without_blpop_a_holder_polls_for_each_of_its_keys() {
     let fixture = Fixture::on(Server::with(&[NO_BLPOP, NO_TRACKING]));
     let _holder = fixture.holder("job", &["-ka", "-kb", "--ttl", "1h", "--", "sleep", "100"]);
@@ -85,13 +87,14 @@ fn a_haproxy_may_cut_idle_connections_and_long_requests() {
     let route = format!("bind 127.0.0.1:{port}\nserver one 127.0.0.1:{}", fixture.server().port());
     fixture.write("haproxy.cfg", format!("global\nmaxconn 100\nlisten redis\n{timeouts}\n{route}\n"));
     let proxy = Command::new("haproxy").arg("-f").arg(fixture.path("haproxy.cfg")).stderr(Stdio::null()).spawn();
-    let _proxy = Killed(proxy.expect("haproxy must be installed; scripts/test.sh --all does that"));
+    let _proxy = Killed(proxy.expect("haproxy must be installed; scripts/test.sh --install does that"));
     until("it listens", || TcpStream::connect(("127.0.0.1", port)).is_ok());
     the_key_passes(&fixture, &format!("redis://127.0.0.1:{port}"), || renewals(&fixture, 4));
 }
 
 /// Like a firewall that forgets connections without telling either end.
 #[test]
+#[ignore = "needs Redis"]
 fn a_release_gets_past_connections_that_died_silently() {
     let fixture = Fixture::on(Server::start());
     let forgotten = Arc::new(AtomicUsize::new(0));
@@ -162,6 +165,7 @@ fn a_holder_follows_a_name_to_its_new_address() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_hold_keeps_the_lock_whose_grant_is_on_its_way_to_another_hold_of_the_descriptor() {
     let fixture = Fixture::single();
     let granted = fixture.path("granted");

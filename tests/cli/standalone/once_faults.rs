@@ -24,6 +24,7 @@ fn refusing(fixture: &Fixture<Redis>, text: &'static str) -> (Proxy, Arc<AtomicB
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_lock_is_kept_until_the_success_is_written() {
     let fixture = Fixture::single();
     let (proxy, refuses) = refusing(&fixture, r#""done":true"#);
@@ -39,6 +40,7 @@ fn the_lock_is_kept_until_the_success_is_written() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_success_is_retried_while_the_lease_lasts() {
     let fixture = Fixture::single();
     let (proxy, refuses) = refusing(&fixture, r#""done":true"#);
@@ -54,6 +56,7 @@ fn a_success_is_retried_while_the_lease_lasts() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_success_that_cannot_be_written_is_said_even_with_skip() {
     let fixture = Fixture::single();
     let (proxy, _) = refusing(&fixture, r#""done":true"#);
@@ -76,6 +79,7 @@ fn a_success_that_cannot_be_written_is_said_even_with_skip() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn nothing_starts_unless_the_store_has_counted_the_attempt() {
     let fixture = Fixture::single();
     let (proxy, _) = refusing(&fixture, r#""done":false"#);
@@ -85,6 +89,7 @@ fn nothing_starts_unless_the_store_has_counted_the_attempt() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_success_that_arrives_between_the_check_and_the_start_stands() {
     let fixture = Fixture::single();
     fixture.run("job", &["--once=a", "false"]).done().is(1, "");
@@ -98,6 +103,7 @@ fn a_success_that_arrives_between_the_check_and_the_start_stands() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn lost_replies_use_up_no_attempt() {
     let fixture = Fixture::single();
     let seen = [AtomicBool::new(false), AtomicBool::new(false)];
@@ -112,6 +118,7 @@ fn lost_replies_use_up_no_attempt() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn records_expire_after_400_days_unless_that_would_let_the_server_evict_them() {
     for (policy, days) in [("noeviction", 399), ("volatile-lru", 0)] {
         let fixture = Fixture::on(Server::with(&[&format!("maxmemory-policy {policy}")]));
@@ -124,6 +131,7 @@ fn records_expire_after_400_days_unless_that_would_let_the_server_evict_them() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_next_run_or_skip_takes_the_expiry_back_if_the_policy_changes() {
     for id in ["--once=a", "--once=b"] {
         let fixture = Fixture::single();
@@ -138,6 +146,7 @@ fn the_next_run_or_skip_takes_the_expiry_back_if_the_policy_changes() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_failure_is_remembered_for_400_days_and_a_success_for_45() {
     let fixture = Fixture::single();
     for (command, code, days) in [("false", 1, 399), ("true", 0, 44)] {
@@ -147,6 +156,7 @@ fn a_failure_is_remembered_for_400_days_and_a_success_for_45() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_tick_needs_neither_the_list_of_records_nor_the_mark_of_its_doubt() {
     let fixture = Fixture::single();
     fixture.redis::<()>(&["ACL", "SETUSER", "default", "-hvals"]);
@@ -160,6 +170,7 @@ fn a_tick_needs_neither_the_list_of_records_nor_the_mark_of_its_doubt() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_record_needs_its_replicas() {
     let fixture = Fixture::<kit::Sentinel>::new();
     let run = || fixture.run("job", &["-q", "--once=a", "--wait-replicas=1", "echo", "ran"]).done();
@@ -172,6 +183,7 @@ fn a_record_needs_its_replicas() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_quorum_keeps_a_success_while_its_servers_lose_their_data_in_turn() {
     let fixture = Fixture::<Quorum<3>>::new();
     let run = || fixture.run("job", &["-q", "--once=a", "echo", "ran"]).done();
@@ -191,6 +203,7 @@ fn a_quorum_keeps_a_success_while_its_servers_lose_their_data_in_turn() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_record_that_cannot_be_read_is_not_taken_for_none() {
     for damage in ["junk", r#"{"rlock":2,"id":"a"}"#] {
         let fixture = Fixture::single();

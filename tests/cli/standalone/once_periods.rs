@@ -44,6 +44,7 @@ impl Fleet {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_day_of_23_or_25_hours_has_one_run_and_every_hour_has_its_own() {
     let fleet = Fleet::new();
     let spring = ["2027-03-27T22:59", "2027-03-27T23:00", "2027-03-28T01:30", "2027-03-28T21:59", "2027-03-28T22:00"];
@@ -57,6 +58,7 @@ fn a_day_of_23_or_25_hours_has_one_run_and_every_hour_has_its_own() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn hosts_in_two_zones_share_the_names_of_days() {
     let fleet = Fleet::new();
     // 02:30 in Tokyo, and 02:30 in New York.
@@ -67,12 +69,14 @@ fn hosts_in_two_zones_share_the_names_of_days() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_host_that_is_years_ahead_neither_blocks_nor_expires_other_days() {
     let times = ["2027-01-04T12:00", "2028-01-05T12:00", "2031-01-05T12:00", "2027-01-05T12:00", "2027-01-04T12:00"];
     assert_eq!(Fleet::new().ran("day", "UTC0", &times), ["2027-01-04", "2028-01-05", "2031-01-05", "2027-01-05", ""]);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_cron_expression_gives_working_days_that_begin_at_night() {
     // From Friday to Monday, with a change of the clocks on Sunday.
     let times = ["2027-03-26T01:29", "2027-03-26T01:30", "2027-03-28T12:00", "2027-03-29T00:29", "2027-03-29T09:00"];
@@ -82,6 +86,7 @@ fn a_cron_expression_gives_working_days_that_begin_at_night() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_unknown_zone_is_named_even_with_skip() {
     let fleet = Fleet::new();
     for zone in ["Pacific/Aukland", ":/no/such/file", "/dev/zero"] {
@@ -112,6 +117,7 @@ fn zones_are_read_as_the_c_library_reads_them() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_skip_says_when_the_clocks_may_have_cost_a_run() {
     const LONDON: &str = "GMT0BST,M3.5.0/1,M10.5.0";
     for (period, variable, second, advice) in [
@@ -230,6 +236,7 @@ fn each_period_has_one_success<P: TestStore>(periods: u64) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn twenty_contenders_with_skewed_clocks_succeed_once_in_each_period() {
     each_period_has_one_success::<Directory>(10);
     each_period_has_one_success::<Redis>(10);

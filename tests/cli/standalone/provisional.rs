@@ -29,6 +29,7 @@ fn failing_after(fixture: &Fixture<Redis>, text: &'static str) -> (Proxy, Arc<At
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_run_that_never_starts_leaves_a_short_lease() {
     for (text, once) in [(r#""pid":"#, "-q"), (r#""done":false"#, "--once=a")] {
         let fixture = Fixture::single();
@@ -40,6 +41,7 @@ fn a_run_that_never_starts_leaves_a_short_lease() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_run_that_has_asked_for_its_full_lease_starts() {
     let fixture = Fixture::single();
     let (proxy, _) = failing_after(&fixture, "\n3600000\r");

@@ -59,6 +59,7 @@ pub(super) fn suspend(run: &Running) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_run_that_would_not_wait_gets_the_lock_of_a_new_server_after_the_grace() {
     let fixture = Fixture::single();
     let uptime = format!("redis-cli -p {} INFO server | grep uptime_in_seconds; exit 7", fixture.server().port());
@@ -73,6 +74,7 @@ fn a_run_that_would_not_wait_gets_the_lock_of_a_new_server_after_the_grace() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_store_timeout_bounds_the_grace() {
     let fixture = Fixture::single();
     for wait in ["-n", "-w1h"] {
@@ -98,6 +100,7 @@ fn notices_a_loss(fixture: &Fixture, options: &[&str], listens: impl Fn()) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_that_tracks_its_key_notices_a_loss_before_its_renewal() {
     for kind in ["-x", "-s", "--permits=2"] {
         let fixture = Fixture::single();
@@ -106,6 +109,7 @@ fn a_holder_that_tracks_its_key_notices_a_loss_before_its_renewal() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_that_may_not_track_notices_a_loss_before_its_renewal() {
     let fixture = Fixture::single();
     fixture.redis::<()>(&["ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-client", "-hello", "-info"]);
@@ -120,6 +124,7 @@ fn sends(request: &[u8], command: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_behind_a_proxy_notices_a_loss_before_its_renewal() {
     let fixture = Fixture::single();
     // As twemproxy does.
@@ -134,6 +139,7 @@ fn a_holder_behind_a_proxy_notices_a_loss_before_its_renewal() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_tracks_its_key_again_after_an_outage() {
     let mut fixture = Fixture::single();
     let run = holder(&fixture, &[]);
@@ -148,6 +154,7 @@ fn a_holder_tracks_its_key_again_after_an_outage() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_that_cannot_reclaim_pauses_between_its_tries() {
     let fixture = Fixture::single();
     let tries = Arc::new(AtomicUsize::new(0));
@@ -171,6 +178,7 @@ fn a_holder_that_cannot_reclaim_pauses_between_its_tries() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_follows_the_sentinels_before_its_renewal() {
     let fixture = kit::Fixture::<Sentinel>::new();
     let servers = fixture.store.servers();
@@ -186,6 +194,7 @@ fn a_holder_follows_the_sentinels_before_its_renewal() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_idle_timeout_closes_no_connection_of_a_holder() {
     let fixture = Fixture::on(Server::with(&["timeout 3"]));
     let run = holder(&fixture, &[]);
@@ -196,6 +205,7 @@ fn an_idle_timeout_closes_no_connection_of_a_holder() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_uses_its_second_connection_if_the_first_is_lost_and_new_ones_are_refused() {
     let fixture = Fixture::single();
     let run = holder(&fixture, &[]);
@@ -212,6 +222,7 @@ fn a_holder_uses_its_second_connection_if_the_first_is_lost_and_new_ones_are_ref
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_stall_while_new_connections_are_refused_leaves_a_holder_one_for_its_release() {
     let fixture = Fixture::single();
     let proxy = Proxy::before(fixture.server().port());
@@ -244,6 +255,7 @@ fn reports_unproven(fixture: &Fixture, run: Running, count: usize) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_reclaim_after_a_flush_is_reported_everywhere() {
     let fixture = Fixture::single();
     let run = holder(&fixture, &["--report=report", "--metrics=metrics"]);
@@ -253,6 +265,7 @@ fn a_reclaim_after_a_flush_is_reported_everywhere() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_reclaim_within_the_grace_is_quiet() {
     let mut fixture = Fixture::on(Server::with_own_clock(&[]));
     // Ends the grace after the first start.
@@ -275,6 +288,7 @@ fn two_holders(fixture: &Fixture) -> [(Running, ClaimId); 2] {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn of_two_holders_that_meet_the_earlier_is_stopped() {
     let fixture = Fixture::on(Server::with(&["maxmemory-policy allkeys-lru"]));
     let [(first, _), (second, _)] = two_holders(&fixture);
@@ -285,6 +299,7 @@ fn of_two_holders_that_meet_the_earlier_is_stopped() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn two_holders_that_never_meet_do_not_restore_in_turn_for_ever() {
     let fixture = Fixture::on(Server::with(&["maxmemory-policy allkeys-lru"]));
     let [mut next, mut last] = two_holders(&fixture);
@@ -309,6 +324,7 @@ fn pinning() -> Fixture {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_evicted_holder_is_still_shown_excludes_others_and_can_be_force_released() {
     for kind in ["-x", "-s"] {
         let fixture = pinning();
@@ -330,6 +346,7 @@ fn an_evicted_holder_is_still_shown_excludes_others_and_can_be_force_released() 
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_evicted_claim_can_be_released() {
     let fixture = pinning();
     let claim = fixture.rlock(["acquire", "-kjob", "--ttl=1h"]).done().code(0).stdout;
@@ -340,6 +357,7 @@ fn an_evicted_claim_can_be_released() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_pins_of_an_abandoned_key_are_swept_and_live_ones_stay() {
     let fixture = pinning();
     let pinned = || fixture.redis::<Vec<String>>(&["KEYS", "*:pins*"]).len();
@@ -359,6 +377,7 @@ fn the_pins_of_an_abandoned_key_are_swept_and_live_ones_stay() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_free_lock_on_a_healthy_server_takes_one_round_trip() {
     let fixture = Fixture::single();
     // Outlasts the grace, and loads the script.
@@ -392,6 +411,7 @@ fn has_own_grace(fixture: &Fixture, key: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn all_keys_share_the_grace_of_a_promotion() {
     let fixture = promoted();
     // This user can store nothing outside its own keys.
@@ -411,6 +431,7 @@ fn all_keys_share_the_grace_of_a_promotion() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_grace_of_a_promotion_begins_with_a_request_that_needs_no_grant() {
     let fixture = promoted();
     let run = holder(&fixture, &[]);
@@ -422,6 +443,7 @@ fn the_grace_of_a_promotion_begins_with_a_request_that_needs_no_grant() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_learns_at_once_that_a_waiter_has_put_its_claim_back() {
     let fixture = Fixture::single();
     let run = holder(&fixture, &[]);
@@ -439,6 +461,7 @@ fn a_holder_learns_at_once_that_a_waiter_has_put_its_claim_back() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_command_does_not_start_on_an_expired_lease_that_is_reclaimed_without_proof() {
     for (on_lost, is_reply_lost) in [("terminate", false), ("pause", false), ("terminate", true), ("pause", true)] {
         let fixture = Fixture::single();

@@ -16,6 +16,7 @@ fn paste(fixture: &Fixture<Redis>, shell: &str, line: &str, url: &str) -> Done {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_suggestion_names_the_store_wherever_that_came_from() {
     let fixture = Fixture::on(Server::with(&["user app on >hunter2 ~* +@all"]));
     let url = fixture.url();

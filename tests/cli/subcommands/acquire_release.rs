@@ -390,3 +390,9 @@ fn an_expired_permit_was_overtaken_only_if_no_permit_is_left() {
         release(&fixture, &claim).assert_only_message(code, "`job`");
     }
 }
+
+kit::core_tests![
+    a_key_is_held_from_acquire_to_release,
+    claims_add_up_in_the_environment_and_one_argument_releases_them_all,
+    renew_uses_the_claims_ttl_and_never_shortens_the_lease
+];

@@ -188,6 +188,7 @@ fn assert_run_agrees(fixture: &Fixture, ending: &Case) {
 }
 
 #[test]
+#[ignore = "slow: takes 17 s"]
 fn all_outputs_agree_and_only_a_success_hides_a_failure() {
     let fixture = Fixture::new();
     let is_possible = |(_, script, ..): &&Case| {
@@ -302,3 +303,5 @@ fn a_kept_lock_is_no_stuck_job() {
     assert_eq!(json(&fixture, "list")[0]["holders"][0]["ended"], true);
     assert!(!fixture.rlock(["metrics"]).done().code(0).stdout.contains("rlock_holder_age_seconds{"));
 }
+
+kit::core_tests![a_kept_lock_is_no_stuck_job, readers_count_only_on_a_key_without_writers];

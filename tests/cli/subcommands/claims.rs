@@ -63,3 +63,9 @@ fn a_waiter_that_is_removed_learns_by_whom_and_why() {
     done.assert_message(75, &["removed this run from the queue"]);
     done.assert_message(75, &["run by ", "(on call): wrong build"]);
 }
+
+kit::core_tests![
+    a_waiter_that_is_removed_learns_by_whom_and_why,
+    force_release_takes_the_word_that_acquire_printed,
+    renew_and_release_print_a_result_for_each_claim
+];

@@ -177,3 +177,5 @@ fn attempts_that_are_used_up_are_told_for_their_own_id() {
     run("v1").code(0);
     assert!(!fixture.rlock(["status"]).done().code(1).stdout.contains("no attempts left"));
 }
+
+kit::core_tests![steps_are_logged_and_their_job_counts_once];

@@ -57,3 +57,5 @@ fn inspect_shows_who_told_a_holder_to_stop_and_marks_a_reason_that_was_cut() {
     let line = shown.lines().find(|line| line.starts_with("  revoked by ")).expect(&shown);
     assert!(line.ends_with(&format!(": {}…", "x".repeat(253))), "{line}");
 }
+
+kit::core_tests![force_release_stops_the_holder_and_then_the_key_passes];

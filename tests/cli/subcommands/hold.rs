@@ -338,3 +338,9 @@ fn random_scripts_and_faults_never_overlap() {
         assert_eq!(turns.len(), JOBS, "round {round}: {turns:?}");
     }
 }
+
+kit::core_tests![
+    a_script_that_is_run_again_at_once_gets_the_lock,
+    force_release_stops_the_script_and_nobody_else,
+    the_lock_lasts_until_the_last_copy_is_closed
+];

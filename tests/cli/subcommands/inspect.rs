@@ -77,3 +77,5 @@ fn inspect_shows_the_build_that_refuses_lower_ones() {
     assert_eq!(clear(&fixture, "build", |command| command.replace("=N ", "=7 ")), "ran\n");
     fixture.run("job", &["--supersede=8", "true"]).done().code(0);
 }
+
+kit::core_tests![inspect_list_and_ttl_show_a_held_key];

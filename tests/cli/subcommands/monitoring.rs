@@ -315,3 +315,5 @@ fn a_second_release_from_another_host_is_0_when_only_the_log_remembers_the_first
         release();
     }
 }
+
+kit::core_tests![history_selects_entries_and_shows_local_times];

@@ -338,3 +338,9 @@ fn since_takes_a_time_as_history_prints_it() {
     rlock(&fixture, "history --since yesterday").assert_only_message(64, "or a date such as 2026-12-29");
     rlock(&fixture, "history --since 2026-02-30").assert_only_message(64, "is not a date; write 2026-12-29");
 }
+
+kit::core_tests![
+    a_job_is_overdue_by_its_own_word_even_if_it_is_only_skipped,
+    a_retired_job_keeps_its_lock_and_its_ids_and_returns_with_a_run,
+    problems_come_first_and_say_where_and_why
+];

@@ -61,6 +61,7 @@ fn uses(file: &syn::File) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow: takes 5 s"]
 fn only_compat_knows_the_released_store() {
     for (module, file) in modules().iter().filter(|(module, _)| !is_within(module, "compat")) {
         assert_none(uses(file).iter().map(|name| format!("{module} uses {name}")));

@@ -26,6 +26,7 @@ fn breaks(released: &BTreeSet<String>, ours: &BTreeSet<String>) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow: takes 6 s"]
 fn the_public_items_are_those_of_the_release() {
     let ours = listing::of(&modules());
     if let Ok(release) = std::env::var("RLOCK_RECORD") {

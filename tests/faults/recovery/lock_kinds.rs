@@ -80,6 +80,7 @@ fn is_put_back_by_a_waiter(fault: fn(&mut Fixture), take: &[&str], end: &[&str])
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_waiter_puts_back_a_claim_that_has_no_process() {
     thread::scope(|scope| {
         for fault in [crash, flush] {

@@ -26,6 +26,7 @@ pub(super) fn ends_in_time<T: std::fmt::Debug>(
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_peer_that_drips_a_byte_at_a_time() {
     let server = Server::start();
     let proxy = Proxy::before(server.port());
@@ -50,6 +51,7 @@ fn a_peer_that_accepts_and_says_nothing() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_server_that_freezes_during_a_request_and_resumes() {
     let server = Server::start();
     let by_name = format!("redis://localhost:{}", server.port());
@@ -67,6 +69,7 @@ fn a_server_that_freezes_during_a_request_and_resumes() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_unreachable_server() {
     let server = Server::start();
     let url = server.url();
@@ -84,6 +87,7 @@ fn an_unreachable_server() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_cancel_ends_a_request_and_a_wait_at_once() {
     let server = Server::start();
     let (mut store, cancel) = open(&server.url());
@@ -113,6 +117,7 @@ fn a_cancel_ends_a_request_and_a_wait_at_once() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_wait_times_out_and_keeps_the_connection() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());
@@ -138,6 +143,7 @@ fn a_wait_times_out_and_keeps_the_connection() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_release_wakes_a_waiter_that_is_already_blocked() {
     let server = Server::start();
     let (mut holder, _) = open(&server.url());
@@ -157,6 +163,7 @@ fn a_release_wakes_a_waiter_that_is_already_blocked() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_release_does_not_queue_behind_a_wait() {
     let server = Server::start();
     let (mut store, cancel) = open(&server.url());
@@ -173,6 +180,7 @@ fn a_release_does_not_queue_behind_a_wait() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_acquire_that_a_frozen_server_carries_out_later_leaves_no_ghost() {
     let server = Server::start();
     let (mut other, _) = open(&server.unix_url());
@@ -206,6 +214,7 @@ fn an_acquire_that_a_frozen_server_carries_out_later_leaves_no_ghost() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn each_of_two_unanswered_acquires_is_followed_by_its_own_release() {
     let server = Server::start();
     let (mut other, _) = open(&server.unix_url());
@@ -236,6 +245,7 @@ fn each_of_two_unanswered_acquires_is_followed_by_its_own_release() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_next_request_reconnects_to_a_restarted_server() {
     let mut server = Server::start();
     let (mut store, _) = open(&server.url());

@@ -11,6 +11,7 @@ fn seen(store: &mut dyn Store, text: &str) -> Foreign {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn every_type_is_recognised() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());
@@ -48,6 +49,7 @@ fn every_type_is_recognised() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn only_what_was_shown_is_removed() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());

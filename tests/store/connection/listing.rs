@@ -8,6 +8,7 @@ use rlock::store::redis::script::{Call, entry_text};
 use crate::store::support::StoreExt as _;
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_marker_whose_holders_were_evicted_is_foreign_and_can_be_removed_until_one_returns() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());
@@ -25,6 +26,7 @@ fn a_marker_whose_holders_were_evicted_is_foreign_and_can_be_removed_until_one_r
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn expired_entries_are_not_shown() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());
@@ -77,6 +79,7 @@ fn ten_thousand_waiters_are_seen() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn three_locks_among_a_hundred_thousand_foreign_keys() {
     let server = Server::start();
     let mut fill = redis::pipe();

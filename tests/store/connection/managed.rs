@@ -28,6 +28,7 @@ fn found(url: &str, check: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn no_administrative_command_is_needed() {
     let server = without("CONFIG INFO CLIENT SCRIPT DEBUG KEYS COMMAND ACL HELLO DBSIZE WAIT ROLE PUBLISH");
     let mut store = open(&server.url()).0;
@@ -40,6 +41,7 @@ fn no_administrative_command_is_needed() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_first_request_names_every_command_that_the_script_misses() {
     let server = without("TIME ZADD BLPOP");
     is_misconfigured(open(&server.url()).0.try_acquire("k", 1), "script, TIME, ZADD; have it enabled");
@@ -52,6 +54,7 @@ fn the_first_request_names_every_command_that_the_script_misses() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn doctor_finds_each_permission_that_is_missing() {
     let server = Server::with(&["user app on >pw"]);
     let url = server.url().replace("://", "://app:pw@");
@@ -70,6 +73,7 @@ fn doctor_finds_each_permission_that_is_missing() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_ban_on_scripts_is_named() {
     const LACKS: &str = "lacks Lua scripts (EVAL and EVALSHA)";
     for names in ["EVAL", "EVAL EVALSHA"] {
@@ -95,6 +99,7 @@ fn a_ban_on_scripts_is_named() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_policy_is_found_exactly_if_it_evicts_a_held_lock() {
     let server = Server::start();
     let policies =

@@ -41,6 +41,7 @@ fn with_file(file: &Path) -> Options {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_login_is_refused_in_the_servers_words() {
     let server = Server::with(&["user app on >pw ~* &* +@all", "user free on nopass ~* +@all"]);
     run(&server, "CONFIG SET requirepass secret");
@@ -59,6 +60,7 @@ fn a_login_is_refused_in_the_servers_words() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_password_is_never_echoed() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("password");
@@ -79,6 +81,7 @@ fn a_password_is_never_echoed() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_login_without_a_password_says_so() {
     let server = Server::with(&["user app on >pw ~* &* +@all"]);
     let text = refused(as_user(&server, "app").try_acquire("k", 1));
@@ -89,6 +92,7 @@ fn a_login_without_a_password_says_so() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_acl_suggested_for_a_removal_suffices() {
     let server = Server::with(&["user app on >pw"]);
     for set in ["SET k x", "HSET k a b"] {
@@ -104,6 +108,7 @@ fn the_acl_suggested_for_a_removal_suffices() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_acl_suggested_for_select_suffices() {
     let server = Server::with(&["user app on >pw ~* &* +@all -select"]);
     let url = format!("redis://app:pw@127.0.0.1:{}/3", server.port());
@@ -113,6 +118,7 @@ fn the_acl_suggested_for_select_suffices() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_password_file_is_read_again_at_each_connect() {
     let server = Server::with(&["user app on >first ~* &* +@all"]);
     let dir = tempfile::tempdir().unwrap();
@@ -176,6 +182,7 @@ fn every_operation(store: &mut dyn Store, name: &str, check: &mut dyn FnMut(&str
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_suggested_acl_covers_exactly_the_key() {
     let server = Server::with(&["user app on >pw"]);
     for name in ["job:a", "a b*c", "{t}x", "root", "a;b|c&(d)<e>#~!", "it's \"$HOME\" `\\", "a\u{200b}b"] {
@@ -203,6 +210,7 @@ fn the_suggested_acl_covers_exactly_the_key() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn each_command_that_is_missing_is_a_refusal() {
     let server = Server::with(&["user app on >pw"]);
     let mut app = as_user(&server, "app:pw");
@@ -235,6 +243,7 @@ fn each_command_that_is_missing_is_a_refusal() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_replica_and_a_demoted_master() {
     let master = Server::start();
     let server = Server::start();
@@ -269,6 +278,7 @@ fn a_replica_and_a_demoted_master() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_server_out_of_memory_still_renews_and_releases() {
     let server = Server::with(&["maxmemory-policy noeviction"]);
     let mut store = open(&server.url()).0;
@@ -284,6 +294,7 @@ fn a_server_out_of_memory_still_renews_and_releases() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_server_that_is_loading_and_one_that_is_busy() {
     let server = Server::with(&[
         if Server::is_redis_6() { "" } else { "enable-debug-command yes" },
@@ -312,6 +323,7 @@ fn a_server_that_is_loading_and_one_that_is_busy() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_server_with_no_room_for_another_client() {
     let server = Server::start();
     let mut store = open(&server.url()).0;

@@ -28,6 +28,7 @@ fn each_operation_takes_one(server: &Server, url: &str) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn one_per_operation_and_one_for_the_login() {
     let server = Server::with(&[USER]);
     each_operation_takes_one(&server, &server.url());
@@ -42,6 +43,7 @@ fn one_per_operation_and_one_for_the_login_over_tls() {
 
 /// The default user of this server may do anything, so it runs what follows a refused login.
 #[test]
+#[ignore = "needs Redis"]
 fn a_refused_login_writes_nothing() {
     let server = Server::with(&[USER]);
     let mut own = open(&server.url()).0;
@@ -65,6 +67,7 @@ fn a_refused_login_writes_nothing() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_connection_whose_login_is_refused_late_is_never_used() {
     let server = Server::with(&[USER]);
     let proxy =

@@ -6,6 +6,7 @@ use rlock::claim::{AcquireResult, RenewResult};
 use crate::store::support::{StoreExt as _, is_misconfigured};
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_script_is_sent_once_and_again_when_it_was_lost() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());
@@ -31,6 +32,7 @@ fn the_script_is_sent_once_and_again_when_it_was_lost() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_database_is_selected_before_anything_is_sent() {
     let server = Server::start();
     let select = |db: u8| {
@@ -49,6 +51,7 @@ fn a_database_is_selected_before_anything_is_sent() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_record_that_is_not_utf8_keeps_the_key_busy() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());

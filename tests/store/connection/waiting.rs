@@ -15,6 +15,7 @@ fn held() -> (Server, Box<dyn Store>) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_late_reply_to_a_blpop_costs_no_connection() {
     let (server, _) = held();
     let proxy = Proxy::before(server.port());
@@ -28,6 +29,7 @@ fn a_late_reply_to_a_blpop_costs_no_connection() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_waiter_far_back_blocks_once_and_then_asks_without_a_gap() {
     let (server, mut store) = held();
     let last = timing::NEAR as u128 + 2;

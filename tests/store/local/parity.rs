@@ -150,6 +150,7 @@ fn pass(local: &LocalDir, model: &State, rng: &mut Random) {
 }
 
 #[test]
+#[ignore = "slow: takes 20 s"]
 fn the_store_and_the_locking_rule_agree() {
     let mut rng = seeded();
     let mut counts = BTreeMap::<String, u64>::new();
@@ -177,6 +178,7 @@ fn the_store_and_the_locking_rule_agree() {
 
 /// The store runs the rule on an excerpt of such a queue. `RLOCK_GAMES=500` is the long form.
 #[test]
+#[ignore = "slow: takes 40 s"]
 fn the_store_and_the_locking_rule_agree_on_large_queues() {
     let mut rng = seeded();
     let mut longest = 0;
@@ -246,6 +248,7 @@ fn alive(mut state: State, dead: &BTreeSet<ClaimId>) -> State {
 }
 
 #[test]
+#[ignore = "slow: takes 6 s"]
 fn killed_processes_vanish_without_changing_the_replies_to_others() {
     let mut rng = seeded();
     let mut killed = 0;

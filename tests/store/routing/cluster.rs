@@ -11,6 +11,7 @@ use crate::store::once::{offer, record};
 use crate::store::support::{StoreExt as _, WAKE_UP, runs};
 
 #[test]
+#[ignore = "needs Redis"]
 fn each_operation_is_one_request_and_none_is_redirected() {
     let place = Cluster::with(&[APP]);
     for master in &place.servers()[..3] {
@@ -30,6 +31,7 @@ fn each_operation_is_one_request_and_none_is_redirected() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn frozen_nodes_of_other_shards_cost_no_timeout_but_fail_a_list() {
     let place = Cluster::start();
     assert_eq!(place.shard_of("a"), 2);
@@ -49,6 +51,7 @@ fn frozen_nodes_of_other_shards_cost_no_timeout_but_fail_a_list() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_moved_slot_is_followed_by_its_holder_and_its_waiter() {
     let place = Cluster::start();
     let [mut holder, mut waiter, mut looker] = runs(&place.url());
@@ -67,6 +70,7 @@ fn a_moved_slot_is_followed_by_its_holder_and_its_waiter() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_lock_that_is_split_between_two_masters_is_neither_free_nor_lost() {
     let place = Cluster::start();
     let [mut holder, mut other] = runs(&place.url());
@@ -94,6 +98,7 @@ fn a_lock_that_is_split_between_two_masters_is_neither_free_nor_lost() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_lock_works_on_the_importing_master_before_the_migration_ends() {
     let place = Cluster::start();
     let [mut holder, mut waiter] = runs(&place.url());
@@ -111,6 +116,7 @@ fn a_lock_works_on_the_importing_master_before_the_migration_ends() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_outlives_the_only_node_in_its_url() {
     let mut place = Cluster::start();
     let mut store = open(&format!("redis+cluster://{}", hosts(&place.servers()[..1]))).0;
@@ -123,6 +129,7 @@ fn a_holder_outlives_the_only_node_in_its_url() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_missing_permission_is_named() {
     let place = Cluster::with(&["user app on >pw ~a* +@all -cluster"]);
     let mut store = open(&place.url().replace("://", "://app:pw@")).0;

@@ -8,6 +8,7 @@ use super::{APP, still_holds};
 use crate::store::support::{StoreExt as _, is_misconfigured};
 
 #[test]
+#[ignore = "needs Redis"]
 fn each_operation_is_one_request_after_one_role_check() {
     let place = Sentinel::with(&[APP], &[]);
     super::each_operation_is_one_request(&place.url(), place.servers());
@@ -15,6 +16,7 @@ fn each_operation_is_one_request_after_one_role_check() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn one_sentinel_is_enough_to_start_and_none_to_go_on() {
     let place = Sentinel::start();
     place.sentinels()[..2].iter().for_each(Server::freeze);
@@ -29,6 +31,7 @@ fn one_sentinel_is_enough_to_start_and_none_to_go_on() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_cancel_ends_the_wait_for_frozen_sentinels() {
     let place = Sentinel::start();
     place.sentinels().iter().for_each(Server::freeze);
@@ -42,6 +45,7 @@ fn a_cancel_ends_the_wait_for_frozen_sentinels() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_frozen_master_costs_the_time_limit() {
     let place = Sentinel::start();
     let mut store = open(&place.url()).0;
@@ -55,6 +59,7 @@ fn a_frozen_master_costs_the_time_limit() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_demoted_master_is_unavailable_even_if_it_takes_writes() {
     let place = Sentinel::start();
     let mut store = open(&place.url()).0;
@@ -69,6 +74,7 @@ fn a_demoted_master_is_unavailable_even_if_it_takes_writes() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_sentinel_that_missed_a_failover_is_overruled() {
     let old = Sentinel::start();
     let new = Sentinel::with(&[], &[&format!("sentinel config-epoch {SERVICE} 1")]);
@@ -96,6 +102,7 @@ fn a_sentinel_that_missed_a_failover_is_overruled() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_release_goes_to_the_new_master_while_the_old_one_still_takes_writes() {
     let place = Sentinel::start();
     let mut store = open(&place.url()).0;
@@ -110,6 +117,7 @@ fn a_release_goes_to_the_new_master_while_the_old_one_still_takes_writes() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn sentinels_and_servers_have_separate_logins() {
     let place = Sentinel::with(&[APP, "user blind on >pw ~* +@all -role"], &["requirepass other"]);
     let url = |login: &str, query: &str| format!("{}/3?{query}", place.url().replace("://", &format!("://{login}@")));
@@ -127,6 +135,7 @@ fn sentinels_and_servers_have_separate_logins() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_wrong_service_or_kind_of_server_is_named() {
     let place = Sentinel::start();
     let sentinels = hosts(place.sentinels());

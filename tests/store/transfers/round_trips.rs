@@ -87,6 +87,7 @@ fn round_trips<S: TestStore>(first_seed: u64, has_clock_tokens: bool) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn through_a_directory_and_redis() {
     round_trips::<Directory>(0, true);
     round_trips::<Redis>(100, true);

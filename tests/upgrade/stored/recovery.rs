@@ -16,6 +16,7 @@ const RELEASES: [&str; 3] = [
 ];
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_holder_that_a_release_awaits_holds_until_it_is_released() {
     for text in RELEASES {
         for name in ["awaited", "created", "pins", "promoted"] {
@@ -26,6 +27,7 @@ fn a_holder_that_a_release_awaits_holds_until_it_is_released() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_pin_of_a_release_restores_an_evicted_holder() {
     for text in RELEASES {
         let fixture = Fixture::<Servers<1>>::new();

@@ -80,6 +80,7 @@ fn the_schedules_in_a_directory_are_judged_as_before() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_schedules_on_redis_and_a_quorum_are_judged_as_before() {
     check_on::<Servers<1>>(include_str!("../fixtures/0effb77-redis.txt"));
     check_on::<Servers<3>>(include_str!("../fixtures/0effb77-quorum.txt"));

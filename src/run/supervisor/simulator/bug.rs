@@ -57,6 +57,7 @@ const CAUGHT_BY: [(Bug, &str); 13] = [
 ];
 
 #[test]
+#[ignore = "slow: takes 8 s"]
 fn every_bug_is_caught() {
     for (bug, law) in CAUGHT_BY {
         let caught = first_to_break(law, SEEDS, Some(bug), Plan::of);

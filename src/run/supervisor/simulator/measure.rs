@@ -106,6 +106,7 @@ fn loss_rate(counts: &Counts) -> f64 {
 
 /// Losing one message in fifty costs no lease of 30 s.
 #[test]
+#[ignore = "slow: takes 4 s"]
 fn measure_needless_losses() {
     let more = env_number("RLOCK_MEASURE");
     println!("ttl, lost messages, losses in 1,000 h, the same with a server that halts, requests per minute");
@@ -146,6 +147,7 @@ fn measure_hand_over() {
 
 /// A queue of a thousand drains on few requests, and its last waiter is served in time if all others die.
 #[test]
+#[ignore = "slow: takes 3 s"]
 fn measure_a_thousand() {
     let more = env_number("RLOCK_MEASURE");
     let rows = [(0, 0, 0), (0, 0, 999), (1_000, 0, 0), (10_000, 0, 0), (10_000, 20, 0)];

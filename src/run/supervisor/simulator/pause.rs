@@ -79,7 +79,7 @@ impl World {
 /// themselves.
 #[test]
 fn no_law_breaks_where_everybody_pauses() {
-    let seeds = kit::env_number("RLOCK_SEEDS").unwrap_or(4000).div_ceil(10);
+    let seeds = kit::seeds(4000).div_ceil(10);
     let plan = |seed| {
         let mut plan = Plan::of_kind(seed, Kind::All, None);
         plan.keys += plan.owners.len();
@@ -112,7 +112,7 @@ fn pool(seed: u64) -> Plan {
 
 #[test]
 fn no_slot_is_shared_across_a_pause() {
-    let seeds = kit::env_number("RLOCK_SEEDS").unwrap_or(4000).div_ceil(5);
+    let seeds = kit::seeds(4000).div_ceil(5);
     if let Some(seed) = kit::env_number("RLOCK_SEED") {
         return assert_eq!(super::world::play(pool(seed), seed, None, true).1, None);
     }

@@ -10,7 +10,7 @@ use super::plan::{Kind, Plan};
 use super::world;
 use crate::testing::clock::{S, seconds};
 
-/// The default for `RLOCK_SEEDS`.
+/// How many seeds the full tier plays.
 const SEEDS: u64 = 4000;
 
 /// A seed that broke a law.
@@ -72,7 +72,7 @@ fn the_laws_hold_in_every_world() {
         assert_eq!(broken, None);
         return;
     }
-    let seeds = env_number("RLOCK_SEEDS").unwrap_or(SEEDS);
+    let seeds = kit::seeds(SEEDS);
     let (counts, broken) = play(env_number("RLOCK_FIRST").unwrap_or(0), seeds, None, Plan::of);
     println!("{seeds} seeds: {counts:#?}");
     for Broken { seed, kind, law } in broken.iter().take(20) {
@@ -96,7 +96,7 @@ fn the_laws_hold_with_the_seeds_that_once_failed() {
 #[test]
 fn the_laws_hold_however_late_a_reply_is_accepted() {
     let patient = |seed| Plan { patience: 20 * S, late_ppm: 100_000, ..Plan::of(seed) };
-    let (counts, broken) = play(0, env_number("RLOCK_SEEDS").unwrap_or(SEEDS) / 8, None, patient);
+    let (counts, broken) = play(0, kit::seeds(SEEDS) / 8, None, patient);
     assert!(broken.is_empty(), "{} seeds, the first {:?}", broken.len(), broken.first());
     assert!(counts.commands > counts.owners / 2, "{counts:?}");
     assert!(first_to_break("later than its lease", SEEDS, Some(Bug::DeadlineFromReply), patient).is_some());

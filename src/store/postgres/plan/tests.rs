@@ -76,6 +76,8 @@ fn steps() -> impl Strategy<Value = Vec<(u8, u8, u64, usize)>> {
 }
 
 proptest! {
+    #![proptest_config(crate::testing::scaled_cases(256))]
+
     #[test]
     fn an_excerpt_has_the_effect_of_the_whole_state(steps in steps()) {
         let mut tables = Excerpt { epoch: Some(0), ..Excerpt::default() };

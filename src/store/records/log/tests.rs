@@ -152,6 +152,8 @@ fn a_failure_in_the_old_log_ends_as_it_would_in_one_log() {
 }
 
 proptest! {
+    #![proptest_config(crate::testing::scaled_cases(256))]
+
     /// Each run says whether it dies, and how often each of its items is repeated after a lost reply.
     #[test]
     fn each_run_counts_once_and_parts_lose_no_entry(runs in vec((any::<bool>(), 1..3_usize), 1..60)) {

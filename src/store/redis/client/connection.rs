@@ -289,6 +289,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: takes 11 s"]
     fn an_endless_reply_is_cut_off() {
         for (head, body) in [("*1000000000\r\n", ":1\r\n"), ("$1000000000000\r\n", ":1\r\n"), ("+", "xxxx")] {
             let (mut connection, mut peer, _) = pair();

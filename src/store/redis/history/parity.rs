@@ -186,6 +186,7 @@ fn same(path: &str, rust: &Value, lua: &Value) -> Result<(), String> {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_totals_of_lua_and_rust_agree() {
     let first = kit::env_number("RLOCK_SEED");
     let count = first.map_or(kit::env_number("RLOCK_SEEDS").unwrap_or(SEEDS), |_| 1);
@@ -197,6 +198,7 @@ fn the_totals_of_lua_and_rust_agree() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_planted_fault_in_the_script_is_caught() {
     let server = Server::start();
     let mut script = Script::load(&server, SOURCE);

@@ -42,11 +42,13 @@ const KEYS: [&str; 3] = ["job:backup", "job:{a b}:x", "it's \"ü\""];
 const LIMITS: [&[u32]; 7] = [&[1], &[1, 0], &[1, 2, 3, 0], &[2, 3], &[0], &[1, 1, 3], &[9, 9, 10, 0]];
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_locking_rule_and_the_script_agree() {
     compare(kit::seed(), FEW_OPERATIONS);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn they_agree_with_the_seed_that_once_failed() {
     compare(1_798_464_536_976, FEW_OPERATIONS);
 }
@@ -269,3 +271,5 @@ fn by_the_tests_clock(result: &mut OpResult, expected: &OpResult, real_ms: u64, 
         *lapse = *right;
     }
 }
+
+kit::core_tests![they_agree_with_the_seed_that_once_failed];

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use self::laws::Law;
 use self::world::{Bug, play};
 
-/// The default for `RLOCK_SEEDS`.
+/// How many seeds the full tier plays.
 const SEEDS: u64 = 500;
 /// Each bug shows within this many.
 const MOST_SEEDS: u64 = 10_000;
@@ -29,7 +29,7 @@ fn the_laws_hold_through_a_promotion_and_a_heal() {
     if let Some(seed) = kit::env_number("RLOCK_SEED") {
         return assert_eq!(play(seed, None, true).broken, []);
     }
-    let seeds = kit::seed()..kit::seed() + kit::env_number("RLOCK_SEEDS").unwrap_or(SEEDS);
+    let seeds = kit::seed()..kit::seed() + kit::seeds(SEEDS);
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
     let play_share = |core| {
         let share = seeds.clone().skip(core).step_by(cores);
@@ -55,6 +55,7 @@ fn the_laws_hold_with_the_seeds_that_once_failed() {
 }
 
 #[test]
+#[ignore = "slow: takes 40 s"]
 fn a_planted_bug_against_each_rule_is_caught() {
     // The search for each begins where it has succeeded before.
     for (bug, law, first) in [

@@ -57,6 +57,7 @@ for at = 2, #KEYS do
 end";
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_model_of_recovery_and_the_script_agree() {
     // Some cases are too rare to come with every seed.
     let seed = kit::env_number("RLOCK_SEED").unwrap_or(1);
