@@ -32,9 +32,7 @@ cargo_test() {
     local selection=(--test "$1")
     [[ $1 != lib ]] || selection=(--lib)
     shift
-    # rlock would rightly go on ignoring the signals that nohup or a background job ignores.
-    env --default-signal=HUP,INT,QUIT \
-        cargo test --locked --config "target.'cfg(unix)'.runner = 'scripts/runner.sh'" "${selection[@]}" -- "$@"
+    cargo test --locked --config "target.'cfg(unix)'.runner = 'scripts/runner.sh'" "${selection[@]}" -- "$@"
 }
 
 # test_names TARGET [ARGUMENT...]: one name a line.

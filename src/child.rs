@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn the_search_matches_execvp() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         let a = dir.path().join("a");
         let b = dir.path().join("b");
         fs::create_dir_all(a.join("both")).unwrap();
@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn a_name_with_a_slash_is_not_searched() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         let plain = dir.path().join("plain");
         let script = dir.path().join("script");
         file(&plain, 0o644);

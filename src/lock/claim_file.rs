@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn one_adopter_keeps_all_files_open_and_a_closed_file_admits_nobody() {
-        let folder = tempfile::tempdir().unwrap();
+        let folder = kit::tempdir();
         let [a, b] = ["a", "b"].map(|name| opened(folder.path(), name));
         let adopter = closed(folder.path(), "b");
         assert_eq!(adopter.enter().unwrap().number, 7);
@@ -381,7 +381,7 @@ mod tests {
 
     #[test]
     fn a_closing_file_admits_nobody_but_keeps_its_info() {
-        let folder = tempfile::tempdir().unwrap();
+        let folder = kit::tempdir();
         let closing = opened(folder.path(), "a");
         let before = fs::read(&closing.path).unwrap();
         closing.begin_closing().unwrap();
@@ -399,7 +399,7 @@ mod tests {
 
     #[test]
     fn the_sweep_removes_only_files_that_are_old_and_unlocked() {
-        let folder = tempfile::tempdir().unwrap();
+        let folder = kit::tempdir();
         let claim_files = ["old", "old and locked", "new"].map(|name| opened(folder.path(), name));
         claim_files[..2].iter().for_each(|claim_file| claim_file.file.set_modified(SystemTime::UNIX_EPOCH).unwrap());
         claim_files[1].enter().unwrap();

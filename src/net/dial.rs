@@ -288,7 +288,7 @@ mod tests {
 
     #[test]
     fn a_unix_socket_with_a_full_backlog_is_retried() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         let cancel = Cancel::new().unwrap();
         let listener = listen(&SockAddr::unix(dir.path().join("s")).unwrap());
         let connect = |ms| connect_unix(&dir.path().join("s"), &cancel, in_ms(ms));

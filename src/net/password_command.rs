@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn the_last_password_serves_while_the_command_fails_until_it_is_refused() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         let file = dir.path().join("token");
         std::fs::write(&file, "one\n").unwrap();
         let command = PasswordCommand { line: format!("cat {}", file.display()).into(), limit: FRESH * 6 };

@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn a_report_is_appended_as_one_line_of_json() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         let path = dir.path().join("report");
         std::fs::write(&path, "before\n").unwrap();
         for _ in 0..2 {
@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn a_report_that_cannot_be_opened_is_73() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         let fifo = dir.path().join("fifo");
         nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let file = |path: &Path| ReportTarget::File(path.into());
@@ -255,7 +255,7 @@ mod tests {
 
     #[test]
     fn a_full_pipe_does_not_hang() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         let path = dir.path().join("fifo");
         nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let mut reader = OpenOptions::new().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(&path).unwrap();

@@ -190,7 +190,7 @@ fn force_release_takes_a_claim_and_a_wait() {
 
 #[test]
 fn a_password_file_must_be_a_readable_nonempty_file() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let file = dir.path().join("config.toml");
     let empty = dir.path().join("empty");
     std::fs::write(&file, "url = 'redis://h'\n").unwrap();

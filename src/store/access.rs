@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn the_password_file_is_read_only_if_the_url_has_no_password() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         let options = Options { password_file: Some(dir.path().join("missing")), ..Options::default() };
         let cancel = Cancel::new().unwrap();
         let deadline = BootInstant::now() + Duration::from_secs(60);

@@ -97,7 +97,7 @@ fn lives(dir: &Path) -> Vec<history::Life> {
 }
 
 fn observe(tool: Tool, fault: WrapperFault) -> Observation {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let dir = dir.path();
     let redis = (tool == Tool::RlockRedis).then(Server::start);
     let etcd = (tool == Tool::Etcdctl).then(|| Etcd::start_in(dir).expect("etcd is installed"));

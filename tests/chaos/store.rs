@@ -16,7 +16,7 @@ use crate::traffic::Traffic;
 
 /// Panics unless [`on_host`] works here: only root may mount, and not in every container.
 fn require_mounts() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let done = on_host(rlock(["--version"]), dir.path(), 0).done();
     assert!(done.status.success(), "this test needs root, where mounts are allowed: {done:?}");
 }

@@ -29,7 +29,7 @@ fn run(fixture: &Fixture<impl TestStore>, options: &str, command: &str) -> Done 
 }
 
 fn copy(old: &Fixture<impl TestStore>, new: &Fixture<impl TestStore>) -> Done {
-    let path = format!("{}:{}", binary().parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let path = format!("{}:{}", binary().parent().unwrap().display(), kit::search_path());
     let mut script = old.through("sh", &[]).env("PATH", path);
     script.0.arg(root("examples/copy-records.sh")).arg(old.path("config")).arg(new.path("config")).args(["a", "-[x"]);
     script.done()

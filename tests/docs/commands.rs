@@ -131,7 +131,7 @@ fn every_block_is_run_or_listed() {
 fn ci_runs_the_test_command_of_the_readme() {
     assert!(blocks(&read("README.md")).iter().any(|block| block.text.trim() == TEST_COMMAND));
     let script = read(".ci/run");
-    assert!(script.contains(&format!(" {TEST_COMMAND} 2>&1 | tee ")) && script.contains("\ncheck quick_tier\n"));
+    assert!(script.contains(&format!(" {TEST_COMMAND} >")) && script.contains("\ncheck quick_tier\n"));
 }
 
 #[test]

@@ -96,7 +96,7 @@ fn sqlite_rejects_a_frozen_holder() {
 #[test]
 #[ignore = "needs etcd"]
 fn etcd_rejects_a_frozen_holder() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let etcd = Etcd::start_in(dir.path()).expect("etcd");
     let variables = format!("ETCDCTL_ENDPOINTS=127.0.0.1:{} ETCDCTL_COMMAND_TIMEOUT=30s", etcd.port);
     Example::new("etcd", &variables).check("etcdctl get --print-value-only app/version", "stale token");
@@ -130,7 +130,7 @@ struct Postgres(tempfile::TempDir);
 
 impl Postgres {
     fn start() -> Self {
-        let server = Self(tempfile::tempdir().unwrap());
+        let server = Self(kit::tempdir());
         fs::set_permissions(server.0.path(), Permissions::from_mode(0o1777)).unwrap();
         server.pg_ctl("init -o '--no-sync --no-locale -A trust -U app'").code(0);
         server.pg_ctl("start -l log -o \"-F -h '' -p 5432 -k '$PWD'\"").code(0);

@@ -73,7 +73,7 @@ fn a_second_host_retries_and_then_no_host_runs_it_again() {
     let block = |page, heading| blocks(&read(page)).into_iter().find(|block| block.heading == heading).unwrap().text;
     let table = block("docs/once.md", "A fleet") + &block("docs/monitoring.md", "Prometheus");
     let rules = read("examples/alerts.yml");
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let library = kit::clock_library(dir.path());
     let files = format!("cat > table <<'END'\n{table}END\ncat > rules.yml <<'END'\n{rules}END\n");
     let script = format!("LIBRARY={}\n{files}{SCRIPT}", library.display());

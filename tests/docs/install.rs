@@ -28,7 +28,7 @@ fn files_below(dir: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn it_installs_replaces_and_removes() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let prefix = dir.path().join("a prefix");
     let first = install(&prefix, &["--binary", BINARY]);
     assert!(first.status.success(), "{first:?}");
@@ -73,7 +73,7 @@ fn it_installs_replaces_and_removes() {
 #[test]
 #[ignore = "needs git and man"]
 fn a_clean_clone_has_all_it_installs_and_man_shows_it() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let clone = dir.path().join("clone");
     let prefix = dir.path().join("prefix");
     let cloned = Command::new("git").args(["clone", "-q", env!("CARGO_MANIFEST_DIR")]).arg(&clone).output().unwrap();
@@ -97,7 +97,7 @@ fn a_clean_clone_has_all_it_installs_and_man_shows_it() {
 
 #[test]
 fn it_fails_in_one_line() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     for (args, part) in [
         (&["--frob"][..], "unknown argument --frob"),
         (&["--static", "--binary", BINARY], "give only one of them"),

@@ -39,7 +39,7 @@ fn sudo() {
 #[ignore = "needs root, iproute2, Docker's client and podman"]
 fn long_docker() {
     // The host hides /usr/local/bin.
-    let programs = tempfile::tempdir().unwrap();
+    let programs = kit::tempdir();
     let path = std::env::var_os("PATH").unwrap();
     let client = std::env::split_paths(&path).map(|folder| folder.join("docker")).find(|file| file.exists()).unwrap();
     kit::copied(client.to_str().unwrap(), &programs.path().join("docker"));

@@ -365,9 +365,18 @@ fn every_kind_of_run_works_without_one_server() {
     fixture.go();
     reader.done().is(0, "");
     set.done().is(0, "");
-    fixture.run("quorum:kept", &["-q", "--local-first", "true"]).done().is(0, "");
     fixture.run("quorum:kept", &["--hold-at-least", "1m", "true"]).done().is(0, "");
     assert_eq!(fixture.keys(), ["quorum:kept"]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn local_first_works_without_one_server() {
+    let fixture = Fixture::<Quorum<3>>::new();
+    fixture.store.servers()[1].freeze();
+    let host = Fixture::<kit::Machine>::boot().expect("this test needs root");
+    host.hosting(fixture.run("job", &["-q", "--local-first", "true"])).done().is(0, "");
+    assert_eq!(fixture.keys(), [""; 0]);
 }
 
 #[test]

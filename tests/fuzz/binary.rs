@@ -8,10 +8,10 @@ use proptest::prelude::*;
 use crate::replies::{CannedReply, FakeServer};
 use crate::{SECRET, config, mutated};
 
-/// Runs `rlock` in an otherwise empty environment.
+/// Runs `rlock` in an otherwise empty environment. Its log is off, since its store may be the user's default one.
 fn rlock(args: &[&str], environment: &[(&str, &str)]) -> Output {
     let mut command = Command::new("timeout");
-    command.args(["20", env!("CARGO_BIN_EXE_rlock")]).args(args).stdin(Stdio::null());
+    command.args(["20", env!("CARGO_BIN_EXE_rlock"), "--log-entries=0"]).args(args).stdin(Stdio::null());
     command.env_clear().env("PATH", "/usr/bin:/bin").env("RLOCK_CONFIG", "/dev/null");
     command.envs(environment.iter().copied()).output().unwrap()
 }
@@ -89,7 +89,7 @@ proptest! {
 
     #[test]
     fn any_config_file_is_handled(text in file()) {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         let path = dir.path().join("rlock.toml");
         fs::write(&path, text).unwrap();
         // Override any report that the file names with one that cannot be created.
@@ -112,7 +112,7 @@ fn an_announced_length_takes_no_memory() {
             server.set(CannedReply { bytes, chunk: 99, hangs_up: true });
             let args =
                 ["--as=67108864", env!("CARGO_BIN_EXE_rlock"), "inspect", "job", "--url", &url, "--store-timeout=0.1"];
-            let output = Command::new("prlimit").args(args).env("RLOCK_CONFIG", "/dev/null").output().unwrap();
+            let output = kit::isolated("prlimit").args(args).output().unwrap();
             let messages = lines(&output);
             assert!(matches!(output.status.code(), Some(69 | 78)), "{kind}{length}: {output:?}");
             assert_eq!(messages.len(), 1, "{kind}{length}: {output:?}");

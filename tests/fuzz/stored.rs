@@ -78,7 +78,7 @@ proptest! {
 
 /// A fresh local store whose one key has a holder, and waiters both in the record and in the queue file.
 fn local() -> (tempfile::TempDir, PathBuf, String) {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let root = dir.path().join("locks");
     fs::DirBuilder::new().mode(0o700).create(&root).unwrap();
     let url = format!("local:{}", root.display());

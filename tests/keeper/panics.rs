@@ -91,8 +91,8 @@ pub(crate) fn main(args: &[OsString]) -> ExitCode {
 
 /// Runs an rlock that panics, and returns its stderr lines, its report and its directory.
 fn played(when: &str, code: i32) -> (Vec<String>, String, tempfile::TempDir) {
-    let dir = tempfile::tempdir().unwrap();
-    let mut rlock = Command::new(env::current_exe().unwrap());
+    let dir = kit::tempdir();
+    let mut rlock = kit::isolated(env::current_exe().unwrap());
     rlock.arg(ROLE).arg(dir.path()).arg(when);
     let rlock = kit::Cmd(rlock).stdin(std::process::Stdio::null()).done().code(code);
     let printed: Vec<_> = rlock.stderr.lines().map(str::to_owned).collect();

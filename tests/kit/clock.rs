@@ -24,7 +24,7 @@ pub struct Clocks {
 
 impl Clocks {
     pub fn new() -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = crate::tempdir();
         // Some tests run rlock as another user.
         fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
         Self { library: clock_library(dir.path()), dir }

@@ -74,6 +74,8 @@ impl ConsulAgent {
         let log = File::options().create(true).append(true).open(self.dir.path().join("log")).unwrap();
         let mut command = Command::new(&*PROGRAM);
         command.args(["agent", "-config-dir=."]).args(options).current_dir(self.dir.path());
+        // Consul leaves a folder in the temporary directory at each start.
+        command.env("TMPDIR", self.dir.path());
         self.process = Some(Killed(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap()));
     }
 
@@ -100,7 +102,7 @@ impl ConsulAgent {
     pub fn client(&self, args: &[&str]) -> Cmd {
         let mut command = Command::new(&*PROGRAM);
         command.args(args).env("CONSUL_HTTP_ADDR", format!("127.0.0.1:{}", self.port)).stdin(Stdio::null());
-        Cmd(command)
+        Cmd(command).env("TMPDIR", self.dir.path())
     }
 
     /// The response to a request under `/v1/`; null if it is empty.

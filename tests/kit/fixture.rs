@@ -18,6 +18,7 @@ use rlock::report::Owner;
 use rlock::store::{Capabilities, KeyStatus, OptionSupport, Requirement, SearchEvent, Store, StoreResult};
 use serde_json::Value;
 
+use crate::leftovers::Leftovers;
 use crate::{Cmd, PATIENCE, Running, binary, json_lines, open, rlock, until};
 
 /// Where locks are kept in a test.
@@ -72,7 +73,7 @@ impl TestStore for Directory {
     }
 
     fn start() -> Self {
-        let directory = Self(tempfile::tempdir().unwrap());
+        let directory = Self(crate::tempdir());
         crate::group::deploy(&directory.path());
         directory
     }
@@ -90,6 +91,8 @@ impl TestStore for Directory {
 
 /// A store, and a working directory for the commands that run under its locks.
 pub struct Fixture<P> {
+    /// The first field, so that it is dropped before the store and the directory.
+    _leftovers: Leftovers,
     pub store: P,
     pub dir: tempfile::TempDir,
     client: RefCell<Box<dyn Store>>,
@@ -102,7 +105,9 @@ impl<P: TestStore> Fixture<P> {
 
     pub fn at(store: P) -> Self {
         let client = RefCell::new(open(&store.url()).0);
-        Self { store, dir: crate::group::working_directory(), client }
+        let dir = crate::group::working_directory();
+        let leftovers = Leftovers::of(dir.path(), &client.borrow().name());
+        Self { _leftovers: leftovers, store, dir, client }
     }
 
     pub fn url(&self) -> String {

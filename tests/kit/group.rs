@@ -92,7 +92,7 @@ pub fn deploy(path: &Path) {
 
 /// A working directory. In the group deployment, all members can write to the files in it.
 pub(crate) fn working_directory() -> tempfile::TempDir {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = crate::tempdir();
     if is_deployed() {
         give(dir.path(), 0o3775);
         assert!(Command::new("setfacl").args(["-dm", "g::rwx"]).arg(dir.path()).status().unwrap().success());

@@ -25,7 +25,7 @@ pub struct Kvrocks {
 impl Kvrocks {
     /// A server with extra configuration lines.
     pub fn with(lines: &[&str]) -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = crate::tempdir();
         let port = free_port();
         let file = dir.path().join("kvrocks.conf");
         let own = format!("bind 127.0.0.1\nport {port}\nworkers 2\ndir {}", dir.path().display());

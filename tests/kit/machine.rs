@@ -2,7 +2,7 @@
 
 use crate::{Cmd, Fixture, TestStore, rlock};
 
-/// Root's default local store on a host that has its own `/run`.
+/// Root's default local store on a host that has its own `/run`. Each command has an empty `/var/lib`.
 pub struct Machine(tempfile::TempDir);
 
 impl TestStore for Machine {
@@ -11,7 +11,7 @@ impl TestStore for Machine {
     }
 
     fn start() -> Self {
-        Self(tempfile::tempdir().unwrap())
+        Self(crate::tempdir())
     }
 
     fn url(&self) -> String {
@@ -28,7 +28,7 @@ impl Fixture<Machine> {
 
     /// Moves `command` to this host. The wrappers exec it, so the pid is the command's.
     pub fn hosting(&self, command: Cmd) -> Cmd {
-        let line = r#"mount -n --bind "$0" /run && exec "$@""#;
+        let line = r#"mount -n --bind "$0" /run && mount -n -t tmpfs -o mode=755 none /var/lib && exec "$@""#;
         let run = self.store.0.path().to_str().unwrap();
         command.under(&["unshare", "--mount", "--propagation", "private", "sh", "-c", line, run])
     }

@@ -77,7 +77,7 @@ impl PgServer {
     }
 
     fn made_by(program: &str, args: &[&str], port: u16, lines: &str) -> Self {
-        let server = Self { process: None, port, dir: tempfile::tempdir().unwrap() };
+        let server = Self { process: None, port, dir: crate::tempdir() };
         let dir = server.dir.path();
         give_away(dir);
         unprivileged(&postgres_program(program), dir, args).done().code(0);

@@ -64,18 +64,8 @@ impl Drop for Killed {
 
 /// `rlock` with these arguments, no inherited settings and no input.
 pub fn rlock<A: AsRef<OsStr>>(args: impl IntoIterator<Item = A>) -> Cmd {
-    let mut command = Command::new(binary());
+    let mut command = crate::isolated(binary());
     command.args(args).stdin(Stdio::null());
-    for name in ["RLOCK_URL", "RLOCK_CONFIG", "RLOCK_CLAIM", "RLOCK_KEY", "RLOCK_TOKEN", "RLOCK_SLOT"] {
-        command.env_remove(name);
-    }
-    for (name, _) in std::env::vars_os() {
-        if ["ETCDCTL_", "CONSUL_", "PG", "DATABASE_URL"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
-            command.env_remove(name);
-        }
-    }
-    // The host's configuration must not affect a test.
-    command.env("RLOCK_CONFIG", "/dev/null");
     // Nearly every test has a server that has only just started, and has lost nothing.
     command.env("RLOCK_RECOVERY_GRACE", "0");
     Cmd(command)

@@ -40,7 +40,7 @@ impl Server {
     }
 
     fn at(lines: &[&str], has_own_clock: bool) -> Self {
-        let dir = tempfile::Builder::new().prefix("rlock-").tempdir().expect("a temporary directory");
+        let dir = crate::tempdir();
         let lines = lines.iter().map(|&line| line.to_owned()).collect();
         let mut server = Self { dir, lines, has_own_clock, port: 0, child: None };
         server.set_clock(0);
@@ -56,7 +56,7 @@ impl Server {
 
     /// A server on a port that its peers know in advance, with these files in its directory; `None` if the port is taken.
     pub(crate) fn on_port(port: u16, lines: Vec<String>, files: &[(&str, &str)]) -> Option<Self> {
-        let dir = tempfile::Builder::new().prefix("rlock-").tempdir().expect("a temporary directory");
+        let dir = crate::tempdir();
         for (name, text) in files {
             std::fs::write(dir.path().join(name), text).expect("a file");
         }

@@ -16,7 +16,7 @@ pub struct Certificates(tempfile::TempDir);
 
 impl Certificates {
     pub fn new() -> Self {
-        let made = Self(tempfile::tempdir().unwrap());
+        let made = Self(crate::tempdir());
         fs::set_permissions(made.0.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let unique = made.0.path().file_name().unwrap().display();
         made.openssl(&format!("req -x509 {NEW_KEY} -keyout ca.key -out ca.pem -subj /CN=ca{unique}"));

@@ -7,6 +7,9 @@ use rlock::clock::BootInstant;
 /// Only a hang takes this long.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
+/// Far longer than a stall, but shorter than the default lease.
+pub(crate) const PROMPT: Duration = Duration::from_secs(10);
+
 /// The result of one check: a `bool`, or an `Option` with the value that was found.
 pub trait Fact {
     type Value;
@@ -39,7 +42,7 @@ pub fn until<F: Fact>(what: &str, check: impl FnMut() -> F) -> F::Value {
 /// Like [`until`], but panics after 10 s: for facts that the expiry of a lease would also bring about.
 #[track_caller]
 pub fn promptly<F: Fact>(what: &str, check: impl FnMut() -> F) -> F::Value {
-    within(Duration::from_secs(10), check).ok_or(what).expect("timed out waiting until")
+    within(PROMPT, check).ok_or(what).expect("timed out waiting until")
 }
 
 /// Waits for a fact; `None` on timeout.

@@ -127,7 +127,7 @@ impl ZooKeeper {
 
     /// On a server that `start` makes in a directory.
     pub fn on(start: impl FnOnce(&Path) -> ZkServer) -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = crate::tempdir();
         let server = start(dir.path());
         Self { port: server.port, chroot: "/t".into(), own: Some((server, dir)) }
     }
@@ -179,7 +179,7 @@ impl TestStore for ZooKeeper {
     fn start() -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         static SERVER: LazyLock<ZkServer> = LazyLock::new(|| {
-            let dir = tempfile::tempdir().unwrap().keep();
+            let dir = crate::tempdir().keep();
             fs::write(dir.join("shared"), "").unwrap();
             ZkServer::with(&dir, "")
         });

@@ -174,7 +174,7 @@ fn only_the_keys_own_node_is_swept_and_kazoo_keeps_even_that() {
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn a_hand_over_takes_as_many_requests_with_200_waiters_as_with_10() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let server = ZkServer::with(dir.path(), "");
     let received = || until("the count", || server.status("Received")).parse::<u64>().unwrap();
     let [few, many] = [10, 200].map(|waiters| {

@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn only_what_drops_the_store_is_warned_of() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         std::fs::write(dir.path().join("toc.dat"), "DROP DATABASE app;\0DROP TABLE rlock.rlock_claims;").unwrap();
         std::fs::write(dir.path().join("clean"), "DROP TABLE IF EXISTS rlock.rlock_claims;").unwrap();
         std::fs::write(dir.path().join("without"), "DROP TABLE public.orders;").unwrap();

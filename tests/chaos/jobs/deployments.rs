@@ -69,7 +69,7 @@ impl Deployment {
     }
 
     pub(super) fn with_timeout(kind: Kind, timeout_ms: u64) -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         kit::clock_library(dir.path());
         let mut new = Self {
             kind,

@@ -24,7 +24,7 @@ fn completions() -> String {
 /// PATH with rlock's directory prepended.
 fn path() -> OsString {
     let own = Path::new(program()).parent().unwrap();
-    let all = std::env::var_os("PATH").unwrap();
+    let all = kit::search_path();
     std::env::join_paths([own.to_owned()].into_iter().chain(std::env::split_paths(&all))).unwrap()
 }
 

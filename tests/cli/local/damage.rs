@@ -24,7 +24,7 @@ struct Disk(tempfile::TempDir);
 
 impl Disk {
     fn mount() -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", "size=256k,mode=700", "rlock-test"]).arg(dir.path());
         Cmd(mount).done().code(0);
@@ -401,7 +401,7 @@ struct Fuse {
 
 impl Fuse {
     fn mount(kind: &str) -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         let device = OpenOptions::new().read(true).write(true).open("/dev/fuse").expect("/dev/fuse");
         let mut mount = Command::new("mount");
         mount.args(["-i", "-t", kind, "-o", "fd=0,rootmode=40700,user_id=0,group_id=0", "none"]).arg(dir.path());

@@ -64,7 +64,7 @@ impl Idiom {
             kit::copied(fixture.path(name).to_str().unwrap(), &fixture.path("bin").join(name));
         }
         fixture.write("script", self.script);
-        let path = format!("{}:{}", fixture.path("bin").display(), env::var("PATH").unwrap());
+        let path = format!("{}:{}", fixture.path("bin").display(), kit::search_path());
         let words: Vec<_> = shell.split(' ').chain(["./script"]).collect();
         let done = fixture.through("env", &words).env("PATH", path).env("SH", shell).done();
         ((done.status.code(), done.stdout), done.stderr)

@@ -134,7 +134,7 @@ fn a_directory_that_is_not_quite_a_groups_is_refused_with_the_way_out() {
 #[ignore = "needs root"]
 fn nothing_that_a_member_plants_makes_root_touch_another_store() {
     let fixture = shared();
-    let other = tempfile::tempdir().unwrap();
+    let other = kit::tempdir();
     let victim = other.path().join("locks");
     let line = |user, line: &str| shell(&fixture, user, line).env("V", &victim).done();
     line("root", "./rlock --url local:$V run -k job true; chgrp users $V/keys/job/b").is(0, "");

@@ -158,7 +158,7 @@ fn an_overlong_socket_path_is_refused_before_connecting() {
         .assert_message(64, &["--url: the URL has a path of 108 bytes", "107"]);
     rlock(run).env("RLOCK_URL", &more).done().assert_message(78, &["RLOCK_URL: the URL has a path of 108 bytes"]);
     rlock(run).env("RLOCK_URL", &most).done().assert_message(69, &["cannot be reached"]);
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let file = dir.path().join("config.toml");
     fs::write(&file, format!("url = '{more}'\n")).unwrap();
     rlock(run)

@@ -21,7 +21,7 @@ impl Twemproxy {
     /// The fixture's server is one of the three.
     fn before(fixture: &Fixture) -> Self {
         let servers = [Server::start(), Server::start()];
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         let ports = [fixture.server().port(), servers[0].port(), servers[1].port()];
         // twemproxy shards by server name, so keys land alike in every run.
         let [one, two, three] = ports.map(|port| format!("127.0.0.1:{port}:1"));

@@ -215,7 +215,7 @@ fn the_password_leaks_into_no_environment_command_line_or_output() {
 fn a_world_readable_password_file_causes_one_warning() {
     let fixture = Fixture::new();
     fixture.redis::<()>(&["CONFIG", "SET", "requirepass", "geheim"]);
-    let outer = tempfile::tempdir().unwrap();
+    let outer = kit::tempdir();
     let dir = outer.path();
     let file = outer.path().join("password");
     std::fs::write(&file, "geheim\n").unwrap();

@@ -28,7 +28,7 @@ fn stdin_is_the_commands() {
 fn the_environment_is_as_given_plus_three() {
     let fixture = Fixture::new();
     let mut run = fixture.run("job:a b", &["--", "env"]);
-    run.0.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("RLOCK_URL", fixture.url());
+    run.0.env_clear().env("PATH", kit::search_path()).env("RLOCK_URL", fixture.url());
     run.0.env("RLOCK_TOKEN", "an outer one").env("RLOCK_CONFIG", "/dev/null").env("EMPTY", "");
     let done = run.done().code(0);
     let mut names: Vec<_> = done.stdout.lines().filter_map(|line| line.split_once('=')).map(|(name, _)| name).collect();

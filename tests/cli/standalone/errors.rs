@@ -68,7 +68,7 @@ fn help_and_version_go_to_stdout() {
 
 #[test]
 fn a_wrong_configuration_is_78() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let file = dir.path().join("config.toml");
     let file = file.to_str().unwrap();
     std::fs::write(file, "url = 'redis://h'\n\nttl = 'soon'\ntll = 3\n").unwrap();
@@ -148,6 +148,6 @@ fn a_refused_login_is_77() {
 fn a_stderr_that_nobody_reads_holds_nothing_up() {
     let (_reader, writer) = full_pipe();
     let start = BootInstant::now();
-    Running::from(Command::new(program()).arg("frobnicate").stderr(writer).spawn().unwrap()).done().code(64);
+    Running::from(kit::isolated(program()).arg("frobnicate").stderr(writer).spawn().unwrap()).done().code(64);
     assert!(BootInstant::now().since(start) < Duration::from_secs(10));
 }

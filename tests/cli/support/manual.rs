@@ -26,7 +26,7 @@ pub(crate) fn blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
 
 /// The fixture's `bin` first, and then rlock.
 pub(crate) fn path() -> String {
-    format!("bin:{}:{}", Path::new(program()).parent().unwrap().display(), std::env::var("PATH").unwrap())
+    format!("bin:{}:{}", Path::new(program()).parent().unwrap().display(), kit::search_path())
 }
 
 /// A shell that runs `script`, and finds programs in [`path`].

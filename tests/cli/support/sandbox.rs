@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use kit::{Cmd, PATIENCE, copied};
 
@@ -17,7 +17,7 @@ pub(crate) const ELSEWHERE: [&str; 6] =
 /// Returns the exit code, stdout and stderr.
 #[track_caller]
 pub(crate) fn in_sandbox(script: &str) -> (i32, String, String) {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let at = dir.path().display();
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
     copied(program(), &dir.path().join("rlock"));
@@ -32,10 +32,10 @@ pub(crate) fn in_sandbox(script: &str) -> (i32, String, String) {
     );
     // timeout(1) kills the whole process group, and does so before the wait below gives up.
     let limit = (PATIENCE.as_secs() - 5).to_string();
-    let mut command = Command::new("timeout");
+    let mut command = kit::isolated("timeout");
     command.args(["--signal=KILL", &limit, "unshare", "--mount", "--propagation", "private"]);
     command.args(["sh", "-c", &(set_up + script)]);
-    command.env_remove("RLOCK_URL").env("RLOCK_CONFIG", "/dev/null").stdin(Stdio::null());
+    command.stdin(Stdio::null());
     let done = Cmd(command).done();
     assert!(dir.path().join("ready").exists(), "only root can mount another /run: {done:?}");
     let code = done.status.code().unwrap_or_else(|| panic!("the script did not end: {done:?}"));

@@ -54,20 +54,16 @@ impl Server {
     /// rlock in a session without a terminal.
     pub(crate) fn command(&self, args: &[&str]) -> Command {
         let mut command = kit::rlock(args).under(&["setsid", "--wait"]).0;
-        command.env("RLOCK_URL", self.url()).env_remove("TERM");
+        command.env("RLOCK_URL", self.url());
         command
     }
 
     /// Starts rlock on a terminal whose keyboard and screen are the child's stdin and stdout.
     pub(crate) fn start_on_terminal(&self, args: &[&str]) -> Child {
         let line = format!("'{}' '{}'", program(), args.join("' '"));
-        let mut script = Command::new("script");
+        let mut script = kit::isolated("script");
         script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
-        script
-            .env("RLOCK_URL", self.url())
-            .env("RLOCK_CONFIG", "/dev/null")
-            .env("SHELL", "/bin/sh")
-            .env("TERM", "xterm");
+        script.env("RLOCK_URL", self.url()).env("SHELL", "/bin/sh").env("TERM", "xterm");
         script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
     }
 

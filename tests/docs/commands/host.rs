@@ -38,6 +38,13 @@ mount --bind $AT/share /usr/local/share
 cd $AT/work
 ";
 
+/// Root's local store keeps a copy in `/var/lib`, which is hidden unless the checkout is there.
+const IN_CHECKOUT: &str = concat!(
+    "cd '",
+    env!("CARGO_MANIFEST_DIR"),
+    "'\ncase $PWD in /var/lib/*) ;; *) mount -t tmpfs -o mode=755 none /var/lib ;; esac"
+);
+
 /// Retries a command until it succeeds.
 const RETRY: &str = "end=$(($(date +%s) + 60))
 until \"$@\" 2>&1; do [ \"$(date +%s)\" -lt $end ] || exit 1; sleep 0.05; done";
@@ -75,12 +82,12 @@ pub(crate) enum Workdir {
 
 /// Runs the steps on a new host and returns the first failure.
 pub(crate) fn run(workdir: Workdir, steps: &[Step]) -> Result<(), String> {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let at = dir.path();
     install(at);
     let enter = match workdir {
         Workdir::Stubs => AMONG_STUBS,
-        Workdir::Checkout => concat!("cd '", env!("CARGO_MANIFEST_DIR"), "'"),
+        Workdir::Checkout => IN_CHECKOUT,
     };
     let mut driver = format!("set -e\nAT={}\n{SET_UP}\n{enter}\n", at.display());
     for (number, step) in steps.iter().enumerate() {

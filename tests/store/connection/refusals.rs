@@ -62,7 +62,7 @@ fn a_login_is_refused_in_the_servers_words() {
 #[test]
 #[ignore = "needs Redis"]
 fn a_password_is_never_echoed() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let file = dir.path().join("password");
     std::fs::write(&file, "hunter2-secret\n").unwrap();
     for (line, part) in
@@ -121,7 +121,7 @@ fn the_acl_suggested_for_select_suffices() {
 #[ignore = "needs Redis"]
 fn a_password_file_is_read_again_at_each_connect() {
     let server = Server::with(&["user app on >first ~* &* +@all"]);
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let file = dir.path().join("password");
     let url = Url::parse(&format!("redis://app@127.0.0.1:{}", server.port())).unwrap();
     let mut store = url.open(&with_file(&file), &Cancel::new().unwrap());

@@ -43,7 +43,7 @@ fn the_token_and_the_certificates_of_consul_serve_where_rlock_has_none() {
 #[test]
 #[ignore = "needs Consul"]
 fn a_unix_socket_and_a_datacenter_lead_to_the_same_locks() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let socket = dir.path().join("consul.sock").display().to_string();
     let fixture =
         Fixture::at(ConsulPrefix::with(&json!({"addresses": {"http": format!("127.0.0.1 unix://{socket}")}})));

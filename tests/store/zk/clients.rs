@@ -81,7 +81,7 @@ impl OtherClient {
 #[test]
 #[ignore = "needs ZooKeeper, Curator and javac"]
 fn curator_and_rlock_exclude_each_other() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let mut curator = OtherClient::start(Command::new("java").args(kit::ZooKeeper::curator(dir.path())));
     curator.excludes("mutex", "curator", "a Curator or go-zookeeper lock");
     curator.excludes("write", "curator-rw", "a Curator write lock");
@@ -114,7 +114,7 @@ fn kazoo_and_rlock_exclude_each_other() {
 #[test]
 #[ignore = "long: needs ZooKeeper, and builds a Go module"]
 fn long_go_zookeeper_and_rlock_exclude_each_other() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     fs::copy(format!("{SOURCES}/locker.go"), dir.path().join("locker.go")).unwrap();
     let build = "go mod init locker && go get github.com/go-zookeeper/zk@v1.0.4 && go build";
     assert!(Command::new("sh").args(["-c", build]).current_dir(&dir).status().unwrap().success());

@@ -20,7 +20,7 @@ struct Three {
 
 impl TestStore for Three {
     fn start() -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = kit::tempdir();
         Self { ensemble: ZkEnsemble::start_three(dir.path()), _dir: dir }
     }
 
@@ -177,7 +177,7 @@ fn a_deposed_leader_that_thaws_ends_no_claim() {
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn claims_go_on_after_the_ensemble_has_lost_their_last_writes() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = kit::tempdir();
     let mut server = ZkServer::as_ensemble(dir.path(), "");
     let proxy = kit::Proxy::before(server.port);
     let [mut holder, mut waiter] = runs(&format!("zk://127.0.0.1:{}", proxy.port()));

@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn one_waiter_investigates_each_stall() {
-        let temp = tempfile::tempdir().unwrap();
+        let temp = kit::tempdir();
         let dir = OwnedFd::from(std::fs::File::open(temp.path()).unwrap());
         futimens(&dir, &TimeSpec::UTIME_OMIT, &TimeSpec::new(2, 0)).unwrap();
         assert!(take_turn(&dir, Some((1, 0))), "the last turn was long ago");

@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     fn temp_dir() -> (tempfile::TempDir, OwnedFd) {
-        let temp = tempfile::tempdir().unwrap();
+        let temp = kit::tempdir();
         let fd = File::open(temp.path()).unwrap().into();
         (temp, fd)
     }
