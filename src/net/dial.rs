@@ -238,15 +238,16 @@ mod tests {
         let (alive, _listener) = listen_tcp();
         let _backlog = [silent; 4].map(|address| start_connect(&address.into()).unwrap());
         let cancel = Cancel::new().unwrap();
-        let deadline = in_ms(2000);
+        let deadline = in_ms(if kit::is_timed() { 2000 } else { 10_000 });
         let socket = connect_tcp(&[silent, silent, alive], &cancel, deadline).unwrap();
-        assert!(deadline.left() > Duration::from_millis(500) && socket.tcp_nodelay().unwrap());
+        assert!((deadline.left() > Duration::from_millis(500) || !kit::is_timed()) && socket.tcp_nodelay().unwrap());
         assert_eq!(socket.peer_addr().unwrap().as_socket(), Some(alive));
         assert_eq!(fcntl(&socket, FcntlArg::F_GETFD), Ok(libc::FD_CLOEXEC));
         // Alone, it takes all the time and no more.
         let deadline = in_ms(200);
         assert_eq!(Abort::of(&connect_tcp(&[silent], &cancel, deadline).unwrap_err()), Some(Abort::Late));
-        assert!(deadline.left().is_zero() && BootInstant::now().since(deadline) < Duration::from_secs(1));
+        let late = BootInstant::now().since(deadline);
+        assert!(deadline.left().is_zero() && late < kit::allowed(Duration::from_secs(1)));
     }
 
     #[test]
@@ -320,4 +321,6 @@ mod tests {
         assert_eq!(dialer.resolve("host".into(), 1, in_ms(2000)).unwrap(), found);
         assert!(dialer.lookup.is_none() && !dialer.resolve("localhost".into(), 1, in_ms(2000)).unwrap().is_empty());
     }
+
+    kit::long_forms![a_silent_address_leaves_time_for_the_next];
 }

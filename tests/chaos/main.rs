@@ -116,7 +116,14 @@ fn main() -> ExitCode {
     if let Some(code) = command::main(&args) {
         return code;
     }
-    let trials = vec![
+    let mut arguments = Arguments::from_args();
+    // The tests mostly wait.
+    arguments.test_threads = arguments.test_threads.or(Some(6));
+    libtest_mimic::run(&arguments, checker_tests().into_iter().chain(world_tests()).collect()).exit_code()
+}
+
+fn checker_tests() -> Vec<Trial> {
+    vec![
         trial("the_checks_detect_planted_violations", history::self_test),
         ignored("needs Redis", "a_signal_that_was_not_injected_is_detected", planted::crash),
         ignored("needs Redis", "a_nested_run_that_vanishes_is_detected", planted::nested_crash),
@@ -133,6 +140,11 @@ fn main() -> ExitCode {
         ignored("needs Redis", "a_grant_of_a_kept_key_is_detected", planted::kept_key),
         trial("pipelined_calls_get_their_own_replies", traffic::pipelined_calls_get_their_own_replies),
         trial("a_result_that_shows_nothing_does_not_pass", planted::inconclusive),
+    ]
+}
+
+fn world_tests() -> Vec<Trial> {
+    vec![
         ignored("slow: takes 10 s", "a_step_of_the_servers_clock_is_detected", clock_step),
         ignored("slow: takes 10 s", "commands_that_outlive_their_lease_are_detected", warn_only),
         ignored("slow: takes 15 s", "late_replies_move_no_deadline", late_answers),
@@ -171,11 +183,7 @@ fn main() -> ExitCode {
         ignored("long: takes a minute", "long_partitions_of_consul_break_nothing", || {
             partitions::hold_on(Kind::Consul);
         }),
-    ];
-    let mut arguments = Arguments::from_args();
-    // The tests mostly wait.
-    arguments.test_threads = arguments.test_threads.or(Some(6));
-    libtest_mimic::run(&arguments, trials).exit_code()
+    ]
 }
 
 fn trial(name: &str, test: fn()) -> Trial {

@@ -66,7 +66,7 @@ impl Example {
 
         // A paused machine cannot kill its command in time. `--on-lost warn` has the same effect.
         let job = "sh set-version 100; echo $? > early; echo $$ > pid; kill -STOP $$; sh set-version 102";
-        let holder = self.shell(&format!("exec rlock run -k job:deploy --ttl 2s --on-lost warn -c '{job}'")).start();
+        let holder = self.shell(&format!("exec rlock run -k job:deploy --ttl 6s --on-lost warn -c '{job}'")).start();
         let pid = self.fixture.written("pid");
         until("the command is frozen", || state(&pid) == Some('T'));
         holder.signal(Signal::SIGSTOP);

@@ -37,7 +37,9 @@ fn slack() -> Duration {
 }
 
 /// Enough time to set a test up before its first deadline.
-const SETUP: Duration = Duration::from_secs(2);
+fn setup() -> Duration {
+    kit::with_room(Duration::from_secs(2))
+}
 
 /// A shell with a background child, a child in its own session and an orphan. It logs TERM and keeps running.
 const FAMILY: &str = r#"
@@ -114,8 +116,8 @@ fn both_are_killed() {
 
 /// Stops the given processes, and checks that TERM and KILL still come on time.
 fn dies_on_time(stopped: impl Fn(&Parent) -> Vec<Pid>) {
-    let signal_at = BootInstant::now() + SETUP;
-    let kill_at = signal_at + kit::allowed(Duration::from_millis(500));
+    let signal_at = BootInstant::now() + setup();
+    let kill_at = signal_at + kit::with_room(Duration::from_millis(500));
     let (mut parent, _, pids) = family_until(Some((Some(signal_at), kill_at)));
     let all = tree(&parent);
     let stopped = stopped(&parent);
@@ -168,7 +170,7 @@ fn everything_is_stopped() {
 }
 
 fn the_parent_is_killed_while_the_keeper_is_stopped() {
-    let kill_at = BootInstant::now() + SETUP;
+    let kill_at = BootInstant::now() + setup();
     let (parent, _, _) = family_until(Some((None, kill_at)));
     let all = tree(&parent);
     stop(parent.keeper);
@@ -178,7 +180,7 @@ fn the_parent_is_killed_while_the_keeper_is_stopped() {
 }
 
 fn a_stopped_keeper_misses_no_renewal() {
-    let first_kill = BootInstant::now() + 2 * SETUP;
+    let first_kill = BootInstant::now() + setup() + Duration::from_secs(2);
     let first_signal = first_kill.before(Duration::from_millis(100));
     let (mut parent, _, pids) = family_until(Some((Some(first_signal), first_kill)));
     stop(parent.keeper);
@@ -214,7 +216,7 @@ fn without_a_first_signal_there_is_only_kill() {
 
 fn deadlines_can_be_cancelled() {
     let (mut parent, _, pids) = family();
-    let kill_at = BootInstant::now() + SETUP;
+    let kill_at = BootInstant::now() + setup();
     parent.deadlines(None, kill_at);
     parent.execute("deadlines - -");
     promptly("the deadline is past", || BootInstant::now() > kill_at + Duration::from_millis(100));
@@ -238,7 +240,7 @@ fn a_command_that_stops_its_keeper_at_once_dies_in_time() {
     let mut parent = Rig::new().start(&["sh", "-c", "kill -STOP $PPID; echo $$ >pids; sleep 1000"]);
     // The keeper reads both commands in one iteration.
     stop(parent.keeper);
-    let kill_at = BootInstant::now() + SETUP;
+    let kill_at = BootInstant::now() + setup();
     parent.deadlines(None, kill_at);
     parent.execute("spawn {\"set\":[],\"unset\":[]}");
     signal(parent.keeper, libc::SIGCONT);
@@ -286,7 +288,7 @@ fn a_keeper_that_was_not_ready_to_start_is_killed_too() {
 }
 
 fn a_keeper_that_has_killed_ends_with_its_parent() {
-    let kill_at = BootInstant::now() + SETUP;
+    let kill_at = BootInstant::now() + setup();
     let (parent, _, pids) = family_until(Some((None, kill_at)));
     stop(parent.pid());
     promptly("the tree is dead", || !pids.iter().any(|pid| alive(*pid)));

@@ -109,7 +109,7 @@ fn before_the_end(fixture: &Fixture, tree: &[&str; 3]) -> i64 {
 #[track_caller]
 fn assert_in_time(tree: &[&str; 3], spare_ms: i64, group: Duration) {
     let late = Duration::from_millis(spare_ms.min(0).unsigned_abs());
-    let most = if kit::is_timed() { Duration::ZERO } else { kit::allowed(2 * group) };
+    let most = if kit::is_timed() { Duration::ZERO } else { kit::with_room(2 * group) };
     assert!(late <= most, "{tree:?} was dead {late:?} after its lease had ended; at most {most:?} is allowed");
 }
 

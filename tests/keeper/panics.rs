@@ -4,7 +4,7 @@ use std::env;
 use std::ffi::OsString;
 use std::fs;
 use std::os::fd::BorrowedFd;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use rlock::claim::{ClaimId, Op, OpResult};
@@ -80,7 +80,7 @@ pub(crate) fn main(args: &[OsString]) -> ExitCode {
     let at_once = args[1] == "at once";
     let url = format!("--url=local:{}/locks", args[0].to_str().unwrap());
     let line = "trap '' TERM; echo $$ > first; sleep 100 & echo $! > child; while :; do sleep 0.01; done";
-    let args = ["rlock", "run", &url, "--report=report", "-kjob", "--ttl=2s", "--config=/dev/null", "-c", line];
+    let args = ["rlock", "run", &url, "--report=report", "-kjob", "--ttl=6s", "--config=/dev/null", "-c", line];
     let cli = rlock::cli::parse(args.map(OsString::from)).map_err(|_| "usage").unwrap();
     let (settings, Task::Run(run)) = Settings::read(&cli).unwrap() else { panic!("not a run") };
     let exit = rlock::run::run_on(&settings, &run, |cancel| {

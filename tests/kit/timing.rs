@@ -1,10 +1,12 @@
-//! Assertions on speed. They are exact only in a test's long form, which is for a quiet machine.
+//! Assertions on speed. They hold only in a test's long form, which is for a quiet machine.
 
 use std::cell::Cell;
 use std::time::Duration;
 
-/// How long a busy machine may delay a process. The shortest leases in the tests assume as much.
-const BUSY_MACHINE: Duration = Duration::from_secs(2);
+use crate::PROMPT;
+
+/// How long a busy machine may delay a process. A lease rides out 0.4 of its ttl, so one that must last has 6 s.
+const STALL: Duration = Duration::from_secs(2);
 
 thread_local! {
     static IS_TIMED: Cell<bool> = const { Cell::new(false) };
@@ -22,9 +24,15 @@ pub fn is_timed() -> bool {
     IS_TIMED.get()
 }
 
-/// The time allowed for what takes at most `limit` on a quiet machine.
+/// The time allowed for what takes at most `limit` on a quiet machine. Outside a long form it only tells a prompt event
+/// from one that waited for a lease to expire.
 pub fn allowed(limit: Duration) -> Duration {
-    if is_timed() { limit } else { limit + BUSY_MACHINE }
+    if is_timed() { limit } else { limit + PROMPT }
+}
+
+/// The time that a test gives to a step which takes `needed` on a quiet machine.
+pub fn with_room(needed: Duration) -> Duration {
+    if is_timed() { needed } else { needed + STALL }
 }
 
 /// Declares the long forms of these tests.

@@ -56,7 +56,7 @@ fn a_queue_and_a_crowd_of_skips_are_counted_exactly<P: OtherClient>(fixture: &Fi
 
 fn a_holder_that_has_waited_is_logged_while_it_runs<P: OtherClient>(fixture: &Fixture<P>) {
     let first = fixture.holder_until_go(&[]);
-    let second = fixture.waiter("job", 1, &["-q", "--ttl=3s", "sleep", "600"]);
+    let second = fixture.waiter("job", 1, &["-q", "--ttl=6s", "sleep", "600"]);
     fixture.go();
     first.done().is(0, "");
     let last = || fixture.rlock(["history", "--json", "job"]).done().json().pop().unwrap();

@@ -31,13 +31,17 @@ macro_rules! suite {
         );
     };
     (@each $name:ident, $place:ty, $attribute:meta; $($test:ident)*) => {
-        mod $name {$(
-            #[$attribute]
-            fn $test() {
-                let place: $place = kit::TestStore::start();
-                super::$test(&kit::TestStore::url(&place));
-            }
-        )*}
+        mod $name {
+            $(
+                #[$attribute]
+                fn $test() {
+                    let place: $place = kit::TestStore::start();
+                    super::$test(&kit::TestStore::url(&place));
+                }
+            )*
+
+            kit::long_forms![wake_ups_come_sooner_than_a_refresh];
+        }
     };
 }
 
@@ -114,28 +118,16 @@ fn a_revoked_holder_is_woken_and_cannot_renew(url: &str) {
     assert_eq!(other.inspect("job").condemned, [id(1)]);
 }
 
-/// A stall can delay any wake-up, but a store that sends none is slow in every try.
 fn wake_ups_come_sooner_than_a_refresh(url: &str) {
-    let mut claims = 1..;
-    let mut start = || {
-        let claim = claims.next().unwrap();
-        let mut store = open(url).0;
-        store.enrol(id(claim));
-        (store, claim)
-    };
-    kit::until("a waiter and a holder are woken at once", || {
-        let (mut holder, first) = start();
-        let (mut waiter, second) = start();
-        let name = &format!("job{first}");
-        holder.acquire(name, first);
-        waiter.enqueue(name, second);
-        holder.release(name, first);
-        let polls = !waiter.can().ordered && waiter.rest(0, None) < WAKE_UP;
-        let is_prompt = polls || waiter.wakes(name, second) < WAKE_UP;
-        waiter.acquire(name, second);
-        holder.send_revoke(&key(name), id(second), TTL, ample()).unwrap();
-        is_prompt && waiter.wakes(name, second) < WAKE_UP
-    });
+    let [mut holder, mut waiter] = runs(url);
+    holder.acquire("job", 1);
+    waiter.enqueue("job", 2);
+    holder.release("job", 1);
+    let polls = !waiter.can().ordered && waiter.rest(0, None) < WAKE_UP;
+    assert!(polls || waiter.wakes("job", 2) < kit::allowed(WAKE_UP));
+    waiter.acquire("job", 2);
+    holder.send_revoke(&key("job"), id(2), TTL, ample()).unwrap();
+    assert!(waiter.wakes("job", 2) < kit::allowed(WAKE_UP));
 }
 
 fn one_store_waits_for_several_claims_on_several_keys(url: &str) {

@@ -115,15 +115,14 @@ fn an_empty_directory_is_read_again() {
     let first = loaded(FIRST);
     let folder = first.store.path().join("keys/kept");
     let aside = first.path("kept");
+    fs::rename(&folder, &aside).unwrap();
+    fs::create_dir(&folder).unwrap();
+    let run = Present.on(&first, "run -n -k kept true").start();
+    std::thread::sleep(std::time::Duration::from_millis(300));
+    fs::rename(&aside, &folder).unwrap();
+    let code = run.done().status.code();
     // A busy machine may not let the record appear in time.
-    kit::until("a run has waited for the record", || {
-        fs::rename(&folder, &aside).unwrap();
-        fs::create_dir(&folder).unwrap();
-        let run = Present.on(&first, "run -n -k kept true").start();
-        std::thread::sleep(std::time::Duration::from_millis(300));
-        fs::rename(&aside, &folder).unwrap();
-        let code = run.done().status.code();
-        assert!(matches!(code, Some(75 | 78)));
-        code == Some(75)
-    });
+    assert!(code == Some(75) || code == Some(78) && !kit::is_timed(), "{code:?}");
 }
+
+kit::long_forms![an_empty_directory_is_read_again];

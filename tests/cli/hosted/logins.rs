@@ -100,7 +100,7 @@ fn a_command_that_hangs_ends_at_the_time_limit_or_with_rlock() {
 fn a_command_that_hangs_does_not_delay_the_deadline() {
     let fixture = with_token();
     let command = "--password-command=cat token || sleep 100";
-    let holder = as_app(&fixture, &[command, "--ttl=3s", "-c", "echo $$ > pid; exec sleep 100"]).start();
+    let holder = as_app(&fixture, &[command, "--ttl=6s", "-c", "echo $$ > pid; exec sleep 100"]).start();
     let pid = fixture.written("pid");
     std::fs::remove_file(fixture.path("token")).unwrap();
     fixture.redis::<()>(&["ACL", "SETUSER", "app", "resetpass", ">second-token"]);

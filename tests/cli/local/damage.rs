@@ -65,12 +65,12 @@ fn a_full_disk_stops_no_running_command_and_wedges_no_key() {
     let url = format!("local:{}", disk.path().join("locks").display());
     let run = |key: &str, args: &[&str]| fixture.run(key, args).env("RLOCK_URL", &url);
     let holder =
-        run("job", &["--ttl", "2s", "--report", "report", "--", "sh", "-c", "echo in > in; read x < go"]).start();
+        run("job", &["--ttl", "6s", "--report", "report", "--", "sh", "-c", "echo in > in; read x < go"]).start();
     fixture.written("in");
     disk.fill();
     let full = |command: Cmd| command.done().assert_message(69, &["the disk is full", &url]);
     full(run("other", &["--store-timeout", "300ms", "-n", "--", "touch", "ran"]));
-    sleep(Duration::from_secs(5)); // More than two leases.
+    sleep(Duration::from_secs(13)); // More than two leases.
     run("job", &["-n", "--", "touch", "ran"]).done().code(75);
     // A release needs no disk space.
     fixture.go();
@@ -225,7 +225,7 @@ fn a_record_survives_one_corrupt_copy() {
 fn a_holder_rewrites_a_corrupt_record_at_its_next_renewal() {
     for how in CORRUPTIONS {
         let fixture = Fixture::new();
-        let holder = fixture.holder_until_go(&["-v", "--ttl", "2s"]);
+        let holder = fixture.holder_until_go(&["-v", "--ttl", "6s"]);
         let held = fixture.held("job");
         corrupt(&fixture.store.path().join("keys/job"), how);
         until("the record is intact", || fixture.rlock(["inspect", "job"]).done().status.code() == Some(0));
@@ -379,7 +379,7 @@ fn after_a_read_only_remount_inspect_works_and_the_command_ends_with_its_lease()
     let fixture = Fixture::new();
     let url = format!("local:{}", disk.path().join("locks").display());
     let rlock = |args: &[&str]| fixture.rlock(args).env("RLOCK_URL", &url);
-    let holder = rlock(&["run", "-k", "job", "--ttl", "2s", "--", "sh", "-c", "echo in > in; exec sleep 100"]).start();
+    let holder = rlock(&["run", "-k", "job", "--ttl", "6s", "--", "sh", "-c", "echo in > in; exec sleep 100"]).start();
     fixture.written("in");
     disk.remount("ro");
     rlock(&["run", "-k", "job", "-n", "--", "touch", "ran"])

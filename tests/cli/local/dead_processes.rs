@@ -114,15 +114,15 @@ fn a_waiter_and_an_inspect_that_are_stopped_in_the_middle_hold_nobody_up() {
 fn a_holder_that_is_stopped_in_the_middle_of_a_renewal_keeps_the_key_no_longer_than_its_lease() {
     let fixture = Fixture::new();
     let line = "trap '' TERM; echo $$ > pid; while :; do sleep 0.01; done";
-    let holder = stopped_at(&fixture, 2, &["run", "-k", "job", "--ttl", "2s", "--", "sh", "-c", line]);
+    let holder = stopped_at(&fixture, 2, &["run", "-k", "job", "--ttl", "6s", "--", "sh", "-c", line]);
     let pid = fixture.written("pid");
     dies(&pid);
     // Nobody has tried to acquire since, so the holder is still stopped with the directory locked.
     assert_eq!(state(&holder.pid().to_string()), Some('T'));
     let asked = BootInstant::now();
-    fixture.run("job", &["-q", "-w", "5s", "--", "true"]).done().is(0, "");
+    fixture.run("job", &["-q", "-w", "20s", "--", "true"]).done().is(0, "");
     let took = BootInstant::now().since(asked);
-    assert!(took < Duration::from_secs(4), "{took:?}");
+    assert!(took < kit::allowed(Duration::from_secs(4)), "{took:?}");
     holder.done().after_the_keepers_line().assert_own_message(79, &["`job`", "lease"]);
     assert!(!fixture.is_held("job"));
 }
@@ -263,4 +263,5 @@ kit::long_forms![
     a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_50_ms,
     when_the_holding_rlock_is_killed_its_tree_is_dead_first_and_the_next_runs_within_200_ms,
     a_revoked_holder_notices_within_a_second,
+    a_holder_that_is_stopped_in_the_middle_of_a_renewal_keeps_the_key_no_longer_than_its_lease
 ];

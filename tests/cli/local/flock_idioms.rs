@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Mutex;
-use std::{env, fs, thread};
+use std::{fs, thread};
 
 use super::Fixture;
 

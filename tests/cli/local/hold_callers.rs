@@ -54,7 +54,7 @@ fn a_shell_with_a_line_is_no_persons_shell_even_with_dash_i() {
 fn with_no_forward_the_script_outlives_a_signal_to_rlock() {
     let fixture = Fixture::new();
     fixture.fifo("go");
-    let text = r#"exec 9> file; "$R" hold -k job --ttl 5s --no-forward 9 && echo > held; read x < go; "$R" hold -u 9"#;
+    let text = r#"exec 9> file; "$R" hold -k job --ttl 6s --no-forward 9 && echo > held; read x < go; "$R" hold -u 9"#;
     let script = fixture.through("sh", &["-c", text]).start();
     fixture.written("held");
     let held = fixture.held("job");
@@ -93,7 +93,7 @@ fn an_interactive_shell_is_spared_but_not_its_commands_or_subshells() {
 #[ignore = "needs root"]
 fn an_orphan_that_cannot_be_seen_is_reported_without_blame_on_the_load() {
     let fixture = Fixture::new();
-    let text = r#"exec 9> file 2> said; "$R" hold -k job --ttl 3s 9 || exit
+    let text = r#"exec 9> file 2> said; "$R" hold -k job --ttl 6s 9 || exit
         (setpriv --reuid 65534 sh -c 'echo $$; exec sleep 100' > pid &)"#;
     let _script = fixture.through("setpriv", &["--bounding-set=-sys_ptrace", "sh", "-c", text]).start();
     let pid = fixture.written("pid");

@@ -63,9 +63,9 @@ struct Case {
 impl Case {
     fn job(self, fixture: &Fixture) -> Cmd {
         let options = match self.way {
-            Way::StopRlock => "--ttl 6s --kill-after 2s",
-            Way::MaxRuntime => "--kill-after 2s --max-runtime 6s",
-            _ => "--kill-after 2s",
+            Way::StopRlock => "--ttl 12s --kill-after 4s",
+            Way::MaxRuntime => "--kill-after 4s --max-runtime 8s",
+            _ => "--kill-after 4s",
         };
         fixture.write("job", format!("{}; read x < go", self.shape));
         let line = match self.subcommand {
@@ -229,7 +229,7 @@ fn the_descriptors_of_other_processes_do_not_delay_the_keeper() {
     let crowd = r#"perl -e 'open $f[$_], "<", "/dev/null" for 1..1000; fork or sleep for 1..199; print "\n"; close STDOUT; sleep'"#;
     let script = format!(
         "export RLOCK_URL=local:$PWD/locks; {crowd} > crowd & until [ -s crowd ]; do sleep 0.1; done
-        (./rlock hold -k job --ttl 3s --format json 9 > claim && (sh work &)) 9> file 2> /dev/null
+        (./rlock hold -k job --ttl 6s --format json 9 > claim && (sh work &)) 9> file 2> /dev/null
         until [ -s pid ]; do sleep 0.05; done; kill -STOP $(pgrep -x rlock)
         ./rlock run -q -k job -c \"$1\"; ls term"
     );
@@ -255,9 +255,10 @@ fn an_eviction_leaves_another_file_at_the_same_path_alone() {
 }
 
 #[test]
+#[ignore = "slow: takes 20 s"]
 fn while_the_lease_is_sound_a_job_has_as_long_to_stop_as_it_asks() {
-    let slow = "trap 'sleep 5; echo > done; exit' TERM; sleep 100 & wait";
-    let options = "-k job --ttl 4s --kill-after 2m --max-runtime 2s";
+    let slow = "trap 'sleep 7; echo > done; exit' TERM; sleep 100 & wait";
+    let options = "-k job --ttl 6s --kill-after 2m --max-runtime 3s";
     for line in [format!("\"$R\" run {options} sh slow"), format!("(\"$R\" hold {options} 9 && sh slow) 9> file")] {
         let fixture = Fixture::new();
         fixture.write("slow", slow);

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use kit::{Running, promptly, until};
+use kit::{Running, until};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
@@ -140,18 +140,18 @@ fn one_busy_key_is_named_and_undoes_the_set() {
 fn one_wait_covers_the_whole_set() {
     let fixture = Fixture::new();
     let [first, _second] = ["a", "b"].map(|key| fixture.holder(key, &STAYS));
-    let set = fixture.waiter("a", 1, &["-q", "-kb", "-w2.5", "--report=report", "touch", "ran"]);
+    let set = fixture.waiter("a", 1, &["-q", "-kb", "-w6", "--report=report", "touch", "ran"]);
     thread::sleep(Duration::from_millis(1200)); // Uses up part of the wait.
     stop(first);
     set.done().assert_message(75, &["`b` is held by"]);
-    let waited = fixture.report()["waited_ms"].as_u64().unwrap();
-    assert!((2500..2500 + 1200).contains(&waited), "{waited} ms");
+    let waited = Duration::from_millis(fixture.report()["waited_ms"].as_u64().unwrap());
+    assert!((Duration::from_secs(6)..kit::allowed(Duration::from_millis(7200))).contains(&waited), "{waited:?}");
     assert_undone(&fixture);
 }
 
 #[test]
 fn a_held_key_is_renewed_while_the_next_is_awaited() {
-    let (fixture, blocker, set) = halfway(&["--ttl=2s"]);
+    let (fixture, blocker, set) = halfway(&["--ttl=6s"]);
     let first = fixture.held("a");
     let _rival = fixture.waiter("a", 1, &STAYS);
     until("the first lease would have expired", || fixture.inspect("a").now_ms > first.until_ms + 200);
@@ -184,17 +184,17 @@ fn a_signal_halfway_leaves_nothing() {
 
 #[test]
 fn a_kill_halfway_leaves_nothing() {
-    let (fixture, blocker, set) = halfway(&[if Fixture::detects_death() { "--ttl=1h" } else { "--ttl=2s" }]);
+    let (fixture, blocker, set) = halfway(&[if Fixture::detects_death() { "--ttl=1h" } else { "--ttl=6s" }]);
     set.signal(Signal::SIGKILL);
     set.ended();
     stop(blocker);
-    promptly("all keys are free", || fixture.keys().is_empty());
+    until("all keys are free", || fixture.keys().is_empty());
     assert!(!fixture.path("ran").exists());
 }
 
 #[test]
 fn a_run_frozen_halfway_does_not_start_on_its_expired_key() {
-    let (fixture, blocker, set) = halfway(&["--ttl=2s"]);
+    let (fixture, blocker, set) = halfway(&["--ttl=6s"]);
     set.signal(Signal::SIGSTOP);
     let _rival = fixture.run("a", &["-c", "echo > taken; exec sleep 600"]).start();
     fixture.written("taken");
@@ -259,3 +259,5 @@ kit::core_tests![
     one_busy_key_is_named_and_undoes_the_set,
     opposite_orders_never_deadlock
 ];
+
+kit::long_forms![one_wait_covers_the_whole_set];

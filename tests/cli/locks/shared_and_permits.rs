@@ -201,7 +201,7 @@ fn real_runs_follow_the_model() {
 fn a_killed_holder_frees_its_permit_and_no_other() {
     let fixture = Fixture::new();
     kit::needs!(fixture.has_permits());
-    let [lives, dies] = ["lives", "dies"].map(|name| enter(&fixture, name, &["--permits=2", "--ttl=2s"]));
+    let [lives, dies] = ["lives", "dies"].map(|name| enter(&fixture, name, &["--permits=2", "--ttl=6s"]));
     let _next = start(&fixture, "next", &["--permits=2"]);
     fixture.waiting("job", 1);
     dies.crash();

@@ -81,7 +81,7 @@ fn a_run_with_again_does_not_erase_a_higher_build_that_came_after_it() {
     let fixture = Fixture::new();
     kit::needs!(fixture.options().slots);
     fixture.fifo("go");
-    let options = ["--permits=2", "--ttl=3s", "--supersede=5", "--again", "-c", "echo > up; read x < go"];
+    let options = ["--permits=2", "--ttl=6s", "--supersede=5", "--again", "-c", "echo > up; read x < go"];
     let rollback = fixture.run("job", &options).start();
     fixture.written("up");
     build(&fixture, 7, &["--permits=2"]).is(0, "");

@@ -110,7 +110,7 @@ fn the_owner_lingers_for_its_last_adopter_and_then_gives_its_commands_code() {
         let [outer, inner, outside, stranger] =
             ["outer", "inner", "outside", "stranger"].map(|n| Job::new(&fixture, n));
         let line = format!("$R run -k job {kind} -- sh inner & exec sh outer");
-        let mut owner = around(&fixture, &[kind, "--ttl", "3s"], &line).start();
+        let mut owner = around(&fixture, &[kind, "--ttl", "6s"], &line).start();
         let claim = inner.inside().claim;
         let next = queue_stranger(&fixture);
         outer.exit(5);
@@ -164,7 +164,7 @@ fn adopters_in_the_tree_of_a_stopped_or_killed_owner_die_before_the_key_passes()
         let fixture = Fixture::new();
         let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
         let line = "$R run -k job -- $R run -k job -c 'trap \"\" TERM; sh inner' & exec sh outer";
-        let owner = around(&fixture, &["--ttl", "3s"], line).start();
+        let owner = around(&fixture, &["--ttl", "6s"], line).start();
         let _ = inner.inside();
         let first = outer.inside();
         let _next = queue_stranger(&fixture);
@@ -192,7 +192,7 @@ fn an_adopter_outside_the_tree_keeps_the_key_whatever_happens_to_the_owner() {
     let case = |(signal, to_keeper)| {
         let fixture = Fixture::new();
         let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
-        let mut owner = outer.run("job", &["--ttl", "3s"]).start();
+        let mut owner = outer.run("job", &["--ttl", "6s"]).start();
         let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", outer.inside().claim).start();
         inner.inside();
         let next = queue_stranger(&fixture);
@@ -223,7 +223,7 @@ fn an_adopter_outside_the_tree_keeps_the_key_whatever_happens_to_the_owner() {
 fn the_keeper_of_a_killed_adopter_holds_the_owner_back_until_the_tree_is_dead() {
     let fixture = Fixture::new();
     let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
-    let owner = outer.run("job", &["--ttl", "3s"]).start();
+    let owner = outer.run("job", &["--ttl", "6s"]).start();
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", outer.inside().claim).start();
     inner.inside();
     let _next = queue_stranger(&fixture);
@@ -241,7 +241,7 @@ fn the_keeper_of_a_killed_adopter_holds_the_owner_back_until_the_tree_is_dead() 
 fn a_frozen_adopter_loses_its_command_by_the_claims_ttl_and_not_by_its_own() {
     let fixture = Fixture::new();
     let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
-    let owner = outer.run("job", &["--ttl", "3s"]).start();
+    let owner = outer.run("job", &["--ttl", "6s"]).start();
     let options = ["--ttl", "1h", "--kill-after", "10m"];
     let adopter = around(&fixture, &options, "trap '' TERM; sh inner").env("RLOCK_CLAIM", outer.inside().claim).start();
     inner.inside();
@@ -344,7 +344,8 @@ fn waiting_for_an_ancestor_is_refused_at_once() {
         }
         let began = BootInstant::now();
         around(&fixture, &[outer], &format!("{bare} {inner}")).done().assert_only_message(64, "RLOCK_CLAIM");
-        assert!(BootInstant::now().since(began) < Duration::from_secs(5) && fixture.keys().is_empty(), "{inner}");
+        let took = BootInstant::now().since(began);
+        assert!(took < kit::allowed(Duration::from_secs(5)) && fixture.keys().is_empty(), "{inner}");
     }
     kit::needs!(fixture.takes("-s"));
     // A reader does not wait for a reader.
@@ -402,7 +403,7 @@ fn the_command_does_not_inherit_the_claim_file_and_none_is_left_behind() {
 fn a_frozen_adopter_holds_its_owner_back_only_until_its_command_is_dead() {
     let fixture = Fixture::new();
     let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
-    let owner = outer.run("job", &["--ttl", "3s"]).start();
+    let owner = outer.run("job", &["--ttl", "6s"]).start();
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", outer.inside().claim).start();
     inner.inside();
     let _next = queue_stranger(&fixture);
@@ -428,3 +429,5 @@ kit::core_tests![
     the_same_or_less_is_adopted_and_an_upgrade_is_refused,
     three_deep_and_across_another_key_there_is_one_claim_and_one_token
 ];
+
+kit::long_forms![waiting_for_an_ancestor_is_refused_at_once];

@@ -17,7 +17,7 @@ use super::open_connections::{DENIALS, listening};
 /// A queue position far enough back for the longest polling interval.
 const FAR: u128 = 41;
 
-/// Load slows some tries but a bug slows all, so the fastest try counts.
+/// In the long form, the fastest of several tries counts: load slows some tries, but a bug slows all.
 fn is_once_below(most: Duration, mut leave: impl FnMut() -> Duration) {
     let mut took = Vec::new();
     while took.last().is_none_or(|last| *last >= kit::allowed(most)) {

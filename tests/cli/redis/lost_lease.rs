@@ -12,6 +12,9 @@ use serde_json::Value;
 use super::Fixture;
 use super::setuid::{BECOME_ROOT, install_setuid, privileged};
 
+/// The `--ttl` of the runs whose server goes away.
+const TTL: Duration = Duration::from_secs(6);
+
 const BEATS: &str = "echo $$ > pid; while :; do sleep 0.1; done";
 /// Logs TERM and keeps running.
 const IGNORES: &str = "trap 'echo TERM >> got' TERM; echo $$ > pid; while :; do sleep 0.1; done";
@@ -28,9 +31,9 @@ fn take_away(fixture: &Fixture) {
 #[test]
 #[ignore = "needs Redis"]
 fn a_key_that_another_took_stops_the_tree_and_is_left_alone() {
-    for (line, args) in [(EXITS_ON_TERM, &[][..]), (IGNORES, &["--kill-after", "300ms"])] {
+    for (line, args) in [(EXITS_ON_TERM, &[][..]), (IGNORES, &["--kill-after", "2s"])] {
         let fixture = Fixture::alone();
-        let args = [&["--ttl", "2s", "--report", "report"], args, &["--", "sh", "-c", line]].concat();
+        let args = [&["--ttl", "6s", "--report", "report"], args, &["--", "sh", "-c", line]].concat();
         let run = fixture.run("job", &args).start();
         let pid = fixture.written("pid");
         take_away(&fixture);
@@ -50,7 +53,7 @@ fn a_key_that_another_took_stops_the_tree_and_is_left_alone() {
 #[ignore = "needs Redis"]
 fn on_lost_kill_skips_the_signal_and_warn_lets_it_run() {
     let fixture = Fixture::alone();
-    let run = fixture.run("job", &["--ttl", "2s", "--on-lost", "kill", "--", "sh", "-c", IGNORES]).start();
+    let run = fixture.run("job", &["--ttl", "6s", "--on-lost", "kill", "--", "sh", "-c", IGNORES]).start();
     fixture.written("pid");
     take_away(&fixture);
     run.done().code(79);
@@ -59,10 +62,10 @@ fn on_lost_kill_skips_the_signal_and_warn_lets_it_run() {
     let fixture = Fixture::alone();
     let line = "echo $$ > pid; while ! [ -e stop ]; do sleep 0.01; done; exit 7";
     let run =
-        fixture.run("job", &["--ttl", "2s", "--on-lost", "warn", "--report", "report", "--", "sh", "-c", line]).start();
+        fixture.run("job", &["--ttl", "6s", "--on-lost", "warn", "--report", "report", "--", "sh", "-c", line]).start();
     fixture.written("pid");
     take_away(&fixture);
-    sleep(Duration::from_secs(3)); // More than a ttl.
+    sleep(Duration::from_secs(7)); // More than a ttl.
     fixture.write("stop", "");
     run.done().assert_message(7, &["`job`", "lease"]);
     let report = fixture.report();
@@ -80,18 +83,18 @@ fn dies_within(pid: &str, limit: Duration) {
 /// Freezes the server, and checks that the tree dies before the lease expires on the server's clock.
 fn frozen(args: &[&str], line: &str) -> Fixture {
     let fixture = Fixture::alone();
-    let args = [&["--ttl", "3s"], args, &["--", "sh", "-c", line]].concat();
+    let args = [&["--ttl", "6s"], args, &["--", "sh", "-c", line]].concat();
     let run = fixture.run("job", &args).start();
     let pid = fixture.written("pid");
     // The time counts from the freeze: an expiry that is read before it may be out of date, or a minority's.
     fixture.freeze();
     if !fixture.speaks_redis() {
-        dies_within(&pid, Duration::from_secs(3));
+        dies_within(&pid, TTL);
         run.done().code(79);
         return fixture;
     }
     // The exact check follows, but needs the key to be still there.
-    dies_within(&pid, Duration::from_secs(4));
+    dies_within(&pid, TTL + Duration::from_secs(1));
     let now = rlock::clock::wall_ms();
     run.done().code(79);
     fixture.thaw();
@@ -112,7 +115,7 @@ fn a_frozen_server_ends_the_command_before_the_lease_could_pass() {
 #[test]
 #[ignore = "needs Redis"]
 fn a_command_that_ignores_the_signal_is_killed_in_time() {
-    let fixture = frozen(&["--kill-after", "500ms"], IGNORES);
+    let fixture = frozen(&["--kill-after", "2s"], IGNORES);
     assert_eq!(fixture.written("got"), "TERM");
 }
 
@@ -120,7 +123,7 @@ fn a_command_that_ignores_the_signal_is_killed_in_time() {
 #[ignore = "needs Redis"]
 fn a_command_that_ignores_the_signal_is_killed_although_renewing_works_again() {
     let fixture = Fixture::alone();
-    let args = ["--ttl", "3s", "--kill-after", "1s", "--", "sh", "-c", IGNORES];
+    let args = ["--ttl", "6s", "--kill-after", "1s", "--", "sh", "-c", IGNORES];
     let run = fixture.run("job", &args).start();
     let pid = fixture.written("pid");
     fixture.freeze();
@@ -142,7 +145,7 @@ fn an_outage_below_the_tolerance_is_not_noticed() {
     let run = fixture.run("job", &["--ttl", "12s", "--", "sh", "-c", "echo $$ > pid; exec sleep 11"]).start();
     fixture.written("pid");
     fixture.freeze();
-    sleep(Duration::from_millis(4_500));
+    sleep(Duration::from_millis(if kit::is_timed() { 4_500 } else { 2_500 }));
     fixture.thaw();
     run.done().is(0, "");
 }
@@ -151,10 +154,10 @@ fn an_outage_below_the_tolerance_is_not_noticed() {
 #[ignore = "needs Redis"]
 fn a_server_that_died_ends_the_command_in_time() {
     let mut fixture = Fixture::alone();
-    let run = fixture.run("job", &["--ttl", "2s", "--", "sh", "-c", BEATS]).start();
+    let run = fixture.run("job", &["--ttl", "6s", "--", "sh", "-c", BEATS]).start();
     let pid = fixture.written("pid");
     fixture.stop();
-    dies_within(&pid, Duration::from_secs(2));
+    dies_within(&pid, TTL);
     // On a quorum, a request of the grant may still be under way, so one server's death can show before the others'.
     run.done().without_shortages().after_a_warning().assert_message(79, &["`job`", "lease"]);
 }
@@ -164,11 +167,11 @@ fn a_server_that_died_ends_the_command_in_time() {
 fn a_blocked_stderr_does_not_delay_the_stop() {
     let fixture = Fixture::alone();
     let (_reader, writer) = full_pipe();
-    let mut command = fixture.run("job", &["-v", "--ttl", "2s", "--", "sh", "-c", BEATS]);
+    let mut command = fixture.run("job", &["-v", "--ttl", "6s", "--", "sh", "-c", BEATS]);
     let mut child = command.0.stdout(std::process::Stdio::null()).stderr(writer).spawn().unwrap();
     let pid = fixture.written("pid");
     fixture.freeze();
-    dies_within(&pid, Duration::from_secs(2));
+    dies_within(&pid, TTL);
     let status = within(Duration::from_secs(10), || child.try_wait().unwrap());
     assert_eq!(status.and_then(|status| status.code()), Some(79));
     fixture.thaw();
@@ -195,7 +198,7 @@ fn a_frozen_acquire_leaves_no_ghost() {
 #[ignore = "needs Redis"]
 fn force_release_now_passes_the_key_at_once_and_removes_foreign_ones() {
     let fixture = Fixture::alone();
-    let holder = fixture.run("job", &["--ttl", "3s", "--", "sh", "-c", EXITS_ON_TERM]).start();
+    let holder = fixture.run("job", &["--ttl", "6s", "--", "sh", "-c", EXITS_ON_TERM]).start();
     fixture.written("pid");
     let done = fixture.rlock(["force-release", "job", "--yes", "--now"]).done().code(0);
     assert!(done.stderr.contains("two"), "it says that two may run: {done:?}");
@@ -220,7 +223,7 @@ fn a_privileged_process_is_named_and_rlock_exits_anyway() {
         [(format!("exec {BECOME_ROOT}"), "first"), (format!("{BECOME_ROOT} & echo $$ > below; wait"), "child")]
     {
         let own =
-            ["--reuid=64340", "--clear-groups", "./rlock", "run", "-kjob", "--ttl=2s", "--report=report", "-c", &line];
+            ["--reuid=64340", "--clear-groups", "./rlock", "run", "-kjob", "--ttl=6s", "--report=report", "-c", &line];
         let mut run = fixture.through("setpriv", &own).start();
         let privileged = privileged(&fixture);
         let keeper = run.keeper();
@@ -249,7 +252,10 @@ fn a_privileged_process_is_named_and_rlock_exits_anyway() {
     }
 }
 
-kit::long_forms![a_command_that_ignores_the_signal_is_killed_although_renewing_works_again];
+kit::long_forms![
+    a_command_that_ignores_the_signal_is_killed_although_renewing_works_again,
+    an_outage_below_the_tolerance_is_not_noticed
+];
 
 #[test]
 #[ignore = "needs Redis"]

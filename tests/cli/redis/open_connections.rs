@@ -89,7 +89,7 @@ fn a_release_needs_no_new_login_and_no_new_connection() {
 fn a_renewal_needs_no_new_login_and_no_new_connection() {
     for (deny, allow) in DENIALS {
         let fixture = Fixture::new();
-        let run = holder(&fixture, &["--ttl", "3s"]);
+        let run = holder(&fixture, &["--ttl", "6s"]);
         deny(&fixture);
         // Remove the freed connection slot before the next listener can take it.
         fixture.redis::<i64>(&["CLIENT", "KILL", "ID", &listener(&fixture)]);
@@ -136,7 +136,7 @@ fn the_last_good_address_is_used_while_lookups_fail() {
     fixture.write("hosts", "127.0.0.1 store\n");
     fixture.write("nsswitch", "hosts: files\npasswd: files\n");
     let script = "mount --bind hosts /etc/hosts && mount --bind nsswitch /etc/nsswitch.conf && \
-                  exec \"$R\" run -k job --ttl 3s -- sh -c 'read x < go'";
+                  exec \"$R\" run -k job --ttl 6s -- sh -c 'read x < go'";
     fixture.fifo("go");
     let url = format!("redis://store:{}", fixture.server().port());
     let args = ["--mount", "--propagation", "private", "sh", "-c", script];
@@ -146,7 +146,7 @@ fn the_last_good_address_is_used_while_lookups_fail() {
     // Truncate in place: the file is bind-mounted.
     fixture.write("hosts", "");
     fixture.redis::<i64>(&["CLIENT", "KILL", "TYPE", "normal"]);
-    until("it is renewed", || fixture.held("job").until_ms > first + 4_000);
+    until("it is renewed", || fixture.held("job").until_ms > first + 7_000);
     fixture.go();
     run.done().is(0, "");
     assert!(!fixture.is_held("job"));

@@ -35,7 +35,7 @@ fn cut_off_unpinned(fixture: &Fixture) -> CutOff<'_> {
 
 /// The long form: `RLOCK_OUTAGE=90 cargo test --test integration jobs_outlive -- --nocapture`.
 fn outage(has_waiters: bool) {
-    let (seconds, ttl, jobs) = env_number("RLOCK_OUTAGE").map_or((4, 3, 4), |seconds| (seconds, 9, 20));
+    let (seconds, ttl, jobs) = env_number("RLOCK_OUTAGE").map_or((7, 6, 4), |seconds| (seconds, 9, 20));
     let mut fixture = Fixture::on(Server::with(&["appendonly yes", "appendfsync always"]));
     fixture.write("beater", beater());
     let starter = fixture.starter();
@@ -171,7 +171,7 @@ fn the_death_of_the_parent_kills_a_paused_command() {
 #[test]
 #[ignore = "needs Redis"]
 fn max_runtime_kills_a_paused_command() {
-    ends_in_a_pause(&["--max-runtime=5s"], |_, _, _| {}, 124, "during a pause");
+    ends_in_a_pause(&["--max-runtime=9s"], |_, _, _| {}, 124, "during a pause");
 }
 
 #[test]

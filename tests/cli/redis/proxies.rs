@@ -219,20 +219,20 @@ fn a_server_older_than_redis_6_works_with_one_warning() {
     }
 }
 
-/// A quorum renews its keys one by one. One round takes 20 x 40 ms, but is due every 667 ms.
+/// A quorum renews its keys one by one. One round takes 20 x 120 ms, but is due every 2 s.
 #[test]
 #[ignore = "needs Redis"]
 fn a_set_that_cannot_be_renewed_in_time_is_given_up() {
     let fixture = kit::Fixture::<Quorum<3>>::new();
     let slowly = |server: &Server| {
         Proxy::on_replies(server.port(), |_| {
-            std::thread::sleep(std::time::Duration::from_millis(40));
+            std::thread::sleep(std::time::Duration::from_millis(120));
             Fate::Pass
         })
     };
     let proxies: Vec<_> = fixture.store.servers().iter().map(slowly).collect();
     let url = proxies.iter().map(Proxy::url).collect::<Vec<_>>().join(" ") + "?quorum-max-ttl=0";
-    let mut run = fixture.rlock(["run", "-q", "--url", &url, "--ttl=2s", "--store-timeout=2s", "-c", "touch ran"]);
+    let mut run = fixture.rlock(["run", "-q", "--url", &url, "--ttl=6s", "--store-timeout=6s", "-c", "touch ran"]);
     run.0.args((0..20).map(|key| format!("-k{key}")));
     run.done().assert_message(69, &["too slow", "not run", "--ttl"]);
     assert!(fixture.keys().is_empty() && !fixture.path("ran").exists());

@@ -50,7 +50,7 @@ fn a_wait_that_expires_without_any_reply_is_69_and_on_time() {
     let began = BootInstant::now();
     fixture.run("job", &["-w", "3s", "--", "true"]).done().code(69);
     let took = BootInstant::now().since(began);
-    assert!(took < Duration::from_secs(6), "a wait of 3 s took {took:?}");
+    assert!(took < kit::allowed(Duration::from_secs(6)), "a wait of 3 s took {took:?}");
     fixture.thaw();
 }
 
@@ -105,7 +105,7 @@ fn plain_set_excludes_rlock_and_is_excluded_by_it() {
 #[ignore = "needs Redis"]
 fn a_deleted_key_is_taken_again_with_its_old_token() {
     let fixture = Fixture::new();
-    let run = fixture.run("job", &["--ttl", "3s", "--", "sh", "-c", "echo $RLOCK_TOKEN > token; exec sleep 4"]).start();
+    let run = fixture.run("job", &["--ttl", "6s", "--", "sh", "-c", "echo $RLOCK_TOKEN > token; exec sleep 7"]).start();
     let token = fixture.written("token");
     fixture.redis::<()>(&["DEL", "job"]);
     let value = fixture.value("job");
@@ -133,7 +133,7 @@ fn a_free_key_is_1_and_one_without_expiry_is_minus_1() {
 #[ignore = "needs Redis"]
 fn inspecting_renewing_and_granting_work_on_a_server_out_of_memory() {
     let fixture = Fixture::on(Server::with(&["maxmemory-policy noeviction"]));
-    let holder = fixture.run("job:a", &["--ttl", "3s", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"]).start();
+    let holder = fixture.run("job:a", &["--ttl", "6s", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"]).start();
     let pid = fixture.written("pid");
     fixture.redis::<()>(&["RPUSH", "job:list", "x"]);
     let waiter = fixture.waiter("job:a", 1, &["-q", "--", "true"]);
@@ -144,11 +144,11 @@ fn inspecting_renewing_and_granting_work_on_a_server_out_of_memory() {
     }
     assert!(fixture.rlock(["list"]).done().code(0).stdout.contains("job:a"));
     let first = fixture.rlock(["ttl", "--ms", "job:a"]).done().code(0);
-    assert!((1..=3000).contains(&first.stdout.trim().parse::<u32>().unwrap()), "{first:?}");
+    assert!((1..=6000).contains(&first.stdout.trim().parse::<u32>().unwrap()), "{first:?}");
     // It is renewed beyond its ttl.
     let until_ms = || fixture.held("job:a").until_ms;
     let seen = until_ms();
-    until("it is renewed", || until_ms() > seen + 3_000);
+    until("it is renewed", || until_ms() > seen + 6_000);
     assert!(is_alive(&pid));
     fixture.rlock(["force-release", "--yes", "job:a"]).done().code(0);
     holder.done().assert_own_message(79, &["force-release"]);
@@ -225,7 +225,7 @@ fn a_world_readable_password_file_causes_one_warning() {
         set(dir, of_dir);
         set(&file, of_file);
         let login = ["--password-file", file.to_str().unwrap()];
-        for args in [&["run", "-k", "k", "--ttl", "2s", "--", "sleep", "3"][..], &["ttl", "k"], &["list"]] {
+        for args in [&["run", "-k", "k", "--ttl", "6s", "--", "sleep", "3"][..], &["ttl", "k"], &["list"]] {
             let done = fixture.rlock(login.iter().chain(args)).done();
             let told = done.stderr.matches("can be read by every user of this host (mode 644)").count();
             assert_eq!(
@@ -330,11 +330,11 @@ fn a_grant_that_too_few_replicas_have_is_released_and_nothing_runs() {
 fn a_renewal_that_too_few_replicas_have_does_not_count() {
     let fixture = Fixture::single();
     let replica = replica(&fixture);
-    let args = ["--ttl", "3s", "--wait-replicas", "1", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"];
+    let args = ["--ttl", "6s", "--wait-replicas", "1", "--", "sh", "-c", "echo $$ > pid; exec sleep 100"];
     let run = fixture.run("job", &args).start();
     let pid = fixture.written("pid");
     // Let two replicated renewals happen first.
-    sleep(Duration::from_secs(3));
+    sleep(Duration::from_secs(6));
     assert!(is_alive(&pid));
     replica.freeze();
     run.done().after_a_warning().assert_own_message(79, &["not renewed in time", "--wait-replicas"]);
@@ -509,7 +509,7 @@ fn a_wait_that_never_ends_by_itself_says_so_at_once() {
 fn a_clock_that_is_set_back_keeps_nobody_out_for_longer_than_a_ttl() {
     let fixture = Fixture::on(Server::with_own_clock(&[]));
     let line = "echo $$ > pid; exec sleep 1000";
-    let run = fixture.run("job", &["--ttl", "3s", "--", "sh", "-c", line]).start();
+    let run = fixture.run("job", &["--ttl", "6s", "--", "sh", "-c", line]).start();
     let pid = fixture.written("pid");
     fixture.server().set_clock(-300_000);
     run.crash();
@@ -521,4 +521,4 @@ fn a_clock_that_is_set_back_keeps_nobody_out_for_longer_than_a_ttl() {
     fixture.run("job", &["-q", "-w", "50s", "--", "true"]).done().is(0, "");
 }
 
-kit::long_forms![a_lost_wake_up_costs_at_most_a_refresh];
+kit::long_forms![a_lost_wake_up_costs_at_most_a_refresh, a_wait_that_expires_without_any_reply_is_69_and_on_time];

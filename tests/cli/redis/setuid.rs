@@ -113,7 +113,7 @@ fn a_signal_that_cannot_be_forwarded_is_reported_once_with_advice() {
 fn after_max_runtime_the_key_is_held_until_unkillable_processes_exit() {
     for line in [format!("exec {BECOME_ROOT}"), format!("{BECOME_ROOT} & wait")] {
         let fixture = Fixture::new();
-        let run = run(&fixture, &["--ttl=2s", "--max-runtime=1s", "--kill-after=100ms"], &line);
+        let run = run(&fixture, &["--ttl=6s", "--max-runtime=1s", "--kill-after=100ms"], &line);
         let privileged = privileged(&fixture);
         await_message(&fixture, KEPT);
         renewed(&fixture, &privileged);
@@ -132,7 +132,7 @@ fn after_max_runtime_the_key_is_held_until_unkillable_processes_exit() {
 #[ignore = "needs root"]
 fn after_a_stop_signal_the_key_is_held_until_unkillable_processes_exit() {
     let fixture = Fixture::new();
-    let run = run(&fixture, &["--ttl=2s", "--kill-after=100ms"], &format!("{BECOME_ROOT} & echo $$ > first; wait"));
+    let run = run(&fixture, &["--ttl=6s", "--kill-after=100ms"], &format!("{BECOME_ROOT} & echo $$ > first; wait"));
     let privileged = privileged(&fixture);
     let first = fixture.written("first");
     run.signal(Signal::SIGTERM);
@@ -173,7 +173,7 @@ fn a_relay_gets_term_before_kill_and_what_it_stops_is_not_named() {
 fn a_hidden_process_with_the_descriptor_keeps_a_hold() {
     let fixture = Fixture::new();
     install_setuid(&fixture);
-    let text = format!("exec 9> file 2> stderr; ./rlock hold -k job --ttl 5s 9 || exit; {BECOME_ROOT} &");
+    let text = format!("exec 9> file 2> stderr; ./rlock hold -k job --ttl 6s 9 || exit; {BECOME_ROOT} &");
     fixture.through("setpriv", &[&format!("--reuid={USER}"), "--clear-groups", "sh", "-c", &text]).done().code(0);
     let privileged = privileged(&fixture);
     let rlock = rlock::report::Owner::from_members(&fixture.held("job").record).pid.unwrap();

@@ -30,7 +30,7 @@ fn hold_tree_renews_until_the_last_descendant_has_ended() {
     let fixture = Fixture::new();
     // The daemon ends in a chain of processes, each of which forks the next and exits.
     let chain = "hop() { if [ $1 = 300 ]; then \"$R\" ttl job && echo held > last; else hop $(($1 + 1)) & fi; }; hop 0";
-    let run = holding(&fixture, "--ttl 3s", &format!("{LOGS}; {chain}"));
+    let run = holding(&fixture, "--ttl 6s", &format!("{LOGS}; {chain}"));
     let first = fixture.held("job").until_ms;
     run.signal(Signal::SIGUSR1);
     until("a renewal", || fixture.held("job").until_ms > first);
@@ -51,9 +51,9 @@ fn hold_tree_is_silent_and_can_be_set_in_the_file() {
 
 #[test]
 fn a_held_tree_is_stopped_by_a_signal_by_max_runtime_and_by_a_lost_lease() {
-    for (code, options, why) in [(3, "", "SIGTERM stops"), (124, "--max-runtime 2s", "has run for"), (79, "", "lost")] {
+    for (code, options, why) in [(3, "", "SIGTERM stops"), (124, "--max-runtime 4s", "has run for"), (79, "", "lost")] {
         let fixture = Fixture::new();
-        let run = holding(&fixture, &format!("--kill-after 0.5 {options}"), LOGS);
+        let run = holding(&fixture, &format!("--kill-after 2.5 {options}"), LOGS);
         match code {
             3 => run.signal(Signal::SIGTERM),
             79 => {

@@ -54,7 +54,7 @@ fn the_two_streams_keep_their_order() {
 fn a_file_stays_the_commands_stderr_and_rlocks_lines_are_not_kept() {
     let fixture = Fixture::new();
     let line = "echo first >&2; test -f /dev/stderr && sync /dev/stderr && cat log; sleep 100";
-    let script = format!("$R run -k job --keep-stderr --max-runtime 2s -c '{line}' 2> log");
+    let script = format!("$R run -k job --keep-stderr --max-runtime 4s -c '{line}' 2> log");
     fixture.through("sh", &["-c", &script]).done().is(124, "first\n");
     assert_eq!(kept(&fixture), ["first\n"]);
 }

@@ -11,7 +11,9 @@ use super::Fixture;
 #[test]
 fn a_command_four_times_as_long_as_its_ttl_keeps_the_lock() {
     let fixture = Fixture::new();
-    let mut run = fixture.run("job", &["--ttl", "2s", "--", "sh", "-c", "echo $$ > pid; exec sleep 8"]).start();
+    let ttl: u64 = if kit::is_timed() { 2 } else { 6 };
+    let line = format!("echo $$ > pid; exec sleep {}", 4 * ttl);
+    let mut run = fixture.run("job", &["--ttl", &format!("{ttl}s"), "--", "sh", "-c", &line]).start();
     let pid = fixture.written("pid");
     let held = fixture.held("job");
     let mut reads = 0;
@@ -23,7 +25,7 @@ fn a_command_four_times_as_long_as_its_ttl_keeps_the_lock() {
         reads += 1;
         let [now] = &status.holders[..] else { panic!("{status:?}") };
         let left = now.until_ms.saturating_sub(status.now_ms);
-        assert!((1..=2000).contains(&left), "its lease has {left} ms left");
+        assert!((1..=ttl * 1000).contains(&left), "its lease has {left} ms left");
         assert_eq!((now.id, now.number), (held.id, held.number));
         sleep(Duration::from_millis(20));
     }

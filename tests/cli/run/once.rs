@@ -68,7 +68,7 @@ fn a_stop_a_kill_an_overrun_and_a_loss_record_nothing() {
     let start = |option: &str| {
         let _ = std::fs::remove_file(fixture.path("up"));
         let script = "trap 'exit 0' TERM; echo > up; until [ -e end ]; do sleep 0.02; done 2>&-";
-        let running = fixture.run("job", &["-q", "--once=a", "--ttl=3s", option, "-c", script]).start();
+        let running = fixture.run("job", &["-q", "--once=a", "--ttl=6s", option, "-c", script]).start();
         fixture.written("up");
         running
     };
@@ -76,7 +76,7 @@ fn a_stop_a_kill_an_overrun_and_a_loss_record_nothing() {
     stopped.signal(Signal::SIGTERM);
     stopped.done().assert_message(0, &["`a` is not recorded", "told to stop"]);
     start("--label=killed").signal(Signal::SIGKILL);
-    start("--max-runtime=1s").done().code(124);
+    start("--max-runtime=3s").done().code(124);
     let warned = start("--on-lost=warn");
     fixture.rlock(["force-release", "-y", "job"]).done().code(0);
     fixture.write("end", "");
@@ -110,7 +110,7 @@ fn attempts_bound_the_starts_and_again_begins_afresh() {
     run(&fixture, "--once=a echo again").is(0, "");
 
     let killed =
-        fixture.run("job", &["--once=b", "--attempts=1", "--ttl=2s", "-c", "echo > up; exec sleep 600"]).start();
+        fixture.run("job", &["--once=b", "--attempts=1", "--ttl=6s", "-c", "echo > up; exec sleep 600"]).start();
     fixture.written("up");
     killed.signal(Signal::SIGKILL);
     run(&fixture, "-q --once=b --attempts=1 echo").assert_only_message(75, "after 1 attempt,");

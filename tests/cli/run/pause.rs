@@ -60,10 +60,10 @@ fn force_release_keeps_a_paused_command_from_resuming() {
 fn the_keeper_ends_a_pause_that_lasts_too_long() {
     let fixture = Fixture::new();
     // Longer than the ttl, since Consul frees the key only after twice that.
-    let (run, tree) = stopped(&fixture, &["--pause-at-most=5s"]);
+    let (run, tree) = stopped(&fixture, &["--pause-at-most=9s"]);
     tree.dies_after(tree.outlives_lease());
     run.signal(SIGCONT);
-    ends(run, 79, "--pause-at-most 5s");
+    ends(run, 79, "--pause-at-most 9s");
 }
 
 #[test]

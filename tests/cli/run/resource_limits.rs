@@ -14,7 +14,7 @@ use crate::cli::program;
 
 /// `rlock run` of a command that creates `ran`, started by the wrapper command `through`.
 fn run(fixture: &Fixture, through: &[&str], rlock: &str) -> Cmd {
-    let run = [rlock, "run", "-k", "job", "--ttl", "5s", "--store-timeout", "0.4", "--", "touch", "ran"];
+    let run = [rlock, "run", "-k", "job", "--ttl", "6s", "--store-timeout", "0.4", "--", "touch", "ran"];
     fixture.through(through[0], &[&through[1..], &run].concat())
 }
 

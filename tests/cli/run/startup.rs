@@ -15,7 +15,7 @@ fn hanging(fixture: &Fixture) -> (Running, String, Killed) {
     let perl = Command::new("perl").args(["-e", line]).current_dir(fixture.dir.path()).stdin(Stdio::piped()).spawn();
     let lease = Killed(perl.unwrap());
     until("the file is leased", || fixture.path("leased").exists());
-    let run = fixture.run("job", &["--ttl", "2s", "--", "./touch", "ran"]).start();
+    let run = fixture.run("job", &["--ttl", "6s", "--", "./touch", "ran"]).start();
     fixture.held("job");
     let keeper = run.keeper();
     (run, until("it is starting", || children(&keeper).pop()), lease)
@@ -25,7 +25,7 @@ fn hanging(fixture: &Fixture) -> (Running, String, Killed) {
 fn an_exec_may_outlast_a_lease_that_is_renewed() {
     let fixture = Fixture::new();
     let (run, _, lease) = hanging(&fixture);
-    fixture.run("job", &["-qq", "--wait", "2.5s", "true"]).done().code(75);
+    fixture.run("job", &["-qq", "--wait", "6.5s", "true"]).done().code(75);
     drop(lease);
     run.done().code(0);
     assert!(fixture.path("ran").exists());

@@ -16,7 +16,7 @@ const STUBBORN: &str = "trap 'echo TERM >> got' TERM; (trap '' TERM; echo $BASHP
 #[test]
 fn a_command_that_runs_too_long_is_stopped_with_its_tree_and_then_the_key_passes() {
     let fixture = Fixture::new();
-    let args = ["--max-runtime", "1s", "--kill-after", "500ms", "--report", "report", "--", "bash", "-c", STUBBORN];
+    let args = ["--max-runtime", "3s", "--kill-after", "2500ms", "--report", "report", "--", "bash", "-c", STUBBORN];
     let run = fixture.run("job", &args).start();
     let pid = fixture.written("pid");
     let child = fixture.written("child");
@@ -36,11 +36,11 @@ fn an_overrun_is_124_even_after_a_clean_exit_and_a_timely_command_keeps_its_code
     let fixture = Fixture::new();
     let line = "trap 'exit 0' TERM; while :; do sleep 0.1; done";
     fixture
-        .run("job", &["--max-runtime", "500ms", "--", "sh", "-c", line])
+        .run("job", &["--max-runtime", "2500ms", "--", "sh", "-c", line])
         .done()
         .assert_own_message(124, &["--max-runtime"]);
     let line = "trap 'exit 0' INT; while :; do sleep 0.1; done";
-    let args = ["--max-runtime", "500ms", "--signal", "INT", "--", "sh", "-c", line];
+    let args = ["--max-runtime", "2500ms", "--signal", "INT", "--", "sh", "-c", line];
     fixture.run("job", &args).done().assert_own_message(124, &["SIGINT"]);
     fixture.run("job", &["--max-runtime", "100s", "--", "sh", "-c", "exit 9"]).done().is(9, "");
     fixture.run("job", &["--max-runtime", "0", "--", "sleep", "0.2"]).done().is(0, "");
@@ -52,9 +52,10 @@ fn a_kept_lock_outlives_its_run_says_so_and_ends_by_itself() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
     let began = BootInstant::now();
-    let args = ["--hold-at-least", "3s", "--ttl", "20s", "--", "sh", "-c", "exit 4"];
+    let args = ["--hold-at-least", "6s", "--ttl", "20s", "--", "sh", "-c", "exit 4"];
     fixture.run("job", &args).done().is(4, "");
-    assert!(BootInstant::now().since(began) < Duration::from_secs(3), "rlock stayed for the lock's sake");
+    let took = BootInstant::now().since(began);
+    assert!(took < kit::allowed(Duration::from_secs(3)), "rlock stayed for the lock's sake");
     assert!(!fixture.held("job").process);
     let busy = fixture.run("job", &["-n", "--", "true"]).done();
     busy.assert_message(75, &["`job` is kept until ", " after a run of ", " that ended"]);
@@ -64,7 +65,7 @@ fn a_kept_lock_outlives_its_run_says_so_and_ends_by_itself() {
     fixture.run("job", &["-q", "--", "sh", "-c", "exit 5"]).done().is(5, "");
     let took = BootInstant::now().since(began);
     assert!(
-        (Duration::from_secs(3)..kit::allowed(Duration::from_secs(5))).contains(&took),
+        (Duration::from_secs(6)..kit::allowed(Duration::from_secs(8))).contains(&took),
         "the next one ran after {took:?}"
     );
     assert!(!fixture.is_held("job"));
@@ -74,7 +75,7 @@ fn a_kept_lock_outlives_its_run_says_so_and_ends_by_itself() {
 fn a_kept_lock_may_outlast_its_ttl_but_not_a_longer_run() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
-    fixture.run("long", &["--ttl", "2s", "--hold-at-least", "1h", "--", "true"]).done().is(0, "");
+    fixture.run("long", &["--ttl", "6s", "--hold-at-least", "1h", "--", "true"]).done().is(0, "");
     assert!(fixture.left("long") > Duration::from_secs(3_590));
     // There is no process to notify, so the key is freed at once.
     fixture.rlock(["force-release", "long", "--yes"]).done().code(0);
@@ -95,13 +96,14 @@ fn the_report_of_a_kept_lock_says_until_when_it_is_kept() {
     let kept_ms = millis(&kept);
     // Matches the store, give or take the reply's latency.
     let until_ms = fixture.held("job").until_ms;
-    assert!(kept_ms.abs_diff(until_ms) <= 1_000, "{kept} is {kept_ms}, and it ends at {until_ms}");
+    let is_close = |ms: u64| Duration::from_millis(ms.abs_diff(kept_ms)) <= kit::allowed(Duration::from_secs(1));
+    assert!(is_close(until_ms), "{kept} is {kept_ms}, and it ends at {until_ms}");
     let line = format!("rlock: `job`: kept until {kept}, as --hold-at-least asks\n");
     assert!(printed.ends_with(&line), "{printed}");
     // A contender sees the same time.
     let busy = fixture.run("job", &["-n", "--", "true"]).done().code(75).stderr;
     let told = busy.split("is kept until ").nth(1).unwrap().split(',').next().unwrap();
-    assert!(millis(told).abs_diff(kept_ms) <= 1_000, "{busy} {kept}");
+    assert!(is_close(millis(told)), "{busy} {kept}");
     // Null if nothing is kept: the command ran longer, or the option was not given.
     fixture.run("other", &["--hold-at-least", "100ms", "--report", "over", "--", "sleep", "0.3"]).done().is(0, "");
     fixture.run("other", &["--report", "over", "--", "true"]).done().is(0, "");
@@ -177,7 +179,7 @@ fn bounds_that_make_no_sense_are_refused() {
 fn under_an_adopted_claim_a_chosen_grace_stays_and_the_message_has_the_one_in_force() {
     for (outer, inner, in_force) in [("30m", "--ttl=6s --kill-after=1s", "1s"), ("12s", "--ttl=30s", "2s")] {
         let fixture = Fixture::new();
-        let command = "trap \"\" TERM; sleep 5; touch late";
+        let command = "trap \"\" TERM; sleep 8; touch late";
         let line = format!("exec \"$R\" run -k job {inner} --max-runtime 0.3s -c '{command}'");
         let run = fixture.run("job", &["--ttl", outer, "-c", &line]).env("R", kit::binary());
         run.done().assert_message(124, &[&format!("KILL after {in_force}")]);
@@ -185,6 +187,9 @@ fn under_an_adopted_claim_a_chosen_grace_stays_and_the_message_has_the_one_in_fo
     }
 }
 
-kit::long_forms![a_kept_lock_outlives_its_run_says_so_and_ends_by_itself];
+kit::long_forms![
+    a_kept_lock_outlives_its_run_says_so_and_ends_by_itself,
+    the_report_of_a_kept_lock_says_until_when_it_is_kept
+];
 
 kit::core_tests![a_kept_lock_may_outlast_its_ttl_but_not_a_longer_run];

@@ -118,7 +118,7 @@ fn when_both_are_killed_the_first_process_is_dead() {
 fn a_stopped_rlock_loses_its_tree_before_its_lease() {
     for line in [TREE.to_owned(), stubborn_tree()] {
         let fixture = Fixture::new();
-        let tree = Tree::start(&fixture, &["--ttl", "2s"], &line);
+        let tree = Tree::start(&fixture, &["--ttl", "6s"], &line);
         let id = fixture.held("job").id;
         stop_between_operations(&tree.run.pid().to_string());
         dies_before_the_key_passes(&fixture, &tree, id);
@@ -133,7 +133,7 @@ fn a_stopped_rlock_loses_its_tree_before_its_lease() {
 #[test]
 fn with_on_lost_kill_a_stopped_rlock_ends_with_79_and_not_with_the_keepers_kill() {
     let fixture = Fixture::new();
-    let tree = Tree::start(&fixture, &["--ttl", "2s", "--on-lost", "kill"], TREE);
+    let tree = Tree::start(&fixture, &["--ttl", "6s", "--on-lost", "kill"], TREE);
     let id = fixture.held("job").id;
     stop_between_operations(&tree.run.pid().to_string());
     dies_before_the_key_passes(&fixture, &tree, id);
@@ -193,7 +193,7 @@ fn a_timely_exit_is_a_loss_if_the_keeper_kills_a_nested_run_that_it_cannot_pause
 #[test]
 fn a_stopped_rlock_and_keeper_lose_their_tree_before_the_lease() {
     let fixture = Fixture::new();
-    let tree = Tree::start(&fixture, &["--ttl", "2s"], &stubborn_tree());
+    let tree = Tree::start(&fixture, &["--ttl", "6s"], &stubborn_tree());
     let id = fixture.held("job").id;
     let keeper = tree.keeper();
     tree.run.signal(Signal::SIGSTOP);
@@ -206,7 +206,7 @@ fn a_stopped_rlock_and_keeper_lose_their_tree_before_the_lease() {
 #[test]
 fn a_wholly_stopped_tree_is_dead_before_the_lease() {
     let fixture = Fixture::new();
-    let tree = Tree::start(&fixture, &["--ttl", "2s"], &stubborn_tree());
+    let tree = Tree::start(&fixture, &["--ttl", "6s"], &stubborn_tree());
     let id = fixture.held("job").id;
     let keeper = tree.keeper();
     stop_between_operations(&tree.run.pid().to_string());
@@ -222,7 +222,7 @@ fn a_wholly_stopped_tree_is_dead_before_the_lease() {
 #[ignore = "needs root"]
 fn a_stop_that_discards_the_signal_of_its_timer_only_delays_the_keeper() {
     let fixture = Fixture::new();
-    let tree = Tree::start(&fixture, &["--ttl", "3s"], &stubborn_tree());
+    let tree = Tree::start(&fixture, &["--ttl", "6s"], &stubborn_tree());
     let keeper = tree.keeper();
     stop_between_operations(&tree.run.pid().to_string());
     let is_cont_pending = || {
@@ -243,7 +243,7 @@ fn a_stop_that_discards_the_signal_of_its_timer_only_delays_the_keeper() {
 #[test]
 #[ignore = "needs root"]
 fn after_a_suspend_beyond_the_lease_the_tree_ends_at_once() {
-    for args in [&["--ttl", "2s"][..], &["--ttl", "2s", "--on-lost", "kill"]] {
+    for args in [&["--ttl", "6s"][..], &["--ttl", "6s", "--on-lost", "kill"]] {
         let fixture = Fixture::new();
         let tree = Tree::start(&fixture, args, &stubborn_tree());
         let rlock = tree.run.pid().to_string();
@@ -284,7 +284,7 @@ fn a_stop_signal_aborts_a_start_that_a_frozen_keeper_never_carries_out() {
     let fixture = Fixture::new();
     let holder = fixture.holder("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]);
     let report = fixture.path("report");
-    let args = ["--ttl", "5s", "--kill-after", "100ms", "--report", report.to_str().unwrap(), "--", "touch", "wrong"];
+    let args = ["--ttl", "6s", "--kill-after", "100ms", "--report", report.to_str().unwrap(), "--", "touch", "wrong"];
     let run = fixture.waiter("job", 1, &args);
     let keeper = run.keeper();
     // The keeper sets itself up while rlock acquires: it creates its timer last, then sleeps.
@@ -299,8 +299,8 @@ fn a_stop_signal_aborts_a_start_that_a_frozen_keeper_never_carries_out() {
     let pid = format!("\"pid\":{}", run.pid());
     let granted = until("it holds", || Some(fixture.held("job")).filter(|held| held.record.contains(&pid)));
     // A signal that races the grant would only end the wait, so await a renewal, which comes long after the start
-    // order. Merely confirming the 3 s window extends the lease by 2 s.
-    until("it is renewed", || fixture.held("job").until_ms > granted.until_ms + 3_000);
+    // order. Merely confirming the 3 s window extends the lease by 3 s.
+    until("it is renewed", || fixture.held("job").until_ms > granted.until_ms + 4_000);
     run.signal(Signal::SIGTERM);
     run.done().died(Signal::SIGTERM);
     drop(suspended);
@@ -314,11 +314,11 @@ fn a_stop_signal_aborts_a_start_that_a_frozen_keeper_never_carries_out() {
 #[test]
 fn with_only_the_keeper_stopped_rlock_keeps_renewing() {
     let fixture = Fixture::new();
-    let mut tree = Tree::start(&fixture, &["--ttl", "2s"], &stubborn_tree());
+    let mut tree = Tree::start(&fixture, &["--ttl", "6s"], &stubborn_tree());
     let id = fixture.held("job").id;
     let keeper = tree.keeper();
     send(&keeper, Signal::SIGSTOP);
-    let end = BootInstant::now() + Duration::from_secs(5);
+    let end = BootInstant::now() + Duration::from_secs(15);
     until("two and a half leases have passed", || {
         assert!(fixture.held("job").id == id && !tree.run.is_over());
         assert!(tree.pids.iter().all(|pid| is_alive(pid)), "one of the tree died");

@@ -82,7 +82,7 @@ fn a_stopped_job_resumes_within_its_lease() {
 fn a_job_that_stays_stopped_is_ended_before_its_lease_and_fg_shows_79() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
-    let (pid, rlock) = logger(&terminal, "--ttl 2s");
+    let (pid, rlock) = logger(&terminal, "--ttl 6s");
     terminal.key("C-z");
     terminal.shows("[1]+  Stopped");
     until("the command is dead", || {

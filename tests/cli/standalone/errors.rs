@@ -2,7 +2,6 @@
 
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -102,7 +101,8 @@ fn a_dead_or_silent_store_is_69_in_time() {
             let args = [&["--url", url, "--store-timeout", "0.5"], args].concat();
             rlock(&args, &[]).assert_only_message(69, "no answer within 500ms");
             let took = BootInstant::now().since(start);
-            assert!((Duration::from_millis(500)..Duration::from_secs(3)).contains(&took), "{took:?}: {args:?}");
+            let in_time = Duration::from_millis(500)..kit::allowed(Duration::from_secs(3));
+            assert!(in_time.contains(&took), "{took:?}: {args:?}");
         }
     }
 }
@@ -151,3 +151,5 @@ fn a_stderr_that_nobody_reads_holds_nothing_up() {
     Running::from(kit::isolated(program()).arg("frobnicate").stderr(writer).spawn().unwrap()).done().code(64);
     assert!(BootInstant::now().since(start) < Duration::from_secs(10));
 }
+
+kit::long_forms![a_dead_or_silent_store_is_69_in_time];

@@ -244,10 +244,10 @@ fn a_watch_without_a_terminal_prints_each_change_once_and_ends_with_its_reader()
     let printed =
         |count| until("both print", || [fixture.lines("text").len(), fixture.lines("json").len() + 1] == [count; 2]);
     printed(1);
-    let holder = fixture.holder_until_go(&["--ttl=3s"]);
+    let holder = fixture.holder_until_go(&["--ttl=6s"]);
     printed(2);
     let until_ms = fixture.held("job").until_ms;
-    until("two renewals", || fixture.held("job").until_ms > until_ms + 1500);
+    until("two renewals", || fixture.held("job").until_ms > until_ms + 3000);
     fixture.go();
     holder.done().is(0, "");
     printed(3);

@@ -117,7 +117,7 @@ fn holder_by_name(fixture: &Fixture, port: u16) -> Running {
     fixture.write("resolv.conf", "nameserver 127.0.53.53\noptions timeout:30\n");
     fixture.fifo("go");
     let mount = "for f in hosts nsswitch.conf resolv.conf; do mount --bind $f /etc/$f || exit; done; exec \"$@\"";
-    let run = fixture.run("job", &["--url", &format!("redis://store:{port}"), "--ttl", "5s", "-c", "read x < go"]);
+    let run = fixture.run("job", &["--url", &format!("redis://store:{port}"), "--ttl", "6s", "-c", "read x < go"]);
     let run = run
         .env("RESOLV_MULTI", "on")
         .under(&["unshare", "--mount", "--propagation", "private", "sh", "-c", mount, "sh"])

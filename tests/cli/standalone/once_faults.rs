@@ -28,7 +28,7 @@ fn refusing(fixture: &Fixture<Redis>, text: &'static str) -> (Proxy, Arc<AtomicB
 fn the_lock_is_kept_until_the_success_is_written() {
     let fixture = Fixture::single();
     let (proxy, refuses) = refusing(&fixture, r#""done":true"#);
-    let first = fixture.run("job", &["--url", &proxy.url(), "--once=a", "--ttl=3s", "-c", "echo > ran"]).start();
+    let first = fixture.run("job", &["--url", &proxy.url(), "--once=a", "--ttl=6s", "-c", "echo > ran"]).start();
     fixture.written("ran");
     let second = fixture.waiter("job", 1, &["-q", "--once=a", "echo", "again"]);
     let held = fixture.held("job");
@@ -64,7 +64,7 @@ fn a_success_that_cannot_be_written_is_said_even_with_skip() {
     let args =
         |ttl, timeout| ["--url", &url, "--skip", "--once=a", "--report=report", ttl, timeout, "-c", "echo > ran"];
     fixture
-        .run("job", &args("--ttl=4s", "--store-timeout=2s"))
+        .run("job", &args("--ttl=6s", "--store-timeout=2s"))
         .done()
         .assert_only_message(0, "`a` is not known to be recorded");
     assert_eq!(fixture.report()["recorded"], false);

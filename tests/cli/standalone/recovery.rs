@@ -466,7 +466,7 @@ fn a_command_does_not_start_on_an_expired_lease_that_is_reclaimed_without_proof(
     for (on_lost, is_reply_lost) in [("terminate", false), ("pause", false), ("terminate", true), ("pause", true)] {
         let fixture = Fixture::single();
         let claim = fixture.rlock(["acquire", "-k", "z"]).done().code(0).stdout;
-        let set = fixture.run("job", &["-q", "-k", "z", "--ttl=2s", "--on-lost", on_lost, "echo", "ran"]).start();
+        let set = fixture.run("job", &["-q", "-k", "z", "--ttl=6s", "--on-lost", on_lost, "echo", "ran"]).start();
         fixture.waiting("z", 1);
         let held = fixture.held("job");
         set.signal(Signal::SIGSTOP);

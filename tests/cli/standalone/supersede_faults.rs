@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 use rlock::report::Owner;
 
 fn deploy(fixture: &Fixture<impl TestStore>, name: &str, option: &str) -> Cmd {
-    fixture.run("job", &["-q", "--ttl=4s", "--store-timeout=50s", "--label", name, option, "echo", name])
+    fixture.run("job", &["-q", "--ttl=6s", "--store-timeout=50s", "--label", name, option, "echo", name])
 }
 
 fn waits(fixture: &Fixture<impl TestStore>, name: &str) -> bool {

@@ -230,7 +230,7 @@ fn release_waits_for_adopters() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
     let inner = Job::new(&fixture, "inner");
-    let claim = acquire(&fixture, &["--ttl=3s"]);
+    let claim = acquire(&fixture, &["--ttl=6s"]);
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claim).start();
     assert_eq!(inner.inside().claim, claim);
     let [interrupted, mut first, second] = [(); 3].map(|()| fixture.rlock(["release", &claim]).start());
@@ -330,7 +330,7 @@ fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
     let [inner, stranger] = ["inner", "stranger"].map(|name| Job::new(&fixture, name));
-    let claim = acquire(&fixture, &["--ttl=3s"]);
+    let claim = acquire(&fixture, &["--ttl=6s"]);
     let adopter = fixture.run("job", &["-c", "trap '' TERM; sh inner"]).env("RLOCK_CLAIM", &claim).start();
     assert_eq!(inner.inside().claim, claim);
     let _next = fixture.waiter("job", 1, &["sh", "stranger"]);

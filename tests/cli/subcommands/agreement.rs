@@ -93,16 +93,16 @@ const CASES: &[Case] = &[
     ("done", "$R run -k $K --log-entries 0 --once a true; $RUN --once a true", "already_done", None),
     ("forced", r#"$RUN -c "$SLEEP" & up; $R force-release -y $K; wait"#, "force_released", None),
     ("forced-now", r#"$RUN -c "$SLEEP" & up; $R force-release -y --now $K; wait"#, "force_released", None),
-    ("frozen", r#"$RUN --ttl 3s -c "$SLEEP" & up; kill -STOP $!; await is_free; kill -CONT $!; wait"#, "lost", None),
+    ("frozen", r#"$RUN --ttl 6s -c "$SLEEP" & up; kill -STOP $!; await is_free; kill -CONT $!; wait"#, "lost", None),
     (
         "frozen-with-0",
-        "$RUN --ttl 3s --on-lost warn -c 'touch $K.up; until grep -q lost $K.err; do sleep 0.02; done' 2> $K.err &
+        "$RUN --ttl 6s --on-lost warn -c 'touch $K.up; until grep -q lost $K.err; do sleep 0.02; done' 2> $K.err &
          up; kill -STOP $!; await is_free; $R run -k $K --log-entries 0 true; kill -CONT $!; wait",
         "lost",
         None,
     ),
     // These cannot write a report.
-    ("killed", r#"$R run -k $K --ttl 3s -c "$SLEEP" & up; kill -9 $!; await is_free"#, "lost", None),
+    ("killed", r#"$R run -k $K --ttl 6s -c "$SLEEP" & up; kill -9 $!; await is_free"#, "lost", None),
     ("no-report", "$R run -k $K --report no/such/file true", "failed", None),
     ("abandoned", "$R acquire -k $K --ttl 2s; await is_free", "lost", None),
 ];
@@ -233,7 +233,7 @@ fn all_outputs_agree_and_only_a_success_hides_a_failure() {
 fn a_success_that_is_reported_late_hides_no_later_failure() {
     let fixture = Fixture::new();
     let script = "
-        $RUN --ttl 4s --once a -c 'touch $K.up; until [ -e $K.end ]; do sleep 0.02; done' &
+        $RUN --ttl 6s --once a -c 'touch $K.up; until [ -e $K.end ]; do sleep 0.02; done' &
         up; kill -STOP $!; touch $K.end; await is_free
         $R run -k $K --once a false; kill -CONT $!; wait";
     start(&fixture, "job", script).done();

@@ -10,7 +10,7 @@ use super::Fixture;
 #[test]
 fn force_release_stops_the_holder_and_then_the_key_passes() {
     let fixture = Fixture::new();
-    let holder = fixture.run("job", &["--ttl", "20s", "--", "sh", "-c", EXITS_ON_TERM]).start();
+    let holder = fixture.run("job", &["--ttl", "1m", "--", "sh", "-c", EXITS_ON_TERM]).start();
     let pid = fixture.written("pid");
     let line = format!("grep -qs '^State:.[^ZX]' /proc/{pid}/status && echo overlap; echo next > next");
     let next = fixture.waiter("job", 1, &["-q", "--", "sh", "-c", &line]);
@@ -18,7 +18,8 @@ fn force_release_stops_the_holder_and_then_the_key_passes() {
     let done = fixture.rlock(["force-release", "job", "--yes"]).done().code(0);
     assert!(format!("{}{}", done.stdout, done.stderr).contains("was held by"), "{done:?}");
     fixture.written("next");
-    assert!(BootInstant::now().since(asked) < Duration::from_secs(5), "the holder noticed only at a renewal");
+    let took = BootInstant::now().since(asked);
+    assert!(took < kit::allowed(Duration::from_secs(5)), "the holder noticed only at a renewal");
     assert_eq!(fixture.written("got"), "TERM");
     holder.done().assert_own_message(79, &["`job`", "force-release"]);
     next.done().is(0, "");
@@ -59,3 +60,5 @@ fn inspect_shows_who_told_a_holder_to_stop_and_marks_a_reason_that_was_cut() {
 }
 
 kit::core_tests![force_release_stops_the_holder_and_then_the_key_passes];
+
+kit::long_forms![force_release_stops_the_holder_and_then_the_key_passes];

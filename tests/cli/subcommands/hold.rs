@@ -39,7 +39,7 @@ fn results(fixture: &Fixture) -> Vec<String> {
 
 fn lasts_until_the_last_copy_is_closed(shell: &str) {
     let fixture = Fixture::new();
-    let text = "exec 9> file; flock 9 && hold --ttl 5s 9 || exit; sh work child & wait";
+    let text = "exec 9> file; flock 9 && hold --ttl 6s 9 || exit; sh work child & wait";
     let shell = in_shell(&fixture, shell, text).start();
     let child = fixture.written("child");
     shell.signal(Signal::SIGKILL);
@@ -121,7 +121,7 @@ fn the_keeper_knows_the_orphans_that_the_first_signal_has_made() {
 #[test]
 fn the_script_of_a_stopped_rlock_is_dead_before_the_lease_ends() {
     let mut stopped = String::new();
-    is_stopped_by("sh", "--ttl 5s", |_, rlock| {
+    is_stopped_by("sh", "--ttl 6s", |_, rlock| {
         send(rlock, Signal::SIGSTOP);
         rlock.clone_into(&mut stopped);
     });
@@ -200,7 +200,7 @@ fn the_script_gets_its_claim_and_never_waits_for_itself() {
 fn a_last_command_that_closes_the_descriptor_as_ssh_does_keeps_the_lock() {
     let fixture = Fixture::new();
     kit::copied("/bin/bash", &fixture.path("ssh"));
-    let text = "(hold --ttl 5s --on-lost kill 9 || exit; exec ./ssh -c 'exec 9>&-; . ./work' ssh pid) 9> file";
+    let text = "(hold --ttl 6s --on-lost kill 9 || exit; exec ./ssh -c 'exec 9>&-; . ./work' ssh pid) 9> file";
     let _script = script(&fixture, text).start();
     let pid = fixture.written("pid");
     script(&fixture, "exec 9> file; hold -q -w 0.3 9; echo $?").done().is(0, "75\n");
@@ -217,7 +217,7 @@ fn the_ssh_of_a_killed_script_keeps_the_lock_but_a_tunnel_does_not() {
     let shell = script(&fixture, text).start();
     let [tunnel, pid] = ["tunnel", "pid"].map(|name| fixture.written(name));
     // Long enough for the keeper to have seen both.
-    std::thread::sleep(kit::allowed(std::time::Duration::from_millis(1200)));
+    std::thread::sleep(kit::with_room(std::time::Duration::from_millis(1200)));
     shell.signal(Signal::SIGKILL);
     assert!(fixture.written("said").contains(&format!("ssh (pid {pid}) has outlived")));
     script(&fixture, "exec 9> file; hold -q -w 0.3 9; echo $?").done().is(0, "75\n");
@@ -257,7 +257,7 @@ fn a_release_does_not_wait_for_its_own_script() {
 
 #[test]
 fn unlock_tells_a_script_that_has_run_on_of_the_loss() {
-    let text = r#"exec 9> file; hold --ttl 5s --on-lost warn 9 2> said; "$R" force-release --yes --now job
+    let text = r#"exec 9> file; hold --ttl 6s --on-lost warn 9 2> said; "$R" force-release --yes --now job
         until grep -q lost said; do sleep 0.05; done; "$R" hold -u 9; echo $?"#;
     assert_eq!(script(&Fixture::new(), text).done().stdout, "79\n");
 }

@@ -18,7 +18,7 @@ pub(crate) fn beater() -> String {
     format!("my $gettimeofday = {};{BEATER}", libc::SYS_gettimeofday)
 }
 
-pub(crate) const OPTIONS: [&str; 3] = ["--on-lost=pause", "--ttl=3s", "--report=report"];
+pub(crate) const OPTIONS: [&str; 3] = ["--on-lost=pause", "--ttl=6s", "--report=report"];
 
 /// The processes of a command.
 pub(crate) struct Beating<'a, P> {

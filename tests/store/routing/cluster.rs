@@ -36,17 +36,12 @@ fn frozen_nodes_of_other_shards_cost_no_timeout_but_fail_a_list() {
     let place = Cluster::start();
     assert_eq!(place.shard_of("a"), 2);
     place.servers()[..2].iter().for_each(kit::Server::freeze);
-    let mut claim = 0;
-    // A timeout would slow every try, and a stall only some.
-    until("a run is quick", || {
-        claim += 1;
-        let mut store = open(&place.url()).0;
-        let began = BootInstant::now();
-        store.acquire("a", claim);
-        still_holds(&mut *store, "a", claim);
-        store.release("a", claim);
-        BootInstant::now().since(began) < WAKE_UP
-    });
+    let mut store = open(&place.url()).0;
+    let began = BootInstant::now();
+    store.acquire("a", 1);
+    still_holds(&mut *store, "a", 1);
+    store.release("a", 1);
+    assert!(BootInstant::now().since(began) < kit::allowed(WAKE_UP));
     expect!(open(&place.url()).0.list(None, WAKE_UP, &mut |_| true), Err(StoreError::Indeterminate(_)));
 }
 
@@ -154,3 +149,5 @@ fn every_master_is_reached_over_tls() {
     still_holds(&mut *store, "b", 2);
     assert_eq!(store.names(None), ["a", "b", "c"]);
 }
+
+kit::long_forms![frozen_nodes_of_other_shards_cost_no_timeout_but_fail_a_list];

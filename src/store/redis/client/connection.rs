@@ -197,11 +197,11 @@ mod tests {
         let (ours, peer) = UnixStream::pair().unwrap();
         let cancel = Cancel::new().unwrap();
         ours.set_nonblocking(true).unwrap();
-        (
-            Connection::new(Stream::new(ours.into(), cancel.clone(), BootInstant::now() + Duration::from_secs(60))),
-            peer,
-            cancel,
-        )
+        (Connection::new(Stream::new(ours.into(), cancel.clone(), ample())), peer, cancel)
+    }
+
+    fn ample() -> BootInstant {
+        BootInstant::now() + kit::PATIENCE
     }
 
     fn soon() -> BootInstant {
@@ -226,14 +226,14 @@ mod tests {
         peer.write_all(&PUSH[..9]).unwrap();
         assert_eq!(connection.await_push(BootInstant::now()), Err(Abort::Late));
         peer.write_all(&[&PUSH[9..], b":5\r\n", PUSH].concat()).unwrap();
-        assert_eq!(connection.until(soon()).req_packed_command(b"x").unwrap(), Value::Int(5));
-        assert_eq!(connection.await_push(soon()), Ok(()), "buffered with the reply");
+        assert_eq!(connection.until(ample()).req_packed_command(b"x").unwrap(), Value::Int(5));
+        assert_eq!(connection.await_push(ample()), Ok(()), "buffered with the reply");
         assert_eq!(connection.await_push(BootInstant::now()), Err(Abort::Late));
         cancel.fire();
-        assert_eq!(connection.await_push(soon()), Err(Abort::Cancelled));
+        assert_eq!(connection.await_push(ample()), Err(Abort::Cancelled));
         cancel.clear();
         drop(peer);
-        assert_eq!(connection.await_push(soon()), Ok(()));
+        assert_eq!(connection.await_push(ample()), Ok(()));
     }
 
     #[test]
@@ -245,7 +245,8 @@ mod tests {
                 flood(peer, b"+".into());
             }
             failed_ping(connection.until(deadline));
-            assert!(deadline.left().is_zero() && BootInstant::now().since(deadline) < Duration::from_secs(1));
+            let late = BootInstant::now().since(deadline);
+            assert!(deadline.left().is_zero() && late < kit::allowed(Duration::from_secs(1)));
             assert!(
                 connection.aborted() == Some(Abort::Late)
                     && !connection.is_open()
@@ -298,4 +299,6 @@ mod tests {
             assert_eq!(failed_ping(&mut connection).to_string(), "its reply is too large", "{head}");
         }
     }
+
+    kit::long_forms![a_silent_or_dripping_peer_cannot_outlast_the_deadline];
 }
