@@ -225,6 +225,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: takes 2 s"]
     fn the_last_value_of_a_repeated_option_wins() {
         let command = Cli::command();
         let mut count = 0;

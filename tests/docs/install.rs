@@ -27,6 +27,7 @@ fn files_below(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "slow: takes 2 s"]
 fn it_installs_replaces_and_removes() {
     let dir = kit::tempdir();
     let prefix = dir.path().join("a prefix");

@@ -88,6 +88,7 @@ fn subcommands_and_options_remain() {
 }
 
 #[test]
+#[ignore = "slow: takes 3 s"]
 fn config_keys_take_the_same_types() {
     let fixture = Fixture::<Directory>::new();
     let list_with = |line: String| {

@@ -106,7 +106,7 @@ impl<P: TestStore> Fixture<P> {
     pub fn at(store: P) -> Self {
         let client = RefCell::new(open(&store.url()).0);
         let dir = crate::group::working_directory();
-        let leftovers = Leftovers::of(dir.path(), &client.borrow().name());
+        let leftovers = Leftovers::of(dir.path(), store.url());
         Self { _leftovers: leftovers, store, dir, client }
     }
 

@@ -1,26 +1,33 @@
 //! Removes what a test leaves outside its directory: processes, and claim files.
 
+use std::cell::LazyCell;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use rlock::clock::BootInstant;
+use rlock::history::MOST_ENTRIES;
+use rlock::store::{SearchEvent, Store};
 
-use crate::{PROMPT, within};
+use crate::{PROMPT, open, within};
 
 /// Where rlock keeps its claim files.
 const CLAIM_FOLDERS: [&str; 2] = ["/dev/shm", "/tmp"];
+/// Limits on reading the logs, which must not hold up a test.
+const READ_TIMEOUT: Duration = Duration::from_millis(500);
+const MOST_KEYS: usize = 16;
 
 /// On drop, kills the processes that work in a test's directory, and removes the claim files of its store.
 pub(crate) struct Leftovers {
     directory: PathBuf,
-    /// The store's name, as a claim file has it.
-    store: String,
+    url: String,
 }
 
 impl Leftovers {
-    pub(crate) fn of(directory: &Path, store: &str) -> Self {
-        Self { directory: directory.canonicalize().unwrap(), store: serde_json::Value::from(store).to_string() }
+    pub(crate) fn of(directory: &Path, url: String) -> Self {
+        Self { directory: directory.canonicalize().unwrap(), url }
     }
 
     /// The processes whose working directory is the test's or below it.
@@ -40,17 +47,40 @@ impl Drop for Leftovers {
             processes.iter().copied().for_each(end);
             processes.is_empty()
         });
-        let names_store = |file: &PathBuf| fs::read_to_string(file).is_ok_and(|text| text.contains(&self.store));
-        for file in CLAIM_FOLDERS.into_iter().flat_map(entries).filter(|file| is_claim_file(file)).filter(names_store) {
+        remove_claim_files(&mut *open(&self.url).0);
+    }
+}
+
+/// An open claim file names its store. A closed one is empty, but its name ends with a claim that the store has logged.
+fn remove_claim_files(store: &mut dyn Store) {
+    let name = serde_json::Value::from(store.name()).to_string();
+    let logged = LazyCell::new(|| logged_claims(store));
+    for file in CLAIM_FOLDERS.into_iter().flat_map(entries).filter(|file| is_claim_file(file)) {
+        let is_own = match fs::read_to_string(&file) {
+            Ok(text) if text.is_empty() => logged.iter().any(|claim| file.to_string_lossy().ends_with(claim)),
+            text => text.is_ok_and(|text| text.contains(&name)),
+        };
+        if is_own {
             let _ = fs::remove_file(file);
         }
     }
 }
 
+/// The IDs of the claims in the store's logs. There are none if the test has frozen or damaged its store.
+fn logged_claims(store: &mut dyn Store) -> Vec<String> {
+    let mut keys = Vec::new();
+    let _ = store.search_logs(None, READ_TIMEOUT, &mut |event| {
+        keys.extend(if let SearchEvent::Key(listed) = event { Some(listed.key) } else { None });
+        keys.len() < MOST_KEYS
+    });
+    let logs = store.history(&keys, MOST_ENTRIES, BootInstant::now() + READ_TIMEOUT).unwrap_or_default();
+    logs.iter().flat_map(|log| &log.entries).filter_map(|entry| Some(entry.id?.to_string())).collect()
+}
+
 /// Kills a process, and removes the claim files that it had open.
 fn end(pid: Pid) {
-    let open = entries(&format!("/proc/{pid}/fd")).filter_map(|descriptor| fs::read_link(descriptor).ok());
-    let claim_files: Vec<_> = open.filter(|file| is_claim_file(file)).collect();
+    let opened = entries(&format!("/proc/{pid}/fd")).filter_map(|descriptor| fs::read_link(descriptor).ok());
+    let claim_files: Vec<_> = opened.filter(|file| is_claim_file(file)).collect();
     let _ = kill(pid, Signal::SIGKILL);
     for file in claim_files {
         let _ = fs::remove_file(file);

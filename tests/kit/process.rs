@@ -33,9 +33,9 @@ pub const LOGS_SIGNALS: &str = r#"
 
 /// A command with a background child and a child in its own session. Each writes its pid and loops forever.
 pub const TREE: &str = "echo $$ > first; \
-    sh -c 'echo $$ > child; while :; do sleep 0.01; done' & \
-    setsid sh -c 'echo $$ > session; while :; do sleep 0.01; done' & \
-    while :; do sleep 0.01; done";
+    sh -c 'echo $$ > child; while :; do sleep 0.05; done' & \
+    setsid sh -c 'echo $$ > session; while :; do sleep 0.05; done' & \
+    while :; do sleep 0.05; done";
 
 /// A [`TREE`] that ignores stop signals.
 pub fn stubborn_tree() -> String {

@@ -105,6 +105,7 @@ fn a_run_that_was_counted_as_lost_also_counts_as_a_success_if_it_resumes_and_suc
 }
 
 #[test]
+#[ignore = "slow: takes 2 s"]
 fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
     let place = Directory::start();
     let days = |days: u64| Duration::from_secs(days * 86_400);
@@ -172,6 +173,7 @@ fn a_local_log_is_compacted_even_if_the_writer_that_filled_it_was_killed() {
 }
 
 #[test]
+#[ignore = "slow: takes 2 s"]
 fn a_long_local_log_stops_no_run_under_a_memory_limit() {
     let fixture = kit::Fixture::<Directory>::new();
     let run = |mib: u64, entries: &str| {

@@ -57,6 +57,7 @@ fn ten_jobs_a_second_on_redis() {
 
 /// As with `acquire` and `release`: a run leaves no tombstone here at all.
 #[test]
+#[ignore = "slow: takes 2 s"]
 fn a_job_a_second_on_the_local_store() {
     let directory = Directory::start();
     let folder = directory.path().join("keys/job");

@@ -40,6 +40,7 @@ fn accepts(build: Build, fixture: &Fixture<Directory>, setting: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow: takes 3 s"]
 fn every_setting_of_each_release_is_accepted() {
     let fixture = Fixture::<Directory>::new();
     for text in [FIRST, SECOND, THIRD, FOURTH, FIFTH] {

@@ -101,6 +101,8 @@ prop_compose! {
 }
 
 proptest! {
+    #![proptest_config(crate::testing::scaled_cases(256))]
+
     #[test]
     fn the_bytes_are_those_of_the_release(owner in owners(ANY_TEXT), options in options()) {
         let plain = released_record(&owner, ClaimOptions::default());

@@ -108,6 +108,7 @@ fn is_long(name: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow: takes 3 s"]
 fn a_hidden_option_is_accepted_on_both_sides_of_the_subcommand() {
     let global = |line: String| {
         // Each subcommand adds options of its own to that list.

@@ -116,7 +116,7 @@ fn a_day_and_a_weekday_must_both_match_if_one_begins_with_a_star() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(crate::testing::scaled_cases(64))]
 
     #[test]
     fn any_times_are_those_of_cron(minute in any_field(FIELDS[0]), hour in any_field(FIELDS[1]), rule in select(&ZONES[..])) {

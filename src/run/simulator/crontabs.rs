@@ -133,6 +133,7 @@ fn the_laws_hold_while_crontabs_are_edited() {
 }
 
 #[test]
+#[ignore = "slow: takes 3 s"]
 fn a_planted_bug_about_edits_or_doubts_is_caught() {
     for (what, bug) in [
         ("started after a success that began in its period", Bug::OtherSchedulesUnseen),

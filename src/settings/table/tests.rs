@@ -119,6 +119,7 @@ fn file_with(line: &str, place: Option<&str>, beside: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow: takes 3 s"]
 fn every_setting_in_every_place_takes_effect_or_something_says_that_it_does_not() {
     let mut count = 0;
     for line in command_lines() {

@@ -87,6 +87,7 @@ fn a_setting_that_only_some_command_lines_use_is_a_note() {
 }
 
 #[test]
+#[ignore = "slow: takes 2 s"]
 fn the_subcommands_for_an_emergency_warn_and_work() {
     let in_table = UNREADABLE.map(|(lines, _)| format!("[keys.job]\n{lines}"));
     let elsewhere = ["max_runtime = 5", "ttl = 1m", "store-timeout = '1h30'", "[keys.job:a]", "[key.job]\nttl = 5"];

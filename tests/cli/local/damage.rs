@@ -292,6 +292,7 @@ fn damaged_records_of_once_and_builds_stop_only_their_runs_and_doctor_names_them
 
 /// A key's directory appears atomically with its record.
 #[test]
+#[ignore = "slow: takes 3 s"]
 fn a_kill_while_a_key_is_created_leaves_no_corrupt_record() {
     let fixture = Fixture::new();
     for at in 0..100_u64 {

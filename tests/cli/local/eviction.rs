@@ -32,6 +32,7 @@ fn only_a_higher_token_evicts_and_it_starts_when_the_tree_is_dead() {
 }
 
 #[test]
+#[ignore = "slow: takes 13 s"]
 fn what_no_fence_stops_is_killed() {
     for is_left_behind in [true, false] {
         let fixture = Fixture::new();

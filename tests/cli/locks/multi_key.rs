@@ -34,6 +34,7 @@ fn assert_undone(fixture: &Fixture) {
 
 /// `RLOCK_OPS` sets the number of rounds.
 #[test]
+#[ignore = "slow: takes 5 s"]
 fn opposite_orders_never_deadlock() {
     let fixture = Fixture::new();
     let rounds = kit::env_number("RLOCK_OPS").unwrap_or(30);

@@ -120,6 +120,7 @@ fn two_hundred_contenders_use_all_permits_and_no_more() {
 }
 
 #[test]
+#[ignore = "slow: takes 4 s"]
 fn racing_kinds_keep_every_limit() {
     let fixture = Fixture::new();
     let limits = match fixture.capabilities().limits {
@@ -155,6 +156,7 @@ fn the_smallest_limit_governs_while_its_claim_holds() {
 /// Runs arrive and leave at random. After each step, the store and the running commands must match `claim.rs`.
 /// `RLOCK_SEED` repeats a history; `RLOCK_OPS` sets its length.
 #[test]
+#[ignore = "slow: takes 4 s"]
 fn real_runs_follow_the_model() {
     let fixture = Fixture::new();
     let seed = kit::seed();

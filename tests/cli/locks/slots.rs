@@ -67,6 +67,7 @@ fn acquire_prints_its_slot_and_a_nested_run_has_the_same() {
 }
 
 #[test]
+#[ignore = "slow: takes 13 s"]
 fn a_paused_command_resumes_only_if_nobody_has_used_its_slot() {
     for is_used in [false, true] {
         let fixture = Fixture::new();

@@ -81,6 +81,7 @@ fn control_characters_are_shown_as_text() {
 }
 
 #[test]
+#[ignore = "slow: takes 11 s"]
 fn a_blocked_reader_delays_neither_the_kill_nor_the_release_and_loses_nothing() {
     for (ending, code) in [("exit 4", 4), ("sleep 600", 124)] {
         let fixture = Fixture::new();

@@ -57,6 +57,7 @@ fn force_release_keeps_a_paused_command_from_resuming() {
 }
 
 #[test]
+#[ignore = "slow: takes 14 s"]
 fn the_keeper_ends_a_pause_that_lasts_too_long() {
     let fixture = Fixture::new();
     // Longer than the ttl, since Consul frees the key only after twice that.

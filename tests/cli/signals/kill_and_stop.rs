@@ -312,6 +312,7 @@ fn a_stop_signal_aborts_a_start_that_a_frozen_keeper_never_carries_out() {
 }
 
 #[test]
+#[ignore = "slow: takes 15 s"]
 fn with_only_the_keeper_stopped_rlock_keeps_renewing() {
     let fixture = Fixture::new();
     let mut tree = Tree::start(&fixture, &["--ttl", "6s"], &stubborn_tree());

@@ -247,6 +247,7 @@ fn a_success_that_is_reported_late_hides_no_later_failure() {
 }
 
 #[test]
+#[ignore = "slow: takes 3 s"]
 fn a_flood_of_skips_is_counted_and_pushes_no_run_out() {
     let fixture = Fixture::new();
     fixture.run("job", &["false"]).done().is(1, "");

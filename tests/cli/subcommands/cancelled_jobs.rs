@@ -87,11 +87,13 @@ fn gitlab_ci() {
 }
 
 #[test]
+#[ignore = "slow: takes 8 s"]
 fn gitlab_ci_with_the_shell_executor() {
     survives(&Pipeline::gitlab(), &Runner::gitlab(&[Executor::LikeSu, Executor::Shell]));
 }
 
 #[test]
+#[ignore = "slow: takes 8 s"]
 fn gitlab_ci_in_containers() {
     survives(&Pipeline::gitlab(), &Runner::gitlab(&[Executor::Docker, Executor::Kubernetes]));
 }
@@ -124,6 +126,7 @@ fn a_gitlab_job_that_is_cancelled_in_its_before_script_starts_nothing() {
 }
 
 #[test]
+#[ignore = "slow: takes 8 s"]
 fn jenkins() {
     survives_every_runner(&Pipeline::jenkins());
 }

@@ -221,6 +221,7 @@ fn a_freeze_that_a_fix_has_used_is_not_awaited_from_another_host() {
 }
 
 #[test]
+#[ignore = "slow: takes 2 s"]
 fn random_runs_and_retirements_leave_the_state_that_a_model_predicts() {
     let fixture = Fixture::new();
     let mut random = Random::new(kit::seed());

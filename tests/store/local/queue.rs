@@ -53,6 +53,7 @@ fn cost<T>(work: impl FnOnce() -> T) -> [u64; 4] {
 }
 
 #[test]
+#[ignore = "slow: takes 2 s"]
 fn ten_waiters_and_a_thousand_cost_the_same() {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();

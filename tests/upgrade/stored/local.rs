@@ -153,11 +153,13 @@ fn admits_a_step(text: &str) {
     let claim = format!("{:032x}", u128::from(wall_ms()) << 32 | u128::from(std::process::id()));
     kit::record::rewrite(&fixture.store.path().join("keys/step"), |json| json.replace(&section.words[1], &claim));
     fixture.secret("gate", &section.text.replace(STORE, &fixture.url()));
-    fs::copy(fixture.path("gate"), claim_file(&claim)).unwrap();
+    let file = claim_file(&claim);
+    fs::copy(fixture.path("gate"), &file).unwrap();
     let claim = format!("{claim}@step");
     let token = fixture.held("step").number;
     let step = Present.run(&fixture, "-n -k step", "echo $RLOCK_TOKEN").env("RLOCK_CLAIM", &claim).done();
     Present.with(&fixture, &["release", &claim]).done().is(0, "");
+    fs::remove_file(file).unwrap();
     step.is(0, &format!("{token}\n"));
     assert!(!fixture.is_held("step"));
 }

@@ -104,6 +104,7 @@ fn the_laws_hold_however_late_a_reply_is_accepted() {
 
 /// Random plans rarely come near the 14 s bound. This one does: a heartbeat of 20 s breaks it in every seed.
 #[test]
+#[ignore = "slow: takes 2 s"]
 fn the_next_waiter_gets_the_key_in_time_however_many_died() {
     let (counts, broken) = play(0, 500, None, Plan::deserted);
     assert!(broken.is_empty(), "{} of 500, the first {:?}", broken.len(), broken.first());

@@ -108,6 +108,8 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(crate::testing::scaled_cases(256))]
+
             #[test]
             fn it_behaves_like_a_list(steps in prop::collection::vec(prop::option::weighted(0.45, 0..20_usize), 0..300)) {
                 let mut backlog = Backlog::default();

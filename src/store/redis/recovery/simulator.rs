@@ -23,7 +23,7 @@ use crate::store::redis::recovery::model::Flaw;
 use laws::{Counts, EXCUSES};
 use world::Bug;
 
-/// How many seeds the full tier plays.
+/// The default for `RLOCK_SEEDS`. A tenth would not show every kind of event.
 const SEEDS: u64 = 3000;
 
 /// Plays every `step`th seed. Returns the summed counts, and the laws that were broken.
@@ -50,7 +50,7 @@ fn the_laws_hold_when_data_is_lost() {
         return assert_eq!(world::play(seed, None, true).1, None);
     }
     let first = env_number("RLOCK_FIRST").unwrap_or(0);
-    let seeds = kit::seeds(SEEDS);
+    let seeds = env_number("RLOCK_SEEDS").unwrap_or(SEEDS);
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
     let mut total = Counts::new();
     let mut broken = Vec::new();

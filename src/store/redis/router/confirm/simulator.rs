@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use self::laws::Law;
 use self::world::{Bug, play};
 
-/// How many seeds the full tier plays.
+/// The default for `RLOCK_SEEDS`. A tenth would not show every kind of event.
 const SEEDS: u64 = 500;
 /// Each bug shows within this many.
 const MOST_SEEDS: u64 = 10_000;
@@ -29,7 +29,7 @@ fn the_laws_hold_through_a_promotion_and_a_heal() {
     if let Some(seed) = kit::env_number("RLOCK_SEED") {
         return assert_eq!(play(seed, None, true).broken, []);
     }
-    let seeds = kit::seed()..kit::seed() + kit::seeds(SEEDS);
+    let seeds = kit::seed()..kit::seed() + kit::env_number("RLOCK_SEEDS").unwrap_or(SEEDS);
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
     let play_share = |core| {
         let share = seeds.clone().skip(core).step_by(cores);
