@@ -5,8 +5,8 @@
 //! (`product.rs`). Cron, the store and the commands are simulated. `model.rs` says what must happen.
 //!
 //! ```sh
-//! RLOCK_SEEDS=100 cargo test --lib settings::fleet
-//! RLOCK_SEED=7 cargo test --lib settings::fleet::a_year -- --nocapture
+//! RLOCK_SEEDS=100 cargo test --lib settings::fleet -- --ignored
+//! RLOCK_SEED=7 cargo test --lib settings::fleet::a_year -- --ignored --nocapture
 //! ```
 
 mod alerts;

@@ -1,5 +1,6 @@
 //! Tests of the documentation: its commands work, its links resolve, and the generated files are up to date.
-//! `RLOCK_BLESS=1 cargo test --test integration current` rewrites the man pages, the completions and the generated tables.
+//! `RLOCK_BLESS=1 cargo test --test integration current` rewrites the man pages, the completions and the generated
+//! tables.
 
 mod acl;
 mod changing_stores;

@@ -1,4 +1,4 @@
-//! The long form: `RLOCK_ROUNDS=50 cargo test --test integration faults::recovery -- --nocapture`.
+//! The long form: `RLOCK_ROUNDS=50 cargo test --test integration faults::recovery -- --ignored --nocapture`.
 
 mod lock_kinds;
 mod round;

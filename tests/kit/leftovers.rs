@@ -1,8 +1,9 @@
 //! Removes what a test leaves outside its directory: processes, and claim files.
 
-use std::cell::LazyCell;
+use std::cell::{LazyCell, RefCell};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -18,6 +19,11 @@ const CLAIM_FOLDERS: [&str; 2] = ["/dev/shm", "/tmp"];
 /// Limits on reading the logs, which must not hold up a test.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 const MOST_KEYS: usize = 16;
+
+thread_local! {
+    /// The claim files of the processes that this thread has killed.
+    static OF_KILLED: RefCell<Vec<PathBuf>> = const { RefCell::new(Vec::new()) };
+}
 
 /// On drop, kills the processes that work in a test's directory, and removes the claim files of its store.
 pub(crate) struct Leftovers {
@@ -44,9 +50,15 @@ impl Drop for Leftovers {
         // The keeper of a killed run would otherwise write its log into a store that is being removed.
         within(PROMPT, || {
             let processes = self.processes();
-            processes.iter().copied().for_each(end);
+            for pid in &processes {
+                note_claim_files(*pid);
+                let _ = kill(*pid, Signal::SIGKILL);
+            }
             processes.is_empty()
         });
+        for file in OF_KILLED.take() {
+            let _ = fs::remove_file(file);
+        }
         remove_claim_files(&mut *open(&self.url).0);
     }
 }
@@ -77,21 +89,20 @@ fn logged_claims(store: &mut dyn Store) -> Vec<String> {
     logs.iter().flat_map(|log| &log.entries).filter_map(|entry| Some(entry.id?.to_string())).collect()
 }
 
-/// Kills a process, and removes the claim files that it had open.
-fn end(pid: Pid) {
+/// Remembers the claim files of a process that is about to be killed, and so cannot remove them itself.
+pub(crate) fn note_claim_files(pid: Pid) {
     let opened = entries(&format!("/proc/{pid}/fd")).filter_map(|descriptor| fs::read_link(descriptor).ok());
-    let claim_files: Vec<_> = opened.filter(|file| is_claim_file(file)).collect();
-    let _ = kill(pid, Signal::SIGKILL);
-    for file in claim_files {
-        let _ = fs::remove_file(file);
-    }
+    OF_KILLED.with_borrow_mut(|files| files.extend(opened.filter(|file| is_claim_file(file))));
 }
 
+/// Whether the path is `rlock-BOOT-CLAIM` in one of the folders for claim files.
 fn is_claim_file(path: &Path) -> bool {
+    static START: LazyLock<String> = LazyLock::new(|| {
+        format!("rlock-{}-", fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap().trim_end())
+    });
     let is_in_folder = CLAIM_FOLDERS.iter().any(|folder| path.parent() == Some(Path::new(folder)));
-    is_in_folder
-        && path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"rlock-"))
-        && path.is_file()
+    let has_name = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&*START));
+    is_in_folder && has_name && path.is_file()
 }
 
 fn entries(folder: &str) -> impl Iterator<Item = PathBuf> + use<> {

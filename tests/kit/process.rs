@@ -17,7 +17,7 @@ use nix::unistd::Pid;
 use rlock::clock::BootInstant;
 use serde_json::Value;
 
-use crate::{PATIENCE, until, within};
+use crate::{PATIENCE, leftovers, until, within};
 
 /// A command that logs TERM in `got` and exits.
 pub const EXITS_ON_TERM: &str = "trap 'echo TERM > got; exit 0' TERM; echo $$ > pid; while :; do sleep 0.05; done";
@@ -163,7 +163,7 @@ impl Running {
 
     #[track_caller]
     pub fn signal(&self, signal: Signal) {
-        kill(self.pid(), signal).unwrap();
+        send(&self.pid().to_string(), signal);
     }
 
     /// The pid of rlock's keeper, which must have been forked already.
@@ -219,6 +219,14 @@ impl Running {
         };
         // A leftover process may still hold the pipes, so do not wait for EOF.
         Done { status, stdout: read(child.stdout.take()), stderr: read(child.stderr.take()) }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if !self.is_over() {
+            leftovers::note_claim_files(self.pid());
+        }
     }
 }
 
@@ -397,7 +405,11 @@ pub fn pasted(line: &str) -> Vec<String> {
 /// Sends a signal to a process, which must exist.
 #[track_caller]
 pub fn send(pid: &str, signal: Signal) {
-    kill(Pid::from_raw(pid.parse().unwrap()), signal).unwrap();
+    let pid = Pid::from_raw(pid.parse().unwrap());
+    if signal == Signal::SIGKILL {
+        leftovers::note_claim_files(pid);
+    }
+    kill(pid, signal).unwrap();
 }
 
 /// Sends SIGSTOP and waits until it has reached every thread. Until then, a server may still answer.

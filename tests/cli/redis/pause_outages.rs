@@ -33,7 +33,7 @@ fn cut_off_unpinned(fixture: &Fixture) -> CutOff<'_> {
     cut_off_under(fixture, &["perl", "-e", line, &libc::SYS_prctl.to_string()], &[])
 }
 
-/// The long form: `RLOCK_OUTAGE=90 cargo test --test integration jobs_outlive -- --nocapture`.
+/// The long form: `RLOCK_OUTAGE=90 cargo test --test integration jobs_outlive -- --ignored --nocapture`.
 fn outage(has_waiters: bool) {
     let (seconds, ttl, jobs) = env_number("RLOCK_OUTAGE").map_or((7, 6, 4), |seconds| (seconds, 9, 20));
     let mut fixture = Fixture::on(Server::with(&["appendonly yes", "appendfsync always"]));

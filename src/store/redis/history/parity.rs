@@ -4,8 +4,8 @@
 //! after each event, so a new member needs no change here.
 //!
 //! ```sh
-//! RLOCK_SEEDS=10000 cargo test --lib history::parity
-//! RLOCK_SEED=7 cargo test --lib history::parity::the_totals
+//! RLOCK_SEEDS=10000 cargo test --lib history::parity -- --ignored
+//! RLOCK_SEED=7 cargo test --lib history::parity::the_totals -- --ignored
 //! ```
 
 mod events;
