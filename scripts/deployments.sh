@@ -44,6 +44,8 @@ core=
 if [[ ${1-} == --short ]]; then
     shift
     core=$(core_pattern)
+    # The core tests mostly wait for leases.
+    RUST_TEST_THREADS=$((RUST_TEST_THREADS * 3 / 2))
 else
     begin_long_form
 fi

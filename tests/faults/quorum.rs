@@ -358,7 +358,7 @@ fn every_kind_of_run_works_without_one_server() {
     fixture.store.servers()[1].freeze();
     let reader = fixture.holder_until_go(&["-s"]);
     fixture.run("job", &["-ns", "true"]).done().is(0, "");
-    fixture.run("job", &["-qw", "0.3", "-k", "a", "true"]).done().assert_message(75, &["`job`", "gave up"]);
+    fixture.run("job", &["-qw", "2.3", "-k", "a", "true"]).done().assert_message(75, &["`job`", "gave up"]);
     let rlock = kit::binary().display().to_string();
     let set = fixture.run("job", &["-q", "-k", "a", "--", &rlock, "run", "-nk", "a", "true"]).start();
     fixture.held("a");

@@ -71,16 +71,16 @@ impl<'a, P: TestStore> Limited<'a, P> {
     fn exports_and_imports(&self) {
         assert!(self.works("export job:*").contains(r#""key":"job:o""#));
         let old = Fixture::<Directory>::new();
-        output(&old, "run -k job:moved --once a --supersede=2 true");
+        output(&old, "run -k job:m --once a --supersede=2 true");
         self.0.write("export", output(&old, "export"));
         self.works("import export");
-        assert_eq!(self.works("run -k job:moved --once a echo ran"), "");
+        assert_eq!(self.works("run -k job:m --once a echo ran"), "");
     }
 
     fn contends(&self) {
         let holder = started(self.0, self.rlock("run -k job:a --ttl 1h"));
         self.rlock("run -k job:a -n true").done().code(75);
-        self.rlock("run -k job:a -w 0.3 true").done().code(75);
+        self.rlock("run -k job:a -w 2.3 true").done().code(75);
         let waiter = self.rlock("run -k job:a true").start();
         // A quorum stores nothing of a waiter.
         if self.0.capabilities().ordered {
@@ -104,7 +104,7 @@ impl<'a, P: TestStore> Limited<'a, P> {
 
     fn takes_steps(&self) {
         let claim = self.works("acquire -k job:a --ttl 1h");
-        self.rlock("acquire -k job:a -w 0.3").done().code(75);
+        self.rlock("acquire -k job:a -w 2.3").done().code(75);
         self.works(&format!("renew {claim}"));
         self.rlock("run -k job:a -n true").env("RLOCK_CLAIM", claim.trim_end()).done().code(0);
         self.works(&format!("release {claim}"));
@@ -137,7 +137,7 @@ impl Limited<'_, Redis> {
     fn removes_foreign_locks(&self) {
         for lock in [["SET", "job:f", "value"].as_slice(), &["HSET", "job:f", "field", "value"]] {
             self.0.redis::<()>(lock);
-            self.rlock("run -k job:f -w 0.3 true").done().code(75);
+            self.rlock("run -k job:f -w 2.3 true").done().code(75);
             self.works("force-release --yes --now job:f");
             self.works("run -k job:f -n true");
         }

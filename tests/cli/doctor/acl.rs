@@ -68,7 +68,7 @@ fn another_programs_lock_can_be_awaited_and_removed() {
     let app = as_app(&server.url());
     paste(&server, "HSET job a b");
     paste(&server, &doctor(&app, "--acl job --for run").stdout);
-    at(&app, "run -k job -w 0.3 true").done().code(75);
+    at(&app, "run -k job -w 2.3 true").done().code(75);
     paste(&server, &doctor(&app, "--acl job --for force-release").stdout);
     at(&app, "force-release --yes --now job").done().code(0);
     at(&app, "run -k job -n true").done().is(0, "");

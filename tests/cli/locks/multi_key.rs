@@ -128,7 +128,7 @@ fn keys_are_released_in_reverse_after_a_run_and_after_a_failed_wait() {
 fn one_busy_key_is_named_and_undoes_the_set() {
     let fixture = Fixture::new();
     let blocker = fixture.holder("b", &STAYS);
-    for wait in ["-n", "-w0.5"] {
+    for wait in ["-n", "-w2.5"] {
         let done = fixture.run("c", &["-q", "-kb", "-ka", wait, "-E9", "--report=report", "touch", "ran"]).done();
         done.assert_message(9, &["`b` is held by", &format!("pid {}", blocker.pid()), "see: rlock inspect ", " b)"]);
         assert_eq!(fixture.reports("report").pop().unwrap()["outcome"], "busy");

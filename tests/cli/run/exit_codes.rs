@@ -65,9 +65,9 @@ fn busy_is_75_with_the_holder_named() {
     ];
     done.assert_message(75, &parts);
     fixture
-        .run("job:backup", &["-w", "300ms", "--", "touch", "ran"])
+        .run("job:backup", &["-w", "3s", "--", "touch", "ran"])
         .done()
-        .assert_message(75, &["`job:backup`", &pid, "300ms"]);
+        .assert_message(75, &["`job:backup`", &pid, "after 3s"]);
     fixture.run("job:backup", &["-n", "-E", "0", "--", "touch", "ran"]).done().assert_message(0, &["is held by"]);
     fixture.run("job:backup", &["-n", "-E", "9", "-qq", "--", "touch", "ran"]).done().is(9, "");
     fixture.run("job:backup", &["--skip", "--", "touch", "ran"]).done().is(0, "");
