@@ -12,7 +12,7 @@ use rlock::clock::BootInstant;
 use rlock::history::MOST_ENTRIES;
 use rlock::store::{SearchEvent, Store};
 
-use crate::{PROMPT, open, within};
+use crate::{PROMPT, children, open, within};
 
 /// Where rlock keeps its claim files.
 const CLAIM_FOLDERS: [&str; 2] = ["/dev/shm", "/tmp"];
@@ -89,10 +89,13 @@ fn logged_claims(store: &mut dyn Store) -> Vec<String> {
     logs.iter().flat_map(|log| &log.entries).filter_map(|entry| Some(entry.id?.to_string())).collect()
 }
 
-/// Remembers the claim files of a process that is about to be killed, and so cannot remove them itself.
+/// Remembers the claim files of a process and its descendants before they are killed, since they may not remove them.
 pub(crate) fn note_claim_files(pid: Pid) {
     let opened = entries(&format!("/proc/{pid}/fd")).filter_map(|descriptor| fs::read_link(descriptor).ok());
     OF_KILLED.with_borrow_mut(|files| files.extend(opened.filter(|file| is_claim_file(file))));
+    for child in children(&pid.to_string()) {
+        note_claim_files(Pid::from_raw(child.parse().unwrap()));
+    }
 }
 
 /// Whether the path is `rlock-BOOT-CLAIM` in one of the folders for claim files.

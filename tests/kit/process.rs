@@ -406,7 +406,7 @@ pub fn pasted(line: &str) -> Vec<String> {
 #[track_caller]
 pub fn send(pid: &str, signal: Signal) {
     let pid = Pid::from_raw(pid.parse().unwrap());
-    if signal == Signal::SIGKILL {
+    if matches!(signal, Signal::SIGKILL | Signal::SIGTERM) {
         leftovers::note_claim_files(pid);
     }
     kill(pid, signal).unwrap();
