@@ -65,7 +65,7 @@ fn busy_is_75_with_the_holder_named() {
     ];
     done.assert_message(75, &parts);
     fixture
-        .run("job:backup", &["-w", "3s", "--", "touch", "ran"])
+        .run("job:backup", &["-q", "-w", "3s", "--", "touch", "ran"])
         .done()
         .assert_message(75, &["`job:backup`", &pid, "after 3s"]);
     fixture.run("job:backup", &["-n", "-E", "0", "--", "touch", "ran"]).done().assert_message(0, &["is held by"]);
