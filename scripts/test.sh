@@ -31,7 +31,7 @@ CI_TESTS='^(docs|interface|upgrade|store::suite|cli::redis::lost_lease)::'
 CI_TESTS+='|^faults::(failover|killed|late_requests|partition|recovery|server_faults)::'
 # Among those, this one builds rlock twice more.
 BUILDS=::the_readme_builds_and_installs_from_a_checkout
-# The tests that `capture` replace fixtures, which only scripts/upgrades.sh does.
+# The tests that `capture` write the fixtures of a release, and only scripts/upgrades.sh runs them.
 NEVER="$LONG|::capture_"
 # The simulators read no clock, so they can run on what the other tests leave of the processors.
 SIMULATORS='::(simulator|fleet)::'

@@ -1,7 +1,5 @@
 //! The committed shell completions.
 
-use std::process::Command;
-
 use rlock::cli::Shell;
 use rlock::subcommand::completions::script;
 
@@ -18,8 +16,17 @@ fn the_completions_are_current() {
     }
 }
 
+#[test]
+fn the_subcommand_prints_the_script_for_each_shell() {
+    for (name, shell) in [("bash", Shell::Bash), ("zsh", Shell::Zsh), ("fish", Shell::Fish)] {
+        // The script may be longer than a pipe holds.
+        let output = kit::rlock(["completions", name]).0.output().unwrap();
+        kit::Done::from(output).is(0, &script(shell));
+    }
+}
+
 fn assert_parses(shell: &str, path: &str) {
-    let checked = Command::new(shell).arg("-n").arg(root(path)).output().expect(shell);
+    let checked = kit::isolated(shell).arg("-n").arg(root(path)).output().expect(shell);
     assert!(checked.status.success() && checked.stderr.is_empty(), "{path}: {checked:?}");
 }
 

@@ -9,7 +9,7 @@ const BINARY: &str = env!("CARGO_BIN_EXE_rlock");
 
 fn install(prefix: &Path, args: &[&str]) -> Output {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("install.sh");
-    Command::new("sh").arg(script).args(args).env("PREFIX", prefix).current_dir("/").output().unwrap()
+    kit::isolated("sh").arg(script).args(args).env("PREFIX", prefix).current_dir("/").output().unwrap()
 }
 
 fn printed(output: &Output) -> String {

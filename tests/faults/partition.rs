@@ -177,7 +177,7 @@ fn a_holder_whose_connection_broke_still_notices_force_release_at_once() {
     let asked = BootInstant::now();
     fixture.rlock(["force-release", "job", "--yes"]).done().code(0);
     let took = BootInstant::now().since(asked);
-    assert!(took < Duration::from_secs(10), "the holder noticed after {took:?}");
+    assert!(took < kit::allowed(Duration::from_secs(10)), "the holder noticed after {took:?}");
     assert_eq!(fixture.written("got"), "TERM");
     holder.done().code(79);
 }
@@ -241,4 +241,7 @@ fn a_ttl_too_short_for_the_latency_warns_once_but_a_single_slow_reply_does_not()
     });
 }
 
-kit::long_forms![a_connection_that_dies_during_a_wait_costs_a_refresh_and_no_place];
+kit::long_forms![
+    a_holder_whose_connection_broke_still_notices_force_release_at_once,
+    a_connection_that_dies_during_a_wait_costs_a_refresh_and_no_place
+];

@@ -1,8 +1,8 @@
 //! Hostile input: server replies, stored values, files and arguments. rlock must not panic, hang or allocate without
 //! bound, and each message must be one line with no control characters and no password.
 //!
-//! `PROPTEST_CASES=100000 cargo test --test fuzz` runs more cases; a failure prints the smallest one found. This is a
-//! separate binary because it limits its address space.
+//! `PROPTEST_CASES=100000 cargo test --test fuzz -- --include-ignored` runs more cases; a failure prints the smallest
+//! one found. This is a separate binary because it limits its address space.
 
 // Tells clippy that the helpers are test code too.
 #![cfg(test)]

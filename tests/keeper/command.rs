@@ -131,7 +131,7 @@ fn scheduling(stat: &str) -> Vec<&str> {
 }
 
 fn only_the_keeper_gets_real_time_priority() {
-    let may_change = Command::new("chrt").args(["-r", "1", "true"]).status().unwrap().success();
+    let may_change = Command::new("chrt").args(["-r", "1", "true"]).output().unwrap().status.success();
     let may = may_change && fs::read_to_string("/proc/self/status").unwrap().contains("Seccomp:\t0");
     let ways: [&[&str]; 4] = [&["env"], &["nice", "-n", "5"], &["chrt", "-b", "0"], &["chrt", "-f", "7"]];
     for way in &ways[..if may_change { 4 } else { 3 }] {

@@ -7,6 +7,7 @@ use std::os::fd::BorrowedFd;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use kit::{Directory, Fixture};
 use rlock::claim::{ClaimId, Op, OpResult};
 use rlock::clock::BootInstant;
 use rlock::key::Key;
@@ -73,14 +74,12 @@ impl Store for Panics {
     }
 }
 
-/// Acts as rlock in the directory given by the first argument; the second says when to panic.
+/// Acts as rlock on the store in `RLOCK_URL`. The argument says when to panic.
 pub(crate) fn main(args: &[OsString]) -> ExitCode {
     rlock::tell_panics();
-    env::set_current_dir(&args[0]).unwrap();
-    let at_once = args[1] == "at once";
-    let url = format!("--url=local:{}/locks", args[0].to_str().unwrap());
+    let at_once = args[0] == "at once";
     let line = "trap '' TERM; echo $$ > first; sleep 100 & echo $! > child; while :; do sleep 0.01; done";
-    let args = ["rlock", "run", &url, "--report=report", "-kjob", "--ttl=6s", "--config=/dev/null", "-c", line];
+    let args = ["rlock", "run", "--report=report", "-kjob", "--ttl=6s", "--config=/dev/null", "-c", line];
     let cli = rlock::cli::parse(args.map(OsString::from)).map_err(|_| "usage").unwrap();
     let (settings, Task::Run(run)) = Settings::read(&cli).unwrap() else { panic!("not a run") };
     let exit = rlock::run::run_on(&settings, &run, |cancel| {
@@ -89,36 +88,34 @@ pub(crate) fn main(args: &[OsString]) -> ExitCode {
     ExitCode::from(exit.unwrap().shown())
 }
 
-/// Runs an rlock that panics, and returns its stderr lines, its report and its directory.
-fn played(when: &str, code: i32) -> (Vec<String>, String, tempfile::TempDir) {
-    let dir = kit::tempdir();
-    let mut rlock = kit::isolated(env::current_exe().unwrap());
-    rlock.arg(ROLE).arg(dir.path()).arg(when);
-    let rlock = kit::Cmd(rlock).stdin(std::process::Stdio::null()).done().code(code);
+/// Runs an rlock that panics, and returns its stderr lines, its report and its fixture.
+fn played(when: &str, code: i32) -> (Vec<String>, String, Fixture<Directory>) {
+    let fixture = Fixture::new();
+    let rlock = fixture.through(env::current_exe().unwrap().to_str().unwrap(), &[ROLE, when]).done().code(code);
     let printed: Vec<_> = rlock.stderr.lines().map(str::to_owned).collect();
     assert!(printed.iter().all(|line| line.starts_with("rlock: ")), "{printed:?}");
     assert!(
         printed[0].contains("internal error at ") && printed[0].contains("\\nthat failed; please report"),
         "{printed:?}"
     );
-    let report = fs::read_to_string(dir.path().join("report")).unwrap();
+    let report = fs::read_to_string(fixture.path("report")).unwrap();
     assert!(report.contains(&format!("\"code\":{code},")), "{report}");
-    (printed, report, dir)
+    (printed, report, fixture)
 }
 
 fn a_panic_in_a_renewal_is_a_lost_lease() {
-    let (printed, report, dir) = played("later", 79);
+    let (printed, report, fixture) = played("later", 79);
     assert!(printed.last().unwrap().contains("lease"), "{printed:?}");
     assert!(report.contains("\"outcome\":\"lost\""), "{report}");
     for file in ["first", "child"] {
-        let pid = fs::read_to_string(dir.path().join(file)).unwrap();
+        let pid = fs::read_to_string(fixture.path(file)).unwrap();
         assert!(!fs::exists(format!("/proc/{}", pid.trim())).unwrap(), "{file} runs on: {printed:?}");
     }
 }
 
 fn a_panic_in_an_acquire_is_an_internal_error() {
-    let (printed, report, dir) = played("at once", 70);
+    let (printed, report, fixture) = played("at once", 70);
     assert!(printed.len() == 2 && printed[1].ends_with("not run"), "{printed:?}");
     assert!(report.contains("\"outcome\":\"failed\""), "{report}");
-    assert!(!dir.path().join("first").exists(), "it has started its command: {printed:?}");
+    assert!(!fixture.path("first").exists(), "it has started its command: {printed:?}");
 }

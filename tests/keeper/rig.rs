@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use kit::promptly;
@@ -66,7 +66,7 @@ impl<'a> Rig<'a> {
         let mut args: Vec<_> = self.through.iter().map(std::ffi::OsString::from).collect();
         args.extend([own.into(), parent::ROLE.into(), address.into(), self.take.into()]);
         args.extend(command.iter().map(std::ffi::OsString::from));
-        let child = Command::new(&args[0])
+        let child = kit::isolated(&args[0])
             .args(&args[1..])
             .current_dir(self.path())
             .stdin(if self.is_typing { Stdio::piped() } else { Stdio::null() })

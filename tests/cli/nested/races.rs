@@ -2,7 +2,6 @@
 //! resumed or killed. By default only calls that lock, write or send count; `RLOCK_EVERY_CALL=1` counts all.
 
 use std::fs::File;
-use std::process::Command;
 use std::time::Duration;
 
 use kit::{Cmd, Fixture, Killed, Running, TestStore, until, within};
@@ -93,7 +92,7 @@ impl<'a, P: TestStore> Race<'a, P> {
     }
 
     fn trace(&self, run: &Running) -> Killed {
-        let mut perl = Command::new("perl");
+        let mut perl = kit::isolated("perl");
         perl.args(["-e", include_str!("pause.pl")]);
         perl.args([libc::SYS_ptrace.to_string(), run.pid().to_string(), self.step.to_string()]);
         perl.arg(counted_calls()).stdout(File::create(self.fixture.path("tracer")).unwrap());

@@ -1,6 +1,6 @@
 //! How the command starts, and an exec that hangs.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use kit::{Killed, Running, children, copied, is_alive, until};
 use nix::sys::signal::Signal;
@@ -12,7 +12,7 @@ fn hanging(fixture: &Fixture) -> (Running, String, Killed) {
     copied("/bin/touch", &fixture.path("touch"));
     // `F_SETLEASE` with `F_WRLCK` holds up every open for 45 s.
     let line = "$SIG{IO} = 'IGNORE'; open F, '<', 'touch'; fcntl F, 1024, 1 or die $!; mkdir 'leased'; <STDIN>";
-    let perl = Command::new("perl").args(["-e", line]).current_dir(fixture.dir.path()).stdin(Stdio::piped()).spawn();
+    let perl = kit::isolated("perl").args(["-e", line]).current_dir(fixture.dir.path()).stdin(Stdio::piped()).spawn();
     let lease = Killed(perl.unwrap());
     until("the file is leased", || fixture.path("leased").exists());
     let run = fixture.run("job", &["--ttl", "6s", "--", "./touch", "ran"]).start();

@@ -1,7 +1,7 @@
 //! Halts processes. Where Yama restricts ptrace(2), a suspend needs root.
 
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use kit::{Killed, send, until};
 use nix::sys::signal::Signal;
@@ -42,7 +42,7 @@ pub(crate) fn suspend<'a>(pids: impl IntoIterator<Item = &'a String>) -> Killed 
     // `PTRACE_SEIZE`, then `PTRACE_INTERRUPT`. The threads resume when their tracer exits.
     let line = "my $call = shift; for my $id (@ARGV) { for my $what (0x4206, 0x4207) { \
                 syscall($call, $what, $id + 0, 0, 0) == 0 or die \"$id: $!\" } } <STDIN>";
-    let mut perl = Command::new("perl");
+    let mut perl = kit::isolated("perl");
     perl.args(["-e", line, &libc::SYS_ptrace.to_string()]).args(ids).stdin(Stdio::piped());
     let suspended = Killed(perl.spawn().unwrap());
     let is_suspended = |thread: &PathBuf| {
