@@ -117,7 +117,7 @@ fn mask_and_dispositions_are_those_at_entry() {
         &["env", "--ignore-signal=CHLD", "--ignore-signal=CONT", "--ignore-signal=INT", "--ignore-signal=TERM"],
     ];
     for way in ways {
-        let direct = Command::new(way[0]).args(&way[1..]).args(show).output().unwrap().stdout;
+        let direct = kit::isolated(way[0]).args(&way[1..]).args(show).output().unwrap().stdout;
         let (mut parent, _) = Rig::new().through(way).run(&show);
         assert_eq!(parent.ending(), ChildStatus::Code(0));
         assert_eq!(parent.lines_of("stdout", 2).join("\n") + "\n", String::from_utf8(direct).unwrap(), "{way:?}");
@@ -136,7 +136,7 @@ fn only_the_keeper_gets_real_time_priority() {
     let ways: [&[&str]; 4] = [&["env"], &["nice", "-n", "5"], &["chrt", "-b", "0"], &["chrt", "-f", "7"]];
     for way in &ways[..if may_change { 4 } else { 3 }] {
         let show = ["sh", "-c", "cat /proc/$$/stat; exec sleep 1000"];
-        let direct = Command::new(way[0]).args(&way[1..]).args(["cat", "/proc/self/stat"]).output().unwrap().stdout;
+        let direct = kit::isolated(way[0]).args(&way[1..]).args(["cat", "/proc/self/stat"]).output().unwrap().stdout;
         let direct = String::from_utf8(direct).unwrap();
         let (parent, _) = Rig::new().through(way).run(&show);
         assert_eq!(scheduling(&parent.lines_of("stdout", 1)[0]), scheduling(&direct), "{way:?}");
