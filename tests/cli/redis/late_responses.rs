@@ -92,7 +92,8 @@ fn an_adopter_outlasts_a_loss_while_its_owner_is_stopped() {
     let owner = outer.run("job", &["--ttl=9s"]).start();
     let adopter = inner.run("job", &["-v"]).env("RLOCK_CLAIM", outer.inside().claim).start();
     inner.inside();
-    owner.signal(Signal::SIGSTOP);
+    // Until its last thread has stopped, the owner could restore the claim itself.
+    kit::freeze_server(&owner.pid().to_string());
     fixture.redis::<()>(&["FLUSHALL"]);
     let reclaims = fixture.quorum_size() == 0;
     if reclaims {
