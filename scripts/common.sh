@@ -43,15 +43,18 @@ test_names() {
 # run_matching TARGET WANTED UNWANTED [ARGUMENT...]: runs the tests whose names match the first regular expression, but
 # not the second. It leaves out the copies of the core tests on Redis, because the scripts choose the store themselves.
 run_matching() {
-    local target=$1 wanted=$2 unwanted=$3 names chosen
+    local target=$1 wanted=$2 unwanted="$3|::on_redis::" names name skips=() has_match=
     shift 3
     names=$(set -o pipefail && test_names "$target") || return
-    mapfile -t chosen < <(grep -E "$wanted" <<<"$names" | grep -Ev "$unwanted|::on_redis::")
-    if ((${#chosen[@]} == 0)); then
+    # The harness of keeper and chaos takes one name to run, but any number to skip.
+    for name in $names; do
+        if [[ $name =~ $wanted && ! $name =~ $unwanted ]]; then has_match=yes; else skips+=(--skip "$name"); fi
+    done
+    if [[ -z $has_match ]]; then
         echo "$0: no test of $target matches $wanted" >&2
         return 1
     fi
-    cargo_test "$target" --exact "${chosen[@]}" "$@"
+    cargo_test "$target" --exact "${skips[@]}" "$@"
 }
 
 # run_store_tests NAME: the tests of one store, long forms included. A crowd takes the whole of a small machine, and
