@@ -174,6 +174,7 @@ pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording 
     let traffic = Traffic::default();
     let store = TestStore::start(&plan, dir.path(), &traffic);
     let url = store.url();
+    let leftovers = kit::Leftovers::of(dir.path(), url.clone());
     let is_over = AtomicBool::new(false);
     let began = BootInstant::now();
     let mut world = World {
@@ -203,6 +204,7 @@ pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording 
         played.unwrap();
         samples.join().unwrap()
     });
+    drop(leftovers);
     let stalled = stalls::since(began);
     let busy = stalled.iter().filter(|(from, to)| to.since(*from) > PAUSED);
     world.faults.extend(busy.map(|&(from, to)| Applied { what: FaultKind::Busy, run: None, from, to }));
@@ -506,6 +508,7 @@ impl Run {
             Sig::Term => Signal::SIGTERM,
         };
         self.signals.push((target, how));
+        kit::note_claim_files(rlock);
         let must_die = how == Sig::Kill || (how == Sig::Term && self.plan.job.on_term != OnTerm::Ignores);
         for (at, pid) in pids.iter().enumerate() {
             // The process may just have exited.

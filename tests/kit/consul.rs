@@ -29,11 +29,22 @@ pub fn consul_program() -> &'static str {
     PROGRAM.to_str().unwrap()
 }
 
+/// Removes the empty folder that Consul 1.7 creates at every start, whatever TMPDIR says.
+pub fn remove_consuls_folder() {
+    let _ = fs::remove_dir("/tmp/consul-test");
+}
+
 /// One server, killed on drop.
 pub struct ConsulAgent {
     pub(crate) process: Option<Killed>,
     dir: tempfile::TempDir,
     pub port: u16,
+}
+
+impl Drop for ConsulAgent {
+    fn drop(&mut self) {
+        remove_consuls_folder();
+    }
 }
 
 impl ConsulAgent {

@@ -21,18 +21,29 @@ const READ_TIMEOUT: Duration = Duration::from_millis(500);
 const MOST_KEYS: usize = 16;
 
 thread_local! {
-    /// The claim files of the processes that this thread has killed.
-    static OF_KILLED: RefCell<Vec<PathBuf>> = const { RefCell::new(Vec::new()) };
+    static NOTED: RefCell<NotedFiles> = RefCell::default();
+}
+
+/// The claim files that a thread has noted. They are removed when it ends.
+#[derive(Default)]
+struct NotedFiles(Vec<PathBuf>);
+
+impl Drop for NotedFiles {
+    fn drop(&mut self) {
+        for file in &self.0 {
+            let _ = fs::remove_file(file);
+        }
+    }
 }
 
 /// On drop, kills the processes that work in a test's directory, and removes the claim files of its store.
-pub(crate) struct Leftovers {
+pub struct Leftovers {
     directory: PathBuf,
     url: String,
 }
 
 impl Leftovers {
-    pub(crate) fn of(directory: &Path, url: String) -> Self {
+    pub fn of(directory: &Path, url: String) -> Self {
         Self { directory: directory.canonicalize().unwrap(), url }
     }
 
@@ -56,9 +67,6 @@ impl Drop for Leftovers {
             }
             processes.is_empty()
         });
-        for file in OF_KILLED.take() {
-            let _ = fs::remove_file(file);
-        }
         remove_claim_files(&mut *open(&self.url).0);
     }
 }
@@ -89,10 +97,10 @@ fn logged_claims(store: &mut dyn Store) -> Vec<String> {
     logs.iter().flat_map(|log| &log.entries).filter_map(|entry| Some(entry.id?.to_string())).collect()
 }
 
-/// Remembers the claim files of a process and its descendants before they are killed, since they may not remove them.
-pub(crate) fn note_claim_files(pid: Pid) {
+/// Remembers the claim files of a process and its descendants. A run that is killed or loses its store leaves them.
+pub fn note_claim_files(pid: Pid) {
     let opened = entries(&format!("/proc/{pid}/fd")).filter_map(|descriptor| fs::read_link(descriptor).ok());
-    OF_KILLED.with_borrow_mut(|files| files.extend(opened.filter(|file| is_claim_file(file))));
+    NOTED.with_borrow_mut(|files| files.0.extend(opened.filter(|file| is_claim_file(file))));
     for child in children(&pid.to_string()) {
         note_claim_files(Pid::from_raw(child.parse().unwrap()));
     }

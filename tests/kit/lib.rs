@@ -51,6 +51,7 @@ pub use environment::*;
 pub use etcd::*;
 pub use fixture::*;
 pub use kvrocks::*;
+pub use leftovers::*;
 pub use machine::*;
 pub use network::*;
 pub use ops::*;

@@ -33,9 +33,9 @@ pub const LOGS_SIGNALS: &str = r#"
 
 /// A command with a background child and a child in its own session. Each writes its pid and loops forever.
 pub const TREE: &str = "echo $$ > first; \
-    sh -c 'echo $$ > child; while :; do sleep 0.05; done' & \
-    setsid sh -c 'echo $$ > session; while :; do sleep 0.05; done' & \
-    while :; do sleep 0.05; done";
+    sh -c 'echo $$ > child; while :; do sleep 0.01; done' & \
+    setsid sh -c 'echo $$ > session; while :; do sleep 0.01; done' & \
+    while :; do sleep 0.01; done";
 
 /// A [`TREE`] that ignores stop signals.
 pub fn stubborn_tree() -> String {
@@ -210,6 +210,7 @@ impl Running {
     /// Waits for the exit. The output must fit into a pipe.
     #[track_caller]
     pub fn done(mut self) -> Done {
+        self.note_claim_files();
         let child = &mut self.0.0;
         let Some(status) = within(PATIENCE, || child.try_wait().unwrap()) else {
             let _ = child.kill();
@@ -220,13 +221,19 @@ impl Running {
         // A leftover process may still hold the pipes, so do not wait for EOF.
         Done { status, stdout: read(child.stdout.take()), stderr: read(child.stderr.take()) }
     }
+
+    /// Has the claim files of the run removed after the test.
+    fn note_claim_files(&mut self) {
+        // The pid of a reaped process may be another test's by now.
+        if !self.is_over() {
+            leftovers::note_claim_files(self.pid());
+        }
+    }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        if !self.is_over() {
-            leftovers::note_claim_files(self.pid());
-        }
+        self.note_claim_files();
     }
 }
 

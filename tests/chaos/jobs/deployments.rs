@@ -92,6 +92,7 @@ impl Deployment {
         };
         new.servers = hosts.iter().map(|host| new.spawn(*host)).collect();
         until("all serve", || hosts.iter().all(|host| new.serves(*host)));
+        kit::remove_consuls_folder();
         new.leader = until("one leads", || (0..3).find(|host| new.leads(*host)));
         new
     }

@@ -106,6 +106,7 @@ impl Case {
                 [rlock].into_iter().chain(keepers()).chain(tree).collect()
             }
         };
+        kit::note_claim_files(rlock);
         for pid in target {
             // The process may have exited already.
             let _ = kill(pid, fault.signal);

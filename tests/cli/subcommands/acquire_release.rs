@@ -216,8 +216,12 @@ fn the_claim_outlives_a_step_that_adopted_it_however_that_ends() {
     kit::needs!(fixture.capabilities().detached);
     let claim = acquire(&fixture, &["--ttl=1h"]);
     for line in ["true", "kill -KILL $PPID", "read -r _ _ _ up _ < /proc/$PPID/stat; kill -KILL $up", "false"] {
-        let done =
-            fixture.run("job", &["-nc", &format!("echo $RLOCK_CLAIM; {line}")]).env("RLOCK_CLAIM", &claim).done();
+        let script = format!("echo $RLOCK_CLAIM; echo in > in; while test -e in; do sleep 0.02; done; {line}");
+        let step = fixture.run("job", &["-nc", &script]).env("RLOCK_CLAIM", &claim).start();
+        fixture.written("in");
+        kit::note_claim_files(step.pid());
+        std::fs::remove_file(fixture.path("in")).unwrap();
+        let done = step.done();
         assert_eq!(done.stdout.trim_end(), claim);
         fixture.run("job", &["-n", "echo"]).done().assert_only_message(75, "`job`");
     }
