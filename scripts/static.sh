@@ -13,6 +13,8 @@ source scripts/common.sh
 
 # Where musl differs from glibc: starting a program, signal numbers, scheduling, and looking up names.
 C_LIBRARY='^cli::run::(hosts|inheritance|startup)::|^cli::redis::open_connections::the_last_good_address|^cli::.*::tls::the_files'
+# These set rlock's clock with LD_PRELOAD.
+PRELOADING='::standalone::(alerts::|once_edits::|once_periods::|recovery::a_free_lock_on_a_healthy_server)'
 
 prefix=$(realpath -m "${CARGO_TARGET_DIR:-target}/static")
 
@@ -41,7 +43,6 @@ if [[ ${1-} == --short ]]; then
     run_matching integration "$C_LIBRARY" "$LONG" --include-ignored --quiet
 else
     begin_long_form
-    # The tests of periods set rlock's clock with LD_PRELOAD.
-    run_matching integration ^cli:: "$LONG|::standalone::(alerts|once_edits|once_periods)::" --include-ignored
+    run_matching integration ^cli:: "$LONG|$PRELOADING" --include-ignored
     RLOCK_DEPLOYMENT=tcp run_matching integration "$EVERY_STORE" "$LONG" --include-ignored
 fi

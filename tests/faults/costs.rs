@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use kit::{Fate, Proxy, until};
+use kit::{Fate, Proxy};
 use rlock::timing;
 
 use crate::faults::Fixture;
@@ -37,10 +37,15 @@ fn requests_per_hand_over(waiters: usize, refreshes: f64) -> f64 {
 #[test]
 #[ignore = "needs Redis"]
 fn a_hand_over_costs_two_requests_or_three_however_many_wait() {
-    // At most an acquire request and two BLPOPs per refresh. A stall causes retries, so one quick queue is enough.
+    // At most an acquire request and two BLPOPs per refresh.
     let most_refreshes = 3.0 / timing::REFRESH.as_secs_f64();
     for waiters in [10, 100] {
-        until("a queue drains on few requests", || requests_per_hand_over(waiters, most_refreshes) < 3.0);
+        kit::when_quiet("a queue drains on few requests", || {
+            let cost = requests_per_hand_over(waiters, most_refreshes);
+            // A stall adds retries, but a release that woke all of 100 waiters would cost far more.
+            assert!(cost < 10.0, "{waiters} waiters: {cost:.2} requests a hand-over");
+            cost < 3.0
+        });
     }
 }
 
@@ -66,15 +71,13 @@ fn on_a_busy_key_only_a_claim_that_may_come_back_gets_a_lasting_tombstone() {
     }
     let in_an_hour = (rlock::clock::wall_ms() + 3_600_000).to_string();
     let long = || fixture.redis::<usize>(&["ZCOUNT", gone, &in_an_hour, "(9000000000000"]);
-    // A server that is slow to answer makes a run unsure, so one quick try is enough.
-    until("owners leave brief tombstones", || {
-        let before = long();
-        fixture.run("job", &["--ttl=24h", "true"]).done().code(0);
-        let claim = fixture.rlock(["acquire", "-kjob", "--ttl=24h"]).done().code(0).stdout;
-        fixture.rlock(["release", claim.trim()]).done().code(0);
-        long() == before
-    });
     let before = long();
+    // A server that is slow to answer would make a run unsure.
+    let clocks = kit::Clocks::new();
+    clocks.slow(fixture.run("job", &["--ttl=24h", "true"])).done().code(0);
+    let claim = clocks.slow(fixture.rlock(["acquire", "-kjob", "--ttl=24h"])).done().code(0).stdout;
+    clocks.slow(fixture.rlock(["release", claim.trim()])).done().code(0);
+    assert_eq!(long(), before, "owners leave brief tombstones");
     let holder = fixture.holder("job", &["--ttl=24h", "-c", "echo in > in; sleep 100"]);
     fixture.written("in");
     fixture.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
@@ -84,3 +87,5 @@ fn on_a_busy_key_only_a_claim_that_may_come_back_gets_a_lasting_tombstone() {
     fixture.run("job", &["--url", &proxy.url(), "--ttl=24h", "true"]).done().code(0);
     assert_eq!(long(), before + 2);
 }
+
+kit::long_forms![a_hand_over_costs_two_requests_or_three_however_many_wait];

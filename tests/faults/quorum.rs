@@ -147,16 +147,16 @@ fn of_several_that_do_not_wait_exactly_one_wins() {
     let fixture = Fixture::<Quorum<3>>::new();
     fixture.store.servers()[0].freeze();
     let mut names = (0..).map(|at| format!("key{at}"));
-    let mut in_a_row = 0;
-    // A stall can make all of them lose, but never two of them win.
-    until("four keys in a row have a winner", || {
-        let name = names.next().unwrap();
+    let has_winner = |name: String| {
         let runs = [(); 6].map(|()| fixture.rlock(["acquire", "-n", "-k", &name]).start());
         let mut codes = runs.map(|run| run.done().status.code().unwrap());
         codes.sort_unstable();
         assert!(matches!(codes, [0 | 75, 75, 75, 75, 75, 75]), "{codes:?}");
-        in_a_row = if codes[0] == 0 { in_a_row + 1 } else { 0 };
-        in_a_row == 4
+        codes[0] == 0
+    };
+    // A stall can make all of them lose, but never two of them win.
+    kit::when_quiet("four keys in a row have a winner", || {
+        names.by_ref().take(4).map(has_winner).filter(|has_one| *has_one).count() == 4
     });
 }
 
@@ -183,12 +183,8 @@ fn a_distant_server_outvotes_a_leftover() {
     let slow = Way::Slow(Duration::from_millis(40));
     redis(&fixture.store.servers()[0], &["SET", "job", "leftover"]);
     proxies[2].set(slow, slow);
-    // A stall makes the distant vote late, and the key then counts as held. One quick try is enough.
-    let done = until("the distant vote counts", || {
-        let done = fixture.run("job", &["-qn", "true"]).env("RLOCK_URL", &url).done();
-        (done.status.code() != Some(75)).then_some(done)
-    });
-    done.is(0, "");
+    let clocks = kit::Clocks::new();
+    clocks.slow(fixture.run("job", &["-qn", "true"]).env("RLOCK_URL", &url)).done().is(0, "");
 }
 
 /// Waits until this server has seen `count` more renewals.
@@ -293,14 +289,17 @@ fn a_short_run_names_a_dead_minority_in_one_line() {
     fixture.store.servers_mut()[..2].iter_mut().for_each(Server::stop);
     for command in [&["run", "-nk", "job", "true"][..], &["acquire", "-sk", "job"]] {
         // No run waits for a minority, so on a busy host one may end before it has heard from them.
-        let warning = until("a run names both", || {
-            let (warnings, rest) = fixture.rlock(command).done().code(0).split_shortages();
+        kit::when_quiet("a run names both", || {
+            let (warning, rest) = fixture.rlock(command).done().code(0).split_shortages();
             assert_eq!(rest.stderr, "");
-            warnings.contains("2 servers short").then_some(warnings)
+            if !warning.contains("2 servers short") {
+                return false;
+            }
+            let is_named = |server: &Server| warning.contains(&(server.url() + " cannot be reached"));
+            let named: Vec<_> = fixture.store.servers().iter().map(is_named).collect();
+            assert_eq!((warning.lines().count(), named), (1, vec![true, true, false, false, false]), "{warning}");
+            true
         });
-        let named =
-            fixture.store.servers().iter().map(|server| warning.contains(&(server.url() + " cannot be reached")));
-        assert_eq!((warning.lines().count(), named.collect()), (1, vec![true, true, false, false, false]), "{warning}");
     }
 }
 
@@ -443,3 +442,9 @@ fn what_a_quorum_cannot_be_or_do_is_refused_with_the_reason() {
         kit::rlock(["run", "-k", "job", option, "true"]).env("RLOCK_URL", url).done().assert_message(78, &[why]);
     }
 }
+
+kit::long_forms![
+    of_several_that_do_not_wait_exactly_one_wins,
+    a_distant_server_outvotes_a_leftover,
+    a_short_run_names_a_dead_minority_in_one_line
+];

@@ -159,18 +159,18 @@ fn no_command_overlaps_and_no_holder_is_stopped_in_a_failover() {
     ]);
 }
 
-/// A sentinel that answers over 100 ms later than the others is not waited for, so a busy machine gets three tries.
 #[test]
 #[ignore = "needs Redis"]
 fn acquire_takes_no_grant_from_a_master_that_any_sentinel_is_replacing() {
-    let is_on_the_new_master = |_| {
-        let fixture = Fixture::<Sentinel>::new();
-        let servers = fixture.store.servers();
-        servers[0].await_replicas(2);
-        fixture.store.fail_over_by(2);
-        let master = promoted(&[&servers[1], &servers[2]]);
-        fixture.rlock(["acquire", "-q", "-k", "job"]).done().code(0);
-        master.query::<bool>(&["EXISTS", "job"])
-    };
-    assert!((0..3).any(is_on_the_new_master));
+    let fixture = Fixture::<Sentinel>::new();
+    // rlock does not wait for a sentinel that answers over 100 ms later than the others.
+    let clocks = kit::Clocks::new();
+    let servers = fixture.store.servers();
+    servers[0].await_replicas(2);
+    fixture.store.fail_over_by(2);
+    let master = promoted(&[&servers[1], &servers[2]]);
+    clocks.slow(fixture.rlock(["acquire", "-q", "-k", "job"])).done().code(0);
+    assert!(master.query::<bool>(&["EXISTS", "job"]));
 }
+
+kit::long_forms![acquire_takes_no_grant_from_a_master_that_any_sentinel_is_replacing];

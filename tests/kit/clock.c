@@ -1,4 +1,5 @@
 /* Preloaded into a process, shifts its wall clock by the 64-bit count of nanoseconds in the file RLOCK_TEST_CLOCK.
+   If RLOCK_TEST_SLOW_FROM is set, CLOCK_BOOTTIME and its timers run SLOWER times slower from that nanosecond on.
    (libfaketime does not start under jemalloc, which reads the clock before initialisation is complete.) */
 
 #define _GNU_SOURCE
@@ -7,10 +8,22 @@
 #include <sys/mman.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
+#include <sys/timerfd.h>
 #include <time.h>
 #include <unistd.h>
 
+#define SLOWER 50
+
 static const volatile long long *moved;
+static long long slow_from;
+
+static long long to_ns(struct timespec time) {
+    return time.tv_sec * 1000000000LL + time.tv_nsec;
+}
+
+static struct timespec from_ns(long long ns) {
+    return (struct timespec){.tv_sec = ns / 1000000000LL, .tv_nsec = ns % 1000000000LL};
+}
 
 __attribute__((constructor)) static void start(void) {
     const char *path = getenv("RLOCK_TEST_CLOCK");
@@ -21,16 +34,28 @@ __attribute__((constructor)) static void start(void) {
     }
     close(file);
     moved = at;
+    const char *from = getenv("RLOCK_TEST_SLOW_FROM");
+    slow_from = from ? atoll(from) : 0;
 }
 
 int clock_gettime(clockid_t id, struct timespec *now) {
     int done = (int)syscall(SYS_clock_gettime, id, now);
     if (done == 0 && moved && (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE)) {
-        long long ns = now->tv_sec * 1000000000LL + now->tv_nsec + *moved;
-        now->tv_sec = ns / 1000000000LL;
-        now->tv_nsec = ns % 1000000000LL;
+        *now = from_ns(to_ns(*now) + *moved);
+    }
+    if (done == 0 && slow_from && id == CLOCK_BOOTTIME) {
+        *now = from_ns(slow_from + (to_ns(*now) - slow_from) / SLOWER);
     }
     return done;
+}
+
+/* rlock sets only absolute timers on CLOCK_BOOTTIME, and a zero disarms one. */
+int timerfd_settime(int timer, int flags, const struct itimerspec *wanted, struct itimerspec *old) {
+    struct itimerspec real = *wanted;
+    if (slow_from && to_ns(wanted->it_value) > slow_from) {
+        real.it_value = from_ns(slow_from + (to_ns(wanted->it_value) - slow_from) * SLOWER);
+    }
+    return (int)syscall(SYS_timerfd_settime, timer, flags, &real, old);
 }
 
 int gettimeofday(struct timeval *restrict now, void *restrict zone) {

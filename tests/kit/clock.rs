@@ -1,9 +1,11 @@
-//! A wall clock of a process's own, through the library in `clock.c`.
+//! A wall clock or a slow lease clock of a process's own, through the library in `clock.c`.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use rlock::clock::BootInstant;
 
 use crate::Cmd;
 
@@ -35,6 +37,16 @@ impl Clocks {
         let (_, path) = tempfile::NamedTempFile::new_in(&self.dir).unwrap().keep().unwrap();
         set(&path, now_ms);
         self.with_clock(&path, command)
+    }
+
+    /// `command`, with timeouts that last 50 times as long. A stall of 2 s is then 40 ms to rlock, too short to make it
+    /// repeat a request or give up on a server. A long form keeps the real clock.
+    pub fn slow(&self, command: Cmd) -> Cmd {
+        if crate::is_timed() {
+            return command;
+        }
+        let now_ns = BootInstant::now().since_boot().as_nanos();
+        self.at(rlock::clock::wall_ms(), command).env("RLOCK_TEST_SLOW_FROM", now_ns.to_string())
     }
 
     /// `command`, with the clock that [`Self::set_shared`] has set, and may set again while it runs.

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use crate::PROMPT;
+use crate::{PROMPT, until};
 
 /// How long a busy machine may delay a process. A lease rides out 0.4 of its ttl, so one that must last has 6 s.
 const STALL: Duration = Duration::from_secs(2);
@@ -33,6 +33,17 @@ pub fn allowed(limit: Duration) -> Duration {
 /// The time that a test gives to a step which takes `needed` on a quiet machine.
 pub fn with_room(needed: Duration) -> Duration {
     if is_timed() { needed } else { needed + STALL }
+}
+
+/// For a result that depends on speed, such as the number of requests in a queue. The long form measures until
+/// `is_quick` returns true. Otherwise it runs once, and only the assertions inside it count.
+#[track_caller]
+pub fn when_quiet(what: &str, mut is_quick: impl FnMut() -> bool) {
+    if is_timed() {
+        until(what, is_quick);
+    } else {
+        is_quick();
+    }
 }
 
 /// Declares the long forms of these tests.

@@ -83,14 +83,10 @@ fn a_run_without_a_log_makes_six_requests_and_none_of_them_can_be_replayed() {
             Fate::Pass
         });
         let url = consul_url(&[proxy.port()], &fixture.store.prefix);
-        // A run that takes a while also listens, and one that a stall delays repeats a request.
-        until("a run makes six requests", || {
-            sent.lock().unwrap().clear();
-            let done = fixture.run("job", &[kind, "--log-entries=0", "--url", &url, "true"]).done().code(0);
-            done.stderr.is_empty()
-                && sent.lock().unwrap().iter().filter(|request| !request.contains("&wait=")).count() == 6
-        });
+        let clocks = kit::Clocks::new();
+        clocks.slow(fixture.run("job", &[kind, "--log-entries=0", "--url", &url, "true"])).done().is(0, "");
         let sent = sent.lock().unwrap();
+        assert_eq!(sent.iter().filter(|request| !request.contains("&wait=")).count(), 6, "{sent:#?}");
         let replay = || {
             for request in sent.iter().filter(|request| request.starts_with("PUT /v1/txn")) {
                 let reply = fixture.store.agent.call("PUT", "txn", request.split_once("\r\n\r\n").unwrap().1);

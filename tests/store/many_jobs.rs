@@ -9,8 +9,6 @@ use rlock::key::Key;
 use rlock::store::Store;
 
 const MOST_ROUND_TRIPS: u64 = 30;
-/// A busy machine can only raise a count, so one try within the limit is enough.
-const TRIES: usize = 5;
 /// A lease that outlasts the test.
 const LONG_MS: u64 = 600_000;
 
@@ -73,12 +71,10 @@ fn acquire(url: &str, keys: &[Key], first: u128, ttl_ms: u64) -> Box<dyn Store> 
 
 fn assert_round_trips<P: TestStore>(fixture: &Fixture<P>, most: u64) {
     let distance = Distance::to(&fixture.url());
+    let clocks = kit::Clocks::new();
     for subcommand in ["status", "metrics", "check"] {
-        let mut counts = Vec::new();
-        while counts.last().is_none_or(|count| *count > most) {
-            assert!(counts.len() < TRIES, "{subcommand} takes {counts:?} round trips");
-            counts.push(distance.round_trips(fixture.rlock([subcommand])));
-        }
+        let count = distance.round_trips(clocks.slow(fixture.rlock([subcommand])));
+        assert!(count <= most, "{subcommand} takes {count} round trips");
     }
 }
 

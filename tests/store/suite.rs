@@ -9,7 +9,7 @@ use rlock::store::{Requirement, Store, StoreError};
 
 use crate::store::history::{the_log_counts_each_run_once, the_totals_outlast_a_flood_of_entries};
 use crate::store::once::the_highest_record_stays_whatever_the_order_of_the_offers;
-use crate::store::support::{StoreExt as _, WAKE_UP, runs};
+use crate::store::support::{StoreExt as _, WAKE_UP, runs, without_waiting};
 
 /// Runs each test on a fresh [`kit::TestStore`] of this type. A test that is missing from the list is reported as dead
 /// code.
@@ -124,10 +124,10 @@ fn wake_ups_come_sooner_than_a_refresh(url: &str) {
     waiter.enqueue("job", 2);
     holder.release("job", 1);
     let polls = !waiter.can().ordered && waiter.rest(0, None) < WAKE_UP;
-    assert!(polls || waiter.wakes("job", 2) < kit::allowed(WAKE_UP));
+    assert!(polls || waiter.wakes("job", 2) < without_waiting());
     waiter.acquire("job", 2);
     holder.send_revoke(&key("job"), id(2), TTL, ample()).unwrap();
-    assert!(waiter.wakes("job", 2) < kit::allowed(WAKE_UP));
+    assert!(waiter.wakes("job", 2) < without_waiting());
 }
 
 fn one_store_waits_for_several_claims_on_several_keys(url: &str) {

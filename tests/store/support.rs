@@ -21,6 +21,11 @@ pub(crate) fn tolerance() -> Duration {
     TOLERANCE.get()
 }
 
+/// How long a step may take that waits neither for a refresh nor for a timeout.
+pub(crate) fn without_waiting() -> Duration {
+    if kit::is_timed() { WAKE_UP } else { WAKE_UP + tolerance() }
+}
+
 /// Tightens [`tolerance`] for the rest of a long form.
 pub(crate) fn assume_an_idle_machine() {
     TOLERANCE.set(Duration::from_millis(400));

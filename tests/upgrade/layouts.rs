@@ -117,12 +117,11 @@ fn an_empty_directory_is_read_again() {
     let aside = first.path("kept");
     fs::rename(&folder, &aside).unwrap();
     fs::create_dir(&folder).unwrap();
-    let run = Present.on(&first, "run -n -k kept true").start();
-    std::thread::sleep(std::time::Duration::from_millis(300));
+    let clocks = kit::Clocks::new();
+    let run = clocks.slow(Present.on(&first, "run -n -k kept true")).start();
+    std::thread::sleep(kit::with_room(std::time::Duration::from_millis(300)));
     fs::rename(&aside, &folder).unwrap();
-    let code = run.done().status.code();
-    // A busy machine may not let the record appear in time.
-    assert!(code == Some(75) || code == Some(78) && !kit::is_timed(), "{code:?}");
+    run.done().code(75);
 }
 
 kit::long_forms![an_empty_directory_is_read_again];

@@ -183,25 +183,17 @@ fn a_corrupt_record_is_78_however_short_the_timeouts() {
 
 #[test]
 fn a_record_that_is_found_corrupt_as_the_wait_ends_is_78() {
-    // A busy machine may let a short wait end before the record is damaged.
-    for seconds in [1, 4, 16, 50] {
-        let fixture = Fixture::new();
-        let _holder = fixture.holder_until_go(&["--ttl", "1h"]);
-        let mut waiter = fixture.run("job", &["-q", "-w", &seconds.to_string(), "--", "true"]).start();
-        until("it waits or has given up", || fixture.inspect("job").queue.len() == 1 || waiter.is_over());
-        let folder = fixture.store.path().join("keys/job");
-        let between_operations = Flock::lock(File::open(&folder).unwrap(), FlockArg::LockExclusive).unwrap();
-        if kit::record::state(&folder).queue.is_empty() {
-            continue;
-        }
-        waiter.signal(Signal::SIGSTOP);
-        corrupt(&folder, "zeros");
-        sleep(Duration::from_secs(seconds));
-        drop(between_operations);
-        waiter.signal(Signal::SIGCONT);
-        return waiter.done().assert_message(78, &["is gone or broken"]);
-    }
-    panic!("every wait ended too soon");
+    let fixture = Fixture::new();
+    let _holder = fixture.holder_until_go(&["--ttl", "1h"]);
+    let waiter = fixture.waiter("job", 1, &["-q", "-w6", "--", "true"]);
+    let folder = fixture.store.path().join("keys/job");
+    let between_operations = Flock::lock(File::open(&folder).unwrap(), FlockArg::LockExclusive).unwrap();
+    waiter.signal(Signal::SIGSTOP);
+    corrupt(&folder, "zeros");
+    sleep(Duration::from_secs(6));
+    drop(between_operations);
+    waiter.signal(Signal::SIGCONT);
+    waiter.done().assert_message(78, &["is gone or broken"]);
 }
 
 #[test]

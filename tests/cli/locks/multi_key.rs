@@ -141,12 +141,16 @@ fn one_busy_key_is_named_and_undoes_the_set() {
 fn one_wait_covers_the_whole_set() {
     let fixture = Fixture::new();
     let [first, _second] = ["a", "b"].map(|key| fixture.holder(key, &STAYS));
-    let set = fixture.waiter("a", 1, &["-q", "-kb", "-w6", "--report=report", "touch", "ran"]);
-    thread::sleep(Duration::from_millis(1200)); // Uses up part of the wait.
+    let wait = kit::with_room(Duration::from_secs(6));
+    let spent = kit::with_room(Duration::from_millis(1200));
+    let set =
+        fixture.waiter("a", 1, &["-q", "-kb", &format!("-w{}", wait.as_secs()), "--report=report", "touch", "ran"]);
+    thread::sleep(spent);
     stop(first);
     set.done().assert_message(75, &["`b` is held by"]);
     let waited = Duration::from_millis(fixture.report()["waited_ms"].as_u64().unwrap());
-    assert!((Duration::from_secs(6)..kit::allowed(Duration::from_millis(7200))).contains(&waited), "{waited:?}");
+    // A new wait for the second key would end after both.
+    assert!((wait..wait + spent).contains(&waited), "{waited:?}");
     assert_undone(&fixture);
 }
 
@@ -189,7 +193,8 @@ fn a_kill_halfway_leaves_nothing() {
     set.signal(Signal::SIGKILL);
     set.ended();
     stop(blocker);
-    until("all keys are free", || fixture.keys().is_empty());
+    let lease = Duration::from_secs(if Fixture::detects_death() { 0 } else { 6 });
+    kit::within(kit::allowed(lease), || fixture.keys().is_empty()).expect("all keys are free");
     assert!(!fixture.path("ran").exists());
 }
 

@@ -69,7 +69,7 @@ fn after_a_refused_release_the_claim_is_adopted_and_its_loss_is_reported() {
 #[ignore = "needs Redis"]
 fn after_a_release_that_was_declined_until_its_timeout_the_claim_is_adopted() {
     // If any attempt goes unanswered, as the last one may, the claim is rightly not adopted.
-    until("a declined release leaves the claim open", || {
+    kit::when_quiet("a declined release leaves the claim open", || {
         let fixture = Fixture::single();
         let claim = acquire(&fixture, &["--ttl=1h"]);
         fixture.redis::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
@@ -104,11 +104,9 @@ fn after_an_unanswered_release_the_claim_is_not_adopted_and_its_loss_is_reported
 fn a_release_that_timed_out_keeps_adopters_out_and_can_be_repeated() {
     let fixture = Fixture::single();
     let claim = acquire(&fixture, &["--ttl=1h"]);
-    until("a release gets as far as its request", || {
-        let (proxy, is_sent) = proxy_before_release(&fixture, false);
-        fixture.rlock(["release", &claim, "--url", &proxy.url(), "--store-timeout=0.5"]).done().code(69);
-        is_sent.load(Ordering::SeqCst)
-    });
+    let (proxy, is_sent) = proxy_before_release(&fixture, false);
+    fixture.rlock(["release", &claim, "--url", &proxy.url(), "--store-timeout=3"]).done().code(69);
+    assert!(is_sent.load(Ordering::SeqCst));
     adopt(&fixture, &claim).assert_only_message(75, "`job`");
     fixture.rlock(["release", &claim]).done().is(0, "");
     assert!(!fixture.is_held("job"));
@@ -187,3 +185,5 @@ fn the_log_overrules_a_claim_file_that_a_failed_release_of_version_0_1_emptied()
     fixture.rlock(["release", &claim]).done().code(79);
     fixture.rlock(["release", &claim]).done().is(0, "");
 }
+
+kit::long_forms![after_a_release_that_was_declined_until_its_timeout_the_claim_is_adopted];

@@ -138,20 +138,18 @@ fn an_acquire_that_cannot_release_its_first_key_says_how() {
 #[ignore = "needs Redis"]
 fn a_signal_ends_the_first_request_within_200_ms() {
     let fixture = Fixture::single();
-    let is_prompt = |_| {
-        let proxy = Proxy::before(fixture.server().port());
-        proxy.set(Way::Open, Way::Held);
-        let run = fixture.run("job", &["--url", &proxy.url(), "echo"]).start();
-        until("it has connected", || proxy.made() > 0);
-        run.signal(Signal::SIGTERM);
-        // The release takes a new connection.
-        let released = kit::within(kit::allowed(std::time::Duration::from_millis(200)), || proxy.made() > 1);
-        proxy.set(Way::Open, Way::Open);
-        assert_eq!(run.done().died(Signal::SIGTERM).stdout, "");
-        assert!(!fixture.is_held("job"));
-        released.is_some()
-    };
-    assert!((0..3).any(is_prompt), "a busy host can delay one try, but not all");
+    let proxy = Proxy::before(fixture.server().port());
+    proxy.set(Way::Open, Way::Held);
+    let clocks = kit::Clocks::new();
+    let run = clocks.slow(fixture.run("job", &["--url", &proxy.url(), "echo"])).start();
+    until("it has connected", || proxy.made() > 0);
+    run.signal(Signal::SIGTERM);
+    // The release takes a new connection.
+    let released = kit::within(kit::allowed(std::time::Duration::from_millis(200)), || proxy.made() > 1);
+    assert!(released.is_some(), "it waits for the reply");
+    proxy.set(Way::Open, Way::Open);
+    assert_eq!(run.done().died(Signal::SIGTERM).stdout, "");
+    assert!(!fixture.is_held("job"));
 }
 
 #[test]

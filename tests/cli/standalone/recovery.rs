@@ -388,11 +388,9 @@ fn a_free_lock_on_a_healthy_server_takes_one_round_trip() {
         counter.fetch_add(1, Ordering::SeqCst);
         Fate::Pass
     });
-    // On a busy machine a request may be repeated, or the holder may begin to listen.
-    until("a run sends only its acquire and its release", || {
-        fixture.run("job", &["--url", &proxy.url(), "true"]).with_default_grace().done().code(0);
-        requests.swap(0, Ordering::SeqCst) == 2
-    });
+    let clocks = kit::Clocks::new();
+    clocks.slow(fixture.run("job", &["--url", &proxy.url(), "true"]).with_default_grace()).done().code(0);
+    assert_eq!(requests.load(Ordering::SeqCst), 2, "an acquire and a release");
 }
 
 /// A server that was promoted just now, and has written too little to show how long ago.

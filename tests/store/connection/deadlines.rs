@@ -124,7 +124,7 @@ fn a_wait_times_out_and_keeps_the_connection() {
     store.try_acquire("k", 1).unwrap();
     for ms in [5, 150, 400, 1000] {
         // A server that a stall delays misses the end of the wait, which rightly costs the connection.
-        until(&format!("a wait of {ms} ms keeps the connection"), || {
+        kit::when_quiet(&format!("a wait of {ms} ms keeps the connection"), || {
             store.try_renew("k", 1).unwrap();
             let deadline = after(ms);
             let woken = store.wait_for(&key("k"), id(1), deadline);
@@ -265,3 +265,5 @@ fn long_every_deadline_is_kept_within_400_ms() {
     a_cancel_ends_a_request_and_a_wait_at_once();
     a_wait_times_out_and_keeps_the_connection();
 }
+
+kit::long_forms![a_wait_times_out_and_keeps_the_connection];

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use kit::{Calls as _, Server, TTL, acquire_request, after, ample, cut, id, key, open, promptly, renew_request};
+use kit::{Calls as _, Server, TTL, acquire_request, ample, cut, id, key, open, promptly, renew_request};
 use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult};
 use rlock::net::cancel::Cancel;
 use rlock::registry::Url;
@@ -158,18 +158,20 @@ fn rule(text: &str) -> &str {
 }
 
 /// Runs every operation, and passes its error, if any, to `check`.
-fn every_operation(store: &mut dyn Store, name: &str, check: &mut dyn FnMut(&str, Option<StoreError>)) {
+fn every_operation(
+    server: &Server,
+    store: &mut dyn Store,
+    name: &str,
+    check: &mut dyn FnMut(&str, Option<StoreError>),
+) {
     let key = key(name);
     check("ask", store.send_acquire(&key, &acquire_request(1, false), ample()).err());
     check("queue", store.send_acquire(&key, &acquire_request(2, true), ample()).err());
     check("busy", store.send_acquire(&key, &acquire_request(3, false), ample()).err());
     check("renew", store.send_renew(&key, &renew_request(1), ample()).err());
-    // On a busy machine the reply to so short a wait may come late.
-    let waited = promptly("the wait is answered", || match store.wait_for(&key, id(1), after(300)) {
-        Err(StoreError::Indeterminate(_)) => None,
-        result => Some(result),
-    });
-    check("wait", waited.err());
+    // The wake-up is there already, so the wait needs no short deadline.
+    server.query::<()>(&["RPUSH", &rlock::store::redis::script::wake_key(&key, id(1)), "1"]);
+    check("wait", store.wait_for(&key, id(1), ample()).err());
     check("look", store.look(&key, ample()).err());
     check("condemn", store.send_revoke(&key, id(1), TTL, ample()).err());
     check("drop", store.send_release(&key, id(1), TTL, ample()).err());
@@ -193,7 +195,7 @@ fn the_suggested_acl_covers_exactly_the_key() {
         assert!(app.try_acquire(name, 1).is_ok(), "{text}");
         let text = refused(app.look(&key(name), ample()));
         paste(&server, rule(&text));
-        every_operation(&mut *app, name, &mut |what, error| assert_eq!(error, None, "{what} of {name}"));
+        every_operation(&server, &mut *app, name, &mut |what, error| assert_eq!(error, None, "{what} of {name}"));
         // Another key is not covered.
         let text = refused(app.try_acquire("other", 1));
         assert!(text.contains("'~other' '~other:rlock1:*'"), "{text}");
@@ -223,22 +225,19 @@ fn each_command_that_is_missing_is_a_refusal() {
     commands.sort_unstable();
     commands.dedup();
     for command in commands {
-        // After a slow round trip, the short wait sleeps instead of sending BLPOP.
-        kit::until(&format!("something is refused without {command}"), || {
-            run(&server, "FLUSHALL");
-            paste(&server, &change);
-            paste(&server, &inspect);
-            run(&server, &format!("ACL SETUSER app -{command}"));
-            let mut count = 0;
-            every_operation(&mut *app, "k", &mut |what, error| match error {
-                None => {}
-                Some(StoreError::Refused(_)) => count += 1,
-                Some(other) => panic!("{what} without {command}: {other:?}"),
-            });
-            // The log and the wake-ups are best effort, and EVAL is needed only to load the script.
-            let optional = matches!(command, "xadd" | "xtrim" | "rpush" | "eval");
-            count > 0 || optional
+        run(&server, "FLUSHALL");
+        paste(&server, &change);
+        paste(&server, &inspect);
+        run(&server, &format!("ACL SETUSER app -{command}"));
+        let mut count = 0;
+        every_operation(&server, &mut *app, "k", &mut |what, error| match error {
+            None => {}
+            Some(StoreError::Refused(_)) => count += 1,
+            Some(other) => panic!("{what} without {command}: {other:?}"),
         });
+        // The log and the wake-ups are best effort, and EVAL is needed only to load the script.
+        let optional = matches!(command, "xadd" | "xtrim" | "rpush" | "eval");
+        assert!(count > 0 || optional, "nothing is refused without {command}");
     }
 }
 

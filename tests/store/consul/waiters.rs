@@ -58,8 +58,8 @@ fn transactions_per_hand_over(count: usize) -> usize {
 #[test]
 #[ignore = "needs Consul"]
 fn a_release_does_not_make_every_waiter_race() {
-    // Waiters that a stall delays stop waiting for their turn, so one quick queue is enough.
-    until("a queue drains on few transactions", || transactions_per_hand_over(20) <= 3);
+    // Waiters that a stall delays stop waiting for their turn.
+    kit::when_quiet("a queue drains on few transactions", || transactions_per_hand_over(20) <= 3);
 }
 
 #[test]
@@ -111,8 +111,8 @@ fn waiters_that_are_frozen_dead_or_gone_hold_up_nobody_and_leave_nothing() {
 #[test]
 #[ignore = "needs Consul"]
 fn a_short_wait_behind_a_dead_waiter_gets_the_free_key_and_removes_that_ticket() {
-    // A stall can use up so short a wait, so one quick try is enough.
-    let fixture = until("a short wait gets the key", || {
+    // A stall can use up so short a wait.
+    kit::when_quiet("a short wait gets the key", || {
         let fixture = Fixture::new();
         let mut holder = open(&fixture.url()).0;
         holder.acquire("job", 1);
@@ -121,9 +121,10 @@ fn a_short_wait_behind_a_dead_waiter_gets_the_free_key_and_removes_that_ticket()
         let mut waiter = fixture.run("job", &["-q", "--wait=2s", "true"]).start();
         until("it has a ticket", || tickets(&fixture.store) == 2 || waiter.is_over());
         holder.release("job", 1);
-        waiter.done().status.success().then_some(fixture)
+        let has_run = waiter.done().status.success();
+        assert!(!has_run || tickets(&fixture.store) == 0);
+        has_run
     });
-    assert_eq!(tickets(&fixture.store), 0);
 }
 
 #[test]
@@ -144,3 +145,8 @@ fn waiters_are_counted_and_a_later_run_removes_the_ticket_of_a_killed_one() {
     fixture.run("job", &["true"]).done().is(0, "");
     assert_nothing_is_left(&fixture.store);
 }
+
+kit::long_forms![
+    a_release_does_not_make_every_waiter_race,
+    a_short_wait_behind_a_dead_waiter_gets_the_free_key_and_removes_that_ticket
+];

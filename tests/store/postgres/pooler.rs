@@ -35,7 +35,7 @@ fn in_session_mode_holders_waiters_and_adopters_leave_the_pool_to_others() {
 
     let (_roomy, port) = fixture.store.pooler_with("pool_mode = session");
     // A busy machine can make a probe fail.
-    until("doctor fails", || doctor(&fixture, &postgres_url(&[port])).status.code() == Some(1));
+    kit::when_quiet("doctor fails", || doctor(&fixture, &postgres_url(&[port])).status.code() == Some(1));
 }
 
 #[test]
@@ -44,12 +44,12 @@ fn in_transaction_mode_a_holder_keeps_its_connection() {
     let fixture = used("");
     let (_pooler, port) = fixture.store.pooler();
     // A busy machine can make a probe fail.
-    until("one probe is all that it adds", || {
+    kit::when_quiet("one probe is all that it adds", || {
         let proxy = Proxy::before(port);
         fixture.run("job", &["--url", &postgres_url(&[proxy.port()]), "sleep", "5"]).done().code(0);
         proxy.made() <= 2
     });
-    until("doctor agrees", || !doctor(&fixture, &postgres_url(&[port])).stdout.contains("session mode"));
+    kit::when_quiet("doctor agrees", || !doctor(&fixture, &postgres_url(&[port])).stdout.contains("session mode"));
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_short_run_on_a_distant_server_logs_in_once() {
     for pause in ["0", "0.05", "0.1", "0.15"] {
         let mut ids = 0..;
         // A busy machine can make a try time out.
-        until("one login is enough", || {
+        kit::when_quiet("one login is enough", || {
             let before = proxy.made();
             let once = format!("--once={pause}-{}", ids.next().unwrap());
             fixture.run("job", &["--url", &url, &once, "sleep", pause]).done().code(0);
@@ -144,3 +144,9 @@ fn a_short_run_on_a_distant_server_logs_in_once() {
         });
     }
 }
+
+kit::long_forms![
+    in_session_mode_holders_waiters_and_adopters_leave_the_pool_to_others,
+    in_transaction_mode_a_holder_keeps_its_connection,
+    a_short_run_on_a_distant_server_logs_in_once
+];

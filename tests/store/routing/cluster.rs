@@ -8,7 +8,7 @@ use rlock::store::StoreError;
 
 use super::{APP, still_holds};
 use crate::store::once::{offer, record};
-use crate::store::support::{StoreExt as _, WAKE_UP, runs};
+use crate::store::support::{StoreExt as _, WAKE_UP, runs, without_waiting};
 
 #[test]
 #[ignore = "needs Redis"]
@@ -41,7 +41,7 @@ fn frozen_nodes_of_other_shards_cost_no_timeout_but_fail_a_list() {
     store.acquire("a", 1);
     still_holds(&mut *store, "a", 1);
     store.release("a", 1);
-    assert!(BootInstant::now().since(began) < kit::allowed(WAKE_UP));
+    assert!(BootInstant::now().since(began) < without_waiting());
     expect!(open(&place.url()).0.list(None, WAKE_UP, &mut |_| true), Err(StoreError::Indeterminate(_)));
 }
 

@@ -82,16 +82,19 @@ fn a_sentinel_that_missed_a_failover_is_overruled() {
     let mut claim = 0;
     for hosts in [format!("{stale},{current}"), format!("{current},{stale}")] {
         let url = format!("redis+sentinel://{hosts}/{SERVICE}");
-        let mut in_a_row = 0;
-        // A sentinel that a stall delays is not waited for. Chance alone would give no such series.
-        let mut store = until("thirty grants in a row come from the new master", || {
+        let mut is_granted_by_new = || {
             claim += 1;
-            let mut store = open(&url).0;
-            store.acquire(&claim.to_string(), claim);
-            let is_on_new: bool = new.servers()[0].query(&["EXISTS", &claim.to_string()]);
-            in_a_row = if is_on_new { in_a_row + 1 } else { 0 };
-            (in_a_row == 30).then_some(store)
-        });
+            open(&url).0.acquire(&claim.to_string(), claim);
+            new.servers()[0].query::<bool>(&["EXISTS", &claim.to_string()])
+        };
+        // A sentinel that a stall delays is not waited for. Chance alone would give no such series.
+        kit::when_quiet("thirty grants in a row come from the new master", || (0..30).all(|_| is_granted_by_new()));
+
+        claim += 1;
+        old.sentinels()[0].freeze();
+        let mut store = open(&url).0;
+        store.acquire(&claim.to_string(), claim);
+        old.sentinels()[0].thaw();
 
         // Nor does the stale one count later, when it is the only one that answers.
         new.sentinels()[0].freeze();
@@ -184,3 +187,5 @@ fn a_tls_scheme_for_plain_servers_is_named() {
     let url = format!("rediss+cluster://{}?{}", hosts(place.servers()), certificates.query(""));
     is_misconfigured(open(&url).0.try_acquire("job", 1), "write redis+cluster://");
 }
+
+kit::long_forms![a_sentinel_that_missed_a_failover_is_overruled];
