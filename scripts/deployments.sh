@@ -43,7 +43,8 @@ core_pattern() {
 core=
 if [[ ${1-} == --short ]]; then
     shift
-    core=$(core_pattern) || die "no test is declared with kit::core_tests!"
+    core=$(core_pattern)
+    [[ $core ]] || die "no test is declared with kit::core_tests!"
     # The core tests mostly wait for leases.
     RUST_TEST_THREADS=$((RUST_TEST_THREADS * 3 / 2))
 else

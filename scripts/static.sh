@@ -14,7 +14,8 @@ source scripts/common.sh
 # Where musl differs from glibc: starting a program, signal numbers, scheduling, and looking up names.
 C_LIBRARY='^cli::run::(hosts|inheritance|startup)::|^cli::redis::open_connections::the_last_good_address|^cli::.*::tls::the_files'
 # These set rlock's clock with LD_PRELOAD.
-PRELOADING='::standalone::(alerts::|once_edits::|once_periods::|recovery::a_free_lock_on_a_healthy_server)'
+PRELOADING='::standalone::(alerts|once_edits|once_periods)::|::a_free_lock_on_a_healthy_server|::the_store_timeout_bounds_the_grace'
+PRELOADING+='|::after_a_release_that_was_declined|::a_signal_ends_the_first_request'
 
 prefix=$(realpath -m "${CARGO_TARGET_DIR:-target}/static")
 

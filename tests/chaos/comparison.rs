@@ -1,6 +1,6 @@
 //! Compares rlock, `etcdctl lock` and `flock` under the same faults, by what their commands logged.
 //!
-//! `cargo test --test chaos side_by_side -- --ignored` prints the table. Every cell has a server, an 8 s command that
+//! `cargo test --test chaos long_side_by_side -- --ignored` prints the table. Every cell has a server, an 8 s command that
 //! obeys TERM and has a background child, and a second wrapper that waits for the same lock.
 
 use std::os::unix::process::ExitStatusExt as _;
@@ -17,12 +17,8 @@ use rlock::clock::BootInstant;
 use crate::command::{Family, HISTORY, Job, OnTerm, WORLD_DIR};
 use crate::history;
 
-/// The lease in seconds, for the tools that have one.
-const TTL: &str = "2";
 /// How long the command takes if left alone.
 const WORK: Duration = Duration::from_secs(8);
-/// How long to observe after the fault: the command's work plus a lease.
-const WATCHED: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Tool {
@@ -65,19 +61,20 @@ struct Observation {
     together: Option<Duration>,
 }
 
-fn wrapper(tool: Tool, port: Option<u16>, dir: &Path, job: &Job) -> Command {
+fn wrapper(tool: Tool, ttl: Duration, port: Option<u16>, dir: &Path, job: &Job) -> Command {
+    let ttl = ttl.as_secs().to_string();
     let mut command = match tool {
         Tool::RlockRedis | Tool::RlockLocal => {
             let url = match port {
                 Some(port) => format!("redis://127.0.0.1:{port}"),
                 None => format!("local:{}", dir.join("locks").display()),
             };
-            rlock(["--url", &url, "run", "-q", "-k", "job", "--ttl", TTL, "--"]).0
+            rlock(["--url", &url, "run", "-q", "-k", "job", "--ttl", &ttl, "--"]).0
         }
         Tool::Etcdctl => {
             let mut command = Command::new("etcdctl");
             let endpoint = format!("http://127.0.0.1:{}", port.unwrap());
-            command.args(["--endpoints", &endpoint, "lock", "--ttl", TTL, "--", "job"]);
+            command.args(["--endpoints", &endpoint, "lock", "--ttl", &ttl, "--", "job"]);
             command
         }
         Tool::Flock => {
@@ -96,7 +93,7 @@ fn lives(dir: &Path) -> Vec<history::Life> {
     history::read(&history::whole_records(&text))
 }
 
-fn observe(tool: Tool, fault: WrapperFault) -> Observation {
+fn observe(tool: Tool, ttl: Duration, fault: WrapperFault) -> Observation {
     let dir = kit::tempdir();
     let dir = dir.path();
     let redis = (tool == Tool::RlockRedis).then(Server::start);
@@ -104,19 +101,11 @@ fn observe(tool: Tool, fault: WrapperFault) -> Observation {
     let port = redis.as_ref().map(Server::port).or(etcd.as_ref().map(|etcd| etcd.port));
     let proxy = port.map(Proxy::before);
     let job = |run, family, lasts| Job { run, keys: vec![0], limit: 1, on_term: OnTerm::Obeys, family, lasts };
-    let mut first = wrapper(tool, proxy.as_ref().map(Proxy::port), dir, &job(0, Family::Child, WORK));
+    let mut first = wrapper(tool, ttl, proxy.as_ref().map(Proxy::port), dir, &job(0, Family::Child, WORK));
     let mut holder = first.spawn().expect("the wrapper is installed");
     let has_child = || std::fs::read_to_string(dir.join(HISTORY)).is_ok_and(|text| text.contains("beat 0 child\n"));
-    until(&format!("the command of {tool:?} and its child run"), || {
-        // A stall of the machine can cost the holder its short lease before the fault does.
-        if holder.try_wait().unwrap().is_some() {
-            kill_leftovers(dir);
-            std::fs::write(dir.join(HISTORY), "").unwrap();
-            holder = first.spawn().unwrap();
-        }
-        has_child()
-    });
-    let mut next = wrapper(tool, port, dir, &job(1, Family::Alone, WORK)).spawn().unwrap();
+    until(&format!("the command of {tool:?} and its child run"), has_child);
+    let mut next = wrapper(tool, ttl, port, dir, &job(1, Family::Alone, WORK)).spawn().unwrap();
     // Time for the second wrapper to start waiting; exclusion must hold either way.
     thread::sleep(Duration::from_millis(500));
     let pid = Pid::from_raw(i32::try_from(holder.id()).unwrap());
@@ -125,7 +114,7 @@ fn observe(tool: Tool, fault: WrapperFault) -> Observation {
         WrapperFault::CutOff => proxy.as_ref().unwrap().set(Way::Lost, Way::Lost),
         WrapperFault::Signal(signal) => kill(pid, signal).unwrap(),
     }
-    thread::sleep(WATCHED);
+    thread::sleep(WORK + ttl);
     let all = lives(dir);
     let of = |run: usize| all.iter().find(|life| life.run == run);
     let first = of(0).unwrap();
@@ -170,13 +159,13 @@ fn cell(fault: WrapperFault, seen: &Observation) -> String {
     format!("{both}{command}, {next}{exit}")
 }
 
-/// Prints the table, and checks that rlock's commands never overlap.
-pub(crate) fn side_by_side() {
+/// Prints the table, and checks that rlock's commands never overlap. `ttl` is for the tools that have a lease.
+pub(crate) fn side_by_side(ttl: Duration) {
     let rows = thread::scope(|scope| {
         let row = |fault: WrapperFault| {
             TOOLS.map(|(tool, _)| {
                 let has_server = matches!(tool, Tool::RlockRedis | Tool::Etcdctl);
-                (fault != WrapperFault::CutOff || has_server).then(|| scope.spawn(move || observe(tool, fault)))
+                (fault != WrapperFault::CutOff || has_server).then(|| scope.spawn(move || observe(tool, ttl, fault)))
             })
         };
         let started = FAULTS.map(|(fault, _)| row(fault));

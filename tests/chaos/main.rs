@@ -25,7 +25,7 @@
 //! RLOCK_SECONDS=1800 RLOCK_LANES=6 cargo test --test chaos whatever -- --ignored   # six worlds at a time
 //! RLOCK_SEED=7 RLOCK_WORLD=3 cargo test --test chaos whatever -- --ignored         # one world's schedule again
 //! RLOCK_ENSEMBLE=etcd RLOCK_LANES=2 cargo test --test chaos whatever -- --ignored  # or zk, consul
-//! cargo test --test chaos side_by_side -- --ignored               # the comparison with other wrappers
+//! cargo test --test chaos long_side_by_side -- --ignored          # the comparison with other wrappers
 //! ```
 //!
 //! # What counts as a violation
@@ -149,7 +149,10 @@ fn world_tests() -> Vec<Trial> {
         ignored("slow: takes 10 s", "commands_that_outlive_their_lease_are_detected", warn_only),
         ignored("slow: takes 15 s", "late_replies_move_no_deadline", late_answers),
         ignored("needs root", "paused_commands_resume_or_die_without_overlap", pauses),
-        ignored("needs etcd", "side_by_side_with_other_wrappers", comparison::side_by_side),
+        ignored("needs etcd", "side_by_side_with_other_wrappers", || comparison::side_by_side(Duration::from_secs(6))),
+        ignored("long: needs an idle machine", "long_side_by_side", || {
+            comparison::side_by_side(Duration::from_secs(2))
+        }),
         ignored("needs Redis", "a_few_random_worlds_break_no_promise", || worlds(0, 2, false)),
         if_redis("the_worlds_that_once_failed_on_redis_pass", once_failed_on_redis),
         ignored("needs etcd, ZooKeeper and Consul", "those_that_once_failed_on_clusters_pass", once_failed_on_clusters),

@@ -36,7 +36,7 @@ fn sudo() {
 }
 
 #[test]
-#[ignore = "needs root, iproute2, Docker's client and podman"]
+#[ignore = "long: needs root, iproute2, Docker's client and podman"]
 fn long_docker() {
     // The host hides /usr/local/bin.
     let programs = kit::tempdir();

@@ -68,15 +68,15 @@ fn after_a_refused_release_the_claim_is_adopted_and_its_loss_is_reported() {
 #[test]
 #[ignore = "needs Redis"]
 fn after_a_release_that_was_declined_until_its_timeout_the_claim_is_adopted() {
-    // If any attempt goes unanswered, as the last one may, the claim is rightly not adopted.
-    kit::when_quiet("a declined release leaves the claim open", || {
-        let fixture = Fixture::single();
-        let claim = acquire(&fixture, &["--ttl=1h"]);
-        fixture.redis::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
-        let printed = fixture.rlock(["release", &claim, "--store-timeout=0.5"]).done().code(69).stderr;
-        fixture.redis::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
-        printed.contains("NOREPLICAS") && adopt(&fixture, &claim).stdout.trim_end() == claim
-    });
+    let fixture = Fixture::single();
+    let claim = acquire(&fixture, &["--ttl=1h"]);
+    fixture.redis::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    // If a try went unanswered, the claim would rightly not be adopted. This timeout leaves room for two whole tries.
+    let clocks = kit::Clocks::new();
+    let done = clocks.slow(fixture.rlock(["release", &claim, "--store-timeout=0.14"])).done().code(69);
+    assert!(done.stderr.contains("NOREPLICAS"), "{done:?}");
+    fixture.redis::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    assert_eq!(adopt(&fixture, &claim).stdout.trim_end(), claim);
 }
 
 #[test]
@@ -185,5 +185,3 @@ fn the_log_overrules_a_claim_file_that_a_failed_release_of_version_0_1_emptied()
     fixture.rlock(["release", &claim]).done().code(79);
     fixture.rlock(["release", &claim]).done().is(0, "");
 }
-
-kit::long_forms![after_a_release_that_was_declined_until_its_timeout_the_claim_is_adopted];

@@ -17,13 +17,12 @@ use super::open_connections::{DENIALS, listening};
 /// A queue position far enough back for the longest polling interval.
 const FAR: u128 = 41;
 
-/// In the long form, the fastest of several tries counts: load slows some tries, but a bug slows all.
 fn is_once_below(most: Duration, mut leave: impl FnMut() -> Duration) {
-    let mut took = Vec::new();
-    while took.last().is_none_or(|last| *last >= kit::allowed(most)) {
-        assert!(took.len() < 8, "leaving took {took:?}");
-        took.push(leave());
-    }
+    kit::when_quiet("it leaves in time", || {
+        let took = leave();
+        assert!(kit::is_timed() || took < kit::allowed(most), "leaving took {took:?}");
+        took < most
+    });
 }
 
 const MOST: Duration = Duration::from_millis(1300);

@@ -77,10 +77,12 @@ fn a_run_that_would_not_wait_gets_the_lock_of_a_new_server_after_the_grace() {
 #[ignore = "needs Redis"]
 fn the_store_timeout_bounds_the_grace() {
     let fixture = Fixture::single();
+    // A try that timed out would give another reason.
+    let clocks = kit::Clocks::new();
     for wait in ["-n", "-w1h"] {
-        let args = [wait, "--ttl=10m", "--recovery-grace=10m", "--store-timeout=1s", "touch", "ran"];
-        // On a busy machine the last try may time out, and so give another reason.
-        until("it names the grace", || fixture.run("job", &args).done().code(69).stderr.contains("--recovery-grace"));
+        let args = [wait, "--ttl=10m", "--recovery-grace=10m", "--store-timeout=0.14", "touch", "ran"];
+        let done = clocks.slow(fixture.run("job", &args)).done().code(69);
+        assert!(done.stderr.contains("--recovery-grace"), "{done:?}");
     }
     assert!(!fixture.path("ran").exists());
 }

@@ -263,7 +263,5 @@ fn long_every_deadline_is_kept_within_400_ms() {
     a_server_that_freezes_during_a_request_and_resumes();
     an_unreachable_server();
     a_cancel_ends_a_request_and_a_wait_at_once();
-    a_wait_times_out_and_keeps_the_connection();
+    kit::timed(a_wait_times_out_and_keeps_the_connection);
 }
-
-kit::long_forms![a_wait_times_out_and_keeps_the_connection];

@@ -3,13 +3,20 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{Proxy, Way, postgres_url, until};
+use kit::{Done, Proxy, Way, postgres_url, until};
 
 use super::failover::detach;
 use super::{Fixture, connections, doctor, used};
 
 /// Starts, and ends once the file `go` exists.
 const UNTIL_GO: &str = "echo > $RLOCK_KEY; until test -e go; do sleep 0.2; done";
+
+/// `doctor` through the pooler at `port`, with a slow clock, because a stall would make its probe time out.
+fn unhurried_doctor(fixture: &Fixture, port: u16) -> Done {
+    let doctor = fixture.rlock(["doctor", "--accept=fsync,ttl"]).env("RLOCK_URL", postgres_url(&[port]));
+    let clocks = kit::Clocks::new();
+    clocks.slow(doctor).done()
+}
 
 #[test]
 #[ignore = "needs PostgreSQL"]
@@ -34,8 +41,7 @@ fn in_session_mode_holders_waiters_and_adopters_leave_the_pool_to_others() {
     assert!(doctor(&fixture, &url).stdout.contains("session mode"));
 
     let (_roomy, port) = fixture.store.pooler_with("pool_mode = session");
-    // A busy machine can make a probe fail.
-    kit::when_quiet("doctor fails", || doctor(&fixture, &postgres_url(&[port])).status.code() == Some(1));
+    unhurried_doctor(&fixture, port).code(1);
 }
 
 #[test]
@@ -49,7 +55,7 @@ fn in_transaction_mode_a_holder_keeps_its_connection() {
         fixture.run("job", &["--url", &postgres_url(&[proxy.port()]), "sleep", "5"]).done().code(0);
         proxy.made() <= 2
     });
-    kit::when_quiet("doctor agrees", || !doctor(&fixture, &postgres_url(&[port])).stdout.contains("session mode"));
+    assert!(!unhurried_doctor(&fixture, port).stdout.contains("session mode"));
 }
 
 #[test]
@@ -145,8 +151,4 @@ fn a_short_run_on_a_distant_server_logs_in_once() {
     }
 }
 
-kit::long_forms![
-    in_session_mode_holders_waiters_and_adopters_leave_the_pool_to_others,
-    in_transaction_mode_a_holder_keeps_its_connection,
-    a_short_run_on_a_distant_server_logs_in_once
-];
+kit::long_forms![in_transaction_mode_a_holder_keeps_its_connection, a_short_run_on_a_distant_server_logs_in_once];

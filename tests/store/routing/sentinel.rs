@@ -79,16 +79,17 @@ fn a_sentinel_that_missed_a_failover_is_overruled() {
     let old = Sentinel::start();
     let new = Sentinel::with(&[], &[&format!("sentinel config-epoch {SERVICE} 1")]);
     let [stale, current] = [&old, &new].map(|place| hosts(&place.sentinels()[..1]));
+    // rlock does not wait for a sentinel that answers over 100 ms later than the first.
+    let clocks = kit::Clocks::new();
     let mut claim = 0;
     for hosts in [format!("{stale},{current}"), format!("{current},{stale}")] {
         let url = format!("redis+sentinel://{hosts}/{SERVICE}");
-        let mut is_granted_by_new = || {
+        // Chance alone would give no such series.
+        for _ in 0..30 {
             claim += 1;
-            open(&url).0.acquire(&claim.to_string(), claim);
-            new.servers()[0].query::<bool>(&["EXISTS", &claim.to_string()])
-        };
-        // A sentinel that a stall delays is not waited for. Chance alone would give no such series.
-        kit::when_quiet("thirty grants in a row come from the new master", || (0..30).all(|_| is_granted_by_new()));
+            clocks.slow(kit::rlock(["run", "--url", &url, "-k", &claim.to_string(), "true"])).done().code(0);
+        }
+        assert_eq!(old.servers()[0].query::<usize>(&["DBSIZE"]), 0, "the old master has granted a key");
 
         claim += 1;
         old.sentinels()[0].freeze();
@@ -187,5 +188,3 @@ fn a_tls_scheme_for_plain_servers_is_named() {
     let url = format!("rediss+cluster://{}?{}", hosts(place.servers()), certificates.query(""));
     is_misconfigured(open(&url).0.try_acquire("job", 1), "write redis+cluster://");
 }
-
-kit::long_forms![a_sentinel_that_missed_a_failover_is_overruled];
