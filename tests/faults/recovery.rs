@@ -160,7 +160,7 @@ fn no_command_overlaps_and_no_holder_is_stopped_in_a_failover() {
 }
 
 #[test]
-#[ignore = "needs Redis"]
+#[ignore = "slow: takes 40 s, and needs Redis"]
 fn acquire_takes_no_grant_from_a_master_that_any_sentinel_is_replacing() {
     let fixture = Fixture::<Sentinel>::new();
     // rlock does not wait for a sentinel that answers over 100 ms later than the others.
