@@ -151,7 +151,7 @@ fn world_tests() -> Vec<Trial> {
         ignored("needs root", "paused_commands_resume_or_die_without_overlap", pauses),
         ignored("needs etcd", "side_by_side_with_other_wrappers", || comparison::side_by_side(Duration::from_secs(6))),
         ignored("long: needs an idle machine", "long_side_by_side", || {
-            comparison::side_by_side(Duration::from_secs(2))
+            comparison::side_by_side(Duration::from_secs(2));
         }),
         ignored("needs Redis", "a_few_random_worlds_break_no_promise", || worlds(0, 2, false)),
         if_redis("the_worlds_that_once_failed_on_redis_pass", once_failed_on_redis),

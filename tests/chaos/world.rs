@@ -209,10 +209,7 @@ pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording 
     let busy = stalled.iter().filter(|(from, to)| to.since(*from) > PAUSED);
     world.faults.extend(busy.map(|&(from, to)| Applied { what: FaultKind::Busy, run: None, from, to }));
     delays.extend(stalled);
-    // The scheduler may wake a sleeper on time while it starves those that work; then an inspection succeeds past its
-    // limit.
-    let starved = samples.iter().filter(|sample| sample.to.since(sample.from) > SAMPLE_LIMIT + PAUSED);
-    world.faults.extend(starved.map(|&Sample { from, to, .. }| Applied { what: FaultKind::Busy, run: None, from, to }));
+    world.faults.extend(starvation(&samples));
     if matches!(world.plan.backend, Backend::Ensemble(_)) {
         world.faults.extend(cluster_stalls(&samples, &world.faults));
     }
@@ -233,6 +230,12 @@ pub(crate) fn play_by(plan: Plan, script: impl FnOnce(&mut World)) -> Recording 
         left_out,
         dir,
     }
+}
+
+/// The scheduler may wake a sleeper on time while it starves those that work; then an inspection succeeds past its limit.
+fn starvation(samples: &[Sample]) -> impl Iterator<Item = Applied> {
+    let starved = samples.iter().filter(|sample| sample.to.since(sample.from) > SAMPLE_LIMIT + PAUSED);
+    starved.map(|&Sample { from, to, .. }| Applied { what: FaultKind::Busy, run: None, from, to })
 }
 
 /// The spans in which all three members missed an inspection, unless a planned fault covers them. A cluster can starve
