@@ -330,6 +330,8 @@ impl World {
             let to = BootInstant::now();
             let done = running.done();
             let report = report(self.dir.path(), &plan);
+            let claims = report["claims"].as_array().into_iter().flatten();
+            claims.filter_map(|view| view["claim"].as_str()).for_each(kit::note_claim);
             self.over.push(EndedRun { number, plan, from, to, done, report });
         }
         let plans = self.runs.iter().map(|run| &run.plan).chain(self.over.iter().map(|run| &run.plan));

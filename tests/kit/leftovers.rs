@@ -20,6 +20,10 @@ const CLAIM_FOLDERS: [&str; 2] = ["/dev/shm", "/tmp"];
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
 const MOST_KEYS: usize = 16;
 
+/// The name of a claim file, up to the claim's ID.
+static CLAIM_PREFIX: LazyLock<String> =
+    LazyLock::new(|| format!("rlock-{}-", fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap().trim_end()));
+
 thread_local! {
     static NOTED: RefCell<NotedFiles> = RefCell::default();
 }
@@ -106,13 +110,16 @@ pub fn note_claim_files(pid: Pid) {
     }
 }
 
+/// Remembers the file of a claim whose run has ended.
+pub fn note_claim(id: &str) {
+    let files = CLAIM_FOLDERS.map(|folder| Path::new(folder).join(format!("{}{id}", *CLAIM_PREFIX)));
+    NOTED.with_borrow_mut(|noted| noted.0.extend(files));
+}
+
 /// Whether the path is `rlock-BOOT-CLAIM` in one of the folders for claim files.
 fn is_claim_file(path: &Path) -> bool {
-    static START: LazyLock<String> = LazyLock::new(|| {
-        format!("rlock-{}-", fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap().trim_end())
-    });
     let is_in_folder = CLAIM_FOLDERS.iter().any(|folder| path.parent() == Some(Path::new(folder)));
-    let has_name = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&*START));
+    let has_name = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&*CLAIM_PREFIX));
     is_in_folder && has_name && path.is_file()
 }
 
