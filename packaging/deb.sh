@@ -23,5 +23,6 @@ trap 'rm -rf "$work"' EXIT
 install -D "$binary" "$work/release/rlock"
 packaging/notices.sh "$(rustc --print host-tuple)" >"$work/release/THIRD-PARTY-NOTICES"
 CARGO_TARGET_DIR=$work cargo deb --locked --no-build --output "$work/"
-lintian --allow-root --fail-on error "$work"/*.deb
+# lintian leaves a temporary file behind.
+TMPDIR=$work lintian --allow-root --fail-on error "$work"/*.deb
 mv "$work"/*.deb "$output"
