@@ -57,5 +57,6 @@ fn id_without_attempts(run: &LogEntry, log: &History) -> Option<String> {
 /// `: No space left on device`. A long line keeps its end, where the cause usually is.
 fn said(run: &LogEntry, log: &History) -> Option<String> {
     let stderr = log.totals.kept_failures().iter().rfind(|kept| kept.is_same_end(run))?.stderr()?;
-    Some(format!(": {}", escape(&abridged(&reason::most_telling(stderr)?, MOST_SHOWN))))
+    let lines: Vec<_> = reason::most_telling(stderr).iter().map(|line| escape(&abridged(line, MOST_SHOWN))).collect();
+    (!lines.is_empty()).then(|| format!(": {}", lines.join(" ... ")))
 }

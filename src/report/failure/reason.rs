@@ -1,7 +1,9 @@
-//! Chooses the line of a command's stderr that says best why it has failed.
+//! Chooses the lines of a command's stderr that say best why it has failed.
 //!
-//! That is the last line that names an error, or else the last line. An indented line continues the one above it, and a
-//! line that only sums up or gives advice names no error.
+//! These are the last line that names an error, and the last line of all, since words cannot tell for certain what an
+//! error is. An indented line continues the one above it, and a line that only sums up or gives advice names no error.
+
+use anstream::adapter::strip_str;
 
 /// A line with one of these, in either case, names an error.
 const ERRORS: [&str; 22] = [
@@ -29,10 +31,11 @@ const ERRORS: [&str; 22] = [
     "unrecognized",
 ];
 
-/// Unless it has one of these too.
-const ASIDES: [&str; 8] = [
+/// A line with one of these only sums up or gives advice.
+const ASIDES: [&str; 9] = [
     "warning:",
     "hint:",
+    "for more information",
     // tar
     "previous errors",
     "error is not recoverable",
@@ -46,18 +49,26 @@ const ASIDES: [&str; 8] = [
     "compilation aborted",
 ];
 
-/// With single blanks between its words.
-pub(super) fn most_telling(stderr: &str) -> Option<String> {
+/// One or two lines, without colours and with single blanks between their words.
+pub(super) fn most_telling(stderr: &str) -> Vec<String> {
     // A progress meter ends its lines with a carriage return.
-    let lines = stderr.split(['\n', '\r']).filter(|line| !line.trim().is_empty());
-    let line = lines.max_by_key(|line| (!line.starts_with([' ', '\t']), names_error(line)))?;
-    Some(line.split_whitespace().collect::<Vec<_>>().join(" "))
+    let plain = stderr.split(['\n', '\r']).map(|line| strip_str(line).to_string());
+    let lines: Vec<_> = plain.filter(|line| !line.trim().is_empty()).collect();
+    let is_unindented = |line: &str| !line.starts_with([' ', '\t']);
+    let error = lines.iter().max_by_key(|line| (is_unindented(line), names_error(line)));
+    let last = lines.iter().max_by_key(|line| is_unindented(line));
+    let last = last.filter(|last| Some(*last) != error && !has_any(last, &ASIDES));
+    error.into_iter().chain(last).map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
+}
+
+fn has_any(line: &str, phrases: &[&str]) -> bool {
+    let line = line.to_lowercase();
+    phrases.iter().any(|phrase| line.contains(phrase))
 }
 
 fn names_error(line: &str) -> bool {
-    let line = line.to_lowercase();
-    let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| line.contains(phrase));
-    has_any(&ERRORS) && !has_any(&ASIDES)
+    let line = format!(" {line}").replace(" 0 errors", "");
+    has_any(&line, &ERRORS) && !has_any(&line, &ASIDES)
 }
 
 #[cfg(test)]
@@ -76,7 +87,7 @@ mod tests {
         for sample in samples {
             let (name, marked) = sample.split_once('\n').unwrap();
             let wanted = marked.lines().find_map(|line| line.strip_prefix('>')).unwrap();
-            let chosen = most_telling(&marked.replacen(&format!(">{wanted}"), wanted, 1)).unwrap();
+            let chosen = most_telling(&marked.replacen(&format!(">{wanted}"), wanted, 1)).remove(0);
             assert!(chosen.split(' ').eq(wanted.split_whitespace()), "{name}: {chosen}");
         }
     }
@@ -84,19 +95,33 @@ mod tests {
     #[test]
     fn without_an_error_the_last_line_is_chosen() {
         for (stderr, chosen) in [
-            ("warning: cannot lower the priority\ndatabase is locked\n\n", Some("database is locked")),
-            ("  10%\r  20%\rout of memory\r\n", Some("out of memory")),
-            ("\tat A.main(A.java:1)\n\t... 12 more\n", Some("... 12 more")),
-            (" \n\n", None),
+            ("warning: cannot lower the priority\ndatabase is locked\n\n", "database is locked"),
+            ("  10%\r  20%\rout of memory\r\n", "out of memory"),
+            ("\tat A.main(A.java:1)\n\t... 12 more\n", "... 12 more"),
+            ("Checked 120 files, 0 errors\ndisk full\n", "disk full"),
+            ("Starting backup\nWARNING: disk full, giving up\n", "WARNING: disk full, giving up"),
         ] {
-            assert_eq!(most_telling(stderr).as_deref(), chosen);
+            assert_eq!(most_telling(stderr), [chosen]);
         }
+        assert!(most_telling(" \n\n").is_empty());
+    }
+
+    #[test]
+    fn an_earlier_error_does_not_hide_the_last_line() {
+        for error in ["10 errors ignored", "ok=3 failed=0", "3 errors, 0 warnings", "backup failed: 0 bytes free"] {
+            assert_eq!(most_telling(&format!("{error}\ncopying\ndisk full\n")), [error, "disk full"]);
+        }
+    }
+
+    #[test]
+    fn colours_are_removed() {
+        assert_eq!(most_telling("\x1b[1;31merror\x1b[0m: disk full\n\x1b[0m\n"), ["error: disk full"]);
     }
 
     proptest! {
         #[test]
         fn a_last_line_that_names_an_error_wins(before in "(.{0,30}\n){0,5}") {
-            prop_assert_eq!(most_telling(&(before + "backup failed\n")).unwrap(), "backup failed");
+            prop_assert_eq!(most_telling(&(before + "backup failed\n")), ["backup failed"]);
         }
     }
 }

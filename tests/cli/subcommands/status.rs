@@ -55,6 +55,15 @@ fn problems_come_first_and_say_where_and_why() {
 }
 
 #[test]
+fn the_detail_has_the_last_line_of_a_failure_without_its_colour() {
+    let fixture = Fixture::new();
+    let line = r"echo 'Checked 120 files, 0 errors' >&2; printf '\033[31mdisk full\n\033[0m' >&2; exit 2";
+    fixture.run("job", &["--keep-stderr", "-c", line]).done().code(2);
+    let failure = job(&fixture, "job")["failure"].to_string();
+    assert!(failure.ends_with(r#": disk full""#), "{failure}");
+}
+
+#[test]
 fn knowing_nothing_is_never_well() {
     let fixture = Fixture::new();
     for subcommand in ["status", "check"] {
