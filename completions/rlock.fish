@@ -81,7 +81,7 @@ complete -c rlock -n "__rlock_in_options run" -l max-queue -d 'Exit 75 at once i
 complete -c rlock -n "__rlock_in_options run" -l jitter -d 'Sleep for a random time up to this long before requesting the lock [default: 0]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l shell -d 'The shell for -c, such as bash [default: /bin/sh]' -r -f -a "(__fish_complete_command)"
-complete -c rlock -n "__rlock_in_options run" -l success-codes -d 'Count these exit codes of the command as 0, as in 24 or 1,3' -r -f
+complete -c rlock -n "__rlock_in_options run" -l success-codes -d 'Count these exit codes of the command as 0, as in 24 or 1,100-127' -r -f
 complete -c rlock -n "__rlock_in_options run" -l hold-at-least -d 'Keep the lock this long after the command starts, even if it exits sooner [default: 0]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l on-lost -d 'What to do when the lease is about to be lost [default: terminate]' -r -f -a "terminate\t'Send --signal, then KILL: the command is dead before anyone else gets the lock'
 pause\t'Stop the command with SIGSTOP, and continue it if the lease can be renewed after all'

@@ -160,6 +160,7 @@ pub fn parse(args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli,
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| explain(&error, &help))?;
     let own = matches.subcommand().map_or(&matches, |(_, sub)| sub);
     key_option::merge(&mut cli.task, own);
+    join_lists(&mut cli.task, own);
     cli.global.note_source(own)?;
     cli.global.add_before(&args)?;
     Ok(cli)
@@ -178,7 +179,22 @@ fn parse_run(args: &[OsString]) -> Option<Cli> {
     let matches = command.try_get_matches_from(args[..at].iter().chain(after)).ok()?;
     let RunAlone { mut global, run } = RunAlone::from_arg_matches(&matches).ok()?;
     global.note_source(&matches).ok()?;
-    Some(Cli { global, task: TaskArgs::Run(Box::new(run)) })
+    let mut task = TaskArgs::Run(Box::new(run));
+    join_lists(&mut task, &matches);
+    Some(Cli { global, task })
+}
+
+/// Joins the values of each repeated option that takes a list. `matches` are the subcommand's.
+fn join_lists(task: &mut TaskArgs, matches: &ArgMatches) {
+    let joined = |id| Some(matches.get_many::<String>(id)?.map(String::as_str).collect::<Vec<_>>().join(","));
+    match task {
+        TaskArgs::Run(run) => run.success_codes = joined("success_codes"),
+        TaskArgs::Doctor(doctor) => {
+            doctor.accept = joined("accept");
+            doctor.subcommands = joined("subcommands");
+        }
+        _ => {}
+    }
 }
 
 /// Whether `args` are global options with their values, which mean the same after the subcommand.
@@ -235,13 +251,14 @@ mod tests {
                 let id = arg.get_id().as_str();
                 let option = spelling(arg);
                 let rest = match (name, id) {
-                    (_, "help" | "version" | "keys" | "key_option" | "url" | "quiet" | "unset") => continue,
+                    (_, "help" | "version" | "keys" | "key_option" | "url" | "quiet" | "unset")
+                    | ("run", "success_codes")
+                    | ("doctor", "accept" | "subcommands") => continue,
                     ("run", "shell") | ("acquire", _) => "-k k",
                     ("run", _) => "-k k -- cmd",
                     ("hold", "unlock") => "9",
                     ("hold", _) => "-k k 9",
                     ("completions", _) => "bash",
-                    ("doctor", "subcommands") => "--acl k",
                     ("doctor", _) => "",
                     ("fence", "shell") => "--state s --token 1",
                     ("fence", "state") => "--token 1 cmd",
@@ -267,6 +284,17 @@ mod tests {
         assert!(parsed("--ttl 1 list").is_err() && parsed("-v list -v").is_ok());
         assert_eq!(run("-w 1 -w 2 cmd").lock.wait.unwrap(), "2");
         assert_eq!((run("-k b x").lock.keys.len(), global("list -q -q").quiet), (2, 2), "these accumulate");
+    }
+
+    #[test]
+    fn repeated_lists_add_up() {
+        assert_eq!(run("--success-codes 1 --success-codes 3,24 x").success_codes.unwrap(), "1,3,24");
+        let doctor = |line: &str| {
+            let TaskArgs::Doctor(doctor) = parsed(&format!("doctor {line}")).unwrap().task else { panic!("{line}") };
+            doctor
+        };
+        assert_eq!(doctor("--accept fsync --accept ttl").accept.unwrap(), "fsync,ttl");
+        assert_eq!(doctor("--acl k --for run --for list").subcommands.unwrap(), "run,list");
     }
 
     #[test]

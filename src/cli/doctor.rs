@@ -35,13 +35,13 @@ pub struct DoctorArgs {
     #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub wait_replicas: Option<String>,
     /// Do not count these known findings, as in persistence,fsync
-    #[arg(long, value_name = "LIST", value_hint = ValueHint::Other)]
+    #[arg(long, value_name = "LIST", action = clap::ArgAction::Append, value_hint = ValueHint::Other)]
     pub accept: Option<String>,
     /// Only print the Redis command or the SQL that lets a user use the keys that match this glob
     #[arg(long, value_name = "PATTERN", value_hint = ValueHint::Other, conflicts_with_all = ["key", "ttl", "kill_after", "accept"])]
     pub acl: Option<OsString>,
     /// With --acl, grant only what these subcommands need, as in run,inspect [default: all]
-    #[arg(long = "for", value_name = "LIST", value_hint = ValueHint::Other, requires = "acl")]
+    #[arg(long = "for", value_name = "LIST", action = clap::ArgAction::Append, value_hint = ValueHint::Other, requires = "acl")]
     pub subcommands: Option<String>,
 }
 

@@ -76,12 +76,12 @@ pub struct RunArgs {
     /// success.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub overdue_after: Option<String>,
-    /// Count these exit codes of the command as 0, as in 24 or 1,3
+    /// Count these exit codes of the command as 0, as in 24 or 1,100-127
     ///
     /// Use this for a command that ends with a warning when its work is done, such as rsync with 24. rlock exits 0, and
     /// --once and the log see a success. The log and the report keep the real code as command_code. rlock's own codes
     /// and a death by signal never count as 0. With -c, the command is the shell, so its exit code counts.
-    #[arg(long, value_name = "LIST", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    #[arg(long, value_name = "LIST", action = clap::ArgAction::Append, value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub success_codes: Option<String>,
     /// What to do when the lease is about to be lost [default: terminate]
     #[arg(long, value_name = "WHAT", ignore_case = true)]

@@ -55,10 +55,17 @@ pub(super) fn exit_code(given: &Given<'_>) -> Result<u8, Error> {
     given.parse(|text| text.parse().ok(), "is not an exit code; give 0 to 255")
 }
 
-/// With commas between them, or with blanks as in systemd's `SuccessExitStatus`.
+/// Codes and ranges, with commas between them, or with blanks as in systemd's `SuccessExitStatus`.
 pub(super) fn exit_codes(given: &Given<'_>) -> Result<Vec<u8>, Error> {
-    let parse = |text: &str| text.replace(',', " ").split_whitespace().map(|code| code.parse().ok()).collect();
-    given.parse(parse, "is not a list of exit codes; give numbers from 0 to 255, as in 24 or 1,3")
+    let range = |word: &str| {
+        let (first, last) = word.split_once('-').unwrap_or((word, word));
+        Some(first.parse::<u8>().ok()?..=last.parse().ok()?).filter(|range| !range.is_empty())
+    };
+    let parse = |text: &str| {
+        let ranges: Option<Vec<_>> = text.replace(',', " ").split_whitespace().map(range).collect();
+        Some(ranges?.into_iter().flatten().collect())
+    };
+    given.parse(parse, "is not a list of exit codes; give numbers from 0 to 255, as in 24 or 1,3 or 100-127")
 }
 
 pub(super) fn signal(given: &Given<'_>) -> Result<i32, Error> {
@@ -138,7 +145,14 @@ mod tests {
         }
 
         #[test]
-        fn one_word_that_is_no_exit_code_refuses_the_list(word in "-[0-9]|[3-9][0-9]{2,20}|[0-9]-[0-9]|[A-Za-z.]{1,5}") {
+        fn a_range_has_both_of_its_ends(one: u8, other: u8) {
+            let codes = one.min(other)..=one.max(other);
+            let text = format!("{}-{}", codes.start(), codes.end());
+            prop_assert_eq!(exit_codes(&Given::from_cli("--success-codes", &text)), Ok(codes.collect()));
+        }
+
+        #[test]
+        fn one_word_that_is_no_exit_code_refuses_the_list(word in "-[0-9]|[3-9][0-9]{2,20}|[5-9]-[0-4]|[0-9]-|1-2-3|1-256|[A-Za-z.]{1,5}") {
             let error = exit_codes(&Given::from_cli("--success-codes", &format!("1,{word}"))).unwrap_err();
             prop_assert!(error.to_string().contains("from 0 to 255"));
         }

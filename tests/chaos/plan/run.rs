@@ -144,7 +144,7 @@ impl RunPlan {
         }
         // The commands exit only with 0, so this must hide no code of rlock's own, and no signal.
         if self.job.run.is_multiple_of(2) {
-            args.push("--success-codes=69,70,75,79,124,137,143".into());
+            args.extend(["--success-codes=69-70,75,79", "--success-codes=124,137,143"].map(Into::into));
         }
         args.extend(wait.iter().map(ToString::to_string));
         args.extend(["--report".into(), self.report()]);

@@ -107,13 +107,15 @@ fn a_step_with_a_listed_code_is_no_failure() {
 fn a_table_takes_the_list_in_any_form() {
     let fixture = Fixture::new();
     let run = |args: &[&str]| fixture.run("job", &[&["--config=config"], args, &["-c", "exit 24"]].concat()).done();
-    for list in ["24", "[1, 24]", "'1,24'", "['24']"] {
+    for list in ["24", "[1, 24]", "'1,24'", "['24']", "[1, '20-24']"] {
         fixture.write("config", format!("[keys.job]\nsuccess-codes = {list}"));
         run(&[]).is(0, "");
     }
     run(&["--success-codes=1"]).is(24, "");
     run(&["--unset=success-codes"]).is(24, "");
-    run(&["--success-codes=1-24"]).assert_only_message(64, "`1-24` is not a list of exit codes");
+    run(&["--success-codes=1-23"]).is(24, "");
+    run(&["--success-codes=24", "--success-codes=1"]).is(0, "");
+    run(&["--success-codes=24-1"]).assert_only_message(64, "`24-1` is not a list of exit codes");
     for (list, why) in [("[256]", "from 0 to 255"), ("[2.4]", "a list of whole numbers")] {
         fixture.write("config", format!("[keys.job]\nsuccess-codes = {list}"));
         run(&[]).assert_only_message(78, why);
