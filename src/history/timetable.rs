@@ -9,10 +9,10 @@ use ring::digest::{SHA256, digest};
 use super::due::Due;
 use crate::clock::ms;
 use crate::once::period::Period;
+use crate::once::schedule::ON_TIME;
 
-/// Without `--overdue-after`, a job that starts within `ON_TIME` is overdue after `USUAL_LIMIT`. A job that starts later
+/// Without `--overdue-after`, a job that starts within `ON_TIME` is overdue after this time. A job that starts later
 /// is probably not started by its own expression.
-const ON_TIME: Duration = Duration::from_secs(30 * 60);
 const USUAL_LIMIT: Duration = Duration::from_secs(3600);
 /// By how much a scheduler may fire early, if it goes by another host's clock.
 const EARLY_MS: u64 = 5000;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jiff::civil::Time;
+use jiff::civil::DateTime;
 
 use super::job::{JobNote, Likeness, digest};
 use super::{FORMAT, JobRecord, OnceRecord};
@@ -29,10 +29,10 @@ pub(crate) enum Doubt {
     OuterAgain,
     /// Why the scheduler may have meant another period.
     OtherPeriod(String),
-    /// This ID of another schedule counts for the period. The two begin at these times of day.
+    /// The ID of another schedule counts for the period, which ends at the local time `next`.
     Counted {
-        id: String,
-        times: [Time; 2],
+        other_id: String,
+        next: DateTime,
     },
     /// This ID of another schedule is done, but the command runs.
     NotCounted(String),
@@ -48,7 +48,7 @@ impl Doubt {
             Self::OtherArguments(_) => "arguments".into(),
             Self::Early(_) => "early".into(),
             Self::OuterAgain => "again".into(),
-            Self::Counted { times: [other, own], .. } => format!("counted {other} {own}"),
+            Self::Counted { next, .. } => format!("counted {next}"),
             Self::NotCounted(id) => format!("not counted {id}"),
             Self::OtherPeriod(text) | Self::Setting(text) => text.clone(),
         }

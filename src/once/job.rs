@@ -72,12 +72,15 @@ pub(crate) struct JobNote {
     /// When that ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ends_ms: Option<u64>,
-    /// When the run began in it, by the clock that chose the period.
+    /// When the run began in it, by the clock that chose the period. Only 0.4.0 reads it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) began_ms: Option<u64>,
     /// Like `args` without the date and the time, if the command line has them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) timeless: Option<u16>,
+    /// A checksum of its cron expression.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) schedule: Option<u16>,
 }
 
 /// Whether a record is that of the same job.
@@ -104,6 +107,7 @@ impl JobNote {
             ends_ms: None,
             began_ms: None,
             timeless: None,
+            schedule: None,
         }
     }
 

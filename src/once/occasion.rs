@@ -29,6 +29,7 @@ impl JobNote {
             timeless: occasion.timeless(args),
             began_ms: occasion.cadence.as_ref().map(|_| occasion.now_ms()),
             ends_ms: occasion.cadence.as_ref().and_then(Cadence::ends_ms),
+            schedule: occasion.cadence.as_ref().and_then(Cadence::checksum),
             ..self
         }
     }

@@ -3,6 +3,8 @@
 //! When the clocks change, its times are those of cronie and Debian's cron. A fixed time comes once, if need be just
 //! after the gap. If the minute or the hour begins with `*`, a time comes whenever the clock shows it.
 
+use std::time::Duration;
+
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
 use jiff::civil::{DateTime, date};
@@ -10,8 +12,11 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 
 use super::KEPT_FOR;
+use super::job::checksum;
 use crate::text::escape;
 
+/// A run that starts within this time of its scheduled time is on time.
+pub(crate) const ON_TIME: Duration = Duration::from_secs(30 * 60);
 const FORMAT: &str = "%FT%R";
 const NICKNAMES: [(&str, &str); 7] = [
     ("@yearly", "0 0 1 1 *"),
@@ -45,6 +50,11 @@ impl Schedule {
             format!("is not a cron expression ({}); {form}", why.trim_end_matches('.'))
         })?;
         schedule.check_gaps().map(|()| schedule).map_err(Into::into)
+    }
+
+    /// A checksum of its text, which is the same in every zone.
+    pub(super) fn checksum(&self) -> u16 {
+        checksum(self.0.as_str().split_whitespace().map(str::as_bytes))
     }
 
     /// A record must outlast its period. Dates and weekdays repeat after 28 years.

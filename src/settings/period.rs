@@ -55,7 +55,9 @@ pub(super) fn period(given: &Given<'_>) -> Result<Period, Error> {
         return schedule.map_or_else(|why| refuse(&why), |schedule| Ok(Period::Cron(Box::new(schedule))));
     }
     given.checked(LONGEST_ID)?;
-    if let Some(period) = named_period(adverb(text).unwrap_or(&text.to_lowercase())) {
+    // Cron's week begins on Sunday, a day before the ISO week.
+    let is_crons_week = text.eq_ignore_ascii_case("@weekly");
+    if let Some(period) = named_period(adverb(text).unwrap_or(&text.to_lowercase())).filter(|_| !is_crons_week) {
         return Ok(period);
     }
     if text.eq_ignore_ascii_case("@midnight") {

@@ -45,8 +45,7 @@ impl Attempt {
     fn all_doubts(&self, refused: Option<&JobRecord>) -> impl Iterator<Item = Doubt> {
         let is_refused = refused.is_some();
         let precedent = self.precedent.as_ref().filter(|precedent| precedent.counts == is_refused);
-        let of_records =
-            [refused.and_then(|record| self.note.doubt(record)), precedent.and_then(|it| it.doubt.clone())];
+        let of_records = [refused.and_then(|record| self.note.doubt(record)), precedent.map(|it| it.doubt.clone())];
         let given = self.occasion.iter().flat_map(|occasion| &occasion.doubts);
         let given = given.filter(move |doubt| is_refused || matches!(doubt, Doubt::Setting(_)));
         of_records.into_iter().flatten().chain(given.cloned())

@@ -91,10 +91,11 @@ impl Doubt {
             Self::OtherArguments(cmd) => {
                 format!("`{}` made that record with another command line ({advice})", shown(cmd, LONGEST_NAME))
             }
-            Self::Counted { id, .. } => format!(
-                "that was for {} of another schedule (if you have edited the schedule, change nothing; to run at both \
-                 times, put both in one cron expression, or add a --once-name to this line)",
-                ticked(id)
+            Self::Counted { other_id, next } => format!(
+                "that was for {} of another schedule, and a new cron expression does not catch up (it next runs at {}; \
+                 if this run is due, --again runs it)",
+                ticked(other_id),
+                next.strftime("%F %R")
             ),
             Self::NotCounted(id) => format!(
                 "{} of another schedule is done (if you have edited the schedule, the job is repeated; if these are \

@@ -136,7 +136,7 @@ fn the_laws_hold_while_crontabs_are_edited() {
 #[ignore = "slow: takes 3 s"]
 fn a_planted_bug_about_edits_or_doubts_is_caught() {
     for (what, bug) in [
-        ("started after a success that began in its period", Bug::OtherSchedulesUnseen),
+        ("caught up a time before it was installed", Bug::OtherSchedulesUnseen),
         ("was repeated in silence", Bug::OtherSchedulesUnseen),
         ("was dropped in silence", Bug::DoubtsUnsaid),
         ("had a doubt without a cause", Bug::OneProgramForAll),

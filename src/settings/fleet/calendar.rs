@@ -20,10 +20,6 @@ fn local(at: u64) -> DateTime {
     berlin().to_datetime(jiff::Timestamp::from_millisecond(at.cast_signed()).unwrap())
 }
 
-pub(super) fn date_of(at: u64) -> Date {
-    local(at).date()
-}
-
 pub(super) fn shown(at: u64) -> String {
     local(at).strftime("%a %F %T").to_string()
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::calendar::{DAY, HOUR, MINUTE, date_of};
+use super::calendar::{DAY, HOUR, MINUTE};
 use super::crontab::{Line, Promise};
 
 /// A start within this time is on time.
@@ -94,6 +94,8 @@ pub(super) struct Model<'a> {
     success: Option<(Run<'a>, u64)>,
     /// The launch of the last tick that has succeeded or has found its period done.
     done: u64,
+    /// The same for each line that has started the command or found its period done, by its options. It is 0 at first.
+    done_by_line: BTreeMap<&'a str, u64>,
     /// The last failure that no success or retirement has followed, and its host.
     failure: Option<(End, usize)>,
     /// By host, in two readings. In the first, an interval is the shortest, and an old failure is forgotten for good.
@@ -106,11 +108,16 @@ impl<'a> Model<'a> {
     /// A tick has reached the store, and has not started the command. `is_done`: its period has a success.
     pub(super) fn on_skip(&mut self, line: &'a Line, launched: u64, is_done: bool) {
         if is_done {
-            self.done = launched;
+            self.note_done(line, launched);
         }
         if !self.is_retired {
             self.learn(Version { line, since: launched }, is_done);
         }
+    }
+
+    fn note_done(&mut self, line: &'a Line, launched: u64) {
+        self.done = launched;
+        self.done_by_line.insert(&line.options, launched);
     }
 
     fn learn(&mut self, new: Version<'a>, is_certain: bool) {
@@ -128,6 +135,7 @@ impl<'a> Model<'a> {
 
     pub(super) fn on_start(&mut self, run: Run<'a>) {
         self.starts.push(run.started);
+        self.done_by_line.entry(&run.line.options).or_default();
         self.running = Some(run);
     }
 
@@ -136,7 +144,7 @@ impl<'a> Model<'a> {
         if end == End::Succeeded {
             self.note_miss(run, now);
             self.success = Some((run, now));
-            self.done = run.launched;
+            self.note_done(run.line, run.launched);
         }
         self.learn(Version { line: run.line, since: run.launched }, end != End::Lost);
         self.failure = (end != End::Succeeded).then_some((end, run.host));
@@ -167,9 +175,9 @@ impl<'a> Model<'a> {
     }
 
     pub(super) fn on_retirement(&mut self) {
-        let starts = std::mem::take(&mut self.starts);
-        let Self { running, success, done, .. } = *self;
-        *self = Self { is_retired: true, was_retired: true, running, starts, success, done, ..Self::default() };
+        let Self { running, starts, success, done, done_by_line, .. } = std::mem::take(self);
+        let kept = Self { running, starts, success, done, done_by_line, ..Self::default() };
+        *self = Self { is_retired: true, was_retired: true, ..kept };
     }
 
     /// A run of any job on its key has ended.
@@ -304,24 +312,16 @@ impl<'a> Model<'a> {
         times
     }
 
-    /// Whether a tick of this `line` that finds the key free starts the command. `is_said`: it prints a doubt.
-    pub(super) fn starts(&self, line: &Line, launched: u64, is_said: bool) -> Duty {
-        let Some(periods) = line.periods() else { return Duty::Must };
+    /// Whether a tick of this `line` that finds the key free starts the command.
+    pub(super) fn starts(&self, line: &Line, launched: u64) -> bool {
+        let Some(periods) = line.periods() else { return true };
         let begins = periods.latest(launched);
         let attempts = self.starts.iter().rev().take_while(|start| **start >= begins).count();
-        let Some((last, _)) =
-            self.success.filter(|(run, _)| run.launched >= begins || run.line.options != line.options)
-        else {
-            return Duty::of([line.attempts.is_none_or(|most| attempts < most); 2]);
-        };
-        if last.launched >= begins {
-            // Nothing tells an edit between daily and weekly from a second job on the key, so a doubt will do.
-            let is_unlike =
-                line.intervals[0].max(last.line.intervals[0]) > 3 * line.intervals[1].min(last.line.intervals[1]);
-            return if is_unlike && is_said { Duty::May } else { Duty::MustNot };
-        }
-        // An edit that moves the time of day does not make a second run of that day.
-        let is_moved = last.line.periods().is_some_and(|old| date_of(old.latest(last.launched)) == date_of(begins));
-        if is_said { Duty::May } else { Duty::of([!is_moved; 2]) }
+        let done = self.done_by_line.get(line.options.as_str());
+        let is_catching_up = line.has_cron() && done.is_none() && launched > begins + PUNCTUAL;
+        // An edit does not make up for a time at which the job still had its old line.
+        let covers = |(run, _): (Run<'_>, u64)| run.line.periods().is_some_and(|old| old.next(run.launched) > launched);
+        let is_done = done.is_some_and(|done| *done >= begins) || is_catching_up && self.success.is_some_and(covers);
+        !is_done && line.attempts.is_none_or(|most| attempts < most)
     }
 }

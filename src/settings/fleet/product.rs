@@ -119,11 +119,7 @@ impl<'a> Product<'a> {
                 attempt.on_record(0, offer.id.clone(), Some(stored.clone()));
             }
             Request::List if self.has(Bug::EditsIgnored) => attempt.on_list(Vec::new()),
-            Request::List => {
-                // This is far fewer than a store keeps, to save time.
-                self.records.retain(|_, record| record.at_ms + 3 * record.keep_ms > now);
-                attempt.on_list(self.records.values().cloned().collect());
-            }
+            Request::List => attempt.on_list(self.records.values().cloned().collect()),
             Request::Probe(record) => {
                 let is_running = self.holder.as_ref().is_some_and(|holder| holder.claim.id == record.claim);
                 attempt.on_presence(record.claim, if is_running { Presence::Running } else { Presence::Over });

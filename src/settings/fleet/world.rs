@@ -190,10 +190,9 @@ impl<'a> World<'a> {
         if !outcome.mail.is_empty() && std::mem::replace(&mut self.mailed_edits[tick.job], tick.edits) == tick.edits {
             self.mismatch(Mismatch::NeedlessMail, "a mail");
         }
-        let is_said = tick.edits > 0 && self.mailed_edits[tick.job] == tick.edits;
-        match (self.models[tick.job].starts(tick.line, tick.launched, is_said), outcome.has_started) {
-            (Duty::Must, false) if is_free || outcome.is_done => self.mismatch(Mismatch::DroppedRun, "no start"),
-            (Duty::MustNot, true) => self.mismatch(Mismatch::RepeatedRun, "a start"),
+        match (self.models[tick.job].starts(tick.line, tick.launched), outcome.has_started) {
+            (true, false) if is_free || outcome.is_done => self.mismatch(Mismatch::DroppedRun, "no start"),
+            (false, true) => self.mismatch(Mismatch::RepeatedRun, "a start"),
             _ => {}
         }
         if outcome.has_started {

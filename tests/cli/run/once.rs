@@ -176,7 +176,8 @@ fn a_success_counts_for_an_edited_schedule_and_a_doubt_is_said_once() {
     let [old, new] = [9, 8].map(|hour| format!("0 {hour} 1 {month} *"));
     tick(&old, "save").is(0, "save\n");
     let _holder = fixture.holder_until_go(&[]);
-    for period in [&new, &old, &new] {
+    tick(&new, "save").assert_only_message(0, "does not catch up");
+    for period in [&old, &new] {
         tick(period, "save").is(0, "");
     }
     assert!(fixture.rlock(["inspect", "-v", "job"]).done().stdout.contains("T08:00, under another schedule on "));

@@ -1,5 +1,6 @@
 //! `--once-per` when a crontab is edited, and what its ticks print.
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, UNIX_EPOCH};
 
 use kit::{Clocks, Directory, Done, Fixture};
@@ -27,7 +28,10 @@ impl Host {
         let path = self.fixture.store.path().join("once/job");
         let downgraded = |line| {
             let mut record: serde_json::Value = serde_json::from_str(line).unwrap();
-            record["job"].as_object_mut().unwrap().retain(|name, _| name != "began_ms" && name != "ends_ms");
+            record["job"]
+                .as_object_mut()
+                .unwrap()
+                .retain(|name, _| !["began_ms", "ends_ms", "schedule"].contains(&name.as_str()));
             record.to_string() + "\n"
         };
         let text = std::fs::read_to_string(&path).unwrap();
@@ -50,56 +54,112 @@ fn edited(old: &str, new: &str, times: &str) -> String {
     Host::new().story(&times.split(' ').zip(periods).map(|(time, period)| (time, period, "echo a")).collect::<Vec<_>>())
 }
 
+/// The ticks of these days of March, which begins with a Monday. Each line has a time of day and a schedule.
+fn story_of_days(host: &Host, days: RangeInclusive<u8>, lines: &[(&str, &str)], command: &str) -> String {
+    let of_day = |day| lines.iter().map(move |(time, period)| (format!("03-{day:02}T{time}"), *period));
+    let ticks: Vec<_> = days.flat_map(of_day).collect();
+    host.story(&ticks.iter().map(|(time, period)| (time.as_str(), *period, command)).collect::<Vec<_>>())
+}
+
 #[test]
-fn a_success_that_began_in_the_new_period_counts() {
+fn a_new_cron_expression_does_not_catch_up_and_says_so_once() {
     for (old, new, times) in [
         ("0 9 1 * *", "0 8 1 * *", "03-01T09:00 03-17T12:00 03-17T12:10 04-01T08:00"),
-        ("0 9 1 * *", "month", "03-01T09:00 03-17T12:00 03-31T23:00 04-01T00:00"),
+        ("0 8 1 * *", "0 9 1 * *", "03-01T08:00 03-17T12:00 03-17T12:10 04-01T09:00"),
         ("month", "0 9 10 * *", "03-12T09:00 03-17T12:00 04-01T12:10 04-10T09:00"),
-        ("0 9 * * *", "0 9 * * 1-5", "03-05T09:00 03-05T12:00 03-06T12:00 03-08T09:00"),
-        ("1d", "@midnight", "03-01T09:00 03-01T12:00 03-01T12:10 03-02T00:00"),
+        ("month", "0 9 * * *", "03-01T09:00 03-17T09:31 03-17T12:10 03-18T09:00"),
+        ("day", "30 2 * * *", "03-01T00:00 03-01T01:00 03-01T01:10 03-01T02:30"),
         ("week", "0 3 * * mon", "03-01T09:00 03-02T12:00 03-07T12:10 03-08T03:00"),
-        ("10m", "15m", "03-01T09:00 03-01T09:05 03-01T09:10 03-01T09:15"),
         ("@yearly", "0 0 1 1,12 *", "01-01T00:00 04-01T09:05 11-30T09:10 12-01T00:00"),
     ] {
-        assert_eq!(edited(old, new, times), "R - - R", "{old} to {new}");
+        assert_eq!(edited(old, new, times), "R -! - R", "{old} to {new}");
+    }
+    let host = Host::new();
+    host.tick("03-01T09:00", "0 9 1 * *", "echo a").is(0, "a\n");
+    let advice = "(it next runs at 2021-04-01 08:00; if this run is due, --again runs it)";
+    host.tick("03-17T12:00", "0 8 1 * *", "echo a").assert_only_message(0, advice);
+    host.tick("03-17T12:10", "0 8 1 * *", "--again echo a").is(0, "a\n");
+}
+
+#[test]
+fn an_expression_is_new_although_it_shares_ids_with_the_old_one() {
+    let host = Host::new();
+    assert_eq!(story_of_days(&host, 4..=6, &[("09:00", "0 9 * * *")], "echo a"), "R R R");
+    assert_eq!(story_of_days(&host, 6..=8, &[("12:00", "0 9 * * 1-5")], "echo a"), "-! - R");
+}
+
+#[test]
+fn any_other_run_after_an_edit_starts_and_says_so_once() {
+    for (old, new, times) in [
+        ("0 8 * * *", "0 9 * * *", "03-01T08:00 03-01T09:29 03-01T09:40 03-02T09:00"),
+        ("0 2 * * *", "0 16 * * *", "03-01T02:00 03-01T16:00 03-01T16:10 03-02T16:00"),
+        ("0 9 1 * *", "month", "03-01T09:00 03-17T12:00 03-31T23:00 04-01T00:00"),
+        ("month", "day", "03-01T00:00 03-17T12:00 03-17T12:10 03-18T00:00"),
+        ("day", "month", "03-17T00:00 03-17T12:00 03-17T12:10 04-01T00:00"),
+        ("1d", "@midnight", "03-01T09:00 03-01T12:00 03-01T12:10 03-02T00:00"),
+        ("10m", "15m", "03-01T09:00 03-01T09:05 03-01T09:10 03-01T09:15"),
+    ] {
+        assert_eq!(edited(old, new, times), "R R! - R", "{old} to {new}");
     }
 }
 
 #[test]
-fn an_edit_back_to_an_earlier_schedule_is_no_second_job() {
-    let [nine, eight] = ["0 9 1 * *", "0 8 1 * *"];
-    let ticks = [
-        ("04-01T09:00", nine),
-        ("05-01T08:00", eight),
-        ("06-01T08:00", eight),
-        ("07-04T09:00", nine),
-        ("08-01T09:00", nine),
-        ("08-18T08:00", eight),
-    ];
-    assert_eq!(Host::new().story(&ticks.map(|(time, period)| (time, period, "echo a"))), "R R R R R -");
+fn a_new_expression_catches_up_once_the_old_period_is_over() {
+    assert_eq!(edited("0 9 * * *", "0 8 * * *", "03-01T09:00 03-02T12:00 03-02T12:10"), "R R -");
 }
 
 #[test]
-fn a_later_time_does_not_repeat_the_job_and_says_so_once() {
-    assert_eq!(edited("0 8 1 * *", "0 9 1 * *", "03-01T08:00 03-17T12:00 03-17T12:10 04-01T09:00"), "R -! - R");
-    assert_eq!(
-        edited("day", "30 2 * * *", "03-01T00:00 03-01T01:00 03-01T02:30 03-01T02:40 03-02T02:30"),
-        "R - -! - R"
-    );
+fn a_period_that_was_only_counted_as_done_covers_no_third_schedule() {
+    let ticks = [("03-01T09:00", "day"), ("03-01T12:00", "0 9 1 * *"), ("03-17T12:00", "0 8 * * *")];
+    assert_eq!(Host::new().story(&ticks.map(|(time, period)| (time, period, "echo a"))), "R -! R");
 }
 
 #[test]
-fn a_run_soon_after_that_of_another_schedule_is_said_once() {
-    assert_eq!(edited("0 2 * * *", "0 16 * * *", "03-01T02:00 03-01T16:00 03-01T16:10 03-02T16:00"), "R R! - R");
-    assert_eq!(edited("month", "day", "03-01T00:00 03-17T12:00 03-17T12:10 03-18T00:00"), "R R! - R");
-    assert_eq!(edited("day", "month", "03-17T00:00 03-17T12:00 03-17T12:10 04-01T00:00"), "R R! - R");
+fn only_a_name_makes_one_job_of_two_commands() {
+    for (name, story) in [("--once-name=a ", "R -!"), ("", "R R")] {
+        let [old, new] = [1, 2].map(|word| format!("{name}echo {word}"));
+        let ticks = [("03-17T00:00", "day", old.as_str()), ("03-17T12:00", "0 0 1 * *", &new)];
+        assert_eq!(Host::new().story(&ticks), story);
+    }
 }
 
 #[test]
-fn a_name_makes_one_job_of_any_commands_and_periods() {
-    let ticks = [("03-17T00:00", "day", "--once-name=a echo 1"), ("03-17T12:00", "month", "--once-name=a echo 2")];
-    assert_eq!(Host::new().story(&ticks), "R -!");
+fn one_command_runs_on_working_days_and_at_weekends() {
+    let host = Host::new();
+    let week = |monday: u8| {
+        let working_days = story_of_days(&host, monday..=monday + 4, &[("09:00", "0 9 * * 1-5")], "echo a");
+        working_days + " " + &story_of_days(&host, monday + 5..=monday + 6, &[("11:00", "0 11 * * 6,0")], "echo a")
+    };
+    assert_eq!([1, 8, 15].map(week), ["R R R R R R! R", "R R R R R R R", "R R R R R R R"]);
+}
+
+#[test]
+fn an_evening_run_starts_whatever_became_of_the_morning() {
+    let host = Host::new();
+    let [morning, evening] = [("08:00", "0 8 * * *"), ("17:30", "30 17 * * *")];
+    let command = "sh job";
+    let day = |day, morning_code| {
+        host.fixture.write("job", format!("echo a; exit {morning_code}"));
+        let first = story_of_days(&host, day..=day, &[morning], command);
+        host.fixture.write("job", "echo a");
+        first + " " + &story_of_days(&host, day..=day, &[evening], command)
+    };
+    let days = [(1, 0), (2, 1), (3, 1), (4, 0), (5, 0)].map(|(number, code)| day(number, code));
+    assert_eq!(days, ["R R!", "R R", "R R", "R R", "R R"]);
+}
+
+#[test]
+fn a_line_that_has_ever_run_catches_up_in_silence_beside_another() {
+    let host = Host::new();
+    story_of_days(&host, 1..=1, &[("08:00", "0 8 * * *"), ("12:00", "0 12 1 * *")], "echo a");
+    for day in [2, 8, 15] {
+        assert_eq!(story_of_days(&host, day..=day, &[("23:00", "0 8 * * *")], "echo a"), "R");
+    }
+}
+
+#[test]
+fn a_weekly_job_that_has_caught_up_runs_on_the_next_sunday() {
+    assert_eq!(edited("@weekly", "@weekly", "02-28T00:00 03-08T10:00 03-13T10:00 03-14T00:00"), "R R - R");
 }
 
 #[test]
@@ -113,46 +173,31 @@ fn a_daily_and_a_monthly_job_stay_two_jobs() {
 }
 
 #[test]
-fn hosts_with_the_old_crontab_and_the_new_share_each_run() {
-    let [early, late] = ["0 8 * * *", "0 9 * * *"];
-    let day = |day| [(format!("03-0{day}T08:00"), early), (format!("03-0{day}T09:00"), late)];
-    let ticks: Vec<_> = (1..5).flat_map(day).collect();
-    let ticks: Vec<_> = ticks.iter().map(|(time, period)| (time.as_str(), *period, "echo a")).collect();
-    assert_eq!(Host::new().story(&ticks), "R -! R - R - R -");
-    assert_eq!(Host::new().story(&ticks[1..]), "R R -! R - R -");
+fn hosts_with_the_old_crontab_and_the_new_each_run() {
+    let lines = [("08:00", "0 8 * * *"), ("09:00", "0 9 * * *")];
+    assert_eq!(story_of_days(&Host::new(), 1..=3, &lines, "echo a"), "R R! R R R R");
 }
 
 #[test]
-fn two_schedules_that_have_run_side_by_side_go_on() {
-    let ticks = [
-        ("03-01T08:00", "0 8 * * *", "echo a"),
-        ("03-01T17:00", "0 17 * * *", "--again echo a"),
-        ("03-02T08:00", "0 8 * * *", "--again echo a"),
-        ("03-02T17:00", "0 17 * * *", "echo a"),
-        ("03-03T08:00", "0 8 * * *", "echo a"),
-        ("03-03T17:00", "0 17 * * *", "echo a"),
-    ];
-    assert_eq!(Host::new().story(&ticks), "R R R R R R");
-}
-
-#[test]
-fn an_edit_gives_no_new_attempts_and_undoes_no_again() {
+fn an_edit_keeps_attempts_used_up_and_undoes_no_again() {
     let [old, new] = ["0 9 * * *", "0 8 * * *"];
     let fails = "--attempts=2 expr 0";
-    let times = ["03-01T09:00", "03-01T10:00", "03-01T11:00", "03-02T08:00"];
-    let ticks: Vec<_> = times.into_iter().zip([old, new, new, new]).map(|(time, it)| (time, it, fails)).collect();
-    assert_eq!(Host::new().story(&ticks), "R R - R");
+    let times = ["03-01T09:00", "03-01T10:00", "03-01T11:00", "03-01T12:00", "03-02T08:00"];
+    for (periods, story) in [([old, old, new, new, new], "R R -! - R"), ([old, new, new, new, new], "R R R - R")] {
+        let ticks: Vec<_> = times.into_iter().zip(periods).map(|(time, it)| (time, it, fails)).collect();
+        assert_eq!(Host::new().story(&ticks), story);
+    }
     let again = "--once-name=a --again expr 0";
     let works = "--once-name=a echo a";
     assert_eq!(Host::new().story(&[(times[0], old, works), (times[1], new, again), (times[2], new, works)]), "R R R");
 }
 
 #[test]
-fn a_success_of_the_last_release_counts() {
+fn a_success_of_an_earlier_release_counts() {
     let host = Host::new();
     host.tick("03-01T09:00", "0 9 1 * *", "echo a").is(0, "a\n");
     host.downgrade();
-    host.tick("03-17T12:00", "0 8 1 * *", "--report=report echo a").is(0, "");
+    host.tick("03-17T12:00", "0 8 1 * *", "--report=report echo a").assert_only_message(0, "does not catch up");
     assert_eq!(host.fixture.report()["result"], "already_done");
 }
 
@@ -164,7 +209,7 @@ fn the_time_in_a_command_line_makes_no_other_job() {
         ("03-02T09:00", "0 8 1 * *", "echo db1-0900 2021-03-02T09:00:00 1614675600"),
         ("03-02T09:00", "0 8 1 * *", "echo db2-0900 2021-03-02T09:00:00 1614675600"),
     ];
-    assert_eq!(Host::new().story(&ticks), "R - - -!");
+    assert_eq!(Host::new().story(&ticks), "R - -! -!");
 }
 
 #[test]

@@ -37,12 +37,13 @@ pub struct Tick {
     pub has_listed: bool,
 }
 
-/// The job `save`, whose time is edited. Beside it run the weekly `prune`, and in some worlds `twin`, a second job that
-/// has the same IDs and lacks a name.
+/// The job `save`, whose time is edited. Beside it runs a weekly line, for `prune` or also for `save`. Some worlds have
+/// `twin`, a second job that has the same IDs and lacks a name.
 pub fn ticks(seed: u64) -> Vec<Tick> {
     let random = &mut Random::new(seed);
     let hours = random.pick(&[6, DAY, DAY, WEEK]);
     let has_twin = random.one_in(4);
+    let weekly_program = if has_twin { "prune" } else { random.pick(&["prune", "save"]) };
     let first_shift = random.below(hours);
     let mut shifts = [first_shift; 3];
     let mut edited = first_shift;
@@ -63,10 +64,10 @@ pub fn ticks(seed: u64) -> Vec<Tick> {
         let schedule = Schedule { hours, shift: shifts[host] };
         let fails = random.one_in(5);
         let tick = Tick { hour, program: "save", schedule, fails, has_started: false, said: vec![], has_listed: false };
-        let prune = Tick { program: "prune", schedule: Schedule { hours: WEEK, shift: 1 }, ..tick.clone() };
+        let weekly = Tick { program: weekly_program, schedule: Schedule { hours: WEEK, shift: 1 }, ..tick.clone() };
         let twin = Tick { program: "twin", ..tick.clone() };
         ticks.push(tick);
-        ticks.extend((hours < WEEK && random.one_in(8)).then_some(prune));
+        ticks.extend((hours < WEEK && random.one_in(8)).then_some(weekly));
         ticks.extend(has_twin.then_some(twin));
     }
     ticks
@@ -84,25 +85,28 @@ pub fn check(ticks: &[Tick]) -> Vec<Violation> {
 fn findings(before: &[Tick], tick: &Tick) -> Vec<(u8, bool, &'static str)> {
     let own = || before.iter().filter(|other| other.program == tick.program);
     let due = tick.schedule.due_before(tick.hour);
+    let of_line = || own().filter(|other| other.schedule == tick.schedule);
+    let is_done = of_line().any(|other| other.hour >= due && !(other.has_started && other.fails));
+    let is_new = of_line().next().is_none();
     let mut successes = own().filter(|other| other.has_started && !other.fails);
-    let is_done = successes.clone().any(|success| success.hour >= due);
-    let is_too_soon =
-        successes.any(|success| 2 * (tick.hour - success.schedule.due_before(success.hour)) < tick.schedule.hours);
-    let is_told = own().chain([tick]).any(|other| other.schedule == tick.schedule && !other.said.is_empty());
-    // With a schedule that has run beside another, its owner has been told that the job runs twice.
-    let has_doubled = own()
-        .any(|other| other.has_started && !other.said.is_empty() && tick.hour - other.hour < 4 * tick.schedule.hours);
-    let is_plain = own().all(|other| other.schedule == tick.schedule)
-        && (tick.program == "prune" || before.iter().all(|other| other.program != "twin") && tick.program != "twin");
-    let is_said_again =
-        own().any(|other| other.said.iter().any(|doubt| tick.said.contains(doubt)) && tick.hour - other.hour <= WEEK);
+    let is_other_done = successes.any(|success| success.hour >= success.schedule.due_before(tick.hour));
+    let is_catching_up = is_new && tick.hour > due && is_other_done;
+    let has_twin = tick.program == "twin" || before.iter().any(|other| other.program == "twin");
+    let is_told = of_line().chain([tick]).any(|other| !other.said.is_empty());
+    let is_dropped = !tick.has_started && !is_done;
+    let is_plain = own().all(|other| other.schedule == tick.schedule) && (tick.program == "prune" || !has_twin);
+    let is_said_again = of_line()
+        .any(|other| other.said.iter().any(|doubt| tick.said.contains(doubt)) && tick.hour - other.hour <= WEEK);
     let is_known = own().any(|other| other.schedule == tick.schedule && other.hour >= due && !other.has_started);
     vec![
-        (1, !tick.has_started && !is_done && !is_told, "was dropped in silence"),
+        (1, is_dropped && !is_catching_up && !has_twin, "was dropped although it was due"),
+        (1, is_dropped && if has_twin { !is_told } else { tick.said.is_empty() }, "was dropped in silence"),
         (1, is_plain && !tick.said.is_empty(), "had a doubt without a cause"),
         (1, is_said_again, "said a doubt again"),
-        (2, tick.has_started && is_done && !has_doubled, "started after a success that began in its period"),
-        (2, tick.has_started && is_too_soon && !is_told && !has_doubled, "was repeated in silence"),
+        (1, !has_twin && !is_new && !tick.said.is_empty(), "had a doubt although its line had run"),
+        (2, tick.has_started && is_done, "started although its period was done"),
+        (2, tick.has_started && is_catching_up, "caught up a time before it was installed"),
+        (2, tick.has_started && is_new && is_other_done && tick.said.is_empty(), "was repeated in silence"),
         (3, is_known && tick.has_listed, "listed the records with nothing to do"),
     ]
 }
