@@ -35,7 +35,9 @@ pub(super) fn runs(world: &World<impl TestStore>, plan: Vec<Job>, ends: &[Done])
             run.successor = index_of(&report["successor"]);
         }
     }
-    let history = world.fixture.rlock(["history", "--json"].iter().chain(&KEYS)).done().json();
+    // Not `done`, because the history may be longer than a pipe.
+    let printed = world.fixture.rlock(["history", "--json"].iter().chain(&KEYS)).0.output().unwrap().stdout;
+    let history = kit::json_lines(&String::from_utf8(printed).unwrap());
     for entry in history.iter().filter(|entry| entry["event"] == "finished" && !entry["result"].is_null()) {
         if let Some(index) = index_of(entry) {
             runs[index].logged.push(verdict(entry));
