@@ -1,5 +1,6 @@
 //! A year of thirteen jobs on three hosts in Berlin, with outages, failures, hangs, retirements and edits. rlock misses
-//! no alarm and raises no false one, drops no run, repeats none under one schedule, and mails nothing but one doubt for an edit.
+//! no alarm and raises no false one, drops no run, repeats none under one schedule, and mails nothing but one doubt
+//! for an edit.
 //!
 //! Real are the command line, the decision of `--once`, the totals, the judgement of `status` and the metrics
 //! (`product.rs`). Cron, the store and the commands are simulated. `model.rs` says what must happen.
