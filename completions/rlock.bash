@@ -2551,7 +2551,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__run)
-            opts="-k -n -w -s -c -x -E -q -v -h --key --nb --nonblock --timeout --wait --skip --ttl --max-runtime --once-per --once --shared --permits --exclusive --label --no-reenter --unset --once-name --attempts --again --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --shell --success-codes --hold-at-least --hold-tree --die-with-parent --no-forward --on-lost --signal --kill-after --pause-at-most --quiet --verbose --report --metrics --keep-stderr --expect --overdue-after --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
+            opts="-k -n -w -s -c -x -E -q -v -h --key --nb --nonblock --timeout --wait --skip --ttl --max-runtime --once-per --once --shared --permits --exclusive --once-name --name --label --no-reenter --unset --attempts --again --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --shell --success-codes --hold-at-least --hold-tree --die-with-parent --no-forward --on-lost --signal --kill-after --pause-at-most --quiet --verbose --report --metrics --keep-stderr --expect --overdue-after --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2631,6 +2631,20 @@ _rlock() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --name)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --once-name)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
                 --label)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
@@ -2639,13 +2653,6 @@ _rlock() {
                     return 0
                     ;;
                 --unset)
-                    COMPREPLY=("${cur}")
-                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
-                        compopt -o nospace
-                    fi
-                    return 0
-                    ;;
-                --once-name)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -3361,7 +3368,7 @@ _rlock_offer_command() {
 }
 
 _rlock_words() {
-    local valued=' --accept --acl --attempts --claim --config --conflict-exit-code --expect --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --once --once-name --once-per --output --overdue-after --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --shell --signal --since --state --store-timeout --success-codes --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --unset --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
+    local valued=' --accept --acl --attempts --claim --config --conflict-exit-code --expect --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --name --on-lost --once --once-name --once-per --output --overdue-after --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --shell --signal --since --state --store-timeout --success-codes --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --unset --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w ' line=${COMP_LINE:0:COMP_POINT} words=() starts=() store=() at='' sub='' takes='' i word
     COMPREPLY=()
     # Bash also splits words at : and =; join them again.
     for ((i = 0; i <= COMP_CWORD; i++)); do

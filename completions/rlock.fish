@@ -70,9 +70,9 @@ complete -c rlock -n "__rlock_in_options run" -l once-per -d 'Succeed once per h
 complete -c rlock -n "__rlock_in_options run" -l once -d 'Succeed once for this ID, such as a commit' -r -f
 complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let at most N hold the key at once, this run included' -r -f
 complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with the shell' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__rlock_in_options run" -l name -l once-name -d 'Name the job, to tell it from other jobs on its keys' -r -f
 complete -c rlock -n "__rlock_in_options run" -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n "__rlock_in_options run" -l unset -d 'Ignore these settings of the config file, as in --unset once-per,skip' -r -f
-complete -c rlock -n "__rlock_in_options run" -l once-name -d 'Give the job IDs of its own, apart from other jobs on its keys' -r -f
 complete -c rlock -n "__rlock_in_options run" -l attempts -d 'Start the command at most N times for one ID, then end as if the lock were busy [default: no limit]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins'
 complete -c rlock -n "__rlock_in_options run" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
@@ -483,7 +483,7 @@ function __rlock_command
                 contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --accept --acl --attempts --claim --config --conflict-exit-code --expect --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --on-lost --once --once-name --once-per --output --overdue-after --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --shell --signal --since --state --store-timeout --success-codes --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --unset --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
+            case --accept --acl --attempts --claim --config --conflict-exit-code --expect --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --name --on-lost --once --once-name --once-per --output --overdue-after --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --shell --signal --since --state --store-timeout --success-codes --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --unset --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]

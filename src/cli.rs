@@ -107,6 +107,7 @@ impl Global {
 fn long_name(id: &str) -> Option<String> {
     match id {
         "shell_path" => Some("shell".into()),
+        "once_name" => Some("name".into()),
         "give_up_with_parent" => Some("die-with-parent".into()),
         _ => (id != "shell" && !id.starts_with(char::is_uppercase)).then(|| id.replace('_', "-")),
     }

@@ -57,8 +57,8 @@ const EVERYDAY: &[&str] = &[
 /// The sections of those three, commonest first.
 const LOCKING_SECTIONS: &[Section] = &[
     (None, EVERYDAY),
-    (Some("Lock options"), &["exclusive", "label", "no_reenter", "unset"]),
-    (Some("Once options"), &["once_name", "attempts", "again"]),
+    (Some("Lock options"), &["exclusive", "once_name", "label", "no_reenter", "unset"]),
+    (Some("Once options"), &["attempts", "again"]),
     (
         Some("Waiting options"),
         &["supersede", "next", "conflict_exit_code", "warn_held", "max_queue", "jitter", "wait_log", "local_first"],

@@ -30,7 +30,7 @@ pub struct RunArgs {
     /// Succeed once for this ID, such as a commit
     ///
     /// If the job has already succeeded for this ID, rlock exits 0 without taking the lock or starting the command.
-    /// Runs belong to the same job if they have the same keys and the same --once-name. The lock must be exclusive.
+    /// Runs belong to the same job if they have the same keys and the same --name. The lock must be exclusive.
     ///
     /// If the command exits with 0 and was not told to stop, rlock records the ID as done. The command gets the ID in
     /// RLOCK_ONCE. An ID has 1 to 256 bytes. See rlock-once(7).
@@ -44,11 +44,11 @@ pub struct RunArgs {
     /// to the next, in local time.
     #[arg(long, value_name = "PERIOD", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub once_per: Option<String>,
-    /// Give the job IDs of its own, apart from other jobs on its keys
+    /// Name the job, to tell it from other jobs on its keys
     ///
-    /// Use this if two jobs have the same keys. If a run without a name is skipped because a different command has
-    /// succeeded for its ID, rlock warns. A name has 1 to 64 bytes.
-    #[arg(long, value_name = "NAME", value_hint = ValueHint::Other)]
+    /// `status` judges each name separately, and follows it through any edit of its schedule or command. With --once or
+    /// --once-per, each name has its own IDs, so a job that gets a new name has no ID done. A name has 1 to 64 bytes.
+    #[arg(long = "name", visible_alias = "once-name", value_name = "NAME", value_hint = ValueHint::Other)]
     pub once_name: Option<OsString>,
     /// Start the command at most N times for one ID, then end as if the lock were busy [default: no limit]
     #[arg(long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]

@@ -10,7 +10,7 @@ use crate::claim::ClaimId;
 use crate::key::Key;
 use crate::text::{cut, shown};
 
-/// The longest `--once-name`, and the most that is kept of a program's name, in bytes.
+/// The longest `--name`, and the most that is kept of a program's name, in bytes.
 pub(crate) const LONGEST_NAME: usize = 64;
 /// The version of a note. A later one may only add members.
 const FORMAT: u8 = 1;

@@ -146,7 +146,7 @@ impl Blocks<'_> {
         let period_ends_ms = last.period_ends_ms().filter(|_| !is_over(last));
         let left = self.left_until(period_ends_ms.unwrap_or(changed_ms.saturating_add(ms(once::KEPT_FOR))));
         let other_keys = if last.job.as_ref().is_some_and(|job| job.key_count > 1) { "--key=OTHER... " } else { "" };
-        let name = stored.name.map(|name| format!(" --once-name={}", quoted(name))).unwrap_or_default();
+        let name = stored.name.map(|name| format!(" --name={}", quoted(name))).unwrap_or_default();
         let command = self.run_with(&format!("{other_keys}--once={}{name} --again", quoted(stored.id)));
         Some(self.view(kind, reason, Some(left), Some(command)))
     }

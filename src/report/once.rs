@@ -19,7 +19,7 @@ pub struct OnceView {
     pub recorded_at: String,
     /// Whether it has a success.
     pub done: bool,
-    /// The job's --once-name.
+    /// The job's --name.
     pub name: Option<String>,
     /// The program of the last attempt, if that is recorded.
     pub cmd: Option<String>,

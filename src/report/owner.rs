@@ -49,7 +49,7 @@ pub struct Owner {
     pub pause_at_most_ms: Option<u64>,
     /// The ID of --once or --once-per.
     pub once: Option<String>,
-    /// The NAME of --once-name.
+    /// The NAME of --name.
     pub once_name: Option<String>,
     /// With --permits, the holder's slot, if the store has slots.
     pub slot: Option<u32>,

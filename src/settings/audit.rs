@@ -95,7 +95,6 @@ impl Audit {
             }
             if sources.in_file(table::ONCE_PER).is_none() {
                 note(table::ATTEMPTS, "has no effect without `once-per` or --once");
-                note(table::ONCE_NAME, "has no effect without `once-per` or --once");
             }
             if Configured::new(&sources, true, self.started).timetable.is_none() {
                 note(table::OVERDUE_AFTER, "has no effect without --once-per, or a cron expression for --expect");

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use super::file::{File, Level, Section, Value, Values};
 use super::given::Given;
 use super::sources::Sources;
-use super::table::{self, EXPECT, NONBLOCK, ONCE_PER, OVERDUE_AFTER, PERMITS, SKIP, Scope, Spec, Taker, WAIT, WAITING};
+use super::table::{
+    self, EXPECT, NAME, NONBLOCK, ONCE_PER, OVERDUE_AFTER, PERMITS, SKIP, Scope, Spec, Taker, WAIT, WAITING,
+};
 use crate::cli::{Cli, TaskArgs};
 use crate::exit::{Error, ExitKind};
 use crate::key::Key;
@@ -20,7 +22,7 @@ const OVERRIDES: [(&[&str], &[&Spec]); 5] = [
     (&["exclusive", "once", "once-per"], &[PERMITS.spec()]),
     (&["permits"], &[ONCE_PER.spec()]),
     // A reader is another job than the key's own.
-    (&["shared"], &[PERMITS.spec(), ONCE_PER.spec(), EXPECT.spec(), OVERDUE_AFTER.spec(), SKIP.spec()]),
+    (&["shared"], &[PERMITS.spec(), NAME.spec(), ONCE_PER.spec(), EXPECT.spec(), OVERDUE_AFTER.spec(), SKIP.spec()]),
 ];
 
 /// What the subcommand takes from the top level.
@@ -56,7 +58,7 @@ pub(super) fn in_force(cli: &Cli, file: &File, canonical: impl Fn(&Key) -> Optio
         return Err(mistake.error());
     }
     let counts = |value: &Value| {
-        let is_unset = unset.iter().any(|name| name == value.setting().name());
+        let is_unset = unset.iter().filter_map(|name| table::named(name)).any(|it| it.name() == value.setting().name());
         !is_unset && (value.level() == Level::Top || !is_overridden(value.setting(), &cli.global.given))
     };
     let values = for_keys(file, &keys, |value| counts(value) && value.setting().is_taken_by(taker))?;

@@ -43,16 +43,14 @@ pub(super) fn resolve(
                 ExitKind::Usage.error("--again would have no effect; add --once or --once-per, or --supersede=N")
             );
         }
-        _ if args.attempts.is_some() || args.once_name.is_some() => {
-            let option = if args.attempts.is_some() { "--attempts" } else { "--once-name" };
-            return Err(ExitKind::Usage.error(format!("{option} would have no effect; add --once or --once-per")));
+        _ if args.attempts.is_some() => {
+            return Err(ExitKind::Usage.error("--attempts would have no effect; add --once or --once-per"));
         }
         _ => return Ok(()),
     };
     if args.lock.shared || run.has_permits {
         return Err(needs_exclusive_lock(args, sources));
     }
-    run.once_name = sources.value(table::ONCE_NAME, args.once_name.as_ref())?;
     let is_skip = run.is_skip();
     let doubts = &mut run.occasion.get_or_insert_with(|| occasion(None, started)).doubts;
     if Schedule::parse(&id).is_ok() {

@@ -87,7 +87,7 @@ pub struct RunSettings {
     pub max_queue: Option<usize>,
     /// What the command is to do only once.
     pub once: Option<Once>,
-    /// The name that gives the job IDs of its own.
+    /// The job's `--name`.
     pub once_name: Option<String>,
     /// When the period of `--once-per` begins, in milliseconds since 1970.
     pub period_begins_ms: Option<u64>,
@@ -241,6 +241,7 @@ pub(super) fn run(
         metrics: sources.value(table::METRICS, args.metrics.as_ref())?,
         warn_held: sources.value(table::WARN_HELD, args.warn_held.as_ref())?.flatten(),
         max_queue: sources.value(table::MAX_QUEUE, args.max_queue.as_ref())?,
+        once_name: sources.value(table::NAME, args.once_name.as_ref())?,
         forward: !(args.no_forward || sources.is_on(table::NO_FORWARD)),
         shell: match cli_shell(args.shell_path.as_ref(), args.shell.is_some())? {
             None => sources.value_in_file(table::SHELL)?,

@@ -91,7 +91,7 @@ impl Sources {
     /// The name, the value and the place of each setting that a job can have. None of those is a secret.
     pub(super) fn of_job(&self) -> impl Iterator<Item = [String; 3]> {
         let values = self.values.values().filter(|value| value.setting().scope() != Scope::Top);
-        values.map(|value| [value.setting().name().into(), value.text().into(), value.place()])
+        values.map(|value| [value.spelling().into(), value.text().into(), value.place()])
     }
 
     /// The store that the config file names, whichever is in use.

@@ -65,11 +65,11 @@ settings! {
     MAX_RUNTIME: Option<Duration> = "max-runtime", Duration, r#""1h""#, Either, RUN_HOLD, values::bound;
     METRICS: PathBuf = "metrics", Text, r#""/var/lib/prometheus/node-exporter/job.prom""#, Either, RUN,
         |it| it.output_path();
+    NAME: String = "name", Text, r#""backup""#, Table, RUN, values::job_name;
     NO_FORWARD: () = "no-forward", Switch, "true", Either, RUN_HOLD, |_| Ok(());
     NO_REENTER: () = "no-reenter", Switch, "true", Either, LOCKING, |_| Ok(());
     NONBLOCK: () = "nonblock", Switch, "true", Either, LOCKING, |_| Ok(());
     ON_LOST: OnLostArg = "on-lost", Text, r#""kill""#, Either, RUN_HOLD, values::on_lost;
-    ONCE_NAME: String = "once-name", Text, r#""backup""#, Table, RUN, values::once_name;
     ONCE_PER: Period = "once-per", Duration, r#""day""#, Table, RUN, period;
     OVERDUE_AFTER: Duration = "overdue-after", Duration, r#""3h""#, Table, RUN, |it| it.duration(&(SECOND..=YEAR));
     PASSWORD_COMMAND: () = "password-command", Text, r#""gcloud auth print-access-token""#, Top, ALL, |_| Ok(());
@@ -101,6 +101,9 @@ settings! {
     WAIT_REPLICAS: u32 = "wait-replicas", Number, "1", Top, ALL, values::replicas;
     WARN_HELD: Option<Duration> = "warn-held", Duration, r#""2h""#, Either, RUN_HOLD, values::bound;
 }
+
+/// The other spelling of [`NAME`].
+pub(super) const ONCE_NAME: &str = "once-name";
 
 /// The options that differ between the runs on one key, so that the file cannot have them.
 pub(super) const PER_RUN: [&str; 6] = ["again", "exclusive", "next", "once", "shared", "supersede"];
@@ -234,6 +237,7 @@ impl Spec {
 
 /// For a name that a user has written.
 pub(super) fn named(name: &str) -> Option<&'static Spec> {
+    let name = if name == ONCE_NAME { NAME.name } else { name };
     SETTINGS.iter().copied().find(|setting| setting.name == name)
 }
 
@@ -242,12 +246,10 @@ pub(super) fn nearest(name: &str) -> Option<&'static Spec> {
     let name = name.to_lowercase().replace(['_', ' '], "-");
     let name = name.trim_start_matches('-');
     let most = if name.len() < 6 { 1 } else { 2 };
-    let candidates = SETTINGS.iter().filter(|setting| setting.name.len().abs_diff(name.len()) <= most);
-    let distances = candidates.map(|setting| (strsim::osa_distance(name, setting.name), *setting));
-    distances
-        .filter(|(distance, _)| *distance <= most)
-        .min_by_key(|(distance, _)| *distance)
-        .map(|(_, setting)| setting)
+    let spellings = SETTINGS.iter().map(|setting| setting.name).chain([ONCE_NAME]);
+    let candidates = spellings.filter(|known| known.len().abs_diff(name.len()) <= most);
+    let distances = candidates.map(|known| (strsim::osa_distance(name, known), known));
+    named(distances.filter(|(distance, _)| *distance <= most).min()?.1)
 }
 
 /// Those of the subcommands for taking a lock that take the setting `name`.

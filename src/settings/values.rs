@@ -76,7 +76,7 @@ pub(super) fn on_lost(given: &Given<'_>) -> Result<OnLostArg, Error> {
     given.parse(|text| OnLostArg::from_str(text, true).ok(), "is unknown; give terminate, pause, kill or warn")
 }
 
-pub(super) fn once_name(given: &Given<'_>) -> Result<String, Error> {
+pub(super) fn job_name(given: &Given<'_>) -> Result<String, Error> {
     name_or_id(given, LONGEST_NAME, "a name, such as backup")
 }
 

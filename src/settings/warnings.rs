@@ -77,9 +77,12 @@ fn about_unused(cli: &Cli, sources: &Sources) -> Option<String> {
 fn about_variables(given: &[String], takes_lock: bool) -> Vec<String> {
     let warning = |variable: &str| {
         let option = variable.strip_prefix("RLOCK_")?.to_lowercase().replace('_', "-");
-        let is_ignored = table::named(&option).is_some_and(|setting| takes_lock || setting.scope() == Scope::Top);
+        let setting = table::named(&option)?;
+        let is_ignored = takes_lock || setting.scope() == Scope::Top;
         let is_read = [table::URL.name(), table::RECOVERY_GRACE.name()].contains(&option.as_str());
-        (is_ignored && !is_read && !given.contains(&option))
+        // Scripts may keep their key in RLOCK_NAME, and a new warning would make cron mail.
+        let is_callers = option == table::NAME.name() || given.iter().any(|name| name == setting.name());
+        (is_ignored && !is_read && !is_callers)
             .then(|| format!("{variable} is ignored; give --{option}, or set `{option}` in the config file"))
     };
     std::env::vars_os().filter(|(_, value)| !value.is_empty()).filter_map(|(name, _)| warning(name.to_str()?)).collect()

@@ -85,7 +85,7 @@ impl Doubt {
     /// Unless it is about a setting, it follows "but".
     pub(crate) fn text(&self) -> String {
         // A new name starts with no ID done.
-        let advice = "if this is the same job, change nothing; if it is a different job, give it --once-name NAME";
+        let advice = "if this is the same job, change nothing; if it is a different job, give it --name NAME";
         match self {
             Self::OtherProgram(cmd) => format!("`{}` made that record ({advice})", shown(cmd, LONGEST_NAME)),
             Self::OtherArguments(cmd) => {

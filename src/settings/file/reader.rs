@@ -117,7 +117,11 @@ impl Reader {
             }
             let setting = table::named(name).ok_or_else(|| unknown(name, level));
             match setting.and_then(|setting| Ok((setting, text_at(level, setting, value.get_ref())?))) {
-                Ok((setting, text)) => section.set(Value::new(setting, text, level, self.path.clone(), line)),
+                Ok((setting, _)) if section.values().contains_key(setting.name()) => {
+                    let why = format!("this table has `{}` in two spellings; keep one", setting.name());
+                    section.add(Mistake::new(&self.path, line, Meant::Setting(setting), &why));
+                }
+                Ok((setting, text)) => section.set(Value::new(setting, name, text, level, self.path.clone(), line)),
                 Err(why) => section.add(Mistake::new(&self.path, line, meant_by(name, value.get_ref(), level), &why)),
             }
         }

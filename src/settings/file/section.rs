@@ -22,6 +22,8 @@ pub(in crate::settings) enum Level {
 #[derive(Clone)]
 pub(in crate::settings) struct Value {
     setting: &'static Spec,
+    /// The setting's name as the file has it.
+    spelling: String,
     /// `None` for `false`, which turns the setting off.
     text: Option<String>,
     level: Level,
@@ -32,16 +34,21 @@ pub(in crate::settings) struct Value {
 impl Value {
     pub(super) fn new(
         setting: &'static Spec,
+        spelling: &str,
         text: Option<String>,
         level: Level,
         path: Arc<Path>,
         line: usize,
     ) -> Self {
-        Self { setting, text, level, path, line }
+        Self { setting, spelling: spelling.into(), text, level, path, line }
     }
 
     pub(in crate::settings) fn setting(&self) -> &'static Spec {
         self.setting
+    }
+
+    pub(in crate::settings) fn spelling(&self) -> &str {
+        &self.spelling
     }
 
     pub(in crate::settings) fn is_on(&self) -> bool {
@@ -66,7 +73,7 @@ impl Value {
 
     /// `None` if it is off.
     pub(in crate::settings) fn given(&self) -> Option<Given<'_>> {
-        let name = format!("{}: `{}`", self.place(), self.setting.name());
+        let name = format!("{}: `{}`", self.place(), self.spelling);
         Some(Given { text: self.text.as_ref()?.as_ref(), name, code: ExitKind::Config })
     }
 

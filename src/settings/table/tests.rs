@@ -104,7 +104,7 @@ fn sample(setting: &Spec) -> (String, &'static str) {
         _ => setting.example,
     };
     let beside = match setting.name {
-        "attempts" | "once-name" | "overdue-after" => "once-per = '1h'",
+        "attempts" | "overdue-after" => "once-per = '1h'",
         "pause-at-most" => "on-lost = 'pause'",
         _ => "",
     };

@@ -206,3 +206,19 @@ fn a_topic_leads_to_its_page() {
         rlock(&fixture, &page.replace("rlock-", "help ")).assert_only_message(64, &format!("man {page}"));
     }
 }
+
+#[test]
+fn a_name_has_two_spellings_and_needs_no_once() {
+    let name = |fixture: &Fixture<Directory>, options: &str| {
+        rlock(fixture, &format!("run -k job --report=- {options} true")).code(0).json()[0]["once_name"].clone()
+    };
+    for setting in ["name", "once-name"] {
+        let fixture = configured(&format!("[keys.job]\n{setting} = 'table'"));
+        assert_eq!(["-n", "--name=a", "--once-name=b"].map(|it| name(&fixture, it)), ["table", "a", "b"]);
+        assert!(["--unset=name", "--unset=once-name", "--shared"].iter().all(|it| name(&fixture, it).is_null()));
+        assert_eq!(rlock(&fixture, "doctor -k job --json").json()[0]["settings"][0]["name"], setting);
+        assert_eq!(fixture.run("job", &["true"]).env("RLOCK_NAME", "job").done().stderr, "");
+    }
+    let both = configured("[keys.job]\nname = 'a'\nonce-name = 'b'");
+    rlock(&both, "run -k job true").assert_only_message(78, "two spellings; keep one");
+}

@@ -150,7 +150,7 @@ fn nested_steps_have_their_own_ids_and_the_outer_id_is_the_outer_runs() {
 fn a_skip_names_another_command_even_with_skip_and_a_name_gives_it_its_own_ids() {
     let fixture = Fixture::new();
     run(&fixture, "--once=a echo save").is(0, "save\n");
-    run(&fixture, "--skip --once=a printf prune").assert_message(0, &["`echo` made that record (", "--once-name NAME"]);
+    run(&fixture, "--skip --once=a printf prune").assert_message(0, &["`echo` made that record (", "--name NAME"]);
     run(&fixture, "--skip --once=a echo prune")
         .assert_only_message(0, "`echo` made that record with another command line");
     run(&fixture, "--skip --once=a echo prune").is(0, "");
@@ -160,7 +160,7 @@ fn a_skip_names_another_command_even_with_skip_and_a_name_gives_it_its_own_ids()
     run(&fixture, "--once=a --once-name=prune echo renamed").is(0, "");
     assert_eq!([&fixture.report()["once_name"], &inspected(&fixture)["done"]["name"]], ["prune"; 2]);
     let all = fixture.rlock(["inspect", "-v", "job"]).done().stdout;
-    for part in ["done    a, attempt 1", "Z (echo)", "done    a of prune, ", "--once=a --once-name=prune --again"] {
+    for part in ["done    a, attempt 1", "Z (echo)", "done    a of prune, ", "--once=a --name=prune --again"] {
         assert!(all.contains(part), "{all}");
     }
     run(&fixture, "--once=b false").is(1, "");
@@ -307,8 +307,7 @@ fn mistakes_are_usage_errors() {
         ("--once-per=day --permits=2", "omit --permits"),
         ("--once=a --once-per=day", "cannot be used with"),
         ("--attempts=2", "add --once"),
-        ("--once-name=a", "add --once"),
-        ("--once=a --once-name=", "--once-name is empty"),
+        ("--once=a --once-name=", "--name is empty"),
         (&format!("--once=a --once-name={}", "x".repeat(65)), "give at most 64"),
         ("--once-per=0\t0\t30\t2\t*", "never fires"),
         ("--once-per=0\t0\t29\t2\t*", "over 400 days"),
