@@ -391,6 +391,8 @@ complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-server-name 
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s q -l quiet -d 'Do not show the progress of a long search'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l job -d 'Retire only this job of the key: NAME, NAME@SCHEDULE, or @SCHEDULE if it has no name' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l host -d 'Dismiss only the failures on this host, of all jobs or of --job; the expectations stay' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
@@ -483,7 +485,7 @@ function __rlock_command
                 contains -- "$sub" run fence; or return 1
                 string join \n -- $words
                 return 0
-            case --accept --acl --attempts --claim --config --conflict-exit-code --expect --for --format --hold-at-least --jitter --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --name --on-lost --once --once-name --once-per --output --overdue-after --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --shell --signal --since --state --store-timeout --success-codes --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --unset --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
+            case --accept --acl --attempts --claim --config --conflict-exit-code --expect --for --format --hold-at-least --host --jitter --job --key --kill-after --label --lines --log-entries --log-max-age --max-age --max-held --max-queue --max-runtime --metrics --name --on-lost --once --once-name --once-per --output --overdue-after --password-command --password-file --pause-at-most --permits --reason --recovery-grace --report --shell --signal --since --state --store-timeout --success-codes --timeout --tls-ca --tls-cert --tls-key --tls-server-name --token --ttl --unset --url --wait --wait-log --wait-replicas --warn-held -E -c -k -w
                 # Fail if the cursor is on the option's value.
                 set -q words[1]; or return 1
                 set -e words[1]

@@ -10,6 +10,7 @@
 //!
 //! A *step* is a run that has adopted the claim of an `acquire`. Its entry has no result: the claim counts, once.
 
+mod dismissal;
 pub(crate) mod due;
 pub(crate) mod expectation;
 pub(crate) mod jobs;
@@ -25,6 +26,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+pub(crate) use self::dismissal::Ends;
 use self::due::Due;
 pub(crate) use self::mended::Mended;
 pub(crate) use self::span::Span;
@@ -47,13 +49,12 @@ pub(crate) const FAILURE_KEPT_FOR: Duration = DAY.saturating_mul(400);
 pub(crate) const ALREADY_DONE: &str = "already_done";
 /// The event of a step.
 const STEP: &str = "step";
-/// The event of `rlock retire`.
-const RETIRED: &str = "retired";
 /// The names of rlock's own fields in [`LogEntry::unknown`].
 const CAUSE: &str = "cause";
 const COMMAND_CODE: &str = "command_code";
 const DUE: &str = "due";
 const EARLIER: &str = "earlier";
+const ENDS: &str = "ends";
 const KILLED_LATE_MS: &str = "killed_late_ms";
 const RELEASED_BY: &str = "released_by";
 const SIGNAL: &str = "signal";
@@ -346,7 +347,7 @@ impl LogEntry {
         let fields = self.unknown.iter().map(|(name, value)| (name.as_str(), value));
         fields
             .filter(|(name, _)| {
-                ![CAUSE, COMMAND_CODE, DUE, EARLIER, KILLED_LATE_MS, RELEASED_BY, SIGNAL, STDERR].contains(name)
+                ![CAUSE, COMMAND_CODE, DUE, EARLIER, ENDS, KILLED_LATE_MS, RELEASED_BY, SIGNAL, STDERR].contains(name)
             })
             .collect()
     }
@@ -358,15 +359,6 @@ impl LogEntry {
 
     pub(crate) fn is_step(&self) -> bool {
         matches!(&self.event, LogEvent::Other(name) if name == STEP)
-    }
-
-    /// The note by which the owner of `record` retires the job. `id` is an unused claim.
-    pub(crate) fn retirement(id: ClaimId, record: String) -> Self {
-        Self { event: LogEvent::Other(RETIRED.into()), id: Some(id), record, ..Self::default() }
-    }
-
-    pub(crate) fn is_retirement(&self) -> bool {
-        matches!(&self.event, LogEvent::Other(name) if name == RETIRED)
     }
 
     /// Whether it is about an `acquire` or a `hold`.

@@ -25,6 +25,7 @@ mod compat;
 #[doc(hidden)]
 pub mod exit;
 mod file;
+mod health;
 #[doc(hidden)]
 pub mod history;
 #[doc(hidden)]

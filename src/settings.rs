@@ -17,6 +17,7 @@ mod order;
 mod password;
 mod period;
 mod resolve;
+mod retire;
 mod run;
 mod sources;
 mod store;
@@ -49,6 +50,7 @@ use given::Given;
 pub use monitoring::{Monitor, Selection, Thresholds};
 use resolve::resolve;
 pub(crate) use resolve::{check_state_path, chosen_wait, cli_wait};
+pub(crate) use retire::RetireTarget;
 pub use run::RunSettings;
 pub(crate) use run::cli_shell;
 use sources::Sources;
@@ -77,6 +79,7 @@ pub struct Settings {
     pub(crate) audit: Audit,
     /// Which keys and runs a report covers, beside what its task says.
     pub(crate) filter: Filter,
+    pub(crate) retire_target: RetireTarget,
 }
 
 /// Which store to use, and how.

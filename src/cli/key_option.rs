@@ -34,7 +34,7 @@ pub(super) fn merge(task: &mut TaskArgs, matches: &ArgMatches) {
     let keys = match task {
         TaskArgs::Inspect { keys, .. }
         | TaskArgs::Ttl { keys, .. }
-        | TaskArgs::Monitor(MonitorArgs::History { keys, .. } | MonitorArgs::Retire { keys }) => keys,
+        | TaskArgs::Monitor(MonitorArgs::History { keys, .. } | MonitorArgs::Retire { keys, .. }) => keys,
         TaskArgs::Monitor(MonitorArgs::Check(args)) => &mut args.keys,
         TaskArgs::ForceRelease(args) => &mut args.keys,
         _ => return,

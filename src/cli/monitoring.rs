@@ -22,7 +22,7 @@ pub enum MonitorArgs {
     ///
     /// missing: the config file expects the job, but no run is on record.
     ///
-    /// misconfigured: rlock refuses the job's runs because of a mistake in the config file.
+    /// misconfigured: rlock refuses the job's runs because of a mistake in the config file, or a damaged record.
     ///
     /// RECENT shows the last ten runs: a check mark or + for a success, a cross or x for a failure, and a dot for a
     /// lock that was released.
@@ -102,13 +102,21 @@ pub enum MonitorArgs {
     },
     /// Stop expecting a job, and leave it out of the status.
     ///
-    /// The job is no longer overdue or failing. Its lock, tokens, done IDs and log stay as they are. After its next run
-    /// that is not skipped, the job appears in the status again.
+    /// Without options, no job of the key is overdue or failing any more. The lock, tokens, done IDs and log stay as they
+    /// are. After its next run that is not skipped, a job appears in the status again.
+    ///
+    /// For each failure and each overdue job, `rlock status` prints the options that end only this problem.
     #[command(after_long_help = AFTER_RETIRE)]
     Retire {
         /// The keys
         #[arg(value_name = "KEY", required = true, value_hint = ValueHint::Other)]
         keys: Vec<OsString>,
+        /// Retire only this job of the key: NAME, NAME@SCHEDULE, or @SCHEDULE if it has no name
+        #[arg(long, value_name = "JOB", display_order = 1, value_hint = ValueHint::Other)]
+        job: Vec<OsString>,
+        /// Dismiss only the failures on this host, of all jobs or of --job; the expectations stay
+        #[arg(long, value_name = "HOST", display_order = 2, value_hint = ValueHint::Other)]
+        host: Vec<OsString>,
     },
 }
 
@@ -201,7 +209,7 @@ Exit codes:
   70   an internal error in rlock
   71   the operating system refused something that rlock needs
   77   refused by the store: login or permission
-  78   bad configuration, or a log that is turned off or damaged
+  78   bad configuration, or a log that is turned off, or a damaged log or record
 
 Examples:
   rlock status
@@ -210,7 +218,7 @@ Examples:
 const AFTER_RETIRE: &str = "\
 Exit codes:
   0    every job is retired
-  1    at least one is unknown, or is still expected
+  1    at least one is unknown, is still expected, or has no failure on the --host
   64   a usage error
   69   the store is unreachable or failing
   70   an internal error in rlock
@@ -219,4 +227,6 @@ Exit codes:
   78   bad configuration, or a log that is turned off or damaged
 
 Examples:
-  rlock retire job:backup";
+  rlock retire job:backup
+  rlock retire --job prune job:backup
+  rlock retire --host web2 job:backup";

@@ -46,7 +46,7 @@ pub struct RunArgs {
     pub once_per: Option<String>,
     /// Name the job, to tell it from other jobs on its keys
     ///
-    /// `status` judges each name separately, and follows it through any edit of its schedule or command. With --once or
+    /// `status` judges each name separately, and keeps track of it if you edit its schedule and command. With --once or
     /// --once-per, each name has its own IDs, so a job that gets a new name has no ID done. A name has 1 to 64 bytes.
     #[arg(long = "name", visible_alias = "once-name", value_name = "NAME", value_hint = ValueHint::Other)]
     pub once_name: Option<OsString>,

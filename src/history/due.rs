@@ -1,4 +1,4 @@
-//! Where a job stands in its timetable. A run works that out, so that no reader needs its schedule or its time zone.
+//! Where a job stands in its timetable. Each scheduled run works that out.
 //!
 //! `store/redis/lua/jobs.lua` has the same rule.
 
@@ -42,6 +42,11 @@ impl Due {
         let earlier_limit = self.after_ms.filter(|_| self.period_ms == new.period_ms);
         let Self { next_ms, next_end_ms, .. } = if is_done { new } else { self };
         Self { next_ms, next_end_ms, after_ms: new.after_ms.or(earlier_limit), ..new }
+    }
+
+    /// With the same limit, once every period before `next_ms..end_ms` is done.
+    pub(super) fn moved_to(self, (next_ms, end_ms): (u64, u64)) -> Self {
+        Self { next_ms, next_end_ms: Some(end_ms), ..self }
     }
 
     /// The first scheduled time that a `success` has left without one.

@@ -1,278 +1,242 @@
-//! The health of each job on a key, and of each host that runs it. Jobs differ in their `--once-name`. Without names,
-//! they differ if both their timetables and their command lines do, since an edit usually changes only one.
+//! Decides which of a key's jobs a run belongs to. `store/redis/lua/jobs.lua` has the same rules.
 //!
-//! The rest of the totals is about the key as a whole, where any success ends any failure.
-//! `store/redis/lua/jobs.lua` has the same rules.
+//! Each [`Line`] has an entry. Two lines are of *the same job* if they have the same name, or else no name and the same
+//! command. A new line replaces the only line of the same job. A run without a schedule, or with a replaced one, counts
+//! as a run by hand.
 
+mod edits;
+mod job;
+mod line;
 mod merge;
+mod run;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::due::Due;
-use super::expectation::Expectation;
-use super::{LogEntry, RunResult, RunVerdict, is_default};
-use crate::claim::record::OwnerMembers;
+pub(crate) use self::job::Job;
+pub(crate) use self::line::Line;
+use self::line::SHARED;
+use self::run::Run;
+use super::LogEntry;
 
-/// How many jobs a key keeps, and how many failing hosts a job keeps. Those that were seen last stay.
-const MOST_JOBS: usize = 32;
+/// How many entries a key keeps, and how many hosts an entry keeps.
+pub(crate) const MOST_JOBS: usize = 32;
 const MOST_HOSTS: usize = 8;
 
-/// Begins the entry of a further job without a name. No name has it.
-const UNNAMED: char = '\t';
-
-/// The jobs by their names. That of the first job without a name is empty.
+/// The jobs by their entries. An entry is the job's name, and then a tab and a number if that is taken.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Jobs(BTreeMap<String, Job>);
 
-/// Times are milliseconds since 1970. A failure is kept as text, because Lua would round its token.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Job {
-    /// When its last run or skip ended.
-    at_ms: u64,
-    /// The checksums of its latest timetable, and of the command line that came with that.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    timetable: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    args: Option<u64>,
-    /// A new job may be this one after an edit, so this one is not judged until its next run or skip.
-    #[serde(skip_serializing_if = "is_default")]
-    replaced: bool,
-    /// The program and the host of its last run.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cmd: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    host: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    success_ms: Option<u64>,
-    /// Its last failure, until it succeeds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    failure: Option<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    expected: Expectation,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    due: Option<Due>,
-    /// While it has only found the key busy: when it is overdue by `--overdue-after`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    first_limit_ms: Option<u64>,
-    /// The first scheduled time of its last series of periods without a success.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    missed_ms: Option<u64>,
-    /// When the success ended that followed it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    resumed_ms: Option<u64>,
-    /// The hosts whose last run has failed.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    hosts: BTreeMap<String, FailedHost>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-struct FailedHost {
-    at_ms: u64,
-    failure: String,
-    /// It has failed both before and after a success elsewhere, so the cause is on this host.
-    #[serde(skip_serializing_if = "is_default")]
-    repeated: bool,
-}
-
 impl Jobs {
-    /// Takes a writer's run that counts. `is_latest`: no later run has overtaken it.
-    pub(super) fn add(&mut self, run: &LogEntry, is_latest: bool) {
-        let Some(owner) = OwnerMembers::of(&run.record).filter(|_| !run.cannot_succeed()) else { return };
-        let name = owner.once_name.clone().unwrap_or_else(|| self.entry_of_unnamed(&owner));
-        if !self.0.contains_key(&name) {
-            for (other, job) in &mut self.0 {
-                job.replaced |= job.may_have_become(&owner, is_unnamed(other));
-            }
-            make_room(&mut self.0, MOST_JOBS, |job| job.at_ms);
-        }
-        let job = self.0.entry(name).or_default();
-        job.at_ms = run.at_ms;
-        job.replaced = false;
-        job.timetable = owner.timetable.or(job.timetable);
-        job.args = owner.args.or(job.args);
-        job.follow_timetable(run, &owner);
-        if is_latest && !run.is_skip() {
-            job.track_health(run, owner);
-        }
-    }
-
-    /// The entry that is most like the run of this `owner`, or else a new one.
-    fn entry_of_unnamed(&self, owner: &OwnerMembers) -> String {
-        let likeness = |job: &Job| {
-            let has_timetable = owner.timetable.is_some() && job.timetable == owner.timetable;
-            let has_args = owner.args.is_some() && job.args == owner.args;
-            let is_possible = !job.replaced && (owner.timetable.is_none() || job.timetable.is_none());
-            (has_timetable || has_args || is_possible)
-                .then(|| (has_timetable, has_args, job.cmd == owner.cmd, job.at_ms))
+    /// Takes a run that has ended, or a holder's grant. `has_result`: it has ended, was no skip, and no later run has
+    /// overtaken it. Returns the lines that it counts for.
+    pub(crate) fn add(&mut self, entry: &LogEntry, has_result: bool) -> Vec<Line> {
+        let Some(run) = Run::of(entry).filter(|_| !entry.cannot_succeed()) else { return Vec::new() };
+        let (own, by_hand) = match self.place(&run) {
+            Place::Own(entry) => (Some(entry), Vec::new()),
+            Place::ByHand(entries) => (None, entries),
         };
-        let unnamed = self.0.iter().filter(|(name, _)| is_unnamed(name));
-        match (unnamed.filter_map(|(name, job)| Some((likeness(job)?, name))).max(), owner.timetable) {
-            (Some((_, name)), _) => name.clone(),
-            (None, Some(timetable)) if self.0.contains_key("") => format!("{UNNAMED}{timetable}"),
-            (None, _) => String::new(),
+        let mut lines = Vec::new();
+        for (at, job) in &mut self.0 {
+            if own.as_ref() == Some(at) {
+                job.add_own(&run);
+            } else if by_hand.contains(at) {
+                job.add_by_hand(entry);
+            } else {
+                continue;
+            }
+            if has_result {
+                job.add_result(&run);
+            }
+            lines.push(line_of(at, job));
         }
+        lines
     }
 
-    /// Each with its name, which may be empty.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Job)> {
-        self.0.iter().map(|(name, job)| (if is_unnamed(name) { "" } else { name.as_str() }, job))
+    fn place(&mut self, run: &Run<'_>) -> Place {
+        if !run.line.is_scheduled() {
+            let entries = self.of_same_job(run);
+            if entries.iter().any(|entry| self.line(entry).is_scheduled()) || run.line.name() == SHARED {
+                return Place::ByHand(entries);
+            }
+        }
+        let known = self.entry_of(&run.line);
+        if let Some(entry) = known.clone().filter(|entry| self.0[entry].is_judged()) {
+            return Place::Own(entry);
+        }
+        let is_same = |job: &Job| run.owner.once_name.is_some() || job.is_command_of(run);
+        let successor =
+            self.0.iter_mut().find(|(_, job)| job.is_judged() && job.has_replaced(&run.line) && is_same(job));
+        let is_new = successor.is_none() && known.is_none();
+        if let Some((entry, job)) = successor {
+            let is_second_line = job.on_replaced_line(run);
+            if !is_second_line {
+                return Place::ByHand(vec![entry.clone()]);
+            }
+        } else if let Some(entry) = &known {
+            let job = &self.0[entry];
+            if !job.is_retired() {
+                return Place::Own(entry.clone());
+            } else if run.entry.is_skip() || run.entry.result.is_none() && run.entry.at_ms < job.at_ms() {
+                // Neither a skip nor a holder that began before the retirement brings the job back.
+                return Place::ByHand(Vec::new());
+            }
+        }
+        self.0.retain(|entry, _| Some(entry) != known.as_ref());
+        let job = self.predecessor(run, is_new).map(|entry| self.take_over(&entry, run));
+        Place::Own(self.insert(run.line.name(), job.unwrap_or_default()))
     }
 
-    pub(crate) fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name)
+    /// The judged entries with the run's name, or else those from before it had a name.
+    fn of_same_job(&self, run: &Run<'_>) -> Vec<String> {
+        let named = self.judged(run, run.line.name());
+        if named.is_empty() { self.before_name(run) } else { named }
     }
 
-    pub(crate) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
-        self.0.retain(|name, _| is_kept(name));
+    fn before_name(&self, run: &Run<'_>) -> Vec<String> {
+        run.name_before().map(|name| self.judged(run, name)).unwrap_or_default()
     }
 
-    /// Those of all jobs and hosts.
+    /// The judged entries with this `name`. Unless the user gave the name, they also have the run's command.
+    fn judged(&self, run: &Run<'_>, name: &str) -> Vec<String> {
+        let is_same = |job: &Job| run.owner.once_name.as_deref() == Some(name) || job.is_command_of(run);
+        let found = self.0.iter().filter(|(entry, job)| name_in(entry) == name && job.is_judged() && is_same(job));
+        found.map(|(entry, _)| entry.clone()).collect()
+    }
+
+    /// The entry that the run's line replaces. Only a line that `is_new` replaces another schedule. Of several
+    /// schedules nobody knows which one was edited, so they all stay.
+    fn predecessor(&self, run: &Run<'_>, is_new: bool) -> Option<String> {
+        let renamed = self.before_name(run).into_iter().find(|entry| self.line(entry).has_schedule_of(&run.line));
+        let (mut scheduled, mut others): (Vec<_>, Vec<_>) =
+            self.of_same_job(run).into_iter().partition(|entry| self.line(entry).is_scheduled());
+        renamed.or(if is_new && scheduled.len() == 1 { scheduled.pop() } else { others.pop() })
+    }
+
+    /// Takes the job out of its `entry`, to go on under the run's line.
+    fn take_over(&mut self, entry: &str, run: &Run<'_>) -> Job {
+        let mut job = self.0.remove(entry).unwrap_or_default();
+        let old = line_of(entry, &job);
+        if old.name() != run.line.name() {
+            self.0.insert(entry.into(), Job::retired(&old, run.entry.at_ms));
+        }
+        job.edit(old, &run.line);
+        job
+    }
+
+    /// Adds a job, and returns its entry.
+    fn insert(&mut self, name: &str, job: Job) -> String {
+        make_room(&mut self.0, MOST_JOBS, Job::importance);
+        let mut entry = name.to_owned();
+        let mut number = 0;
+        while self.0.contains_key(&entry) {
+            number += 1;
+            entry = format!("{name}\t{number}");
+        }
+        self.0.insert(entry.clone(), job);
+        entry
+    }
+
+    pub(super) fn retire(&mut self, line: &Line, at_ms: u64) {
+        self.0.retain(|entry, job| !line_of(entry, job).matches(line));
+        self.insert(line.name(), Job::retired(line, at_ms));
+    }
+
+    fn find(&self, is_wanted: impl Fn(&str, &Job) -> bool) -> Option<String> {
+        self.0.iter().find(|(entry, job)| is_wanted(entry, job)).map(|(entry, _)| entry.clone())
+    }
+
+    /// The entry of `line`. If 0.4.0 has left several, a judged one comes first.
+    fn entry_of(&self, line: &Line) -> Option<String> {
+        let matches = |entry: &str, job: &Job| line_of(entry, job).matches(line);
+        self.find(|entry, job| job.is_judged() && matches(entry, job)).or_else(|| self.find(matches))
+    }
+
+    fn line(&self, entry: &str) -> Line {
+        line_of(entry, &self.0[entry])
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Line, &Job)> {
+        self.0.iter().map(|(entry, job)| (line_of(entry, job), job))
+    }
+
+    /// The failures of all jobs and hosts.
     pub(crate) fn failures(&self) -> Vec<LogEntry> {
-        let of_hosts = self.0.values().flat_map(Job::failed_hosts).map(|(run, _)| run);
-        self.0.values().filter_map(Job::failure).chain(of_hosts).collect()
+        self.0.values().flat_map(Job::failures).collect()
     }
 
     pub(crate) fn retain_failures(&mut self, is_kept: impl Fn(&LogEntry) -> bool) {
-        let is_kept = |text: &str| parsed(text).is_some_and(|failure| is_kept(&failure));
         for job in self.0.values_mut() {
-            job.failure.take_if(|text| !is_kept(text));
-            job.hosts.retain(|_, host| is_kept(&host.failure));
+            job.retain_failures(&is_kept);
         }
-    }
-
-    /// The latest word on each job, from two servers that may each have missed some runs.
-    pub(crate) fn merged(mut self, other: &Self) -> Self {
-        for (name, theirs) in &other.0 {
-            let own = self.0.entry(name.clone()).or_default();
-            let success_ms = own.success_ms.max(theirs.success_ms);
-            if theirs.at_ms > own.at_ms {
-                own.clone_from(theirs);
-            }
-            own.success_ms = success_ms;
-        }
-        self
     }
 }
 
-impl Job {
-    /// Whether the new job of `owner` may be this one under a new name, or with a new timetable and command line.
-    fn may_have_become(&self, owner: &OwnerMembers, is_unnamed: bool) -> bool {
-        // As for `--once-per`, periods that differ 3.5 times are those of two jobs.
-        let [own_ms, new_ms] = [self.expected.every_ms, owner.expect_ms.unwrap_or(0)];
-        if own_ms.max(new_ms).saturating_mul(2) >= own_ms.min(new_ms).saturating_mul(7) {
-            return false;
-        }
-        if owner.once_name.is_none() && is_unnamed {
-            return true;
-        }
-        let is_alike = is_unnamed && self.cmd == owner.cmd || self.args.is_some() && self.args == owner.args;
-        is_alike && self.failure.is_none()
-    }
-
-    fn follow_timetable(&mut self, run: &LogEntry, owner: &OwnerMembers) {
-        let has_succeeded = run.result == Some(RunResult::Succeeded);
-        let is_done = has_succeeded || run.verdict() == Some(RunVerdict::AlreadyDone);
-        self.expected = self.expected.after(run);
-        match (self.due, run.due()) {
-            (Some(old), Some(new)) => {
-                if let Some(missed_ms) = old.missed_before(new).filter(|_| has_succeeded) {
-                    self.missed_ms = Some(missed_ms);
-                    self.resumed_ms = Some(run.at_ms);
-                }
-                self.due = Some(old.followed_by(new, is_done));
-            }
-            (None, new) => self.due = new.map(|new| new.first(is_done)),
-            (Some(old), None) => {
-                let has_interval = owner.expect_ms.is_some() && owner.due_ms.is_none();
-                // By hand, or by an earlier release.
-                let has_made_up = run.at_ms >= old.next_ms() && (has_succeeded || owner.expect_ms.is_some());
-                if is_done && (has_interval || has_made_up) {
-                    self.due = None;
-                }
-            }
-        }
-        self.first_limit_ms = self.first_limit_ms.or(owner.overdue_ms).filter(|_| self.due.is_none() && !is_done);
-    }
-
-    fn track_health(&mut self, run: &LogEntry, owner: OwnerMembers) {
-        let host = owner.host.clone().unwrap_or_default();
-        if run.result == Some(RunResult::Succeeded) {
-            self.success_ms = Some(run.at_ms);
-            self.failure = None;
-            self.hosts.remove(&host);
-        } else if run.is_failure() && (owner.once.is_some() || owner.expect_ms.is_some()) {
-            // Any other run may be one by hand, whose failure no success of its own need follow.
-            self.failure = Some(run.to_json());
-        }
-        if matches!(run.result, Some(RunResult::Failed | RunResult::Lost)) && !run.was_told_to_stop() {
-            let earlier = self.hosts.remove(&host);
-            let repeated = earlier.is_some_and(|it| it.repeated || self.success_ms > Some(it.at_ms));
-            make_room(&mut self.hosts, MOST_HOSTS, |host| host.at_ms);
-            self.hosts.insert(host, FailedHost { at_ms: run.at_ms, failure: run.to_json(), repeated });
-        }
-        self.cmd = owner.cmd;
-        self.host = owner.host;
-    }
-
-    pub(crate) fn is_replaced(&self) -> bool {
-        self.replaced
-    }
-
-    pub(crate) fn host(&self) -> Option<&str> {
-        self.host.as_deref()
-    }
-
-    pub(crate) fn success_ms(&self) -> Option<u64> {
-        self.success_ms
-    }
-
-    pub(crate) fn expected(&self) -> Expectation {
-        self.expected
-    }
-
-    pub(crate) fn due(&self) -> Option<Due> {
-        self.due
-    }
-
-    pub(crate) fn first_limit_ms(&self) -> Option<u64> {
-        self.first_limit_ms
-    }
-
-    pub(crate) fn missed_ms(&self) -> Option<u64> {
-        self.missed_ms
-    }
-
-    pub(crate) fn resumed_ms(&self) -> Option<u64> {
-        self.resumed_ms
-    }
-
-    pub(crate) fn failure(&self) -> Option<LogEntry> {
-        parsed(self.failure.as_ref()?)
-    }
-
-    /// The last run of each host on which that has failed, and whether the cause is on that host.
-    pub(crate) fn failed_hosts(&self) -> impl Iterator<Item = (LogEntry, bool)> {
-        self.hosts.values().filter_map(|host| Some((parsed(&host.failure)?, host.repeated)))
-    }
+/// The entries that a run counts for.
+enum Place {
+    /// The entry of the run's own line.
+    Own(String),
+    ByHand(Vec<String>),
 }
 
-fn is_unnamed(name: &str) -> bool {
-    name.is_empty() || name.starts_with(UNNAMED)
+fn name_in(entry: &str) -> &str {
+    entry.split_once('\t').map_or(entry, |(name, _)| name)
 }
 
-fn parsed(failure: &str) -> Option<LogEntry> {
-    serde_json::from_str(failure).ok()
+fn line_of(entry: &str, job: &Job) -> Line {
+    job.line(name_in(entry))
 }
 
-/// Removes the oldest if there is no room for another.
-fn make_room<T>(all: &mut BTreeMap<String, T>, most: usize, at_ms: impl Fn(&T) -> u64) {
-    let oldest = all.iter().min_by_key(|(_, item)| at_ms(item)).map(|(name, _)| name.clone());
-    if let Some(name) = oldest.filter(|_| all.len() >= most) {
+/// Removes the item of the least `rank` if there is no room for another.
+pub(super) fn make_room<K: Clone + Ord, T, R: Ord>(all: &mut BTreeMap<K, T>, most: usize, rank: impl Fn(&T) -> R) {
+    let least = all.iter().min_by_key(|(_, item)| rank(item)).map(|(name, _)| name.clone());
+    if let Some(name) = least.filter(|_| all.len() >= most) {
         all.remove(&name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::exit::ExitKind;
+
+    /// Adds a success of the command `args` under a `timetable`.
+    fn run(jobs: &mut Jobs, at_ms: u64, timetable: u64, args: u64) {
+        let record = format!(r#""host":"h","expect_ms":9,"due_ms":9,"timetable":{timetable},"args":{args}"#);
+        jobs.add(&LogEntry { at_ms, record, ..LogEntry::finished(ExitKind::Ok, 0) }, true);
+    }
+
+    fn judged(jobs: &Jobs) -> Vec<String> {
+        jobs.iter().filter(|(_, job)| job.is_judged()).map(|(line, _)| line.label()).collect()
+    }
+
+    #[test]
+    fn a_job_that_was_stored_as_replaced_stays_so_until_it_runs() {
+        let stored =
+            r#"{"":{"at_ms":1,"timetable":1,"args":1,"replaced":true},"\t2":{"at_ms":2,"timetable":2,"args":2}}"#;
+        let mut jobs = serde_json::from_str(stored).unwrap();
+        run(&mut jobs, 3, 2, 2);
+        assert_eq!(judged(&jobs), ["@2"]);
+        run(&mut jobs, 4, 1, 1);
+        assert_eq!(judged(&jobs), ["@1", "@2"]);
+    }
+
+    #[test]
+    fn a_server_that_has_lost_its_data_hides_no_job_of_the_quorum() {
+        for second_command in [1, 2] {
+            let [mut whole, mut emptied] = [Jobs::default(), Jobs::default()];
+            for at_ms in [1, 3] {
+                run(&mut whole, at_ms, 1, 1);
+                run(&mut whole, at_ms + 1, 2, second_command);
+            }
+            run(&mut emptied, 4, 2, second_command);
+            for servers in [[&emptied, &whole, &whole], [&whole, &whole, &emptied]] {
+                let mut lines = judged(&Jobs::of_quorum(servers.into_iter(), 2));
+                lines.sort();
+                assert_eq!(lines, ["@1", "@2"]);
+            }
+        }
     }
 }

@@ -21,6 +21,8 @@ const EARLY_MS: u64 = 5000;
 pub(crate) struct Timetable {
     period: Period,
     zone: TimeZone,
+    /// The zone as a POSIX rule, which other hosts can read.
+    posix_zone: Option<String>,
     /// Whether a run is for the period in which it has started, as with `--once-per`. Otherwise a success also stands for
     /// the times that have passed while it ran.
     is_once: bool,
@@ -30,7 +32,7 @@ pub(crate) struct Timetable {
 
 impl Timetable {
     pub(crate) fn of_once_per(zone: TimeZone, period: Period) -> Self {
-        Self { period, zone, is_once: true, overdue_after: None, jitter: Duration::ZERO }
+        Self { period, zone, posix_zone: None, is_once: true, overdue_after: None, jitter: Duration::ZERO }
     }
 
     pub(crate) fn of_expect(zone: TimeZone, period: Period) -> Self {
@@ -41,7 +43,28 @@ impl Timetable {
         Self { overdue_after, jitter, ..self }
     }
 
-    /// Whether it is there for monitoring, and does not only follow from `--once-per`.
+    pub(crate) fn with_posix_zone(self, posix_zone: String) -> Self {
+        Self { posix_zone: Some(posix_zone), ..self }
+    }
+
+    /// Rebuilds the scheduled times from the [`Self::schedule`] and the [`Self::posix_zone`] that a run has stored.
+    pub(super) fn stored(schedule: &str, posix_zone: &str) -> Option<Self> {
+        Some(Self::of_once_per(TimeZone::posix(posix_zone).ok()?, Period::from_text(schedule)?))
+    }
+
+    pub(crate) fn schedule(&self) -> String {
+        self.period.text()
+    }
+
+    pub(crate) fn posix_zone(&self) -> Option<String> {
+        self.posix_zone.clone()
+    }
+
+    pub(crate) fn overdue_after_ms(&self) -> Option<u64> {
+        self.overdue_after.map(ms)
+    }
+
+    /// Whether `--expect` or `--overdue-after` was given.
     pub(crate) fn is_asked_for(&self) -> bool {
         !self.is_once || self.overdue_after.is_some()
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::expectation::Expectation;
-use super::jobs::{Job, Jobs};
+use super::jobs::{Job, Jobs, Line, make_room};
 use super::{
     Cause, Earlier, FAILURE_KEPT_FOR, KEPT_FAILURES, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict, STDERR,
     Skips, is_default,
@@ -20,6 +20,8 @@ use crate::claim::{ClaimId, Limit, record};
 pub const BUCKETS_MS: [u64; 9] = [100, 1000, 10_000, 60_000, 300_000, 900_000, 3_600_000, 14_400_000, 86_400_000];
 /// The length of a list of claims in [`Totals`]: the last 32, each as 12 digits and a blank.
 const REMEMBERED: usize = 32 * 13;
+/// How many dismissed failures the totals remember.
+const MOST_DISMISSED: usize = 32;
 
 /// A distribution of durations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,6 +102,9 @@ pub struct Totals {
     /// When the key was last retired, so that an import brings back nothing older.
     #[serde(skip_serializing_if = "Option::is_none")]
     retired_ms: Option<u64>,
+    /// When the failure of each claim was dismissed, so that an import does not bring it back.
+    #[serde(skip_serializing_if = "is_default")]
+    dismissed: BTreeMap<ClaimId, u64>,
     /// The results of the last runs, oldest first and without skips.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) recent: Vec<RunResult>,
@@ -114,7 +119,7 @@ pub struct Totals {
 }
 
 impl Totals {
-    /// Takes an entry that has a result, a step or a retirement. `is_open`: the claim was granted, and this is the first
+    /// Takes an entry that has a result, a step or a note of `retire`. `is_open`: the claim was granted, and this is the first
     /// report of its end. Returns the entry as it is to be logged, or `None` for a repeated note.
     pub fn add(&mut self, mut entry: LogEntry, is_open: bool) -> Option<LogEntry> {
         if entry.is_retirement() {
@@ -124,6 +129,10 @@ impl Totals {
             self.set_jobs(Jobs::default());
             return Some(entry);
         }
+        if entry.is_dismissal() {
+            self.dismiss(&entry);
+            return Some(entry);
+        }
         let stderr = entry.unknown.remove(STDERR);
         let entry = if entry.is_step() { self.add_step(entry) } else { self.add_run(entry, is_open)? };
         if entry.is_failure() {
@@ -131,6 +140,32 @@ impl Totals {
             self.failed.drain(..self.failed.len().saturating_sub(KEPT_FAILURES));
         }
         Some(entry)
+    }
+
+    fn dismiss(&mut self, note: &LogEntry) {
+        let ends = note.ends();
+        let mut jobs = self.take_jobs();
+        for line in &ends.jobs {
+            jobs.retire(line, note.at_ms);
+        }
+        let is_ended = |failure: &LogEntry| failure.id.is_some_and(|id| ends.failures.contains(&id));
+        jobs.retain_failures(|failure| !is_ended(failure));
+        self.set_jobs(jobs);
+        for failure in [&mut self.reader_failure, &mut self.writer_failure] {
+            failure.take_if(|text| serde_json::from_str(text).is_ok_and(|failure| is_ended(&failure)));
+        }
+        for id in ends.failures {
+            self.remember_dismissal(id, note.at_ms);
+        }
+    }
+
+    fn remember_dismissal(&mut self, id: ClaimId, at_ms: u64) {
+        self.dismissed.insert(id, at_ms);
+        make_room(&mut self.dismissed, MOST_DISMISSED + 1, |at_ms| *at_ms);
+    }
+
+    fn is_dismissed(&self, failure: &LogEntry) -> bool {
+        failure.id.and_then(|id| self.dismissed.get(&id)) >= Some(&failure.at_ms)
     }
 
     /// A step may be only a part of its job, so its success ends nothing but the failure of an earlier job's step.
@@ -167,7 +202,7 @@ impl Totals {
         let has_ended_itself = matches!(result, RunResult::Succeeded | RunResult::Failed);
         let is_news = entry.held_ms.is_none() || has_ended_itself || entry.renewals.is_some() && !was_lost;
         if is_open || is_finished && is_news {
-            let mut jobs = if self.are_jobs_current() { mem::take(&mut self.jobs) } else { Jobs::default() };
+            let mut jobs = self.take_jobs();
             self.count_run(&mut entry, result);
             // The work of a run that lost its lease came before that of the runs that followed.
             let is_overtaken = was_lost && self.failures().iter().any(|failure| failure.id != entry.id);
@@ -175,8 +210,8 @@ impl Totals {
             if is_latest {
                 self.track_health(&entry, result);
             }
-            if entry.limit != Some(Limit::SHARED) && !self.expected.retired {
-                jobs.add(&entry, is_latest);
+            if !self.expected.retired {
+                jobs.add(&entry, is_latest && !entry.is_skip());
             }
             self.set_jobs(jobs);
         } else {
@@ -225,12 +260,16 @@ impl Totals {
         self.jobs_success_ms == self.last_success_ms && !self.expected.retired
     }
 
-    /// The jobs by their names, unless an earlier release has counted a success or a retirement since.
+    fn take_jobs(&mut self) -> Jobs {
+        if self.are_jobs_current() { mem::take(&mut self.jobs) } else { Jobs::default() }
+    }
+
+    /// The jobs, unless an earlier release has counted a success or a retirement since.
     pub(crate) fn current_jobs(&self) -> Option<&Jobs> {
         self.are_jobs_current().then_some(&self.jobs)
     }
 
-    pub(crate) fn jobs(&self) -> impl Iterator<Item = (&str, &Job)> {
+    pub(crate) fn jobs(&self) -> impl Iterator<Item = (Line, &Job)> {
         self.current_jobs().into_iter().flat_map(Jobs::iter)
     }
 
@@ -336,6 +375,7 @@ impl Totals {
         failures.retain(|failure| Some(latest_ms(failure)) >= self.last_success_ms);
         // Those of an earlier release, which a retirement has not reached.
         failures.retain(|failure| !self.expected.retired || failure.at_ms > self.expected.at_ms);
+        failures.retain(|failure| !self.is_dismissed(failure));
         failures.sort_by_key(|failure| failure.at_ms);
         failures
     }

@@ -1,5 +1,7 @@
 //! The circumstances of a run with `--once`: its time, its schedule, and the doubts that its options raise.
 
+use std::cell::LazyCell;
+
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
@@ -35,12 +37,12 @@ impl JobNote {
     }
 }
 
-/// A checksum of the command line `args`, without the time of the `occasion`.
-pub(crate) fn command_checksum(args: &[&[u8]], occasion: Option<&Occasion>) -> u16 {
-    occasion.and_then(|it| it.timeless(args)).unwrap_or_else(|| checksum(args.iter().copied()))
-}
-
 impl Occasion {
+    /// A checksum of the command line `args`, without the present date and time.
+    pub(crate) fn command_checksum(&self, args: &[&[u8]]) -> u16 {
+        self.timeless(args).unwrap_or_else(|| checksum(args.iter().copied()))
+    }
+
     fn timeless(&self, args: &[&[u8]]) -> Option<u16> {
         self.without_clock(args).map(|words| checksum(words.iter().map(String::as_bytes)))
     }
@@ -57,11 +59,14 @@ impl Occasion {
         let times: Vec<_> = instants
             .flat_map(|at| [self.zone.clone(), TimeZone::UTC].map(|zone| ZonedDateTime::new(at, zone)))
             .collect();
+        let readings: LazyCell<Vec<_>, _> = LazyCell::new(|| {
+            CLOCK_FORMS.iter().flat_map(|form| times.iter().map(move |time| time.strftime(form).to_string())).collect()
+        });
         let mut words = given.clone();
         for word in words.iter_mut().filter(|word| word.contains(|c: char| c.is_ascii_digit())) {
-            for form in CLOCK_FORMS {
-                for time in &times {
-                    *word = word.replace(&time.strftime(form).to_string(), "\0");
+            for reading in readings.iter() {
+                if word.contains(reading) {
+                    *word = word.replace(reading, "\0");
                 }
             }
         }

@@ -6,6 +6,7 @@ use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ToSpan as _};
 
+use super::KEPT_FOR;
 use super::schedule::Schedule;
 
 const DAY_SECS: u64 = 24 * 3600;
@@ -36,6 +37,26 @@ pub(crate) struct Interval {
 }
 
 impl Period {
+    /// The form in which a job's record has it: `day`, `10m` or `30 2 * * *`.
+    pub(crate) fn text(&self) -> String {
+        match self {
+            Self::Day => "day".into(),
+            Self::Week => "week".into(),
+            Self::Month => "month".into(),
+            Self::Fixed(secs) => length(*secs),
+            Self::Cron(schedule) => schedule.text(),
+        }
+    }
+
+    /// Reads what [`Self::text`] has written.
+    pub(crate) fn from_text(text: &str) -> Option<Self> {
+        if let Ok(length) = humantime::parse_duration(text) {
+            return (Duration::from_secs(1)..=KEPT_FOR).contains(&length).then_some(Self::Fixed(length.as_secs()));
+        }
+        let of_calendar = [Self::Day, Self::Week, Self::Month].into_iter().find(|period| period.text() == text);
+        of_calendar.or_else(|| Some(Self::Cron(Box::new(Schedule::parse(text).ok()?))))
+    }
+
     /// The period that contains `now`; `None` beyond the calendar's range.
     pub(crate) fn at(&self, now: Timestamp, zone: &TimeZone) -> Option<Interval> {
         let today = zone.to_datetime(now).date();

@@ -52,6 +52,11 @@ impl Schedule {
         schedule.check_gaps().map(|()| schedule).map_err(Into::into)
     }
 
+    /// The five fields, with one blank between them.
+    pub(super) fn text(&self) -> String {
+        self.0.as_str().split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
     /// A checksum of its text, which is the same in every zone.
     pub(super) fn checksum(&self) -> u16 {
         checksum(self.0.as_str().split_whitespace().map(str::as_bytes))

@@ -1,51 +1,19 @@
-//! The one judgement of a job's state, from its key's log and holders.
+//! The health of a key's jobs, as `status`, `check` and the metrics show it.
 
-mod deadline;
-mod failures;
+mod detail;
 
 use serde::Serialize;
 
-use self::deadline::Deadline;
-use self::failures::Failure;
 use super::failure::{MOST_SHOWN, describe, host};
 use super::{HolderView, KeyView, and_more};
-use crate::clock::ms;
-use crate::exit::Error;
-use crate::history::{History, LogEntry, RECENT_RUNS, RunResult, word};
+use crate::claim::Limit;
+use crate::health::{Health, JobState, Problem};
+use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult, word};
 use crate::settings::Configured;
-use crate::suggestion;
-use crate::text::{escape, instant, local_time, short_ms, shown};
+use crate::text::{instant, local_time, short_ms, shown};
 
 /// How many entries of the log the recent runs take at most, unless they have steps.
 pub(crate) const RECENT_ENTRIES: usize = 4 * RECENT_RUNS;
-/// How far ahead of the store's clock a success may be dated: the servers of a quorum, or of a failover, differ a little.
-pub(crate) const MOST_AHEAD_MS: u64 = 60_000;
-
-/// The worst first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum JobState {
-    /// A problem: its runs are refused for a mistake in the config file of this host.
-    Misconfigured,
-    /// A problem: a run has failed, and no success of its job has followed. Or one host keeps failing.
-    Failing,
-    /// A problem: a run has held the key for longer than its --warn-held.
-    Stuck,
-    /// A problem: a success was expected by now.
-    Overdue,
-    /// A problem: the job should have run, and no run is on record.
-    Missing,
-    /// The key is held by an acquire, as for a freeze, or by another program.
-    Held,
-    /// A run or a hold has the key.
-    Running,
-    /// The job has succeeded.
-    Ok,
-    /// Its runs have neither succeeded nor failed: they were skipped or released.
-    Idle,
-    /// An operator has retired it; status leaves it out.
-    Retired,
-}
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct JobView {
@@ -94,54 +62,46 @@ pub(crate) struct JobView {
 pub(crate) struct Gauges {
     /// The part of the detail that explains the state. For a problem, it does not change as time passes.
     pub(crate) reason: String,
+    /// Whether the key's log was read.
+    pub(crate) has_log: bool,
     pub(crate) failed_ms: Option<u64>,
     pub(crate) overdue_ms: Option<u64>,
     pub(crate) missed_ms: Option<u64>,
-}
-
-/// One reason for a state.
-struct Finding {
-    state: JobState,
-    text: String,
-    host: Option<String>,
-}
-
-impl Finding {
-    fn new(state: JobState, text: impl Into<String>, host: Option<String>) -> Self {
-        Self { state, text: text.into(), host }
-    }
 }
 
 impl JobView {
     /// `lock` is needed if the key is in use.
     pub(crate) fn new(key: &str, log: &History, lock: Option<&KeyView>, configured: &Configured) -> Self {
         let totals = &log.totals;
-        let run = lock.and_then(KeyView::oldest_running).filter(|holder| !holder.who.acquired);
-        let deadlines = Deadline::all(log, run, configured);
-        let failures = Failure::all(log, run.is_some());
-        let mut findings = problems(log, run, configured, &failures, &deadlines);
-        findings.extend(lock.and_then(|lock| in_use(lock, log)));
-        if findings.is_empty() {
-            findings.push(at_rest(log, deadlines.first()));
-        }
-        let mut details: Vec<_> = findings.iter().map(|finding| finding.text.clone()).collect();
-        details.extend(failures::remarks(log, &failures));
-        let is_in_use = lock.is_some_and(|lock| !lock.free);
-        let way_out = match findings[0].state {
-            JobState::Failing if failures.iter().all(Failure::is_of_host) => Some("if that host is mended or gone"),
-            JobState::Overdue if !is_in_use => Some("if it is no longer expected"),
-            _ => None,
-        };
-        let way_out = way_out.filter(|_| configured.every.is_none());
-        details.extend(way_out.map(|case| format!("{case}: {}", suggestion::command("retire", &[key]))));
-        details.retain(|detail| !detail.is_empty());
-        let Finding { state, text: reason, host } = findings.swap_remove(0);
+        let health = health(log, lock, configured);
+        let problems = health.problems();
+        let failures = health.failures();
+        let deadlines = health.deadlines();
         let deadline = deadlines.first();
+        let state = problems.first().map_or(health.activity(), Problem::state);
+        let holder = lock.and_then(|lock| in_use(lock, log));
+        let (reason, host) = match (problems.first(), &holder) {
+            (Some(problem), _) => detail::cause(problem, log),
+            (None, Some(text)) => (text.clone(), lock.and_then(|lock| lock.oldest_running()?.who.host.clone())),
+            (None, None) if state == JobState::Missing => ("no run on record".into(), None),
+            (None, None) => (deadline.map(|it| detail::deadline(it, log.now_ms)).unwrap_or_default(), None),
+        };
+        let mut details = Vec::new();
+        for problem in &problems {
+            let (cause, _) = detail::cause(problem, log);
+            let follows_refusal = state == JobState::Misconfigured && details.len() == 1;
+            details.push(if follows_refusal { format!("{}: {cause}", word(problem.state())) } else { cause });
+            details.extend(health.remedy(problem).map(|remedy| detail::advice(&remedy, key)));
+        }
+        details.extend(if problems.is_empty() { Some(reason.clone()) } else { holder });
+        details.extend(detail::remarks(&health, log));
+        details.retain(|detail| !detail.is_empty());
         let gauges = Gauges {
             reason,
-            failed_ms: failures.first().map(Failure::at_ms),
+            has_log: log.now_ms > 0,
+            failed_ms: failures.first().map(|failure| failure.run.at_ms),
             overdue_ms: deadline.map(|deadline| deadline.overdue_at_ms),
-            missed_ms: totals.jobs().filter_map(|(_, job)| job.missed_ms()).max(),
+            missed_ms: health.jobs().filter_map(|(_, job)| Some(job.missed_ms()?.0)).max(),
         };
         Self {
             v: 1,
@@ -151,7 +111,7 @@ impl JobView {
             detail: details.join("; "),
             last_success_at: totals.last_success_ms.map(instant),
             last_success_age_ms: log.last_success_age_ms(),
-            failure: failures.first().map(|failure| failure.text(log)),
+            failure: failures.first().map(|failure| detail::failure(failure, log)),
             last_failure_age_ms: gauges.failed_ms.map(|at_ms| log.now_ms.saturating_sub(at_ms)),
             expect_ms: deadline.map(|deadline| deadline.every_ms),
             due_at: gauges.overdue_ms.filter(|due_ms| *due_ms > 0).map(instant),
@@ -170,66 +130,20 @@ impl JobView {
     pub(crate) fn is_unknown(&self) -> bool {
         self.state == JobState::Missing && self.expect_ms.is_none()
     }
-
-    /// The same job, given the `refusal` that its runs get from the config file.
-    pub(crate) fn refused_for(self, refusal: Option<Error>) -> Self {
-        let Some(refusal) = refusal.filter(|_| self.state != JobState::Retired) else { return self };
-        let reason = escape(&refusal.to_string());
-        let mut detail = reason.clone();
-        if self.state < JobState::Ok && self.state != JobState::Missing {
-            detail = format!("{detail}; {}: {}", word(self.state), self.detail);
-        }
-        Self {
-            state: JobState::Misconfigured,
-            problem: true,
-            detail,
-            host: None,
-            gauges: Gauges { reason, ..self.gauges },
-            ..self
-        }
-    }
 }
 
-/// The worst first.
-fn problems(
-    log: &History,
-    run: Option<&HolderView>,
-    configured: &Configured,
-    failures: &[Failure],
-    deadlines: &[Deadline],
-) -> Vec<Finding> {
-    let failing = |failure: &Failure| Finding::new(JobState::Failing, failure.text(log), failure.host());
-    let mut findings: Vec<_> = failures.iter().map(failing).collect();
-    findings.extend(run.and_then(|run| stuck(run, configured)));
-    if log.totals.count() == 0 && run.is_none() && !deadlines.is_empty() {
-        findings.push(Finding::new(JobState::Missing, "in the config file, but no run on record", None));
-        return findings;
-    }
-    let overdue = |it: &Deadline| Some(Finding::new(JobState::Overdue, it.complaint(log)?, it.host.clone()));
-    findings.extend(deadlines.iter().filter_map(overdue));
-    findings
-}
-
-fn stuck(run: &HolderView, configured: &Configured) -> Option<Finding> {
-    let most_ms = run.who.warn_held_ms.or(configured.warn_held.map(ms)).filter(|most_ms| run.held_ms > *most_ms)?;
-    let text = format!("held for more than {} on {}", short_ms(most_ms), host(run.who.clone()));
-    Some(Finding::new(JobState::Stuck, text, run.who.host.clone()))
-}
-
-/// The state of a job without a problem, whose key is free.
-fn at_rest(log: &History, deadline: Option<&Deadline>) -> Finding {
-    let state = match log.totals.last_success_ms {
-        _ if log.totals.expected.retired => JobState::Retired,
-        _ if log.totals.count() == 0 => return Finding::new(JobState::Missing, "no run on record", None),
-        Some(_) => JobState::Ok,
-        None => JobState::Idle,
+/// Judges a key by its `log`, and by its `lock` if it is in use.
+pub(crate) fn health<'a>(log: &'a History, lock: Option<&KeyView>, configured: &'a Configured) -> Health<'a> {
+    let grant = |holder: &HolderView| LogEntry {
+        at_ms: log.now_ms.saturating_sub(holder.held_ms),
+        event: LogEvent::Acquired,
+        id: Some(holder.claim),
+        limit: Some(Limit::of(holder.limit)),
+        record: holder.who.to_members(),
+        ..LogEntry::default()
     };
-    Finding::new(state, deadline.map(|deadline| deadline.text(log.now_ms)).unwrap_or_default(), None)
-}
-
-/// `text` about the job with this `--once-name`.
-fn named(name: &str, text: &str) -> String {
-    if name.is_empty() { text.into() } else { format!("{}: {text}", shown(name, MOST_SHOWN)) }
+    let grants = lock.iter().flat_map(|lock| &lock.holders).filter(|holder| !holder.ended).map(grant).collect();
+    Health::new(log, grants, lock.is_some_and(|lock| lock.foreign.is_some()), configured)
 }
 
 /// `2027-03-01 02:30`, in this host's zone.
@@ -260,21 +174,21 @@ pub(crate) fn failure(log: &History) -> Option<String> {
     Some(describe(&log.totals.failures().pop()?, log))
 }
 
-fn in_use(lock: &KeyView, log: &History) -> Option<Finding> {
+fn in_use(lock: &KeyView, log: &History) -> Option<String> {
     let waiting = if lock.waiting() > 0 { format!("; {} waiting", lock.waiting()) } else { String::new() };
-    let (state, text) = match (lock.oldest_running(), &lock.foreign) {
+    let text = match (lock.oldest_running(), &lock.foreign) {
         (Some(holder), _) if holder.who.acquired => {
             let who = holder
                 .who
                 .label
                 .as_ref()
                 .map_or_else(|| format!("acquired on {}", host(holder.who.clone())), |label| shown(label, MOST_SHOWN));
-            (JobState::Held, format!("{who}, until {}", minute(log.now_ms.saturating_add(holder.left_ms))))
+            format!("{who}, until {}", minute(log.now_ms.saturating_add(holder.left_ms)))
         }
-        (Some(holder), _) => (JobState::Running, running(holder, lock.holders.len(), log)),
-        (None, foreign) => (JobState::Held, foreign.as_ref()?.what.clone()),
+        (Some(holder), _) => running(holder, lock.holders.len(), log),
+        (None, foreign) => foreign.as_ref()?.what.clone(),
     };
-    Some(Finding::new(state, text + &waiting, lock.oldest_running().and_then(|holder| holder.who.host.clone())))
+    Some(text + &waiting)
 }
 
 fn running(holder: &HolderView, count: usize, log: &History) -> String {

@@ -47,7 +47,8 @@ impl Exposition {
             self.gauge(name, help, jobs.iter().map(|job| (job.key.as_str(), value_ms(job).map(seconds))));
         };
         gauge("last_failure_timestamp_seconds", "When a run last failed; 0 if the job is not failing.", |job| {
-            job.gauges.failed_ms.or(Some(0))
+            // Nothing is known of the runs of a damaged key.
+            job.gauges.failed_ms.or(job.gauges.has_log.then_some(0))
         });
         gauge("due_timestamp_seconds", "When the job is overdue without another success.", |job| job.gauges.overdue_ms);
         gauge("expected_interval_seconds", "How often the job should succeed.", |job| job.expect_ms);

@@ -12,7 +12,7 @@ use super::within;
 use crate::child::shell_line;
 use crate::claim::ClaimOptions;
 use crate::claim::record::{ACQUIRE, HOLD, OwnerMembers};
-use crate::once::occasion::command_checksum;
+use crate::history::timetable::Timetable;
 use crate::settings::{Command, RunSettings};
 use crate::text::shown;
 
@@ -69,7 +69,19 @@ pub struct Owner {
     /// A checksum of that timetable.
     #[serde(skip)]
     pub timetable: Option<u64>,
-    /// With a timetable, a checksum of its command line, short because that may be secret.
+    /// The timetable's cron expression or period.
+    #[serde(skip)]
+    pub schedule: Option<String>,
+    /// The timetable's zone, as a POSIX rule.
+    #[serde(skip)]
+    pub zone: Option<String>,
+    /// Its --overdue-after.
+    #[serde(skip)]
+    pub overdue_after_ms: Option<u64>,
+    /// Whether its command line overrides any ttl of the config file.
+    #[serde(skip)]
+    pub own_ttl: bool,
+    /// A checksum of its command line, short because that may be secret.
     #[serde(skip)]
     pub args: Option<u64>,
     /// With --overdue-after, when its job is overdue if nothing else is known of the job.
@@ -98,7 +110,11 @@ impl Owner {
             expect_ms: run.expect.map(crate::clock::ms),
             due_ms: run.next_period_ends_ms,
             timetable: run.timetable.as_ref().map(|timetable| timetable.checksum().into()),
-            args: run.timetable.as_ref().map(|_| command_checksum(&run.command_line(), run.occasion.as_ref()).into()),
+            schedule: run.timetable.as_ref().map(Timetable::schedule),
+            zone: run.timetable.as_ref().and_then(Timetable::posix_zone),
+            overdue_after_ms: run.timetable.as_ref().and_then(Timetable::overdue_after_ms),
+            own_ttl: run.has_own_ttl,
+            args: run.command_checksum.map(Into::into),
             overdue_ms: run.timetable.as_ref().and_then(|timetable| timetable.first_limit_ms(run.launched_ms)),
             warn_held_ms: run.warn_held.map(crate::clock::ms),
             set_size: set.len(),
@@ -142,6 +158,10 @@ impl Owner {
             expect_ms: stored.expect_ms,
             due_ms: stored.due_ms,
             timetable: stored.timetable,
+            schedule: stored.schedule,
+            zone: stored.zone,
+            overdue_after_ms: stored.overdue_after_ms,
+            own_ttl: stored.own_ttl,
             args: stored.args,
             overdue_ms: stored.overdue_ms,
             warn_held_ms: stored.warn_held_ms,
@@ -193,6 +213,10 @@ impl Owner {
             expect_ms: self.expect_ms,
             due_ms: self.due_ms,
             timetable: self.timetable,
+            schedule: self.schedule.clone(),
+            zone: self.zone.clone(),
+            overdue_after_ms: self.overdue_after_ms,
+            own_ttl: self.own_ttl,
             args: self.args,
             overdue_ms: self.overdue_ms,
             warn_held_ms: self.warn_held_ms,

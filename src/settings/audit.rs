@@ -35,20 +35,27 @@ impl Audit {
         Self { file: Arc::new(file), started }
     }
 
-    /// The keys that have a table of their own.
-    pub(crate) fn named_keys(&self) -> impl Iterator<Item = &Key> {
-        self.file.tables().map(|(name, _)| name).filter(|name| !glob::has_wildcard(name.as_str()))
+    /// The names of the tables, which are keys or globs.
+    pub(crate) fn table_names(&self) -> impl Iterator<Item = &Key> {
+        self.file.tables().map(|(name, _)| name)
     }
 
-    /// Those of them that should succeed, each with the longest time between two successes.
+    /// The keys whose own table expects a job, each with the longest time between two successes.
     pub(super) fn expected(&self) -> BTreeMap<Key, Duration> {
-        self.named_keys().filter_map(|key| Some((key.clone(), self.configured(key).every?))).collect()
+        let every = |key| Configured::new(&jobs::of_plain_run(&self.file, Some(key)), true, self.started).every;
+        let keys = self.table_names().filter(|name| !glob::has_wildcard(name.as_str()));
+        keys.filter_map(|key| Some((key.clone(), every(key)?))).collect()
     }
 
     /// What the file says about the health of the job on `key`.
     pub(crate) fn configured(&self, key: &Key) -> Configured {
         let is_named = !glob::has_wildcard(key.as_str()) && self.file.has_table(key);
-        Configured::new(&jobs::of_plain_run(&self.file, Some(key)), is_named, self.started)
+        let sources = jobs::of_plain_run(&self.file, Some(key));
+        Configured {
+            refusal: self.trial(Some(key)).err(),
+            ttl_refusal: run::ttl(None, &sources).err(),
+            ..Configured::new(&sources, is_named, self.started)
+        }
     }
 
     /// The lines that yield no value.
@@ -62,11 +69,6 @@ impl Audit {
         let refusals = self.subjects().filter_map(|key| self.trial(key).err());
         let mut seen = BTreeSet::new();
         self.unreadable().chain(invalid).chain(refusals).filter(|error| seen.insert(error.to_string())).collect()
-    }
-
-    /// Why the file makes rlock refuse a run on `key` that has no options.
-    pub(crate) fn refusal(&self, key: &Key) -> Option<Error> {
-        self.trial(Some(key)).err()
     }
 
     /// The settings that each valid table gives a run, and those of the top level, which has no name.
@@ -108,7 +110,7 @@ impl Audit {
 
     /// The top level, and the name of each table. A glob stands for the keys that have no closer table.
     fn subjects(&self) -> impl Iterator<Item = Option<&Key>> {
-        [None].into_iter().chain(self.file.tables().map(|(name, _)| Some(name)))
+        [None].into_iter().chain(self.table_names().map(Some))
     }
 
     fn trial(&self, key: Option<&Key>) -> Result<RunSettings, Error> {

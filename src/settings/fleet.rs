@@ -18,9 +18,8 @@ mod plan;
 mod product;
 mod world;
 
-use std::cell::RefCell;
+use std::cell::Cell;
 
-use jiff::tz::TimeZone;
 use kit::Random;
 
 use self::model::{Duty, Reason};
@@ -49,18 +48,18 @@ enum Bug {
 }
 
 thread_local! {
-    static ZONE: RefCell<Option<TimeZone>> = const { RefCell::new(None) };
+    static ZONE: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
 /// The zone of the simulated hosts, while this thread plays them. `TZ` would change that of all tests.
-pub(super) fn zone() -> Option<TimeZone> {
-    ZONE.with_borrow(Clone::clone)
+pub(super) fn zone() -> Option<&'static str> {
+    ZONE.get()
 }
 
 /// Plays the keys that are `wanted`. Each has random numbers of its own, so it has the same year without the others.
 fn play(seed: u64, wanted: impl Fn(&str) -> bool, bug: Option<Bug>, tally: &mut Tally) {
     let is_fixed = bug == Some(Bug::NoSummerTime);
-    ZONE.set(Some(if is_fixed { TimeZone::fixed(jiff::tz::offset(1)) } else { calendar::berlin() }));
+    ZONE.set(Some(if is_fixed { "CET-1" } else { calendar::BERLIN }));
     let outages = Outages::new(&mut Random::of(&[seed]));
     for (index, (key, jobs)) in (0..).zip(crontab::FLEET.iter()).filter(|(_, (key, _))| wanted(key)) {
         World::play(key, jobs, &outages, Random::of(&[seed, index]), bug, tally);

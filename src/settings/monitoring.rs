@@ -70,7 +70,7 @@ pub(super) fn task(
     Ok(match args {
         MonitorArgs::Status { pattern, watch: false, .. } => Monitor::Status(glob(pattern.as_ref())?),
         MonitorArgs::Status { pattern, watch: true, .. } => Monitor::WatchStatus(glob(pattern.as_ref())?),
-        MonitorArgs::Retire { keys } => Monitor::Retire(parse_keys(keys)?),
+        MonitorArgs::Retire { keys, .. } => Monitor::Retire(parse_keys(keys)?),
         MonitorArgs::History { keys, since, lines, failed } => {
             let selection =
                 Selection { since: since_age(since.as_ref())?, lines: number("-n", lines)?, failed: *failed };

@@ -62,6 +62,12 @@ pub(super) fn resolve(
     Ok(())
 }
 
+/// A checksum of the run's command line, without the date and the time. `None` if it has no command.
+pub(super) fn command_checksum(run: &RunSettings, started: Duration) -> Option<u16> {
+    let args = run.command_line();
+    (!args.is_empty()).then(|| run.occasion.clone().unwrap_or_else(|| occasion(None, started)).command_checksum(&args))
+}
+
 fn occasion(period: Option<&Period>, started: Duration) -> Occasion {
     let now = Timestamp::UNIX_EPOCH.checked_add(started).unwrap_or(Timestamp::MAX);
     let mut warnings = Vec::new();
@@ -88,7 +94,7 @@ fn doubt(period: &Period, interval: &Interval, zone: &TimeZone, now: Timestamp) 
         let advice = "if the scheduler meant that, set this host's clock";
         return Some(format!("the next period was only seconds away ({advice})"));
     }
-    if let Some(Zone { source, rules: Some(rules) }) = Zone::of_variable("CRON_TZ")
+    if let Some(Zone { source, rules: Some(rules), .. }) = Zone::of_variable("CRON_TZ")
         && period.at(now, &rules).is_some_and(|other| other.id != interval.id)
     {
         return Some(format!("it is another period in {source} (set TZ to the scheduler's zone)"));

@@ -13,8 +13,8 @@ use super::monitoring::LONGEST_PATTERN;
 use super::sources::Sources;
 use super::values::{key, keys};
 use super::{
-    DoctorSettings, Output, Settings, Task, Watched, claims, duration, hold, jobs, monitoring, run, store, table,
-    warnings,
+    DoctorSettings, Output, RetireTarget, Settings, Task, Watched, claims, duration, hold, jobs, monitoring, run,
+    store, table, warnings,
 };
 use crate::cli::{Cli, DoctorArgs, TaskArgs, TransferArgs};
 use crate::exit::{Error, ExitKind};
@@ -48,6 +48,7 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
     let mut input_warnings = Vec::new();
     let mut task = task(cli, sources, started, &mut input_warnings)?;
     let filter = Filter::of(&cli.task, started)?;
+    let retire_target = RetireTarget::of(&cli.task)?;
     let store = store?;
     // Under two spellings of a key a run would wait for itself, or take its keys in another order than others do.
     if let Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) = &mut task {
@@ -62,7 +63,7 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
     let audit = Audit::new(file, started);
     input_warnings.extend(warnings::about_file(&audit, sources, &task));
     let expected = if task.judges_jobs() { audit.expected() } else { BTreeMap::new() };
-    Ok((Settings { store, output, warning: None, input_warnings, expected, audit, filter }, task))
+    Ok((Settings { store, output, warning: None, input_warnings, expected, audit, filter, retire_target }, task))
 }
 
 fn task(cli: &Cli, sources: &Sources, started: Duration, warnings: &mut Vec<String>) -> Result<Task, Error> {

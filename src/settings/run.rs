@@ -47,6 +47,8 @@ pub struct RunSettings {
     pub reenter: bool,
     /// The length of the lease.
     pub ttl: Duration,
+    /// Whether the command line overrides any ttl of the config file.
+    pub(crate) has_own_ttl: bool,
     /// How long to wait for the lock: zero for not at all, `None` for no limit.
     pub wait: Option<Duration>,
     /// The interval between lines about a wait; `None` for the default schedule.
@@ -109,6 +111,8 @@ pub struct RunSettings {
     pub shell: Option<PathBuf>,
     /// The command; `None` for `acquire`.
     pub command: Option<Command>,
+    /// A checksum of the command line, without the date and the time.
+    pub(crate) command_checksum: Option<u16>,
 }
 
 impl RunSettings {
@@ -162,6 +166,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         local_first: false,
         reenter: !(args.no_reenter || sources.is_on(table::NO_REENTER)),
         ttl,
+        has_own_ttl: false,
         wait: if skip { Some(Duration::ZERO) } else { wait(args, sources)? },
         wait_log: sources.value(table::WAIT_LOG, args.wait_log.as_ref())?,
         busy_code: if skip && args.conflict_exit_code.is_none() {
@@ -199,6 +204,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         forward: false,
         shell: None,
         command: None,
+        command_checksum: None,
     })
 }
 
@@ -224,6 +230,7 @@ pub(super) fn run(
     let lock = lock(&args.lock, ttl, args.skip || sources.is_on(table::SKIP), sources)?;
     let hold_at_least = sources.value(table::HOLD_AT_LEAST, args.hold_at_least.as_ref())?;
     let mut run = RunSettings {
+        has_own_ttl: args.ttl.is_some() || args.lock.unset.iter().any(|name| name == table::TTL.name()),
         resets_build: args.again && lock.supersede,
         local_first: args.local_first || sources.is_on(table::LOCAL_FIRST),
         on_lost: on_lost(args, sources)?,
@@ -251,6 +258,7 @@ pub(super) fn run(
         ..lock
     };
     once::resolve(args, sources, &mut run, started, warnings)?;
+    run.command_checksum = once::command_checksum(&run, started);
     timetable::resolve(args, sources, &mut run, started, warnings)?;
     order::reconcile(args, run)
 }

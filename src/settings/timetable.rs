@@ -12,6 +12,7 @@ use super::{RunSettings, table};
 use crate::cli::{LockArgs, RunArgs};
 use crate::clock::ms;
 use crate::exit::{Error, ExitKind};
+use crate::history::jobs::Line;
 use crate::history::timetable::Timetable;
 use crate::once::period::Period;
 
@@ -22,6 +23,14 @@ pub(crate) struct Configured {
     pub(crate) every: Option<Duration>,
     pub(crate) timetable: Option<Timetable>,
     pub(crate) warn_held: Option<Duration>,
+    /// The name and the schedule of the job that the key's table expects.
+    pub(crate) line: Option<Line>,
+    /// Whether a `hold` can be that job. It cannot if the table has `once-per` or `name`, which only `run` takes.
+    pub(crate) counts_holds: bool,
+    /// Why the file makes rlock refuse a run without options.
+    pub(crate) refusal: Option<Error>,
+    /// Why the file's ttl suits only `acquire`.
+    pub(crate) ttl_refusal: Option<Error>,
 }
 
 impl Configured {
@@ -31,7 +40,11 @@ impl Configured {
         // The job's runs warn of an unknown zone.
         let read = || read(&RunArgs::with_only(LockArgs::none()), sources, now, &mut Vec::new()).ok();
         let (every, timetable) = is_named.then(read).flatten().unwrap_or_default();
-        Self { every: every.or_else(|| timetable.as_ref()?.longest_gap(ms(now))), timetable, warn_held }
+        let every = every.or_else(|| timetable.as_ref()?.longest_gap(ms(now)));
+        let name = sources.value_in_file(table::NAME).ok().flatten();
+        let counts_holds = name.is_none() && sources.in_file(table::ONCE_PER).is_none();
+        let line = every.map(|every| Line::of_table(name.unwrap_or_default(), timetable.as_ref(), ms(every)));
+        Self { every, timetable, warn_held, line, counts_holds, ..Self::default() }
     }
 }
 
@@ -69,16 +82,18 @@ fn read(
     // `--once-per` has the same warning, which a job says only once.
     let is_warned = once_per.as_ref().is_some_and(|period| !matches!(period, Period::Fixed(_)));
     let warnings = if is_warned { &mut Vec::new() } else { warnings };
-    let mut zone = |period: &Period| {
+    let mut in_zone = |new: fn(TimeZone, Period) -> Timetable, period: Period| {
+        let zone = if matches!(period, Period::Fixed(_)) { Zone::utc() } else { Zone::local() };
+        let posix = zone.posix(now);
         let now = Timestamp::UNIX_EPOCH.checked_add(now).unwrap_or(Timestamp::MAX);
-        if matches!(period, Period::Fixed(_)) { TimeZone::UTC } else { Zone::local().or_guess(now, warnings) }
+        new(zone.or_guess(now, warnings), period).with_posix_zone(posix)
     };
     let (every, timetable) = match sources.value(table::EXPECT, args.expect.as_ref())? {
-        Some(Expected::At(period)) => (None, Some(Timetable::of_expect(zone(&period), period))),
+        Some(Expected::At(period)) => (None, Some(in_zone(Timetable::of_expect, period))),
         Some(Expected::Every(every)) if overdue_after.is_none() => (Some(every), None),
         expected => {
             let every = if let Some(Expected::Every(every)) = expected { Some(every) } else { None };
-            (every, once_per.map(|period| Timetable::of_once_per(zone(&period), period)))
+            (every, once_per.map(|period| in_zone(Timetable::of_once_per, period)))
         }
     };
     let jitter = sources.value(table::JITTER, args.jitter.as_ref())?.unwrap_or_default();

@@ -15,6 +15,7 @@ const HOST_ZONE: &str = "/etc/localtime";
 const FOLDERS: [&str; 3] = ["/usr/share/zoneinfo", "/share/zoneinfo", "/etc/zoneinfo"];
 /// In bytes. The longest zone has 4 KiB.
 const LONGEST_FILE: u64 = 1 << 20;
+const POSIX_UTC: &str = "UTC0";
 /// These need no file.
 const NAMES_OF_UTC: [&str; 5] = ["", "UTC", "Etc/UTC", "GMT", "Etc/GMT"];
 
@@ -24,9 +25,29 @@ pub(super) struct Zone {
     pub(super) source: String,
     /// `None` if they cannot be read.
     pub(super) rules: Option<TimeZone>,
+    /// The present rules in the POSIX form, such as `CET-1CEST,M3.5.0,M10.5.0/3`.
+    posix: Option<String>,
 }
 
 impl Zone {
+    fn new(source: String, found: Option<(TimeZone, String)>) -> Self {
+        let (rules, posix) = found.unzip();
+        Self { source, rules, posix: posix.filter(|text| TimeZone::posix(text).is_ok()) }
+    }
+
+    pub(super) fn utc() -> Self {
+        Self::new("UTC".into(), parse(POSIX_UTC))
+    }
+
+    /// The rules in the POSIX form. If the zone has none, they are its offset at `now`.
+    pub(super) fn posix(&self, now: Duration) -> String {
+        self.posix.clone().unwrap_or_else(|| {
+            let east = sys::utc_offset(now.as_secs());
+            let minutes = east.abs() / 60;
+            format!("LOC{}{}:{:02}", if east > 0 { "-" } else { "" }, minutes / 60, minutes % 60)
+        })
+    }
+
     /// That of `TZ`, or else of the host.
     pub(super) fn local() -> Self {
         Self::of_variable("TZ").unwrap_or_else(Self::of_host)
@@ -49,23 +70,23 @@ impl Zone {
         }
         let mut folders = env::var_os("TZDIR").into_iter().chain(FOLDERS.map(Into::into));
         let rules = if NAMES_OF_UTC.contains(&name) {
-            Some(TimeZone::UTC)
+            parse(POSIX_UTC)
         } else {
-            folders.find_map(|folder| read(&Path::new(&folder).join(name))).or_else(|| TimeZone::posix(name).ok())
+            folders.find_map(|folder| read(&Path::new(&folder).join(name))).or_else(|| parse(name))
         };
-        Some(Self { source: format!("{variable}={}", shown(&value, 64)), rules })
+        Some(Self::new(format!("{variable}={}", shown(&value, 64)), rules))
     }
 
     /// A host that names no zone is on UTC.
     fn of_host() -> Self {
         #[cfg(test)]
-        if let rules @ Some(_) = super::fleet::zone() {
-            return Self { source: HOST_ZONE.into(), rules };
+        if let Some(posix) = super::fleet::zone() {
+            return Self::new(HOST_ZONE.into(), parse(posix));
         }
         let path = Path::new(HOST_ZONE);
         let target = path.read_link().unwrap_or_else(|_| path.into());
         let is_utc = path.symlink_metadata().is_err() || target.ends_with("UTC");
-        Self { source: shown(&target.to_string_lossy(), 64), rules: read(path).or(is_utc.then_some(TimeZone::UTC)) }
+        Self::new(shown(&target.to_string_lossy(), 64), read(path).or_else(|| parse(POSIX_UTC).filter(|_| is_utc)))
     }
 
     /// Without rules, the offset with which rlock prints the local time `now`.
@@ -88,8 +109,14 @@ impl Zone {
     }
 }
 
-fn read(path: &Path) -> Option<TimeZone> {
+fn parse(posix: &str) -> Option<(TimeZone, String)> {
+    Some((TimeZone::posix(posix).ok()?, posix.into()))
+}
+
+/// Reads a zone's file, whose last line has the present rules in the POSIX form.
+fn read(path: &Path) -> Option<(TimeZone, String)> {
     let mut bytes = Vec::new();
     file::open_regular(path).ok()?.take(LONGEST_FILE).read_to_end(&mut bytes).ok()?;
-    TimeZone::tzif("Local", &bytes).ok()
+    let last_line = bytes.rsplit(|byte| *byte == b'\n').nth(1).unwrap_or_default();
+    Some((TimeZone::tzif("Local", &bytes).ok()?, String::from_utf8_lossy(last_line).into()))
 }

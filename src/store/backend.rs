@@ -137,6 +137,9 @@ pub(crate) trait Recovers {
 pub(crate) trait Repairs {
     /// Whether `key` has such a record. [`Locking::remove_foreign`] takes [`Foreign::damaged_record`] for it.
     fn is_damaged(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<bool>;
+
+    /// Fails as a run would if the key's records of `--once` or its highest build cannot be read.
+    fn check_records(&mut self, key: &Key) -> StoreResult<()>;
 }
 
 /// Can be one server of a quorum.

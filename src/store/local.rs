@@ -220,4 +220,10 @@ impl Repairs for Local {
     fn is_damaged(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<bool> {
         self.has_damaged_record(key, deadline)
     }
+
+    fn check_records(&mut self, key: &Key) -> StoreResult<()> {
+        let root = self.root(false)?;
+        self.synced_build(root.as_deref(), &client::key_dir::name_of(key))?;
+        self.read_once_records(key).map(drop)
+    }
 }

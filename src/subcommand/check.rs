@@ -9,13 +9,14 @@ use super::client::Client;
 use super::jobs;
 use crate::clock::ms;
 use crate::exit::{Exit, ExitKind};
+use crate::health::MOST_AHEAD_MS;
 use crate::history::{History, Retention, word};
 use crate::key::Key;
 use crate::registry;
-use crate::report::job::{self, JobView, MOST_AHEAD_MS, RECENT_ENTRIES};
+use crate::report::job::{self, JobView, RECENT_ENTRIES};
 use crate::report::{HolderView, KeyView, Notice};
 use crate::settings::{Settings, Thresholds};
-use crate::store::{Inspection, KeyStatus, Requirement};
+use crate::store::{Inspection, KeyStatus, Requirement, glob};
 use crate::text::{escape, short, short_ms};
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -72,14 +73,16 @@ fn check_all(client: &mut Client<'_>, settings: &Settings, most: Thresholds) -> 
         view.add(code, why);
         view
     };
-    let (jobs, damage) = match jobs::read(client, None, settings) {
+    let (mut jobs, damage) = match jobs::read(client, None, settings) {
         Ok(found) => found,
         Err(error) => return vec![finding("*", ExitKind::of(&error), &format!("{error:#}"))],
     };
+    jobs.retain(|job| damage.keys().all(|(key, _)| key.as_str() != job.key));
     let mut views = if most == Thresholds::default() {
         jobs.iter().map(CheckView::of_job).collect()
     } else {
-        let keys: Vec<_> = jobs.iter().flat_map(|job| Key::parse(&job.key)).collect();
+        let is_key = |job: &&JobView| job.gauges.has_log || !glob::has_wildcard(&job.key);
+        let keys: Vec<_> = jobs.iter().filter(is_key).flat_map(|job| Key::parse(&job.key)).collect();
         check_each(client, settings, &keys, most)
     };
     views.extend(damage.keys().map(|(key, why)| finding(key.as_str(), ExitKind::Config, why)));
@@ -141,7 +144,8 @@ impl CheckView {
         let state = inspect_literal(client, key)?;
         let log = client.history(key, RECENT_ENTRIES)?;
         let job = JobView::new(key.as_str(), &log, Some(&client.view(key, &state)), &settings.audit.configured(key));
-        *self = Self::of_job(&job.refused_for(settings.audit.refusal(key)));
+        jobs::check_records(client, key)?;
+        *self = Self::of_job(&job);
         Ok(())
     }
 

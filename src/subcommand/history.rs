@@ -28,7 +28,8 @@ struct EntryView<'a> {
     key: &'a str,
     /// When the entry was written, by the store's clock.
     logged_at: String,
-    /// acquired, finished, released, restored, lost, condemned, retired, or step for a run under an `acquire`.
+    /// acquired, finished, released, restored, lost, condemned, retired, dismissed for a `retire` with --job or --host,
+    /// or step for a run under an `acquire`.
     event: &'a LogEvent,
     /// What the run counts as, in the one entry that counts it; see rlock-monitoring(7).
     result: Option<RunVerdict>,

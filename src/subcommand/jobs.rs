@@ -1,4 +1,4 @@
-//! Reads and judges the jobs of a store, for `status` and `check`.
+//! Reads and judges the jobs of a store, for `status`, `check` and `metrics`.
 
 use std::collections::BTreeSet;
 
@@ -6,10 +6,13 @@ use super::client::Client;
 use super::damage::Damage;
 use super::search::search;
 use crate::exit::{Error, ExitKind};
+use crate::health::JobState;
 use crate::history::History;
-use crate::report::job::{JobState, JobView, RECENT_ENTRIES};
+use crate::key::Key;
+use crate::report::job::{JobView, RECENT_ENTRIES};
 use crate::report::ticked;
 use crate::settings::{Configured, Settings};
+use crate::store::{StoreError, glob};
 
 /// Without a log, a failure would pass for silence.
 pub(super) fn require_log(client: &Client<'_>) -> Result<(), Error> {
@@ -20,7 +23,7 @@ pub(super) fn require_log(client: &Client<'_>) -> Result<(), Error> {
 }
 
 /// The jobs that match `pattern` and are not retired, the worst first. Those that the config file expects or refuses
-/// by name count even if the store knows nothing of them.
+/// count even if the store knows nothing of them.
 pub(super) fn read(
     client: &mut Client<'_>,
     pattern: Option<&str>,
@@ -29,22 +32,15 @@ pub(super) fn read(
     require_log(client)?;
     let Settings { expected, audit, filter, .. } = settings;
     let mut jobs = Vec::new();
-    let mut unseen: BTreeSet<_> = audit.named_keys().filter(|key| filter.selects(pattern, key.as_str())).collect();
     let mut unread: BTreeSet<_> =
         expected.keys().filter(|key| filter.selects(pattern, key.as_str())).cloned().collect();
-    let ((), damage) = search(client, pattern, |search| {
+    let ((), mut damage) = search(client, pattern, |search| {
         let in_use = search.held_as(Box::new)?;
         let mut keys: BTreeSet<_> = search.logged()?.into_iter().chain(in_use.keys().cloned()).collect();
         keys.extend(unread.clone());
         search.read_logs(&Vec::from_iter(keys), RECENT_ENTRIES, |key, log| {
             unread.remove(key);
-            unseen.remove(key);
-            let job = JobView::new(key.as_str(), &log, in_use.get(key).map(Box::as_ref), &audit.configured(key));
-            let job = job.refused_for(audit.refusal(key));
-            // A first run may have begun between the two searches.
-            if job.state != JobState::Retired && !job.is_unknown() {
-                jobs.push(job);
-            }
+            jobs.push(JobView::new(key.as_str(), &log, in_use.get(key).map(Box::as_ref), &audit.configured(key)));
         })
     })?;
     // The search leaves out what this user may not read.
@@ -55,15 +51,56 @@ pub(super) fn read(
         );
         return Err(ExitKind::Refused.error(why).into());
     }
-    for key in unseen {
-        let job = JobView::new(key.as_str(), &History::default(), None, &Configured::default())
-            .refused_for(audit.refusal(key));
-        if job.state == JobState::Misconfigured {
-            jobs.push(job);
-        }
-    }
+    add_refused(client, &mut jobs, &mut damage, pattern, settings);
+    // A first run may have begun between the two searches.
+    jobs.retain(|job| job.state != JobState::Retired && !job.is_unknown());
     jobs.sort_by_key(|job| job.state);
     Ok((jobs, damage))
+}
+
+/// Completes the `jobs` of a search with those whose runs are refused without a trace in the log: for a damaged record,
+/// or for a mistake in the config file.
+pub(super) fn add_refused(
+    client: &mut Client<'_>,
+    jobs: &mut Vec<JobView>,
+    damage: &mut Damage,
+    pattern: Option<&str>,
+    settings: &Settings,
+) {
+    for key in jobs.iter().filter(|job| job.state != JobState::Retired).flat_map(|job| Key::parse(&job.key)) {
+        if let Err(error) = check_records(client, &key) {
+            damage.add(&key, error.to_string());
+        }
+    }
+    jobs.retain(|job| !Key::parse(&job.key).is_ok_and(|key| damage.has(&key)));
+    jobs.extend(damage.keys().map(|(key, why)| refused(key, ExitKind::Config.error(why))));
+
+    let Settings { audit, filter, .. } = settings;
+    let tables = audit.table_names().filter(|name| filter.selects(pattern, name.as_str())).cloned();
+    let patterns = filter.patterns(pattern).flat_map(|pattern| Key::parse(pattern.unwrap_or("*")));
+    let known: BTreeSet<_> = jobs.iter().map(|job| job.key.as_str()).collect();
+    let unseen: BTreeSet<_> = tables.chain(patterns).filter(|name| !known.contains(name.as_str())).collect();
+    let unseen = unseen.iter().filter_map(|name| Some(refused(name, audit.configured(name).refusal?)));
+    let (globs, keys): (Vec<_>, Vec<_>) = unseen.partition(|job| glob::has_wildcard(&job.key));
+    jobs.extend(keys);
+    // A glob stands for its new jobs, unless another line shows the same mistake.
+    for glob in globs {
+        if jobs.iter().all(|job| job.gauges.reason != glob.gauges.reason) {
+            jobs.push(glob);
+        }
+    }
+}
+
+fn refused(key: &Key, why: Error) -> JobView {
+    JobView::new(key.as_str(), &History::default(), None, &Configured { refusal: Some(why), ..Configured::default() })
+}
+
+/// Fails if the store sees without a request that the key's IDs or its highest build are damaged.
+pub(super) fn check_records(client: &mut Client<'_>, key: &Key) -> Result<(), Error> {
+    match client.store.repairs().map(|store| store.check_records(key)) {
+        Some(Err(StoreError::Config(why))) => Err(ExitKind::Config.error(why)),
+        _ => Ok(()),
+    }
 }
 
 /// What it means that there is no job.

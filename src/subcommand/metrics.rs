@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::client::Client;
+use super::jobs::add_refused;
 use super::search::search;
 use crate::exit::{Exit, ExitKind};
 use crate::history::History;
+use crate::key::Key;
 use crate::report::job::JobView;
 use crate::report::{self, Notice, metrics};
 use crate::settings::Settings;
-use crate::store::LogKind;
+use crate::store::{LogKind, glob};
 
 /// Prints the metrics, or replaces `output` with them (73 if that fails). If the store fails, the old file stays.
 pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>) -> anyhow::Result<Exit> {
@@ -19,9 +21,11 @@ pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>
     let keeps_log = client.store.features().log != LogKind::None;
     // The permissions that were enough for the present state of keys must stay enough.
     let is_optional = client.store.features().log == LogKind::Separate;
-    let ((mut found, has_log), damage) = search(&mut client, pattern, |search| {
+    let ((mut found, has_log), mut damage) = search(&mut client, pattern, |search| {
         let mut found = search.known()?;
-        let refused = settings.audit.named_keys().filter(|key| settings.audit.refusal(key).is_some());
+        let is_refused =
+            |key: &&Key| !glob::has_wildcard(key.as_str()) && settings.audit.configured(key).refusal.is_some();
+        let refused = settings.audit.table_names().filter(is_refused);
         for key in settings.expected.keys().chain(refused).filter(|key| settings.filter.selects(pattern, key.as_str()))
         {
             found.entry(key.clone()).or_default();
@@ -43,10 +47,10 @@ pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>
     for (key, status) in found {
         let view = client.view(&key, &status);
         let log = logs.remove(&key).unwrap_or_default();
-        let job = JobView::new(key.as_str(), &log, Some(&view), &settings.audit.configured(&key));
-        jobs.push(job.refused_for(settings.audit.refusal(&key)));
+        jobs.push(JobView::new(key.as_str(), &log, Some(&view), &settings.audit.configured(&key)));
         keys.push((view, log.totals));
     }
+    add_refused(&mut client, &mut jobs, &mut damage, pattern, settings);
     if keys.is_empty() {
         client.note_default_store();
     }

@@ -1,15 +1,20 @@
-//! `rlock retire`: notes in a key's log that its job is no longer expected to run.
+//! `rlock retire`: notes in a key's log that a job is no longer expected, or that a failure needs nobody.
+
+use std::collections::BTreeSet;
 
 use super::client::Client;
 use super::jobs;
 use crate::claim::Op;
 use crate::exit::{Exit, ExitKind};
-use crate::history::LogEntry;
+use crate::health::{Health, JobState, host_of};
+use crate::history::{Ends, LogEntry};
 use crate::key::Key;
+use crate::report::job::{RECENT_ENTRIES, health};
 use crate::report::{Notice, Owner, ticked};
 use crate::run::new_claim_id;
-use crate::settings::Settings;
+use crate::settings::{RetireTarget, Settings};
 use crate::store::OpRequest;
+use crate::text::quoted;
 
 /// Tries all keys. Exits 1 if one of them is no job, or stays one.
 pub(crate) fn retire(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
@@ -17,11 +22,7 @@ pub(crate) fn retire(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> 
     jobs::require_log(&client)?;
     let mut code = ExitKind::Ok;
     for key in keys {
-        let refusal = if settings.expected.contains_key(key) {
-            Some("the config file expects this job; first remove the job's table from that file")
-        } else {
-            retire_one(&mut client, key)?
-        };
+        let refusal = retire_one(&mut client, key, settings)?;
         if let Some(why) = refusal {
             client.logger.log(&Notice::Warning(&format!("{} is not retired: {why}", ticked(key.as_str()))));
             code = ExitKind::No;
@@ -30,17 +31,60 @@ pub(crate) fn retire(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> 
     Ok(code.exit())
 }
 
-/// Returns why the job is not retired, if so.
-fn retire_one(client: &mut Client<'_>, key: &Key) -> anyhow::Result<Option<&'static str>> {
-    if client.history(key, 0)?.totals.count() == 0 {
-        return Ok(Some("no run is on record; give a key as `rlock status` shows it"));
+/// Returns why nothing is retired, if so.
+fn retire_one(client: &mut Client<'_>, key: &Key, settings: &Settings) -> anyhow::Result<Option<String>> {
+    let target = &settings.retire_target;
+    let configured = settings.audit.configured(key);
+    let log = client.history(key, RECENT_ENTRIES)?;
+    // Only the holder tells of a job whose first run has not ended. A login for `retire` need not be allowed to see it.
+    let lock = client.inspect(key).ok().map(|status| client.view(key, &status));
+    let before = health(&log, lock.as_ref(), &configured);
+    let ends = before.ends(target);
+    if target.is_whole_key() && settings.expected.contains_key(key)
+        || ends.jobs.iter().any(|it| before.is_configured(it))
+    {
+        return Ok(Some("the config file expects this job; first remove the job's table from that file".into()));
+    }
+    if log.totals.count() == 0 && log.totals.failures().is_empty() && before.activity() != JobState::Running {
+        return Ok(Some("no run is on record; give a key as `rlock status` shows it".into()));
+    }
+    if !target.is_whole_key() && is_nothing(&ends) {
+        return Ok(Some(not_found(&before, target)));
     }
     // The release of an unused claim carries the note, and changes nothing else.
     let id = new_claim_id()?;
-    let note = LogEntry::retirement(id, Owner::this_process(None).to_members());
+    let new_note = if target.is_whole_key() { LogEntry::retirement } else { LogEntry::dismissal };
+    let note = new_note(id, Owner::this_process(None).to_members()).with_ends(&ends);
     let release = Op::Drop { id, ttl_ms: 0 };
     client.request(|store, deadline| store.apply(OpRequest::of_owner(key, &release, Some(&note)), deadline).result)?;
     // A store writes its log with best effort.
-    let is_retired = client.history(key, 0)?.totals.expected.retired;
-    Ok((!is_retired).then_some("it has just run again, or this user cannot write its log"))
+    let log = client.history(key, RECENT_ENTRIES)?;
+    let is_retired = if target.is_whole_key() {
+        log.totals.expected.retired
+    } else {
+        log.entries.iter().any(|entry| entry.id == Some(id))
+            && is_nothing(&health(&log, None, &configured).ends(target))
+    };
+    Ok((!is_retired).then(|| "it has just run again, or this user cannot write its log".into()))
+}
+
+fn is_nothing(ends: &Ends) -> bool {
+    ends.jobs.is_empty() && ends.failures.is_empty()
+}
+
+/// Says which values the options can have.
+fn not_found(health: &Health<'_>, target: &RetireTarget) -> String {
+    let of_job = health.ends(&RetireTarget { host: None, ..target.clone() });
+    let (what, option, values) = if target.job.is_some() && is_nothing(&of_job) {
+        ("job", "--job", health.labels())
+    } else {
+        let mut failures = health.failures();
+        failures.retain(|it| target.job.is_none() || it.run.id.is_some_and(|id| of_job.failures.contains(&id)));
+        ("failure", "--host", failures.iter().filter_map(|it| host_of(&it.run)).collect::<BTreeSet<_>>())
+    };
+    if values.is_empty() {
+        return format!("there is no {what} to end; see `rlock status`");
+    }
+    let values: Vec<_> = values.iter().map(|value| quoted(value)).collect();
+    format!("it has no such {what}; {option} can be {}", values.join(" or "))
 }

@@ -19,12 +19,12 @@ const HEAD: [&str; 5] = ["JOB", "STATE", "LAST OK", "RECENT", "DETAIL"];
 /// The columns that a long key leaves to the detail.
 const LEAST_DETAIL: usize = 20;
 
-/// Exits 1 if there is a problem, or no job.
+/// Exits 1 if there is a problem, or no job, and 78 if a key is damaged.
 pub(crate) fn status(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let (mut jobs, damage) = read(&mut client, pattern, settings)?;
     client.note_default_store();
-    if jobs.is_empty() && damage.is_empty() {
+    if jobs.is_empty() {
         client.logger.log(&Notice::Warning(&jobs::none_found(&client.store.name(), pattern)));
     }
     let code = if jobs.first().is_none_or(|worst| worst.problem) { ExitKind::No } else { ExitKind::Ok };
@@ -32,7 +32,7 @@ pub(crate) fn status(settings: &Settings, pattern: Option<&str>) -> anyhow::Resu
     if !jobs.is_empty() {
         client.print(&jobs, || table(&jobs, Screen::width()))?;
     }
-    Ok(damage.report(&client.logger, code.exit()))
+    Ok(if damage.is_empty() { code } else { ExitKind::Config }.exit())
 }
 
 /// The jobs, the worst first. Of several patterns, one that matches no job is missing, or the others would hide it.
@@ -43,7 +43,7 @@ pub(super) fn read(
 ) -> anyhow::Result<(Vec<JobView>, Damage)> {
     let (mut jobs, damage) = jobs::read(client, pattern, settings)?;
     let patterns = settings.filter.patterns(pattern).flatten().filter(|_| settings.filter.has_several_patterns());
-    let is_matched = |it: &str| damage.has_match(Some(it)) || jobs.iter().any(|job| glob::selects(Some(it), &job.key));
+    let is_matched = |it: &str| jobs.iter().any(|job| glob::selects(Some(it), &job.key));
     let unmatched: BTreeSet<_> = patterns.filter(|pattern| !is_matched(pattern)).collect();
     for pattern in unmatched {
         let mut job = JobView::new(pattern, &History::default(), None, &Configured::default());

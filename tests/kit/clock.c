@@ -1,14 +1,17 @@
 /* Preloaded into a process, shifts its wall clock by the 64-bit count of nanoseconds in the file RLOCK_TEST_CLOCK.
    If RLOCK_TEST_SLOW_FROM is set, CLOCK_BOOTTIME and its timers run SLOWER times slower from that nanosecond on.
+   RLOCK_TEST_HOST replaces the name of the host.
    (libfaketime does not start under jemalloc, which reads the clock before initialisation is complete.) */
 
 #define _GNU_SOURCE
 #include <fcntl.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/timerfd.h>
+#include <sys/utsname.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -76,4 +79,14 @@ time_t time(time_t *out) {
         *out = at.tv_sec;
     }
     return at.tv_sec;
+}
+
+int gethostname(char *name, size_t size) {
+    const char *chosen = getenv("RLOCK_TEST_HOST");
+    struct utsname system;
+    if (uname(&system) != 0) {
+        return -1;
+    }
+    snprintf(name, size, "%s", chosen ? chosen : system.nodename);
+    return 0;
 }

@@ -148,6 +148,7 @@ fn totals(build: Build, fixture: &Fixture<impl TestStore>, key: &str) -> String 
 
 /// Whether `now` has all of `then`. It may have further members.
 fn covers(now: &Value, then: &Value, tokens: &Tokens) -> bool {
+    const ADVICE: &str = "to dismiss it: ";
     match (now, then) {
         (Value::Array(now), Value::Array(then)) => {
             now.len() == then.len() && now.iter().zip(then).all(|(now, then)| covers(now, then, tokens))
@@ -156,6 +157,12 @@ fn covers(now: &Value, then: &Value, tokens: &Tokens) -> bool {
             let token = if name == "token" { then.as_u64().and_then(|token| tokens.get(&token)) } else { None };
             token.map_or_else(|| covers(&now[name], then, tokens), |token| now[name] == *token)
         }),
+        // Until 0.4.0, no advice followed a failure.
+        (Value::String(now), Value::String(_)) if now.split("; ").any(|part| part.starts_with(ADVICE)) => covers(
+            &now.split("; ").filter(|part| !part.starts_with(ADVICE)).collect::<Vec<_>>().join("; ").into(),
+            then,
+            tokens,
+        ),
         // 0.3.0 has stored who did that, but did not show it here.
         (Value::String(now), Value::String(then)) if then.ends_with("force-released on localhost") => now
             .split_once(" by root@localhost pid ")

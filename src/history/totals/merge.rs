@@ -28,7 +28,7 @@ impl Totals {
         failures.sort_by_key(|failure| failure.at_ms);
         self.set_failures(&failures);
         self.keep_failures(&other.failed);
-        self.set_jobs(own.jobs_beside(other).with_imported(other.jobs_beside(&own)));
+        self.set_jobs(own.jobs_beside(other).with_imported(&other.jobs_beside(&own)));
         *self != own
     }
 
@@ -60,10 +60,13 @@ impl Totals {
         self.last_run_ms = self.last_run_ms.max(other.last_run_ms);
         self.last_hold_ms = self.last_hold_ms.max(other.last_hold_ms);
         self.retired_ms = self.retired_ms.max(other.retired_ms);
+        for (id, at_ms) in &other.dismissed {
+            self.remember_dismissal(*id, *self.dismissed.get(id).unwrap_or(at_ms).max(at_ms));
+        }
     }
 
     /// Release 0.3.0 has a retirement only in the expectation.
-    fn last_retirement_ms(&self) -> Option<u64> {
+    pub(crate) fn last_retirement_ms(&self) -> Option<u64> {
         self.retired_ms.max(self.expected.retired.then_some(self.expected.at_ms))
     }
 
@@ -80,13 +83,15 @@ impl Totals {
             ];
             ends.iter().any(|end_ms| *end_ms > Some(failure.at_ms)) && !theirs.iter().any(|it| it.is_same_end(failure))
         };
-        self.failures().into_iter().filter(|failure| !has_ended(failure)).collect()
+        self.failures().into_iter().filter(|failure| !has_ended(failure) && !other.is_dismissed(failure)).collect()
     }
 
     /// The jobs that the `other` totals do not outdate, by a retirement or by a success under an earlier release.
     fn jobs_beside(&self, other: &Self) -> Jobs {
         let unknown_success_ms = other.success_ms(true).filter(|_| other.jobs().next().is_none());
-        self.current_jobs().cloned().unwrap_or_default().seen_after(other.last_retirement_ms().max(unknown_success_ms))
+        let mut jobs = self.current_jobs().cloned().unwrap_or_default();
+        jobs.retain_failures(|failure| !other.is_dismissed(failure));
+        jobs.seen_after(other.last_retirement_ms().max(unknown_success_ms))
     }
 }
 

@@ -178,3 +178,17 @@ proptest! {
         prop_assert_eq!([&at(interval.start), &at(interval.end - SignedDuration::from_millis(1))], [&interval; 2]);
     }
 }
+
+proptest! {
+    #[test]
+    fn a_stored_period_reads_back(
+        text in prop_oneof![
+            "day|week|month|@weekly|[0-9]{1,20}[smhd]|.{0,9}",
+            r"((\*|[1-7]|[1-3]-[4-7])(/[0-9])?[ \t]){3}(\*|jan-mar) (\*|\*/2|7|mon-fri|sat,sun|fri-sun|5L|1#2)",
+        ],
+    ) {
+        if let Some(period) = Period::from_text(&text) {
+            prop_assert_eq!(Period::from_text(&period.text()), Some(period));
+        }
+    }
+}

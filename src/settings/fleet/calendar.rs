@@ -11,9 +11,10 @@ pub(super) const DAY: u64 = 24 * HOUR;
 /// Midnight before 1 January 2027. All times are milliseconds since 1970.
 pub(super) const BEGINNING: u64 = 1_798_758_000_000;
 pub(super) const END: u64 = BEGINNING + 365 * DAY;
+pub(super) const BERLIN: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
 
-pub(super) fn berlin() -> TimeZone {
-    TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap()
+fn berlin() -> TimeZone {
+    TimeZone::posix(BERLIN).unwrap()
 }
 
 fn local(at: u64) -> DateTime {

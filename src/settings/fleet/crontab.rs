@@ -130,25 +130,35 @@ fn fleet() -> Vec<(&'static str, Vec<Job>)> {
     let weekly = |hour, day| Times::new(0, &[hour], OfWeek(day, day));
     let monthly = |hour| Times::new(0, &[hour], OfMonth(1));
     let day = |ticks| Line::once_per_unit("day", daily(0, &[0]), ticks);
-    let invoice = |text, hour| Line::once_per_cron(text, monthly(hour)).ticking(daily(0, &[hour]));
-    let report = |text, times| Line::once_per_cron(text, times).jitter(10);
-    let sync = |text, times| Line::at(text, times).overdue_after(120);
-    let index = |text, times| Line::once_per_cron(text, times).ticking(daily(0, &[6, 7])).overdue_after(90);
+    let invoice = |hour| Line::once_per_cron(&format!("0 {hour} 1 * *"), monthly(hour)).ticking(daily(0, &[hour]));
+    let report = |hour| Line::once_per_cron(&format!("0 {hour} * * 1-5"), workdays(hour)).jitter(10);
+    let sync = |hour| {
+        let at = |text: String, times| Line::at(&text, times).overdue_after(120);
+        [at(format!("0 {hour} * * 1-5"), workdays(hour)), at(format!("0 {} * * *", hour + 5), daily(0, &[hour + 5]))]
+    };
+    let index = |hour| {
+        let on = |days, times| {
+            Line::once_per_cron(&format!("0 {hour} * * {days}"), times)
+                .ticking(daily(0, &[hour, hour + 1]))
+                .overdue_after(90)
+        };
+        [on("*", daily(0, &[hour])), on("1", weekly(hour, 1)).warn_held(2)]
+    };
     let prune = Line::once_per_cron("0 4 * * 0", weekly(4, 7));
     let archive = Line::once_per_unit("week", weekly(0, 1), daily(0, &[5])).overdue_after(30 * 60);
     let named = |name, job| Job { name: Some(name), ..job };
     vec![
         ("backup", vec![job(3, [Line::once_per_cron("30 2 * * *", daily(30, &[2]))])]),
-        ("report", vec![job(2, [report("0 9 * * 1-5", workdays(9)), report("0 7 * * 1-5", workdays(7))])]),
-        ("invoice", vec![job(1, [invoice("0 9 1 * *", 9), invoice("0 8 1 * *", 8)])]),
-        ("sync", vec![job(1, [sync("0 9 * * 1-5", workdays(9)), sync("0 14 * * *", daily(0, &[14]))])]),
+        ("report", vec![job(2, [9, 7, 10, 6, 11, 5].map(report))]),
+        ("invoice", vec![job(1, [9, 8, 10, 7, 11, 6].map(invoice))]),
+        ("sync", vec![job(1, [9, 10, 11].map(sync).concat())]),
         ("mirror", vec![job(1, [Line::at("30 2-22/8 * * *", daily(30, &[2, 10, 18]))])]),
         ("rotate", vec![job(2, [day(daily(15, &[1, 13])).attempts(2)])]),
         ("archive", vec![job(1, [archive])]),
         ("poll", vec![job(1, [Line::every(26, daily(0, &[12]))])]),
         ("app", vec![named("dump", job(1, [day(daily(40, &[3]))])), named("prune", job(2, [prune]))]),
         ("clean", vec![job(2, [Line::plain(weekly(23, 6)).warn_held(3)])]),
-        ("index", vec![job(1, [index("0 6 * * *", daily(0, &[6])), index("0 6 * * 1", weekly(6, 1)).warn_held(2)])]),
+        ("index", vec![job(1, [6, 8, 10].map(index).concat())]),
         ("leader", vec![Job { is_service: true, ..job(3, [Line::plain(weekly(10, 3))]) }]),
     ]
 }

@@ -64,6 +64,13 @@ pub(super) struct Run<'a> {
     pub(super) started: u64,
 }
 
+impl Run<'_> {
+    /// From when a first run is expected. An interval counts from the start of the command.
+    fn since(self) -> u64 {
+        if self.line.times().is_some() { self.launched } else { self.started }
+    }
+}
+
 /// The failures of a host since its last success.
 #[derive(Clone, Copy)]
 struct Streak {
@@ -111,7 +118,9 @@ impl<'a> Model<'a> {
             self.note_done(line, launched);
         }
         if !self.is_retired {
-            self.learn(Version { line, since: launched }, is_done);
+            // A skip does not put off the deadline of a first run that is still going.
+            let since = self.running.filter(|run| run.line.options == line.options).map_or(launched, Run::since);
+            self.learn(Version { line, since }, is_done);
         }
     }
 
@@ -141,6 +150,7 @@ impl<'a> Model<'a> {
 
     pub(super) fn on_end(&mut self, end: End, now: u64) {
         let run = self.running.take().unwrap();
+        let last_success = self.success.map_or(0, |(_, ended)| ended);
         if end == End::Succeeded {
             self.note_miss(run, now);
             self.success = Some((run, now));
@@ -152,7 +162,11 @@ impl<'a> Model<'a> {
         self.streaks[0].retain(|_, streak| now <= streak.last + shortest);
         for streaks in &mut self.streaks {
             if end == End::Succeeded {
-                streaks.remove(&run.host);
+                // Hosts that have failed along with the one that now succeeds have met an outage.
+                let own = streaks.remove(&run.host);
+                if own.is_some_and(|own| own.last > last_success) {
+                    streaks.retain(|_, streak| streak.has_other_succeeded);
+                }
                 for streak in streaks.values_mut() {
                     streak.has_other_succeeded = true;
                 }
@@ -200,7 +214,9 @@ impl<'a> Model<'a> {
             return Some(ended.max(since) + length);
         };
         let is_lenient = reading == Reading::Lenient;
-        Some(match (self.next_time(version), line.overdue_after) {
+        // A run that has outlasted the edit of its line counts for the new line as a run by hand.
+        let by_hand = (is_lenient && launched < since && since < ended).then(|| times.next(ended));
+        Some(match (self.next_time(version).or(by_hand), line.overdue_after) {
             // A first run is not late for a time before its job was set up.
             (None, Some(limit)) if is_lenient || self.known.is_none() => since + limit,
             (None, Some(limit)) => times.latest(since) + limit,
@@ -239,7 +255,7 @@ impl<'a> Model<'a> {
     /// run.
     fn versions(&self) -> impl Iterator<Item = Version<'a>> {
         let is_new = |run: &Run<'_>| self.known.is_none_or(|known| known.line.options != run.line.options);
-        let of_run = self.running.filter(is_new).map(|run| Version { line: run.line, since: run.launched });
+        let of_run = self.running.filter(is_new).map(|run| Version { line: run.line, since: run.since() });
         [self.known, self.announced, of_run].into_iter().flatten()
     }
 
@@ -266,8 +282,8 @@ impl<'a> Model<'a> {
     }
 
     /// Whether the job is a problem, for each reason.
-    pub(super) fn duties(&self, is_key_held: bool, now: u64) -> [(Duty, Reason); 4] {
-        let has_failed = self.failure.is_some_and(|(end, _)| !(end == End::Stopped && is_key_held));
+    pub(super) fn duties(&self, now: u64) -> [(Duty, Reason); 4] {
+        let has_failed = self.failure.is_some_and(|(end, _)| !(end == End::Stopped && self.running.is_some()));
         let is_stuck = self.stuck_at().is_some_and(|at| now > at);
         [
             (Duty::of([has_failed; 2]), Reason::Failure),
@@ -278,8 +294,8 @@ impl<'a> Model<'a> {
     }
 
     /// The hosts that the report has to name.
-    pub(super) fn hosts_to_name(&self, is_key_held: bool, now: u64) -> impl Iterator<Item = usize> {
-        let reasons = self.duties(is_key_held, now).into_iter().filter(|(duty, _)| *duty == Duty::Must);
+    pub(super) fn hosts_to_name(&self, now: u64) -> impl Iterator<Item = usize> {
+        let reasons = self.duties(now).into_iter().filter(|(duty, _)| *duty == Duty::Must);
         reasons.filter_map(move |(_, reason)| match reason {
             Reason::Failure => self.failure.map(|(_, host)| host),
             Reason::Host => self.failing_host(0, now),

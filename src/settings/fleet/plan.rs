@@ -90,12 +90,12 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// An edit reaches all hosts at once.
+/// An edit reaches all hosts at once. No line comes back, since that would be a second line to rlock.
 fn ticks<'a>(index: usize, job: &'a Job, random: &mut Random) -> Vec<Tick<'a>> {
     let mut ticks = Vec::new();
     let mut since = BEGINNING;
-    for (edits, line) in job.lines.iter().cycle().enumerate() {
-        let until = if job.lines.len() > 1 { (since + draw(random, DAY..120 * DAY)).min(END) } else { END };
+    for (edits, line) in job.lines.iter().enumerate() {
+        let until = if edits + 1 < job.lines.len() { (since + draw(random, DAY..120 * DAY)).min(END) } else { END };
         let times = std::iter::successors(Some(line.ticks.next(since)), |time| Some(line.ticks.next(*time)));
         for time in times.take_while(|time| *time <= until) {
             ticks.extend((0..job.hosts).map(|host| Tick { job: index, line, edits, host, launched: time + SECOND }));

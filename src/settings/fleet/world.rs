@@ -11,7 +11,8 @@ use super::model::{Duty, End, Model, Reason, Run};
 use super::plan::{Event, Outages, Plan, Tick, draw};
 use super::product::{Product, TTL};
 use super::{Bug, alerts};
-use crate::report::job::{JobState, JobView};
+use crate::health::JobState;
+use crate::report::job::JobView;
 
 /// Events are on whole seconds, and the monitor looks this far before and after them.
 const MOMENT: u64 = SECOND / 2;
@@ -139,7 +140,7 @@ impl<'a> World<'a> {
     fn look(&mut self) {
         let now = self.now;
         let job = self.product.status(now);
-        let duties = self.models.iter().flat_map(|model| model.duties(self.holder.is_some(), now));
+        let duties = self.models.iter().flat_map(|model| model.duties(now));
         let reasons: Vec<_> = duties.filter(|(duty, _)| *duty > Duty::MustNot).collect();
         let duty = reasons.iter().map(|(duty, _)| *duty).max().unwrap_or(Duty::MustNot);
         *self.tally.looks.entry(duty).or_default() += 1;
@@ -157,8 +158,7 @@ impl<'a> World<'a> {
     /// Checks the details of a report whose verdict is right.
     fn read(&mut self, job: &JobView, reasons: usize) {
         let now = self.now;
-        let hosts: Vec<_> =
-            self.models.iter().flat_map(|model| model.hosts_to_name(self.holder.is_some(), now)).collect();
+        let hosts: Vec<_> = self.models.iter().flat_map(|model| model.hosts_to_name(now)).collect();
         if hosts.iter().any(|host| !job.detail.contains(HOSTS[*host])) {
             self.mismatch(Mismatch::HostNotNamed, &job.detail);
         }

@@ -98,7 +98,10 @@ impl Snapshot {
             }
             self.open.insert(id, entry.clone());
         }
-        let is_counted = entry.result.is_some() || entry.is_step() || entry.is_retirement();
+        for grant in entry.uncounted_losses(&self.totals).iter().filter_map(|id| self.open.remove(id)) {
+            self.entries.extend(self.totals.add(vanished(grant, entry.at_ms), true));
+        }
+        let is_counted = entry.result.is_some() || entry.is_step() || entry.is_retirement() || entry.is_dismissal();
         self.entries.extend(if is_counted { self.totals.add(entry, is_open) } else { Some(entry) });
     }
 

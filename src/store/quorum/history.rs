@@ -74,11 +74,7 @@ fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
 }
 
 fn jobs(logs: &[&History], needed: usize, now_ms: u64) -> Jobs {
-    let known = logs.iter().filter_map(|log| log.totals.current_jobs());
-    // A server that has missed a retirement or a new name would bring the old jobs back.
-    let is_confirmed = |name: &str| known.clone().filter(|jobs| jobs.has(name)).count() >= needed;
-    let mut jobs = known.clone().fold(Jobs::default(), Jobs::merged);
-    jobs.retain(is_confirmed);
+    let mut jobs = Jobs::of_quorum(logs.iter().filter_map(|log| log.totals.current_jobs()), needed);
     let failures =
         confirmed(logs, |totals| totals.current_jobs().map(Jobs::failures).unwrap_or_default(), needed, now_ms);
     jobs.retain_failures(|failure| failures.iter().any(|known| known.id == failure.id));

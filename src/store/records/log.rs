@@ -78,6 +78,8 @@ impl Head {
             self.add_grant(run, old);
         }
         let note = item.note.as_ref().filter(|note| !self.has_revocation(note));
+        let losses = note.map(|note| note.uncounted_losses(&self.totals));
+        self.close_missing(losses.unwrap_or_default(), item.at_ms(), old);
         let id =
             item.release.map(|release| release.id).or(note.filter(|note| !note.is_step()).and_then(|note| note.id));
         let run = id.and_then(|id| self.take_open(id, item.at_ms(), old));

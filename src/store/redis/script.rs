@@ -36,7 +36,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "9b99797f3f40d00fd06674bb3ee708111eec7518";
+pub const SHA1: &str = "5622b32ade9618449f656f42d0a3fd8bd777e274";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

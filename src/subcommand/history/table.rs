@@ -105,9 +105,12 @@ fn details(entry: &LogEntry, owner: &Owner) -> String {
     let by = revoked_by(entry).or_else(|| Some(format!("by {}", Owner::from_members(entry.released_by()?).shown())));
     let late = entry.killed_late_ms().map(|late_ms| format!("killed {} late", short_ms(late_ms)));
     let unreported = why_unreported(entry, owner).map(Into::into);
+    let ends = entry.ends();
     let details: Vec<String> = [outcome, unreported, code, signal, late, cause, token, slot, build, once, unproven, by]
         .into_iter()
         .flatten()
+        .chain(ends.jobs.iter().map(|line| format!("job {}", line.label())))
+        .chain(ends.host.map(|host| format!("failures on {host}")))
         .chain(unknown)
         .collect();
     shown(&details.join(", "), 500)

@@ -1,5 +1,8 @@
 //! When a scheduled job is overdue. The local store goes by the clock of each command, so days pass at once.
 
+mod identity;
+mod remedies;
+
 use std::fs;
 use std::time::UNIX_EPOCH;
 
@@ -43,6 +46,19 @@ impl Host {
         assert_eq!(done.stderr, "");
     }
 
+    /// Runs the same command on any `host`, with any exit `code`.
+    fn works(&self, time: &str, host: &str, options: &str, code: i32) {
+        let line = format!("RLOCK_TEST_HOST={host} CODE={code} rlock run -k job {options} -c 'exit $CODE'");
+        self.at(time, &line).code(code);
+    }
+
+    /// Runs the first `retire` that `status` advises.
+    #[track_caller]
+    fn follows_advice(&self, time: &str) {
+        let job = self.at(time, "rlock status --json").json().remove(0);
+        self.at(time, advice_in(&job).first().unwrap_or_else(|| panic!("{job}"))).is(0, "");
+    }
+
     /// The job, once `status`, `check` and the metrics are seen to agree on its `state`.
     #[track_caller]
     fn is(&self, time: &str, state: &str) -> Value {
@@ -60,6 +76,12 @@ impl Host {
         let job = self.is(time, state);
         assert!(job["detail"].as_str().unwrap().contains(part), "{job}");
     }
+}
+
+/// The `retire` commands in a job's detail.
+fn advice_in(job: &Value) -> Vec<&str> {
+    let parts = job["detail"].as_str().unwrap_or_default().split("; ");
+    parts.filter_map(|part| Some(&part[part.find("rlock retire")?..])).collect()
 }
 
 #[test]
@@ -190,7 +212,7 @@ fn two_schedules_without_names_are_two_jobs() {
 }
 
 #[test]
-fn a_job_that_is_renamed_or_wholly_edited_leaves_no_expectation_behind() {
+fn a_job_that_is_renamed_or_wholly_edited_is_expected_until_it_is_retired() {
     for [old, new] in [
         ["--once-per day --once-name a true", "--once-per day --once-name b true"],
         ["--once-per '0 4 * * *' true", "--once-per '0 5 * * *' nice true"],
@@ -199,7 +221,10 @@ fn a_job_that_is_renamed_or_wholly_edited_leaves_no_expectation_behind() {
         for (day, line) in (4..).zip([old, new, new, new, new]) {
             host.at(&format!("01-0{day} 05:00"), &format!("rlock run -k job {line}")).code(0);
         }
-        host.is("01-08 06:30", "ok");
+        host.says("01-08 06:30", "overdue", "due since 2027-01-05 ");
+        host.follows_advice("01-08 06:31");
+        host.is("01-08 06:32", "ok");
+        host.says("01-10 06:30", "overdue", "due since 2027-01-09 ");
     }
 }
 

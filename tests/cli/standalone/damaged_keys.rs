@@ -42,7 +42,10 @@ fn shows_the_others<P: TestStore>(fixture: &Fixture<P>, bad: &str, lines: &[&str
         for json in [None, (*line != "metrics").then_some("--json")] {
             let done = fixture.rlock(line.replace("bad", bad).split(' ').chain(json)).done();
             assert!(done.stdout.contains("ant") && done.stdout.contains("zebra"), "{line}: {done:?}");
-            assert!(![r#""key":"bad"#, r#"key="bad"#].iter().any(|key| done.stdout.contains(key)), "{line}: {done:?}");
+            let is_about_bad = |line: &&str| [r#""key":"bad"#, r#"key="bad"#].iter().any(|key| line.contains(key));
+            let shown: Vec<_> =
+                done.stdout.lines().filter(is_about_bad).filter_map(|it| it.split('{').next()).collect();
+            assert_eq!(shown, Vec::from_iter((*line == "metrics").then_some("rlock_problem")), "{line}: {done:?}");
             done.assert_message(78, &["`bad", "is not shown"]);
         }
     }
@@ -84,9 +87,9 @@ fn an_unreadable_local_log_hides_no_other() {
     let damages: [fn(&Path); 2] = [replace_by_directory, |file| fs::write(file, "junk\njunk\njunk").unwrap()];
     for (bad, damage) in bad_keys().into_iter().flat_map(|bad| damages.map(|damage| (bad.clone(), damage))) {
         let fixture = damaged(&bad, "logs", damage);
-        shows_the_others(&fixture, &bad, &["stats", "history bad zebra ant"]);
+        shows_the_others(&fixture, &bad, &["stats", "metrics", "history bad zebra ant"]);
         let metrics = fixture.rlock(["metrics"]).done().code(78).stdout;
-        assert!(metrics.contains("rlock_runs_total{key=\"zebra\"") && !metrics.contains("bad"), "{metrics}");
+        assert!(metrics.contains("rlock_runs_total{key=\"zebra\""), "{metrics}");
     }
 }
 

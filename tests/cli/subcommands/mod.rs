@@ -10,6 +10,7 @@ mod force_release;
 mod hold;
 mod inspect;
 mod monitoring;
+mod retire;
 mod status;
 
 use super::Fixture;

@@ -236,21 +236,28 @@ fn random_runs_and_retirements_leave_the_state_that_a_model_predicts() {
     let mut random = Random::new(kit::seed());
     rlock(&fixture, "run -k job true").is(0, "");
     let mut expect_ms = None;
+    let mut name = "-q";
+    let mut schedules = Vec::new();
     for turn in 0..kit::env_number("RLOCK_ROUNDS").unwrap_or(1) * 30 {
-        if random.one_in(5) {
-            rlock(&fixture, "retire job").is(0, "");
-            assert_eq!(job(&fixture, "job"), Value::Null, "turn {turn}");
-            expect_ms = None;
-            continue;
-        }
-        let (option, hours) = random.pick(&[
-            ("-q", 0),
-            ("--expect=1h", 1),
-            ("--expect=2h", 2),
-            ("--expect=3h --once-per=1d --again", 3),
-            ("--expect=@hourly --overdue-after=1d", 1),
-            ("--once-per=4h --again --overdue-after=1d", 4),
+        let (option, schedule, hours) = random.pick(&[
+            ("-q", None, 0),
+            ("--expect=1h", Some("interval"), 1),
+            ("--expect=2h", Some("interval"), 2),
+            ("--expect=3h --once-per=1d --again", Some("interval"), 3),
+            ("--expect=@hourly --overdue-after=1d", Some("hourly"), 1),
+            ("--once-per=4h --again --overdue-after=1d", Some("4h"), 4),
         ]);
+        let is_second_line = schedule.is_some_and(|it| schedules.contains(&it) && schedules.last() != Some(&it));
+        if is_second_line || random.one_in(8) {
+            for line in (name != "-q").then_some("retire --job=a job").into_iter().chain(["retire job"]) {
+                rlock(&fixture, line).is(0, "");
+                assert_eq!(job(&fixture, "job"), Value::Null, "turn {turn}");
+            }
+            expect_ms = None;
+            name = random.pick(&["-q", "--name=a"]);
+            schedules.clear();
+        }
+        schedules.extend(schedule);
         let other = random.pick(&["-n", "-k other", "--keep-stderr", "--unset=ttl"]);
         let (codes, command, state) = random.pick(&[
             ("0", "true", "ok"),
@@ -263,13 +270,15 @@ fn random_runs_and_retirements_leave_the_state_that_a_model_predicts() {
         // Another command line under another timetable would be another job.
         let link = format!("ln -sf /bin/{command} command");
         fixture.through("sh", &["-c", &link]).done().code(0);
-        rlock(&fixture, &format!("run -k job {option} {other} --success-codes={codes} ./command"));
-        // A failure does not replace an expectation by a timetable.
-        let is_heard = state == "ok" || expect_ms.is_none() || !option.contains("--overdue-after");
-        expect_ms = Some(hours * 3_600_000).filter(|ms| *ms > 0 && is_heard).or(expect_ms);
+        rlock(&fixture, &format!("run -k job {name} {option} {other} --success-codes={codes} ./command"));
+        expect_ms = Some(hours * 3_600_000).filter(|ms| *ms > 0).or(expect_ms);
         let job = job(&fixture, "job");
         assert_eq!((job["state"].as_str(), job["expect_ms"].as_u64()), (Some(state), expect_ms), "turn {turn}");
         rlock(&fixture, "check job").code((state == "failing").into());
+        if state == "failing" && random.one_in(3) {
+            rlock(&fixture, &format!("retire --host={} job", job["host"].as_str().unwrap())).is(0, "");
+            assert_eq!(rlock(&fixture, "status --json job").code(0).json()[0]["expect_ms"], job["expect_ms"]);
+        }
     }
 }
 

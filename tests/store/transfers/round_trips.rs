@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{after, export, import, rlock};
 
 const STEPS: usize = 24;
-const OPTIONS: [&str; 11] = [
+const OPTIONS: [&str; 13] = [
     "",
     "--once v1",
     "--once v2 --attempts 1",
@@ -19,6 +19,8 @@ const OPTIONS: [&str; 11] = [
     "--once v1 -k KEY-too",
     "--once-per month",
     "--expect 1h",
+    "--name n",
+    "--name n --expect 2h",
     "--expect '0 3 1 * *' --overdue-after 40d",
     "--supersede=5",
     "--supersede=6",
@@ -31,7 +33,8 @@ impl Step {
     fn random(random: &mut Random, key: &str, has_builds: bool) -> Self {
         let options = random.pick(if has_builds { &OPTIONS } else { &OPTIONS[..OPTIONS.len() - 2] });
         let run = format!("run -k KEY --skip --keep-stderr {options} -c 'echo ran; echo error: $CODE >&2; exit $CODE'");
-        Self(if random.one_in(10) { "retire KEY" } else { &run }.replace("KEY", key), random.pick(&[0, 0, 3]))
+        let retire = random.pick(&["retire KEY", "retire --job n KEY", "retire --job @month KEY"]);
+        Self(if random.one_in(7) { retire } else { &run }.replace("KEY", key), random.pick(&[0, 0, 3]))
     }
 
     /// The exit code, the output and the number of messages.

@@ -1,25 +1,37 @@
--- The health of each job on a key, as history/jobs.rs and history/due.rs describe it. The script starts here.
+-- The jobs of a key, as history/jobs.rs and its modules describe them. The script starts here.
 
-local jobs = {}
-do
+-- Most requests log no run, so these functions are defined only on demand.
+local function load_jobs()
+  local jobs = {}
   local MOST_JOBS = 32
   local MOST_HOSTS = 8
+  local MOST_LINES = 8
+  local REMEMBERED_MS = 604800000
+  local SHARED = 'shared runs'
 
   local function text(value)
     return type(value) == 'string' and value or nil
   end
 
-  local function make_room(all, most)
-    local count, oldest = 0, nil
+  function jobs.make_room(all, most, rank)
+    local count, least = 0, nil
     for name, item in pairs(all) do
       count = count + 1
-      if not oldest or item.at_ms < all[oldest].at_ms or item.at_ms == all[oldest].at_ms and name < oldest then
-        oldest = name
+      if not least or rank(item) < rank(all[least]) or rank(item) == rank(all[least]) and name < least then
+        least = name
       end
     end
     if count >= most then
-      all[oldest] = nil
+      all[least] = nil
     end
+  end
+
+  local function filter(list, is_wanted)
+    local found = {}
+    for _, item in ipairs(list) do
+      found[#found + 1] = is_wanted(item) and item or nil
+    end
+    return found
   end
 
   -- Expectation::after.
@@ -36,16 +48,96 @@ do
     return { at_ms = now, every_ms = every, due_ms = due or math.min(now + every, old_due or math.huge) }
   end
 
-  -- Job::follow_timetable.
-  local function follow_timetable(job, entry, owner, now)
-    local has_succeeded = entry.result == 'succeeded'
-    local is_done = has_succeeded or entry.outcome == 'already_done'
-    local old, new = job.due, entry.due
-    job.expected = jobs.expected_after(job.expected, entry, now)
+  -- Line::new.
+  local function new_line(name, stated, every_ms)
+    every_ms = not stated.timetable and every_ms ~= 0 and every_ms or nil
+    return { name = name, timetable = stated.timetable, schedule = text(stated.schedule), every_ms = every_ms }
+  end
+
+  local function every_ms_of(job)
+    return job.expected and job.expected.every_ms or 0
+  end
+
+  local function is_scheduled(line)
+    return line.timetable or line.every_ms
+  end
+
+  local function has_schedule_of(line, other)
+    return line.timetable == other.timetable and line.every_ms == other.every_ms
+      or line.schedule and line.schedule == other.schedule
+  end
+
+  local function matches(line, other)
+    return line.name == other.name and has_schedule_of(line, other)
+  end
+
+  -- Job::retired.
+  local function retired(line, now)
+    local expected = { at_ms = now, every_ms = line.every_ms, retired = true }
+    return { at_ms = now, timetable = line.timetable, schedule = line.schedule, replaced = true, expected = expected }
+  end
+
+  local function is_command_of(job, run)
+    if job.args and run.owner.args then
+      return job.args == run.owner.args
+    end
+    return job.cmd == text(run.owner.cmd)
+  end
+
+  -- Edits::on_present.
+  local function on_present(edits, run)
+    edits.behind = edits.behind and edits.behind[1] ~= run.host and edits.behind or nil
+    edits.hosts = edits.hosts or {}
+    if not edits.hosts[run.host] then
+      jobs.make_room(edits.hosts, MOST_HOSTS, tonumber)
+      edits.hosts[run.host] = run.began_ms
+    end
+  end
+
+  -- Edits::on_replaced.
+  local function on_replaced(job, run)
+    local edits = job.edits
+    local since_ms = edits.hosts and edits.hosts[run.host]
+    if not since_ms then
+      edits.behind = { run.host, run.at_ms }
+      return false
+    elseif run.began_ms < since_ms then
+      return false
+    end
+    edits.lines = filter(edits.lines, function(line) return not matches(line, run.line) end)
+    job.edits = edits.lines[1] and edits
+    return true
+  end
+
+  -- Job::edit.
+  local function edit(job, old, new)
+    local keeps_deadline = has_schedule_of(old, new) or old.every_ms and new.every_ms
+    if not keeps_deadline then
+      job.schedule = nil
+      job.expected = nil
+      job.due = nil
+      job.first_limit_ms = nil
+    end
+    if is_scheduled(old) and not (keeps_deadline and old.name == new.name) then
+      job.edits = job.edits or { lines = {} }
+      job.edits.hosts = nil
+      table.insert(job.edits.lines, old)
+      if #job.edits.lines > MOST_LINES then
+        table.remove(job.edits.lines, 1)
+      end
+    end
+  end
+
+  -- Job::follow_schedule.
+  local function follow_schedule(job, run)
+    local has_succeeded = run.entry.result == 'succeeded'
+    local is_done = has_succeeded or run.entry.outcome == 'already_done'
+    local old, new = job.due, run.entry.due
+    job.expected = jobs.expected_after(job.expected, run.entry, run.at_ms)
     if old and new and old.timetable == new.timetable then
-      if has_succeeded and old.next_ms < new.period_ms then
+      if has_succeeded and old.next_ms < new.period_ms and old.next_ms > (job.by_hand_ms or -1) then
         job.missed_ms = old.next_ms
-        job.resumed_ms = now
+        job.resumed_ms = run.at_ms
       end
       new.after_ms = new.after_ms or old.period_ms == new.period_ms and old.after_ms or nil
       if not is_done then
@@ -56,98 +148,199 @@ do
       new.next_ms = new.period_ms
       new.next_end_ms = nil
     end
-    local has_interval = owner.expect_ms and not owner.due_ms
-    local has_made_up = old and now >= old.next_ms and (has_succeeded or owner.expect_ms)
-    if new or is_done and (has_interval or has_made_up) then
-      job.due = new
-    end
-    job.first_limit_ms = not job.due and not is_done and (job.first_limit_ms or owner.overdue_ms) or nil
+    job.due = new or old
+    local limit_ms = math.min(job.first_limit_ms or math.huge, run.owner.overdue_ms or math.huge)
+    job.first_limit_ms = not job.due and not is_done and limit_ms < math.huge and limit_ms or nil
   end
 
-  -- Job::track_health.
-  local function track_health(job, entry, owner, json, now)
-    local host = text(owner.host) or ''
+  -- Job::add_own.
+  local function add_own(job, run)
+    local owner = run.owner
+    job.replaced = nil
+    job.timetable = owner.timetable
+    if run.line.schedule then
+      job.schedule = run.line.schedule
+      job.zone = text(owner.zone)
+      job.overdue_after_ms = owner.overdue_after_ms
+    end
+    job.own_ttl = owner.own_ttl
+    job.cmd = text(owner.cmd)
+    job.args = owner.args
+    if job.edits then
+      on_present(job.edits, run)
+    end
+    if is_scheduled(run.line) then
+      follow_schedule(job, run)
+    end
+  end
+
+  -- Job::add_result.
+  local function add_result(job, run, json)
+    local entry, owner, now = run.entry, run.owner, run.at_ms
     local hosts = job.hosts or {}
+    local earlier = hosts[run.host]
+    local success_ms = job.success_ms or -1
     local failure = string.sub(json, 1, -2) .. string.format(',"at_ms":%.0f}', now)
     if entry.result == 'succeeded' then
+      local was_outage = earlier and earlier.at_ms > success_ms
+      for host, failed in pairs(hosts) do
+        if host == run.host or was_outage and not failed.repeated and failed.at_ms > success_ms then
+          hosts[host] = nil
+        end
+      end
       job.success_ms = now
       job.failure = nil
-      hosts[host] = nil
-    elseif entry.result ~= 'released' and (owner.once or owner.expect_ms) then
+    elseif entry.result ~= 'released' and (owner.once or run.given_name or owner.expect_ms) then
       job.failure = failure
     end
     local was_told_to_stop = entry.cause == 'stopped' or entry.outcome == 'interrupted'
     if (entry.result == 'failed' or entry.result == 'lost') and not was_told_to_stop then
-      local earlier = hosts[host]
-      local repeated = earlier and (earlier.repeated or (job.success_ms or 0) > earlier.at_ms) or nil
-      hosts[host] = nil
-      make_room(hosts, MOST_HOSTS)
-      hosts[host] = { at_ms = now, failure = failure, repeated = repeated }
+      local is_remembered = earlier and now - earlier.at_ms <= REMEMBERED_MS + 2 * every_ms_of(job)
+      local repeated = is_remembered and (earlier.repeated or success_ms > earlier.at_ms) or nil
+      hosts[run.host] = nil
+      jobs.make_room(hosts, MOST_HOSTS, function(failed) return failed.at_ms end)
+      hosts[run.host] = { at_ms = now, failure = failure, repeated = repeated }
     end
     job.hosts = next(hosts) and hosts or nil
-    job.cmd = text(owner.cmd)
     job.host = text(owner.host)
   end
 
-  local function is_unnamed(name)
-    return name == '' or string.sub(name, 1, 1) == '\t'
+  -- Job::importance.
+  local function importance(job)
+    return (not job.replaced and every_ms_of(job) > 0 and 2e14 or 0) + (job.failure and 1e14 or 0) + job.at_ms
   end
 
-  -- Jobs::entry_of_unnamed.
-  local function entry_of_unnamed(all, owner)
-    local best, best_rank
-    for name, job in pairs(all) do
-      local has_timetable = owner.timetable and job.timetable == owner.timetable
-      local has_args = owner.args and job.args == owner.args
-      local is_possible = not job.replaced and not (owner.timetable and job.timetable)
-      if is_unnamed(name) and (has_timetable or has_args or is_possible) then
-        local likeness = (has_timetable and 4 or 0) + (has_args and 2 or 0) + (job.cmd == text(owner.cmd) and 1 or 0)
-        local rank = likeness * 1e14 + job.at_ms
-        if not best or rank > best_rank or rank == best_rank and name > best then
-          best, best_rank = name, rank
-        end
+  -- Each job with its entry and its line, in the order of the entries.
+  local function listed(all)
+    local list = {}
+    for entry, job in pairs(all) do
+      local line = new_line(string.match(entry, '^[^\t]*'), job, every_ms_of(job))
+      list[#list + 1] = { entry = entry, job = job, line = line }
+    end
+    table.sort(list, function(one, other) return one.entry < other.entry end)
+    return list
+  end
+
+  -- Jobs::insert.
+  local function insert(all, name, job)
+    jobs.make_room(all, MOST_JOBS, importance)
+    local entry, number = name, 0
+    while all[entry] do
+      number = number + 1
+      entry = name .. '\t' .. number
+    end
+    all[entry] = job
+  end
+
+  -- Jobs::judged.
+  local function with_name(judged, run, name)
+    return filter(judged, function(it)
+      return it.line.name == name and (name == run.given_name or is_command_of(it.job, run))
+    end)
+  end
+
+  -- Jobs::take_over.
+  local function take_over(all, old, run)
+    all[old.entry] = old.line.name ~= run.line.name and retired(old.line, run.at_ms) or nil
+    edit(old.job, old.line, run.line)
+    return old.job
+  end
+
+  -- Jobs::place. Returns the items that the run counts for, and whether it has their line.
+  local function place(all, run)
+    local function is_own(line) return matches(line, run.line) end
+    local function has_own(it) return is_own(it.line) end
+    local list = listed(all)
+    local judged = filter(list, function(it) return not it.job.replaced end)
+    local before_name = with_name(judged, run, run.name_before)
+    local named = with_name(judged, run, run.line.name)
+    local same_job = named[1] and named or before_name
+    local scheduled = filter(same_job, function(it) return is_scheduled(it.line) end)
+    if not is_scheduled(run.line) and (scheduled[1] or run.line.name == SHARED) then
+      return same_job, false
+    end
+    local known = filter(judged, has_own)[1] or filter(list, has_own)[1]
+    if known and not known.job.replaced then
+      return { known }, true
+    end
+    local successor = filter(judged, function(it)
+      return it.job.edits and filter(it.job.edits.lines, is_own)[1] and (run.given_name or is_command_of(it.job, run))
+    end)[1]
+    if successor then
+      local is_second_line = on_replaced(successor.job, run)
+      if not is_second_line then
+        return { successor }, false
       end
+    elseif known and not (known.job.expected and known.job.expected.retired) then
+      return { known }, true
+    elseif known and run.is_skip then
+      return {}, false
     end
-    return best or owner.timetable and all[''] and string.format('\t%.0f', owner.timetable) or ''
+    if known then
+      all[known.entry] = nil
+    end
+    -- Jobs::predecessor.
+    local renamed = filter(before_name, function(it) return has_schedule_of(it.line, run.line) end)[1]
+    local others = filter(same_job, function(it) return not is_scheduled(it.line) end)
+    local old = renamed or not (successor or known) and #scheduled == 1 and scheduled[1] or others[#others]
+    local job = old and take_over(all, old, run) or {}
+    insert(all, run.line.name, job)
+    return { { job = job } }, true
   end
 
-  -- Job::may_have_become.
-  local function may_have_become(job, owner, name)
-    local own_ms, new_ms = job.expected and job.expected.every_ms or 0, owner.expect_ms or 0
-    if math.max(own_ms, new_ms) * 2 >= math.min(own_ms, new_ms) * 7 then
-      return false
-    elseif is_unnamed(name) and not text(owner.once_name) then
-      return true
-    end
-    local is_alike = is_unnamed(name) and job.cmd == text(owner.cmd) or job.args and job.args == owner.args
-    return is_alike and not job.failure
-  end
-
-  -- Jobs::add, which returns the jobs. `is_tracked`: the run is no skip, and no later run has overtaken it.
-  function jobs.add(all, entry, json, now, is_tracked)
+  -- Jobs::add. `is_latest`: no later run has overtaken this one.
+  function jobs.add(all, entry, json, now, is_skip, is_latest)
     local is_json, owner = pcall(cjson.decode, '{' .. entry.record .. '}')
     if not is_json then
-      return all
+      return
     end
-    all = all or {}
-    local name = text(owner.once_name) or entry_of_unnamed(all, owner)
-    if not all[name] then
-      for other, job in pairs(all) do
-        job.replaced = job.replaced or may_have_become(job, owner, other) or nil
+    local given_name = text(owner.once_name)
+    local default_name = entry.limit == 0 and SHARED or ''
+    local run = {
+      entry = entry,
+      owner = owner,
+      line = new_line(given_name or default_name, owner, not owner.due_ms and owner.expect_ms),
+      given_name = given_name,
+      name_before = given_name and default_name,
+      host = text(owner.host) or '',
+      at_ms = now,
+      began_ms = math.max(now - (entry.held_ms or 0) - (entry.waited_ms or 0), 0),
+      is_skip = is_skip,
+    }
+    local items, is_own = place(all, run)
+    for _, it in ipairs(items) do
+      it.job.at_ms = now
+      if is_own then
+        add_own(it.job, run)
+      elseif entry.result == 'succeeded' then
+        it.job.by_hand_ms = now
       end
-      make_room(all, MOST_JOBS)
-      all[name] = {}
+      if is_latest and not is_skip then
+        add_result(it.job, run, json)
+      end
     end
-    local job = all[name]
-    job.at_ms = now
-    job.replaced = nil
-    job.timetable = owner.timetable or job.timetable
-    job.args = owner.args or job.args
-    follow_timetable(job, entry, owner, now)
-    if is_tracked then
-      track_health(job, entry, owner, json, now)
-    end
-    return all
   end
+
+  -- Jobs::retire.
+  function jobs.retire(all, line, now)
+    for _, it in ipairs(listed(all)) do
+      all[it.entry] = not matches(it.line, line) and it.job or nil
+    end
+    insert(all, line.name, retired(line, now))
+  end
+
+  -- Jobs::retain_failures. `if_kept` returns the text of a failure, or nil.
+  function jobs.retain_failures(all, if_kept)
+    for _, job in pairs(all) do
+      local hosts = job.hosts or {}
+      for host, failed in pairs(hosts) do
+        hosts[host] = if_kept(failed.failure) and failed
+      end
+      job.hosts = next(hosts) and hosts or nil
+      job.failure = if_kept(job.failure)
+    end
+  end
+
+  return jobs
 end
 

@@ -21,11 +21,13 @@ do
   local REMEMBERED = 32 * 13
   local MOST_MINOR = 500
   local KEPT_FAILURES = 20
+  local MOST_DISMISSED = 32
   local RECENT_RUNS = 10
   local FAILURE_AGE = 34560000000
   local LONGEST_AGE = string.format('%.0f', math.max(tonumber(TOTALS_AGE), FAILURE_AGE))
   local has_expiry = {}
   local id_ms, sequence
+  local jobs
 
   -- An entry's id is the time to the microsecond, and then a count, so that a reader can merge the two streams.
   function log.set_clock(now_us)
@@ -90,9 +92,14 @@ do
     return totals.expected and totals.expected.retired
   end
 
+  -- Totals::take_jobs.
+  local function take_jobs(totals)
+    return totals.jobs_success_ms == totals.last_success_ms and not is_retired(totals) and totals.jobs or {}
+  end
+
   -- Totals::set_jobs.
   local function set_jobs(totals, all)
-    totals.jobs = all
+    totals.jobs = next(all) and all
     totals.jobs_success_ms = totals.last_success_ms
   end
 
@@ -208,22 +215,44 @@ do
     if not (is_open or is_finished and is_news) then
       return without_result(json), false
     end
-    -- Totals::are_jobs_current.
-    local all = totals.jobs_success_ms == totals.last_success_ms and not is_retired(totals) and totals.jobs or nil
+    local all = take_jobs(totals)
     json = add_to_counts(totals, entry, json, now)
     local is_latest = not (was_lost and entry.result == 'succeeded' and has_failure_besides(totals, entry.id))
     if is_latest then
       track_health(totals, entry, json, now)
     end
-    if entry.limit ~= 0 and not is_retired(totals) and not cannot_succeed(entry) then
-      all = jobs.add(all, entry, json, now, is_latest and not is_skip(entry))
+    if not is_retired(totals) and not cannot_succeed(entry) then
+      jobs.add(all, entry, json, now, is_skip(entry), is_latest)
     end
     set_jobs(totals, all)
     return json, not is_skip(entry) and entry.result ~= 'succeeded' and entry.result ~= 'released'
   end
 
+  -- Totals::dismiss.
+  local function dismiss(totals, ends, now)
+    local all = take_jobs(totals)
+    local is_ended = {}
+    for _, line in ipairs(ends.jobs) do
+      jobs.retire(all, line, now)
+    end
+    for _, id in ipairs(ends.failures) do
+      is_ended[id] = true
+      totals.dismissed = totals.dismissed or {}
+      totals.dismissed[id] = now
+      jobs.make_room(totals.dismissed, MOST_DISMISSED + 1, tonumber)
+    end
+    local function if_kept(failure)
+      return failure and not is_ended[cjson.decode(failure).id] and failure or nil
+    end
+    jobs.retain_failures(all, if_kept)
+    set_jobs(totals, all)
+    totals.reader_failure = if_kept(totals.reader_failure)
+    totals.writer_failure = if_kept(totals.writer_failure)
+  end
+
   -- Totals::add. The entry is logged as the text that it came as: cjson would round its token.
   local function count_run(json, now)
+    jobs = jobs or load_jobs()
     local entry = cjson.decode(json)
     local totals = read_totals()
     -- It is the last member.
@@ -240,7 +269,10 @@ do
       totals.retired_ms = now
       totals.reader_failure = nil
       totals.writer_failure = nil
-      set_jobs(totals, nil)
+      set_jobs(totals, {})
+    elseif entry.event == 'dismissed' then
+      json = without_result(json)
+      dismiss(totals, entry.ends, now)
     else
       json, has_failed = add_run(totals, entry, json, now)
     end

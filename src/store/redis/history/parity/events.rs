@@ -10,7 +10,7 @@ use crate::claim::{ClaimId, ClaimOptions, Entry, Limit};
 use crate::exit::ExitKind;
 use crate::history::due::Due;
 use crate::history::timetable::Timetable;
-use crate::history::{ALREADY_DONE, BUCKETS_MS, Cause, LogEntry, LogEvent, RunResult};
+use crate::history::{ALREADY_DONE, BUCKETS_MS, Cause, Ends, LogEntry, LogEvent, RunResult};
 use crate::once::period::Period;
 use crate::once::schedule::Schedule;
 use crate::report::Owner;
@@ -24,6 +24,8 @@ const HOSTS: [&str; 12] =
 const NAMES: [&str; 3] = ["dump", "4", "a \"b\", ü\\/"];
 /// It stands for more names than a key keeps.
 const MANY: &str = "many";
+/// Every run has this name. Hosts and edits reach their bounds only within one job.
+const ONLY: &str = "only";
 /// It would pass for members if it were not escaped.
 const LABEL: &str = r#"","host":"x","once_name":"y","expect_ms":7,"due_ms":7,"cmd":"rlock hold"#;
 
@@ -54,6 +56,7 @@ pub(super) struct Events {
     programs: &'static [&'static str],
     hosts: &'static [&'static str],
     names: &'static [&'static str],
+    timetables: u64,
     failure_percent: u64,
     pace_ms: u64,
     timetable: Timetable,
@@ -87,6 +90,7 @@ impl Events {
             ]),
             hosts: &HOSTS[..random.pick(&[1, 2, 4, HOSTS.len()])],
             names: &NAMES[..random.pick(&[0, 0, 1, 3])],
+            timetables: random.pick(&[2, 4, 99]),
             failure_percent: random.pick(&[15, 50, 85]),
             timetable: timetable(&mut random),
             pace_ms: random.pick(&[HOUR_MS / 30, 6 * HOUR_MS]),
@@ -98,7 +102,15 @@ impl Events {
         match seed % 10 {
             1 | 5 => Self { limits: &[0, 0, 0, 0, 0, 0, 0, 1], programs: &["dump"], failure_percent: 50, ..drawn },
             3 => Self { limits: &[1], programs: &["dump"], names: &[MANY], ..drawn },
-            7 => Self { limits: &[1], programs: &["dump"], names: &[], hosts: &HOSTS, failure_percent: 85, ..drawn },
+            7 | 9 => Self {
+                limits: &[1],
+                programs: &["dump"],
+                names: &[ONLY],
+                hosts: &HOSTS,
+                failure_percent: 95,
+                timetables: 99,
+                ..drawn
+            },
             _ => drawn,
         }
     }
@@ -114,6 +126,7 @@ impl Events {
 
     fn name(&mut self) -> Option<String> {
         match self.names {
+            [ONLY] => Some(ONLY.into()),
             [MANY] => Some(format!("job{}", self.random.below(200))),
             names => names.get(self.random.index(names.len() + 1)).map(|&name| name.into()),
         }
@@ -123,13 +136,19 @@ impl Events {
         let program = self.random.pick(self.programs);
         let name = self.name();
         let random = &mut self.random;
-        // Many hosts reach their bound only within one job.
-        let timetables = if self.hosts.len() == HOSTS.len() { 1 } else { 4 };
+        let timetables = self.timetables;
         let is_run = ![ACQUIRE, HOLD].contains(&program);
         let once_name = name.filter(|_| is_run);
-        let has_once = once_name.is_some() || is_run && random.percent(60);
+        let has_once = is_run && random.percent(60);
         let expect_ms = random.percent(70).then(|| random.pick(&[1, 24, 168]) * HOUR_MS);
+        let timetable = expect_ms.filter(|_| random.percent(80)).map(|_| random.below(timetables));
+        // Two zones give one schedule two checksums.
+        let schedule = timetable.filter(|_| random.percent(90)).map(|number| format!("*/{} * * * *", number * 2 / 3));
         Owner {
+            zone: schedule.as_ref().map(|_| random.pick(&["UTC0", "<+09>-9"]).into()),
+            schedule,
+            overdue_after_ms: random.one_in(3).then_some(HOUR_MS),
+            own_ttl: random.one_in(3),
             host: (!random.one_in(30)).then(|| random.pick(self.hosts).into()),
             pid: Some(7),
             cmd: Some(program.into()),
@@ -138,8 +157,8 @@ impl Events {
             once: has_once.then(|| "v7".into()),
             once_name,
             expect_ms,
-            timetable: expect_ms.filter(|_| random.percent(80)).map(|_| u64::from(u32::MAX) - random.below(timetables)),
-            args: expect_ms.filter(|_| random.percent(80)).map(|_| random.below(4)),
+            timetable: timetable.map(|number| u64::from(u32::MAX) - number),
+            args: random.percent(80).then(|| random.below(3)),
             overdue_ms: random.one_in(3).then_some(self.now_ms + HOUR_MS),
             due_ms: expect_ms.filter(|_| random.percent(70)).map(|every_ms| (self.now_ms / every_ms + 2) * every_ms),
             ..Owner::default()
@@ -230,6 +249,14 @@ impl Events {
         }
     }
 
+    /// Ends some recent failures, and sometimes a job.
+    fn dismissal(&mut self) -> LogEntry {
+        let jobs = Vec::from_iter(self.random.one_in(2).then(|| self.random.pick(&self.notes).line()));
+        let recent = self.notes.iter().rev().take(self.random.pick(&[1, 3, 40]));
+        let ends = Ends { jobs, failures: recent.filter_map(|note| note.id).collect(), ..Ends::default() };
+        LogEntry::dismissal(self.id(), self.owner().to_members()).with_ends(&ends)
+    }
+
     fn event(&mut self) -> Event {
         if self.claims.is_empty() || self.random.one_in(8) {
             let claim = self.new_claim();
@@ -245,7 +272,8 @@ impl Events {
             10..13 => self.revocation(&claim),
             13 => LogEntry::retirement(self.id(), self.owner().to_members()),
             14..19 if !self.notes.is_empty() => self.random.pick(&self.notes),
-            19..31 => {
+            19..23 if !self.notes.is_empty() => self.dismissal(),
+            23..31 => {
                 let exit = self.exit();
                 self.note(&claim, exit).into_step()
             }
@@ -265,7 +293,7 @@ impl Iterator for Events {
 
     fn next(&mut self) -> Option<Self::Item> {
         // A failure in the millisecond of a retirement would count as one before it.
-        let least_ms = self.notes.last().is_some_and(LogEntry::is_retirement).into();
+        let least_ms = self.notes.last().is_some_and(|note| note.is_retirement() || note.is_dismissal()).into();
         let longest_ms = self.random.pick(&[1, 1000, self.pace_ms, 4 * self.pace_ms, 12 * self.pace_ms]);
         self.now_ms += self.random.between(least_ms, longest_ms);
         Some((self.now_ms, self.event()))

@@ -1,0 +1,174 @@
+//! Judges the jobs of a key, from its log, its holders and this host's config file. No clock, no I/O, no wording.
+
+mod deadlines;
+mod failures;
+mod remedies;
+
+use serde::Serialize;
+
+pub(crate) use self::deadlines::Deadline;
+pub(crate) use self::failures::Failure;
+pub(crate) use self::remedies::Remedy;
+use crate::claim::record::{self, OwnerMembers};
+use crate::clock::ms;
+use crate::exit::Error;
+use crate::history::jobs::{Job, Jobs, Line, MOST_JOBS};
+use crate::history::{History, LogEntry};
+use crate::settings::Configured;
+
+/// How far ahead of the store's clock a success may be dated: the servers of a quorum, or of a failover, differ a little.
+pub(crate) const MOST_AHEAD_MS: u64 = 60_000;
+
+/// The worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum JobState {
+    /// A problem: its runs are refused for a mistake in the config file of this host, or for a damaged record.
+    Misconfigured,
+    /// A problem: a run has failed, and no success of its job has followed. Or one host keeps failing.
+    Failing,
+    /// A problem: a run has held the key for longer than its --warn-held.
+    Stuck,
+    /// A problem: a success was expected by now.
+    Overdue,
+    /// A problem: the job should have run, and no run is on record.
+    Missing,
+    /// The key is held by an acquire, as for a freeze, or by another program.
+    Held,
+    /// A run or a hold has the key.
+    Running,
+    /// The job has succeeded.
+    Ok,
+    /// Its runs have neither succeeded nor failed: they were skipped or released.
+    Idle,
+    /// An operator has retired it; status leaves it out.
+    Retired,
+}
+
+/// Something that needs a person.
+pub(crate) enum Problem<'a> {
+    Misconfigured(&'a Error),
+    Failing(Failure),
+    /// The holder's grant, and its `--warn-held` in milliseconds.
+    Stuck(&'a LogEntry, u64),
+    Overdue(Deadline),
+    /// The last success is so many milliseconds in the future, so no deadline would pass.
+    DatedAhead(u64),
+    Missing,
+}
+
+impl Problem<'_> {
+    pub(crate) fn state(&self) -> JobState {
+        match self {
+            Self::Misconfigured(_) => JobState::Misconfigured,
+            Self::Failing(_) => JobState::Failing,
+            Self::Stuck(..) => JobState::Stuck,
+            Self::Overdue(_) | Self::DatedAhead(_) => JobState::Overdue,
+            Self::Missing => JobState::Missing,
+        }
+    }
+}
+
+/// The facts about one key.
+pub(crate) struct Health<'a> {
+    log: &'a History,
+    configured: &'a Configured,
+    /// The grants of the runs and holds that have the key, oldest first.
+    runs: Vec<LogEntry>,
+    /// Whether an `acquire` or another program has the key.
+    is_held: bool,
+    /// The stored jobs, with what the holders have stated since.
+    jobs: Jobs,
+    /// The lines that the holders count for.
+    running: Vec<Line>,
+}
+
+impl<'a> Health<'a> {
+    /// `grants` are those of the holders whose run has not ended. `is_foreign`: another program has the key.
+    pub(crate) fn new(
+        log: &'a History,
+        mut grants: Vec<LogEntry>,
+        is_foreign: bool,
+        configured: &'a Configured,
+    ) -> Self {
+        grants.sort_by_key(|grant| grant.at_ms);
+        let is_held = grants.first().map_or(is_foreign, |oldest| record::is_acquired(&oldest.record));
+        grants.retain(|grant| !record::is_acquired(&grant.record));
+        let mut jobs = log.totals.current_jobs().cloned().unwrap_or_default();
+        let mut running = Vec::new();
+        for grant in grants.iter().filter(|grant| Some(grant.at_ms) > log.totals.last_retirement_ms()) {
+            running.extend(jobs.add(grant, false));
+        }
+        Self { log, configured, runs: grants, is_held, jobs, running }
+    }
+
+    /// The jobs that are neither retired nor replaced.
+    pub(crate) fn jobs(&self) -> impl Iterator<Item = (Line, &Job)> {
+        self.jobs.iter().filter(|(_, job)| job.is_judged())
+    }
+
+    /// Whether one more job would push an expectation out of the key's totals.
+    pub(crate) fn is_full(&self) -> bool {
+        self.jobs().filter(|(line, _)| line.is_scheduled()).count() >= MOST_JOBS
+    }
+
+    /// The worst first.
+    pub(crate) fn problems(&self) -> Vec<Problem<'_>> {
+        let History { totals, now_ms, .. } = self.log;
+        let mut problems: Vec<_> = self.failures().into_iter().map(Problem::Failing).collect();
+        problems.extend(self.runs.iter().find_map(|grant| self.stuck(grant)));
+        let deadlines = self.deadlines();
+        let ahead_ms = totals.last_success_ms.unwrap_or(0).saturating_sub(*now_ms);
+        if !deadlines.is_empty() && totals.count() == 0 && self.runs.is_empty() {
+            problems.extend(self.refusal().is_none().then_some(Problem::Missing));
+        } else if !deadlines.is_empty() && ahead_ms > MOST_AHEAD_MS {
+            problems.push(Problem::DatedAhead(ahead_ms));
+        } else {
+            problems.extend(deadlines.into_iter().filter(|it| *now_ms > it.overdue_at_ms).map(Problem::Overdue));
+        }
+        let is_retired = problems.is_empty() && self.activity() == JobState::Retired;
+        self.refusal().filter(|_| !is_retired).map(Problem::Misconfigured).into_iter().chain(problems).collect()
+    }
+
+    /// The state that the key has if there is no problem.
+    pub(crate) fn activity(&self) -> JobState {
+        let totals = &self.log.totals;
+        let retired_ms = self.jobs.iter().filter(|(_, job)| job.is_retired()).map(|(_, job)| job.at_ms()).max();
+        let are_all_retired = self.jobs().next().is_none() && retired_ms > totals.last_run_ms;
+        match totals.last_success_ms {
+            _ if self.is_held => JobState::Held,
+            _ if !self.runs.is_empty() => JobState::Running,
+            _ if totals.expected.retired || are_all_retired && self.configured.every.is_none() => JobState::Retired,
+            _ if totals.count() == 0 => JobState::Missing,
+            Some(_) => JobState::Ok,
+            None => JobState::Idle,
+        }
+    }
+
+    /// Why no run can start. A ttl that suits only `acquire` counts if a run or a `hold` depends on it.
+    fn refusal(&self) -> Option<&Error> {
+        let totals = &self.log.totals;
+        let needs_ttl = if self.jobs().next().is_some() {
+            self.jobs().any(|(_, job)| !job.has_own_ttl())
+        } else {
+            self.configured.every.is_some() || totals.last_success_ms.is_some() || totals.last_hold_ms.is_some()
+        };
+        self.configured.refusal.as_ref().or(self.configured.ttl_refusal.as_ref().filter(|_| needs_ttl))
+    }
+
+    fn stuck<'b>(&self, grant: &'b LogEntry) -> Option<Problem<'b>> {
+        let own_ms = OwnerMembers::of(&grant.record).and_then(|owner| owner.warn_held_ms);
+        let most_ms = own_ms.or(self.configured.warn_held.map(ms))?;
+        (self.log.now_ms.saturating_sub(grant.at_ms) > most_ms).then_some(Problem::Stuck(grant, most_ms))
+    }
+
+    /// Whether this host's config file expects `line`.
+    pub(crate) fn is_configured(&self, line: &Line) -> bool {
+        self.configured.line.as_ref().is_some_and(|configured| configured.matches(line))
+    }
+}
+
+/// The host of a run, if its record has one.
+pub(crate) fn host_of(run: &LogEntry) -> Option<String> {
+    OwnerMembers::of(&run.record)?.host
+}

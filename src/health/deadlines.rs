@@ -1,0 +1,90 @@
+//! When each job of a key is overdue.
+
+use super::{Health, host_of};
+use crate::claim::record;
+use crate::clock::ms;
+use crate::history::due::Due;
+use crate::history::expectation::Expectation;
+use crate::history::jobs::{Job, Line};
+
+/// What is expected of one job. Times are milliseconds since 1970.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Deadline {
+    /// `None` if only the config file or an earlier release expects the job.
+    pub(crate) line: Option<Line>,
+    /// The host of its last run.
+    pub(crate) host: Option<String>,
+    pub(crate) every_ms: u64,
+    pub(crate) overdue_at_ms: u64,
+    /// The first scheduled time that has no success.
+    pub(crate) next_ms: Option<u64>,
+}
+
+impl Deadline {
+    fn new(expected: Expectation, success_ms: Option<u64>, due: Option<Due>, is_running: bool) -> Option<Self> {
+        let usual_ms = expected.overdue_at_ms(success_ms)?;
+        Some(Self {
+            every_ms: expected.every_ms,
+            overdue_at_ms: due.map_or(usual_ms, |due| due.overdue_at_ms(usual_ms, is_running)),
+            next_ms: due.map(Due::next_ms),
+            ..Self::default()
+        })
+    }
+}
+
+impl Health<'_> {
+    /// The deadlines of all jobs, the earliest first. The config file's counts if no run has stated one.
+    pub(crate) fn deadlines(&self) -> Vec<Deadline> {
+        let totals = &self.log.totals;
+        let mut all: Vec<_> = self.jobs().filter_map(|(line, job)| self.deadline_of(line, job)).collect();
+        if !totals.jobs().any(|(line, _)| line.is_scheduled()) {
+            // 0.3.0 keeps one expectation for the whole key.
+            all.extend(Deadline::new(totals.expected, totals.last_success_ms, None, false));
+        }
+        if all.is_empty() {
+            all.extend(self.deadline_of_holder().or_else(|| self.deadline_of_table()));
+        }
+        all.sort_by_key(|deadline| deadline.overdue_at_ms);
+        all
+    }
+
+    fn deadline_of(&self, line: Line, job: &Job) -> Option<Deadline> {
+        let counts_holds = self.configured.counts_holds && self.is_configured(&line);
+        let hold_ms = self.log.totals.last_hold_ms.filter(|_| counts_holds).map(|[_, ended_ms]| ended_ms);
+        let is_running =
+            self.running.contains(&line) || counts_holds && self.runs.iter().any(|run| record::is_hold(&run.record));
+        let (due, first_limit_ms) = job.due(hold_ms);
+        let usual = Deadline::new(job.expected(), job.success_ms().max(hold_ms), due, is_running)?;
+        let holder = self.runs.first().filter(|_| is_running).and_then(host_of);
+        Some(Deadline {
+            line: Some(line),
+            host: job.host().map(Into::into).or(holder),
+            overdue_at_ms: first_limit_ms.unwrap_or(usual.overdue_at_ms),
+            ..usual
+        })
+    }
+
+    /// What the config file expects of a holder that states nothing itself.
+    fn deadline_of_holder(&self) -> Option<Deadline> {
+        let grant = self.runs.first()?;
+        let every_ms = ms(self.configured.every?);
+        let limit_ms = self.configured.timetable.as_ref().and_then(|it| it.first_limit_ms(grant.at_ms));
+        let since_ms = grant.at_ms.max(self.log.totals.last_success_ms.unwrap_or(0));
+        let overdue_at_ms = limit_ms.unwrap_or(since_ms.saturating_add(every_ms));
+        Some(Deadline { host: host_of(grant), every_ms, overdue_at_ms, ..Deadline::default() })
+    }
+
+    /// What the config file expects of a free key. A `hold` cannot succeed, so it is only expected to run.
+    fn deadline_of_table(&self) -> Option<Deadline> {
+        let Self { log, configured, .. } = self;
+        let expected = Expectation { every_ms: ms(configured.every?), ..Expectation::default() };
+        let success_ms = log.totals.last_success_ms;
+        let (began_ms, ended_ms) =
+            match log.totals.last_hold_ms.filter(|_| configured.counts_holds || success_ms.is_none()) {
+                Some([began_ms, ended_ms]) if Some(ended_ms) > success_ms => (Some(began_ms), Some(ended_ms)),
+                _ => (None, success_ms),
+            };
+        let due = ended_ms.and_then(|end| configured.timetable.as_ref()?.due(began_ms.unwrap_or(end), began_ms, end));
+        Deadline::new(expected, ended_ms, due, false)
+    }
+}

@@ -1,0 +1,57 @@
+//! Which failures on a key need a person.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use super::Health;
+use crate::history::LogEntry;
+use crate::history::jobs::{Job, Line};
+
+pub(crate) struct Failure {
+    pub(crate) run: Box<LogEntry>,
+    pub(crate) line: Line,
+    /// The job has succeeded on another host since.
+    pub(crate) is_of_host: bool,
+}
+
+impl Health<'_> {
+    /// The failures that are problems, the latest first.
+    pub(crate) fn failures(&self) -> Vec<Failure> {
+        let of_jobs = self.jobs().filter_map(|(_, job)| job.failure());
+        let unmended = self.log.totals.failures().into_iter().rev().chain(of_jobs).map(|run| (run, false));
+        let repeated = self.jobs().flat_map(|(_, job)| self.failed_hosts(job)).filter(|(_, is_repeated)| *is_repeated);
+        let mut seen = BTreeSet::new();
+        let mut all = Vec::new();
+        for (run, is_of_host) in unmended.chain(repeated) {
+            let line = self.line_of(&run);
+            let has_handed_over = run.was_told_to_stop() && self.runs.iter().any(|it| it.line().name() == line.name());
+            let is_new = seen.insert(run.id);
+            if is_new && !has_handed_over {
+                all.push(Failure { run: Box::new(run), line, is_of_host });
+            }
+        }
+        all.sort_by_key(|failure| Reverse(failure.run.at_ms));
+        all
+    }
+
+    /// The job's last failure on a host that has not failed repeatedly, and that only other hosts have mended.
+    pub(crate) fn mended_failure(&self, job: &Job) -> Option<LogEntry> {
+        let single = self.failed_hosts(job).filter(|(_, is_repeated)| !is_repeated).map(|(run, _)| run);
+        single.filter(|run| Some(run.at_ms) < job.success_ms()).max_by_key(|run| run.at_ms)
+    }
+
+    /// Every failure that the totals have for the key, a job or a host.
+    pub(super) fn stored_failures(&self) -> Vec<LogEntry> {
+        [self.log.totals.failures(), self.jobs.failures()].concat()
+    }
+
+    /// The line of the job that keeps this `failure`, or else the line that its run has stated.
+    pub(super) fn line_of(&self, failure: &LogEntry) -> Line {
+        let keeper = self.jobs().find(|(_, job)| job.failures().any(|kept| kept.id == failure.id));
+        keeper.map_or_else(|| failure.line(), |(line, _)| line)
+    }
+
+    fn failed_hosts(&self, job: &Job) -> impl Iterator<Item = (LogEntry, bool)> {
+        job.failed_hosts().filter(|(run, _)| job.remembers(run.at_ms, self.log.now_ms))
+    }
+}

@@ -1,0 +1,93 @@
+//! What ends one problem and no other, and what the options of `rlock retire` end.
+
+use std::collections::BTreeSet;
+
+use super::{Deadline, Failure, Health, Problem, host_of};
+use crate::claim::ClaimId;
+use crate::history::jobs::Line;
+use crate::history::{Ends, LogEntry, LogEvent};
+use crate::settings::RetireTarget;
+
+pub(crate) enum Remedy {
+    Retire(RetireTarget),
+    ForceRelease(ClaimId),
+    /// An `acquire` or another program keeps the job from running.
+    FreeKey,
+    /// The expectation comes from the key's table.
+    EditConfig,
+}
+
+impl Health<'_> {
+    /// `None` if the problem's own message has the way out.
+    pub(crate) fn remedy(&self, problem: &Problem<'_>) -> Option<Remedy> {
+        match problem {
+            Problem::Misconfigured(_) | Problem::DatedAhead(_) => None,
+            Problem::Failing(failure) => Some(self.remedy_for_failure(failure)),
+            Problem::Stuck(grant, _) => grant.id.map(Remedy::ForceRelease),
+            Problem::Overdue(deadline) => Some(self.remedy_for_deadline(deadline)),
+            Problem::Missing => Some(Remedy::EditConfig),
+        }
+    }
+
+    fn remedy_for_failure(&self, Failure { run, line, .. }: &Failure) -> Remedy {
+        let job = self.has_others(line).then(|| self.label(line));
+        Remedy::Retire(RetireTarget { job, host: Some(host_of(run).unwrap_or_default()) })
+    }
+
+    fn remedy_for_deadline(&self, deadline: &Deadline) -> Remedy {
+        let has_table = self.configured.every.is_some();
+        match &deadline.line {
+            _ if self.is_held => Remedy::FreeKey,
+            Some(line) if self.is_configured(line) => Remedy::EditConfig,
+            Some(line) if has_table || self.has_others(line) => {
+                Remedy::Retire(RetireTarget { job: Some(self.label(line)), host: None })
+            }
+            None if has_table => Remedy::EditConfig,
+            _ => Remedy::Retire(RetireTarget::default()),
+        }
+    }
+
+    /// The lines of the key's jobs, and of the failures that belong to none of them.
+    fn lines(&self) -> Vec<Line> {
+        let of_failures = self.log.totals.failures().into_iter().map(|failure| self.line_of(&failure));
+        self.jobs().map(|(line, _)| line).chain(of_failures).collect()
+    }
+
+    fn has_others(&self, line: &Line) -> bool {
+        self.lines().iter().any(|other| !other.matches(line))
+    }
+
+    /// The shortest value of `retire --job` that selects only `line`.
+    fn label(&self, line: &Line) -> String {
+        let has_namesake = self.lines().iter().any(|other| other.name() == line.name() && !other.matches(line));
+        if line.name().is_empty() || has_namesake { line.label() } else { line.name().into() }
+    }
+
+    /// The values that `retire --job` can take.
+    pub(crate) fn labels(&self) -> BTreeSet<String> {
+        self.lines().iter().map(|line| self.label(line)).collect()
+    }
+
+    /// The jobs and failures that `retire` ends with these options. It lists neither for a whole key.
+    pub(crate) fn ends(&self, target: &RetireTarget) -> Ends {
+        let RetireTarget { job, host } = target;
+        let stored = self.stored_failures();
+        let lost = ids(stored.iter().chain(self.log.totals.kept_failures()).filter(|run| run.event == LogEvent::Lost));
+        if target.is_whole_key() {
+            return Ends { lost, ..Ends::default() };
+        }
+        let is_of_job = |line: &Line| job.as_ref().is_none_or(|job| job == line.name() || *job == line.label());
+        let is_on_host = |run: &LogEntry| host.as_ref().is_none_or(|host| *host == host_of(run).unwrap_or_default());
+        Ends {
+            jobs: self.jobs().map(|(line, _)| line).filter(|line| host.is_none() && is_of_job(line)).collect(),
+            failures: ids(stored.iter().filter(|run| is_on_host(run) && is_of_job(&self.line_of(run)))),
+            lost,
+            host: host.clone(),
+        }
+    }
+}
+
+/// The distinct claims of these runs.
+fn ids<'a>(runs: impl Iterator<Item = &'a LogEntry>) -> Vec<ClaimId> {
+    runs.filter_map(|run| run.id).collect::<BTreeSet<_>>().into_iter().collect()
+}

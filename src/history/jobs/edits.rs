@@ -1,0 +1,68 @@
+//! The lines that a job has had before, and the evidence that tells an edit from a second line.
+//!
+//! While an edit spreads, some hosts run the old line after others have run the new one. But if a single host does
+//! both in that order, its crontab has both lines.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::run::Run;
+use super::{Line, MOST_HOSTS, make_room};
+
+const MOST_LINES: usize = 8;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Edits {
+    /// The replaced lines, oldest first.
+    lines: Vec<Line>,
+    /// When each host first ran the present line.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    hosts: BTreeMap<String, u64>,
+    /// The last host that has run a replaced line but not the present one, and when.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    behind: Option<(String, u64)>,
+}
+
+impl Edits {
+    pub(super) fn add(&mut self, replaced: Line) {
+        self.lines.push(replaced);
+        self.lines.drain(..self.lines.len().saturating_sub(MOST_LINES));
+        self.hosts.clear();
+    }
+
+    pub(super) fn has(&self, line: &Line) -> bool {
+        self.lines.iter().any(|replaced| replaced.matches(line))
+    }
+
+    /// Takes a run of the present line.
+    pub(super) fn on_present(&mut self, run: &Run<'_>) {
+        let host = run.host();
+        self.behind.take_if(|(behind, _)| *behind == host);
+        if !self.lines.is_empty() && !self.hosts.contains_key(&host) {
+            make_room(&mut self.hosts, MOST_HOSTS, |at_ms| *at_ms);
+            self.hosts.insert(host, run.began_ms());
+        }
+    }
+
+    /// Takes a run of a replaced line. Returns whether that proves to be a second line, and then forgets it.
+    pub(super) fn on_replaced(&mut self, run: &Run<'_>) -> bool {
+        let Some(since_ms) = self.hosts.get(&run.host()) else {
+            self.behind = Some((run.host(), run.entry.at_ms));
+            return false;
+        };
+        if run.began_ms() < *since_ms {
+            return false;
+        }
+        self.lines.retain(|replaced| !replaced.matches(&run.line));
+        if self.lines.is_empty() {
+            *self = Self::default();
+        }
+        true
+    }
+
+    pub(super) fn behind(&self) -> Option<&(String, u64)> {
+        self.behind.as_ref()
+    }
+}

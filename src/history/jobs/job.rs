@@ -1,0 +1,293 @@
+//! What the totals keep of one job under one schedule: when it is due, and how its runs have ended on each host.
+
+mod merge;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::edits::Edits;
+use super::run::Run;
+use super::{Line, MOST_HOSTS, make_room};
+use crate::history::due::Due;
+use crate::history::expectation::Expectation;
+use crate::history::timetable::Timetable;
+use crate::history::{LogEntry, RunResult, RunVerdict, is_default};
+
+/// How long a missed period or the failure of one host is remembered, besides two of the job's intervals.
+const REMEMBERED_MS: u64 = 7 * 24 * 3_600_000;
+
+/// Times are milliseconds since 1970. A failure is kept as text, because Lua would round its token.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Job {
+    /// When its last run or skip ended, or when it was retired.
+    at_ms: u64,
+    /// This member and the next six come from the record of the latest run of its line.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timetable: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    overdue_after_ms: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    own_ttl: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cmd: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    args: Option<u64>,
+    /// The job is not judged, because it is retired or 0.4.0 took another job for its successor.
+    #[serde(skip_serializing_if = "is_default")]
+    replaced: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    edits: Edits,
+    /// The host of its last run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    host: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    success_ms: Option<u64>,
+    /// The last success of a run that did not have its schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    by_hand_ms: Option<u64>,
+    /// Its last failure, until it succeeds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failure: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    expected: Expectation,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    due: Option<Due>,
+    /// While it has only found the key busy: when it is overdue by `--overdue-after`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first_limit_ms: Option<u64>,
+    /// The first scheduled time of its last series of periods without a success.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missed_ms: Option<u64>,
+    /// When the success ended that followed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resumed_ms: Option<u64>,
+    /// The hosts whose last run has failed.
+    #[serde(skip_serializing_if = "is_default")]
+    hosts: BTreeMap<String, FailedHost>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct FailedHost {
+    at_ms: u64,
+    failure: String,
+    /// It has failed both before and after a success elsewhere, so the cause is on this host.
+    #[serde(skip_serializing_if = "is_default")]
+    repeated: bool,
+}
+
+impl Job {
+    /// What remains of a retired job. If it were deleted, an import or a skip would bring it back.
+    pub(super) fn retired(line: &Line, at_ms: u64) -> Self {
+        Self {
+            at_ms,
+            timetable: line.timetable(),
+            schedule: line.schedule().map(Into::into),
+            replaced: true,
+            expected: Expectation { every_ms: line.every_ms().unwrap_or(0), ..Expectation::retired_at(at_ms) },
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn line(&self, name: &str) -> Line {
+        Line::new(name.into(), self.timetable, self.schedule.clone(), Some(self.expected.every_ms))
+    }
+
+    pub(super) fn is_command_of(&self, run: &Run<'_>) -> bool {
+        self.has_command(run.owner.cmd.as_ref(), run.owner.args)
+    }
+
+    pub(super) fn has_command_of(&self, other: &Self) -> bool {
+        self.has_command(other.cmd.as_ref(), other.args)
+    }
+
+    /// Compares only the programs if an earlier release has stored no checksum of the command line.
+    fn has_command(&self, cmd: Option<&String>, args: Option<u64>) -> bool {
+        self.args.zip(args).map_or(self.cmd.as_ref() == cmd, |(own, other)| own == other)
+    }
+
+    pub(super) fn has_replaced(&self, line: &Line) -> bool {
+        self.edits.has(line)
+    }
+
+    /// See [`Edits::on_replaced`].
+    pub(super) fn on_replaced_line(&mut self, run: &Run<'_>) -> bool {
+        self.edits.on_replaced(run)
+    }
+
+    /// Moves the job from its `old` line to a `new` one. Its successes and failures stay.
+    pub(super) fn edit(&mut self, old: Line, new: &Line) {
+        // Every success of a job counts for its interval, so a job has only one interval.
+        let keeps_deadline = old.has_schedule_of(new) || old.is_interval() && new.is_interval();
+        if !keeps_deadline {
+            self.schedule = None;
+            self.expected = Expectation::default();
+            self.due = None;
+            self.first_limit_ms = None;
+        }
+        if old.is_scheduled() && !(keeps_deadline && old.name() == new.name()) {
+            self.edits.add(old);
+        }
+    }
+
+    /// Takes a run of the job's own line.
+    pub(super) fn add_own(&mut self, run: &Run<'_>) {
+        let Run { entry, owner, line } = run;
+        self.at_ms = entry.at_ms;
+        self.replaced = false;
+        self.timetable = owner.timetable;
+        if owner.schedule.is_some() {
+            self.schedule.clone_from(&owner.schedule);
+            self.zone.clone_from(&owner.zone);
+            self.overdue_after_ms = owner.overdue_after_ms;
+        }
+        self.own_ttl = owner.own_ttl;
+        self.cmd.clone_from(&owner.cmd);
+        self.args = owner.args;
+        self.edits.on_present(run);
+        if line.is_scheduled() {
+            self.follow_schedule(run);
+        }
+    }
+
+    /// Takes a run that can satisfy the job's expectation, but never changes it.
+    pub(super) fn add_by_hand(&mut self, run: &LogEntry) {
+        self.at_ms = run.at_ms;
+        if run.result == Some(RunResult::Succeeded) {
+            self.by_hand_ms = Some(run.at_ms);
+        }
+    }
+
+    fn follow_schedule(&mut self, Run { entry, owner, .. }: &Run<'_>) {
+        let has_succeeded = entry.result == Some(RunResult::Succeeded);
+        let is_done = has_succeeded || entry.verdict() == Some(RunVerdict::AlreadyDone);
+        self.expected = self.expected.after(entry);
+        if let Some(new) = entry.due() {
+            let missed_ms = self.due.and_then(|old| old.missed_before(new));
+            if has_succeeded && missed_ms > self.by_hand_ms {
+                self.missed_ms = missed_ms;
+                self.resumed_ms = Some(entry.at_ms);
+            }
+            self.due = Some(self.due.map_or(new.first(is_done), |old| old.followed_by(new, is_done)));
+        }
+        let first_limit_ms = self.first_limit_ms.into_iter().chain(owner.overdue_ms).min();
+        self.first_limit_ms = first_limit_ms.filter(|_| self.due.is_none() && !is_done);
+    }
+
+    /// Takes the result of a run that was no skip.
+    pub(super) fn add_result(&mut self, run: &Run<'_>) {
+        let Run { entry, owner, .. } = run;
+        let host = run.host();
+        if entry.result == Some(RunResult::Succeeded) {
+            let is_since_success = |failed: &FailedHost| Some(failed.at_ms) > self.success_ms;
+            let own_failure = self.hosts.remove(&host);
+            if own_failure.as_ref().is_some_and(is_since_success) {
+                // The hosts that failed together with this one have met an outage, which is over.
+                self.hosts.retain(|_, failed| failed.repeated || !is_since_success(failed));
+            }
+            self.success_ms = Some(entry.at_ms);
+            self.failure = None;
+        } else if entry.is_failure() && (owner.once.is_some() || owner.once_name.is_some() || owner.expect_ms.is_some())
+        {
+            // Any other run may be one by hand, whose failure no success of its own need follow.
+            self.failure = Some(entry.to_json());
+        }
+        if matches!(entry.result, Some(RunResult::Failed | RunResult::Lost)) && !entry.was_told_to_stop() {
+            let earlier = self.hosts.remove(&host).filter(|failed| self.remembers(failed.at_ms, entry.at_ms));
+            let repeated = earlier.is_some_and(|it| it.repeated || self.success_ms > Some(it.at_ms));
+            make_room(&mut self.hosts, MOST_HOSTS, |host| host.at_ms);
+            self.hosts.insert(host, FailedHost { at_ms: entry.at_ms, failure: entry.to_json(), repeated });
+        }
+        self.host.clone_from(&owner.host);
+    }
+
+    pub(super) fn retain_failures(&mut self, is_kept: impl Fn(&LogEntry) -> bool) {
+        let is_kept = |text: &str| parsed(text).is_some_and(|failure| is_kept(&failure));
+        self.failure.take_if(|text| !is_kept(text));
+        self.hosts.retain(|_, host| is_kept(&host.failure));
+    }
+
+    /// A key with too many jobs forgets the one with the least of this: last an expectation, and before it a failure.
+    pub(super) fn importance(&self) -> (bool, bool, u64) {
+        (self.is_judged() && self.expected.every_ms > 0, self.failure.is_some(), self.at_ms)
+    }
+
+    pub(crate) fn at_ms(&self) -> u64 {
+        self.at_ms
+    }
+
+    pub(crate) fn is_judged(&self) -> bool {
+        !self.replaced
+    }
+
+    pub(crate) fn is_retired(&self) -> bool {
+        self.replaced && self.expected.retired
+    }
+
+    pub(crate) fn has_own_ttl(&self) -> bool {
+        self.own_ttl
+    }
+
+    pub(crate) fn host(&self) -> Option<&str> {
+        self.host.as_deref()
+    }
+
+    pub(crate) fn success_ms(&self) -> Option<u64> {
+        self.success_ms
+    }
+
+    pub(crate) fn expected(&self) -> Expectation {
+        self.expected
+    }
+
+    /// Where the job stands in its timetable, and its first limit if that still holds. A success by hand, or a `hold`
+    /// that has ended at `hold_ms`, stands for every scheduled time until then.
+    pub(crate) fn due(&self, hold_ms: Option<u64>) -> (Option<Due>, Option<u64>) {
+        let since_ms = self.due.map_or(self.expected.at_ms, Due::next_ms);
+        let Some(done_ms) = self.by_hand_ms.max(hold_ms).filter(|at_ms| *at_ms >= since_ms) else {
+            return (self.due, self.first_limit_ms);
+        };
+        let chosen = Due { after_ms: self.overdue_after_ms, chosen: true, ..Due::default() };
+        let next_period = || Timetable::stored(self.schedule.as_ref()?, self.zone.as_ref()?)?.following(done_ms);
+        (next_period().map(|period| self.due.unwrap_or(chosen).moved_to(period)), None)
+    }
+
+    /// When its last series of missed periods began, and when it succeeded again.
+    pub(crate) fn missed_ms(&self) -> Option<(u64, u64)> {
+        self.missed_ms.zip(self.resumed_ms)
+    }
+
+    /// A host that has lately run only a line that the job has replaced.
+    pub(crate) fn host_behind(&self, now_ms: u64) -> Option<&str> {
+        self.edits.behind().filter(|(_, at_ms)| self.remembers(*at_ms, now_ms)).map(|(host, _)| host.as_str())
+    }
+
+    /// Whether an event at `at_ms` still matters. Its host may be gone for good.
+    pub(crate) fn remembers(&self, at_ms: u64, now_ms: u64) -> bool {
+        now_ms.saturating_sub(at_ms) <= REMEMBERED_MS.saturating_add(self.expected.every_ms.saturating_mul(2))
+    }
+
+    pub(crate) fn failure(&self) -> Option<LogEntry> {
+        parsed(self.failure.as_ref()?)
+    }
+
+    /// The last run of each host on which that has failed, and whether the cause is on that host.
+    pub(crate) fn failed_hosts(&self) -> impl Iterator<Item = (LogEntry, bool)> {
+        self.hosts.values().filter_map(|host| Some((parsed(&host.failure)?, host.repeated)))
+    }
+
+    /// The job's own failure, and those of its hosts.
+    pub(crate) fn failures(&self) -> impl Iterator<Item = LogEntry> {
+        self.failure().into_iter().chain(self.failed_hosts().map(|(run, _)| run))
+    }
+}
+
+fn parsed(failure: &str) -> Option<LogEntry> {
+    serde_json::from_str(failure).ok()
+}

@@ -1,0 +1,60 @@
+//! Merges what two stores, or two servers of a quorum, know of one job.
+
+use std::cmp::max_by_key;
+
+use super::{FailedHost, Job};
+use crate::history::jobs::{MOST_HOSTS, make_room};
+
+impl Job {
+    /// The latest word of two servers that may each have missed some runs.
+    pub(in crate::history::jobs) fn latest(&self, other: &Self) -> Self {
+        // A server that has lost its data may have seen only a run by hand.
+        let later = max_by_key(other, self, |job| (job.line("").is_scheduled(), job.at_ms));
+        Self { success_ms: self.success_ms.max(other.success_ms), ..later.clone() }
+    }
+
+    /// The later of each fact, from two stores that may have had different runs.
+    pub(in crate::history::jobs) fn merged_with(&self, other: &Self) -> Self {
+        let later = max_by_key(other, self, |job| (job.at_ms, job.replaced));
+        if self.is_retired() || other.is_retired() {
+            return later.clone();
+        }
+        let scheduled = max_by_key(other, self, |job| (job.expected.at_ms, job.at_ms));
+        let failed = max_by_key(other, self, |job| job.failed_ms());
+        let last_run = max_by_key(other, self, |job| job.failed_ms().max(job.success_ms));
+        let resumed = max_by_key(other, self, |job| job.resumed_ms);
+        let success_ms = self.success_ms.max(other.success_ms);
+        let mut hosts: Vec<_> = self.hosts_beside(other).chain(other.hosts_beside(self)).collect();
+        hosts.sort_by_key(|(_, host)| (host.at_ms, host.repeated));
+        let mut job = Self {
+            at_ms: later.at_ms,
+            replaced: later.replaced,
+            host: last_run.host.clone(),
+            success_ms,
+            by_hand_ms: self.by_hand_ms.max(other.by_hand_ms),
+            failure: failed.failure.clone().filter(|_| failed.failed_ms() >= success_ms),
+            missed_ms: resumed.missed_ms,
+            resumed_ms: resumed.resumed_ms,
+            hosts: hosts.into_iter().collect(),
+            ..scheduled.clone()
+        };
+        while job.hosts.len() > MOST_HOSTS {
+            make_room(&mut job.hosts, MOST_HOSTS, |host| host.at_ms);
+        }
+        job
+    }
+
+    fn failed_ms(&self) -> Option<u64> {
+        self.failure().map(|failure| failure.at_ms)
+    }
+
+    /// The failed hosts. One may have had any later success of the `other` store, so that ends its alarm.
+    fn hosts_beside(&self, other: &Self) -> impl Iterator<Item = (String, FailedHost)> {
+        self.hosts.iter().filter_map(|(name, host)| {
+            let may_be_mended = other.success_ms > self.success_ms.max(Some(host.at_ms));
+            let is_mended = may_be_mended && other.host.as_ref() == Some(name);
+            (!is_mended)
+                .then(|| (name.clone(), FailedHost { repeated: host.repeated && !may_be_mended, ..host.clone() }))
+        })
+    }
+}

@@ -1,0 +1,84 @@
+//! A job's name and one of its schedules, as on a line of a crontab.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::history::timetable::Timetable;
+
+/// The name of the shared runs that have none, so that a reader never stands in for a writer.
+pub(super) const SHARED: &str = "shared runs";
+
+/// A schedule is a timetable, or else the interval of `--expect`. A line may have neither.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Line {
+    /// Empty for a job without a name.
+    name: String,
+    /// The checksum of the scheduled times.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timetable: Option<u64>,
+    /// The cron expression or the period, which 0.4.0 did not store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    every_ms: Option<u64>,
+}
+
+impl Line {
+    pub(super) fn new(name: String, timetable: Option<u64>, schedule: Option<String>, every_ms: Option<u64>) -> Self {
+        Self { name, timetable, schedule, every_ms: every_ms.filter(|ms| *ms > 0 && timetable.is_none()) }
+    }
+
+    /// The line that a table of the config file gives its runs.
+    pub(crate) fn of_table(name: String, timetable: Option<&Timetable>, every_ms: u64) -> Self {
+        Self::new(name, timetable.map(|it| it.checksum().into()), timetable.map(Timetable::schedule), Some(every_ms))
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The name, if the user has given one.
+    pub(crate) fn given_name(&self) -> Option<&str> {
+        Some(self.name()).filter(|name| !["", SHARED].contains(name))
+    }
+
+    pub(crate) fn is_scheduled(&self) -> bool {
+        self.timetable.is_some() || self.is_interval()
+    }
+
+    pub(super) fn is_interval(&self) -> bool {
+        self.every_ms.is_some()
+    }
+
+    pub(super) fn timetable(&self) -> Option<u64> {
+        self.timetable
+    }
+
+    pub(super) fn every_ms(&self) -> Option<u64> {
+        self.every_ms
+    }
+
+    pub(super) fn schedule(&self) -> Option<&str> {
+        self.schedule.as_deref()
+    }
+
+    /// The checksum is the same for every spelling of a schedule, and the text in every zone.
+    pub(super) fn has_schedule_of(&self, other: &Self) -> bool {
+        (self.timetable, self.every_ms) == (other.timetable, other.every_ms)
+            || self.schedule.is_some() && self.schedule == other.schedule
+    }
+
+    pub(crate) fn matches(&self, other: &Self) -> bool {
+        self.name == other.name && self.has_schedule_of(other)
+    }
+
+    /// `NAME@SCHEDULE`, as `retire --job` takes it. Either part may be empty.
+    pub(crate) fn label(&self) -> String {
+        let interval =
+            self.every_ms.map(|ms| format!("every {}", humantime::format_duration(Duration::from_millis(ms))));
+        let schedule = self.schedule.clone().or(interval).or(self.timetable.map(|sum| sum.to_string()));
+        format!("{}@{}", self.name, schedule.unwrap_or_default())
+    }
+}

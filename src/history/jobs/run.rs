@@ -1,0 +1,49 @@
+//! What a log entry says about the job of its run.
+
+use super::line::{Line, SHARED};
+use crate::claim::Limit;
+use crate::claim::record::OwnerMembers;
+use crate::history::LogEntry;
+
+pub(super) struct Run<'a> {
+    pub(super) entry: &'a LogEntry,
+    pub(super) owner: OwnerMembers,
+    pub(super) line: Line,
+}
+
+impl<'a> Run<'a> {
+    /// `None` if the entry's record cannot be read.
+    pub(super) fn of(entry: &'a LogEntry) -> Option<Self> {
+        let owner = OwnerMembers::of(&entry.record)?;
+        let name = owner.once_name.clone().unwrap_or_else(|| default_name(entry).into());
+        // 0.3.0 gives only the length of the next period, which does not identify a schedule.
+        let every_ms = owner.expect_ms.filter(|_| owner.due_ms.is_none());
+        let line = Line::new(name, owner.timetable, owner.schedule.clone(), every_ms);
+        Some(Self { entry, owner, line })
+    }
+
+    pub(super) fn host(&self) -> String {
+        self.owner.host.clone().unwrap_or_default()
+    }
+
+    /// When the run asked for the lock.
+    pub(super) fn began_ms(&self) -> u64 {
+        [self.entry.held_ms, self.entry.waited_ms].into_iter().flatten().fold(self.entry.at_ms, u64::saturating_sub)
+    }
+
+    /// The name under which the store may know the job from before it had a `--name`.
+    pub(super) fn name_before(&self) -> Option<&'static str> {
+        self.owner.once_name.as_ref().map(|_| default_name(self.entry))
+    }
+}
+
+fn default_name(entry: &LogEntry) -> &'static str {
+    if entry.limit == Some(Limit::SHARED) { SHARED } else { "" }
+}
+
+impl LogEntry {
+    /// The name and the schedule that the run has stated.
+    pub(crate) fn line(&self) -> Line {
+        Run::of(self).map(|run| run.line).unwrap_or_default()
+    }
+}

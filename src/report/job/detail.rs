@@ -1,0 +1,88 @@
+//! Words the problems of a job, their remedies, and what is only worth a remark.
+
+use super::{dated_ahead, minute};
+use crate::health::{Deadline, Failure, Health, Problem, Remedy, host_of};
+use crate::history::History;
+use crate::history::jobs::{Line, MOST_JOBS};
+use crate::report::Owner;
+use crate::report::failure::{MOST_SHOWN, describe, host};
+use crate::settings::RetireTarget;
+use crate::suggestion::command;
+use crate::text::{escape, quoted, short_ms, shown};
+
+/// The cause of a problem, which does not change as time passes, and the host that it is about.
+pub(super) fn cause(problem: &Problem<'_>, log: &History) -> (String, Option<String>) {
+    match problem {
+        Problem::Misconfigured(refusal) => (escape(&refusal.to_string()), None),
+        Problem::Failing(failed) => (failure(failed, log), host_of(&failed.run)),
+        Problem::Stuck(grant, most_ms) => {
+            let place = host(Owner::from_members(&grant.record));
+            (format!("held for more than {} on {place}", short_ms(*most_ms)), host_of(grant))
+        }
+        Problem::Overdue(missed) => {
+            let place = missed.host.as_ref().map(|host| format!(", last run on {}", shown(host, MOST_SHOWN)));
+            (deadline(missed, log.now_ms) + &place.unwrap_or_default(), missed.host.clone())
+        }
+        Problem::DatedAhead(ahead_ms) => (dated_ahead(*ahead_ms), None),
+        Problem::Missing => ("in the config file, but no run on record".into(), None),
+    }
+}
+
+pub(super) fn failure(failure: &Failure, log: &History) -> String {
+    let again = if failure.is_of_host { "repeated " } else { "" };
+    named(&failure.line, &format!("{again}{}", describe(&failure.run, log)))
+}
+
+pub(super) fn deadline(deadline: &Deadline, now_ms: u64) -> String {
+    let text = match deadline.next_ms {
+        None => format!("expected every {}", short_ms(deadline.every_ms)),
+        Some(next_ms) if next_ms > now_ms => format!("next due {}", minute(next_ms)),
+        Some(next_ms) => format!("due since {}", minute(next_ms)),
+    };
+    named(&deadline.line.clone().unwrap_or_default(), &text)
+}
+
+pub(super) fn advice(remedy: &Remedy, key: &str) -> String {
+    match remedy {
+        Remedy::Retire(RetireTarget { job, host }) => {
+            let case = if host.is_some() { "to dismiss it" } else { "if it is no longer expected" };
+            let retire = format!("retire{}{}", option("job", job.as_ref()), option("host", host.as_ref()));
+            format!("{case}: {}", command(&retire, &[key]))
+        }
+        Remedy::ForceRelease(claim) => {
+            format!("to stop it: {}", command(&format!("force-release --claim {claim}"), &[key]))
+        }
+        Remedy::FreeKey => format!("to free the key, see: {}", command("inspect", &[key])),
+        Remedy::EditConfig => "if it is no longer expected, remove it from the config file".into(),
+    }
+}
+
+/// ` --NAME=VALUE` for a shell, or nothing without a value.
+fn option(name: &str, value: Option<&String>) -> String {
+    value.map(|value| format!(" --{name}={}", quoted(value))).unwrap_or_default()
+}
+
+pub(super) fn remarks(health: &Health<'_>, log: &History) -> Vec<String> {
+    let mut remarks = Vec::new();
+    for (line, job) in health.jobs() {
+        let missed = job.missed_ms().filter(|(_, resumed_ms)| job.remembers(*resumed_ms, log.now_ms));
+        let behind = job.host_behind(log.now_ms).map(|host| shown(host, MOST_SHOWN));
+        let texts = [
+            missed.map(|(missed_ms, resumed_ms)| {
+                format!("missed {}, succeeded {}", minute(missed_ms), minute(resumed_ms))
+            }),
+            health.mended_failure(job).map(|run| format!("earlier {}", describe(&run, log))),
+            behind.map(|host| format!("{host} ran a replaced line (if that is another job, give it its own --name)")),
+        ];
+        remarks.extend(texts.iter().flatten().map(|text| named(&line, text)));
+    }
+    if health.is_full() {
+        remarks.push(format!("a key keeps only {MOST_JOBS} expected jobs, so give further jobs other keys"));
+    }
+    remarks
+}
+
+/// `text`, after the job's `--name` if it has one.
+fn named(line: &Line, text: &str) -> String {
+    line.given_name().map_or(text.into(), |name| format!("{}: {text}", shown(name, MOST_SHOWN)))
+}

@@ -1,0 +1,41 @@
+//! Resolves `--job` and `--host` of `retire`.
+
+use std::ffi::OsString;
+
+use super::given::Given;
+use crate::claim::record::LONGEST_RECORD;
+use crate::cli::{MonitorArgs, TaskArgs};
+use crate::exit::{Error, ExitKind};
+
+/// The part of a key that `retire` applies to.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RetireTarget {
+    pub(crate) job: Option<String>,
+    /// Empty for a run whose host is unknown.
+    pub(crate) host: Option<String>,
+}
+
+impl RetireTarget {
+    pub(super) fn of(task: &TaskArgs) -> Result<Self, Error> {
+        let TaskArgs::Monitor(MonitorArgs::Retire { job, host, .. }) = task else { return Ok(Self::default()) };
+        let job = only_value("--job", job)?;
+        if job.as_deref() == Some("") {
+            let why = "--job is empty, perhaps because a variable is unset; give a name, or @SCHEDULE";
+            return Err(ExitKind::Usage.error(why));
+        }
+        Ok(Self { job, host: only_value("--host", host)? })
+    }
+
+    pub(crate) fn is_whole_key(&self) -> bool {
+        self.job.is_none() && self.host.is_none()
+    }
+}
+
+fn only_value(option: &str, values: &[OsString]) -> Result<Option<String>, Error> {
+    let Some(given) = values.first().map(|value| Given::from_cli(option, value)) else { return Ok(None) };
+    if values.len() > 1 {
+        return Err(given.error("is given more than once; run `rlock retire` once for each value"));
+    }
+    given.check_length(LONGEST_RECORD)?;
+    Ok(Some(given.utf8()?.into()))
+}
