@@ -2,6 +2,7 @@
 
 mod identity;
 mod remedies;
+mod untidy_fleet;
 
 use std::fs;
 use std::time::UNIX_EPOCH;
