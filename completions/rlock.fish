@@ -56,7 +56,7 @@ complete -c rlock -n "__fish_rlock_needs_command" -f -a "history" -d 'Show what 
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "stats" -d 'Summarise the runs of each key'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "check" -d 'Check that a job still succeeds and is not stuck'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "metrics" -d 'Print metrics in the Prometheus text format'
-complete -c rlock -n "__fish_rlock_needs_command" -f -a "retire" -d 'Stop expecting a job, and leave it out of the status'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "retire" -d 'Stop expecting a job, or dismiss a failure'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "fence" -d 'Run a command unless a newer fencing token has been seen'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "doctor" -d 'Check whether the store is safe to lock with'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "export" -d 'Print a store\'s records, for a move or a backup'

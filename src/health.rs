@@ -112,6 +112,13 @@ impl<'a> Health<'a> {
         self.jobs().filter(|(line, _)| line.is_scheduled()).count() >= MOST_JOBS
     }
 
+    /// Whether the last success was a run without a name or a schedule that has counted for none of the other jobs.
+    pub(crate) fn has_stray_success(&self) -> bool {
+        let last_ms = self.jobs().filter_map(|(_, job)| job.success_ms()).max();
+        let mut credited = self.jobs().filter(|(_, job)| job.success_ms() == last_ms);
+        last_ms.is_some() && self.jobs().count() > 1 && credited.all(|(line, _)| line == Line::default())
+    }
+
     /// The worst first.
     pub(crate) fn problems(&self) -> Vec<Problem<'_>> {
         let History { totals, now_ms, .. } = self.log;
@@ -163,7 +170,7 @@ impl<'a> Health<'a> {
     }
 
     /// Whether this host's config file expects `line`.
-    pub(crate) fn is_configured(&self, line: &Line) -> bool {
+    fn is_configured(&self, line: &Line) -> bool {
         self.configured.line.as_ref().is_some_and(|configured| configured.matches(line))
     }
 }

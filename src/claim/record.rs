@@ -42,6 +42,7 @@ const SCHEDULE: &str = "schedule";
 const ZONE: &str = "zone";
 const OVERDUE_AFTER_MS: &str = "overdue_after_ms";
 const OWN_TTL: &str = "own_ttl";
+const BACKFILL: &str = "backfill";
 const ARGS: &str = "args";
 const OVERDUE_MS: &str = "overdue_ms";
 const WARN_HELD_MS: &str = "warn_held_ms";
@@ -66,6 +67,7 @@ pub(crate) struct OwnerMembers {
     pub(crate) zone: Option<String>,
     pub(crate) overdue_after_ms: Option<u64>,
     pub(crate) own_ttl: bool,
+    pub(crate) backfill: bool,
     pub(crate) args: Option<u64>,
     pub(crate) overdue_ms: Option<u64>,
     pub(crate) warn_held_ms: Option<u64>,
@@ -96,6 +98,7 @@ impl OwnerMembers {
             zone: text(ZONE),
             overdue_after_ms: number(OVERDUE_AFTER_MS),
             own_ttl: members.get(OWN_TTL) == Some(&Value::Bool(true)),
+            backfill: members.get(BACKFILL) == Some(&Value::Bool(true)),
             args: number(ARGS),
             overdue_ms: number(OVERDUE_MS),
             warn_held_ms: number(WARN_HELD_MS),
@@ -132,7 +135,6 @@ impl OwnerMembers {
 
     fn members(&self, most: usize) -> String {
         let text = |text: &Option<String>| text.as_deref().map(|text| cut_marked(text, most));
-        let whole = |text: &Option<String>| text.as_deref().filter(|text| text.len() <= most).map(Value::from);
         // Keys are listed whole or not at all; each also takes two quotes and a comma.
         let fits = |room: &mut usize, key: &String| {
             *room = room.checked_sub(key.len() + 3)?;
@@ -148,10 +150,11 @@ impl OwnerMembers {
             (EXPECT_MS, self.expect_ms.map(Value::from)),
             (DUE_MS, self.due_ms.map(Value::from)),
             (TIMETABLE, self.timetable.map(Value::from)),
-            (SCHEDULE, whole(&self.schedule)),
-            (ZONE, whole(&self.zone)),
+            (SCHEDULE, text(&self.schedule).map(Value::from)),
+            (ZONE, text(&self.zone).map(Value::from)),
             (OVERDUE_AFTER_MS, self.overdue_after_ms.map(Value::from)),
             (OWN_TTL, self.own_ttl.then_some(Value::Bool(true))),
+            (BACKFILL, self.backfill.then_some(Value::Bool(true))),
             (ARGS, self.args.map(Value::from)),
             (OVERDUE_MS, self.overdue_ms.map(Value::from)),
             (WARN_HELD_MS, self.warn_held_ms.map(Value::from)),

@@ -100,7 +100,7 @@ pub enum MonitorArgs {
         #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
         output: Option<OsString>,
     },
-    /// Stop expecting a job, and leave it out of the status.
+    /// Stop expecting a job, or dismiss a failure.
     ///
     /// Without options, no job of the key is overdue or failing any more. The lock, tokens, done IDs and log stay as they
     /// are. After its next run that is not skipped, a job appears in the status again.

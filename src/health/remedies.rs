@@ -30,7 +30,8 @@ impl Health<'_> {
     }
 
     fn remedy_for_failure(&self, Failure { run, line, .. }: &Failure) -> Remedy {
-        let job = self.has_others(line).then(|| self.label(line));
+        let is_other = |other: &LogEntry| host_of(other) == host_of(run) && !self.line_of(other).matches(line);
+        let job = self.stored_failures().iter().any(is_other).then(|| self.label(line));
         Remedy::Retire(RetireTarget { job, host: Some(host_of(run).unwrap_or_default()) })
     }
 
@@ -38,13 +39,18 @@ impl Health<'_> {
         let has_table = self.configured.every.is_some();
         match &deadline.line {
             _ if self.is_held => Remedy::FreeKey,
-            Some(line) if self.is_configured(line) => Remedy::EditConfig,
+            Some(line) if self.is_kept_by_table(line) => Remedy::EditConfig,
             Some(line) if has_table || self.has_others(line) => {
                 Remedy::Retire(RetireTarget { job: Some(self.label(line)), host: None })
             }
             None if has_table => Remedy::EditConfig,
             _ => Remedy::Retire(RetireTarget::default()),
         }
+    }
+
+    /// Whether the config file would go on expecting `line` after its retirement, since the key expects nothing else.
+    pub(crate) fn is_kept_by_table(&self, line: &Line) -> bool {
+        self.is_configured(line) && self.jobs().all(|(other, _)| !other.is_scheduled() || other.matches(line))
     }
 
     /// The lines of the key's jobs, and of the failures that belong to none of them.

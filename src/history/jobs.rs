@@ -59,16 +59,15 @@ impl Jobs {
         if !run.line.is_scheduled() {
             let entries = self.of_same_job(run);
             if entries.iter().any(|entry| self.line(entry).is_scheduled()) || run.line.name() == SHARED {
-                return Place::ByHand(entries);
+                // The work for a past period says nothing about the present one.
+                return Place::ByHand(if run.owner.backfill { Vec::new() } else { entries });
             }
         }
         let known = self.entry_of(&run.line);
         if let Some(entry) = known.clone().filter(|entry| self.0[entry].is_judged()) {
             return Place::Own(entry);
         }
-        let is_same = |job: &Job| run.owner.once_name.is_some() || job.is_command_of(run);
-        let successor =
-            self.0.iter_mut().find(|(_, job)| job.is_judged() && job.has_replaced(&run.line) && is_same(job));
+        let successor = self.0.iter_mut().find(|(entry, job)| job.is_successor_of(name_in(entry), run));
         let is_new = successor.is_none() && known.is_none();
         if let Some((entry, job)) = successor {
             let is_second_line = job.on_replaced_line(run);
@@ -86,6 +85,9 @@ impl Jobs {
         }
         self.0.retain(|entry, _| Some(entry) != known.as_ref());
         let job = self.predecessor(run, is_new).map(|entry| self.take_over(&entry, run));
+        if is_new && job.is_none() {
+            self.0.iter_mut().for_each(|(entry, old)| old.keep_replaced_for_0_4(name_in(entry), run));
+        }
         Place::Own(self.insert(run.line.name(), job.unwrap_or_default()))
     }
 
@@ -204,7 +206,9 @@ mod tests {
 
     /// Adds a success of the command `args` under a `timetable`.
     fn run(jobs: &mut Jobs, at_ms: u64, timetable: u64, args: u64) {
-        let record = format!(r#""host":"h","expect_ms":9,"due_ms":9,"timetable":{timetable},"args":{args}"#);
+        let record = format!(
+            r#""host":"h","expect_ms":9,"due_ms":9,"timetable":{timetable},"schedule":"{timetable}","args":{args}"#
+        );
         jobs.add(&LogEntry { at_ms, record, ..LogEntry::finished(ExitKind::Ok, 0) }, true);
     }
 
@@ -221,6 +225,19 @@ mod tests {
         assert_eq!(judged(&jobs), ["@2"]);
         run(&mut jobs, 4, 1, 1);
         assert_eq!(judged(&jobs), ["@1", "@2"]);
+    }
+
+    #[test]
+    fn an_edit_that_0_4_has_only_logged_stays_an_edit() {
+        for (period_ms, lines) in [(9, &["@2"][..]), (99, &["@1", "@2"])] {
+            let mut jobs = Jobs::default();
+            for (number, every_ms) in [(1, 9), (2, period_ms)] {
+                let record =
+                    format!(r#""pid":1,"expect_ms":{every_ms},"due_ms":9,"timetable":{number},"args":{number}"#);
+                jobs.add(&LogEntry { record, ..LogEntry::finished(ExitKind::Ok, 0) }, true);
+            }
+            assert_eq!(judged(&jobs), lines);
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 use super::doubt::Doubt;
 use super::edit::Cadence;
 use super::job::{JobNote, checksum};
+use super::period::Interval;
 
 /// How `date` commonly writes the time into a command line. A form comes before those that are part of it.
 const CLOCK_FORMS: [&str; 9] = ["%s", "%F", "%Y%m%d", "%T", "%H-%M-%S", "%H%M%S", "%R", "%H-%M", "%H%M"];
@@ -41,6 +42,11 @@ impl Occasion {
     /// A checksum of the command line `args`, without the present date and time.
     pub(crate) fn command_checksum(&self, args: &[&[u8]]) -> u16 {
         self.timeless(args).unwrap_or_else(|| checksum(args.iter().copied()))
+    }
+
+    /// Whether the `id` of `--once` names a period that is over.
+    pub(crate) fn is_backfill(&self, id: &str) -> bool {
+        self.cadence.is_none() && Interval::named(id, &self.zone).is_some_and(|period| period.end <= self.now)
     }
 
     fn timeless(&self, args: &[&[u8]]) -> Option<u16> {

@@ -38,6 +38,7 @@ fn how(run: &LogEntry) -> String {
         _ if run.code == Some(ExitKind::CannotRun.number()) && run.outcome == Some(word(ExitKind::CannotRun)) => {
             "command cannot be run".into()
         }
+        _ if run.outcome == Some(word(ExitKind::Config)) => "refused for a damaged record or a setting".into(),
         _ if run.outcome == Some(word(ExitKind::NotFound)) => "command not found".into(),
         _ if run.outcome == Some(word(ExitKind::Interrupted)) => "interrupted while waiting".into(),
         (_, _, Some(number), _) => format!("killed by {}", signal::name(number)),

@@ -94,7 +94,7 @@ impl JobView {
             details.extend(health.remedy(problem).map(|remedy| detail::advice(&remedy, key)));
         }
         details.extend(if problems.is_empty() { Some(reason.clone()) } else { holder });
-        details.extend(detail::remarks(&health, log));
+        details.extend(detail::remarks(&health, state, log));
         details.retain(|detail| !detail.is_empty());
         let gauges = Gauges {
             reason,

@@ -81,6 +81,9 @@ pub struct Owner {
     /// Whether its command line overrides any ttl of the config file.
     #[serde(skip)]
     pub own_ttl: bool,
+    /// Whether its --once names a period that is over.
+    #[serde(skip)]
+    pub backfill: bool,
     /// A checksum of its command line, short because that may be secret.
     #[serde(skip)]
     pub args: Option<u64>,
@@ -114,6 +117,7 @@ impl Owner {
             zone: run.timetable.as_ref().and_then(Timetable::posix_zone),
             overdue_after_ms: run.timetable.as_ref().and_then(Timetable::overdue_after_ms),
             own_ttl: run.has_own_ttl,
+            backfill: run.once.as_ref().zip(run.occasion.as_ref()).is_some_and(|(once, it)| it.is_backfill(&once.id)),
             args: run.command_checksum.map(Into::into),
             overdue_ms: run.timetable.as_ref().and_then(|timetable| timetable.first_limit_ms(run.launched_ms)),
             warn_held_ms: run.warn_held.map(crate::clock::ms),
@@ -162,6 +166,7 @@ impl Owner {
             zone: stored.zone,
             overdue_after_ms: stored.overdue_after_ms,
             own_ttl: stored.own_ttl,
+            backfill: stored.backfill,
             args: stored.args,
             overdue_ms: stored.overdue_ms,
             warn_held_ms: stored.warn_held_ms,
@@ -217,6 +222,7 @@ impl Owner {
             zone: self.zone.clone(),
             overdue_after_ms: self.overdue_after_ms,
             own_ttl: self.own_ttl,
+            backfill: self.backfill,
             args: self.args,
             overdue_ms: self.overdue_ms,
             warn_held_ms: self.warn_held_ms,

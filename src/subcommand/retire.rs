@@ -41,7 +41,7 @@ fn retire_one(client: &mut Client<'_>, key: &Key, settings: &Settings) -> anyhow
     let before = health(&log, lock.as_ref(), &configured);
     let ends = before.ends(target);
     if target.is_whole_key() && settings.expected.contains_key(key)
-        || ends.jobs.iter().any(|it| before.is_configured(it))
+        || ends.jobs.iter().any(|it| before.is_kept_by_table(it))
     {
         return Ok(Some("the config file expects this job; first remove the job's table from that file".into()));
     }
@@ -63,7 +63,7 @@ fn retire_one(client: &mut Client<'_>, key: &Key, settings: &Settings) -> anyhow
         log.totals.expected.retired
     } else {
         log.entries.iter().any(|entry| entry.id == Some(id))
-            && is_nothing(&health(&log, None, &configured).ends(target))
+            && is_nothing(&health(&log, lock.as_ref(), &configured).ends(target))
     };
     Ok((!is_retired).then(|| "it has just run again, or this user cannot write its log".into()))
 }

@@ -20,17 +20,22 @@ fn section<'a>(help: &'a str, heading: &str) -> impl Iterator<Item = &'a str> {
 fn options(help: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut name = "";
+    let mut sign = "";
     let headings = help.lines().filter(|line| !line.starts_with(' ') && line.to_lowercase().ends_with("options:"));
     for line in headings.flat_map(|heading| section(help, heading)) {
         let text = first_column(line);
         if let Some(list) = ["[alias: ", "[aliases: ", "[env: "].iter().find_map(|start| text.strip_prefix(start)) {
             words.extend(list.trim_end_matches(']').split(", ").map(|other| format!("{name}/{other}")));
+            // An alias is an option too, with the same kind of value.
+            let aliases = list.trim_end_matches(']').split(", ").filter(|other| other.starts_with("--"));
+            words.extend(aliases.map(|alias| format!("{alias}{sign}")));
         } else if let Some(value) = possible_value(line) {
             words.push(format!("{name}={value}"));
         } else if line.starts_with("  -") || line.starts_with("      --") {
             let names = text.split(" <").next().unwrap().trim_end_matches('.');
             name = names.rsplit(", ").next().unwrap();
-            words.push(format!("{name}{}", if text.contains(" <") { "=" } else { "" }));
+            sign = if text.contains(" <") { "=" } else { "" };
+            words.push(format!("{name}{sign}"));
             words.extend(names.split_once(", ").map(|(short, _)| format!("{name}/{short}")));
         }
     }

@@ -116,6 +116,24 @@ impl Job {
         self.edits.has(line)
     }
 
+    /// Whether this job, which has this `name`, has replaced the run's line. A run that has neither its name nor its
+    /// schedule must not stand in for it.
+    pub(super) fn is_successor_of(&self, name: &str, run: &Run<'_>) -> bool {
+        let is_same = run.owner.once_name.is_some() || self.is_command_of(run);
+        let is_close = name == run.line.name() || self.line(name).has_schedule_of(&run.line);
+        self.is_judged() && self.has_replaced(&run.line) && is_same && is_close
+    }
+
+    /// 0.4.0 took a new job with the same period for an edit of this one. Most stores count their latest runs anew at
+    /// each reading, so the `run` of such a job must keep that effect after an upgrade.
+    pub(super) fn keep_replaced_for_0_4(&mut self, name: &str, run: &Run<'_>) {
+        let is_of_0_4 = run.owner.timetable.is_some() && run.owner.schedule.is_none();
+        let are_unnamed = name.is_empty() && run.line.name().is_empty();
+        let is_renamed = name != run.line.name() && self.is_command_of(run) && self.failure.is_none();
+        self.replaced |=
+            is_of_0_4 && run.owner.expect_ms == Some(self.expected.every_ms) && (are_unnamed || is_renamed);
+    }
+
     /// See [`Edits::on_replaced`].
     pub(super) fn on_replaced_line(&mut self, run: &Run<'_>) -> bool {
         self.edits.on_replaced(run)

@@ -1,10 +1,9 @@
 //! A job's name and one of its schedules, as on a line of a crontab.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
 use crate::history::timetable::Timetable;
+use crate::once::period::Period;
 
 /// The name of the shared runs that have none, so that a reader never stands in for a writer.
 pub(super) const SHARED: &str = "shared runs";
@@ -76,8 +75,7 @@ impl Line {
 
     /// `NAME@SCHEDULE`, as `retire --job` takes it. Either part may be empty.
     pub(crate) fn label(&self) -> String {
-        let interval =
-            self.every_ms.map(|ms| format!("every {}", humantime::format_duration(Duration::from_millis(ms))));
+        let interval = self.every_ms.map(|ms| format!("every {}", Period::Fixed(ms / 1000).text()));
         let schedule = self.schedule.clone().or(interval).or(self.timetable.map(|sum| sum.to_string()));
         format!("{}@{}", self.name, schedule.unwrap_or_default())
     }

@@ -1,7 +1,7 @@
 //! Words the problems of a job, their remedies, and what is only worth a remark.
 
 use super::{dated_ahead, minute};
-use crate::health::{Deadline, Failure, Health, Problem, Remedy, host_of};
+use crate::health::{Deadline, Failure, Health, JobState, Problem, Remedy, host_of};
 use crate::history::History;
 use crate::history::jobs::{Line, MOST_JOBS};
 use crate::report::Owner;
@@ -53,7 +53,7 @@ pub(super) fn advice(remedy: &Remedy, key: &str) -> String {
             format!("to stop it: {}", command(&format!("force-release --claim {claim}"), &[key]))
         }
         Remedy::FreeKey => format!("to free the key, see: {}", command("inspect", &[key])),
-        Remedy::EditConfig => "if it is no longer expected, remove it from the config file".into(),
+        Remedy::EditConfig => "if it is no longer expected, first remove it from the config file".into(),
     }
 }
 
@@ -62,7 +62,7 @@ fn option(name: &str, value: Option<&String>) -> String {
     value.map(|value| format!(" --{name}={}", quoted(value))).unwrap_or_default()
 }
 
-pub(super) fn remarks(health: &Health<'_>, log: &History) -> Vec<String> {
+pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Vec<String> {
     let mut remarks = Vec::new();
     for (line, job) in health.jobs() {
         let missed = job.missed_ms().filter(|(_, resumed_ms)| job.remembers(*resumed_ms, log.now_ms));
@@ -72,9 +72,16 @@ pub(super) fn remarks(health: &Health<'_>, log: &History) -> Vec<String> {
                 format!("missed {}, succeeded {}", minute(missed_ms), minute(resumed_ms))
             }),
             health.mended_failure(job).map(|run| format!("earlier {}", describe(&run, log))),
-            behind.map(|host| format!("{host} ran a replaced line (if that is another job, give it its own --name)")),
+            behind.map(|host| {
+                format!(
+                    "{host} still ran its earlier schedule or name (if that is another job, give it its own --name)"
+                )
+            }),
         ];
         remarks.extend(texts.iter().flatten().map(|text| named(&line, text)));
+    }
+    if matches!(state, JobState::Failing | JobState::Overdue) && health.has_stray_success() {
+        remarks.push("a run by hand counts only with the job's --name, or else its command line".into());
     }
     if health.is_full() {
         remarks.push(format!("a key keeps only {MOST_JOBS} expected jobs, so give further jobs other keys"));

@@ -99,6 +99,8 @@ pub(super) struct Model<'a> {
     starts: Vec<u64>,
     /// The last success, and when it ended.
     success: Option<(Run<'a>, u64)>,
+    /// The latest end of a period that has a success.
+    covered_until: u64,
     /// The launch of the last tick that has succeeded or has found its period done.
     done: u64,
     /// The same for each line that has started the command or found its period done, by its options. It is 0 at first.
@@ -154,6 +156,7 @@ impl<'a> Model<'a> {
         if end == End::Succeeded {
             self.note_miss(run, now);
             self.success = Some((run, now));
+            self.covered_until = self.covered_until.max(run.line.periods().map_or(0, |it| it.next(run.launched)));
             self.note_done(run.line, run.launched);
         }
         self.learn(Version { line: run.line, since: run.launched }, end != End::Lost);
@@ -189,8 +192,8 @@ impl<'a> Model<'a> {
     }
 
     pub(super) fn on_retirement(&mut self) {
-        let Self { running, starts, success, done, done_by_line, .. } = std::mem::take(self);
-        let kept = Self { running, starts, success, done, done_by_line, ..Self::default() };
+        let Self { running, starts, success, covered_until, done, done_by_line, .. } = std::mem::take(self);
+        let kept = Self { running, starts, success, covered_until, done, done_by_line, ..Self::default() };
         *self = Self { is_retired: true, was_retired: true, ..kept };
     }
 
@@ -336,8 +339,7 @@ impl<'a> Model<'a> {
         let done = self.done_by_line.get(line.options.as_str());
         let is_catching_up = line.has_cron() && done.is_none() && launched > begins + PUNCTUAL;
         // An edit does not make up for a time at which the job still had its old line.
-        let covers = |(run, _): (Run<'_>, u64)| run.line.periods().is_some_and(|old| old.next(run.launched) > launched);
-        let is_done = done.is_some_and(|done| *done >= begins) || is_catching_up && self.success.is_some_and(covers);
+        let is_done = done.is_some_and(|done| *done >= begins) || is_catching_up && launched < self.covered_until;
         !is_done && line.attempts.is_none_or(|most| attempts < most)
     }
 }

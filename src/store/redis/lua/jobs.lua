@@ -246,6 +246,16 @@ local function load_jobs()
     return old.job
   end
 
+  -- Job::keep_replaced_for_0_4.
+  local function keep_replaced_for_0_4(judged, run)
+    local is_of_0_4 = run.line.timetable and not run.line.schedule
+    for _, it in ipairs(judged) do
+      local are_unnamed = it.line.name == '' and run.line.name == ''
+      local is_renamed = it.line.name ~= run.line.name and is_command_of(it.job, run) and not it.job.failure
+      it.job.replaced = is_of_0_4 and run.owner.expect_ms == every_ms_of(it.job) and (are_unnamed or is_renamed) or nil
+    end
+  end
+
   -- Jobs::place. Returns the items that the run counts for, and whether it has their line.
   local function place(all, run)
     local function is_own(line) return matches(line, run.line) end
@@ -257,14 +267,17 @@ local function load_jobs()
     local same_job = named[1] and named or before_name
     local scheduled = filter(same_job, function(it) return is_scheduled(it.line) end)
     if not is_scheduled(run.line) and (scheduled[1] or run.line.name == SHARED) then
-      return same_job, false
+      return run.owner.backfill and {} or same_job, false
     end
     local known = filter(judged, has_own)[1] or filter(list, has_own)[1]
     if known and not known.job.replaced then
       return { known }, true
     end
+    -- Job::is_successor_of.
     local successor = filter(judged, function(it)
-      return it.job.edits and filter(it.job.edits.lines, is_own)[1] and (run.given_name or is_command_of(it.job, run))
+      local is_same = run.given_name or is_command_of(it.job, run)
+      local is_close = it.line.name == run.line.name or has_schedule_of(it.line, run.line)
+      return it.job.edits and filter(it.job.edits.lines, is_own)[1] and is_same and is_close
     end)[1]
     if successor then
       local is_second_line = on_replaced(successor.job, run)
@@ -284,6 +297,9 @@ local function load_jobs()
     local others = filter(same_job, function(it) return not is_scheduled(it.line) end)
     local old = renamed or not (successor or known) and #scheduled == 1 and scheduled[1] or others[#others]
     local job = old and take_over(all, old, run) or {}
+    if not (successor or known or old) then
+      keep_replaced_for_0_4(judged, run)
+    end
     insert(all, run.line.name, job)
     return { { job = job } }, true
   end

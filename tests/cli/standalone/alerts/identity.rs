@@ -52,6 +52,7 @@ fn another_command_does_not_stand_in_for_a_job() {
         host.runs("01-04 12:00", other);
         host.runs("01-07 12:00", other);
         host.says("01-07 12:30", "overdue", "due since 2027-01-05 08:00");
+        assert_eq!(host.is("01-07 12:31", "overdue")["detail"].to_string().contains("by hand"), other.is_empty());
     }
 }
 
@@ -61,7 +62,7 @@ fn an_edit_replaces_a_schedule_although_another_host_still_has_the_old_one() {
     host.works("01-04 08:00", "web1", MORNING, 0);
     host.works("01-04 17:30", "web1", EVENING, 0);
     host.works("01-05 08:00", "web2", MORNING, 0);
-    host.says("01-05 12:00", "ok", "web2 ran a replaced line");
+    host.says("01-05 12:00", "ok", "web2 still ran its earlier schedule");
     host.works("01-05 17:30", "web2", EVENING, 0);
     assert_eq!(host.is("01-06 12:00", "ok")["detail"], "next due 2027-01-06 17:30");
 }
@@ -128,4 +129,23 @@ fn after_an_edit_is_undone_the_advice_ends_only_the_abandoned_schedule() {
     }
     host.follows_advice("01-07 19:00");
     assert_eq!(host.is("01-07 19:01", "ok")["detail"], "next due 2027-01-08 08:00");
+}
+
+#[test]
+fn a_line_with_neither_its_name_nor_its_schedule_does_not_hide_a_job() {
+    let host = Host::new();
+    host.works("01-04 08:00", "web2", MORNING, 0);
+    host.works("01-04 17:30", "web1", &format!("--name a {EVENING}"), 0);
+    host.works("01-06 08:00", "web2", MORNING, 0);
+    host.says("01-06 12:00", "overdue", "a: due since 2027-01-05 17:30");
+}
+
+#[test]
+fn the_run_for_a_past_day_does_not_count_for_today() {
+    let host = Host::new();
+    host.works("01-06 02:00", "web1", "--once-per day --overdue-after 5h", 1);
+    host.works("01-06 09:00", "web1", "--once 2027-01-05", 0);
+    host.is("01-06 09:01", "failing");
+    host.works("01-06 10:00", "web1", "--once 2027-01-06", 0);
+    host.is("01-06 10:01", "ok");
 }

@@ -70,3 +70,15 @@ fn a_damaged_record_is_a_problem_in_every_report() {
         }
     }
 }
+
+#[test]
+fn the_expectation_that_a_table_gave_a_stray_run_can_be_retired() {
+    let host = Host::with_config("[keys.job]\nexpect = '26h'");
+    for (time, options) in [("01-04 02:00", "--name a"), ("01-04 09:00", ""), ("01-06 02:00", "--name a")] {
+        host.runs(time, options);
+    }
+    host.says("01-06 08:00", "overdue", "--job='@every 26h'");
+    host.follows_advice("01-06 08:01");
+    host.is("01-06 08:02", "ok");
+    host.is("01-07 08:00", "overdue");
+}

@@ -148,6 +148,7 @@ impl Events {
             zone: schedule.as_ref().map(|_| random.pick(&["UTC0", "<+09>-9"]).into()),
             schedule,
             overdue_after_ms: random.one_in(3).then_some(HOUR_MS),
+            backfill: random.one_in(9),
             own_ttl: random.one_in(3),
             host: (!random.one_in(30)).then(|| random.pick(self.hosts).into()),
             pid: Some(7),
