@@ -102,8 +102,8 @@ pub enum MonitorArgs {
     },
     /// Stop expecting a job, or dismiss a failure.
     ///
-    /// Without options, no job of the key is overdue or failing any more. The lock, tokens, done IDs and log stay as they
-    /// are. After its next run that is not skipped, a job appears in the status again.
+    /// Without options, no job of the key is overdue or failing any more. The lock, tokens, done IDs and log stay as
+    /// they are. After its next run that is not skipped, a job appears in the status again.
     ///
     /// For each failure and each overdue job, `rlock status` prints the options that end only this problem.
     #[command(after_long_help = AFTER_RETIRE)]

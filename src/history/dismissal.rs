@@ -1,5 +1,5 @@
-//! The notes of `rlock retire`. A *retirement* ends all that a key expects, and all its failures. A *dismissal* ends only
-//! the jobs and failures that it lists; it is an event of its own, which earlier releases ignore.
+//! The notes of `rlock retire`. A *retirement* ends all that a key expects, and all its failures. A *dismissal* ends
+//! only the jobs and failures that it lists; it is an event of its own, which earlier releases ignore.
 
 use serde::{Deserialize, Serialize};
 

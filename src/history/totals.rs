@@ -119,8 +119,8 @@ pub struct Totals {
 }
 
 impl Totals {
-    /// Takes an entry that has a result, a step or a note of `retire`. `is_open`: the claim was granted, and this is the first
-    /// report of its end. Returns the entry as it is to be logged, or `None` for a repeated note.
+    /// Takes an entry that has a result, a step or a note of `retire`. `is_open`: the claim was granted, and this is the
+    /// first report of its end. Returns the entry as it is to be logged, or `None` for a repeated note.
     pub fn add(&mut self, mut entry: LogEntry, is_open: bool) -> Option<LogEntry> {
         if entry.is_retirement() {
             self.expected = Expectation::retired_at(entry.at_ms);

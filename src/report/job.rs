@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::failure::{MOST_SHOWN, describe, host};
 use super::{HolderView, KeyView, and_more};
 use crate::claim::Limit;
+use crate::exit::Error;
 use crate::health::{Health, JobState, Problem};
 use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult, word};
 use crate::settings::Configured;
@@ -98,7 +99,7 @@ impl JobView {
         details.retain(|detail| !detail.is_empty());
         let gauges = Gauges {
             reason,
-            has_log: log.now_ms > 0,
+            has_log: true,
             failed_ms: failures.first().map(|failure| failure.run.at_ms),
             overdue_ms: deadline.map(|deadline| deadline.overdue_at_ms),
             missed_ms: health.jobs().filter_map(|(_, job)| Some(job.missed_ms()?.0)).max(),
@@ -124,6 +125,14 @@ impl JobView {
             last_missed_at: gauges.missed_ms.map(instant),
             gauges,
         }
+    }
+
+    /// A damaged key, or a table of the config file, of which only the `refusal` of its runs is known.
+    pub(crate) fn refused(key: &str, refusal: Error) -> Self {
+        let configured = Configured { refusal: Some(refusal), ..Configured::default() };
+        let mut job = Self::new(key, &History::default(), None, &configured);
+        job.gauges.has_log = false;
+        job
     }
 
     /// Whether nothing is known or expected of it.

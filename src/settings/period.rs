@@ -16,10 +16,10 @@ const FIXED_PERIOD: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration
 
 /// The period that an ID looks like. A longer number before the unit could be an abbreviated commit.
 pub(super) fn mistaken_period(id: &str) -> Option<String> {
-    let name = adverb(id).map_or_else(|| id.to_lowercase(), Into::into);
+    let name = adverb(id).filter(|_| !id.eq_ignore_ascii_case("@weekly")).map_or_else(|| id.to_lowercase(), Into::into);
     let is_short_number = |text: &str| (1..=3).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
     let is_duration = id.strip_suffix(['s', 'm', 'h', 'd', 'w']).is_some_and(is_short_number);
-    (is_duration || named_period(&name).is_some()).then_some(name)
+    (is_duration || name == "@weekly" || named_period(&name).is_some()).then_some(name)
 }
 
 fn named_period(text: &str) -> Option<Period> {

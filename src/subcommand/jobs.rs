@@ -7,11 +7,10 @@ use super::damage::Damage;
 use super::search::search;
 use crate::exit::{Error, ExitKind};
 use crate::health::JobState;
-use crate::history::History;
 use crate::key::Key;
 use crate::report::job::{JobView, RECENT_ENTRIES};
 use crate::report::ticked;
-use crate::settings::{Configured, Settings};
+use crate::settings::Settings;
 use crate::store::{StoreError, glob};
 
 /// Without a log, a failure would pass for silence.
@@ -73,14 +72,15 @@ pub(super) fn add_refused(
         }
     }
     jobs.retain(|job| !Key::parse(&job.key).is_ok_and(|key| damage.has(&key)));
-    jobs.extend(damage.keys().map(|(key, why)| refused(key, ExitKind::Config.error(why))));
+    jobs.extend(damage.keys().map(|(key, why)| JobView::refused(key.as_str(), ExitKind::Config.error(why))));
 
     let Settings { audit, filter, .. } = settings;
     let tables = audit.table_names().filter(|name| filter.selects(pattern, name.as_str())).cloned();
     let patterns = filter.patterns(pattern).flat_map(|pattern| Key::parse(pattern.unwrap_or("*")));
     let known: BTreeSet<_> = jobs.iter().map(|job| job.key.as_str()).collect();
     let unseen: BTreeSet<_> = tables.chain(patterns).filter(|name| !known.contains(name.as_str())).collect();
-    let unseen = unseen.iter().filter_map(|name| Some(refused(name, audit.configured(name).refusal?)));
+    let unseen =
+        unseen.iter().filter_map(|name| Some(JobView::refused(name.as_str(), audit.configured(name).refusal?)));
     let (globs, keys): (Vec<_>, Vec<_>) = unseen.partition(|job| glob::has_wildcard(&job.key));
     jobs.extend(keys);
     // A glob stands for its new jobs, unless another line shows the same mistake.
@@ -89,10 +89,6 @@ pub(super) fn add_refused(
             jobs.push(glob);
         }
     }
-}
-
-fn refused(key: &Key, why: Error) -> JobView {
-    JobView::new(key.as_str(), &History::default(), None, &Configured { refusal: Some(why), ..Configured::default() })
 }
 
 /// Fails if the store sees without a request that the key's IDs or its highest build are damaged.

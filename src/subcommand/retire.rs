@@ -62,8 +62,7 @@ fn retire_one(client: &mut Client<'_>, key: &Key, settings: &Settings) -> anyhow
     let is_retired = if target.is_whole_key() {
         log.totals.expected.retired
     } else {
-        log.entries.iter().any(|entry| entry.id == Some(id))
-            && is_nothing(&health(&log, lock.as_ref(), &configured).ends(target))
+        is_nothing(&health(&log, lock.as_ref(), &configured).ends(target))
     };
     Ok((!is_retired).then(|| "it has just run again, or this user cannot write its log".into()))
 }

@@ -42,7 +42,7 @@ impl Subject for Jobs {
                 ExitKind::Refused => StoreError::Refused(format!("{error:#}")),
                 _ => StoreError::Unavailable(format!("{error:#}")),
             })?;
-        if jobs.is_empty() && damage.is_empty() {
+        if jobs.is_empty() {
             return Err(StoreError::Unavailable(jobs::none_found(&client.store.name(), pattern)));
         }
         Ok((jobs, damage))

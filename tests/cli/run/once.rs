@@ -307,6 +307,7 @@ fn mistakes_are_usage_errors() {
         ("--once-per=day --permits=2", "omit --permits"),
         ("--once=a --once-per=day", "cannot be used with"),
         ("--attempts=2", "add --once"),
+        ("--once=@weekly", "write --once-per @weekly"),
         ("--once=a --once-name=", "--name is empty"),
         (&format!("--once=a --once-name={}", "x".repeat(65)), "give at most 64"),
         ("--once-per=0\t0\t30\t2\t*", "never fires"),

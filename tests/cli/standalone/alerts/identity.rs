@@ -21,8 +21,19 @@ fn a_run_by_hand_satisfies_a_schedule_and_leaves_it_as_it_is() {
 
 #[test]
 fn a_run_by_hand_in_another_zone_keeps_the_zone_of_the_job() {
+    keeps_zone("CET-1CEST,M3.5.0,M10.5.0/3");
+}
+
+#[test]
+#[ignore = "needs tzdata"]
+fn a_run_by_hand_keeps_a_zone_that_came_from_a_file() {
+    keeps_zone("Europe/Berlin");
+}
+
+/// Summer time begins between the run by hand and the next scheduled time.
+fn keeps_zone(berlin: &str) {
     let host = Host::new();
-    host.at("03-25 08:00", &format!("TZ=CET-1CEST,M3.5.0,M10.5.0/3 rlock run -k job {WORKDAYS} true")).code(0);
+    host.at("03-25 08:00", &format!("TZ={berlin} rlock run -k job {WORKDAYS} true")).code(0);
     host.at("03-26 12:00", "TZ=JST-9 rlock run -k job true").code(0);
     host.says("03-28 12:00", "ok", "next due 2027-03-29 07:00");
 }
