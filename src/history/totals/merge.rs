@@ -70,6 +70,13 @@ impl Totals {
         self.retired_ms.max(self.expected.retired.then_some(self.expected.at_ms))
     }
 
+    /// Whether `failure` was dismissed here, or a later one that had taken its place among the `open` failures.
+    fn has_dismissed(&self, failure: &LogEntry, open: &[LogEntry]) -> bool {
+        let is_among = |all: &[LogEntry]| all.iter().any(|it| it.is_same_end(failure));
+        let has_later = self.dismissed.values().any(|at_ms| *at_ms > failure.at_ms);
+        self.is_dismissed(failure) || has_later && is_among(&self.failed) && !is_among(open)
+    }
+
     /// The failures that nothing in the `other` totals has ended.
     fn failures_beside(&self, other: &Self) -> Vec<LogEntry> {
         let theirs = other.failures();
@@ -83,14 +90,18 @@ impl Totals {
             ];
             ends.iter().any(|end_ms| *end_ms > Some(failure.at_ms)) && !theirs.iter().any(|it| it.is_same_end(failure))
         };
-        self.failures().into_iter().filter(|failure| !has_ended(failure) && !other.is_dismissed(failure)).collect()
+        self.failures()
+            .into_iter()
+            .filter(|failure| !has_ended(failure) && !other.has_dismissed(failure, &theirs))
+            .collect()
     }
 
     /// The jobs that the `other` totals do not outdate, by a retirement or by a success under an earlier release.
     fn jobs_beside(&self, other: &Self) -> Jobs {
         let unknown_success_ms = other.success_ms(true).filter(|_| other.jobs().next().is_none());
         let mut jobs = self.current_jobs().cloned().unwrap_or_default();
-        jobs.retain_failures(|failure| !other.is_dismissed(failure));
+        let theirs = other.jobs.failures();
+        jobs.retain_failures(|failure| !other.has_dismissed(failure, &theirs));
         jobs.seen_after(other.last_retirement_ms().max(unknown_success_ms))
     }
 }

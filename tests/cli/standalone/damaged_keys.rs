@@ -87,9 +87,11 @@ fn an_unreadable_local_log_hides_no_other() {
     let damages: [fn(&Path); 2] = [replace_by_directory, |file| fs::write(file, "junk\njunk\njunk").unwrap()];
     for (bad, damage) in bad_keys().into_iter().flat_map(|bad| damages.map(|damage| (bad.clone(), damage))) {
         let fixture = damaged(&bad, "logs", damage);
-        shows_the_others(&fixture, &bad, &["stats", "metrics", "history bad zebra ant"]);
+        shows_the_others(&fixture, &bad, &["stats", "history bad zebra ant"]);
         let metrics = fixture.rlock(["metrics"]).done().code(78).stdout;
         assert!(metrics.contains("rlock_runs_total{key=\"zebra\""), "{metrics}");
+        assert!(metrics.contains(&format!("rlock_problem{{key=\"{bad}\"")), "{metrics}");
+        assert!(metrics.lines().all(|line| !line.contains("bad") || line.starts_with("rlock_problem")), "{metrics}");
     }
 }
 

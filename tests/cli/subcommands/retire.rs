@@ -41,6 +41,17 @@ fn each_piece_of_advice_ends_one_problem_and_an_import_brings_none_back() {
 }
 
 #[test]
+fn an_import_does_not_bring_back_the_failure_before_a_dismissed_one() {
+    let fixture = Fixture::new();
+    rlock(&fixture, "run -k job --name a false").code(1);
+    fixture.write("export", rlock(&fixture, "export").code(0).stdout);
+    rlock(&fixture, "run -k job --name a false").code(1);
+    follow_advice(&fixture);
+    rlock(&fixture, "import export").code(0);
+    assert_eq!(job(&fixture)["state"], "idle");
+}
+
+#[test]
 fn a_retired_job_returns_with_a_run_but_not_with_a_skip() {
     let fixture = Fixture::new();
     let run = |id| rlock(&fixture, &format!("run -k job --name a --expect 1d --once {id} true")).code(0);

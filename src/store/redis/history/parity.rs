@@ -28,7 +28,7 @@ use crate::store::redis::script::Call;
 
 const SOURCE: &str = concat!(include_str!("../lua/jobs.lua"), include_str!("../lua/log.lua"));
 /// The default for `RLOCK_SEEDS`.
-const SEEDS: u64 = 40;
+const SEEDS: u64 = 100;
 /// The events of one seed.
 const EVENTS: usize = 100;
 /// Nothing is cut off.

@@ -274,11 +274,11 @@ impl Events {
             13 => LogEntry::retirement(self.id(), self.owner().to_members()),
             14..19 if !self.notes.is_empty() => self.random.pick(&self.notes),
             19..23 if !self.notes.is_empty() => self.dismissal(),
-            23..31 => {
+            23..35 => {
                 let exit = self.exit();
                 self.note(&claim, exit).into_step()
             }
-            31..50 => self.refusal(),
+            35..52 => self.refusal(),
             _ => {
                 self.claims.remove(at);
                 self.end(&claim)
