@@ -113,10 +113,10 @@ pub enum MonitorArgs {
         keys: Vec<OsString>,
         /// Retire only this job of the key: NAME, NAME@SCHEDULE, or @SCHEDULE if it has no name
         #[arg(long, value_name = "JOB", display_order = 1, value_hint = ValueHint::Other)]
-        job: Vec<OsString>,
+        job: Option<OsString>,
         /// Dismiss only the failures on this host, of all jobs or of --job; the expectations stay
         #[arg(long, value_name = "HOST", display_order = 2, value_hint = ValueHint::Other)]
-        host: Vec<OsString>,
+        host: Option<OsString>,
     },
 }
 

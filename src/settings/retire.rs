@@ -18,12 +18,12 @@ pub(crate) struct RetireTarget {
 impl RetireTarget {
     pub(super) fn of(task: &TaskArgs) -> Result<Self, Error> {
         let TaskArgs::Monitor(MonitorArgs::Retire { job, host, .. }) = task else { return Ok(Self::default()) };
-        let job = only_value("--job", job)?;
+        let job = text("--job", job.as_ref())?;
         if job.as_deref() == Some("") {
             let why = "--job is empty, perhaps because a variable is unset; give a name, or @SCHEDULE";
             return Err(ExitKind::Usage.error(why));
         }
-        Ok(Self { job, host: only_value("--host", host)? })
+        Ok(Self { job, host: text("--host", host.as_ref())? })
     }
 
     pub(crate) fn is_whole_key(&self) -> bool {
@@ -31,11 +31,8 @@ impl RetireTarget {
     }
 }
 
-fn only_value(option: &str, values: &[OsString]) -> Result<Option<String>, Error> {
-    let Some(given) = values.first().map(|value| Given::from_cli(option, value)) else { return Ok(None) };
-    if values.len() > 1 {
-        return Err(given.error("is given more than once; run `rlock retire` once for each value"));
-    }
+fn text(option: &str, value: Option<&OsString>) -> Result<Option<String>, Error> {
+    let Some(given) = value.map(|value| Given::from_cli(option, value)) else { return Ok(None) };
     given.check_length(LONGEST_RECORD)?;
     Ok(Some(given.utf8()?.into()))
 }

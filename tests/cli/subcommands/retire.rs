@@ -117,7 +117,6 @@ fn a_wrong_job_or_host_ends_nothing_and_names_the_right_ones() {
         ("--host x", 1, "--host can be "),
         ("--job a --host=", 1, "--host can be "),
         ("--job=", 64, "--job is empty"),
-        ("--job b --job a", 64, "more than once"),
     ] {
         rlock(&fixture, &format!("retire {options} job")).assert_only_message(code, part);
     }
