@@ -28,6 +28,8 @@ valkey-9.1 valkey-server=9.1'
 LANES=4
 # The modules of the store suite that are about Redis.
 ON_REDIS='^store::(connection|history|once|quorum|recovery|routing|script|suite|tokens|tombstones)::'
+# WAIT differs between versions.
+ON_REDIS+='|::a_master_that_is_cut_off_makes_no_run_skip'
 # The tests in those modules that start no Redis.
 ON_OTHER_STORES='local::|directory|etcd|zk|consul|postgres'
 

@@ -172,3 +172,20 @@ fn an_answer_that_no_replica_has_puts_nobody_back() {
         assert!(matches!(&holders[..], [held] if held.id == id(claim) && held.number > token), "{holders:?}");
     }
 }
+
+/// Since Redis 7.2, WAIT returns at once on a connection that has written nothing.
+#[test]
+#[ignore = "needs Redis"]
+fn a_master_that_is_cut_off_makes_no_run_skip() {
+    let mut fixture = Fixture::at(Sentinel::start());
+    fixture.run("done", &["--once=v1", "true"]).done().code(0);
+    fixture.rlock(["acquire", "-k", "held", "--ttl=1h"]).done().code(0);
+    let skip = |fixture: &Fixture<Sentinel>, key, option| {
+        fixture.run(key, &[option, "--skip", "--log-entries=0", "--store-timeout=2s", "true"]).start()
+    };
+    fixture.store.sentinels_mut()[1..].iter_mut().for_each(Server::stop);
+    fixture.store.servers()[1..].iter().for_each(Server::freeze);
+    fixture.store.servers()[0].query::<()>(&["SET", "unreplicated", ""]);
+    let runs = [skip(&fixture, "done", "--once=v1"), skip(&fixture, "held", "-x")];
+    assert_eq!(runs.map(|run| run.done().status.code()), [Some(69); 2]);
+}

@@ -505,9 +505,4 @@ impl Client {
     pub(super) fn post_behind_unanswered(&mut self, key: &Key, request: &[u8]) {
         self.unanswered.post_and_close(key, request);
     }
-
-    /// See [`Unanswered::thin`].
-    pub(super) fn thin_unanswered(&mut self, key: &Key) {
-        self.unanswered.thin(key);
-    }
 }

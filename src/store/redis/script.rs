@@ -36,7 +36,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "dcc7e00a538c0ab34ce0a7ed46cb85bb5f0390ed";
+pub const SHA1: &str = "5f8547653c27149fcb0a32fc9cc084e84f71bdbf";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

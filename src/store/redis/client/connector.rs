@@ -109,7 +109,9 @@ impl Connector {
         };
         let role = if self.must_be_master { replies.pop() } else { None };
         if let Some(err) = replies.into_iter().find_map(|reply| reply.extract_error().err()) {
-            self.password_source.refused();
+            if !errors::is_full(&err) {
+                self.password_source.refused();
+            }
             return Err(self.login_failed(&err, &connection));
         }
         role.map_or(Ok(()), |role| self.check_role(role, &mut connection))?;

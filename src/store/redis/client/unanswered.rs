@@ -6,8 +6,9 @@ use crate::key::Key;
 use crate::net::stream::Abort;
 use crate::store::{StoreError, StoreResult};
 
-/// How many unanswered connections are kept: enough for an outage as long as the default store timeout.
-const MOST_UNANSWERED: usize = 64;
+/// How many unanswered connections are kept: the newest and the oldest. Closing the others cancels their requests if
+/// the server has put them off. Otherwise the tombstone of the release makes them harmless.
+const MOST_UNANSWERED: usize = 2;
 
 /// The connections, newest first, each with its request's key.
 #[derive(Default)]
@@ -22,12 +23,19 @@ impl Unanswered {
             self.0.retain(|(_, connection)| !connection.is_stale());
         }
         self.0.insert(0, (key.cloned(), connection));
-        self.0.truncate(MOST_UNANSWERED);
+        self.close_excess();
     }
 
     /// Keeps a connection whose request names no key, as the oldest.
     pub(super) fn push(&mut self, connection: Connection) {
         self.0.push((None, connection));
+        self.close_excess();
+    }
+
+    fn close_excess(&mut self) {
+        if self.0.len() > MOST_UNANSWERED {
+            self.0.remove(1);
+        }
     }
 
     /// Returns the newest unanswered connection whose overdue reply arrives before `deadline`.
@@ -54,17 +62,5 @@ impl Unanswered {
         for (_, connection) in self.0.extract_if(.., |(about, _)| about.as_ref().is_none_or(|about| about == key)) {
             connection.post_and_close(request);
         }
-    }
-
-    /// Keeps only the newest and the oldest unanswered connection about `key`. A run outlasts a frozen member, and
-    /// would fill its descriptors with them; a release on any one leaves a tombstone for the requests on all.
-    pub(super) fn thin(&mut self, key: &Key) {
-        let is_about = |(about, _): &(Option<Key>, _)| about.as_ref() == Some(key);
-        let count = self.0.iter().filter(|one| is_about(one)).count();
-        let mut seen = 0;
-        self.0.retain(|one| {
-            seen += usize::from(is_about(one));
-            !is_about(one) || seen == 1 || seen == count
-        });
     }
 }

@@ -350,6 +350,11 @@ local function apply(name, operation)
   elseif reply[1] == 'busy' and put_off == 0 then
     log.note(now)
   end
+  if name == 'ask' and (reply[1] == 'busy' or reply[1] == 'gone') then
+    -- Since Redis 7.2, WAIT confirms only a call that has written something.
+    redis.pcall('HSET', WAITERS, '', '')
+    redis.pcall('HDEL', WAITERS, '')
+  end
   return recovery.wrap(reply, put_off, leased)
 end
 

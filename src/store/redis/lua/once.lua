@@ -99,6 +99,10 @@ end
 local text = redis.call('HGET', RECORDS, id)
 local stored = text and parse(text)
 if not offer or text and not (stored and replaces(stored)) then
+  if text then
+    -- Since Redis 7.2, WAIT confirms only a call that has written something.
+    redis.pcall('HSET', RECORDS, id, text)
+  end
   return text
 end
 

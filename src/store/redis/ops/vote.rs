@@ -60,7 +60,6 @@ impl Redis {
         let sits_out = value.as_ref().is_ok_and(|value| items(value).first().and_then(text).as_deref() == Some(YOUNG));
         let result = value.and_then(|value| self.decode(op, &value)).map(|(_, reply, _)| reply.said);
         self.record_result(key, op, &call, &result);
-        self.client.thin_unanswered(key);
         Outcome { recovery: sits_out.then_some(Recovery::SitOut), ..Outcome::new(result, self.connection()) }
     }
 }
