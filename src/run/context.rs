@@ -42,7 +42,7 @@ pub(super) struct RunContext<'a> {
     pub(super) options: ClaimOptions,
     /// The ttl in force, which is an adopted claim's own, and may be a provisional one.
     pub(super) ttl: Duration,
-    /// The run's own claims are requested for [`timing::PROVISIONAL_TTL`], and extended later.
+    /// Some claims are requested for [`timing::PROVISIONAL_TTL`], and extended later.
     pub(super) is_provisional: bool,
     /// The full ttl, once that has been requested. The store may have granted it without an answer.
     pub(super) requested_ttl: Option<Duration>,
@@ -112,6 +112,12 @@ impl<'a> RunContext<'a> {
             self.ttl = timing::PROVISIONAL_TTL;
             self.is_provisional = true;
         }
+    }
+
+    /// Whether the member's first lease is a short one. A run's other keys need their full leases, to outlast an outage
+    /// while it waits for the last. `acquire` takes no long lease before its caller has the claims.
+    pub(super) fn begins_provisionally(&self, id: MemberId) -> bool {
+        self.is_provisional && (self.run.command.is_none() || self.members.own_ids().last() == Some(id))
     }
 
     /// The wait begins after `delay`.

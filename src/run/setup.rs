@@ -222,10 +222,11 @@ pub(super) fn start_workers(
 fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: String) -> WorkerClaim {
     let run = context.run;
     let member = &context.members[id];
+    let is_provisional = context.begins_provisionally(id);
     let request = AcquireRequest {
         id: member.claim,
         limit: run.limit,
-        ttl_ms: ms(context.ttl),
+        ttl_ms: ms(if is_provisional { context.ttl } else { run.ttl }),
         process: run.command.is_some(),
         wait: run.wait != Some(Duration::ZERO),
         record: context.record(member.level),
@@ -244,7 +245,7 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
     let claimant = if is_first { Claimant::new(config, context.began) } else { Claimant::ahead(config, context.began) };
     let claimant =
         claimant.adopting(adoption).when_busy(run.max_queue, run.busy_code).held_back(context.clearance.is_none());
-    let claimant = claimant.provisional(context.is_provisional.then_some(run.ttl));
+    let claimant = claimant.provisional(is_provisional.then_some(run.ttl));
     WorkerClaim { member: id, key: member.key.clone(), claimant }
 }
 
