@@ -47,6 +47,11 @@ const STORES: &[(&[&str], Parse)] = &[
 const FORMS: &str =
     "write local:, redis://host:6379, unix:///path, postgres://host/db, etcd://host, zk://host or consul://host";
 
+/// Whether the store with this name takes several spellings for one key, such as `/a/b` and `a/b`.
+pub(crate) fn merges_spellings(store: &str) -> bool {
+    ["zk", "consul"].iter().any(|scheme| store.starts_with(scheme))
+}
+
 /// The URL of any store.
 #[derive(Clone, Debug)]
 pub struct Url(Arc<dyn BackendUrl>);

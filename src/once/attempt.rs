@@ -41,6 +41,8 @@ struct KeyState {
     /// The run's own claim, which names the attempt even if the run has adopted another.
     claim: ClaimId,
     adopted: Option<ClaimId>,
+    /// See [`JobNote::spelling`].
+    spelling: Option<String>,
     /// The store's last answer for each stored ID.
     answers: BTreeMap<String, Option<JobRecord>>,
 }
@@ -105,7 +107,9 @@ impl Attempt {
         claims: impl Iterator<Item = (ClaimId, Option<ClaimId>)>,
     ) -> Self {
         let once = Once { id: StoredId { id: &once.id, name, keys: None }.to_string(), ..once.clone() };
-        let keys = claims.map(|(claim, adopted)| KeyState { claim, adopted, answers: BTreeMap::new() }).collect();
+        let keys = claims
+            .map(|(claim, adopted)| KeyState { claim, adopted, spelling: None, answers: BTreeMap::new() })
+            .collect();
         Self {
             once,
             note,
@@ -123,6 +127,14 @@ impl Attempt {
     /// Has the attempt heed other schedules and the doubts of the `occasion`. If it `is_tick`, nobody watches it.
     pub(crate) fn on(self, occasion: Occasion, is_tick: bool) -> Self {
         Self { occasion: Some(occasion), is_tick, ..self }
+    }
+
+    /// Has the record on each key say how the job writes that key.
+    pub(crate) fn spelled(mut self, spellings: impl Iterator<Item = Option<String>>) -> Self {
+        for (key, spelling) in self.keys.iter_mut().zip(spellings) {
+            key.spelling = spelling;
+        }
+        self
     }
 
     /// Takes the store's answer to a read or an offer.
@@ -274,7 +286,10 @@ impl Attempt {
             }
         }
         let after = key.record(&record.id).map(JobRecord::rank).unwrap_or_default();
-        JobRecord { record, job: Some(JobNote { after, under: key.adopted, ..self.note.clone() }) }
+        JobRecord {
+            record,
+            job: Some(JobNote { after, under: key.adopted, spelling: key.spelling.clone(), ..self.note.clone() }),
+        }
     }
 
     /// Another job's attempts must be kept apart before this one takes the `common` record.

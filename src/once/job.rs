@@ -81,6 +81,9 @@ pub(crate) struct JobNote {
     /// A checksum of its cron expression.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) schedule: Option<u16>,
+    /// How the job writes this record's key, on a store that accepts several spellings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) spelling: Option<String>,
 }
 
 /// Whether a record is that of the same job.
@@ -97,7 +100,7 @@ impl JobNote {
     pub(crate) fn new(keys: &[Key], cmd: &str, args: &[&[u8]], begins_ms: Option<u64>) -> Self {
         Self {
             v: FORMAT,
-            keys: format!("{:016x}", u64::from_be_bytes(digest(keys.iter().map(|key| key.as_str().as_bytes())))),
+            keys: keys_digest(keys),
             key_count: keys.len(),
             cmd: cut(cmd, LONGEST_NAME).into(),
             args: checksum(args.iter().copied()),
@@ -108,6 +111,7 @@ impl JobNote {
             began_ms: None,
             timeless: None,
             schedule: None,
+            spelling: None,
         }
     }
 
@@ -124,6 +128,11 @@ impl JobNote {
             Likeness::Unsure
         }
     }
+}
+
+/// [`JobNote::keys`] for these sorted keys.
+pub(crate) fn keys_digest<'a>(keys: impl IntoIterator<Item = &'a Key>) -> String {
+    format!("{:016x}", u64::from_be_bytes(digest(keys.into_iter().map(|key| key.as_str().as_bytes()))))
 }
 
 pub(super) fn checksum<'a>(words: impl Iterator<Item = &'a [u8]>) -> u16 {

@@ -52,6 +52,8 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
     let store = store?;
     // Under two spellings of a key a run would wait for itself, or take its keys in another order than others do.
     if let Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) = &mut task {
+        let spelled = |key: &Key| Some((store.url.backend().canonical(key)?, key.clone()));
+        run.spellings = run.keys.iter().filter_map(spelled).collect();
         run.keys = run.keys.drain(..).map(|key| store.url.backend().canonical(&key).unwrap_or(key)).collect();
         run.keys.sort();
         run.keys.dedup();

@@ -1,5 +1,6 @@
 //! The settings of `run`, `hold` and `acquire`, and their defaults.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -47,6 +48,8 @@ pub struct RunSettings {
     pub reenter: bool,
     /// The length of the lease.
     pub ttl: Duration,
+    /// How the user wrote each key, on a store that accepts several spellings.
+    pub(crate) spellings: BTreeMap<Key, Key>,
     /// Whether the command line overrides any ttl of the config file.
     pub(crate) has_own_ttl: bool,
     /// How long to wait for the lock: zero for not at all, `None` for no limit.
@@ -144,8 +147,8 @@ impl RunSettings {
     }
 }
 
-/// The settings of a lock without a command.
-fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result<RunSettings, Error> {
+/// The keys, sorted and without repeats.
+fn keys(args: &LockArgs) -> Result<Vec<Key>, Error> {
     let mut keys = values::keys(&args.keys)?;
     keys.sort();
     keys.dedup();
@@ -154,6 +157,12 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
             format!("{} keys are too many; give at most {MOST_KEYS}, or one key that stands for them all", keys.len());
         return Err(ExitKind::Usage.error(why));
     }
+    Ok(keys)
+}
+
+/// The settings of a lock without a command.
+fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result<RunSettings, Error> {
+    let keys = keys(args)?;
     let permits = sources.value(table::PERMITS, args.permits.as_ref())?;
     Ok(RunSettings {
         keys,
@@ -166,6 +175,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         local_first: false,
         reenter: !(args.no_reenter || sources.is_on(table::NO_REENTER)),
         ttl,
+        spellings: BTreeMap::new(),
         has_own_ttl: false,
         wait: if skip { Some(Duration::ZERO) } else { wait(args, sources)? },
         wait_log: sources.value(table::WAIT_LOG, args.wait_log.as_ref())?,

@@ -6,6 +6,7 @@ mod import;
 mod key_sets;
 mod lines;
 mod refused;
+mod spelling;
 mod tally;
 
 pub(crate) use self::export::export;

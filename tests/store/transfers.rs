@@ -223,3 +223,41 @@ fn an_export_of_format_1_is_read() {
     rlock(&new, "run -k job:failed --once v1 --attempts 1 false").code(75);
     rlock(&new, "run -k job:done --supersede=41 true").code(75);
 }
+
+/// Jobs whose keys ZooKeeper and Consul spell otherwise. The slash also changes the order of `/z` and `b`.
+const SLASHED: [&str; 4] = [
+    "run -k /locks/job --skip --once v1 echo ran",
+    "run -k /locks/job -k /z -k b --skip --once v1 echo ran",
+    "run -k /z --skip --once v1 --name n echo ran",
+    "run -k plain/job --skip --once v1 echo ran",
+];
+
+fn finished_jobs_stay_done_under_another_spelling<S: TestStore>() {
+    fn run_all(store: &Fixture<impl TestStore>, printed: &str) {
+        for line in SLASHED {
+            assert_eq!(rlock(store, line).code(0).stdout, printed, "{line} on {}", store.name());
+        }
+    }
+    let [moved, native] = [(); 2].map(|()| Fixture::<S>::new());
+    import(&moved, &export(&after(&SLASHED))).code(0);
+    run_all(&moved, "");
+    run_all(&native, "ran\n");
+    for store in [&moved, &native] {
+        let back = Fixture::single();
+        import(&back, &export(store)).assert_only_message(0, "imported 4 keys");
+        assert_eq!(state(&back, "/locks/job"), "ok");
+        run_all(&back, "");
+    }
+    rlock(&native, "run -k /unknown true").code(0);
+    let said = import(&after(&[]), &export(&native)).code(0).stderr;
+    assert!(said.contains("rlock: `unknown`: the old store took several spellings"), "{said}");
+    let said = import(&moved, &rlock(&after(&SLASHED), "export /z").stdout).code(0).stderr;
+    assert!(said.contains("import all keys of that job together"), "{said}");
+}
+
+#[test]
+#[ignore = "needs Redis, ZooKeeper and Consul"]
+fn a_leading_slash_survives_a_move() {
+    finished_jobs_stay_done_under_another_spelling::<kit::ZooKeeper>();
+    finished_jobs_stay_done_under_another_spelling::<kit::ConsulPrefix>();
+}

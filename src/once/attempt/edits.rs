@@ -59,7 +59,9 @@ impl Attempt {
             ..original.record.clone()
         };
         let JobNote { ends_ms, schedule, .. } = self.note;
-        let note = original.job.clone().map(|note| JobNote { after: (0, 0, false), ends_ms, schedule, ..note });
+        let spelling = key.spelling.clone();
+        let note =
+            original.job.clone().map(|note| JobNote { after: (0, 0, false), ends_ms, schedule, spelling, ..note });
         JobRecord { record, job: note }
     }
 }

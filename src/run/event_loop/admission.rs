@@ -31,7 +31,9 @@ fn terms(context: &RunContext<'_>) -> Terms {
         occasion.doubts.extend(env::var_os(inherited::AGAIN).map(|_| Doubt::OuterAgain));
         let is_watched = io::stderr().is_terminal() || settings.output.verbose;
         let is_tick = (occasion.cadence.is_some() || run.is_skip()) && !is_watched;
-        Attempt::new(once, run.once_name.as_deref(), context.job_note(&occasion), host, claims).on(occasion, is_tick)
+        Attempt::new(once, run.once_name.as_deref(), context.job_note(&occasion), host, claims)
+            .spelled(run.keys.iter().map(|key| run.spellings.get(key).map(ToString::to_string)))
+            .on(occasion, is_tick)
     };
     Terms {
         attempt: run.once.as_ref().zip(run.occasion.clone()).map(attempt),

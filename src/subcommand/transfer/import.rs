@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 
 use super::file::{Exported, Reader};
 use super::refused::Refused;
+use super::spelling::{Respelled, Respeller};
 use super::tally::Tally;
 use crate::claim::Limit;
 use crate::exit::{Error, Exit, ExitKind};
 use crate::file::STDOUT;
 use crate::key::Key;
+use crate::registry;
 use crate::report::Notice;
 use crate::settings::Settings;
 use crate::store::Requirement;
@@ -22,6 +24,7 @@ const CLOCK_TOLERANCE_MS: u64 = 1000;
 
 struct Import<'a> {
     client: Client<'a>,
+    respeller: Respeller,
     tally: Tally,
     code: ExitKind,
     /// The last error that the import has gone on after. The earlier ones are printed.
@@ -38,6 +41,7 @@ pub(crate) fn import(settings: &Settings, files: &[PathBuf]) -> anyhow::Result<E
     let files = if files.is_empty() { &stdin } else { files };
     let mut import = Import {
         client: Client::open(settings)?,
+        respeller: Respeller::default(),
         tally: Tally::new("imported"),
         code: ExitKind::Ok,
         last_error: None,
@@ -45,11 +49,12 @@ pub(crate) fn import(settings: &Settings, files: &[PathBuf]) -> anyhow::Result<E
         has_same_url: false,
     };
     let merged = files.iter().try_for_each(|path| import.merge_file(path));
+    let merged = merged.and_then(|()| import.respeller.finish().iter().try_for_each(|key| import.import_key(key)));
     let is_stopped = merged.is_err();
     if let Some(error) = merged.err().or_else(|| import.refused.take_last()) {
         import.note_error(error);
     }
-    let Import { client, mut tally, code, last_error, refused, has_same_url } = import;
+    let Import { client, mut tally, code, last_error, refused, has_same_url, .. } = import;
     // If no key has passed, the store's refusal says it all.
     if tally.keys() > 0 {
         for key in refused.keys() {
@@ -86,9 +91,15 @@ fn open(path: &Path) -> Result<Reader<Box<dyn BufRead>>, Error> {
 impl Import<'_> {
     fn merge_file(&mut self, path: &Path) -> anyhow::Result<()> {
         let mut reader = open(path)?;
-        for item in &mut reader {
+        while let Some(item) = reader.next() {
             match item {
-                Ok((key, exported)) => self.import_key(&key, &exported)?,
+                Ok((key, exported)) => {
+                    let source_merges = reader.source().is_some_and(registry::merges_spellings);
+                    let canonical = |key: &Key| self.client.settings.url.backend().canonical(key);
+                    if let Some(respelled) = self.respeller.add(key, exported, source_merges, canonical) {
+                        self.import_key(&respelled)?;
+                    }
+                }
                 Err(error) => self.note_error(error.into()),
             }
         }
@@ -97,7 +108,7 @@ impl Import<'_> {
     }
 
     /// Fails only if the next key would fail too.
-    fn import_key(&mut self, key: &Key, exported: &Exported) -> anyhow::Result<()> {
+    fn import_key(&mut self, Respelled { key, exported, remark, .. }: &Respelled) -> anyhow::Result<()> {
         if let Err(error) = self.merge(key, exported) {
             if ExitKind::of(&error) == ExitKind::Refused {
                 return self.refused.add(key, error);
@@ -110,7 +121,8 @@ impl Import<'_> {
         if let Some(why) = &exported.unread {
             self.leave_out(key, format!("the export lacks some records, and has said: {why}"));
         }
-        let remarks = [exported.held.clone(), self.unusable(exported), self.lower_tokens(exported)];
+        let remarks =
+            [remark.map(Into::into), exported.held.clone(), self.unusable(exported), self.lower_tokens(exported)];
         for text in remarks.into_iter().flatten() {
             self.tally.remark(key, text);
         }

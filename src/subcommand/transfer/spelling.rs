@@ -1,0 +1,103 @@
+//! Gives imported keys the spelling under which their jobs look for them. No I/O.
+//!
+//! On ZooKeeper and Consul, `/a/b` is another spelling of `a/b`. Elsewhere they are two keys. A record of `--once` has a
+//! digest of its job's keys, which must change with them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+
+use super::file::Exported;
+use crate::key::Key;
+use crate::once::JobRecord;
+use crate::once::job::{JobNote, StoredId, keys_digest};
+
+const UNKNOWN_SPELLING: &str = "the old store took several spellings for one key, but the new store does not; if a job \
+    has another spelling, such as a leading slash, change it to the one shown, or the job repeats its work";
+const MISSING_KEYS: &str = "the new store spells it differently, so a job that locks it with other keys would repeat its \
+    work; import all keys of that job together";
+
+/// A key as the new store spells it, with its records and what the user must be told of it.
+pub(super) struct Respelled {
+    pub(super) key: Key,
+    pub(super) exported: Exported,
+    pub(super) remark: Option<&'static str>,
+    is_changed: bool,
+}
+
+/// Respells the keys of an import. It holds back those of jobs with several keys, until it has seen them all.
+#[derive(Default)]
+pub(super) struct Respeller {
+    held_back: Vec<Respelled>,
+    /// For each digest of several keys: their old spellings, and their new ones.
+    key_sets: BTreeMap<String, BTreeMap<Key, Key>>,
+}
+
+impl Respeller {
+    /// Takes a key, and returns it unless it is held back. `canonical` is the new store's rule, if it has one.
+    pub(super) fn add(
+        &mut self,
+        old_key: Key,
+        mut exported: Exported,
+        source_merges: bool,
+        canonical: impl Fn(&Key) -> Option<Key>,
+    ) -> Option<Respelled> {
+        let target_merges = canonical(&old_key).is_some();
+        if !source_merges && !target_merges {
+            return Some(Respelled { key: old_key, exported, remark: None, is_changed: false });
+        }
+        let spellings = if source_merges { spellings_in(&exported) } else { vec![old_key.clone()] };
+        let written = spellings.last().unwrap_or(&old_key);
+        let is_certain = !spellings.is_empty() && spellings.iter().all(|spelling| spelling == written);
+        let key = canonical(written).unwrap_or_else(|| written.clone());
+        let mut has_other_keys = false;
+        for record in &mut exported.work.once {
+            let Some(job) = &mut record.job else { continue };
+            if source_merges != target_merges {
+                job.spelling = target_merges.then(|| written.to_string());
+            }
+            if job.key_count > 1 {
+                has_other_keys = true;
+                self.key_sets.entry(job.keys.clone()).or_default().insert(old_key.clone(), key.clone());
+            } else {
+                set_keys(record, &BTreeSet::from([&key]));
+            }
+        }
+        let remark = (!is_certain && !target_merges).then_some(UNKNOWN_SPELLING);
+        let respelled = Respelled { is_changed: key != old_key, key, exported, remark };
+        if !has_other_keys {
+            return Some(respelled);
+        }
+        self.held_back.push(respelled);
+        None
+    }
+
+    /// The keys that were held back.
+    pub(super) fn finish(&mut self) -> Vec<Respelled> {
+        let mut all = mem::take(&mut self.held_back);
+        for Respelled { exported, remark, is_changed, .. } in &mut all {
+            for record in &mut exported.work.once {
+                let Some(JobNote { keys, key_count: count @ 2.., .. }) = &record.job else { continue };
+                match self.key_sets.get(keys).filter(|set| set.len() == *count) {
+                    Some(set) => set_keys(record, &set.values().collect()),
+                    None if *is_changed => *remark = Some(MISSING_KEYS),
+                    None => {}
+                }
+            }
+        }
+        all
+    }
+}
+
+/// The spellings that the key's jobs have recorded, oldest first.
+fn spellings_in(exported: &Exported) -> Vec<Key> {
+    exported.work.once.iter().filter_map(|record| Key::parse(record.job.as_ref()?.spelling.as_ref()?).ok()).collect()
+}
+
+/// Makes it the record of a job with these `keys`.
+fn set_keys(JobRecord { record, job }: &mut JobRecord, keys: &BTreeSet<&Key>) {
+    let Some(job) = job else { return };
+    job.keys = keys_digest(keys.iter().copied());
+    job.key_count = keys.len();
+    let id = StoredId::parse(&record.id);
+    record.id = StoredId { keys: id.keys.and(Some(&job.keys)), ..id }.to_string();
+}
