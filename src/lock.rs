@@ -5,6 +5,7 @@
 //! its store, and `handle` is the main thread's link to the workers. `claim_file` is the lock file that adopters share
 //! with an owner.
 
+pub(crate) mod boot;
 pub mod claim_file;
 pub mod claimant;
 pub(crate) mod handle;

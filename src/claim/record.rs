@@ -47,6 +47,8 @@ const ARGS: &str = "args";
 const OVERDUE_MS: &str = "overdue_ms";
 const WARN_HELD_MS: &str = "warn_held_ms";
 const ACQUIRED: &str = "acquired";
+const MACHINE: &str = "machine";
+const BOOT: &str = "boot";
 const ONCE: &str = "once";
 const ONCE_NAME: &str = "once_name";
 const SET: &str = "set";
@@ -72,6 +74,7 @@ pub(crate) struct OwnerMembers {
     pub(crate) overdue_ms: Option<u64>,
     pub(crate) warn_held_ms: Option<u64>,
     pub(crate) acquired: bool,
+    pub(crate) boot: Option<(u64, u64)>,
     pub(crate) pause_at_most_ms: Option<u64>,
     pub(crate) once: Option<String>,
     pub(crate) once_name: Option<String>,
@@ -103,6 +106,7 @@ impl OwnerMembers {
             overdue_ms: number(OVERDUE_MS),
             warn_held_ms: number(WARN_HELD_MS),
             acquired: members.get(ACQUIRED) == Some(&Value::Bool(true)),
+            boot: number(MACHINE).zip(number(BOOT)),
             pause_at_most_ms: number(PAUSE_MEMBER),
             once: text(ONCE),
             once_name: text(ONCE_NAME),
@@ -159,6 +163,8 @@ impl OwnerMembers {
             (OVERDUE_MS, self.overdue_ms.map(Value::from)),
             (WARN_HELD_MS, self.warn_held_ms.map(Value::from)),
             (ACQUIRED, self.acquired.then_some(Value::Bool(true))),
+            (MACHINE, self.boot.map(|(machine, _)| machine.into())),
+            (BOOT, self.boot.map(|(_, boot)| boot.into())),
             (PAUSE_MEMBER, self.pause_at_most_ms.map(Value::from)),
             (ONCE, text(&self.once).map(Value::from)),
             (ONCE_NAME, text(&self.once_name).map(Value::from)),

@@ -13,6 +13,7 @@ use crate::child::shell_line;
 use crate::claim::ClaimOptions;
 use crate::claim::record::{ACQUIRE, HOLD, OwnerMembers};
 use crate::history::timetable::Timetable;
+use crate::lock::boot;
 use crate::settings::{Command, RunSettings};
 use crate::text::shown;
 
@@ -93,6 +94,9 @@ pub struct Owner {
     /// Its --warn-held.
     #[serde(skip)]
     pub warn_held_ms: Option<u64>,
+    /// For `acquire`: digests of its host's identity and of that host's boot id.
+    #[serde(skip)]
+    pub boot: Option<(u64, u64)>,
 }
 
 impl Owner {
@@ -103,6 +107,7 @@ impl Owner {
         Self {
             cmd: Some(run.command.as_ref().map_or(ACQUIRE.into(), program)),
             acquired: run.command.is_none(),
+            boot: run.command.is_none().then(boot::present).flatten(),
             pause_at_most_ms: run.on_lost.pause_at_most().map(crate::clock::ms),
             once: run.once.as_ref().map(|once| once.id.clone()),
             once_name: run.once_name.clone(),
@@ -171,6 +176,7 @@ impl Owner {
             overdue_ms: stored.overdue_ms,
             warn_held_ms: stored.warn_held_ms,
             acquired: stored.acquired,
+            boot: stored.boot,
             pause_at_most_ms: stored.pause_at_most_ms,
             once: stored.once,
             once_name: stored.once_name,
@@ -227,6 +233,7 @@ impl Owner {
             overdue_ms: self.overdue_ms,
             warn_held_ms: self.warn_held_ms,
             acquired: self.acquired,
+            boot: self.boot,
             pause_at_most_ms: self.pause_at_most_ms,
             once: self.once.clone(),
             once_name: self.once_name.clone(),

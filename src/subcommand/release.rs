@@ -14,6 +14,7 @@ use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit, Op, OpResult, Re
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
 use crate::history::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
+use crate::lock::boot;
 use crate::lock::claim_file::ClaimFile;
 use crate::lock::inherited::{self, ClaimList};
 use crate::report::{ClaimNotice, Notice, Owner};
@@ -111,15 +112,17 @@ impl Acquired<'_> {
         was_open: bool,
     ) -> anyhow::Result<ClaimResult> {
         let id = self.id;
-        let op = match &self.file {
-            Some(_) => Some(Op::Drop { id, ttl_ms: 0 }),
+        let owner = Owner::from_members(&held.record);
+        // Only a run in the boot of the `acquire` can adopt its claim.
+        let op = if self.file.is_some() || owner.boot.is_some_and(boot::is_over) {
+            Some(Op::Drop { id, ttl_ms: 0 })
+        } else {
             // Without the file an adopter could start at any moment. A revocation releases the claim only if none has.
-            None => (!held.process).then_some(Op::Condemn { id, ttl_ms: 0 }),
+            (!held.process).then_some(Op::Condemn { id, ttl_ms: 0 })
         };
         let result = Some(RunResult::Released);
         let held_ms = Some(status.now_ms.saturating_sub(held.since_ms));
         let here = Owner::this_process(None);
-        let owner = Owner::from_members(&held.record);
         let is_other = (&here.host, &here.user) != (&owner.host, &owner.user) || self.file.is_none();
         let log_entry =
             LogEntry { result, held_ms, outcome: Some("released".into()), ..LogEntry::about(LogEvent::Finished, held) }

@@ -128,7 +128,7 @@ impl ClaimNotice<'_> {
             Self::Waiting => "waiting for the runs that adopted this claim, or one released with it, to end".into(),
             Self::AdoptedElsewhere { who, left_ms } => format!(
                 "not released: a run has adopted the claim of {} and may still be running; release it on that host as \
-                 that user, or let it expire in {}",
+                 that user, let it expire in {}, or use force-release --now if that run is dead",
                 who.shown(),
                 short_ms(left_ms)
             ),

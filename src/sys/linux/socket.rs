@@ -31,3 +31,12 @@ pub(crate) fn receive_message(socket: &OwnedFd) -> nix::Result<Vec<u8>> {
     bytes.truncate(length);
     Ok(bytes)
 }
+
+/// The addresses of the host's network cards, sorted. Bridges and the interfaces of containers are left out.
+pub(crate) fn hardware_addresses() -> Vec<String> {
+    let interfaces = std::fs::read_dir("/sys/class/net").into_iter().flatten().flatten().map(|entry| entry.path());
+    let cards = interfaces.filter(|path| path.join("device").exists());
+    let mut addresses: Vec<_> = cards.filter_map(|path| std::fs::read_to_string(path.join("address")).ok()).collect();
+    addresses.sort();
+    addresses
+}

@@ -330,6 +330,33 @@ fn another_host_can_renew_and_release_but_not_under_an_adopter() {
 }
 
 #[test]
+#[ignore = "needs root and Redis"]
+fn an_adopted_claim_is_released_after_a_reboot_of_its_own_host_only() {
+    let fixture = kit::Fixture::single();
+    let on = |host: &str, line: &str| {
+        let script = r#"hostname $1; mount -t tmpfs none /etc; echo $2 | tr -d - > /etc/machine-id
+            mount -t tmpfs none /sys/class/net; mkdir -p /sys/class/net/eth0/device; echo $3 > /sys/class/net/eth0/address
+            echo $4 > /etc/boot; mount --bind /etc/boot /proc/sys/kernel/random/boot_id; shift 4; exec "$@""#;
+        let wrapper = ["unshare", "--mount", "--uts", "sh", "-ec", script, "sh"].into_iter().chain(host.split(' '));
+        fixture.rlock(line.split(' ')).under(&wrapper.collect::<Vec<_>>())
+    };
+    let adopted = |host| {
+        let claim = on(host, "acquire -k job --ttl=1h").done().code(0).stdout.trim().to_owned();
+        on(host, "run -k job true").env("RLOCK_CLAIM", &claim).done().is(0, "");
+        format!("release {claim}")
+    };
+    let release = adopted("ci1 machine1 card1 boot1");
+    on("ci1 machine1 card1 boot1", &release).under(&ELSEWHERE).done().code(75);
+    for other in ["ci2 machine1 card1 boot2", "ci1 machine2 card1 boot2", "ci1 machine1 card2 boot2"] {
+        on(other, &release).done().assert_only_message(75, "may still be running");
+    }
+    on("ci1 machine1 card1 boot2", &release).done().is(0, "");
+    assert!(!fixture.is_held("job"));
+    // Without a machine id, nothing identifies the host.
+    on("ci1 - card1 boot2", &adopted("ci1 - card1 boot1")).done().code(75);
+}
+
+#[test]
 fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
