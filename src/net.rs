@@ -1,8 +1,10 @@
 //! Connections and waits that end at a deadline or on a cancel. Nothing here knows a store.
 
+pub(crate) mod background;
 pub mod cancel;
 pub(crate) mod dial;
 pub mod http;
+mod loader;
 pub(crate) mod password_command;
 pub(crate) mod patience;
 pub mod poll;

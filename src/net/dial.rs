@@ -4,7 +4,6 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -12,6 +11,7 @@ use nix::poll::PollFlags;
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::cancel::Cancel;
+use super::loader::{Loader, Miss};
 use super::patience;
 use super::stream::{Abort, Stream, ready};
 use crate::clock::BootInstant;
@@ -42,9 +42,8 @@ impl Endpoint {
 pub(crate) struct Dialer {
     endpoint: Endpoint,
     cancel: Cancel,
-    /// A lookup that outlived its deadline; the next dial resumes it.
-    lookup: Option<Lookup>,
-    /// The host's addresses at the last successful dial, best first. They serve while the name does not resolve.
+    resolver: Loader<Vec<SocketAddr>>,
+    /// The host's addresses at the last successful dial, best first.
     known: Vec<SocketAddr>,
     /// The first known address was reached last, and has not been given up since.
     is_first_in_use: bool,
@@ -52,7 +51,8 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     pub(crate) fn new(endpoint: Endpoint, cancel: Cancel) -> Self {
-        Self { endpoint, cancel, lookup: None, known: Vec::new(), is_first_in_use: false }
+        let resolver = Loader::new("look-up", &format!("{endpoint:?}"), &cancel);
+        Self { endpoint, cancel, resolver, known: Vec::new(), is_first_in_use: false }
     }
 
     /// Gives up the address that was reached last: later dials try it after the others.
@@ -70,14 +70,7 @@ impl Dialer {
             Endpoint::Tcp { host, port } => {
                 let found = match host.parse() {
                     Ok(ip) => vec![SocketAddr::new(ip, port)],
-                    Err(_) if self.known.is_empty() => {
-                        self.resolve(host, port, deadline).inspect_err(|_| patience::note_failed_lookup())?
-                    }
-                    // With addresses to fall back on, a dead resolver costs no more than a silent address.
-                    Err(_) => {
-                        let soon = BootInstant::now() + HEAD_START.min(deadline.left() / 2);
-                        self.resolve(host, port, soon).unwrap_or_else(|_| self.known.clone())
-                    }
+                    Err(_) => self.resolve(host, port, deadline)?,
                 };
                 self.connect(found, deadline)?
             }
@@ -104,43 +97,32 @@ impl Dialer {
         Ok(socket)
     }
 
-    /// Returns at least one address.
+    /// Returns at least one address. While the name does not resolve, its last addresses serve.
     fn resolve(&mut self, host: String, port: u16, deadline: BootInstant) -> io::Result<Vec<SocketAddr>> {
-        let lookup = self.lookup.take().map_or_else(|| Lookup::start(host, port), Ok)?;
-        let lookup = self.lookup.insert(lookup);
-        let is_done = ready(&[(&lookup.done, PollFlags::POLLIN)], &self.cancel, deadline)?;
-        let finished = if is_done { self.lookup.take() } else { None };
-        let why = match finished.and_then(|lookup| lookup.result.try_recv().ok()) {
-            None => "no answer from the resolver in time".to_owned(),
-            Some(Ok(found)) if found.is_empty() => "the name has none".to_owned(),
-            Some(Err(err)) if err.raw_os_error().is_none() => err.to_string(),
-            Some(result) => return result,
-        };
-        Err(io::Error::other(format!("the host's address was not found: {why}")))
+        let fallback = self.resolver.last_good();
+        self.resolver.load(fallback.is_some(), deadline, move || look_up(&host, port)).or_else(|miss| match miss {
+            Miss::Aborted(Abort::Cancelled) => Err(Abort::Cancelled.into()),
+            Miss::Aborted(Abort::Late) => fallback.ok_or_else(|| not_found("no answer from the resolver in time")),
+            Miss::NoThread(error) | Miss::Failed(error) => fallback.ok_or(error),
+        })
     }
 }
 
-/// A name lookup on its own thread, because `getaddrinfo` has no timeout.
-struct Lookup {
-    result: Receiver<io::Result<Vec<SocketAddr>>>,
-    done: Cancel,
+/// Calls `getaddrinfo`, which has no timeout.
+fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    match (host, port).to_socket_addrs().map(Vec::from_iter) {
+        Ok(found) if found.is_empty() => Err(not_found("the name has none")),
+        Ok(found) => Ok(found),
+        Err(error) => {
+            // Out of descriptors, `getaddrinfo` claims that the name does not exist. A socket shows the real cause.
+            Socket::new(Domain::UNIX, Type::DGRAM, None)?;
+            Err(if error.raw_os_error().is_some() { error } else { not_found(&error.to_string()) })
+        }
+    }
 }
 
-impl Lookup {
-    fn start(host: String, port: u16) -> io::Result<Self> {
-        let (sender, result) = channel();
-        let done = Cancel::new()?;
-        let lookup = Self { result, done: done.clone() };
-        std::thread::Builder::new().name("look-up".into()).spawn(move || {
-            // Out of descriptors, `getaddrinfo` claims that the name does not exist. If we cannot open a socket either,
-            // report that as the cause.
-            let cause = |err| Socket::new(Domain::UNIX, Type::DGRAM, None).err().unwrap_or(err);
-            // The receiver may be gone by now.
-            let _ = sender.send((host, port).to_socket_addrs().map(Iterator::collect).map_err(cause));
-            done.fire();
-        })?;
-        Ok(lookup)
-    }
+fn not_found(why: &str) -> io::Error {
+    io::Error::other(format!("the host's address was not found: {why}"))
 }
 
 fn connect_unix(path: &Path, cancel: &Cancel, deadline: BootInstant) -> io::Result<Socket> {
@@ -301,25 +283,6 @@ mod tests {
         let accepting = std::thread::spawn(move || (listener.accept().unwrap(), listener));
         assert!(connect(2000).is_ok());
         accepting.join().unwrap();
-    }
-
-    #[test]
-    fn an_unfinished_lookup_is_resumed() {
-        let (sender, result) = channel();
-        let done = Cancel::new().unwrap();
-        let cancel = Cancel::new().unwrap();
-        let mut dialer = Dialer::new(Endpoint::Unix(PathBuf::new()), cancel.clone());
-        dialer.lookup = Some(Lookup { result, done: done.clone() });
-        let deadline = in_ms(50);
-        assert!(dialer.resolve("host".into(), 1, deadline).is_err() && deadline.left().is_zero());
-        cancel.fire();
-        assert_eq!(Abort::of(&dialer.resolve("host".into(), 1, in_ms(2000)).unwrap_err()), Some(Abort::Cancelled));
-        cancel.clear();
-        let found = vec![SocketAddr::from(([127, 0, 0, 1], 1))];
-        sender.send(Ok(found.clone())).unwrap();
-        done.fire();
-        assert_eq!(dialer.resolve("host".into(), 1, in_ms(2000)).unwrap(), found);
-        assert!(dialer.lookup.is_none() && !dialer.resolve("localhost".into(), 1, in_ms(2000)).unwrap().is_empty());
     }
 
     kit::long_forms![a_silent_address_leaves_time_for_the_next];

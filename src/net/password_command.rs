@@ -8,8 +8,8 @@ use std::time::Duration;
 use nix::poll::PollFlags;
 
 use super::cancel::Cancel;
+use super::loader::{Loader, Miss};
 use super::poll::{self, Abort, Woken};
-use super::reread::{Background, with_fallback};
 use crate::clock::BootInstant;
 use crate::file::{LONGEST_PASSWORD, LoadError, without_blank_lines};
 use crate::sys;
@@ -24,8 +24,6 @@ kill -9 "-$$""#;
 const SEPARATOR: u8 = 0o36;
 /// In bytes, with its separators.
 const LONGEST_EXIT_CODE: usize = 5;
-/// For this long, a password that came too late for one login serves the next.
-const FRESH: Duration = Duration::from_secs(10);
 /// Begins the errors of a command that fails or is slow. The released `StoreError` has no other place for their source.
 pub(crate) const SUBJECT: &str = "the password command";
 const BY_HAND: &str = "run it by hand to see why";
@@ -47,57 +45,38 @@ impl std::fmt::Debug for PasswordCommand {
 /// Runs one command again and again, on a thread, since it may take longer than one try of a request.
 pub(crate) struct PasswordFetcher {
     command: PasswordCommand,
-    cancel: Cancel,
-    /// A run that outlived its login. It yields the password, and the time at which that was printed.
-    pending: Option<Background<(String, BootInstant)>>,
-    last_good: Option<String>,
+    loader: Loader<String>,
+    last_used: Option<String>,
+    /// A password that this client's server has refused. It may still suit other servers.
+    refused: Option<String>,
 }
 
 impl PasswordFetcher {
     pub(crate) fn new(command: PasswordCommand, cancel: &Cancel) -> Self {
-        Self { command, cancel: cancel.clone(), pending: None, last_good: None }
+        let loader = Loader::new("password", &command.line.to_string_lossy(), cancel);
+        Self { command, loader, last_used: None, refused: None }
     }
 
     /// A new password, or the last one if the command is slow or fails. The error is `InvalidInput` or
     /// `QuotaExceeded` if it fails and `TimedOut` at `deadline`, or carries a cancel.
     pub(crate) fn password(&mut self, deadline: BootInstant) -> io::Result<String> {
-        let late = self.pending.take_if(|run| run.done.is_fired()).map(Background::finish);
-        let fetched = match late {
-            Some(Ok((password, printed))) if BootInstant::now().since(printed) < FRESH => Ok(password),
-            Some(Ok((password, _))) => {
-                self.last_good = Some(password);
-                self.fetch(deadline)
-            }
-            Some(Err(why)) if self.last_good.is_none() => Err(why.into()),
-            Some(Err(_)) | None => self.fetch(deadline),
+        let fallback = self.loader.last_good().filter(|password| Some(password) != self.refused.as_ref());
+        let command = self.command.clone();
+        let password = match self.loader.load(fallback.is_some(), deadline, move || Ok(command.run()?)) {
+            Ok(password) => password,
+            Err(Miss::Aborted(Abort::Cancelled)) => return Err(Abort::Cancelled.into()),
+            Err(Miss::Aborted(Abort::Late)) => fallback
+                .ok_or_else(|| io::Error::new(ErrorKind::TimedOut, format!("{SUBJECT} has not finished; {BY_HAND}")))?,
+            Err(Miss::NoThread(error)) => fallback.ok_or_else(|| not_started(&error))?,
+            Err(Miss::Failed(error)) => fallback.ok_or(error)?,
         };
-        match fetched {
-            Ok(password) => Ok(self.last_good.insert(password).clone()),
-            Err(error) if Abort::of(&error).is_some() => Err(error),
-            Err(error) => self.last_good.clone().ok_or(error),
-        }
+        self.refused = None;
+        Ok(self.last_used.insert(password).clone())
     }
 
     /// Call it when the server has refused the last password.
     pub(crate) fn forget(&mut self) {
-        self.last_good = None;
-    }
-
-    fn fetch(&mut self, deadline: BootInstant) -> io::Result<String> {
-        let command = self.command.clone();
-        let start = || Background::start("password", move || Ok((command.run()?, BootInstant::now())));
-        let run = self.pending.take().map_or_else(start, Ok).map_err(|error| not_started(&error))?;
-        let deadline = if self.last_good.is_some() { with_fallback(deadline) } else { deadline };
-        let error = match poll::wait(&[(&run.done, PollFlags::POLLIN)], &self.cancel, deadline) {
-            Woken::Ready => {
-                let (password, _) = run.finish()?;
-                return Ok(password);
-            }
-            Woken::Cancelled => Abort::Cancelled.into(),
-            Woken::Late => io::Error::new(ErrorKind::TimedOut, format!("{SUBJECT} has not finished; {BY_HAND}")),
-        };
-        self.pending = Some(run);
-        Err(error)
+        self.refused.clone_from(&self.last_used);
     }
 }
 
@@ -182,9 +161,9 @@ mod tests {
         let dir = kit::tempdir();
         let file = dir.path().join("token");
         std::fs::write(&file, "one\n").unwrap();
-        let command = PasswordCommand { line: format!("cat {}", file.display()).into(), limit: FRESH * 6 };
+        let command = PasswordCommand { line: format!("cat {}", file.display()).into(), limit: kit::PATIENCE };
         let mut fetcher = PasswordFetcher::new(command, &Cancel::new().unwrap());
-        let deadline = BootInstant::now() + FRESH * 6;
+        let deadline = BootInstant::now() + kit::PATIENCE;
         assert_eq!(fetcher.password(deadline).unwrap(), "one");
         std::fs::remove_file(&file).unwrap();
         assert_eq!(fetcher.password(deadline).unwrap(), "one");

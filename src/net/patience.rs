@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use nix::poll::PollFlags;
 
-pub(crate) use self::scout::{Probe, Report, Scout, note_failed_lookup, overdue_peer};
+pub(crate) use self::scout::{Probe, Report, Scout, overdue_peer};
 use super::cancel::Cancel;
 use super::poll::{self, Woken};
 use crate::clock::BootInstant;

@@ -38,6 +38,8 @@ pub(crate) struct Stream {
     is_listening: bool,
     /// Something has come since the last write.
     has_received: bool,
+    /// Something has come at any time.
+    has_answered: bool,
     /// Why a read or write gave up under the current deadline: for callers whose protocol library hides the error.
     pub(crate) aborted: Option<Abort>,
 }
@@ -45,7 +47,16 @@ pub(crate) struct Stream {
 impl Stream {
     /// Wraps a connected, non-blocking socket.
     pub(crate) fn new(socket: Socket, cancel: Cancel, deadline: BootInstant) -> Self {
-        Self { socket, tls: None, cancel, deadline, is_listening: false, has_received: false, aborted: None }
+        Self {
+            socket,
+            tls: None,
+            cancel,
+            deadline,
+            is_listening: false,
+            has_received: false,
+            has_answered: false,
+            aborted: None,
+        }
     }
 
     /// Encrypts everything from now on. [`Self::handshake`] comes next.
@@ -77,6 +88,11 @@ impl Stream {
     /// The peer's address; `None` on a unix socket.
     pub(crate) fn peer(&self) -> Option<IpAddr> {
         Some(self.socket.peer_addr().ok()?.as_socket()?.ip().to_canonical())
+    }
+
+    /// Whether the peer has ever sent anything.
+    pub(crate) fn has_answered(&self) -> bool {
+        self.has_answered
     }
 
     /// Sets the deadline for later reads and writes. Past it, a write still sends as much as fits without waiting.
@@ -122,6 +138,7 @@ impl Stream {
                 Awaited { fd: &self.socket, cancel: &self.cancel, since, has_begun: self.has_received, peer }.outwait();
         }
         self.has_received |= woken == Woken::Ready && events == PollFlags::POLLIN;
+        self.has_answered |= self.has_received;
         let abort = match woken {
             Woken::Ready => return Ok(()),
             Woken::Cancelled => Abort::Cancelled,

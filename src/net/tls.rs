@@ -115,7 +115,8 @@ pub(crate) struct TlsClient {
 
 impl TlsClient {
     pub(crate) fn new(files: TlsFiles, checks: TlsChecks, cancel: &Cancel) -> Self {
-        Self { files, checks, reader: Rereader::new(cancel) }
+        let reader = Rereader::new(&(&files, checks.is_insecure), cancel);
+        Self { files, checks, reader }
     }
 
     /// A session with `host`. The files are read each time, since a run may outlive its certificate; while they are

@@ -36,7 +36,7 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: &Sources) -> Result<Sto
     let (url, unconfigured) = url.map_or_else(Url::local, |url| (url, false));
     let (files, checks) = tls::resolve(global, &url, sources)?;
     let mut options = Options { tls: files, ..Options::default() };
-    let mut access = Access { tls: checks, ..Access::default() };
+    let mut access = Access { tls: checks, store_timeout: Some(timeout), ..Access::default() };
     let fallback = url.backend().client_settings().map_err(|why| ExitKind::Config.error(why))?;
     match password::resolve(global, &url, given.as_ref(), sources)? {
         Password::File(path) => options.password_file = Some(path),

@@ -1,6 +1,7 @@
 //! How a server is trusted and logged in to: the settings beyond [`Options`], and the source of the password.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::own_client::Login;
 use super::{Options, StoreResult, policy};
@@ -17,13 +18,15 @@ pub struct Access {
     pub(crate) tls: TlsChecks,
     /// The login of the store's own client.
     pub(crate) fallback: Login,
+    /// `--store-timeout`, for a store that goes on without a part that stays silent.
+    pub(crate) store_timeout: Option<Duration>,
 }
 
 impl Access {
     /// These settings, and those of `defaults` where there is none.
     pub(super) fn or(&self, defaults: &Self) -> Self {
         let password_command = self.password_command.clone().or(defaults.password_command.clone());
-        Self { password_command, tls: self.tls.or(&defaults.tls), fallback: defaults.fallback.clone() }
+        Self { password_command, tls: self.tls.or(&defaults.tls), ..defaults.clone() }
     }
 }
 
@@ -41,7 +44,7 @@ impl PasswordSource {
         match (in_url, &access.password_command, &options.password_file) {
             (Some(password), ..) => Self::Fixed(password.into(), "the URL's password"),
             (_, Some(command), _) => Self::Command(PasswordFetcher::new(command.clone(), cancel)),
-            (.., Some(path)) => Self::File(path.clone(), Rereader::new(cancel)),
+            (.., Some(path)) => Self::File(path.clone(), Rereader::new(path, cancel)),
             _ => access.fallback.password.clone().map_or(Self::None, |(password, name)| Self::Fixed(password, name)),
         }
     }
@@ -76,8 +79,6 @@ impl PasswordSource {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::store::StoreError::{Config, Unavailable};
 

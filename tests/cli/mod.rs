@@ -17,7 +17,7 @@ mod run;
 mod signals;
 mod standalone;
 mod subcommands;
-mod support;
+pub(crate) mod support;
 
 use std::sync::LazyLock;
 

@@ -15,6 +15,8 @@ mod failover;
 mod killed;
 /// Requests that arrive after their sender has given up.
 mod late_requests;
+/// Proxies before all servers of a store.
+mod links;
 /// Cut off from the server: both ways or one, for longer and for less than the tolerance.
 mod partition;
 /// A quorum with servers that are dead, frozen, cut off, restarted or in disagreement.
@@ -29,6 +31,8 @@ mod server_faults;
 mod sit_out;
 /// Every store, when it is slow but not down.
 mod slow;
+/// Every store, while one thing that a run touches stalls.
+mod stalls;
 
 /// Runs the cases side by side, since they mostly wait.
 fn in_parallel<T: Send>(cases: impl IntoIterator<Item = T>, test: impl Fn(T) + Sync) {

@@ -1,52 +1,19 @@
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::thread::sleep;
 use std::time::Duration;
 
 use kit::{
-    Cluster, ConsulPrefix, Etcd, Fate, Fixture, PgServer, Proxy, Quorum, Running, Sentinel, Server, TestStore, Way,
-    ZkServer, ZooKeeper, until,
+    Cluster, ConsulPrefix, Etcd, Fate, Fixture, PgServer, Proxy, Quorum, Running, Sentinel, TestStore, Way, ZkServer,
+    ZooKeeper, until,
 };
 use nix::sys::signal::Signal;
+
+use super::links::{Links, ports};
 
 const LATE: Duration = Duration::from_secs(5);
 /// Longer than the default ttl, so that only renewals explain a job's survival.
 const SPELL: Duration = Duration::from_secs(35);
-
-/// A proxy before each of a store's ports. They give their own ports for those that the servers announce.
-struct Links {
-    proxies: Vec<Proxy>,
-    url: String,
-}
-
-impl Links {
-    fn before(url: &str, ports: &[u16]) -> Self {
-        let pairs = Arc::new(OnceLock::<Vec<(u16, u16)>>::new());
-        let proxy = |port: &u16| {
-            let pairs = pairs.clone();
-            Proxy::on_replies(*port, move |reply| match str::from_utf8(reply) {
-                Ok(text) if text.contains("\r\n127.0.0.1\r\n") => Fate::Replace(moved(text, pairs.wait(), "\r\n")),
-                _ => Fate::Pass,
-            })
-        };
-        let proxies: Vec<_> = ports.iter().map(proxy).collect();
-        let pairs = pairs.get_or_init(|| ports.iter().copied().zip(proxies.iter().map(Proxy::port)).collect());
-        Self { url: moved(url, pairs, ""), proxies }
-    }
-
-    fn set(&self, to_client: Way) {
-        self.proxies.iter().for_each(|proxy| proxy.set(Way::Open, to_client));
-    }
-}
-
-/// Replaces each port that comes before `end`.
-fn moved(text: &str, pairs: &[(u16, u16)], end: &str) -> String {
-    pairs.iter().fold(text.into(), |text, (from, to)| text.replace(&format!("{from}{end}"), &format!("{to}{end}")))
-}
-
-fn ports(servers: &[Server]) -> Vec<u16> {
-    servers.iter().map(Server::port).collect()
-}
 
 /// A run at the default ttl whose command has started, and ends on `go`.
 fn job<S: TestStore>(fixture: &Fixture<S>, url: &str, options: &[&str]) -> Running {
@@ -70,7 +37,7 @@ fn outlasts_late_answers<S: TestStore>(store: S, ports: impl FnOnce(&S) -> Vec<u
 
 fn outlasts_late_answers_at<S: TestStore>(fixture: &Fixture<S>, ports: &[u16], after: Duration) {
     let links = Links::before(&fixture.url(), ports);
-    let run = job(fixture, &links.url, &[]);
+    let run = job(fixture, links.url(), &[]);
     sleep(after);
     links.set(Way::Late(LATE));
     sleep(SPELL);
@@ -83,7 +50,7 @@ fn outlasts_late_answers_at<S: TestStore>(fixture: &Fixture<S>, ports: &[u16], a
 fn releases_when_late<S: TestStore>(store: S, port: impl FnOnce(&S) -> u16) {
     let fixture = Fixture::at(store);
     let links = Links::before(&fixture.url(), &[port(&fixture.store)]);
-    let run = job(&fixture, &links.url, &["--ttl", "60s", "--store-timeout", "50s"]);
+    let run = job(&fixture, links.url(), &["--ttl", "60s", "--store-timeout", "50s"]);
     links.set(Way::Late(LATE));
     sleep(Duration::from_millis(1500));
     fixture.go();
@@ -96,8 +63,8 @@ fn starts_when_late<S: TestStore>(store: S, port: impl FnOnce(&S) -> u16) {
     let fixture = Fixture::at(store);
     let links = Links::before(&fixture.url(), &[port(&fixture.store)]);
     links.set(Way::Late(LATE));
-    let hasty = fixture.run("other", &["--store-timeout", "40s", "true"]).env("RLOCK_URL", &links.url).start();
-    let run = job(&fixture, &links.url, &["--ttl", "60s", "--store-timeout", "50s"]);
+    let hasty = fixture.run("other", &["--store-timeout", "40s", "true"]).env("RLOCK_URL", links.url()).start();
+    let run = job(&fixture, links.url(), &["--ttl", "60s", "--store-timeout", "50s"]);
     let hasty = hasty.done().code(69);
     assert!(hasty.stderr.contains("too long for this --ttl"), "{hasty:?}");
     links.set(Way::Open);
@@ -108,7 +75,7 @@ fn starts_when_late<S: TestStore>(store: S, port: impl FnOnce(&S) -> u16) {
 fn logs_a_success_when_late() {
     let fixture = Fixture::<PgServer>::new();
     let links = Links::before(&fixture.url(), &[fixture.store.port]);
-    let run = job(&fixture, &links.url, &["--once=v1", "--ttl=12s"]);
+    let run = job(&fixture, links.url(), &["--once=v1", "--ttl=12s"]);
     links.set(Way::Late(LATE));
     fixture.go();
     run.done().is(0, "");
@@ -119,7 +86,7 @@ fn logs_a_success_when_late() {
 fn blames_the_store_for_a_loss() {
     let fixture = Fixture::<PgServer>::new();
     let links = Links::before(&fixture.url(), &[fixture.store.port]);
-    let run = job(&fixture, &links.url, &["-k", "other"]);
+    let run = job(&fixture, links.url(), &["-k", "other"]);
     links.set(Way::Late(LATE));
     let done = run.done().code(79);
     assert!(!done.stderr.contains("starved"), "{done:?}");
@@ -130,7 +97,7 @@ fn shows_the_status_of_a_late_redis() {
     fixture.run("job", &["true"]).done().code(0);
     let links = Links::before(&fixture.url(), &[fixture.server().port()]);
     links.set(Way::Late(LATE));
-    let done = fixture.rlock(["status", "job", "--store-timeout=50s"]).env("RLOCK_URL", &links.url).done().code(0);
+    let done = fixture.rlock(["status", "job", "--store-timeout=50s"]).env("RLOCK_URL", links.url()).done().code(0);
     assert_eq!(done.stderr.lines().count(), 1, "only the first request is tried again: {done:?}");
 }
 
@@ -167,7 +134,7 @@ fn renews_while_it_decides(options: &[&str]) {
     let fixture = Fixture::single();
     let links = Links::before(&fixture.url(), &[fixture.server().port()]);
     links.set(Way::Late(Duration::from_secs(2)));
-    let run = job(&fixture, &links.url, &[&["--ttl=12s", "--store-timeout=7s"], options].concat());
+    let run = job(&fixture, links.url(), &[&["--ttl=12s", "--store-timeout=7s"], options].concat());
     sleep(Duration::from_secs(12));
     links.set(Way::Open);
     assert_survives(&fixture, run);
@@ -179,7 +146,7 @@ fn starts_and_releases_on_a_late_redis() {
     fixture.run("job", &["--once=first", "true"]).done().code(0);
     let links = Links::before(&fixture.url(), &[fixture.server().port()]);
     links.set(Way::Late(LATE));
-    fixture.run("job", &["--once=second", "echo", "ran"]).env("RLOCK_URL", &links.url).done().code(0);
+    fixture.run("job", &["--once=second", "echo", "ran"]).env("RLOCK_URL", links.url()).done().code(0);
     assert!(!fixture.is_held("job"));
     assert_eq!(fixture.run("job", &["--once=second", "echo", "ran"]).done().code(0).stdout, "");
 }

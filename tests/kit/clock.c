@@ -1,10 +1,12 @@
 /* Preloaded into a process, shifts its wall clock by the 64-bit count of nanoseconds in the file RLOCK_TEST_CLOCK.
    If RLOCK_TEST_SLOW_FROM is set, CLOCK_BOOTTIME and its timers run SLOWER times slower from that nanosecond on.
-   RLOCK_TEST_HOST replaces the name of the host.
+   RLOCK_TEST_HOST replaces the name of the host. Name lookups hang while the file RLOCK_TEST_NO_RESOLVER exists.
    (libfaketime does not start under jemalloc, which reads the clock before initialisation is complete.) */
 
 #define _GNU_SOURCE
+#include <dlfcn.h>
 #include <fcntl.h>
+#include <netdb.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -89,4 +91,13 @@ int gethostname(char *name, size_t size) {
     }
     snprintf(name, size, "%s", chosen ? chosen : system.nodename);
     return 0;
+}
+
+int getaddrinfo(const char *host, const char *service, const struct addrinfo *hints, struct addrinfo **found) {
+    const char *flag = getenv("RLOCK_TEST_NO_RESOLVER");
+    while (flag && access(flag, F_OK) == 0) {
+        sleep(1);
+    }
+    __typeof__(getaddrinfo) *real = dlsym(RTLD_NEXT, "getaddrinfo");
+    return real(host, service, hints, found);
 }

@@ -13,7 +13,11 @@ use crate::Cmd;
 pub fn clock_library(dir: &Path) -> PathBuf {
     let library = dir.join("clock.so");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/clock.c");
-    let built = Command::new("cc").args(["-shared", "-fPIC", "-O1", "-Wall", "-o"]).arg(&library).arg(source).status();
+    let built = Command::new("cc")
+        .args(["-shared", "-fPIC", "-O1", "-Wall", "-o"])
+        .arg(&library)
+        .args([source, "-ldl"])
+        .status();
     assert!(built.expect("cc is installed").success(), "{source} does not compile");
     library
 }

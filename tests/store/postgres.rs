@@ -4,7 +4,10 @@ mod failover;
 mod guest;
 mod neighbours;
 mod pooler;
+mod restore_steps;
 mod restores;
+mod session;
+mod stalls;
 mod tables;
 mod urls;
 

@@ -24,17 +24,11 @@ pub(crate) type Report = Box<dyn Fn(String) + Sync>;
 
 thread_local! {
     static OVERDUE_PEER: Cell<Option<SocketAddr>> = const { Cell::new(None) };
-    static HAS_FAILED_LOOKUP: Cell<bool> = const { Cell::new(false) };
 }
 
 /// To a scout: the address that owes the reply. Its host's other addresses come first.
 pub(crate) fn overdue_peer() -> Option<SocketAddr> {
     OVERDUE_PEER.get()
-}
-
-/// A scout without addresses learns nothing, whereas the client that waits has kept its own.
-pub(crate) fn note_failed_lookup() {
-    HAS_FAILED_LOOKUP.set(true);
 }
 
 /// Waits for the reply until the scout succeeds. A host that cannot afford a scout does not wait.
@@ -71,7 +65,7 @@ fn try_until_success(mut probe: Probe, terms: Terms, over: &Cancel, report: &Rep
     loop {
         let began = BootInstant::now();
         let Err(why) = probe(began + limit) else { return };
-        if over.is_fired() || HAS_FAILED_LOOKUP.get() {
+        if over.is_fired() {
             return;
         }
         report(why);

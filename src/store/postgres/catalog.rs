@@ -12,6 +12,9 @@ use crate::text::shown;
 
 /// How long tables that were there must be gone before they are made anew: a restore may be about to begin.
 const LEAST_ABSENCE: Duration = Duration::from_secs(2);
+/// The advice that follows [`Catalog::possible_restore`].
+pub(super) const UNLESS_RESTORING: &str =
+    "if it is not, end that session, or run the SQL that `rlock doctor --acl '*'` prints";
 
 #[derive(Deserialize)]
 pub(super) struct Catalog {
@@ -19,34 +22,47 @@ pub(super) struct Catalog {
     tables: usize,
     primary_keys: usize,
     publications: Vec<String>,
-    sessions: Vec<Session>,
+    /// Whether the database has tables other than rlock's.
+    is_shared: bool,
+    /// The other sessions of psql and `pg_restore`. Nothing shows whether one of them is in the middle of a restore.
+    restorers: Vec<Session>,
+    /// A role that has a session of rlock, but cannot read all of rlock's tables in any schema.
+    locked_out_role: Option<String>,
 }
 
-/// Another connection to the database.
 #[derive(Deserialize)]
 struct Session {
     program: String,
-    /// In milliseconds. Only a role's own sessions show it.
-    began: Option<u64>,
+    pid: i32,
 }
 
 impl Catalog {
-    /// It needs no rights, and waits for no lock. A psql that waits for its user is left out.
+    /// It needs no rights, and waits for no lock.
     pub(super) fn statement(schema: &Schema) -> String {
         let existing = creation::existing(schema);
+        let names = creation::table_names();
         format!(
             "SELECT to_json(facts) FROM (SELECT {} IS NOT NULL AS has_schema, \
                (SELECT count(*) FROM ({existing}) ours) AS tables, \
                (SELECT count(*) FROM pg_index WHERE indisprimary AND indrelid IN ({existing})) AS primary_keys, \
                {} AS publications, \
-               ARRAY(SELECT json_build_object('program', application_name, \
-                   'began', (extract(epoch FROM backend_start) * 1000)::bigint) \
-                 FROM {OTHER_SESSIONS} AND application_name IN ('rlock', 'psql', 'pg_restore') \
-                 AND (application_name = 'psql' AND state = 'idle' AND state_change < now() - interval '10 s') \
-                   IS NOT TRUE) AS sessions) facts",
+               EXISTS (SELECT FROM pg_tables WHERE schemaname !~ '^(pg_|information_schema$)' \
+                 AND tablename NOT IN ({names})) AS is_shared, \
+               ARRAY(SELECT json_build_object('program', application_name, 'pid', pid) \
+                 FROM {OTHER_SESSIONS} AND application_name IN ('psql', 'pg_restore')) AS restorers, \
+               (SELECT min(usename::text) FROM {OTHER_SESSIONS} AND application_name = 'rlock' \
+                 AND NOT EXISTS (SELECT FROM pg_class WHERE relname IN ({names}) \
+                   AND has_schema_privilege(usesysid, relnamespace, 'USAGE') \
+                   AND has_table_privilege(usesysid, oid, 'SELECT') \
+                   GROUP BY relnamespace HAVING count(*) = {})) AS locked_out_role) facts",
             creation::namespace(schema),
-            creation::publications(schema)
+            creation::publications(schema),
+            TABLES.len()
         )
+    }
+
+    pub(super) fn is_shared(&self) -> bool {
+        self.is_shared
     }
 
     pub(super) fn has_tables(&self) -> bool {
@@ -61,28 +77,36 @@ impl Catalog {
         (!self.publications.is_empty()).then(|| format!("`{}`", shown(&self.publications.join(", "), 200)))
     }
 
-    fn has_session(&self, program: &str) -> bool {
-        self.sessions.iter().any(|session| session.program == program)
-    }
-
-    /// Whether a psql is younger than another rlock, and so may be its command.
-    fn has_psql_under_run(&self) -> bool {
-        let starts = |program| self.sessions.iter().filter(move |it| it.program == program).filter_map(|it| it.began);
-        starts("rlock").min().zip(starts("psql").max()).is_some_and(|(rlock, psql)| rlock < psql)
-    }
-
     /// For tables that exist, but are not whole.
     pub(super) fn incomplete(&self, name: &impl Display) -> StoreError {
         let text = format!("{name}: rlock's tables are incomplete; let their restore finish, or drop all five");
-        if self.has_session("pg_restore") || self.has_session("psql") { Unavailable(text) } else { Config(text) }
+        if self.restorers.is_empty() { Config(text) } else { Unavailable(text) }
+    }
+
+    /// Why the grace of new tables must not begin yet: a holder could not reclaim its lock. A restore gives the rights
+    /// back last.
+    pub(super) fn objection_to_epoch(&self, name: &impl Display) -> Option<StoreError> {
+        let role = shown(self.locked_out_role.as_ref()?, 64);
+        Some(Unavailable(format!(
+            "{name}: rlock's tables are new, and a run of the role {role} may not use them yet; let their restore \
+             finish, or give that role the rights that `rlock doctor --acl '*'` prints"
+        )))
+    }
+
+    /// Names a session that may be about to bring the missing tables.
+    pub(super) fn possible_restore(&self, has_seen_tables: bool) -> Option<String> {
+        // Without the schema, psql beside a run that has never seen the tables looks like any first run.
+        let is_suspect = |session: &&Session| session.program == "pg_restore" || self.has_schema || has_seen_tables;
+        let Session { program, pid } = self.restorers.iter().find(is_suspect).filter(|_| !self.has_tables())?;
+        Some(format!("rlock's tables are missing, and {program} (server process {pid}) may be in a restore"))
     }
 
     /// Why the missing tables must not be created now. `absence`: for how long, if this process has seen them before.
     pub(super) fn objection(&self, name: &impl Display, absence: Option<Duration>) -> Option<StoreError> {
-        // A dump creates the schema at once, and the tables in their turn.
-        let has_psql = if absence.is_some() { self.has_session("psql") } else { self.has_psql_under_run() };
-        let is_restoring = self.has_session("pg_restore") || self.has_schema && has_psql;
-        if is_restoring || absence.is_some_and(|absence| absence < LEAST_ABSENCE) {
+        if let Some(what) = self.possible_restore(absence.is_some()) {
+            return Some(Unavailable(format!("{name}: {what}; {UNLESS_RESTORING}")));
+        }
+        if absence.is_some_and(|absence| absence < LEAST_ABSENCE) {
             return Some(Unavailable(format!("{name}: rlock's tables are missing, and a restore may bring them")));
         }
         Some(Config(format!(

@@ -1,5 +1,6 @@
 //! Sends each request to the primary, as one message that is one transaction.
 
+mod abandoned;
 mod connection;
 mod connector;
 mod errors;
@@ -193,8 +194,7 @@ impl Client {
         let timeout_ms = ms(patience::latest(deadline).left() + SERVER_PATIENCE).min(i32::MAX as u64);
         let settings = format!("{SETTINGS}; {}", sql::set_local("statement_timeout", timeout_ms));
         let sent = BootInstant::now();
-        let reply =
-            self.with_connection(writes, |connection| connection.request(&settings, statements, writes, deadline));
+        let reply = self.with_connection(writes, |connection| connection.request(&settings, statements, deadline));
         if reply.is_err() && deadline.left().is_zero() {
             self.note_timeout(sent);
         }

@@ -1,9 +1,9 @@
 //! The statements that create the tables, and those that tell whether they are whole and still the same. No I/O.
 //!
-//! The origin of the tables is a number that a restore changes. A record keeps it, and is dumped with the rest. Where the
-//! two differ, the tables have been put back to an earlier state.
+//! A restore changes the [`Origin`] of the tables. Records keep it, and are dumped with the rest. If they name another
+//! origin, the tables have been put back to an earlier state.
 
-use super::layout::{FORMAT, ORIGIN, Schema};
+use super::layout::{CONSTRAINT_ORIGIN, FORMAT, INDEX_ORIGIN, Origin, Schema};
 use super::sql::{NOW_US, list};
 
 pub(super) const TABLES: [&str; 5] = ["rlock_format", "rlock_epoch", "rlock_keys", "rlock_claims", "rlock_records"];
@@ -18,9 +18,14 @@ pub(super) fn namespace(schema: &Schema) -> String {
     format!("(SELECT oid FROM pg_namespace WHERE nspname = '{}')", schema.name())
 }
 
+/// The names of the tables, as a list of SQL strings.
+pub(super) fn table_names() -> String {
+    list(TABLES.map(|table| format!("'{table}'")))
+}
+
 /// The oids of those tables that exist.
 pub(super) fn existing(schema: &Schema) -> String {
-    let names = list(TABLES.map(|table| format!("'{table}'")));
+    let names = table_names();
     format!("SELECT oid FROM pg_class WHERE relnamespace = {} AND relname IN ({names})", namespace(schema))
 }
 
@@ -45,11 +50,11 @@ pub(super) fn publications(schema: &Schema) -> String {
 pub(super) fn check(schema: &Schema) -> String {
     let format = format!("SELECT coalesce(max(version), {FORMAT}) FROM {schema}.rlock_format");
     format!(
-        "{format}; SELECT (coalesce(sum(indexrelid::bigint), 0)::bigint \
-           + CASE WHEN to_regproc('aurora_version') IS NULL THEN 0 \
-             ELSE (extract(epoch FROM pg_postmaster_start_time()) * 1000)::bigint END) \
-           / (count(*) = {} AND ({format}) = {FORMAT})::int \
-         FROM pg_index WHERE indisprimary AND indrelid IN ({})",
+        "{format}; SELECT indexes + started, constraints + started, 1 / (keys = {} AND ({format}) = {FORMAT})::int \
+         FROM (SELECT sum(conindid::bigint) AS indexes, sum(oid::bigint) AS constraints, count(*) AS keys, \
+             CASE WHEN to_regproc('aurora_version') IS NULL THEN 0 \
+               ELSE (extract(epoch FROM pg_postmaster_start_time()) * 1000)::bigint END AS started \
+           FROM pg_constraint WHERE contype = 'p' AND conrelid IN ({})) origin",
         TABLES.len(),
         list(TABLES.map(|table| format!("'{schema}.{table}'::regclass")))
     )
@@ -59,10 +64,12 @@ pub(super) fn check(schema: &Schema) -> String {
 /// begins again, since the clock was set back.
 ///
 /// A copy of only the schema gets its format, without which 0.3.0 would refuse it.
-pub(super) fn begin_epoch(schema: &Schema, origin: u64, is_loss: bool) -> String {
+pub(super) fn begin_epoch(schema: &Schema, origin: Origin, is_loss: bool) -> String {
+    let [indexes, constraints] = [origin.indexes, origin.constraints].map(Option::unwrap_or_default);
     format!(
         "WITH moved AS (INSERT INTO {schema}.rlock_records AS stored (name, version, value) \
-           VALUES ('{ORIGIN}', '{origin}', '') ON CONFLICT (name) DO UPDATE SET version = excluded.version \
+           VALUES ('{INDEX_ORIGIN}', '{indexes}', ''), ('{CONSTRAINT_ORIGIN}', '{constraints}', '') \
+           ON CONFLICT (name) DO UPDATE SET version = excluded.version \
            WHERE stored.version <> excluded.version RETURNING 1) \
          INSERT INTO {schema}.rlock_epoch AS stored VALUES (1, {NOW_US} / 1000) \
          ON CONFLICT (id) DO UPDATE SET began_ms = excluded.began_ms \
@@ -76,9 +83,9 @@ fn format_row(schema: &Schema) -> String {
     format!("INSERT INTO {schema}.rlock_format SELECT {FORMAT} WHERE NOT EXISTS (TABLE {schema}.rlock_format)")
 }
 
-/// What a run sends. `is_loss`: it has seen earlier tables.
-pub(super) fn by_run(schema: &Schema, is_loss: bool) -> String {
-    let epoch = if is_loss { String::new() } else { first_epoch(schema) };
+/// What a run sends. Tables that `need_grace` get no epoch, so the first request begins one.
+pub(super) fn by_run(schema: &Schema, need_grace: bool) -> String {
+    let epoch = if need_grace { String::new() } else { first_epoch(schema) };
     unless_there(schema, "", &format!("{epoch}\n    {};\n    {}", format_row(schema), owners_rights(schema)))
 }
 
@@ -121,12 +128,13 @@ END $$;",
     )
 }
 
-/// New tables need no grace, unless another rlock may hold a lock in tables that were dropped.
+/// Spares new tables the grace if the database has no other client. Any other session may be a holder of tables that
+/// were dropped, or that holder's pooler.
 fn first_epoch(schema: &Schema) -> String {
     format!(
         "INSERT INTO {schema}.rlock_epoch SELECT 1, 0 WHERE NOT EXISTS (
       SELECT FROM {OTHER_SESSIONS}
-      AND application_name IN ('rlock', current_setting('application_name')));"
+      AND usesysid IS NOT NULL);"
     )
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::acl::RIGHTS;
-use super::catalog::Catalog;
+use super::catalog::{Catalog, UNLESS_RESTORING};
 use super::client::Client;
 use super::creation::{self, DATABASE_OWNER, SEQUENCE};
 use super::layout::Schema;
@@ -88,7 +88,10 @@ pub(super) fn diagnose(
         result => drop(result?),
     }
     let mut report = DoctorReport::default();
-    report.findings.extend(publication(&client.catalog(BootInstant::now() + request_timeout)?));
+    let catalog = client.catalog(BootInstant::now() + request_timeout)?;
+    report.findings.extend(publication(&catalog));
+    report.findings.extend(restore(&catalog));
+    report.findings.extend(catalog.is_shared().then(|| shared_database(&client.url.schema)));
     client.make_room();
     let mut surveys = Vec::new();
     for mut host in client.for_each_host() {
@@ -170,6 +173,20 @@ fn publication(catalog: &Catalog) -> Option<Finding> {
         let what = format!("the publication {names} would send rlock's tables");
         Finding::problem("publication", what, why, format!("{fix} and then here"))
     })
+}
+
+fn restore(catalog: &Catalog) -> Option<Finding> {
+    let why = "rlock does not create them meanwhile, so runs wait and then exit 69";
+    catalog.possible_restore(false).map(|what| Finding::problem("writes", what, why, UNLESS_RESTORING))
+}
+
+fn shared_database(schema: &Schema) -> Finding {
+    let why = "a run that starts during a restore by psql may create rlock's tables first, which fails that restore";
+    // Another schema may have the application's tables too.
+    let option =
+        if *schema == Schema::default() { "-N rlock".into() } else { format!("-T '{}.rlock_*'", schema.name()) };
+    let fix = format!("leave them out of dumps with pg_dump {option}, or give rlock a database of its own");
+    Finding::note("backup", "rlock shares this database with other tables", why, fix)
 }
 
 /// A standby of RDS loses no commit, so a longer lease is all that it takes.

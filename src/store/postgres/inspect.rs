@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::client::Row;
-use super::layout::{Claim, ClaimRow, Excerpt, Header, NUMBER_LIMIT};
+use super::layout::{CONSTRAINT_ORIGIN, Claim, ClaimRow, Excerpt, Header, INDEX_ORIGIN, NUMBER_LIMIT};
 use super::{Postgres, recovery, sql};
 use crate::claim::{ClaimId, Op, State};
 use crate::clock::BootInstant;
@@ -18,7 +18,8 @@ pub(super) fn add(excerpt: &mut Excerpt, row: &Row) -> Option<()> {
     match row.text(0) {
         "clock" => excerpt.now_us = number,
         "epoch" => excerpt.epoch = Some(number).filter(|began_ms| *began_ms <= excerpt.now_ms()),
-        "origin" => excerpt.origin = Some(number),
+        INDEX_ORIGIN => excerpt.origin.indexes = Some(number),
+        CONSTRAINT_ORIGIN => excerpt.origin.constraints = Some(number),
         "key" => {
             excerpt.version = number;
             excerpt.header = serde_json::from_slice(&value).ok().filter(|it: &Header| it.token < NUMBER_LIMIT)?;

@@ -18,8 +18,9 @@ use crate::claim::{ClaimId, ClaimOptions, Entry, Memory, State, Tombstone};
 use crate::store::Foreign;
 
 pub(super) const FORMAT: u32 = 1;
-/// The name of the record whose version is the origin of the tables. It lies in no folder, so no listing finds it.
-pub(super) const ORIGIN: &str = "origin";
+/// The names of the two records whose versions are the [`Origin`]. They lie in no folder, so no listing finds them.
+pub(super) const INDEX_ORIGIN: &str = "origin";
+pub(super) const CONSTRAINT_ORIGIN: &str = "origin2";
 /// Stored numbers and versions are below this, so that their sums fit in a `bigint`.
 pub(super) const NUMBER_LIMIT: u64 = 1 << 60;
 
@@ -48,6 +49,26 @@ impl Schema {
 
     pub(super) fn name(&self) -> &str {
         &self.0
+    }
+}
+
+/// Identifies one incarnation of the tables by the oids of their primary keys. A restore changes both numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Origin {
+    /// The sum for the indexes, which `REINDEX CONCURRENTLY` changes too. 0.4.0 records only this, and 0.3.0 neither.
+    pub(super) indexes: Option<u64>,
+    /// The sum for the constraints.
+    pub(super) constraints: Option<u64>,
+}
+
+impl Origin {
+    pub(super) fn is_known(self) -> bool {
+        self != Self::default()
+    }
+
+    /// Whether the tables of this origin have been replaced by those of the `present` one.
+    pub(super) fn is_replaced_by(self, present: Self) -> bool {
+        self.is_known() && self.indexes != present.indexes && self.constraints != present.constraints
     }
 }
 
@@ -110,8 +131,8 @@ pub(super) struct Excerpt {
     pub(super) now_us: u64,
     /// `None` after a crash, a promotion or a restore, until somebody has begun a new one.
     pub(super) epoch: Option<u64>,
-    /// The origin that is on record. 0.3.0 records none.
-    pub(super) origin: Option<u64>,
+    /// The origin that is on record.
+    pub(super) origin: Origin,
     pub(super) version: u64,
     pub(super) header: Header,
     pub(super) rows: Vec<ClaimRow>,

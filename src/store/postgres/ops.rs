@@ -123,8 +123,10 @@ impl Postgres {
     ) -> StoreResult<Excerpt> {
         loop {
             match self.excerpt(key, op, reach, deadline)? {
-                Some(excerpt) if excerpt.epoch.is_some() && excerpt.origin.is_some() => return Ok(excerpt),
-                Some(excerpt) => self.client.begin_epoch(excerpt.origin, deadline)?,
+                Some(excerpt) if excerpt.epoch.is_some() && self.client.tables.have_origin(excerpt.origin) => {
+                    return Ok(excerpt);
+                }
+                Some(excerpt) => self.client.begin_epoch(&excerpt, deadline)?,
                 None => self.client.create_tables(deadline)?,
             }
         }

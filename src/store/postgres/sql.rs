@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use postgres_protocol::escape::escape_literal;
 use serde::Serialize;
 
-use super::layout::{ORIGIN, Schema};
+use super::layout::{CONSTRAINT_ORIGIN, INDEX_ORIGIN, Schema};
 use super::plan::{Conditions, Plan, Put};
 use crate::claim::{ClaimId, MANY_TRACES};
 use crate::key::Key;
@@ -86,7 +86,8 @@ pub(super) fn excerpt(schema: &Schema, key: &Key, own: Option<ClaimId>, reach: u
            UNION (SELECT * FROM claims WHERE role = 'ended' ORDER BY until_ms LIMIT {ended}) \
            UNION ALL SELECT 'key', '', version, 0, kept_until_ms, value FROM {schema}.rlock_keys WHERE key = {key} \
            UNION ALL SELECT 'epoch', '', began_ms, 0, 0, '' FROM {schema}.rlock_epoch \
-           UNION ALL SELECT 'origin', '', version, 0, 0, '' FROM {schema}.rlock_records WHERE name = '{ORIGIN}' \
+           UNION ALL SELECT name, '', version, 0, 0, '' FROM {schema}.rlock_records \
+             WHERE name IN ('{INDEX_ORIGIN}', '{CONSTRAINT_ORIGIN}') \
            UNION ALL SELECT 'clock', '', {NOW_US}, 0, 0, '' \
          ) excerpt ORDER BY role COLLATE \"C\", arrival"
     )

@@ -6,16 +6,7 @@ use std::os::unix::fs::symlink;
 use kit::{Cmd, Fixture, Running, Server, TestStore, Tls, until};
 use nix::sys::signal::Signal;
 
-/// A wrapper under which every access below `hung/` blocks: it is a FUSE mount that no program serves.
-const HUNG: [&str; 6] = [
-    "unshare",
-    "--mount",
-    "sh",
-    "-c",
-    "mkdir -p hung && exec 9<> /dev/fuse && \
-     mount -i -t fuse -o fd=9,rootmode=40000,user_id=0,group_id=0 none hung && exec \"$@\"",
-    "sh",
-];
+use crate::cli::support::sandbox::HUNG;
 
 fn hung<P: TestStore>(fixture: &Fixture<P>, line: &str) -> Cmd {
     fixture.rlock(line.split(' ')).under(&HUNG)

@@ -13,6 +13,17 @@ use crate::cli::program;
 pub(crate) const ELSEWHERE: [&str; 6] =
     ["unshare", "--mount", "sh", "-c", "mount -t tmpfs none /dev/shm && exec \"$@\"", "sh"];
 
+/// A wrapper under which every access below `hung/` blocks: it is a FUSE mount that no program serves.
+pub(crate) const HUNG: [&str; 6] = [
+    "unshare",
+    "--mount",
+    "sh",
+    "-c",
+    "mkdir -p hung && exec 9<> /dev/fuse && \
+     mount -i -t fuse -o fd=9,rootmode=40000,user_id=0,group_id=0 none hung && exec \"$@\"",
+    "sh",
+];
+
 /// Runs a script as root in a new mount namespace, with a private /run and /var/lib, and a user tom who has a home.
 /// Returns the exit code, stdout and stderr.
 #[track_caller]

@@ -6,7 +6,8 @@ use kit::until;
 use rlock::claim::RenewResult;
 use rlock::store::StoreError;
 
-use super::{acl, as_owner, used};
+use super::session::Session;
+use super::{Fixture, acl, as_owner, doctor, used};
 use crate::store::support::{StoreExt as _, runs};
 
 /// Loading it waits for as long as the table `gate` of another schema has no row.
@@ -143,4 +144,68 @@ fn incomplete_tables_are_not_written() {
     fixture.run("job", &["no-such-program"]).done().code(127);
     assert!(fixture.run("job", &["true"]).done().code(78).stderr.contains("drop all five"));
     assert_eq!(fixture.store.sql("SELECT count(*) FROM rlock.rlock_records"), "0");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn an_administrators_empty_schema_works_once_psql_has_ended() {
+    let fixture = Fixture::new();
+    let mut psql = Session::open(&fixture.store, "psql");
+    psql.run("CREATE USER jobs PASSWORD 'x'; CREATE SCHEMA rlock AUTHORIZATION jobs");
+    let run = fixture.run("job", &["echo", "ran"]).env("RLOCK_URL", fixture.url().replace("app@", "jobs:x@")).start();
+    run.await_message();
+    assert!(doctor(&fixture, &fixture.url()).code(1).stdout.contains("may be in a restore"));
+    drop(psql);
+    let done = run.done().code(0);
+    assert!(done.stdout == "ran\n" && done.stderr.contains("end that session"), "{done:?}");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL and PgBouncer"]
+fn tables_that_replace_those_of_a_holder_behind_a_pooler_begin_with_a_grace() {
+    for is_newcomer_pooled in [true, false] {
+        let fixture = used("");
+        let (_pooler, port) = fixture.store.pooler_with("default_pool_size = 1");
+        let pooled = kit::postgres_url(&[port]);
+        let [mut holder] = runs(&pooled);
+        holder.acquire("job", 1);
+        as_owner(&fixture, &format!("PGAPPNAME=shop psql {pooled} -c 'DROP SCHEMA rlock CASCADE'")).done().code(0);
+        let [mut newcomer] = runs(&if is_newcomer_pooled { pooled } else { fixture.url() });
+        newcomer.set_recovery_grace(Duration::from_secs(600));
+        expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("reclaim"));
+        expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { restored: true, .. }));
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn maintenance_and_an_upgrade_are_no_loss() {
+    let fixture = used("");
+    let server = &fixture.store;
+    let epoch = || server.sql("TABLE rlock.rlock_epoch");
+    let before = epoch();
+    let as_of_0_4_0 = "DELETE FROM rlock.rlock_records WHERE name = 'origin2'";
+    for statement in ["REINDEX SCHEMA CONCURRENTLY rlock", "VACUUM FULL rlock.rlock_claims", as_of_0_4_0] {
+        server.sql(statement);
+        fixture.run("job", &["true"]).done().is(0, "");
+        assert_eq!(epoch(), before, "{statement}");
+    }
+    // 0.4.0 compares these two.
+    assert_eq!(
+        server.sql("SELECT version FROM rlock.rlock_records WHERE name = 'origin'"),
+        server.sql(
+            "SELECT sum(indexrelid::bigint) FROM pg_index WHERE indisprimary AND indrelid::regclass::text ~ 'rlock'"
+        )
+    );
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn doctor_advises_dumps_without_the_tables_only_in_a_shared_database() {
+    let fixture = used("");
+    let advice = |query| doctor(&fixture, &(fixture.url() + query)).code(0).stdout;
+    assert!(!advice("").contains("pg_dump"));
+    fixture.store.sql("CREATE TABLE orders ()");
+    assert!(advice("").contains("pg_dump -N rlock"));
+    assert!(advice("?rlock-schema=public").contains("pg_dump -T 'public.rlock_*'"));
 }

@@ -68,13 +68,6 @@ pub(super) struct Reply {
     pub(super) error: Option<ServerError>,
 }
 
-/// A request that was sent whole, and whose reply has not ended.
-#[derive(Clone, Copy)]
-struct Pending {
-    sent: BootInstant,
-    writes: bool,
-}
-
 pub(in crate::store::postgres) struct Connection {
     pub(in crate::store::postgres) stream: Stream,
     unread: BytesMut,
@@ -84,9 +77,10 @@ pub(in crate::store::postgres) struct Connection {
     pub(super) pid: Option<i32>,
     /// What the server wants to see before it cancels a request of that process.
     pub(super) secret: i32,
-    pending: Option<Pending>,
-    /// How long the quickest request has taken.
-    round_trip: Option<Duration>,
+    /// When the request was sent whose reply has not ended.
+    pending: Option<BootInstant>,
+    /// How long the quickest request has taken, up to [`LONGEST_GUESS`].
+    round_trip: Duration,
     pub(in crate::store::postgres) is_direct: bool,
     /// The process that has answered last, and whether another has done so before.
     pub(super) backend: Option<i32>,
@@ -106,7 +100,7 @@ impl Connection {
             pid: None,
             secret: 0,
             pending: None,
-            round_trip: None,
+            round_trip: LONGEST_GUESS,
             is_direct: false,
             backend: None,
             has_moved: false,
@@ -132,15 +126,19 @@ impl Connection {
         }
         self.fill(length)?;
         let message = Message::parse(&mut self.unread)?.ok_or_else(Failure::closed)?;
-        if let Some(Pending { sent, .. }) = self.pending.take_if(|_| matches!(message, Message::ReadyForQuery(_))) {
-            let took = BootInstant::now().since(sent);
-            self.round_trip = Some(self.round_trip.map_or(took, |least| least.min(took)));
+        if let Some(sent) = self.pending.take_if(|_| matches!(message, Message::ReadyForQuery(_))) {
+            self.note_round_trip(sent);
         }
         if let Message::NotificationResponse(body) = &message {
             let name = body.channel()?;
             self.notified.extend(self.listens_for.iter().find(|id| channel(**id) == name));
         }
         Ok(message)
+    }
+
+    /// Notes that the server has just answered what was `sent` then.
+    pub(super) fn note_round_trip(&mut self, sent: BootInstant) {
+        self.round_trip = self.round_trip.min(BootInstant::now().since(sent));
     }
 
     fn fill(&mut self, length: usize) -> Result<(), Failure> {
@@ -164,7 +162,6 @@ impl Connection {
         &mut self,
         settings: &str,
         statements: &str,
-        writes: bool,
         deadline: BootInstant,
     ) -> Result<Reply, Failure> {
         let text = format!("{settings}; SELECT pg_is_in_recovery(), pg_backend_pid(), {NOW_US} / 1000; {statements}");
@@ -173,7 +170,7 @@ impl Connection {
             self.receive()?;
         }
         self.send(|message| frontend::query(&text, message))?;
-        self.pending = Some(Pending { sent: BootInstant::now(), writes });
+        self.pending = Some(BootInstant::now());
         let mut reply = Reply::default();
         loop {
             match self.receive()? {
@@ -200,17 +197,17 @@ impl Connection {
         }
     }
 
-    /// Ends the wait of a commit that rlock has given up. Its process would not notice that the connection is closed,
-    /// and would stay until the synchronous standby is back. Best effort.
-    fn cancel_commit(&self) -> Option<()> {
-        let Pending { sent, .. } = self.pending.filter(|pending| pending.writes)?;
+    /// Cancels the request that rlock gives up. A server process that waits for a lock or a standby does not notice that
+    /// its connection is closed. Best effort.
+    fn cancel_request(&self) -> Option<()> {
+        let sent = self.pending?;
         let cancel = Cancel::new().ok()?;
         // If the request ends meanwhile, a pooler may cancel that of its next client.
         let is_answered = ready(&[(&self.stream, PollFlags::POLLIN)], &cancel, sent + CANCEL_AFTER) == Ok(true);
         if is_answered || self.stream.is_stale() || self.received > 0 {
             return None;
         }
-        let deadline = BootInstant::now() + CANCEL_AFTER + self.round_trip.unwrap_or_default().min(LONGEST_GUESS) * 2;
+        let deadline = BootInstant::now() + CANCEL_AFTER + self.round_trip * 2;
         let mut stream = Dialer::new(Endpoint::of_peer(&self.stream)?, cancel).dial(deadline).ok()?;
         let mut message = BytesMut::new();
         frontend::cancel_request(self.pid?, self.secret, &mut message);
@@ -249,9 +246,9 @@ impl Connection {
 }
 
 impl Drop for Connection {
-    /// Servers and poolers log a connection that just ends. Behind half a request, this would become a part of it.
+    /// Servers and poolers log a connection that just ends. But never send Terminate after a half-written request.
     fn drop(&mut self) {
-        self.cancel_commit();
+        self.cancel_request();
         if self.pid.is_some() && self.stream.aborted.is_none() {
             let mut message = BytesMut::new();
             frontend::terminate(&mut message);

@@ -8,6 +8,7 @@ use nix::sys::socket::{getsockopt, sockopt};
 use nix::unistd::User;
 use postgres_protocol::message::frontend;
 
+use super::abandoned::AbandonedLogins;
 use super::connection::Connection;
 use super::errors::{Failure, NOT_ADMITTED};
 use super::login::log_in;
@@ -39,6 +40,7 @@ pub(super) struct Connector {
     passfile: Rereader<Passfile>,
     login_hint: String,
     has_logged_in: bool,
+    pub(super) abandoned: AbandonedLogins,
     /// The last try got as far as a socket.
     pub(super) has_reached: bool,
     /// A host has had no room for a login, since this was last taken.
@@ -54,9 +56,10 @@ impl Connector {
             tls: TlsClient::new(url.security.files(&options.tls), url.security.checks(&url.access.tls), cancel),
             passwords: PasswordSource::new(url.password.as_deref(), options, &url.access, cancel),
             kept_password: None,
-            passfile: Rereader::new(cancel),
+            passfile: Rereader::new(&url.passfile, cancel),
             login_hint: policy::login_hint(options),
             has_logged_in: false,
+            abandoned: AbandonedLogins::default(),
             has_reached: false,
             was_full: false,
         }
@@ -140,10 +143,15 @@ impl Connector {
         self.has_reached = true;
         stream.set_deadline(deadline);
         self.check_peer(&stream)?;
+        self.abandoned.check_room(&stream)?;
         if asks_for_tls {
-            self.encrypt(&mut stream, deadline)?;
+            self.encrypt(&mut stream, deadline).inspect_err(|_| self.abandoned.add(&stream))?;
         }
-        log_in(Connection::new(stream), &self.url, password)
+        let mut connection = Connection::new(stream);
+        let began = BootInstant::now();
+        log_in(&mut connection, &self.url, password).inspect_err(|_| self.abandoned.add(&connection.stream))?;
+        connection.note_round_trip(began);
+        Ok(connection)
     }
 
     fn check_peer(&self, stream: &Stream) -> Result<(), Failure> {

@@ -29,13 +29,9 @@ const HASHES: [(&[u8], Hash); 9] = [
 /// A certificate names its signature within so many bytes, right after its serial number.
 const SIGNATURE_WITHIN: usize = 80;
 
-pub(super) fn log_in(
-    mut connection: Connection,
-    url: &PostgresUrl,
-    password: Option<&str>,
-) -> Result<Connection, Failure> {
+pub(super) fn log_in(connection: &mut Connection, url: &PostgresUrl, password: Option<&str>) -> Result<(), Failure> {
     connection.send(|message| frontend::startup_message(url.startup_parameters(), message))?;
-    let request = next(&mut connection)?;
+    let request = next(connection)?;
     let certificate = connection.stream.certificate().filter(|_| url.security.binding != Binding::Disable);
     let (method, binds) = match &request {
         Message::AuthenticationOk => ("none", false),
@@ -52,9 +48,9 @@ pub(super) fn log_in(
     url.security.check_login(method, binds).map_err(Failure::Unfit)?;
     let password = password.map(str::as_bytes).ok_or(Failure::NoPassword);
     match request {
-        Message::AuthenticationCleartextPassword => send_password(&mut connection, password?)?,
+        Message::AuthenticationCleartextPassword => send_password(connection, password?)?,
         Message::AuthenticationMd5Password(body) => {
-            send_password(&mut connection, md5_hash(url.user.as_bytes(), password?, body.salt()).as_bytes())?;
+            send_password(connection, md5_hash(url.user.as_bytes(), password?, body.salt()).as_bytes())?;
         }
         Message::AuthenticationSasl(_) => {
             let (mechanism, binding) = match certificate {
@@ -64,17 +60,17 @@ pub(super) fn log_in(
                 Some(_) => (SCRAM_SHA_256, ChannelBinding::unrequested()),
                 None => (SCRAM_SHA_256, ChannelBinding::unsupported()),
             };
-            prove(&mut connection, mechanism, ScramSha256::new(password?, binding))?;
+            prove(connection, mechanism, ScramSha256::new(password?, binding))?;
         }
         _ => {}
     }
     loop {
-        match next(&mut connection)? {
+        match next(connection)? {
             Message::BackendKeyData(body) => {
                 connection.pid = Some(body.process_id());
                 connection.secret = body.secret_key();
             }
-            Message::ReadyForQuery(_) => return Ok(connection),
+            Message::ReadyForQuery(_) => return Ok(()),
             _ => {}
         }
     }

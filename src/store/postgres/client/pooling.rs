@@ -79,8 +79,7 @@ impl Client {
 
     /// Lets a second connection take turns with the first.
     fn shares_backend(&mut self, deadline: BootInstant) -> Option<bool> {
-        let backend =
-            |connection: &mut Connection| connection.request("", "", false, deadline).ok().and(connection.backend);
+        let backend = |connection: &mut Connection| connection.request("", "", deadline).ok().and(connection.backend);
         let mut first = self.connection.take()?;
         let mut second = self.connector.connect(deadline).ok()?;
         let turns = [first.backend?, backend(&mut second)?, backend(&mut first)?, backend(&mut second)?];

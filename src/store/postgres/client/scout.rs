@@ -3,6 +3,7 @@
 use super::Client;
 use super::errors::Failure;
 use crate::clock::BootInstant;
+use crate::net::cancel::Cancel;
 use crate::net::patience::Scout;
 use crate::net::stream::Abort;
 use crate::store::{StoreResult, policy};
@@ -18,10 +19,13 @@ impl Client {
         let mut url = self.url.clone();
         url.hosts.rotate_left(self.connector.current + 1);
         let options = self.options.clone();
-        policy::scout(
-            move |cancel| (Self::new(url.clone(), &options, cancel), false),
-            |(client, was_held_up), deadline| client.probe(was_held_up, deadline),
-        )
+        let abandoned = self.connector.abandoned.clone();
+        let open = move |cancel: &Cancel| {
+            let mut client = Self::new(url.clone(), &options, cancel);
+            client.connector.abandoned = abandoned.clone();
+            (client, false)
+        };
+        policy::scout(open, |(client, was_held_up), deadline| client.probe(was_held_up, deadline))
     }
 
     fn probe(&mut self, was_held_up: &mut bool, deadline: BootInstant) -> StoreResult<()> {

@@ -5,7 +5,7 @@ use super::{Client, Row, errors};
 use crate::clock::BootInstant;
 use crate::store::postgres::catalog::Catalog;
 use crate::store::postgres::creation;
-use crate::store::postgres::layout::FORMAT;
+use crate::store::postgres::layout::{Excerpt, FORMAT, Origin};
 use crate::store::{StoreError, StoreResult};
 
 /// A missing table, a failed check, and a missing primary key.
@@ -14,8 +14,7 @@ const OF_CHANGED_TABLES: [&str; 3] = [errors::NO_TABLE, "22012", "42P10"];
 /// What this process has seen of the tables.
 #[derive(Default)]
 pub(in crate::store::postgres) struct Tables {
-    /// See [`creation`].
-    origin: Option<u64>,
+    origin: Origin,
     were_replaced: bool,
     are_away: bool,
     missing_since: Option<BootInstant>,
@@ -28,16 +27,22 @@ impl Tables {
     }
 
     /// Whether they may lack grants, given the origin that they have on record.
-    pub(in crate::store::postgres) fn are_restored(&self, recorded: Option<u64>) -> bool {
-        recorded.map_or(self.were_replaced, |_| recorded != self.origin)
+    pub(in crate::store::postgres) fn are_restored(&self, recorded: Origin) -> bool {
+        if recorded.is_known() { recorded.is_replaced_by(self.origin) } else { self.were_replaced }
+    }
+
+    /// Whether the origin on record is up to date.
+    pub(in crate::store::postgres) fn have_origin(&self, recorded: Origin) -> bool {
+        recorded == self.origin
     }
 
     pub(super) fn begin_request(&mut self) {
         self.are_away = false;
     }
 
-    fn note_origin(&mut self, origin: u64) {
-        self.were_replaced |= self.origin.replace(origin).is_some_and(|before| before != origin);
+    fn note_origin(&mut self, origin: Origin) {
+        self.were_replaced |= self.origin.is_replaced_by(origin);
+        self.origin = origin;
         self.missing_since = None;
     }
 }
@@ -67,22 +72,30 @@ impl Client {
             return Ok(());
         }
         let now = BootInstant::now();
-        let absence = self.tables.origin.map(|_| now.since(*self.tables.missing_since.get_or_insert(now)));
+        let has_seen_tables = self.tables.origin.is_known() || self.tables.were_replaced;
+        let absence = has_seen_tables.then(|| now.since(*self.tables.missing_since.get_or_insert(now)));
         if let Some(objection) = catalog.objection(&self.url, absence) {
             return Err(objection);
         }
-        let reply = self.on_primary(&creation::by_run(&self.url.schema, absence.is_some()), true, deadline)?;
+        // Behind a pooler, a holder may have no session of its own that would show it.
+        let statement = creation::by_run(&self.url.schema, has_seen_tables || self.is_pooled());
+        let reply = self.on_primary(&statement, true, deadline)?;
         self.rows_of(reply).map(drop)
     }
 
-    /// `recorded` is the origin that the tables had on record in the last request.
+    /// Records the origin, and begins an epoch if the `excerpt` of the last request has none.
     pub(in crate::store::postgres) fn begin_epoch(
         &mut self,
-        recorded: Option<u64>,
+        excerpt: &Excerpt,
         deadline: BootInstant,
     ) -> StoreResult<()> {
-        let origin = self.tables.origin.unwrap_or_default();
-        let statements = creation::begin_epoch(&self.url.schema, origin, self.tables.are_restored(recorded));
+        let is_loss = self.tables.are_restored(excerpt.origin);
+        let are_new = excerpt.epoch.is_none() && !self.tables.have_origin(excerpt.origin);
+        if are_new && let Some(objection) = self.catalog(deadline)?.objection_to_epoch(&self.url) {
+            self.tables.are_away = true;
+            return Err(objection);
+        }
+        let statements = creation::begin_epoch(&self.url.schema, self.tables.origin, is_loss);
         self.write(&statements, deadline).map(drop)
     }
 
@@ -92,7 +105,7 @@ impl Client {
             return Err(errors::other_format(&self.url, format.text(0)));
         }
         if let Some(origin) = reply.rows.get(1) {
-            self.tables.note_origin(origin.parse(0)?);
+            self.tables.note_origin(Origin { indexes: Some(origin.parse(0)?), constraints: Some(origin.parse(1)?) });
         }
         match reply.error.as_ref().map(|error| error.code.as_str()) {
             Some(errors::NO_TABLE) if reply.rows.is_empty() => return Ok(None),
