@@ -139,7 +139,7 @@ pub(crate) trait Repairs {
     fn is_damaged(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<bool>;
 
     /// Fails as a run would if the key's records of `--once` or its highest build cannot be read.
-    fn check_records(&mut self, key: &Key) -> StoreResult<()>;
+    fn check_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()>;
 }
 
 /// Can be one server of a quorum.

@@ -38,7 +38,9 @@ use std::time::Duration;
 
 use self::claim_state::ClaimState;
 use self::client::host::Host;
+use self::client::key_dir::QueuedThreads;
 use self::client::root::Root;
+use self::mirror::Copier;
 pub(crate) use self::url::LocalUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
@@ -50,6 +52,7 @@ use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
 use crate::history::{History, Retention};
 use crate::key::Key;
+use crate::net::background::Background;
 use crate::net::cancel::Cancel;
 use crate::net::patience::Scout;
 use crate::once::JobRecord;
@@ -77,6 +80,10 @@ pub(crate) struct Local {
     found_empty: bool,
     /// A warning not yet passed on to the user.
     warning: Option<String>,
+    queued: QueuedThreads,
+    copier: Copier,
+    /// A read of the mirror that has outlived its deadline.
+    mirror_reader: Option<Arc<Background<()>>>,
 }
 
 impl Local {
@@ -92,6 +99,9 @@ impl Local {
             awaits_record: false,
             found_empty: false,
             warning: None,
+            queued: QueuedThreads::new(),
+            copier: Copier::default(),
+            mirror_reader: None,
         }
     }
 }
@@ -160,8 +170,8 @@ impl Records for Local {
         self.retry_if_full(key, deadline, |store| store.offer(key, offer, deadline))
     }
 
-    fn once_records(&mut self, key: &Key, _: BootInstant) -> StoreResult<Vec<JobRecord>> {
-        self.read_once_records(key)
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+        self.read_once_records(key, deadline)
     }
 
     fn trace(&mut self, _: PastClaim<'_>, _: BootInstant) -> StoreResult<Option<ClaimOutcome>> {
@@ -172,7 +182,7 @@ impl Records for Local {
 impl Backend for Local {
     fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
         if query.scope != Scope::InUse {
-            history::search(&self.url, query.pattern, visit)?;
+            history::search(self, query.pattern, query.request_timeout, visit)?;
         }
         match query.scope {
             Scope::Logged => Ok(()),
@@ -221,9 +231,8 @@ impl Repairs for Local {
         self.has_damaged_record(key, deadline)
     }
 
-    fn check_records(&mut self, key: &Key) -> StoreResult<()> {
-        let root = self.root(false)?;
-        self.synced_build(root.as_deref(), &client::key_dir::name_of(key))?;
-        self.read_once_records(key).map(drop)
+    fn check_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
+        self.synced_build(key, deadline)?;
+        self.read_once_records(key, deadline).map(drop)
     }
 }

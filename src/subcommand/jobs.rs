@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::client::Client;
 use super::damage::Damage;
 use super::search::search;
+use crate::clock::BootInstant;
 use crate::exit::{Error, ExitKind};
 use crate::health::JobState;
 use crate::key::Key;
@@ -93,7 +94,8 @@ pub(super) fn add_refused(
 
 /// Fails if the store sees without a request that the key's IDs or its highest build are damaged.
 pub(super) fn check_records(client: &mut Client<'_>, key: &Key) -> Result<(), Error> {
-    match client.store.repairs().map(|store| store.check_records(key)) {
+    let deadline = BootInstant::now() + client.settings.timeout;
+    match client.store.repairs().map(|store| store.check_records(key, deadline)) {
         Some(Err(StoreError::Config(why))) => Err(ExitKind::Config.error(why)),
         _ => Ok(()),
     }

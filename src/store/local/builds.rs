@@ -3,12 +3,13 @@
 use serde::{Deserialize, Serialize};
 
 use super::Local;
-use super::client::key_dir::{Access, KeyDir};
+use super::client::key_dir::{Access, KeyDir, name_of};
 use super::client::root::Root;
 use super::layout::Decoded;
+use super::mirror::Task;
 use super::synced::SyncedFiles;
 use super::url::LocalUrl;
-use crate::claim::{ClaimOptions, HighestBuild, Memory, Op};
+use crate::claim::{AcquireResult, ClaimOptions, HighestBuild, Memory, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::transfer::is_higher;
@@ -43,39 +44,47 @@ impl BuildUpdate {
 }
 
 impl Local {
-    /// The build in the file `name`, or in its mirror.
-    pub(super) fn synced_build(&self, root: Option<&Root>, name: &str) -> StoreResult<Option<HighestBuild>> {
-        let own = root.map(|root| read(&self.url, root, name)).transpose()?;
-        let mirrored = self.url.open_mirror()?.map(|(url, root)| read(url, &root, name)).transpose()?;
-        Ok(later(own.flatten(), mirrored.flatten()))
+    /// The key's build in the mirror. Read it before the key's directory is locked.
+    pub(super) fn mirrored_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<HighestBuild>> {
+        let name = name_of(key);
+        self.read_mirror(deadline, move |url, root| read(url, root, &name))
     }
 
-    /// Reads the file, if the result of `op` depends on the highest build or may change it.
-    pub(super) fn begin_build(&self, key_dir: &KeyDir, op: &Op) -> StoreResult<Option<BuildUpdate>> {
-        let has_build = match op {
-            Op::Ask(request) => ClaimOptions::of(&request.record).build.is_some(),
-            Op::Renew(request) => request.is_announcement(),
-            _ => false,
-        };
-        let synced = has_build.then(|| self.synced_build(Some(&key_dir.root), &key_dir.name)).transpose()?;
-        Ok(synced.map(|synced| BuildUpdate { synced, former_ms: 0 }))
+    /// The build in the key's file, or in its mirror.
+    pub(super) fn synced_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<HighestBuild>> {
+        let own = self.root(false)?.map(|root| read(&self.url, &root, &name_of(key))).transpose()?;
+        Ok(later(own.flatten(), self.mirrored_build(key, deadline)?))
+    }
+
+    /// Reads the file of a locked key.
+    pub(super) fn begin_build(&self, key_dir: &KeyDir, mirrored: Option<HighestBuild>) -> StoreResult<BuildUpdate> {
+        Ok(BuildUpdate { synced: later(read(&self.url, &key_dir.root, &key_dir.name)?, mirrored), former_ms: 0 })
+    }
+
+    /// Waits until the key's build would outlast a reboot, or else warns.
+    pub(super) fn secure_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
+        let doubt = self.make_lasting(Task::CopyBuild { name: name_of(key) }, deadline)?;
+        self.warning = self.warning.take().or(doubt.map(|doubt| format!("the build number is recorded {doubt}")));
+        Ok(())
     }
 
     pub(super) fn import_build(&mut self, key: &Key, build: &str, deadline: BootInstant) -> StoreResult<()> {
         let host = self.host()?;
+        let mirrored = self.mirrored_build(key, deadline)?;
         let key_dir = self.lock_or_create(key, deadline, &host)?;
-        let synced = self.synced_build(Some(&key_dir.root), &key_dir.name)?;
+        let update = self.begin_build(&key_dir, mirrored)?;
         let (record, fifos) = self.read(&key_dir, Access::Write)?;
         let Decoded::Known(mut saved) = self.decode(&key_dir, &record, Some(key), &fifos)? else {
             return Err(self.url.config(format!("a newer rlock has `{key}`; upgrade this host")));
         };
-        let update = BuildUpdate { synced, former_ms: 0 }.merged_into(&mut saved.memory);
+        let update = update.merged_into(&mut saved.memory);
         if is_higher(build, saved.memory.highest.as_ref().map(|highest| highest.record.as_str())) {
             saved.memory.highest = Some(HighestBuild { record: build.into(), at_ms: saved.now_us(&host) / 1000 });
             self.write(&key_dir, record, &saved, true)?;
         }
         self.finish_build(&key_dir, Some(update), &saved.memory);
-        Ok(())
+        drop(key_dir);
+        self.secure_build(key, deadline)
     }
 
     /// Flushes a highest build that the file lacks: before its command starts, or after an earlier release has run it. A
@@ -89,13 +98,29 @@ impl Local {
         let at_ms = if former_ms > highest.at_ms { former_ms.saturating_add(1) } else { highest.at_ms };
         let stored = Stored { rlock: FORMAT, build: HighestBuild { at_ms, ..highest.clone() } };
         let text = serde_json::to_vec(&stored).expect("a build has only a string and integers");
-        let write = |root: &Root| BUILDS.replace(root, &key_dir.name, &text);
-        let doubt = match write(&key_dir.root) {
-            Ok(()) => self.url.make_lasting(&key_dir.root, write),
-            Err(errno) => Some(format!("only until a power cut: {}", self.url.failed("write it to the disk", errno))),
-        };
-        self.warning = doubt.map(|doubt| format!("the build number is recorded {doubt}"));
+        match BUILDS.replace(&key_dir.root, &key_dir.name, &text) {
+            Ok(()) => self.plan_task(Task::CopyBuild { name: key_dir.name.clone() }),
+            Err(errno) => {
+                let error = self.url.failed("write it to the disk", errno);
+                self.warning = Some(format!("the build number is recorded only until a power cut: {error}"));
+            }
+        }
     }
+}
+
+/// Whether the result of `op` depends on the highest build, or may change it.
+pub(super) fn has_build(op: &Op) -> bool {
+    match op {
+        Op::Ask(request) => ClaimOptions::of(&request.record).build.is_some(),
+        Op::Renew(request) => request.is_announcement(),
+        _ => false,
+    }
+}
+
+/// Whether the work of a build may begin on this `result`. A run first announces its build, but `acquire` does not.
+pub(super) fn admits_build(op: &Op, result: &OpResult) -> bool {
+    let is_granted = matches!(result, OpResult::Ask(AcquireResult::Granted { .. }));
+    has_build(op) && if let Op::Ask(request) = op { is_granted && !request.process } else { true }
 }
 
 /// The later one counts, not the higher: `--again` lowers the build. At the same time, `second` does.

@@ -51,7 +51,7 @@ impl Local {
                 opened => opened.map_err(|errno| url.failed(&format!("open {KEYS}/{name}"), errno))?,
             };
             let identity = (stat.st_dev, stat.st_ino);
-            let fd = flock(url, fd, identity, access, deadline, &self.cancel)?;
+            let fd = flock(url, fd, identity, access, deadline, &self.cancel, &mut self.queued)?;
             // The directory may have been removed or replaced while we waited.
             if file_id(&parent, name) == Some(identity) {
                 return Ok(Some(KeyDir { root, name: name.to_owned(), fd, identity }));

@@ -3,12 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use nix::fcntl::AtFlags;
 use nix::sys::statvfs::statvfs;
-use nix::unistd::{AccessFlags, faccessat};
 
-use super::client::root::Root;
+use super::mirror::Task;
 use super::{Local, builds, once};
+use crate::clock::BootInstant;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, trial};
 use crate::store::{Found, StoreResult};
 use crate::sys;
@@ -31,8 +30,8 @@ impl Local {
             node.facts.extend(free.map(|free| ("disk_left_bytes", free.into())));
         }
         report.findings = findings(&self.url.path, free);
-        let is_writable = |mirror: &Root| faccessat(&mirror.fd, ".", AccessFlags::W_OK, AtFlags::empty());
-        if let Some((what, fix)) = self.root(false)?.and_then(|root| self.url.mirror_fault(&root, is_writable)) {
+        let deadline = BootInstant::now() + self.url.store_timeout.unwrap_or(step);
+        if let Some((what, fix)) = self.mirror_fault(Task::Check, deadline)? {
             let why = "a reboot empties the store, and its records of --once, builds and logs are then lost";
             report.findings.push(Finding::note("persistence", what, why, fix));
         }
@@ -54,12 +53,10 @@ impl Local {
             }
             true
         });
-        let url = &self.url;
-        for (url, root) in url.open_with_mirror()? {
-            all.extend(
-                [once::damage(url, &root), builds::damage(url, &root)].iter().flatten().map(ToString::to_string),
-            );
-        }
+        let errors = self.list_with_mirror(BootInstant::now() + step, |url, root| {
+            Ok([once::damage(url, root), builds::damage(url, root)].concat())
+        })?;
+        all.extend(errors.iter().map(ToString::to_string));
         Ok(all)
     }
 }

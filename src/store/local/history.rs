@@ -7,7 +7,7 @@
 //! Counting depends on the order of the entries, so they are appended before the next holder is woken. Compaction takes
 //! far longer than any operation, so it comes afterwards, and needs the lock only to replace the file.
 
-mod mirror;
+pub(super) mod mirror;
 mod retention;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,7 +106,7 @@ impl Snapshot {
     }
 
     /// The first two lines of a file.
-    fn encode(self, key: &Key, Retention { entries, age }: Retention) -> io::Result<Vec<u8>> {
+    fn encode(self, key: &str, Retention { entries, age }: Retention) -> io::Result<Vec<u8>> {
         let json = serde_json::to_string(&Self { key: key.to_string(), ..self })?;
         Ok(format!("{} {entries} {}\n{json}", 2 * json.len() + GROWTH, ms(age)).into_bytes())
     }
@@ -123,12 +123,11 @@ impl FullLog {
     /// Compacts the log, and calls `lock` once only the replacement is left to do.
     pub(super) fn compact(
         self,
-        url: &LocalUrl,
         key: &Key,
         retention: Retention,
         lock: impl FnOnce() -> Option<KeyDir>,
     ) -> io::Result<()> {
-        let mut text = Snapshot::read(&self.file, self.size)?.encode(key, retention)?;
+        let mut text = Snapshot::read(&self.file, self.size)?.encode(key.as_str(), retention)?;
         let stat = self.file.metadata()?;
         let Some(key_dir) = lock() else { return Ok(()) };
         let logs = key_dir.root.dir(LOGS)?;
@@ -136,10 +135,6 @@ impl FullLog {
             // What others have appended meanwhile.
             (&self.file).take(LONGEST).read_to_end(&mut text)?;
             replace(&key_dir.root, &key_dir.name, &logs, &text)?;
-            drop(logs);
-            if let Ok(Some(root)) = url.create_mirror() {
-                mirror::compact(&root, &key_dir.name, &self.file, &text)?;
-            }
         }
         Ok(())
     }
@@ -191,15 +186,11 @@ fn entry(Event { what: kind, entry }: &Event, is_kept: bool, now_ms: u64) -> Log
 
 /// Appends to a key's log. The one writer that fills it gets it back, to compact it after unlocking.
 pub(super) fn append(
-    url: &LocalUrl,
     key_dir: &KeyDir,
     key: &Key,
     entries: Vec<LogEntry>,
     retention: Retention,
 ) -> io::Result<Option<FullLog>> {
-    if entries.is_empty() || retention.entries == 0 {
-        return Ok(None);
-    }
     // Room for the three entries of a hand-over, at about 300 bytes each.
     let at_ms = wall_ms();
     let mut lines = Vec::with_capacity(1024);
@@ -208,23 +199,19 @@ pub(super) fn append(
         lines.push(b'\n');
         serde_json::to_writer(&mut lines, &LogEntry { at_ms, ..entry })?;
     }
-    if let Ok(Some(root)) = url.create_mirror() {
-        // A later writer makes up for a failure.
-        let _ = mirror::append(&root, key_dir, key, &lines, retention);
-    }
     let KeyDir { root, name, .. } = key_dir;
     let logs = root.create_dir(LOGS)?;
     let (mut file, size) = open_to_append(root, &logs, name)?;
     // At one and a half times the limit, the writer that filled the log has evidently been killed or stopped.
     let head = head(&file).filter(|(most, bounds)| size / 3 < most / 2 && *bounds == retention);
     if size == 0 {
-        file.write_all(&Snapshot::default().encode(key, retention)?)?;
+        file.write_all(&Snapshot::default().encode(key.as_str(), retention)?)?;
     } else if head.is_none() {
         match Snapshot::read(&file, size) {
             // A run that has the memory compacts it.
             Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {}
             log => {
-                let text = log?.encode(key, retention)?;
+                let text = log?.encode(key.as_str(), retention)?;
                 // The draft needs its descriptor.
                 drop(file);
                 file = replace(root, name, &logs, &text)?;
@@ -284,11 +271,11 @@ pub(super) fn has_live_holder(key_dir: &KeyDir, fifos: &Fifos) -> bool {
     read_file(&key_dir.root, &key_dir.name).is_ok_and(|(log, _)| log.open.keys().any(|id| fifos.is_alive(*id)))
 }
 
-fn read(url: &LocalUrl, name: &str) -> StoreResult<Snapshot> {
-    // The mirror comes first, so that what is appended between the two reads counts as new.
-    let mirrored = url.open_mirror()?.map(|(url, root)| read_in(url, &root, name)).transpose()?;
+/// The log `name` of the store, merged with the `mirrored` one. Read that first, so that what is appended between the
+/// two reads counts as new.
+fn read(url: &LocalUrl, name: &str, mirrored: Snapshot) -> StoreResult<Snapshot> {
     let own = url.open(false)?.map(|root| read_in(url, &root, name)).transpose()?;
-    Ok(mirror::merged(mirrored.unwrap_or_default(), own.unwrap_or_default()))
+    Ok(mirror::merged(mirrored, own.unwrap_or_default()))
 }
 
 fn read_in(url: &LocalUrl, root: &Root, name: &str) -> StoreResult<Snapshot> {
@@ -305,12 +292,11 @@ fn read_in(url: &LocalUrl, root: &Root, name: &str) -> StoreResult<Snapshot> {
 
 impl Local {
     pub(super) fn read_log(&mut self, key: &Key, newest: usize, deadline: BootInstant) -> StoreResult<History> {
-        let name = name_of(key);
-        let mut log = read(&self.url, &name)?;
+        let mut log = self.merged_log(key, deadline)?;
         let mut losses = self.losses(key, &log, deadline);
         if !losses.is_empty() {
             // A run may have ended between the two reads.
-            log = read(&self.url, &name)?;
+            log = self.merged_log(key, deadline)?;
             losses.retain(|loss| loss.id.is_some_and(|id| log.open.contains_key(&id)));
         }
         keep_newest(&mut log.entries, newest, newest);
@@ -319,20 +305,31 @@ impl Local {
         Ok(history)
     }
 
+    fn mirrored_log(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Snapshot> {
+        let name = name_of(key);
+        self.read_mirror(deadline, move |url, root| read_in(url, root, &name))
+    }
+
+    fn merged_log(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Snapshot> {
+        let mirrored = self.mirrored_log(key, deadline)?;
+        read(&self.url, &name_of(key), mirrored)
+    }
+
     pub(super) fn import_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()> {
         let host = self.host()?;
+        let mirrored = self.mirrored_log(key, deadline)?;
         let key_dir = self.lock_or_create(key, deadline, &host)?;
-        let mut log = read(&self.url, &key_dir.name)?;
+        let KeyDir { root, name, .. } = &key_dir;
+        let mut log = read(&self.url, name, mirrored)?;
         log.totals.merge(totals);
-        let failed = self.url.cannot("write the log");
-        let text = log.encode(key, self.retention).map_err(|error| failed(sys::errno_of(&error)))?;
-        let write = |root: &Root| {
+        let written = log.encode(key.as_str(), self.retention).and_then(|text| {
             let logs = if root.has_room() { root.create_dir(LOGS) } else { Err(Errno::ENOSPC) };
-            replace(root, &key_dir.name, &logs?, &text).map(drop).map_err(|error| sys::errno_of(&error))
-        };
-        write(&key_dir.root).map_err(failed)?;
-        let doubt = self.url.make_lasting(&key_dir.root, write).map(|doubt| format!("the status is recorded {doubt}"));
-        self.warning = self.warning.take().or(doubt);
+            replace(root, name, &logs?, &text)
+        });
+        written.map_err(|error| self.url.failed("write the log", sys::errno_of(&error)))?;
+        drop(key_dir);
+        let doubt = self.make_lasting(mirror::task_for(key), deadline)?;
+        self.warning = self.warning.take().or(doubt.map(|doubt| format!("the status is recorded {doubt}")));
         Ok(())
     }
 
@@ -363,7 +360,11 @@ fn vanished(grant: LogEntry, at_ms: u64) -> LogEntry {
 
 /// The key whose files have this name. If the name was cut, only a log tells it; without one it is empty.
 pub(super) fn key_named(url: &LocalUrl, name: &str) -> StoreResult<String> {
-    key_in(name).map_or_else(|| read(url, name).map(|log| log.key), Ok)
+    if let Some(key) = key_in(name) {
+        return Ok(key);
+    }
+    let mirrored = url.open_mirror()?.map(|(url, root)| read_in(url, &root, name)).transpose()?;
+    read(url, name, mirrored.unwrap_or_default()).map(|log| log.key)
 }
 
 /// The result of a search for the damaged record or log `name`. One whose key is unknown may match any pattern.
@@ -374,14 +375,16 @@ pub(super) fn damaged(url: &LocalUrl, name: &str, pattern: Option<&str>, why: St
     }
 }
 
-pub(super) fn search(url: &LocalUrl, pattern: Option<&str>, each: Visit<'_>) -> StoreResult<()> {
-    let mut names = BTreeSet::new();
-    for (url, root) in url.open_with_mirror()? {
-        match root.dir(LOGS).and_then(|logs| names_in(&logs, ".")) {
-            Err(Errno::ENOENT) => {}
-            listed => names.extend(listed.map_err(url.cannot("list the logs"))?),
-        }
+fn list(url: &LocalUrl, root: &Root) -> StoreResult<Vec<String>> {
+    match root.dir(LOGS).and_then(|logs| names_in(&logs, ".")) {
+        Err(Errno::ENOENT) => Ok(Vec::new()),
+        listed => listed.map_err(url.cannot("list the logs")),
     }
+}
+
+pub(super) fn search(store: &mut Local, pattern: Option<&str>, step: Duration, each: Visit<'_>) -> StoreResult<()> {
+    let names = BTreeSet::from_iter(store.list_with_mirror(BootInstant::now() + step, list)?);
+    let url = &store.url;
     for (name, searched) in names.iter().filter(|name| !name.starts_with('.')).zip(0..) {
         let found = match key_named(url, name) {
             Err(StoreError::Config(why)) => damaged(url, name, pattern, why),

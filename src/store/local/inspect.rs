@@ -71,8 +71,7 @@ impl Local {
     pub(super) fn highest_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Obstacle>> {
         let host = self.host()?;
         let name = name_of(key);
-        let root = self.root(false)?;
-        let mut highest = self.synced_build(root.as_deref(), &name)?;
+        let mut highest = self.synced_build(key, deadline)?;
         let mut store_ms = clock::wall_ms();
         if let Some(key_dir) = self.lock(&name, Access::Read, deadline)? {
             let (record, fifos) = self.read(&key_dir, Access::Read)?;

@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 
 use super::Local;
-use super::client::key_dir::name_of;
+use super::client::key_dir::{KeyDir, name_of};
 use super::client::root::Root;
+use super::mirror::Task;
 use super::synced::SyncedFiles;
 use super::url::LocalUrl;
 use crate::clock::{self, BootInstant};
@@ -17,37 +18,47 @@ pub(super) const ONCE: SyncedFiles = SyncedFiles::new("once", KEPT_FOR);
 impl Local {
     pub(super) fn offer(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
         let host = self.host()?;
+        let is_same_attempt = |stored: &JobRecord| stored.id == offer.id && stored.claim == offer.claim;
+        // The start of an attempt has merged the mirror into the store, so its success needs no other disk.
+        let has_started = self.url.mirror.is_some() && self.own_records(key, "")?.iter().any(is_same_attempt);
+        let mirrored = if has_started { Vec::new() } else { self.mirrored_records(key, "", deadline)? };
         let key_dir = self.lock_or_create(key, deadline, &host)?;
-        let mut records = self.read_once_records(key)?;
-        if let Some(stored) = records.iter().find(|stored| stored.id == offer.id && !offer.replaces(stored)) {
-            return Ok(stored.clone());
-        }
-        let is_new = records.is_empty();
-        let now_ms = clock::wall_ms();
-        let record = offer.dated(now_ms);
-        records.retain(|other| other.id != record.id);
-        records.push(record.clone());
-        once::trim(&mut records, now_ms);
-        let text = text_of(&records);
-        let write = |root: &Root| ONCE.replace(root, &key_dir.name, text.as_bytes());
-        let action = if is_new { "keep the records of --once for another key" } else { "write the records of --once" };
-        write(&key_dir.root).map_err(self.url.cannot(action))?;
-        let doubt = self.url.make_lasting(&key_dir.root, write);
+        let records = merged(mirrored, self.own_records(key, "")?);
+        let record = match records.iter().find(|stored| stored.id == offer.id) {
+            Some(stored) if !offer.replaces(stored) => return Ok(stored.clone()),
+            // The offer is repeated because the copy is slow. A new date would need yet another copy.
+            Some(stored) if has_started && stored.rank() == offer.rank() => stored.clone(),
+            _ => self.add_record(&key_dir, records, offer)?,
+        };
+        drop(key_dir);
+        let doubt = self.make_lasting(Task::CopyOnce { name: name_of(key) }, deadline)?;
         if record.done {
             self.warning = doubt.map(|doubt| format!("the success is recorded {doubt}"));
         }
         Ok(record)
     }
 
+    /// Writes the key's `records` with the `offer` in its place, and returns that as it is stored.
+    fn add_record(&self, key_dir: &KeyDir, mut records: Vec<JobRecord>, offer: &JobRecord) -> StoreResult<JobRecord> {
+        let is_new = records.is_empty();
+        let record = offer.dated(clock::wall_ms());
+        records.retain(|other| other.id != record.id);
+        records.push(record.clone());
+        let action = if is_new { "keep the records of --once for another key" } else { "write the records of --once" };
+        ONCE.replace(&key_dir.root, &key_dir.name, text_of(records).as_bytes()).map_err(self.url.cannot(action))?;
+        Ok(record)
+    }
+
     pub(super) fn import_once(&mut self, key: &Key, imported: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
         let host = self.host()?;
+        let mirrored = self.mirrored_records(key, "", deadline)?;
         let key_dir = self.lock_or_create(key, deadline, &host)?;
-        let mut records = once::merge::merged(&self.read_once_records(key)?, imported);
-        once::trim(&mut records, clock::wall_ms());
-        let text = text_of(&records);
-        let write = |root: &Root| ONCE.replace(root, &key_dir.name, text.as_bytes());
-        write(&key_dir.root).map_err(self.url.cannot("write the records of --once"))?;
-        self.warning = self.url.make_lasting(&key_dir.root, write).map(|doubt| format!("the IDs are recorded {doubt}"));
+        let text = text_of(once::merge::merged(&merged(mirrored, self.own_records(key, "")?), imported));
+        ONCE.replace(&key_dir.root, &key_dir.name, text.as_bytes())
+            .map_err(self.url.cannot("write the records of --once"))?;
+        drop(key_dir);
+        let doubt = self.make_lasting(Task::CopyOnce { name: name_of(key) }, deadline)?;
+        self.warning = doubt.map(|doubt| format!("the IDs are recorded {doubt}"));
         Ok(())
     }
 
@@ -59,51 +70,56 @@ impl Local {
         deadline: BootInstant,
     ) -> StoreResult<Option<JobRecord>> {
         let id_member = format!(r#""id":{},"#, serde_json::Value::from(id));
-        let (mirrored, own) = self.read_once_lines(key, |line| line.contains(&id_member))?;
-        if self.url.mirror.is_some() && own.last().map(JobRecord::rank) > mirrored.last().map(JobRecord::rank) {
-            // A run that finds its ID done writes nothing else. Best effort: the record's writer has warned.
-            let _ = self.copy_to_mirror(key, deadline);
+        let own = self.own_records(key, &id_member)?;
+        let mirrored = self.mirrored_records(key, &id_member, deadline)?;
+        if own.last().map(JobRecord::rank) > mirrored.last().map(JobRecord::rank) {
+            // The record's writer could not use the mirror, and a run that finds its ID done writes nothing else.
+            self.plan_task(Task::CopyOnce { name: name_of(key) });
+            self.update_mirror(deadline);
         }
         Ok(merged(mirrored, own).pop())
     }
 
-    pub(super) fn read_once_records(&mut self, key: &Key) -> StoreResult<Vec<JobRecord>> {
-        self.read_once_lines(key, |_| true).map(|(mirrored, own)| merged(mirrored, own))
+    pub(super) fn read_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+        let own = self.own_records(key, "")?;
+        Ok(merged(self.mirrored_records(key, "", deadline)?, own))
     }
 
-    /// The records in the mirror, and those in the store itself.
-    fn read_once_lines(
-        &mut self,
-        key: &Key,
-        is_wanted: impl Fn(&str) -> bool,
-    ) -> StoreResult<(Vec<JobRecord>, Vec<JobRecord>)> {
+    /// The store's records whose lines contain `part`.
+    fn own_records(&mut self, key: &Key, part: &str) -> StoreResult<Vec<JobRecord>> {
+        self.root(false)?.map_or(Ok(Vec::new()), |root| read(&self.url, &root, &name_of(key), part))
+    }
+
+    /// The mirror's records whose lines contain `part`.
+    fn mirrored_records(&mut self, key: &Key, part: &str, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
         let name = name_of(key);
-        let own = self.root(false)?.map(|root| read(&self.url, &root, &name, &is_wanted)).transpose()?;
-        let mirrored = self.url.open_mirror()?.map(|(url, root)| read(url, &root, &name, &is_wanted)).transpose()?;
-        Ok((mirrored.unwrap_or_default(), own.unwrap_or_default()))
-    }
-
-    /// For the records of an earlier release, or of a container that cannot see the mirror.
-    fn copy_to_mirror(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
-        let host = self.host()?;
-        let key_dir = self.lock_or_create(key, deadline, &host)?;
-        let text = text_of(&self.read_once_records(key)?);
-        let Some(mirror) = self.url.create_mirror()? else { return Ok(()) };
-        ONCE.replace(&mirror, &key_dir.name, text.as_bytes()).map_err(self.url.cannot("copy the records of --once"))
+        let part = part.to_owned();
+        self.read_mirror(deadline, move |url, root| read(url, root, &name, &part))
     }
 }
 
-fn text_of(records: &[JobRecord]) -> String {
+/// The text of a file with the records of both the store's file `name` and the mirror's.
+pub(super) fn merged_text(
+    (url, root): (&LocalUrl, &Root),
+    (mirror_url, mirror): (&LocalUrl, &Root),
+    name: &str,
+) -> StoreResult<String> {
+    Ok(text_of(merged(read(mirror_url, mirror, name, "")?, read(url, root, name, "")?)))
+}
+
+/// The text of a file with those of the `records` that are kept.
+fn text_of(mut records: Vec<JobRecord>) -> String {
+    once::trim(&mut records, clock::wall_ms());
     records.iter().map(|record| record.to_json() + "\n").collect()
 }
 
 /// A line that cannot be read may be the success of any ID.
-fn read(url: &LocalUrl, root: &Root, name: &str, is_wanted: impl Fn(&str) -> bool) -> StoreResult<Vec<JobRecord>> {
+fn read(url: &LocalUrl, root: &Root, name: &str, part: &str) -> StoreResult<Vec<JobRecord>> {
     let Some(bytes) = ONCE.read(root, name).map_err(url.cannot("read the records of --once"))? else {
         return Ok(Vec::new());
     };
     let text = str::from_utf8(&bytes).ok().filter(|text| !text.is_empty());
-    let records = text.and_then(|text| text.lines().filter(|line| is_wanted(line)).map(JobRecord::parse).collect());
+    let records = text.and_then(|text| text.lines().filter(|line| line.contains(part)).map(JobRecord::parse).collect());
     records.ok_or_else(|| {
         let what = "the records of --once are damaged, or those of a newer rlock";
         url.config(format!(
@@ -115,7 +131,7 @@ fn read(url: &LocalUrl, root: &Root, name: &str, is_wanted: impl Fn(&str) -> boo
 
 /// The errors of the files that cannot be read.
 pub(super) fn damage(url: &LocalUrl, root: &Root) -> Vec<StoreError> {
-    ONCE.list(root).iter().flatten().filter_map(|name| read(url, root, name, |_| true).err()).collect()
+    ONCE.list(root).iter().flatten().filter_map(|name| read(url, root, name, "").err()).collect()
 }
 
 /// The higher record of each ID. After a reboot, a run that could not see the mirror may have begun the file anew.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Local;
+use super::builds::{admits_build, has_build};
 use super::claim_state::ClaimState;
 use super::client::key_dir::{Access, KeyDir, name_of};
 use super::history::{self, FullLog};
@@ -39,11 +40,16 @@ impl Local {
         }
         let mut claim = std::mem::take(self.claim_state_mut(op.id()));
         let result = self.retry_if_full(key, deadline, |store| {
+            store.restore_log(key, deadline)?;
             store.retry_if_empty(deadline, |store| store.try_operation(key, deadline, op, note, &mut claim))
         });
         *self.claim_state_mut(op.id()) = claim;
         if result.is_ok() && matches!(op, Op::Drop { id, .. } | Op::Finish { id, .. } if id.bits() % SWEEP_EVERY == 0) {
             self.sweep(key, Sweep::Routine);
+        }
+        self.update_mirror(deadline);
+        if result.as_ref().is_ok_and(|(result, _)| admits_build(op, result)) {
+            self.secure_build(key, deadline)?;
         }
         result
     }
@@ -60,10 +66,11 @@ impl Local {
         let id = op.id();
         let is_enrolled = claim.fifo.is_some();
         let host = self.host()?;
+        let mirrored = has_build(op).then(|| self.mirrored_build(key, deadline)).transpose()?;
         let key_dir = self.lock_or_create(key, deadline, &host)?;
         claim.directory = Some(key_dir.identity);
         // Before the record takes the descriptors.
-        let build = self.begin_build(&key_dir, op)?;
+        let build = mirrored.map(|mirrored| self.begin_build(&key_dir, mirrored)).transpose()?;
         let (mut record, fifos) = self.read(&key_dir, Access::Write)?;
         fifos.assume_alive(is_enrolled.then_some(id));
         let is_rebuilt = record.is_broken();
@@ -123,7 +130,7 @@ impl Local {
 
     /// The result of `op` on a key that a newer rlock holds.
     fn meet_newer(
-        &self,
+        &mut self,
         newer: &NewerRecord,
         (key_dir, fifos): (&KeyDir, &Fifos),
         key: &Key,
@@ -139,15 +146,18 @@ impl Local {
     }
 
     /// Close the record first: the log needs its descriptors. A failure to write the log undoes nothing.
-    fn log(&self, key_dir: &KeyDir, key: &Key, entries: Vec<LogEntry>) -> Option<FullLog> {
-        history::append(&self.url, key_dir, key, entries, self.retention).ok()?
+    fn log(&mut self, key_dir: &KeyDir, key: &Key, entries: Vec<LogEntry>) -> Option<FullLog> {
+        if entries.is_empty() || self.retention.entries == 0 {
+            return None;
+        }
+        self.plan_task(history::mirror::task_for(key));
+        history::append(key_dir, key, entries, self.retention).ok()?
     }
 
     /// Best effort: a later writer makes up for a failure.
     fn compact(&mut self, key: &Key, full: Option<FullLog>, deadline: BootInstant) {
         let Some(full) = full else { return };
-        let url = self.url.clone();
-        let _ = full.compact(&url, key, self.retention, || {
+        let _ = full.compact(key, self.retention, || {
             self.lock(&name_of(key), Access::Write, deadline.min(BootInstant::now() + COMPACTION_WAIT)).ok()?
         });
     }

@@ -7,6 +7,7 @@ use super::client::key_dir::{Access, KeyDir, name_of};
 use super::client::root::Root;
 use super::layout::saved::Saved;
 use super::layout::{Decoded, queue};
+use super::mirror::Task;
 use super::url::is_disk_full;
 use super::wait::fifo::Fifos;
 use super::{Local, builds, history, once};
@@ -79,7 +80,7 @@ impl Local {
             Fifos::new(&root).sweep();
             KeyDir::sweep(&root);
             sweep_records(&root);
-            self.url.open_mirror().into_iter().flatten().for_each(|(_, mirror)| sweep_records(&mirror));
+            self.plan_task(Task::Sweep);
         }
     }
 
@@ -110,7 +111,7 @@ impl Local {
     }
 }
 
-fn sweep_records(root: &Root) {
+pub(super) fn sweep_records(root: &Root) {
     history::sweep(root);
     once::ONCE.sweep(root);
     builds::BUILDS.sweep(root);

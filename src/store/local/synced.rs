@@ -1,6 +1,6 @@
 //! Files that a power cut must not set back: one for each key, in a subdirectory of the store.
 //!
-//! A writer has the key's directory locked. It replaces the whole file, and flushes it to the disk before it answers.
+//! A key has one writer at a time. It replaces the whole file, and flushes it to the disk before it answers.
 
 use std::io::{Read as _, Write as _};
 use std::os::fd::{AsFd, OwnedFd};
@@ -77,6 +77,12 @@ impl SyncedFiles {
         written.and_then(|()| sync(&file)).inspect_err(|_| remove(&dir, &draft))?;
         renameat(&dir, draft.as_str(), &dir, name)?;
         sync(&dir)
+    }
+
+    /// Like [`Self::replace`], unless `text` is empty or the file already has it.
+    pub(super) fn update(&self, root: &Root, name: &str, text: &[u8]) -> nix::Result<()> {
+        let is_needless = text.is_empty() || self.read(root, name)?.is_some_and(|stored| stored == text);
+        if is_needless { Ok(()) } else { self.replace(root, name, text) }
     }
 
     /// Removes the files that have expired. Best effort: a later sweep gets the rest.

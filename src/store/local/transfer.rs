@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::builds::BUILDS;
 use super::client::key_dir::KeyDir;
 use super::once::ONCE;
+use super::synced::SyncedFiles;
 use super::{Local, history};
 use crate::clock::BootInstant;
 use crate::history::Totals;
@@ -17,7 +18,7 @@ use crate::store::{Backend as _, Found, Inspection, Obstacle, StoreResult, Visit
 impl Transfers for Local {
     fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work> {
         let build = self.obstacles(key, deadline)?.into_iter().find_map(Obstacle::into_build);
-        Ok(Work { once: self.read_once_records(key)?, build })
+        Ok(Work { once: self.read_once_records(key, deadline)?, build })
     }
 
     fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
@@ -45,11 +46,10 @@ impl Local {
             return Ok(());
         }
         let mut names = BTreeSet::from_iter(KeyDir::names(self.root(false)?.as_deref(), &self.url)?);
-        for (url, root) in self.url.open_with_mirror()? {
-            for files in [ONCE, BUILDS] {
-                names.extend(files.list(&root).map_err(url.cannot("list the records"))?);
-            }
-        }
+        names.extend(self.list_with_mirror(BootInstant::now() + step, |url, root| {
+            let list = |files: SyncedFiles| files.list(root).map_err(url.cannot("list the records"));
+            Ok([list(ONCE)?, list(BUILDS)?].concat())
+        })?);
         for name in names {
             let in_log = history::key_named(&self.url, &name).ok().filter(|key| !key.is_empty());
             let key = in_log.or_else(|| Some(self.inspect_dir(&name, None, BootInstant::now() + step).ok()??.0));

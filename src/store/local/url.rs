@@ -6,6 +6,7 @@ use std::fmt::{self, Display};
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::unistd::{Gid, Group, Uid, User, geteuid};
@@ -50,6 +51,7 @@ pub(crate) struct LocalUrl {
     pub(super) is_first_level: bool,
     /// The directory that keeps a copy of the records and logs, if a reboot empties this one.
     pub(super) mirror: Option<Box<Self>>,
+    pub(super) store_timeout: Option<Duration>,
     /// The error for a user who has no home, and so no `path`. It is reported on first use, like any other store error.
     pub(crate) no_home: Option<String>,
 }
@@ -230,8 +232,8 @@ impl BackendUrl for LocalUrl {
         Vec::new()
     }
 
-    fn with_access(&self, _defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
-        None
+    fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
+        Some(Arc::new(Self { store_timeout: defaults.store_timeout, ..self.clone() }))
     }
 
     fn advice(&self, _error: &StoreError) -> Option<&'static str> {

@@ -32,6 +32,11 @@ pub(crate) fn lock(fd: impl AsFd, offset: i64) -> nix::Result<()> {
     }
 }
 
+/// Locks a byte exclusively, and blocks until that is possible.
+pub(crate) fn await_lock(fd: impl AsFd, offset: i64) -> nix::Result<()> {
+    fcntl(fd, FcntlArg::F_OFD_SETLKW(&request(libc::F_WRLCK, offset, 1))).map(drop)
+}
+
 pub(crate) fn unlock(fd: impl AsFd, offset: i64) {
     // It fails only where no lock could have been set.
     let _ = set(fd, libc::F_UNLCK, offset);

@@ -41,6 +41,34 @@ pub fn fork() -> io::Result<Option<Pid>> {
     }
 }
 
+/// Runs `work` in a child that has a session of its own and no descriptor but `socket`.
+///
+/// Unlike [`fork`], it allows other threads. `work` may allocate and make system calls. It must not start a thread,
+/// print, take a lock that another thread may hold, or use an inherited descriptor.
+pub(crate) fn fork_helper(name: &CStr, socket: &OwnedFd, work: impl FnOnce()) -> nix::Result<Pid> {
+    #[cfg(target_env = "musl")]
+    // SAFETY: the call only makes `fork` take the allocator's lock, as glibc does by itself. It may be repeated.
+    unsafe {
+        dlmalloc::enable_alloc_after_fork();
+    }
+    // SAFETY: the allocator is usable in the child, `work` needs nothing else of other threads, and it never returns.
+    let pid = Errno::result(unsafe { libc::fork() })?;
+    if pid != 0 {
+        return Ok(Pid::from_raw(pid));
+    }
+    // SAFETY: the child leaves through `exit_now`, so the inherited owners never run again.
+    unsafe {
+        close_unlisted(&[socket.as_raw_fd()]);
+        close_range(0, 2);
+    }
+    // A panic's message must not land in a file that has got the number of stderr.
+    let _standard_streams = [(); 3].map(|()| fs::File::open("/"));
+    let _ = nix::unistd::setsid();
+    let _ = super::process::set_name(name);
+    let has_panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).is_err();
+    exit_now(has_panicked.into())
+}
+
 /// The read and write ends of a new pipe, which have `flags` from the start.
 pub(crate) fn pipe(flags: OFlag) -> nix::Result<(OwnedFd, OwnedFd)> {
     pipe2(flags)

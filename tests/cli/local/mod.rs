@@ -14,6 +14,7 @@ mod namespaces;
 mod path;
 mod reboots;
 mod small_disk;
+mod stalled_disks;
 mod stopping;
 mod users;
 

@@ -4,6 +4,7 @@
 //! a record is therefore always damaged, never merely unused. Nothing here is flushed to the disk, so a power cut causes
 //! such damage too. An empty file that is named after the boot tells whether anybody can have held the key since.
 
+use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
@@ -52,6 +53,8 @@ pub(in crate::store::local) enum Access {
 }
 
 type Locked = Flock<OwnedFd>;
+/// For each directory that a thread is waiting to lock: the event that the thread fires at its end.
+pub(in crate::store::local) type QueuedThreads = HashMap<FileId, Cancel>;
 
 /// A locked directory.
 pub(in crate::store::local) struct KeyDir {
@@ -77,6 +80,14 @@ impl KeyDir {
             Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOENT) => Ok(()),
             created => created.map_err(url.cannot("create a key's directory")),
         }
+    }
+
+    /// Locks the directory `name` for writing, without a deadline and without a thread.
+    pub(in crate::store::local) fn await_lock(root: &Root, name: &str) -> nix::Result<Locked> {
+        let keys = root.dir(KEYS)?;
+        let (fd, stat) = root.sharing.open_dir(&keys, name, READ_DIR)?;
+        let locked = Flock::lock(fd, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
+        if file_id(&keys, name) == Some((stat.st_dev, stat.st_ino)) { Ok(locked) } else { Err(Errno::ENOENT) }
     }
 
     /// Opens a regular file in the directory. With `O_CREAT`, a new one gets the mode that the store's users need.
@@ -148,7 +159,8 @@ fn remove(parent: &OwnedFd, name: &str, fd: &OwnedFd) {
 /// `flock` with a deadline: a process that is frozen in the middle of an operation keeps the lock.
 ///
 /// The lock is usually free within moments. For a longer wait a thread joins the kernel's queue, which is fair and
-/// wakes one waiter at a time: a thousand polling waiters would starve the lock's holder of CPU.
+/// wakes one waiter at a time: a thousand polling waiters would starve the lock's holder of CPU. A thread that
+/// outlives its deadline stays among the `queued`, and the directory gets no other until it has ended.
 pub(super) fn flock(
     url: &LocalUrl,
     mut fd: OwnedFd,
@@ -156,12 +168,14 @@ pub(super) fn flock(
     access: Access,
     deadline: BootInstant,
     cancel: &Cancel,
+    queued: &mut QueuedThreads,
 ) -> StoreResult<Locked> {
     let failed = url.cannot("lock a key's directory");
     let (nonblocking, blocking) = match access {
         Access::Read => (FlockArg::LockSharedNonblock, FlockArg::LockShared),
         Access::Write => (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive),
     };
+    queued.retain(|_, done| !done.is_fired());
     for pause in PAUSES_US.map(Duration::from_micros) {
         match Flock::lock(fd, nonblocking) {
             Err((back, Errno::EWOULDBLOCK | Errno::EINTR)) => fd = back,
@@ -171,10 +185,18 @@ pub(super) fn flock(
     }
     let mut last_write = Record::written_at(&fd);
     let mut interval = FIRST_CHECK;
-    let (done, result) = lock_in_thread(&fd, blocking).map_err(|error| failed(sys::errno_of(&error)))?;
+    let mut result = None;
     loop {
-        wait(&[(&done, PollFlags::POLLIN)], cancel, deadline.min(BootInstant::now() + interval))?;
-        if let Ok(locked) = result.try_recv() {
+        if result.is_none() && queued.get(&identity).is_none_or(Cancel::is_fired) {
+            queued.remove(&identity);
+            let (done, receiver) = lock_in_thread(&fd, blocking).map_err(|error| failed(sys::errno_of(&error)))?;
+            queued.insert(identity, done);
+            result = Some(receiver);
+        }
+        let done = &queued[&identity];
+        wait(&[(done, PollFlags::POLLIN)], cancel, deadline.min(BootInstant::now() + interval))?;
+        if let Some(Ok(locked)) = result.as_ref().map(Receiver::try_recv) {
+            queued.remove(&identity);
             return locked.map_err(failed);
         }
         if deadline.left().is_zero() {

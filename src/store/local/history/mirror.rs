@@ -1,67 +1,110 @@
-//! A key's log in the store's mirror. While the two files are equal, a writer appends to both; otherwise it merges them
-//! first. Nothing is flushed, so a power cut may take the last entries.
+//! A key's log in the store's mirror: a copy of the store's file, or of its beginning. Nothing is flushed, so a power
+//! cut may take the last entries.
 
-use std::fs::File;
-use std::io::{self, Write as _};
-use std::os::unix::fs::FileExt as _;
+use std::io::{self, ErrorKind, Read as _, Write as _};
 
+use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::{LOGS, Snapshot, open, open_to_append, replace};
-use crate::history::{LogEntry, Retention};
+use super::{APPEND, LOGS, LONGEST, Snapshot, open, read_file, replace};
+use crate::claim::ClaimId;
+use crate::clock::BootInstant;
+use crate::history::{LogEntry, LogEvent, Retention};
 use crate::key::Key;
-use crate::store::local::client::key_dir::KeyDir;
+use crate::store::StoreResult;
+use crate::store::local::Local;
+use crate::store::local::client::key_dir::{KeyDir, name_of};
+use crate::store::local::client::path::lstat;
 use crate::store::local::client::root::Root;
+use crate::store::local::mirror::Task;
 
-/// Two files of one size are taken for equal if this many bytes at their ends are: more than the longest entry has.
-const COMPARED: u64 = 4096;
+pub(in crate::store::local) fn task_for(key: &Key) -> Task {
+    Task::CopyLog { name: name_of(key), key: key.to_string() }
+}
 
-/// Appends `lines` in the `mirror`. Call it before they are appended in the store.
-pub(super) fn append(mirror: &Root, key_dir: &KeyDir, key: &Key, lines: &[u8], retention: Retention) -> io::Result<()> {
-    let KeyDir { root, name, .. } = key_dir;
-    let (mut file, size) = open_to_append(mirror, &mirror.create_dir(LOGS)?, name)?;
-    let (own, own_size) = open_to_append(root, &root.create_dir(LOGS)?, name)?;
-    if size == 0 && own_size == 0 {
-        file.write_all(&Snapshot::default().encode(key, retention)?)?;
-    } else if size != own_size || end_of(&file, size)? != end_of(&own, size)? {
-        if !mirror.has_room() {
+impl Local {
+    /// Brings back a log that a reboot has taken from the store, so that the next entry continues it.
+    pub(in crate::store::local) fn restore_log(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
+        if self.url.mirror.is_none() || self.retention.entries == 0 {
             return Ok(());
         }
-        let text = merged(Snapshot::read(&file, size)?, Snapshot::read(&own, own_size)?).encode(key, retention)?;
-        // The drafts need their descriptors.
-        drop((file, own));
-        replace(root, name, &root.dir(LOGS)?, &text)?;
-        file = replace(mirror, name, &mirror.dir(LOGS)?, &text)?;
+        let host = self.host()?;
+        if self.root(false)?.and_then(|root| lstat(&root.fd, &format!("{LOGS}/{}", name_of(key)))).is_none() {
+            // The copier needs the key's directory.
+            drop(self.lock_or_create(key, deadline, &host)?);
+            self.plan_task(task_for(key));
+            self.update_mirror(deadline);
+        }
+        Ok(())
     }
-    file.write_all(lines)
 }
 
-/// Replaces the log `name` in the `mirror` by the compacted `text`, if it equals the `old` one of the store.
-pub(super) fn compact(mirror: &Root, name: &str, old: &File, text: &[u8]) -> io::Result<()> {
-    let logs = mirror.dir(LOGS)?;
-    let (file, size) = open(mirror, &logs, name, OFlag::O_RDONLY)?;
-    if size == old.metadata()?.len() && end_of(&file, size)? == end_of(old, size)? {
-        drop(file);
-        replace(mirror, name, &logs, text)?;
+/// Brings the log `name` in the `mirror` up to date. What only the mirror has is first merged into the store.
+pub(in crate::store::local) fn copy(
+    root: &Root,
+    mirror: &Root,
+    name: &str,
+    key: &str,
+    retention: Retention,
+) -> io::Result<()> {
+    let copied = or_default(bytes_of(mirror, name))?;
+    match or_default(bytes_of(root, name))?.strip_prefix(&copied[..]) {
+        Some([]) => return Ok(()),
+        Some(_) if copied.is_empty() => {}
+        Some(rest) => {
+            let (mut file, size) = open(mirror, &mirror.dir(LOGS)?, name, APPEND)?;
+            // 0.4.0 writes the mirror under another lock.
+            return if size == copied.len() as u64 { file.write_all(rest) } else { Ok(()) };
+        }
+        None => merge_into_store(read_file(mirror, name)?.0, root, name, key, retention)?,
     }
-    Ok(())
+    if !mirror.has_room() {
+        return Err(Errno::ENOSPC.into());
+    }
+    replace(mirror, name, &mirror.create_dir(LOGS)?, &bytes_of(root, name)?).map(drop)
 }
 
-fn end_of(file: &File, size: u64) -> io::Result<Vec<u8>> {
-    let start = size.saturating_sub(COMPARED);
-    let mut bytes = vec![0; usize::try_from(size - start).unwrap_or_default()];
-    file.read_exact_at(&mut bytes, start)?;
+fn merge_into_store(mirrored: Snapshot, root: &Root, name: &str, key: &str, retention: Retention) -> io::Result<()> {
+    let own = || or_default(read_file(root, name)).map(|(log, _)| log);
+    if continues(&own()?, &mirrored) {
+        return Ok(());
+    }
+    if !root.has_room() {
+        return Err(Errno::ENOSPC.into());
+    }
+    let _lock = KeyDir::await_lock(root, name)?;
+    replace(root, name, &root.create_dir(LOGS)?, &merged(mirrored, own()?).encode(key, retention)?).map(drop)
+}
+
+fn bytes_of(root: &Root, name: &str) -> io::Result<Vec<u8>> {
+    let (file, _) = open(root, &root.dir(LOGS)?, name, OFlag::O_RDONLY)?;
+    let mut bytes = Vec::new();
+    file.take(LONGEST).read_to_end(&mut bytes)?;
     Ok(bytes)
+}
+
+/// Takes a missing file for an empty one.
+fn or_default<T: Default>(read: io::Result<T>) -> io::Result<T> {
+    read.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
+}
+
+fn identity(entry: &LogEntry) -> (u64, Option<ClaimId>, LogEvent) {
+    (entry.at_ms, entry.id, entry.event.clone())
+}
+
+/// Whether the store's `own` log has the last `mirrored` entry, and so all that came before it.
+fn continues(own: &Snapshot, mirrored: &Snapshot) -> bool {
+    mirrored.entries.last().is_some_and(|last| own.entries.iter().rev().any(|entry| identity(entry) == identity(last)))
 }
 
 /// The `mirrored` log, continued by what the store's `own` has gained since. After a reboot, a run that could not see
 /// the mirror may have begun the store's log anew.
 pub(super) fn merged(mut mirrored: Snapshot, own: Snapshot) -> Snapshot {
-    if mirrored.entries.is_empty() && mirrored.totals.count() == 0 {
+    let has_only_totals = mirrored.entries.is_empty();
+    if has_only_totals && mirrored.totals.count() == 0 || continues(&own, &mirrored) {
         return own;
     }
     let newest_ms = mirrored.entries.last().map_or(0, |entry| entry.at_ms);
-    let identity = |entry: &LogEntry| (entry.at_ms, entry.id, entry.event.clone());
     let last: Vec<_> = mirrored.entries.iter().filter(|entry| entry.at_ms == newest_ms).map(identity).collect();
     let failures = own.totals.failures();
     for entry in own.entries.iter().filter(|entry| entry.at_ms >= newest_ms && !last.contains(&identity(entry))) {
@@ -70,5 +113,7 @@ pub(super) fn merged(mut mirrored: Snapshot, own: Snapshot) -> Snapshot {
         mirrored.add(failure.unwrap_or(entry).clone());
     }
     // The store's log may have begun as a copy, and have counted runs whose entries it no longer has.
-    if own.totals.count() > mirrored.totals.count() { own } else { mirrored }
+    // An import may have changed its totals without counting a run.
+    let lead = own.totals.count().cmp(&mirrored.totals.count());
+    if lead.is_gt() || lead.is_eq() && has_only_totals { own } else { mirrored }
 }

@@ -1,0 +1,102 @@
+//! Root's default store, while the disk of its copy or of a run's own files is frozen or hangs.
+
+use crate::cli::support::sandbox::in_sandbox;
+
+/// Puts /var/lib on a disk of its own. `hold` starts a job, and `finish` ends it after more than its ttl. A frozen disk
+/// thaws by itself, since nothing could kill its writers.
+const HOST: &str = r#"
+    export RLOCK_URL=local:
+    truncate -s 32M disk && mkfs.ext4 -q disk && mount -o loop disk /var/lib || exit
+    freeze() { fsfreeze -f /var/lib; (timeout 30 sh -c 'until test -e thaw; do sleep 0.1; done'
+        touch thawed; fsfreeze -u /var/lib) & }
+    thaw() { test -e thawed && echo 'a run has hung'; touch thaw; wait; }
+    hold() {
+        ./rlock run -k job --ttl=6s "$@" -c 'touch began; until test -e go; do sleep 0.1; done' & holder=$!
+        until test -e began; do sleep 0.1; done
+    }
+    finish() { sleep 7; touch go; wait $holder; echo holder $?; }
+    await_copiers() { while test -n "$(find /proc/[0-9]*/cwd -lname "$PWD" -printf '%h/comm\n' 2>&- |
+        xargs grep -s rlock-copy)"; do sleep 0.1; done; }
+    "#;
+
+#[track_caller]
+fn on_host(script: &str) -> (String, String) {
+    let (_, out, err) = in_sandbox(&format!("{HOST}{script}"));
+    (out, err)
+}
+
+#[test]
+#[ignore = "needs root; slow: 12 s"]
+fn a_frozen_copy_stops_no_job_and_catches_up_after_the_thaw() {
+    let (out, err) = on_host(
+        "hold; freeze; ./rlock run -k job --skip echo WRONG | cat
+         once() { ./rlock run -k once --skip --once=v1 --store-timeout=4s echo once; }; once; once
+         ./rlock run -qk deploy --supersede=9 --store-timeout=4s echo deploy; ./rlock status -q
+         finish; thaw; await_copiers; ./rlock history --json > before; rm -r /run/rlock
+         ./rlock history --json | cmp - before; once; ./rlock run -qqk deploy --supersede=7 echo WRONG",
+    );
+    assert_eq!(out, "once\ndeploy\nholder 0\n", "{err}");
+    for what in ["the success", "the build number"] {
+        let warning = format!("{what} is recorded only in /run/rlock, which a reboot empties, since its copy in");
+        assert_eq!(err.matches(&warning).count(), 1, "{err}");
+    }
+}
+
+#[test]
+#[ignore = "needs root; slow: 10 s"]
+fn a_success_waits_in_silence_for_a_copy_that_is_only_slow() {
+    let (out, err) = on_host(
+        "hold --skip --once=v1; freeze; touch go; sleep 7; kill -0 $holder; touch thaw; wait $holder; echo $?
+         rm -r /run/rlock; ./rlock run -k job --skip --once=v1 echo WRONG 2> other-command",
+    );
+    assert_eq!((&*out, &*err), ("0\n", ""));
+}
+
+#[test]
+#[ignore = "needs root; slow: 12 s"]
+fn a_copy_that_cannot_be_read_stops_only_the_runs_that_need_it() {
+    let (out, err) = on_host(
+        "hold --skip --once=v1 --store-timeout=4s; exec 9<> /dev/fuse
+         mount -i -t fuse -o fd=9,rootmode=40000,user_id=0,group_id=0 none /var/lib
+         for line in 'job --skip' other 'job --once=v2' 'job --supersede=9'; do
+             ./rlock run --store-timeout=2s -qk $line true; echo $?
+         done
+         ./rlock status --store-timeout=1s; echo $?; finish",
+    );
+    assert_eq!(out, "0\n0\n69\n69\n69\nholder 0\n", "{err}");
+    assert!(err.lines().all(|line| line.contains("/var/lib/rlock-root does not answer")), "{err}");
+}
+
+#[test]
+#[ignore = "needs root; slow: 10 s"]
+fn frozen_files_of_a_run_neither_cost_nor_keep_its_lock() {
+    let (out, err) = on_host(
+        "hold -v --keep-stderr --warn-held=2s --report=/var/lib/report --metrics=/var/lib/job.prom 2> /var/lib/stderr
+         freeze; sleep 8; ./rlock run -k job --skip echo WRONG; touch go; ./rlock run -qk job echo next
+         test -e thawed && echo late; touch thaw; wait $holder; echo $?",
+    );
+    assert_eq!(out, "next\n0\n", "{err}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_copy_counts_each_of_many_runs_once() {
+    let (out, err) = on_host(
+        "burst() {
+             for lane in 1 2 3 4; do for run in $(seq 30); do ./rlock run -qk job true; done & done
+             wait; await_copiers; cmp /run/rlock/logs/job /var/lib/rlock-root/logs/job; rm -r /run/rlock
+         }
+         burst; burst; ./rlock metrics | grep '^rlock_runs_total' | grep -v ' 0$'",
+    );
+    assert!(out.lines().count() == 1 && out.ends_with(" 240\n") && err.is_empty(), "{out}{err}");
+}
+
+#[test]
+#[ignore = "needs root; slow: 8 s"]
+fn a_key_that_is_stuck_gets_one_request_from_a_run() {
+    let (out, err) = on_host(
+        "./rlock run -k job true; exec 9< /run/rlock/keys/job; flock 9; ./rlock run -qk job echo ran 9<&- &
+         sleep 7; cat /proc/$!/task/*/comm | grep -cx lock; flock -u 9; wait",
+    );
+    assert_eq!(out, "1\nran\n", "{err}");
+}
