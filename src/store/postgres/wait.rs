@@ -10,7 +10,7 @@ use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::patience;
-use crate::store::StoreResult;
+use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 /// The last position that keeps its connection.
@@ -93,6 +93,8 @@ impl Postgres {
                 Ok(None) => {}
                 // The request that is due now finds out more.
                 Err(error) if error.is_transient() && until.left().is_zero() => return Ok(None),
+                // A restore takes the rights away for a time. A holder must keep asking, or it would miss the grace.
+                Err(StoreError::Refused(why) | StoreError::Config(why)) => return Err(StoreError::Unavailable(why)),
                 woken => return woken,
             }
             is_due = true;

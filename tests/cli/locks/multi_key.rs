@@ -173,9 +173,8 @@ fn a_long_lease_is_a_short_one_until_the_command_starts() {
     let blocker = fixture.holder("b", &STAYS);
     let set = fixture.waiter("b", 1, &["-qka", "--ttl=3m", "-c", "echo > began; exec sleep 600"]);
     assert_eq!(fixture.held("a").ttl_ms, 180_000, "it must outlast an outage during the wait");
-    if fixture.capabilities().ordered {
-        assert_eq!(fixture.inspect("b").queue[0].ttl_ms, if Fixture::detects_death() { 180_000 } else { 30_000 });
-    }
+    // A waiter on etcd has an even shorter lease.
+    assert!(fixture.inspect("b").queue.iter().all(|waiter| (waiter.ttl_ms <= 30_000) != Fixture::detects_death()));
     stop(blocker);
     fixture.written("began");
     until("both are extended", || ["a", "b"].iter().all(|key| fixture.held(key).ttl_ms == 180_000));
