@@ -115,7 +115,7 @@ impl Locking for Postgres {
     }
 
     fn diagnose(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
-        doctor::diagnose(&mut self.client, request, request_timeout)
+        doctor::diagnose(self, request, request_timeout)
     }
 
     fn take_warning(&mut self) -> Option<String> {

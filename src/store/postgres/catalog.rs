@@ -12,9 +12,18 @@ use crate::text::shown;
 
 /// How long tables that were there must be gone before they are made anew: a restore may be about to begin.
 const LEAST_ABSENCE: Duration = Duration::from_secs(2);
-/// The advice that follows [`Catalog::possible_restore`].
-pub(super) const UNLESS_RESTORING: &str =
-    "if it is not, end that session, or run the SQL that `rlock doctor --acl '*'` prints";
+
+/// A session that runs have to wait for, and what an operator can do about it.
+pub(super) struct Blocker {
+    pub(super) what: String,
+    pub(super) fix: &'static str,
+}
+
+impl Blocker {
+    pub(super) fn error(&self, name: &impl Display) -> StoreError {
+        Unavailable(format!("{name}: {}; {}", self.what, self.fix))
+    }
+}
 
 #[derive(Deserialize)]
 pub(super) struct Catalog {
@@ -26,13 +35,14 @@ pub(super) struct Catalog {
     is_shared: bool,
     /// The other sessions of psql and `pg_restore`. Nothing shows whether one of them is in the middle of a restore.
     restorers: Vec<Session>,
-    /// A role that has a session of rlock, but cannot read all of rlock's tables in any schema.
-    locked_out_role: Option<String>,
+    /// The other sessions of rlock whose roles cannot read all of rlock's tables in any schema.
+    locked_out: Vec<Session>,
 }
 
 #[derive(Deserialize)]
 struct Session {
     program: String,
+    role: Option<String>,
     pid: i32,
 }
 
@@ -41,6 +51,9 @@ impl Catalog {
     pub(super) fn statement(schema: &Schema) -> String {
         let existing = creation::existing(schema);
         let names = creation::table_names();
+        let sessions = format!(
+            "SELECT json_build_object('program', application_name, 'role', usename, 'pid', pid) FROM {OTHER_SESSIONS}"
+        );
         format!(
             "SELECT to_json(facts) FROM (SELECT {} IS NOT NULL AS has_schema, \
                (SELECT count(*) FROM ({existing}) ours) AS tables, \
@@ -48,13 +61,12 @@ impl Catalog {
                {} AS publications, \
                EXISTS (SELECT FROM pg_tables WHERE schemaname !~ '^(pg_|information_schema$)' \
                  AND tablename NOT IN ({names})) AS is_shared, \
-               ARRAY(SELECT json_build_object('program', application_name, 'pid', pid) \
-                 FROM {OTHER_SESSIONS} AND application_name IN ('psql', 'pg_restore')) AS restorers, \
-               (SELECT min(usename::text) FROM {OTHER_SESSIONS} AND application_name = 'rlock' \
+               ARRAY({sessions} AND application_name IN ('psql', 'pg_restore')) AS restorers, \
+               ARRAY({sessions} AND application_name = 'rlock' \
                  AND NOT EXISTS (SELECT FROM pg_class WHERE relname IN ({names}) \
                    AND has_schema_privilege(usesysid, relnamespace, 'USAGE') \
                    AND has_table_privilege(usesysid, oid, 'SELECT') \
-                   GROUP BY relnamespace HAVING count(*) = {})) AS locked_out_role) facts",
+                   GROUP BY relnamespace HAVING count(*) = {})) AS locked_out) facts",
             creation::namespace(schema),
             creation::publications(schema),
             TABLES.len()
@@ -83,28 +95,31 @@ impl Catalog {
         if self.restorers.is_empty() { Config(text) } else { Unavailable(text) }
     }
 
-    /// Why the grace of new tables must not begin yet: a holder could not reclaim its lock. A restore gives the rights
-    /// back last.
-    pub(super) fn objection_to_epoch(&self, name: &impl Display) -> Option<StoreError> {
-        let role = shown(self.locked_out_role.as_ref()?, 64);
-        Some(Unavailable(format!(
-            "{name}: rlock's tables are new, and a run of the role {role} may not use them yet; let their restore \
-             finish, or give that role the rights that `rlock doctor --acl '*'` prints"
-        )))
+    /// Names a session that may hold a lock, and could not reclaim it in new tables. A restore gives the rights back last.
+    pub(super) fn locked_out_session(&self) -> Option<Blocker> {
+        let Session { role, pid, .. } = self.locked_out.first()?;
+        let role = shown(role.as_deref().unwrap_or_default(), 64);
+        Some(Blocker {
+            what: format!("rlock's tables are new, and the role {role} (server process {pid}) may not use them yet"),
+            fix: "let the restore finish, give that role its rights back, or end that session if it holds no lock",
+        })
     }
 
     /// Names a session that may be about to bring the missing tables.
-    pub(super) fn possible_restore(&self, has_seen_tables: bool) -> Option<String> {
+    pub(super) fn possible_restore(&self, has_seen_tables: bool) -> Option<Blocker> {
         // Without the schema, psql beside a run that has never seen the tables looks like any first run.
         let is_suspect = |session: &&Session| session.program == "pg_restore" || self.has_schema || has_seen_tables;
-        let Session { program, pid } = self.restorers.iter().find(is_suspect).filter(|_| !self.has_tables())?;
-        Some(format!("rlock's tables are missing, and {program} (server process {pid}) may be in a restore"))
+        let Session { program, pid, .. } = self.restorers.iter().find(is_suspect).filter(|_| !self.has_tables())?;
+        Some(Blocker {
+            what: format!("rlock's tables are missing, and {program} (server process {pid}) may be in a restore"),
+            fix: "if there is no restore, end that session, or run the SQL that `rlock doctor --acl '*'` prints",
+        })
     }
 
     /// Why the missing tables must not be created now. `absence`: for how long, if this process has seen them before.
     pub(super) fn objection(&self, name: &impl Display, absence: Option<Duration>) -> Option<StoreError> {
-        if let Some(what) = self.possible_restore(absence.is_some()) {
-            return Some(Unavailable(format!("{name}: {what}; {UNLESS_RESTORING}")));
+        if let Some(blocker) = self.possible_restore(absence.is_some()) {
+            return Some(blocker.error(name));
         }
         if absence.is_some_and(|absence| absence < LEAST_ABSENCE) {
             return Some(Unavailable(format!("{name}: rlock's tables are missing, and a restore may bring them")));

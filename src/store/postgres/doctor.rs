@@ -7,13 +7,14 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::acl::RIGHTS;
-use super::catalog::{Catalog, UNLESS_RESTORING};
+use super::catalog::{Blocker, Catalog};
 use super::client::Client;
 use super::creation::{self, DATABASE_OWNER, SEQUENCE};
 use super::layout::Schema;
-use super::sql;
 use super::url::security::{Binding, SslMode};
+use super::{Postgres, sql};
 use crate::clock::{BootInstant, ms, wall_ms};
+use crate::key::Key;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, Offset, ServerReport};
 use crate::store::{StoreError, StoreResult};
 use crate::text::short;
@@ -78,19 +79,20 @@ fn survey_statement(schema: &Schema) -> String {
 }
 
 pub(super) fn diagnose(
-    client: &mut Client,
+    store: &mut Postgres,
     request: &DoctorRequest,
     request_timeout: Duration,
 ) -> StoreResult<DoctorReport> {
-    match client.read("", BootInstant::now() + request_timeout) {
+    match store.client.read("", BootInstant::now() + request_timeout) {
         // The login has worked, and the survey finds what else is missing.
-        Err(StoreError::Refused(_)) if client.connection().is_some() => {}
+        Err(StoreError::Refused(_)) if store.client.connection().is_some() => {}
         result => drop(result?),
     }
     let mut report = DoctorReport::default();
-    let catalog = client.catalog(BootInstant::now() + request_timeout)?;
+    let catalog = store.client.catalog(BootInstant::now() + request_timeout)?;
     report.findings.extend(publication(&catalog));
-    report.findings.extend(restore(&catalog));
+    report.findings.extend(restore(store, &catalog, &request.scratch, BootInstant::now() + request_timeout));
+    let client = &mut store.client;
     report.findings.extend(catalog.is_shared().then(|| shared_database(&client.url.schema)));
     client.make_room();
     let mut surveys = Vec::new();
@@ -175,9 +177,13 @@ fn publication(catalog: &Catalog) -> Option<Finding> {
     })
 }
 
-fn restore(catalog: &Catalog) -> Option<Finding> {
-    let why = "rlock does not create them meanwhile, so runs wait and then exit 69";
-    catalog.possible_restore(false).map(|what| Finding::problem("writes", what, why, UNLESS_RESTORING))
+/// Finds a session that keeps runs from creating the tables, or from beginning their grace.
+fn restore(store: &mut Postgres, catalog: &Catalog, key: &Key, deadline: BootInstant) -> Option<Finding> {
+    let Blocker { what, fix } = catalog.possible_restore(false).or_else(|| {
+        let excerpt = store.excerpt(key, None, 0, deadline).ok()??;
+        store.client.blocker_of_epoch(&excerpt, deadline).ok()?
+    })?;
+    Some(Finding::problem("writes", what, "runs wait for that session, and then exit 69", fix))
 }
 
 fn shared_database(schema: &Schema) -> Finding {

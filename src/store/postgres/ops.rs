@@ -108,7 +108,8 @@ impl Postgres {
     fn put_off(&mut self, excerpt: &Excerpt, grace: Duration) -> Outcome {
         // The holders need a connection to reclaim their locks.
         self.client.make_room();
-        let error = policy::in_grace(&self.client.url, recovery::grace_left(excerpt, grace));
+        let error =
+            policy::in_grace(&format!("{} has new tables, or", self.client.url), recovery::grace_left(excerpt, grace));
         let pace = (grace > self.grace).then_some(Pace::LongGrace);
         Outcome { recovery: Some(Recovery::Grace), pace, ..Outcome::of(Err(error), self) }
     }

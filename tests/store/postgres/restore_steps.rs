@@ -5,7 +5,7 @@ use std::time::Duration;
 use rlock::claim::{AcquireResult, RenewResult};
 
 use super::session::Session;
-use super::{Fixture, acl, as_owner, used};
+use super::{Fixture, acl, as_owner, doctor, used};
 use crate::store::support::{StoreExt as _, runs};
 
 const APPLICATION: &str = "SET ROLE app; CREATE SCHEMA shop; CREATE TABLE shop.items (id int PRIMARY KEY); \
@@ -80,7 +80,8 @@ fn the_grace_waits_for_the_rights_of_a_holders_role() {
     let mut restore = Session::open(&fixture.store, "pg_restore");
     restore.run(&tables.join(";\n"));
     let newcomer = |timeout| fixture.run("job", &["-n", "--recovery-grace=5s", timeout, "echo", "overlap"]).done();
-    assert!(newcomer("--store-timeout=7s").code(69).stderr.contains("a run of the role jobs may not use them yet"));
+    assert!(newcomer("--store-timeout=7s").code(69).stderr.contains("the role jobs (server process"));
+    assert!(doctor(&fixture, &fixture.url()).code(1).stdout.contains("may not use them yet"));
     restore.run(&rights.join(";\n"));
     newcomer("--store-timeout=30s").code(75);
     fixture.go();

@@ -3,7 +3,7 @@
 use super::connection::Reply;
 use super::{Client, Row, errors};
 use crate::clock::BootInstant;
-use crate::store::postgres::catalog::Catalog;
+use crate::store::postgres::catalog::{Blocker, Catalog};
 use crate::store::postgres::creation;
 use crate::store::postgres::layout::{Excerpt, FORMAT, Origin};
 use crate::store::{StoreError, StoreResult};
@@ -83,6 +83,16 @@ impl Client {
         self.rows_of(reply).map(drop)
     }
 
+    /// The session that the first epoch of new tables has to wait for, given the `excerpt` of the last request.
+    pub(in crate::store::postgres) fn blocker_of_epoch(
+        &mut self,
+        excerpt: &Excerpt,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<Blocker>> {
+        let are_new = excerpt.epoch.is_none() && !self.tables.have_origin(excerpt.origin);
+        Ok(if are_new { self.catalog(deadline)?.locked_out_session() } else { None })
+    }
+
     /// Records the origin, and begins an epoch if the `excerpt` of the last request has none.
     pub(in crate::store::postgres) fn begin_epoch(
         &mut self,
@@ -90,10 +100,9 @@ impl Client {
         deadline: BootInstant,
     ) -> StoreResult<()> {
         let is_loss = self.tables.are_restored(excerpt.origin);
-        let are_new = excerpt.epoch.is_none() && !self.tables.have_origin(excerpt.origin);
-        if are_new && let Some(objection) = self.catalog(deadline)?.objection_to_epoch(&self.url) {
+        if let Some(blocker) = self.blocker_of_epoch(excerpt, deadline)? {
             self.tables.are_away = true;
-            return Err(objection);
+            return Err(blocker.error(&self.url));
         }
         let statements = creation::begin_epoch(&self.url.schema, self.tables.origin, is_loss);
         self.write(&statements, deadline).map(drop)
