@@ -159,7 +159,8 @@ impl Locking for Local {
 
 impl Records for Local {
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
-        keys.iter().map(|key| self.read_log(key, newest, deadline)).collect()
+        let allowed = deadline.left();
+        keys.iter().map(|key| self.read_log(key, newest, deadline, allowed)).collect()
     }
 
     fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {

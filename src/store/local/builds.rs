@@ -6,7 +6,7 @@ use super::Local;
 use super::client::key_dir::{Access, KeyDir, name_of};
 use super::client::root::Root;
 use super::layout::Decoded;
-use super::mirror::Task;
+use super::mirror::task::Task;
 use super::synced::SyncedFiles;
 use super::url::LocalUrl;
 use crate::claim::{AcquireResult, ClaimOptions, HighestBuild, Memory, Op, OpResult};
@@ -53,12 +53,12 @@ impl Local {
     /// The build in the key's file, or in its mirror.
     pub(super) fn synced_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<HighestBuild>> {
         let own = self.root(false)?.map(|root| read(&self.url, &root, &name_of(key))).transpose()?;
-        Ok(later(own.flatten(), self.mirrored_build(key, deadline)?))
+        Ok(later(self.mirrored_build(key, deadline)?, own.flatten()))
     }
 
     /// Reads the file of a locked key.
     pub(super) fn begin_build(&self, key_dir: &KeyDir, mirrored: Option<HighestBuild>) -> StoreResult<BuildUpdate> {
-        Ok(BuildUpdate { synced: later(read(&self.url, &key_dir.root, &key_dir.name)?, mirrored), former_ms: 0 })
+        Ok(BuildUpdate { synced: later(mirrored, read(&self.url, &key_dir.root, &key_dir.name)?), former_ms: 0 })
     }
 
     /// Waits until the key's build would outlast a reboot, or else warns.
@@ -96,8 +96,7 @@ impl Local {
         }
         // It must be the later one even if the clock has been set back.
         let at_ms = if former_ms > highest.at_ms { former_ms.saturating_add(1) } else { highest.at_ms };
-        let stored = Stored { rlock: FORMAT, build: HighestBuild { at_ms, ..highest.clone() } };
-        let text = serde_json::to_vec(&stored).expect("a build has only a string and integers");
+        let text = text_of(HighestBuild { at_ms, ..highest.clone() });
         match BUILDS.replace(&key_dir.root, &key_dir.name, &text) {
             Ok(()) => self.plan_task(Task::CopyBuild { name: key_dir.name.clone() }),
             Err(errno) => {
@@ -126,6 +125,19 @@ pub(super) fn admits_build(op: &Op, result: &OpResult) -> bool {
 /// The later one counts, not the higher: `--again` lowers the build. At the same time, `second` does.
 pub(super) fn later(first: Option<HighestBuild>, second: Option<HighestBuild>) -> Option<HighestBuild> {
     first.into_iter().chain(second).max_by_key(|build| build.at_ms)
+}
+
+/// The text of the later build in the store's file `name` and the mirror's. It is empty if there is neither.
+pub(super) fn merged_text(
+    (url, root): (&LocalUrl, &Root),
+    (mirror_url, mirror): (&LocalUrl, &Root),
+    name: &str,
+) -> StoreResult<Vec<u8>> {
+    Ok(later(read(mirror_url, mirror, name)?, read(url, root, name)?).map(text_of).unwrap_or_default())
+}
+
+fn text_of(build: HighestBuild) -> Vec<u8> {
+    serde_json::to_vec(&Stored { rlock: FORMAT, build }).expect("a build has only a string and integers")
 }
 
 fn read(url: &LocalUrl, root: &Root, name: &str) -> StoreResult<Option<HighestBuild>> {

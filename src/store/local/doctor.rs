@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
 
-use super::mirror::Task;
+use super::mirror::task::Task;
 use super::{Local, builds, once};
 use crate::clock::BootInstant;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, trial};
@@ -30,8 +30,7 @@ impl Local {
             node.facts.extend(free.map(|free| ("disk_left_bytes", free.into())));
         }
         report.findings = findings(&self.url.path, free);
-        let deadline = BootInstant::now() + self.url.store_timeout.unwrap_or(step);
-        if let Some((what, fix)) = self.mirror_fault(Task::Check, deadline)? {
+        if let Some((what, fix)) = self.mirror_fault(Task::Check, self.mirror_deadline(step))? {
             let why = "a reboot empties the store, and its records of --once, builds and logs are then lost";
             report.findings.push(Finding::note("persistence", what, why, fix));
         }
@@ -41,6 +40,10 @@ impl Local {
             report.findings.push(Finding::problem("damage", what, "the runs that need it exit 78", fix));
         }
         Ok(report)
+    }
+
+    fn mirror_deadline(&self, step: Duration) -> BootInstant {
+        BootInstant::now() + self.url.store_timeout.unwrap_or(step)
     }
 
     /// The errors that runs would get from files that cannot be read.
@@ -53,7 +56,7 @@ impl Local {
             }
             true
         });
-        let errors = self.list_with_mirror(BootInstant::now() + step, |url, root| {
+        let errors = self.list_with_mirror(self.mirror_deadline(step), |url, root| {
             Ok([once::damage(url, root), builds::damage(url, root)].concat())
         })?;
         all.extend(errors.iter().map(ToString::to_string));

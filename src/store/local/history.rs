@@ -291,12 +291,19 @@ fn read_in(url: &LocalUrl, root: &Root, name: &str) -> StoreResult<Snapshot> {
 }
 
 impl Local {
-    pub(super) fn read_log(&mut self, key: &Key, newest: usize, deadline: BootInstant) -> StoreResult<History> {
-        let mut log = self.merged_log(key, deadline)?;
+    /// Each read of the mirror is `allowed` its own time, because many keys share the `deadline`.
+    pub(super) fn read_log(
+        &mut self,
+        key: &Key,
+        newest: usize,
+        deadline: BootInstant,
+        allowed: Duration,
+    ) -> StoreResult<History> {
+        let mut log = self.merged_log(key, allowed)?;
         let mut losses = self.losses(key, &log, deadline);
         if !losses.is_empty() {
             // A run may have ended between the two reads.
-            log = self.merged_log(key, deadline)?;
+            log = self.merged_log(key, allowed)?;
             losses.retain(|loss| loss.id.is_some_and(|id| log.open.contains_key(&id)));
         }
         keep_newest(&mut log.entries, newest, newest);
@@ -310,8 +317,8 @@ impl Local {
         self.read_mirror(deadline, move |url, root| read_in(url, root, &name))
     }
 
-    fn merged_log(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Snapshot> {
-        let mirrored = self.mirrored_log(key, deadline)?;
+    fn merged_log(&mut self, key: &Key, allowed: Duration) -> StoreResult<Snapshot> {
+        let mirrored = self.mirrored_log(key, BootInstant::now() + allowed)?;
         read(&self.url, &name_of(key), mirrored)
     }
 

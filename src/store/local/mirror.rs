@@ -7,14 +7,15 @@
 //! locked, a thread does the reading, and a process does the writing.
 
 mod copier;
-mod task;
+pub(super) mod task;
+mod writer;
 
 use std::sync::mpsc::channel;
 
 use nix::unistd::geteuid;
 
 pub(super) use self::copier::Copier;
-pub(super) use self::task::Task;
+use self::task::Task;
 use super::Local;
 use super::client::root::Root;
 use super::url::{LocalUrl, advice_for};

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::Local;
 use super::client::key_dir::{KeyDir, name_of};
 use super::client::root::Root;
-use super::mirror::Task;
+use super::mirror::task::Task;
 use super::synced::SyncedFiles;
 use super::url::LocalUrl;
 use crate::clock::{self, BootInstant};

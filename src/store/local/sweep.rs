@@ -7,7 +7,7 @@ use super::client::key_dir::{Access, KeyDir, name_of};
 use super::client::root::Root;
 use super::layout::saved::Saved;
 use super::layout::{Decoded, queue};
-use super::mirror::Task;
+use super::mirror::task::Task;
 use super::url::is_disk_full;
 use super::wait::fifo::Fifos;
 use super::{Local, builds, history, once};

@@ -41,7 +41,8 @@ pub fn fork() -> io::Result<Option<Pid>> {
     }
 }
 
-/// Runs `work` in a child that has a session of its own and no descriptor but `socket`.
+/// Runs `work` in a child that has a session of its own, and keeps neither the caller's directory nor any descriptor
+/// but `socket`.
 ///
 /// Unlike [`fork`], it allows other threads. `work` may allocate and make system calls. It must not start a thread,
 /// print, take a lock that another thread may hold, or use an inherited descriptor.
@@ -64,6 +65,7 @@ pub(crate) fn fork_helper(name: &CStr, socket: &OwnedFd, work: impl FnOnce()) ->
     // A panic's message must not land in a file that has got the number of stderr.
     let _standard_streams = [(); 3].map(|()| fs::File::open("/"));
     let _ = nix::unistd::setsid();
+    let _ = nix::unistd::chdir("/");
     let _ = super::process::set_name(name);
     let has_panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).is_err();
     exit_now(has_panicked.into())

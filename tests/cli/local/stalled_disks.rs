@@ -7,7 +7,7 @@ use crate::cli::support::sandbox::in_sandbox;
 const HOST: &str = r#"
     export RLOCK_URL=local:
     truncate -s 32M disk && mkfs.ext4 -q disk && mount -o loop disk /var/lib || exit
-    freeze() { fsfreeze -f /var/lib; (timeout 30 sh -c 'until test -e thaw; do sleep 0.1; done'
+    freeze() { fsfreeze -f /var/lib; (timeout 40 sh -c 'until test -e thaw; do sleep 0.1; done'
         touch thawed; fsfreeze -u /var/lib) & }
     thaw() { test -e thawed && echo 'a run has hung'; touch thaw; wait; }
     hold() {
@@ -15,8 +15,7 @@ const HOST: &str = r#"
         until test -e began; do sleep 0.1; done
     }
     finish() { sleep 7; touch go; wait $holder; echo holder $?; }
-    await_copiers() { while test -n "$(find /proc/[0-9]*/cwd -lname "$PWD" -printf '%h/comm\n' 2>&- |
-        xargs grep -s rlock-copy)"; do sleep 0.1; done; }
+    await_copiers() { while pgrep --ns $$ --nslist mnt -x rlock-copy > copiers; do sleep 0.1; done; }
     "#;
 
 #[track_caller]
@@ -32,6 +31,8 @@ fn a_frozen_copy_stops_no_job_and_catches_up_after_the_thaw() {
         "hold; freeze; ./rlock run -k job --skip echo WRONG | cat
          once() { ./rlock run -k once --skip --once=v1 --store-timeout=4s echo once; }; once; once
          ./rlock run -qk deploy --supersede=9 --store-timeout=4s echo deploy; ./rlock status -q
+         ./rlock doctor --store-timeout=4s | grep -q 'does not answer' || echo 'doctor has missed it'
+         mkdir mnt; mount -t tmpfs none mnt; (cd mnt; ../rlock run -k other true); umount mnt || echo 'it is in use'
          finish; thaw; await_copiers; ./rlock history --json > before; rm -r /run/rlock
          ./rlock history --json | cmp - before; once; ./rlock run -qqk deploy --supersede=7 echo WRONG",
     );
@@ -99,4 +100,14 @@ fn a_key_that_is_stuck_gets_one_request_from_a_run() {
          sleep 7; cat /proc/$!/task/*/comm | grep -cx lock; flock -u 9; wait",
     );
     assert_eq!(out, "1\nran\n", "{err}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_container_with_its_own_run_directory_does_not_lower_the_copied_build() {
+    let (out, err) = on_host(
+        "deploy() { ./rlock run -qqk deploy --supersede=$1 echo $1; }
+         deploy 5; mount -t tmpfs -o mode=755 none /run; deploy 9; umount /run; deploy 9; rm -r /run/rlock; deploy 7",
+    );
+    assert_eq!(out, "5\n9\n9\n", "{err}");
 }

@@ -16,7 +16,7 @@ use crate::store::local::Local;
 use crate::store::local::client::key_dir::{KeyDir, name_of};
 use crate::store::local::client::path::lstat;
 use crate::store::local::client::root::Root;
-use crate::store::local::mirror::Task;
+use crate::store::local::mirror::task::Task;
 
 pub(in crate::store::local) fn task_for(key: &Key) -> Task {
     Task::CopyLog { name: name_of(key), key: key.to_string() }

@@ -11,6 +11,7 @@ use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
 use super::task::Task;
+use super::writer::perform;
 use crate::clock::BootInstant;
 use crate::history::Retention;
 use crate::net::cancel::Cancel;
@@ -55,7 +56,7 @@ impl Copier {
             match &mut self.process {
                 Some(process) => self.has_dropped_task |= process.send(&task).is_err(),
                 // A host that is out of processes must still keep its records.
-                None => self.fault = task.perform(url, retention).err(),
+                None => self.fault = perform(&task, url, retention).err(),
             }
         }
         self.process.as_ref().map_or_else(BootInstant::now, |process| process.started)
@@ -118,7 +119,7 @@ fn serve(socket: &OwnedFd, url: &LocalUrl, retention: Retention) {
             message => message.unwrap_or_default(),
         };
         let Ok(task) = serde_json::from_slice::<Task>(&message) else { return };
-        let fault = task.perform(url, retention).err();
+        let fault = perform(&task, url, retention).err();
         let _ = send_message(socket, &serde_json::to_vec(&fault).unwrap_or_default());
     }
 }

@@ -1,0 +1,68 @@
+//! Carries out a task in the mirror. Any step may block for as long as its disk stalls.
+
+use std::fs::File;
+
+use nix::fcntl::OFlag;
+use nix::sys::stat::{UtimensatFlags, utimensat};
+use nix::sys::time::TimeSpec;
+
+use super::task::Task;
+use crate::history::Retention;
+use crate::store::StoreError;
+use crate::store::local::builds::{self, BUILDS};
+use crate::store::local::client::path::KEYS;
+use crate::store::local::client::root::Root;
+use crate::store::local::once::{self, ONCE};
+use crate::store::local::url::LocalUrl;
+use crate::store::local::{history, sweep};
+use crate::store::policy::fnv1a;
+use crate::sys;
+
+/// An empty file among the store's keys. A copier locks one byte of it for the key that it copies.
+const COPY_LOCKS: &str = ".copying";
+
+/// Does the `task` for the store at `url`. The error says why it has failed or will not last.
+pub(super) fn perform(task: &Task, url: &LocalUrl, retention: Retention) -> Result<(), String> {
+    let Some(mirror_url) = url.mirror.as_deref() else { return Ok(()) };
+    let path = mirror_url.path.display();
+    // The error's advice would be another URL.
+    let unusable = |error: StoreError| {
+        format!("its copy cannot be used ({})", error.to_string().split("; ").next().unwrap_or_default())
+    };
+    let unwritable = |errno: nix::Error| format!("{path} cannot be written: {}", errno.desc());
+    let opened = url.open(false).map_err(unusable)?.zip(mirror_url.open(true).map_err(unusable)?);
+    let Some((root, mirror)) = opened else { return Ok(()) };
+    let _lock = task.name().map(|name| lock(&root, name)).transpose().map_err(unwritable)?;
+    match task {
+        Task::CopyLog { name, key } => {
+            history::mirror::copy(&root, &mirror, name, key, retention).map_err(|error| sys::errno_of(&error))
+        }
+        Task::CopyOnce { name } => {
+            let text = once::merged_text((url, &root), (mirror_url, &mirror), name).map_err(unusable)?;
+            ONCE.update(&mirror, name, text.as_bytes())
+        }
+        Task::CopyBuild { name } => {
+            let text = builds::merged_text((url, &root), (mirror_url, &mirror), name).map_err(unusable)?;
+            BUILDS.update(&mirror, name, &text)
+        }
+        Task::Sweep => {
+            sweep::sweep_records(&mirror);
+            Ok(())
+        }
+        Task::Check => {
+            utimensat(&mirror.fd, ".", &TimeSpec::UTIME_NOW, &TimeSpec::UTIME_NOW, UtimensatFlags::FollowSymlink)
+        }
+    }
+    .map_err(unwritable)?;
+    if sys::fs::is_overlay(&mirror.fd) && !sys::fs::is_overlay(&root.fd) {
+        return Err(format!("{path} is no volume"));
+    }
+    Ok(())
+}
+
+/// Waits for the key's other copiers. Otherwise a slow one could replace a newer copy.
+fn lock(root: &Root, name: &str) -> nix::Result<File> {
+    let (file, _) = root.sharing.open_file(&root.create_dir(KEYS)?, COPY_LOCKS, OFlag::O_RDWR | OFlag::O_CREAT)?;
+    sys::byte_locks::await_lock(&file, (fnv1a(name.bytes().map(u64::from)) >> 2).cast_signed())?;
+    Ok(file)
+}
