@@ -250,7 +250,7 @@ fn finished_jobs_stay_done_under_another_spelling<S: TestStore>() {
     }
     rlock(&native, "run -k /unknown true").code(0);
     let said = import(&after(&[]), &export(&native)).code(0).stderr;
-    assert!(said.contains("rlock: `unknown`: the old store took several spellings"), "{said}");
+    assert!(said.contains("rlock: `unknown`: the old store ignores a leading slash"), "{said}");
     let said = import(&moved, &rlock(&after(&SLASHED), "export /z").stdout).code(0).stderr;
     assert!(said.contains("import all keys of that job together"), "{said}");
 }

@@ -11,8 +11,8 @@ use crate::key::Key;
 use crate::once::JobRecord;
 use crate::once::job::{JobNote, StoredId, keys_digest};
 
-const UNKNOWN_SPELLING: &str = "the old store took several spellings for one key, but the new store does not; if a job \
-    has another spelling, such as a leading slash, change it to the one shown, or the job repeats its work";
+const UNKNOWN_SPELLING: &str = "the old store ignores a leading slash, but the new store does not; make sure that each \
+    job writes the key exactly as shown, or it repeats its work";
 const MISSING_KEYS: &str = "the new store spells it differently, so a job that locks it with other keys would repeat its \
     work; import all keys of that job together";
 
