@@ -5,22 +5,22 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
 
 use nix::unistd::gethostname;
-use ring::digest::{SHA256, digest};
 
 use crate::file::read_within;
+use crate::once::job::digest;
 use crate::sys::{self, proc};
 
 const MACHINE_ID: &str = "/etc/machine-id";
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Digests of this host's identity and of its boot id. `None` without a machine id, as in most containers.
+/// Digests of this host's identity and of its boot id. `None` without a machine id or a network card, as in a container.
 pub(crate) fn present() -> Option<(u64, u64)> {
     let machine_id = read_within(READ_TIMEOUT, || fs::read(MACHINE_ID).ok())??;
-    if machine_id.trim_ascii().is_empty() {
-        return None;
-    }
     // Clones of one image may have the same name and machine id.
     let addresses = sys::socket::hardware_addresses().concat();
+    if machine_id.trim_ascii().is_empty() || addresses.is_empty() {
+        return None;
+    }
     let machine = digest_of(&[&machine_id, gethostname().ok()?.as_bytes(), addresses.as_bytes()]);
     Some((machine, digest_of(&[proc::boot_id().ok()?.as_bytes()])))
 }
@@ -32,6 +32,5 @@ pub(crate) fn is_over((machine, boot): (u64, u64)) -> bool {
 
 /// A digest of 46 bits, which Redis's scripts keep exactly.
 fn digest_of(parts: &[&[u8]]) -> u64 {
-    let sum = digest(&SHA256, &parts.join(&0));
-    u64::from_be_bytes(sum.as_ref().first_chunk().copied().unwrap_or_default()) >> 18
+    u64::from_be_bytes(digest(parts.iter().copied())) >> 18
 }

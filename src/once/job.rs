@@ -141,7 +141,7 @@ pub(super) fn checksum<'a>(words: impl Iterator<Item = &'a [u8]>) -> u16 {
 }
 
 /// A NUL ends each word.
-pub(super) fn digest<'a>(words: impl Iterator<Item = &'a [u8]>) -> [u8; 8] {
+pub(crate) fn digest<'a>(words: impl Iterator<Item = &'a [u8]>) -> [u8; 8] {
     let mut context = Context::new(&SHA256);
     for word in words {
         context.update(word);

@@ -3,16 +3,15 @@
 use std::collections::BTreeSet;
 
 use super::client::Client;
-use super::damage::Damage;
+use super::damage::{Damage, why_damaged};
 use super::search::search;
-use crate::clock::BootInstant;
 use crate::exit::{Error, ExitKind};
 use crate::health::JobState;
 use crate::key::Key;
 use crate::report::job::{JobView, RECENT_ENTRIES};
 use crate::report::ticked;
 use crate::settings::Settings;
-use crate::store::{StoreError, glob};
+use crate::store::glob;
 
 /// Without a log, a failure would pass for silence.
 pub(super) fn require_log(client: &Client<'_>) -> Result<(), Error> {
@@ -51,7 +50,7 @@ pub(super) fn read(
         );
         return Err(ExitKind::Refused.error(why).into());
     }
-    add_refused(client, &mut jobs, &mut damage, pattern, settings);
+    add_refused(client, &mut jobs, &mut damage, pattern, settings)?;
     // A first run may have begun between the two searches.
     jobs.retain(|job| job.state != JobState::Retired && !job.is_unknown());
     jobs.sort_by_key(|job| job.state);
@@ -66,10 +65,10 @@ pub(super) fn add_refused(
     damage: &mut Damage,
     pattern: Option<&str>,
     settings: &Settings,
-) {
+) -> anyhow::Result<()> {
     for key in jobs.iter().filter(|job| job.state != JobState::Retired).flat_map(|job| Key::parse(&job.key)) {
         if let Err(error) = check_records(client, &key) {
-            damage.add(&key, error.to_string());
+            damage.add(&key, why_damaged(&error).ok_or(error)?);
         }
     }
     jobs.retain(|job| !Key::parse(&job.key).is_ok_and(|key| damage.has(&key)));
@@ -90,15 +89,15 @@ pub(super) fn add_refused(
             jobs.push(glob);
         }
     }
+    Ok(())
 }
 
-/// Fails if the store sees without a request that the key's IDs or its highest build are damaged.
-pub(super) fn check_records(client: &mut Client<'_>, key: &Key) -> Result<(), Error> {
-    let deadline = BootInstant::now() + client.settings.timeout;
-    match client.store.repairs().map(|store| store.check_records(key, deadline)) {
-        Some(Err(StoreError::Config(why))) => Err(ExitKind::Config.error(why)),
-        _ => Ok(()),
+/// Fails if the local store finds the key's IDs or its highest build damaged, or cannot read them.
+pub(super) fn check_records(client: &mut Client<'_>, key: &Key) -> anyhow::Result<()> {
+    if client.store.repairs().is_none() {
+        return Ok(());
     }
+    client.request(|store, deadline| store.repairs().map_or(Ok(()), |store| store.check_records(key, deadline)))
 }
 
 /// What it means that there is no job.

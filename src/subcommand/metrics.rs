@@ -50,7 +50,7 @@ pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>
         jobs.push(JobView::new(key.as_str(), &log, Some(&view), &settings.audit.configured(&key)));
         keys.push((view, log.totals));
     }
-    add_refused(&mut client, &mut jobs, &mut damage, pattern, settings);
+    add_refused(&mut client, &mut jobs, &mut damage, pattern, settings)?;
     if keys.is_empty() {
         client.note_default_store();
     }

@@ -1,4 +1,4 @@
-//! `rlock export` and `rlock import`. Both handle a few keys at a time, so their memory hardly grows with the store.
+//! `rlock export` and `rlock import`. Both handle a few keys at a time, except those that `spelling` holds back.
 
 mod export;
 mod file;

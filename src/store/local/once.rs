@@ -20,7 +20,8 @@ impl Local {
         let host = self.host()?;
         let is_same_attempt = |stored: &JobRecord| stored.id == offer.id && stored.claim == offer.claim;
         // The start of an attempt has merged the mirror into the store, so its success needs no other disk.
-        let has_started = self.url.mirror.is_some() && self.own_records(key, "")?.iter().any(is_same_attempt);
+        let has_started =
+            self.url.mirror.is_some() && self.own_records(key, &offer.claim.to_string())?.iter().any(is_same_attempt);
         let mirrored = if has_started { Vec::new() } else { self.mirrored_records(key, "", deadline)? };
         let key_dir = self.lock_or_create(key, deadline, &host)?;
         let records = merged(mirrored, self.own_records(key, "")?);

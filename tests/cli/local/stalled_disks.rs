@@ -111,3 +111,14 @@ fn a_container_with_its_own_run_directory_does_not_lower_the_copied_build() {
     );
     assert_eq!(out, "5\n9\n9\n", "{err}");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn status_fails_if_only_the_copied_records_of_once_cannot_be_read() {
+    let (out, err) = on_host(
+        "./rlock run -k job --once=v1 true; exec 9<> /dev/fuse
+         mount -i -t fuse -o fd=9,rootmode=40000,user_id=0,group_id=0 none /var/lib/rlock-root/once
+         ./rlock status -q --store-timeout=2s; echo $?",
+    );
+    assert!(out == "69\n" && err.contains("does not answer"), "{out}{err}");
+}

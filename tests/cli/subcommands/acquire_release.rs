@@ -336,6 +336,7 @@ fn an_adopted_claim_is_released_after_a_reboot_of_its_own_host_only() {
     let on = |host: &str, line: &str| {
         let script = r#"hostname $1; mount -t tmpfs none /etc; echo $2 | tr -d - > /etc/machine-id
             mount -t tmpfs none /sys/class/net; mkdir -p /sys/class/net/eth0/device; echo $3 > /sys/class/net/eth0/address
+            test $3 != - || rmdir /sys/class/net/eth0/device
             echo $4 > /etc/boot; mount --bind /etc/boot /proc/sys/kernel/random/boot_id; shift 4; exec "$@""#;
         let wrapper = ["unshare", "--mount", "--uts", "sh", "-ec", script, "sh"].into_iter().chain(host.split(' '));
         fixture.rlock(line.split(' ')).under(&wrapper.collect::<Vec<_>>())
@@ -352,8 +353,11 @@ fn an_adopted_claim_is_released_after_a_reboot_of_its_own_host_only() {
     }
     on("ci1 machine1 card1 boot2", &release).done().is(0, "");
     assert!(!fixture.is_held("job"));
-    // Without a machine id, nothing identifies the host.
-    on("ci1 - card1 boot2", &adopted("ci1 - card1 boot1")).done().code(75);
+    // Without a machine id or a card, these may be containers of one image on two hosts.
+    for (first, second) in [("ci1 - card1 boot1", "ci1 - card1 boot2"), ("ci1 image - boot1", "ci1 image - boot2")] {
+        on(second, &adopted(first)).done().code(75);
+        fixture.rlock(["force-release", "--now", "--yes", "job"]).done().code(0);
+    }
 }
 
 #[test]
