@@ -1,5 +1,5 @@
 # .github/workflows/deploy.yml: one deployment at a time, across repositories, CI systems and people at a shell.
-# rlock must be installed on the runner, and the secret RLOCK_URL must name the store.
+# The secret RLOCK_URL must name the store. Write the repository that has your copy of rlock in place of OWNER/rlock.
 name: deploy
 on:
   push:
@@ -11,5 +11,10 @@ jobs:
       RLOCK_URL: ${{ secrets.RLOCK_URL }}
     steps:
       - uses: actions/checkout@v5
-      # A cancel signals only the step's shell, so exec replaces it with rlock. Put further commands into later steps.
-      - run: exec rlock run -k job:deploy -w 30m --wait-log 1m --label "run $GITHUB_RUN_ID" -- ./deploy.sh
+      # The lock is held from this step to the end of the job.
+      - uses: OWNER/rlock@v0.5.0
+        with:
+          key: job:deploy
+          wait: 30m
+      - run: ./migrate.sh
+      - run: ./deploy.sh

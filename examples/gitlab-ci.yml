@@ -7,7 +7,4 @@ deploy:
   script:
     # Without the variable, rlock might lock on this runner only.
     - test -n "$RLOCK_URL"
-    # A cancel may kill only the runner's outer shell, $$. This line ends a job that is already cancelled.
-    - kill -0 $$
-    # exec makes that shell rlock's parent. No later line runs, so put further commands into deploy.sh.
-    - exec rlock run -k job:deploy -w 30m --wait-log 1m --die-with-parent --label "job $CI_JOB_ID" -- ./deploy.sh
+    - rlock run -k job:deploy --follow-job -w 30m --label "$CI_JOB_URL" -- ./deploy.sh

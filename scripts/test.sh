@@ -31,6 +31,8 @@ CI_TESTS='^(docs|interface|upgrade|store::suite|cli::redis::lost_lease)::'
 CI_TESTS+='|^faults::(failover|killed|late_requests|partition|recovery|server_faults)::'
 # Among those, this one builds rlock twice more.
 BUILDS=::the_readme_builds_and_installs_from_a_checkout
+# A build would starve the tests beside it.
+ACTION_BUILDS=::without_an_archive_rlock_is_built
 # The tests that `capture` write the fixtures of a release, and only scripts/upgrades.sh runs them.
 NEVER="$LONG|::capture_"
 # The simulators read no clock, so they can run on what the other tests leave of the processors.
@@ -139,10 +141,11 @@ run_rest() {
     local simulators=$!
     step lib run_matching lib . "$NEVER|$SIMULATORS" --include-ignored
     step fuzz cargo_test fuzz --include-ignored
-    step cli run_cli ^cli:: "$NEVER|$CI_TESTS" --ignored
+    step cli run_cli ^cli:: "$NEVER|$CI_TESTS|$ACTION_BUILDS" --ignored
     RLOCK_DEPLOYMENT=tcp step "cli on redis" run_cli "$EVERY_STORE" "$NEVER" --include-ignored
     step others run_matching integration . "$NEVER|$CI_TESTS|^cli::" --ignored
     step readme cargo_test integration --ignored $BUILDS
+    step action cargo_test integration --ignored $ACTION_BUILDS
     step keeper run_matching keeper . "$NEVER" --ignored
     step chaos run_matching chaos . "$NEVER" --ignored
     finish_step simulators "$simulators"
@@ -213,6 +216,7 @@ need_everything
 install_missing
 scripts/consul.sh --path >/dev/null
 scripts/kvrocks.sh >/dev/null
+[[ $mode == --ci ]] || scripts/tool.sh act >/dev/null
 scripts/tool.sh actionlint >/dev/null
 scripts/tool.sh kubernetes-server >/dev/null
 [[ $mode != --install ]] || exit 0

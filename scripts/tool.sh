@@ -8,11 +8,12 @@ cd "$(dirname "$0")/.."
 source scripts/common.sh
 
 case ${1-} in
+act) version=0.2.87 ;;
 actionlint) version=1.7.12 ;;
 cargo-deny) version=0.19.0 ;;
 kubernetes-server) version=1.34.3 ;;
 rust) version=$(sed -n 's/^rust-version = "\(.*\)"/\1.0/p' Cargo.toml) ;;
-*) die "name one of: actionlint cargo-deny kubernetes-server rust" ;;
+*) die "name one of: act actionlint cargo-deny kubernetes-server rust" ;;
 esac
 dir=$(realpath -m "${CARGO_TARGET_DIR:-target}/tools")/$1-$version
 if [[ ! -d $dir/bin ]]; then

@@ -15,6 +15,7 @@
 
 #[doc(hidden)]
 pub mod child;
+mod ci;
 #[doc(hidden)]
 pub mod claim;
 #[doc(hidden)]
@@ -111,7 +112,10 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
     match task {
         Task::Run(run) => run::run(&settings, &run),
         Task::Hold(run, format) => run::holding::hold(&settings, &run, format),
-        Task::Acquire(run, format) => run::acquire(&settings, &run, format),
+        Task::Acquire(run, format) => match &run.github_job {
+            Some(job) => subcommand::follow_job::acquire(&settings, &run, format, job),
+            None => run::acquire(&settings, &run, format),
+        },
         Task::Doctor(doctor) => subcommand::doctor::doctor(&settings, &doctor),
         Task::Acl(pattern, subcommands) => subcommand::doctor::acl(&settings, &pattern, &subcommands),
         Task::Renew(claims, ttl) => subcommand::renew::renew(&settings, &claims, ttl),

@@ -17,5 +17,6 @@ pub mod message;
 mod pause;
 pub(crate) mod query;
 mod renewal_schedule;
+pub(crate) mod running_step;
 mod slowness;
 pub(crate) mod worker;

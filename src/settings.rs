@@ -8,6 +8,7 @@ mod duration;
 mod expected;
 mod file;
 mod filter;
+mod follow_job;
 mod given;
 pub(crate) mod hold;
 mod jobs;

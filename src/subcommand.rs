@@ -11,6 +11,7 @@ pub mod completions;
 mod damage;
 pub mod doctor;
 pub mod fence;
+pub(crate) mod follow_job;
 pub mod force_release;
 pub mod history;
 pub mod inspect;

@@ -17,9 +17,9 @@ pub struct AcquireArgs {
     pub lock: LockArgs,
     /// How long the lease lasts unless renewed, 2s to 30d [default: 30s]
     ///
-    /// Nothing renews the lease between steps. Give a ttl longer than the longest time without `rlock renew` or an
-    /// `rlock run` on the key. If the script dies before it releases the lock, other runs wait until the ttl has
-    /// passed.
+    /// Without --follow-job, nothing renews the lease between steps. Then give a ttl longer than the longest time
+    /// without `rlock renew` or an `rlock run` on the key. If the script dies before it releases the lock, other runs
+    /// wait until the ttl has passed.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub ttl: Option<String>,
     /// How to print the claim [default: word]
@@ -27,9 +27,8 @@ pub struct AcquireArgs {
     pub format: Option<Format>,
     /// Give up when the process that started rlock dies
     ///
-    /// Use this if a CI runner cancels a step by signalling only the step's shell. Otherwise rlock would keep waiting,
-    /// and take a lock that no later step releases. Only the direct parent counts, so start rlock with exec; see
-    /// rlock-ci(7).
+    /// Otherwise rlock would keep waiting, and take a lock that nobody releases. Only the direct parent counts. On
+    /// GitHub Actions, use --follow-job instead.
     #[arg(id = "give_up_with_parent", long = "die-with-parent")]
     pub die_with_parent: bool,
 }
@@ -89,7 +88,7 @@ Exit codes:
 
 Examples:
   claim=$(rlock acquire -k job:deploy --ttl 30m) || exit
-  exec rlock acquire -k job:deploy --ttl 30m --format env >> \"$GITHUB_ENV\"
+  rlock acquire -k job:deploy --follow-job --format env >> \"$GITHUB_ENV\"
   rlock acquire -k job:deploy --ttl 3d --next --label 'release freeze'";
 
 const AFTER_RENEW: &str = "\

@@ -105,7 +105,7 @@ fn as_in_flock(arg: Arg) -> Arg {
     let without_conflicts = |arg: Arg| arg.conflicts_with(Resettable::<Id>::Reset);
     match arg.get_id().as_str() {
         "keys" => arg.required(false).required_unless_present("unlock"),
-        "nonblock" => without_conflicts(arg).alias("nonblocking"),
+        "nonblock" => without_conflicts(arg),
         "exclusive" => without_conflicts(arg).conflicts_with("permits").overrides_with("shared"),
         _ => arg,
     }

@@ -17,7 +17,7 @@ pub struct LockArgs {
     #[arg(short, long = "key", value_name = "KEY", required = true, value_hint = ValueHint::Other)]
     pub keys: Vec<OsString>,
     /// Do not wait: exit 75 if the lock is held
-    #[arg(short, long, visible_alias = "nb", conflicts_with = "wait")]
+    #[arg(short, long, visible_alias = "nb", alias = "nonblocking", conflicts_with = "wait")]
     pub nonblock: bool,
     /// Wait at most this long for the lock, then exit 75 [default: forever]
     #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, visible_alias = "timeout")]
@@ -65,6 +65,16 @@ pub struct LockArgs {
     /// lock. If the run would wait for ever for an enclosing rlock, it is refused. This option turns both rules off.
     #[arg(long)]
     pub no_reenter: bool,
+    /// End the wait and the lock when the CI job ends
+    ///
+    /// On GitHub Actions, `acquire` leaves a process that renews the lease, and releases the lock at the end of the
+    /// job. On GitLab CI, `run` and `hold` act as on TERM when the job ends or is cancelled. Where rlock cannot follow
+    /// the job, it exits 64.
+    ///
+    /// RLOCK_FOLLOW_JOB=true, or `follow-job = true` in the config file, turns the option on wherever it can work,
+    /// except for `acquire --ttl`. See rlock-ci(7).
+    #[arg(long)]
+    pub(crate) follow_job: bool,
     /// A note shown next to the holder
     ///
     /// rlock usually keeps up to 512 bytes of the note, and `inspect` shows all that was kept. If the note was cut, it
@@ -91,6 +101,7 @@ impl LockArgs {
             next: false,
             conflict_exit_code: None,
             no_reenter: false,
+            follow_job: false,
             label: None,
             unset: Vec::new(),
         }

@@ -122,9 +122,9 @@ pub struct RunArgs {
     pub hold_tree: bool,
     /// Act as on TERM when the process that started rlock dies
     ///
-    /// Use this if a CI runner cancels a step by signalling only the step's shell. A waiting rlock leaves the queue. A
-    /// running command gets TERM, even with --no-forward. If rlock was started with TERM ignored, the command gets KILL
-    /// instead. Only the direct parent counts, so start rlock with exec; see rlock-ci(7).
+    /// A waiting rlock leaves the queue. A running command gets TERM, even with --no-forward. If rlock was started with
+    /// TERM ignored, the command gets KILL instead. Only the direct parent counts. On GitLab CI, use --follow-job
+    /// instead.
     #[arg(long)]
     pub die_with_parent: bool,
     /// Sleep for a random time up to this long before requesting the lock [default: 0]

@@ -151,16 +151,26 @@ impl ClaimFile {
         fs::read_dir(FOLDERS[0]).into_iter().flatten().flatten().filter_map(|entry| Some((claim_of(&entry)?, entry)))
     }
 
+    /// This user's claim files that are not empty, unlocked and without their spares.
+    pub(super) fn all_written() -> impl Iterator<Item = (ClaimId, Self)> {
+        let written = Self::list().filter(|(_, entry)| entry.metadata().is_ok_and(|stat| stat.len() > 0));
+        written.filter_map(|(id, entry)| Some((id, Self::open_at(entry.path(), &mut OpenOptions::new())?)))
+    }
+
     /// Admits adopters. A claim file that cannot be written is removed, so that nested runs are refused instead of
     /// waiting.
     pub fn open(&self, info: &ClaimInfo) {
-        let written =
-            serde_json::to_vec(info).map_err(io::Error::from).and_then(|text| self.file.write_all_at(&text, 0));
+        let written = self.write(info);
         if written.is_err() {
             self.remove();
         } else if Duration::from_millis(info.ttl_ms) > timing::GREATEST_TTL {
             self.keep_for(Duration::from_millis(info.ttl_ms));
         }
+    }
+
+    /// Writes `content` as JSON into the empty file.
+    pub(super) fn write(&self, content: &impl Serialize) -> io::Result<()> {
+        self.file.write_all_at(&serde_json::to_vec(content)?, 0)
     }
 
     /// The claim info; `None` if the claim file is closed.
@@ -176,7 +186,7 @@ impl ClaimFile {
         serde_json::from_slice(&text).ok()
     }
 
-    fn text(&self) -> Option<Vec<u8>> {
+    pub(super) fn text(&self) -> Option<Vec<u8>> {
         let length = usize::try_from(self.file.metadata().ok()?.len()).ok().filter(|length| *length > 0)?;
         // Room for a store whose name is a path of the greatest length, escaped.
         let mut text = vec![0; length.min(16 * 1024)];

@@ -11,6 +11,7 @@ use anyhow::Context as _;
 use super::context::RunContext;
 use super::event_loop::sleep;
 use super::events::Input;
+use super::held_claims::HeldClaims;
 use super::parent::Parent;
 use super::reporter::Reporter;
 use super::{claim_events, claim_output, holding, setup};
@@ -20,26 +21,54 @@ use crate::exit::{Exit, ExitKind};
 use crate::lock::handle::LockHandle;
 use crate::lock::lease::Loss;
 use crate::lock::message::ClaimCommand;
+use crate::report::RunNotice;
 use crate::settings::{RunSettings, Settings};
 use crate::signal::{self, Signals};
 use crate::sys::events::Timer;
-use crate::timing;
+use crate::{ci, timing};
 
 /// The time that each key adds to giving up: a round trip between continents. A key left held costs its whole ttl.
 const GIVE_UP_TIMEOUT_PER_KEY: Duration = Duration::from_millis(200);
 
 /// Waits for the keys as `run` does, and prints the claims in `format`. On failure it releases what it has.
 pub fn acquire(settings: &Settings, run: &RunSettings, format: Format) -> anyhow::Result<Exit> {
+    Ok(match wait_and_print(settings, run, format, None)? {
+        Acquired::Held(held) => {
+            held.leave();
+            ExitKind::Ok.exit()
+        }
+        Acquired::Failed(exit) => exit,
+    })
+}
+
+/// The result of an `acquire`.
+pub(super) enum Acquired {
+    Held(Box<HeldClaims>),
+    Failed(Exit),
+}
+
+/// Like [`acquire`], but goes on renewing. The wait ends when `has_job_ended` says so.
+pub(super) fn wait_and_print(
+    settings: &Settings,
+    run: &RunSettings,
+    format: Format,
+    has_job_ended: Option<&dyn Fn() -> bool>,
+) -> anyhow::Result<Acquired> {
     holding::await_releases(run);
     let mut context = RunContext::new(settings, run);
     let mut reporter = Reporter::new(&context);
-    let result = obtain(&mut context, &mut reporter, format);
+    let result = obtain(&mut context, &mut reporter, format, has_job_ended);
     context.clean_up();
     reporter.flush();
     result
 }
 
-fn obtain(context: &mut RunContext<'_>, reporter: &mut Reporter, format: Format) -> anyhow::Result<Exit> {
+fn obtain(
+    context: &mut RunContext<'_>,
+    reporter: &mut Reporter,
+    format: Format,
+    has_job_ended: Option<&dyn Fn() -> bool>,
+) -> anyhow::Result<Acquired> {
     let signals = Signals::block_all()?;
     let parent = context.run.die_with_parent.then(Parent::watch).transpose()?;
     context.begin_provisionally();
@@ -47,15 +76,12 @@ fn obtain(context: &mut RunContext<'_>, reporter: &mut Reporter, format: Format)
     let (stores, _) = setup::create_members(context, |cancel, requirements| setup::open(store, cancel, requirements))?;
     let timer = setup::timer()?;
     let lock = setup::start_workers(context, reporter, stores)?;
-    let mut acquisition = Acquisition { lock, signals, timer, parent };
+    let mut acquisition = Acquisition { lock, signals, timer, parent, has_job_ended };
     let result = acquisition.run(context, reporter, format);
     let mut lock = acquisition.lock;
     let failure = match result {
-        Ok(WaitResult::Held) => {
-            lock.send_to_all(ClaimCommand::Leave);
-            return Ok(ExitKind::Ok.exit());
-        }
-        Ok(WaitResult::Failed(exit)) => Ok(exit),
+        Ok(WaitResult::Held) => return Ok(Acquired::Held(Box::new(HeldClaims::new(lock, &context.members)))),
+        Ok(WaitResult::Failed(exit)) => Ok(Acquired::Failed(exit)),
         Err(error) => Err(error),
     };
     let is_closed = context.members.close_files();
@@ -84,15 +110,17 @@ enum Goal {
 }
 
 /// The claims, and what else ends a wait for them.
-struct Acquisition {
+struct Acquisition<'a> {
     lock: LockHandle,
     signals: Signals,
     timer: Timer,
     /// With `--die-with-parent`.
     parent: Option<Parent>,
+    /// With `--follow-job`.
+    has_job_ended: Option<&'a dyn Fn() -> bool>,
 }
 
-impl Acquisition {
+impl Acquisition<'_> {
     fn run(
         &mut self,
         context: &mut RunContext<'_>,
@@ -138,14 +166,15 @@ impl Acquisition {
             if deadline.is_some_and(|deadline| BootInstant::now() >= deadline) {
                 return Ok(lost(context, reporter, Loss::Late));
             }
-            let until = deadline.into_iter().chain(reporter.next_progress_at()).min();
+            let check_job_at = self.has_job_ended.map(|_| BootInstant::now() + ci::CHECK_EVERY);
+            let until = [deadline, check_job_at, reporter.next_progress_at()].into_iter().flatten().min();
             sleep(&self.timer, until, &[Some(self.signals.as_fd()), self.lock.fd()])
                 .context(ExitKind::Os.error("cannot wait for events"))?;
             reporter.show_progress();
         }
     }
 
-    /// The exit, if a signal or the parent's death ends the wait.
+    /// The exit, if a signal, the parent's death or the end of the CI job ends the wait.
     fn interruption(&mut self, context: &RunContext<'_>, reporter: &Reporter) -> Option<Exit> {
         while let Some(received) = self.signals.read() {
             if received.signal == libc::SIGCHLD {
@@ -158,10 +187,13 @@ impl Acquisition {
                 return Some(Exit::Signal(received.signal));
             }
         }
-        if !self.parent.as_ref()?.is_dead() {
+        if self.parent.as_ref().is_some_and(Parent::is_dead) {
+            reporter.log(context, RunNotice::ParentDied(None));
+        } else if self.has_job_ended.is_some_and(|has_ended| has_ended()) {
+            reporter.log(context, RunNotice::JobEnded(None));
+        } else {
             return None;
         }
-        reporter.parent_died(context);
         Some(Exit::Signal(libc::SIGTERM))
     }
 

@@ -1,22 +1,46 @@
-//! Releases the claims of a run whose rlock was killed. It runs in the keeper, on that process's copy of the context.
+//! Logs a run whose rlock was killed, and releases its claims.
 
 use super::context::RunContext;
+use super::members::Level;
 use crate::claim::Op;
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
 use crate::history::LogEntry;
+use crate::lock::running_step;
 use crate::net::cancel::Cancel;
 use crate::report::Owner;
 use crate::store::OpRequest;
 use crate::timing;
 
-/// Call it once the tree is empty. `pid` was rlock's. Whatever it cannot release soon expires by itself.
+/// Call it before the command starts, so that a step can be logged after its death.
+pub(super) fn prepare(context: &RunContext<'_>) {
+    for member in context.members.configured() {
+        if let (Some(outer), Some(own_file)) = (&member.outer, &member.claim_file)
+            && let Some(entry) = context.enclosing.step_entry(outer, &lost(context.record(Level::Configured)))
+        {
+            running_step::begin(own_file, entry);
+        }
+    }
+}
+
+/// The log entry of a killed run. It has no code, since only its parent learns how rlock has ended.
+fn lost(record: String) -> LogEntry {
+    LogEntry { record, code: None, ..LogEntry::finished(ExitKind::Lost, 0) }
+}
+
+/// Runs in the keeper, on that process's copy of the context, once the tree is empty. `pid` was rlock's. Whatever it
+/// cannot release soon expires by itself.
 pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootInstant>) {
     // Only the file of a claim that the run itself was granted is open.
     let members = context.members.configured();
     let owned: Vec<_> = members.filter_map(|member| Some((member, member.claim_file.as_ref()?.info()?))).collect();
     let Ok(cancel) = Cancel::new() else { return };
     let mut store = context.settings.store.open_backend(&cancel);
+    for member in context.members.configured() {
+        if let Some(own_file) = &member.claim_file {
+            running_step::log(store.as_mut(), &member.key, member.claim, own_file);
+        }
+    }
     if owned.is_empty() || store.liveness().is_some() {
         return;
     }
@@ -27,10 +51,7 @@ pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootIn
     let deadline = BootInstant::now() + timing::BRIEF_RELEASE;
     let lost = LogEntry {
         held_ms: Some(started.map_or(0, |at| ms(BootInstant::now().since(at)))),
-        record: Owner { pid: Some(pid), ..Owner::here(context.run) }.to_record(context.options),
-        // Only its parent learns how rlock has ended.
-        code: None,
-        ..LogEntry::finished(ExitKind::Lost, 0)
+        ..lost(Owner { pid: Some(pid), ..Owner::here(context.run) }.to_record(context.options))
     };
     for (member, info) in owned.into_iter().rev() {
         let id = member.claim;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use nix::unistd::Pid;
 
 use crate::claim::{ClaimId, Entry};
+use crate::history::LogEntry;
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
 use crate::lock::inherited::{self, ClaimList};
@@ -68,8 +69,15 @@ impl Enclosing {
     }
 
     /// Whether a run around this one uses claim `id`.
-    pub(super) fn is_inside_user_of(&self, id: ClaimId) -> bool {
+    fn is_inside_user_of(&self, id: ClaimId) -> bool {
         self.runs().iter().any(|run| ClaimFile::is_used_by(id, *run))
+    }
+
+    /// The `summary` of this run as the log entry of a step under `outer`. `None` if the run is no step: no `acquire`
+    /// made that claim, or the run is part of another step.
+    pub(super) fn step_entry(&self, outer: &OuterClaim, summary: &LogEntry) -> Option<LogEntry> {
+        let is_step = outer.info.acquired && !self.is_inside_user_of(outer.id);
+        is_step.then(|| LogEntry { id: Some(outer.id), limit: Some(outer.info.limit), ..summary.clone() }.into_step())
     }
 
     /// Whether the attempt of `record` still runs, if this host can tell better than the store. This run is `here`, and

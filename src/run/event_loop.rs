@@ -1,6 +1,7 @@
 //! The event loop: gathers what happened, asks the [`Supervisor`], and performs its actions.
 
 mod admission;
+mod caller;
 mod extension;
 mod hold;
 mod leftovers;
@@ -17,7 +18,6 @@ use nix::unistd::Pid;
 
 use self::extension::Extension;
 use super::admission::Admission;
-use super::claim_events;
 use super::context::RunContext;
 use super::events::{Action, Input, Policy};
 use super::job::{Job, SURVIVOR_TIMEOUT};
@@ -25,7 +25,9 @@ use super::parent::Parent;
 use super::reporter::Reporter;
 use super::script_link::ScriptLink;
 use super::supervisor::Supervisor;
+use super::{after_kill, claim_events};
 use crate::child::Program;
+use crate::ci::JobProcesses;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::history::Cause;
@@ -51,6 +53,8 @@ pub(super) struct Resources {
     pub(super) lock: LockHandle,
     /// With `--die-with-parent`, until it dies.
     pub(super) parent: Option<Parent>,
+    /// With `--follow-job`, until the CI job ends.
+    pub(super) ci_job: Option<JobProcesses>,
 }
 
 /// A release that is decided on, but not sent yet.
@@ -122,13 +126,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             self.feed(Input::Tick);
             self.reporter.show_progress();
             self.read_signals();
-            if self.resources.parent.as_ref().is_some_and(Parent::is_dead) {
-                self.resources.parent = None;
-                // A signal to the whole group may have killed it just now.
-                self.read_signals();
-                self.hurry();
-                self.feed(Input::ParentDied(Parent::death_signal()));
-            }
+            self.check_caller();
             self.read_claim_events();
             self.drive_admission();
             self.drive_extension();
@@ -155,6 +153,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             self.extension_ends_at(),
             self.count_at,
             self.check_script_at(),
+            self.check_caller_at(),
             self.reporter.next_progress_at(),
         ];
         let keeper = self.keeper().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
@@ -331,7 +330,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::SaySignalInPause(number) => self.log(RunNotice::Pause(PauseNotice::Signal(number))),
             Action::SayHoldingTree(_) if self.context.holding.is_some() => self.admit_script(),
             Action::SayHoldingTree(count) => self.log(RunNotice::HoldingTree(count)),
-            Action::SayParentDied(signal) => self.log(RunNotice::ParentDied(signal)),
+            Action::SayParentDied(signal) => self.say_caller_ended(signal),
             Action::SayLeftToAdopter => self.log(RunNotice::LeftToAdopter),
             Action::SayAtRisk { since, ends } => self.reporter.at_risk(self.context, since, ends),
             Action::SayOutlived => self.reporter.outlived(self.context),
@@ -363,6 +362,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     fn spawn(&mut self) -> Option<Input> {
         self.reporter.before_spawn(self.context);
+        after_kill::prepare(self.context);
         self.context.is_spawned = true;
         if let Some(kept) = &mut self.context.kept_stderr {
             kept.begin();

@@ -41,7 +41,7 @@ pub enum Input {
         /// The command's first process sent it.
         from_command: bool,
     },
-    /// rlock's parent has died, and the command is to get this signal (`--die-with-parent`).
+    /// rlock's parent has died (`--die-with-parent`) or its CI job has ended, and the command is to get this signal.
     ParentDied(i32),
     /// The ttl of the grant that follows. An adopted claim brings its own.
     Ttl(Duration),

@@ -10,15 +10,15 @@ pub(super) mod register;
 use std::io::Read as _;
 use std::os::fd::{AsFd as _, RawFd};
 use std::os::unix::net::UnixStream;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::thread;
 use std::time::Duration;
-use std::{io, thread};
 
 use nix::sys::wait::WaitPidFlag;
 use nix::unistd::Pid;
 
 use self::descriptor::MarkedDescriptor;
 use self::earlier::EarlierHold;
+use super::background::{self, cannot_start};
 use super::context::RunContext;
 use super::enclosing::Enclosing;
 use super::event_loop::sleep;
@@ -32,7 +32,6 @@ use crate::clock::BootInstant;
 use crate::exit::{Error, Exit, ExitKind};
 use crate::key::Key;
 use crate::lock::inherited::ClaimList;
-use crate::report::{Logger, Notice};
 use crate::settings::{Command, RunSettings, Settings};
 use crate::signal::{self, Signals};
 use crate::sys::descriptors::Descriptor;
@@ -192,30 +191,15 @@ impl Request<'_> {
     }
 }
 
-/// Runs in the forked child. Never returns, so nothing that it has inherited is dropped.
+/// Runs in the forked child.
 fn run_in_background(settings: &Settings, run: &RunSettings, start: Start, adopted: ClaimList) -> ! {
-    let result = catch_unwind(AssertUnwindSafe(|| {
+    background::exit_after(settings, || {
         let holding = Some(ScriptLink::new(start).map_err(|error| cannot_start(&error))?);
         let _entry = register::enter(&run.keys);
         let enclosing = Enclosing::of(ClaimList::inherited().with(adopted.0));
         let context = RunContext { enclosing, holding, ..RunContext::new(settings, run) };
         supervise(context, |cancel, requirements| setup::open(&settings.store, cancel, requirements))
-    }));
-    // The hook has reported any panic.
-    let exit = result.unwrap_or(Ok(ExitKind::Software.exit())).unwrap_or_else(|error| {
-        let logger = Logger::new(settings.output);
-        logger.log(&Notice::Error(&error));
-        logger.finish(timing::LONGEST_TRY);
-        ExitKind::of(&error).exit()
-    });
-    if let Exit::Signal(number) = exit {
-        signal::die_of(number);
-    }
-    sys::exit_now(exit.shown().into())
-}
-
-fn cannot_start(error: &io::Error) -> Error {
-    ExitKind::Os.error(format!("cannot start the process that renews the lock: {error} (see ulimit -u and -n)"))
+    })
 }
 
 /// Before a `run` that may give up, waits for the releases of this host's scripts that have just ended. Their locks must

@@ -58,11 +58,7 @@ fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Optio
     if summary.is_skip() || summary.result == Some(RunResult::Released) {
         return None;
     }
-    let note = |outer: &OuterClaim| {
-        // A run inside a step is part of that step.
-        let is_step = outer.info.acquired && !context.enclosing.is_inside_user_of(outer.id);
-        is_step.then(|| LogEntry { id: Some(outer.id), limit: Some(outer.info.limit), ..summary.clone() }.into_step())
-    };
+    let note = |outer: &OuterClaim| context.enclosing.step_entry(outer, summary);
     let note = if context.has_workers {
         let mut members = context.members.ids_at(Level::Configured).map(|id| &context.members[id]);
         note(members.find(|member| member.key == *key && member.token.is_some())?.outer.as_ref()?)

@@ -15,6 +15,7 @@ use super::members::{Level, Member};
 use super::parent::Parent;
 use super::reporter::Reporter;
 use crate::child::Program;
+use crate::ci::JobProcesses;
 use crate::claim::{AcquireRequest, ClaimId};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
@@ -35,6 +36,9 @@ use crate::{registry, sys, timing};
 
 /// How long a run that cannot begin waits for the store to release its claim.
 const SETUP_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
+
+const JOB_HAS_ENDED: &str = "the CI job has ended (--follow-job); not run: work that outlives its job needs \
+                             RLOCK_FOLLOW_JOB=false instead of the option";
 
 /// A store that is ready for its worker.
 pub(super) struct OpenStore {
@@ -89,6 +93,11 @@ pub(super) fn start(
     open: impl FnOnce(&Cancel, &[Requirement]) -> Result<Box<dyn Backend>, Error>,
 ) -> anyhow::Result<Resources> {
     let run = context.run;
+    let ci_job = run.job_processes.clone();
+    // Even a request could do harm, since `--supersede` displaces other waiters.
+    if ci_job.as_ref().is_some_and(JobProcesses::has_ended) {
+        return Err(ExitKind::Busy.error(JOB_HAS_ENDED).into());
+    }
     let program = match run.command.clone().context("a run needs a command")? {
         Command::Shell(line) => Program::in_shell(run.shell.as_deref(), line)?,
         Command::Descriptor(_) => Program::none(),
@@ -124,7 +133,7 @@ pub(super) fn start(
         lock.give_up(BootInstant::now() + SETUP_RELEASE_TIMEOUT);
         return Err(error.into());
     }
-    Ok(Resources { program, signals, timer, job: Job::new(keeper), lock, parent })
+    Ok(Resources { program, signals, timer, job: Job::new(keeper), lock, parent, ci_job })
 }
 
 /// Only after the fork, since a file that hangs leaves a thread.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::given::Given;
 use super::sources::Sources;
 use super::{Command, ReportTarget, Task, once, order, table, timetable, values};
+use crate::ci::{GitHubJob, JobProcesses};
 use crate::claim::{ClaimOptions, EarlierBuilds, Limit};
 use crate::cli::{AcquireArgs, Format, LockArgs, OnLostArg, RunArgs};
 use crate::exit::{Error, ExitKind};
@@ -78,6 +79,10 @@ pub struct RunSettings {
     pub success_codes: Vec<u8>,
     /// Whether the death of rlock's parent counts as TERM.
     pub die_with_parent: bool,
+    /// The CI job that `run` or `hold` follows.
+    pub(crate) job_processes: Option<JobProcesses>,
+    /// The CI job that `acquire` follows.
+    pub(crate) github_job: Option<GitHubJob>,
     /// The longest random delay before the first acquire request.
     pub jitter: Duration,
     /// A note shown next to the holder.
@@ -197,6 +202,8 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         keep_stderr: false,
         success_codes: Vec::new(),
         die_with_parent: false,
+        job_processes: None,
+        github_job: None,
         jitter: Duration::ZERO,
         report: None,
         metrics: None,

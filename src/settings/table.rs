@@ -50,6 +50,7 @@ settings! {
     CONFLICT_EXIT_CODE: u8 = "conflict-exit-code", Number, "75", Either, RUN, values::exit_code;
     DIE_WITH_PARENT: () = "die-with-parent", Switch, "true", Either, RUN, |_| Ok(());
     EXPECT: Expected = "expect", Duration, r#""26h""#, Table, RUN, expected::parse;
+    FOLLOW_JOB: () = "follow-job", Switch, "true", Either, LOCKING, |_| Ok(());
     HOLD_AT_LEAST: Duration = "hold-at-least", Duration, r#""50s""#, Either, RUN_HOLD, |it| it.up_to(DAY);
     HOLD_TREE: () = "hold-tree", Switch, "true", Either, RUN_HOLD, |_| Ok(());
     JITTER: Duration = "jitter", Duration, r#""10s""#, Either, RUN_HOLD, |it| it.up_to(DAY);

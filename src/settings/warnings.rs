@@ -79,7 +79,8 @@ fn about_variables(given: &[String], takes_lock: bool) -> Vec<String> {
         let option = variable.strip_prefix("RLOCK_")?.to_lowercase().replace('_', "-");
         let setting = table::named(&option)?;
         let is_ignored = takes_lock || setting.scope() == Scope::Top;
-        let is_read = [table::URL.name(), table::RECOVERY_GRACE.name()].contains(&option.as_str());
+        let is_read =
+            [table::URL.name(), table::RECOVERY_GRACE.name(), table::FOLLOW_JOB.name()].contains(&option.as_str());
         // Scripts may keep their key in RLOCK_NAME, and a new warning would make cron mail.
         let is_callers = option == table::NAME.name() || given.iter().any(|name| name == setting.name());
         (is_ignored && !is_read && !is_callers)

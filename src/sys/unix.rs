@@ -149,7 +149,7 @@ pub fn utc_offset(seconds: u64) -> i32 {
     let Ok(time) = seconds.try_into() else { return 0 };
     let mut local = MaybeUninit::<libc::tm>::uninit();
     // SAFETY: both pointers are valid, and the result is null or points to `local`, filled in. The call reads TZ, and
-    // rlock never changes its own environment.
+    // rlock never changes its environment while it has other threads.
     let local = unsafe { libc::localtime_r(&raw const time, local.as_mut_ptr()).as_ref() };
     local.and_then(|local| local.tm_gmtoff.try_into().ok()).unwrap_or(0)
 }

@@ -4,6 +4,7 @@
 //! The folders `locks`, `nested`, `output`, `run`, `signals` and `subcommands` hold what every store must do. They run
 //! on the store that `RLOCK_DEPLOYMENT` names, by default the local one.
 
+mod act;
 mod doctor;
 mod hosted;
 mod input;

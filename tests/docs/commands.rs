@@ -31,7 +31,18 @@ const NOT_RUN: &[(&str, &[&str])] = &[
     // Run by tests/docs/remote.rs.
     ("docs/remote.md", &["ssh", "docker run", "docker exec", "psql", "sudo"]),
     // Run or compared with the program by tests/cli.
-    ("docs/ci.md", &["GitHub Actions", "GitLab CI", "Jenkins"]),
+    (
+        "docs/ci.md",
+        &[
+            "GitHub Actions",
+            "The action",
+            "One step",
+            "GitLab CI",
+            "Several lines",
+            "Installing rlock on a runner",
+            "Jenkins",
+        ],
+    ),
     ("docs/redis.md", &["Commands by subcommand"]),
     // scripts/archive.sh, scripts/deb.sh and tests/store do the same with commands of their own.
     ("docs/install.md", &["Static binary", "Debian package"]),

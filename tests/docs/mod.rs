@@ -44,7 +44,7 @@ fn files_in(path: &str) -> Vec<String> {
 }
 
 /// The directory with the programs of a tool, which is installed if need be.
-fn tool(name: &str) -> String {
+pub(crate) fn tool(name: &str) -> String {
     let installed = Command::new(root("scripts/tool.sh")).arg(name).output().unwrap();
     kit::Done::from(installed).code(0).stdout.trim().to_owned()
 }

@@ -28,7 +28,7 @@ fn lint(workflow: &str) -> Done {
 #[ignore = "needs micromamba and shellcheck"]
 fn actionlint_passes_the_examples() {
     let all = pages().into_iter().flat_map(|path| blocks(&read(&path)));
-    let examples: Vec<_> = all.filter(|block| block.language == "yaml" && block.text.contains("- run: ")).collect();
+    let examples: Vec<_> = all.filter(|block| block.language == "yaml" && block.text.contains(" run: ")).collect();
     assert!(examples.len() >= 2, "{examples:?}");
     for example in examples {
         lint(&completed(&example.text)).is(0, "");

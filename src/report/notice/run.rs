@@ -54,6 +54,7 @@ pub enum RunNotice<'a> {
     ClientStopped(&'a str),
     LeftInBackground,
     AdopterCannotExpect,
+    JobEnded(Option<i32>),
 }
 
 impl RunNotice<'_> {
@@ -104,7 +105,8 @@ impl RunNotice<'_> {
             Self::ClientStopped(client) => may_go_on(client),
             Self::AdopterCannotExpect => NOT_EXPECTED.into(),
             Self::LeftInBackground => LEFT_IN_BACKGROUND.into(),
-            Self::ParentDied(signal) => parent_died(signal),
+            Self::ParentDied(signal) => stopped_because(PARENT_DIED, signal),
+            Self::JobEnded(signal) => stopped_because("the CI job has ended (--follow-job)", signal),
             Self::Kept { until_ms } => format!("kept until {}, as --hold-at-least asks", instant(until_ms)),
             Self::WasNotHeld { keep } => {
                 let also = if keep { format!(", and it is {NOT_KEPT}") } else { String::new() };
@@ -196,9 +198,11 @@ fn consequence(on_lost: OnLost) -> &'static str {
     }
 }
 
-fn parent_died(signal: Option<i32>) -> String {
+const PARENT_DIED: &str = "the process that started rlock has died (--die-with-parent)";
+
+fn stopped_because(cause: &str, signal: Option<i32>) -> String {
     let then = signal.map_or("not run".into(), |number| format!("the command gets {}", signal::name(number)));
-    format!("the process that started rlock has died (--die-with-parent); {then}")
+    format!("{cause}; {then}")
 }
 
 fn clock_jumped(store: &str, ms: i64) -> String {

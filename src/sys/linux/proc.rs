@@ -1,7 +1,7 @@
 //! What /proc shows: the state, parent, children and open files of processes, and the boot id.
 
 use std::collections::HashMap;
-use std::ffi::CStr;
+use std::ffi::{CStr, OsStr};
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::fd::RawFd;
 use std::os::unix::fs::MetadataExt as _;
@@ -338,6 +338,12 @@ pub(crate) fn has_taken_flock(pid: Pid, (device, inode): (u64, u64)) -> bool {
 pub(crate) fn arguments_of(pid: Pid) -> Vec<String> {
     let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     String::from_utf8_lossy(&line).split_terminator('\0').map(Into::into).collect()
+}
+
+/// Whether the process had this variable when it called exec. `None` if its variables cannot be read.
+pub(crate) fn was_started_with(pid: Pid, name: &str, value: &OsStr) -> Option<bool> {
+    let wanted = [name.as_bytes(), b"=", value.as_encoded_bytes()].concat();
+    Some(fs::read(format!("/proc/{pid}/environ")).ok()?.split(|byte| *byte == 0).any(|entry| entry == wanted))
 }
 
 /// The holder in a `lock:` line of fdinfo, if that is a flock on `inode`.

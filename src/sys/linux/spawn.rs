@@ -1,6 +1,6 @@
 //! Starts processes: a fork of this one, and a program, with a wait for its exec that can be cut short.
 
-use std::ffi::{CStr, c_char, c_int, c_uint};
+use std::ffi::{CStr, CString, c_char, c_int, c_uint};
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io, ptr};
@@ -25,11 +25,7 @@ static IS_FORKED: AtomicBool = AtomicBool::new(false);
 /// Forks, and returns the child's pid in the parent and `None` in the child, which must leave through [`exit_now`].
 /// Fails in a multi-threaded process, whose child could safely call almost nothing.
 pub fn fork() -> io::Result<Option<Pid>> {
-    // SAFETY: unsharing the thread group changes nothing; it only fails if there are other threads.
-    let is_alone = !is_filtered() && unsafe { libc::unshare(libc::CLONE_THREAD) } == 0;
-    if !is_alone && fs::read_dir("/proc/self/task")?.count() != 1 {
-        return Err(io::Error::other("there is more than one thread"));
-    }
+    check_single_thread()?;
     // SAFETY: there is no other thread that could hold a lock at this moment.
     match unsafe { libc::fork() } {
         -1 => Err(io::Error::last_os_error()),
@@ -39,6 +35,30 @@ pub fn fork() -> io::Result<Option<Pid>> {
         }
         pid => Ok(Some(Pid::from_raw(pid))),
     }
+}
+
+fn check_single_thread() -> io::Result<()> {
+    // SAFETY: unsharing the thread group changes nothing; it only fails if there are other threads.
+    let is_alone = !is_filtered() && unsafe { libc::unshare(libc::CLONE_THREAD) } == 0;
+    if !is_alone && fs::read_dir("/proc/self/task")?.count() != 1 {
+        return Err(io::Error::other("there is more than one thread"));
+    }
+    Ok(())
+}
+
+/// Empties an inherited variable in place, so that /proc no longer shows its value. Fails in a multi-threaded process.
+pub(crate) fn blank_variable(name: &str) -> io::Result<()> {
+    check_single_thread()?;
+    let name = CString::new(name)?;
+    // SAFETY: no other thread can change the environment.
+    let value = unsafe { libc::getenv(name.as_ptr()) };
+    if !value.is_null() {
+        // SAFETY: `getenv` returns a string that ends in a null.
+        let length = unsafe { libc::strlen(value) };
+        // SAFETY: the inherited variables are in writable memory, and nothing borrows them.
+        unsafe { value.write_bytes(0, length) };
+    }
+    Ok(())
 }
 
 /// Runs `work` in a child that has a session of its own, and keeps neither the caller's directory nor any descriptor

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 
 use super::Fixture;
 use crate::cli::support::manual;
-use crate::cli::support::pipeline::{Pipeline, Step, gitlab_example};
+use crate::cli::support::pipeline::{Pipeline, RELEASED_GITHUB_STEP, Step, released_gitlab_job};
 use crate::cli::support::runner::{Executor, Nesting, Runner, tree};
 
 /// The step that is named in `block` says so, and goes on until the test is over. It takes a moment to stop.
@@ -110,7 +110,7 @@ fn a_gitlab_job_that_is_cancelled_in_its_before_script_starts_nothing() {
     let pipeline = Pipeline::gitlab();
     let runner = Runner::GitLab(Executor::LikeSu, Nesting::Subshell);
     let jobs = pipeline.steps.iter().map(|step| step.script.clone()).filter(|job| job.contains("--die-with-parent"));
-    for job in jobs.chain([gitlab_example()]) {
+    for job in jobs.chain([released_gitlab_job()]) {
         let fixture = Fixture::new();
         fixture.write("work", "#!/bin/sh\n[ \"$1\" = renew ] || echo \"$@\" >> started\n");
         fixture.through("install", &["-D", "work", "bin/rlock"]).done().is(0, "");
@@ -163,8 +163,7 @@ fn a_cancel_during_the_release_does_not_end_it() {
 
 #[test]
 fn one_step() {
-    let text = manual::example("ci.md", "One step");
-    let line = text.lines().find_map(|line| line.trim().strip_prefix("- run: ")).unwrap();
+    let line = RELEASED_GITHUB_STEP;
     for runner in RUNNERS {
         let fixture = Fixture::new();
         fixture.write("work", WORK);

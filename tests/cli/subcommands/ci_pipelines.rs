@@ -3,7 +3,7 @@
 use super::Fixture;
 use crate::cli::program;
 use crate::cli::support::manual;
-use crate::cli::support::pipeline::{Pipeline, gitlab_example};
+use crate::cli::support::pipeline::{Pipeline, RELEASED_GITHUB_STEP, gitlab_lines, released_gitlab_job};
 use crate::cli::support::runner::{Executor, Runner};
 use crate::cli::support::sandbox::ELSEWHERE;
 
@@ -74,7 +74,7 @@ fn takes_turns_and_stops_when_cancelled(runner: Runner, script: &str, id: &str) 
     };
     let running = job("sleep 100", 0);
     let pid = fixture.written("pids");
-    assert!(fixture.held("job:deploy").record.contains(" 4711"));
+    assert!(fixture.held("job:deploy").record.contains("4711\""));
     let waiting = job("true", 1);
     let failing = job("false", 2);
     let passing = job("echo deployed", 3);
@@ -88,25 +88,27 @@ fn takes_turns_and_stops_when_cancelled(runner: Runner, script: &str, id: &str) 
 }
 
 #[test]
-fn the_github_example() {
-    let workflow = manual::read("examples/github-actions.yml");
-    let script = workflow.split_once("- run: ").unwrap().1.trim_start_matches('|');
+fn the_released_github_example() {
     for runner in [Runner::GitHub, Runner::Group, Runner::Kill] {
-        takes_turns_and_stops_when_cancelled(runner, script, "GITHUB_RUN_ID");
+        takes_turns_and_stops_when_cancelled(runner, RELEASED_GITHUB_STEP, "GITHUB_RUN_ID");
+    }
+}
+
+fn gitlab_examples_take_turns(executors: &[Executor]) {
+    let example = gitlab_lines(&manual::read("examples/gitlab-ci.yml"));
+    for runner in Runner::gitlab(executors) {
+        takes_turns_and_stops_when_cancelled(runner, &example, "CI_JOB_URL");
+        takes_turns_and_stops_when_cancelled(runner, &released_gitlab_job(), "CI_JOB_ID");
     }
 }
 
 #[test]
 fn the_gitlab_example() {
-    for runner in Runner::gitlab(&[Executor::LikeSu, Executor::Shell, Executor::Docker, Executor::Kubernetes]) {
-        takes_turns_and_stops_when_cancelled(runner, &gitlab_example(), "CI_JOB_ID");
-    }
+    gitlab_examples_take_turns(&[Executor::LikeSu, Executor::Shell, Executor::Docker, Executor::Kubernetes]);
 }
 
 #[test]
 #[ignore = "needs root"]
 fn the_gitlab_example_under_su() {
-    for runner in Runner::gitlab(&[Executor::Su]) {
-        takes_turns_and_stops_when_cancelled(runner, &gitlab_example(), "CI_JOB_ID");
-    }
+    gitlab_examples_take_turns(&[Executor::Su]);
 }

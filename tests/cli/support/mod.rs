@@ -1,5 +1,6 @@
 //! Helpers that several folders use.
 
+pub(crate) mod github_job;
 pub(crate) mod job;
 pub(crate) mod manual;
 pub(crate) mod paused;

@@ -1,4 +1,4 @@
-//! The manual's patterns for a lock across steps, as the scripts that each CI system would run.
+//! The patterns for a lock across steps, from this manual and earlier ones, as the scripts that each CI system would run.
 
 use kit::{Cmd, Fixture, TestStore};
 
@@ -11,10 +11,20 @@ pub(crate) struct Step {
     pub(crate) clean_up: String,
 }
 
-/// The lines of the job in examples/gitlab-ci.yml.
-pub(crate) fn gitlab_example() -> String {
-    manual::read("examples/gitlab-ci.yml").split_once("script:").unwrap().1.replace("\n    - ", "\n")
+/// The lines of a GitLab job whose scripts come last.
+pub(crate) fn gitlab_lines(job: &str) -> String {
+    let (_, scripts) = job.split_once("script:").unwrap();
+    scripts.lines().filter_map(|line| line.strip_prefix("    - ")).collect::<Vec<_>>().join("\n")
 }
+
+/// The lines of the single job that 0.4.0 advised.
+pub(crate) fn released_gitlab_job() -> String {
+    gitlab_lines(include_str!("released/gitlab-job.yml"))
+}
+
+/// The single step for GitHub that 0.4.0 advised.
+pub(crate) const RELEASED_GITHUB_STEP: &str =
+    r#"exec rlock run -k job:deploy -w 30m --wait-log 1m --label "run $GITHUB_RUN_ID" -- ./deploy.sh"#;
 
 /// The steps of a pattern, whose first acquires `job:deploy`.
 pub(crate) struct Pipeline {
@@ -30,7 +40,7 @@ impl Pipeline {
     }
 
     pub(crate) fn github() -> Self {
-        let text = example("ci.md", "GitHub Actions");
+        let text = include_str!("released/github-steps.yml");
         assert!(text.ends_with("    if: always()\n"));
         let lines: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("  - run: ")).collect();
         Self::ending_always("bash", &lines)
@@ -44,7 +54,7 @@ impl Pipeline {
 
     /// A cancelled pipeline runs no later job, not even one with `when: always`.
     pub(crate) fn gitlab() -> Self {
-        let text = example("ci.md", "GitLab CI");
+        let text = include_str!("released/gitlab-jobs.yml");
         let list = |job: &str, name: &str| {
             let lines = text.lines().skip_while(|line| *line != format!("{job}:")).skip(1);
             let lines = lines.take_while(|line| line.starts_with(' ')).skip_while(|line| *line != format!("  {name}:"));

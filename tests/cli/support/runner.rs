@@ -113,7 +113,7 @@ impl Runner {
                     fixture.write(name, format!("trap 'exit 1' TERM\nset -eo pipefail\n{lines}\nexit 0\n"));
                 }
                 // A login shell has its own PATH.
-                let job = format!("PATH='{}'\n{script}", manual::path());
+                let job = format!("export GITLAB_CI=true PATH='{}'\n{script}", manual::path());
                 let mut outer = shell.sibling(program).env("JOB", job).stdin(File::open(fixture.path(name)).unwrap());
                 outer.0.args(args);
                 outer

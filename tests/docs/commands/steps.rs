@@ -35,7 +35,6 @@ pub(crate) fn of(section: &Section) -> Result<Vec<Step>, String> {
             }
             "crontab" => steps.push(crontab(block)?),
             "ini" => steps.extend(unit(block)?),
-            "yaml" => steps.push(yaml(block)?),
             other => return Err(format!("line {line}: no test runs a block of {other:?}")),
         }
     }
@@ -161,40 +160,6 @@ fn unit(block: &Block) -> Result<Vec<Step>, String> {
     }
     Ok(steps)
 }
-
-/// The steps of a CI job, with its environment.
-fn yaml(block: &Block) -> Result<Step, String> {
-    let mut script = "export GITHUB_RUN_ID=42 GITHUB_RUN_NUMBER=7\n".to_owned();
-    let variables = block.text.lines().skip_while(|line| line.trim() != "env:").skip(1);
-    for (name, value) in
-        variables.map_while(|line| line.trim().split_once(": ")).filter(|(name, _)| !name.starts_with('-'))
-    {
-        let _ = writeln!(script, "export {name}='{value}'");
-    }
-    let runs: Vec<&str> = block.text.lines().filter_map(|line| line.trim().strip_prefix("- run: ")).collect();
-    if runs.is_empty() {
-        return Err(format!("line {}: the job runs nothing", block.line));
-    }
-    let count = runs.len();
-    for run in runs {
-        let _ = write!(script, "cat > step <<'END'\n{run}\nEND\n{CANCELLED}");
-    }
-    Ok(Step::new(block.line, script).checked(ran(count)))
-}
-
-/// Runs a step, then reruns it with a slow command and signals only its shell, as a runner does to cancel.
-const CANCELLED: &str = r#"bash -e ./step
-mkdir cancelled
-printf '#!/bin/sh\necho $$ > pid\nexec sleep 600\n' > cancelled/deploy.sh
-chmod +x cancelled/deploy.sh
-(cd cancelled && exec bash -e ../step) & shell=$!
-retry [ -s cancelled/pid ]
-kill -TERM $shell
-wait $shell || true
-[ ! -e "/proc/$(cat cancelled/pid)" ]
-if rlock list | grep job:deploy; then exit 1; fi
-rm -r cancelled
-"#;
 
 /// A row of the flock table: both commands while the lock is free, then while it is held.
 fn flock_row(line: usize, cells: &[String]) -> Step {

@@ -1,0 +1,29 @@
+name: rlock
+description: Wait for a lock, and hold it until the job ends. The variable RLOCK_URL or a config file names the store.
+inputs:
+  key:
+    description: The key to lock. For several keys, give one on each line.
+    required: true
+  wait:
+    description: Fail the step if the lock is still busy after this long, such as 30m. By default there is no limit.
+    required: false
+  archive:
+    description: >-
+      The URL or the path of a release archive, for a runner that has no rlock in its PATH. By default it is the archive
+      of this version among the releases of the action's repository.
+    required: false
+  sha256:
+    description: The checksum of that archive. By default it comes from the file SHA256SUMS beside the archive.
+    required: false
+runs:
+  using: composite
+  steps:
+    # The inputs travel in variables, so that no shell interprets them.
+    - shell: bash
+      env:
+        INPUT_KEY: ${{ inputs.key }}
+        INPUT_WAIT: ${{ inputs.wait }}
+        INPUT_ARCHIVE: ${{ inputs.archive }}
+        INPUT_SHA256: ${{ inputs.sha256 }}
+        ACTION_REPOSITORY: ${{ github.action_repository }}
+      run: exec bash "$GITHUB_ACTION_PATH/packaging/action.sh"

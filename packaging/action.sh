@@ -1,0 +1,81 @@
+#!/usr/bin/env bash
+# The step of action.yml: finds, downloads or builds rlock, and locks the rest of the job.
+set -euo pipefail
+checkout=$(realpath "$(dirname "$0")/..")
+
+say() {
+    echo "rlock: $*" >&2
+}
+
+die() {
+    say "$@"
+    exit 1
+}
+
+has_rlock() {
+    command -v rlock >/dev/null || return
+    [[ $(rlock acquire --help) == *--follow-job* ]] && return
+    say "$(command -v rlock) is older than 0.5.0, so this job gets its own rlock"
+    return 1
+}
+
+# Prints nothing for an action that is used by its path, since that has no repository.
+default_archive() {
+    local version
+    [[ $ACTION_REPOSITORY ]] || return 0
+    version=$(sed -n '/^version = /{s/.*"\(.*\)".*/\1/p;q}' "$checkout/Cargo.toml")
+    echo "$GITHUB_SERVER_URL/$ACTION_REPOSITORY/releases/download/v$version/rlock-$version-$(uname -m)-unknown-linux-musl.tar.gz"
+}
+
+# usage: fetch URL|PATH FILE
+fetch() {
+    if [[ $1 == *://* ]]; then
+        curl --fail --silent --show-error --location --globoff --retry 2 --max-time 300 --output "$2" --url "$1"
+    else
+        cp -- "$1" "$2"
+    fi
+}
+
+# Unpacks the archive that was fetched from this address, if its checksum is right.
+unpack() {
+    local name=${1##*/} expected=$INPUT_SHA256 sum file actual
+    if [[ ! $expected ]] && fetch "${1%"$name"}SHA256SUMS" "$work/SHA256SUMS"; then
+        while read -r sum file; do
+            if [[ ${file#\*} == "$name" ]]; then expected=$sum; fi
+        done <<<"$(tr -d '\r' <"$work/SHA256SUMS")"
+    fi
+    [[ $expected ]] || die "no SHA256SUMS beside the archive has its checksum; give the input sha256"
+    read -r actual _ < <(sha256sum <"$work/archive")
+    [[ $actual == "${expected,,}" ]] || die "the archive has the checksum $actual, not $expected; check the inputs archive and sha256"
+    tar -xzf "$work/archive" -C "$work/bin" --strip-components=1 --no-same-owner --wildcards --no-wildcards-match-slash '*/rlock'
+}
+
+build() {
+    command -v cargo >/dev/null || die "there is no release archive, and no cargo to build rlock; give the input archive, or install rlock on the runner"
+    say "there is no release archive, so rlock is built, which takes a few minutes"
+    # The job's own directory may choose another toolchain.
+    (cd "$checkout" && cargo install --quiet --locked --path . --root "$work" --target-dir "$work/build")
+}
+
+install_rlock() {
+    local archive=${INPUT_ARCHIVE:-$(default_archive)}
+    work=$(mktemp -d "$RUNNER_TEMP/rlock.XXXXXX")
+    mkdir "$work/bin"
+    PATH=$work/bin:$PATH
+    if [[ $archive ]] && fetch "$archive" "$work/archive"; then
+        unpack "$archive"
+    else
+        build
+    fi
+    echo "$work/bin" >>"$GITHUB_PATH"
+}
+
+[[ $(uname -s) == Linux ]] || die "rlock runs only on Linux; give this job a Linux runner"
+keys=()
+while IFS= read -r key; do
+    if [[ $key ]]; then keys+=("--key=$key"); fi
+done <<<"$INPUT_KEY"
+((${#keys[@]})) || die "the input key is empty; give the key to lock"
+has_rlock || install_rlock
+exec rlock acquire --follow-job "${keys[@]}" ${INPUT_WAIT:+"--wait=$INPUT_WAIT"} --format env \
+    --label "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/actions/runs/$GITHUB_RUN_ID" >>"$GITHUB_ENV"

@@ -1,0 +1,127 @@
+//! Notices the end of a job of GitHub Actions.
+//!
+//! GitHub's runner ends a job in this order: it kills the processes that have the job's tracking id, it empties
+//! `RUNNER_TEMP`, it reports the result, and its worker process exits. An ephemeral host may not outlive the report by
+//! long, so the first two events count as the end too. act runs all jobs in one process, and only deletes their files.
+
+use std::ffi::{CStr, OsString};
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::{env, path};
+
+use nix::unistd::{AccessFlags, Pid, access};
+
+use super::inherited::{first_started_with, is_on, lineage};
+use crate::child::Process;
+use crate::claim::ClaimId;
+use crate::sys;
+use crate::sys::proc::{self, Stat};
+
+/// The name of the process that GitHub's runner starts for each job.
+const WORKER: &str = "Runner.Worker";
+const TEMP: &str = "RUNNER_TEMP";
+const TRACKING_ID: &str = "RUNNER_TRACKING_ID";
+/// The runner prints this name when it kills the sentinel.
+const SENTINEL_NAME: &CStr = c"rlock-job-end";
+
+/// The process that starts the job's steps. `None` if it is out of sight, as from a container.
+pub(super) fn runner() -> Option<Process> {
+    // act may itself be a step of a job on GitHub.
+    if let Some(worker) = lineage().find(|pid| is_worker(*pid) && !is_on("ACT")) {
+        return Process::of(worker);
+    }
+    let starter = proc::parent_of(first_started_with(TEMP)?)?;
+    // A process whose variables cannot be read, such as sudo, may be part of the step.
+    proc::was_started_with(starter, TEMP, &env::var_os(TEMP)?)?;
+    Process::of(starter)
+}
+
+fn is_worker(pid: Pid) -> bool {
+    Stat::of(pid).is_some_and(|stat| stat.comm == WORKER)
+}
+
+/// A job that rlock can follow.
+#[derive(Clone, Debug)]
+pub(crate) struct GitHubJob {
+    runner: Process,
+    /// A directory that the runner empties at the end of the job.
+    directory: PathBuf,
+    /// The runner kills the processes that have this id at the end of the job.
+    tracking_id: Option<OsString>,
+}
+
+impl GitHubJob {
+    /// The job around this process, or the reason why rlock cannot follow it.
+    pub(crate) fn find() -> Result<Self, &'static str> {
+        // Steps may empty RUNNER_TEMP, and act gives no second sign of the end.
+        let of_act = env::var_os("GITHUB_ENV").filter(|_| is_on("ACT"));
+        let directory = of_act.and_then(|file| Some(Path::new(&file).parent()?.into())).or_else(|| env::var_os(TEMP));
+        let directory = directory
+            .and_then(|directory| path::absolute(directory).ok())
+            .filter(|directory| directory.is_dir() && access(directory, AccessFlags::W_OK).is_ok())
+            .ok_or("RUNNER_TEMP names no directory that this user can write to")?;
+        let runner = runner().ok_or("the runner's process is out of sight, as from a container")?;
+        // Workflows set other values to keep their daemons alive.
+        let is_runners = |id: &OsString| is_worker(runner.pid) && id.as_encoded_bytes().starts_with(b"github_");
+        Ok(Self { runner, directory, tracking_id: env::var_os(TRACKING_ID).filter(is_runners) })
+    }
+
+    /// Whether the runner is an act that may keep the files of a failed job, and so hide the job's end.
+    pub(crate) fn hides_failures(&self) -> bool {
+        let is_act = self.runner.stat().is_some_and(|stat| stat.comm == "act");
+        is_act && !proc::arguments_of(self.runner.pid).iter().any(|word| word == "--rm")
+    }
+
+    /// Begins to watch, and exempts this process from the runner's clean-up. `unique` names the marker file.
+    pub(crate) fn watch(&self, unique: ClaimId) -> io::Result<JobWatch> {
+        let marker = self.directory.join(format!(".rlock-{unique}"));
+        File::create_new(&marker)?;
+        let sentinel = self.tracking_id.as_ref().map(|_| start_sentinel()).transpose()?;
+        sys::spawn::blank_variable(TRACKING_ID)?;
+        Ok(JobWatch { job: self.clone(), marker, sentinel })
+    }
+}
+
+/// Starts an idle process that keeps the tracking id. The socket closes when the runner kills that process.
+fn start_sentinel() -> io::Result<UnixStream> {
+    let (ours, theirs) = UnixStream::pair()?;
+    let theirs = OwnedFd::from(theirs);
+    sys::spawn::fork_helper(SENTINEL_NAME, &theirs, || {
+        // The read returns when rlock has exited.
+        let _ = nix::unistd::read(&theirs, &mut [0]);
+    })?;
+    ours.set_nonblocking(true)?;
+    Ok(ours)
+}
+
+/// Watches a job for its end.
+pub(crate) struct JobWatch {
+    job: GitHubJob,
+    /// A file that the runner deletes at the end of the job.
+    marker: PathBuf,
+    sentinel: Option<UnixStream>,
+}
+
+impl JobWatch {
+    /// A step that deletes the marker, or kills the sentinel, has not ended the job.
+    pub(crate) fn has_ended(&self) -> bool {
+        let is_sentinel_gone = self.sentinel.as_ref().is_none_or(|mut socket| socket.read(&mut [0]).is_ok());
+        self.job.runner.stat().is_none() || is_sentinel_gone && matches!(fs::exists(&self.marker), Ok(false))
+    }
+
+    /// Kills the job's processes, which a runner that has died cannot do. Returns whether there were any.
+    pub(crate) fn kill_leftovers(&self) -> bool {
+        let Some(id) = &self.job.tracking_id else { return false };
+        let is_tracked = |process: &Process| proc::was_started_with(process.pid, TRACKING_ID, id) == Some(true);
+        // A keeper ends by itself, after it has killed its command.
+        let is_keeper = |process: &Process| process.stat().is_some_and(|stat| proc::is_keeper_name(&stat.comm));
+        let leftovers: Vec<_> = proc::all_pids().filter_map(Process::of).filter(is_tracked).collect();
+        for process in leftovers.iter().filter(|process| !is_keeper(process)) {
+            process.send(libc::SIGKILL);
+        }
+        !leftovers.is_empty()
+    }
+}

@@ -1,0 +1,37 @@
+//! Finds the shell of a GitLab job.
+//!
+//! The runner starts an outer shell, which leads a process group. A subshell of it exports the job's variables and
+//! runs the job's lines. Under su, a cancel kills only the outer shell.
+
+use nix::unistd::Pid;
+
+use super::inherited::{first_started_with, is_on, lineage};
+use crate::sys;
+use crate::sys::proc::Stat;
+
+/// GitLab sets this variable in every job.
+pub(super) const VARIABLE: &str = "GITLAB_CI";
+
+/// The processes that end with the job. They may have ended already.
+pub(super) fn shells() -> Vec<Pid> {
+    let Some(command) = first_started_with(VARIABLE).and_then(Stat::of) else { return Vec::new() };
+    let parent = Stat::of(command.parent).filter(|parent| parent.session == command.session);
+    // The command may have a process group of its own, as under `timeout`.
+    let mut shells = match parent {
+        Some(subshell) if subshell.is_fork() => vec![subshell.group],
+        Some(_) => vec![command.group, command.parent],
+        None => vec![command.group],
+    };
+    shells.retain(|pid| pid.as_raw() > 0 && *pid != Pid::this() && !is_hidden(*pid));
+    shells
+}
+
+/// Whether the process exists although /proc does not show it, as with `hidepid`.
+fn is_hidden(pid: Pid) -> bool {
+    Stat::of(pid).is_none() && sys::kill(pid, 0).is_err_and(|error| error.raw_os_error() == Some(libc::EPERM))
+}
+
+/// Whether this is a GitLab job whose cancel sends rlock no signal.
+pub(crate) fn is_under_su() -> bool {
+    is_on(VARIABLE) && lineage().filter_map(Stat::of).any(|ancestor| ancestor.comm == "su")
+}

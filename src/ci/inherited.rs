@@ -1,0 +1,22 @@
+//! What this process has inherited: its variables and its ancestors.
+
+use std::{env, iter};
+
+use nix::unistd::Pid;
+
+use crate::sys::proc;
+
+pub(super) fn is_on(variable: &str) -> bool {
+    env::var_os(variable).is_some_and(|value| !["", "0", "false"].iter().any(|off| value.eq_ignore_ascii_case(off)))
+}
+
+/// This process, and then its ancestors in this PID namespace.
+pub(super) fn lineage() -> impl Iterator<Item = Pid> {
+    iter::successors(Some(Pid::this()), |pid| proc::parent_of(*pid).filter(|parent| parent.as_raw() > 0))
+}
+
+/// The oldest process in the lineage that was started with our value of `variable`.
+pub(super) fn first_started_with(variable: &str) -> Option<Pid> {
+    let value = env::var_os(variable)?;
+    lineage().filter(|pid| proc::was_started_with(*pid, variable, &value) == Some(true)).last()
+}

@@ -1,0 +1,62 @@
+//! Gets a step into the log even if it is killed.
+//!
+//! A step is a run that has adopted the claim of an `acquire`. The store does not know of it, and its own claim file is
+//! unused. So before its command starts, it writes the log entry of a lost step into that file, and at its end it
+//! empties the file. If it is killed, its keeper logs the entry. If the keeper is killed too, `release` does.
+
+use serde::{Deserialize, Serialize};
+
+use super::claim_file::ClaimFile;
+use crate::claim::{ClaimId, Op};
+use crate::clock::{BootInstant, ms};
+use crate::history::LogEntry;
+use crate::key::Key;
+use crate::store::{Backend, OpRequest};
+use crate::timing;
+
+const FORMAT: u8 = 1;
+
+/// The content of the step's own claim file. It is no claim info, so every version takes the file for closed.
+#[derive(Serialize, Deserialize)]
+struct RunningStep {
+    /// The version of the format.
+    step: u8,
+    /// When the command started, in milliseconds since the boot.
+    started_ms: u64,
+    entry: LogEntry,
+}
+
+impl RunningStep {
+    fn read(file: &ClaimFile) -> Option<Self> {
+        serde_json::from_slice(&file.text()?).ok().filter(|running: &Self| running.step == FORMAT)
+    }
+}
+
+/// Leaves the `entry` that is to be logged if this process is killed. Best effort.
+pub(crate) fn begin(own_file: &ClaimFile, entry: LogEntry) {
+    let _ = own_file.write(&RunningStep { step: FORMAT, started_ms: now_ms(), entry });
+}
+
+/// Logs the killed step that has `own_file` for its unused claim `own_id`, if the file is that of a step. Best effort.
+pub(crate) fn log(store: &mut dyn Backend, key: &Key, own_id: ClaimId, own_file: &ClaimFile) {
+    let Some(RunningStep { started_ms, entry, .. }) = RunningStep::read(own_file) else { return };
+    let entry = LogEntry { held_ms: Some(now_ms().saturating_sub(started_ms)), ..entry };
+    let carrier = Op::Drop { id: own_id, ttl_ms: 0 };
+    let deadline = BootInstant::now() + timing::LONGEST_TRY;
+    if store.apply(OpRequest::of_owner(key, &carrier, Some(&entry)), deadline).result.is_ok() {
+        own_file.remove();
+    }
+}
+
+/// Logs the killed steps of the claim `adopted`. Call it once that claim has no adopters.
+pub(crate) fn log_killed(store: &mut dyn Backend, key: &Key, adopted: ClaimId) {
+    for (own_id, own_file) in ClaimFile::all_written() {
+        if RunningStep::read(&own_file).is_some_and(|running| running.entry.id == Some(adopted)) {
+            log(store, key, own_id, &own_file);
+        }
+    }
+}
+
+fn now_ms() -> u64 {
+    ms(BootInstant::now().since_boot())
+}

@@ -1,0 +1,29 @@
+//! What the background processes of `hold` and `acquire --follow-job` share.
+
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use crate::exit::{Error, Exit, ExitKind};
+use crate::report::{Logger, Notice};
+use crate::settings::Settings;
+use crate::{signal, sys, timing};
+
+/// Runs `work` in a forked child, and exits with its result. Nothing that the child has inherited is dropped.
+pub(super) fn exit_after(settings: &Settings, work: impl FnOnce() -> anyhow::Result<Exit>) -> ! {
+    let result = catch_unwind(AssertUnwindSafe(work));
+    // The hook has reported any panic.
+    let exit = result.unwrap_or(Ok(ExitKind::Software.exit())).unwrap_or_else(|error| {
+        let logger = Logger::new(settings.output);
+        logger.log(&Notice::Error(&error));
+        logger.finish(timing::LONGEST_TRY);
+        ExitKind::of(&error).exit()
+    });
+    if let Exit::Signal(number) = exit {
+        signal::die_of(number);
+    }
+    sys::exit_now(exit.shown().into())
+}
+
+pub(super) fn cannot_start(error: &io::Error) -> Error {
+    ExitKind::Os.error(format!("cannot start the process that renews the lock: {error} (see ulimit -u and -n)"))
+}

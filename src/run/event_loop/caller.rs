@@ -1,0 +1,39 @@
+//! The event loop's part in `--die-with-parent` and `--follow-job`.
+
+use super::EventLoop;
+use crate::ci::{self, JobProcesses};
+use crate::clock::BootInstant;
+use crate::report::RunNotice;
+use crate::run::events::Input;
+use crate::run::parent::Parent;
+
+impl EventLoop<'_, '_> {
+    /// Stops the run if its parent or its CI job has ended.
+    pub(super) fn check_caller(&mut self) {
+        let is_parent_dead = self.resources.parent.as_ref().is_some_and(Parent::is_dead);
+        if !is_parent_dead && !self.resources.ci_job.as_ref().is_some_and(JobProcesses::has_ended) {
+            return;
+        }
+        self.resources.parent = None;
+        self.resources.ci_job = None;
+        // A script that has ended together with its job was not stopped.
+        self.check_script();
+        // A signal to the whole group may have killed the caller just now.
+        self.read_signals();
+        // Nobody waits for a release that outlasts its CI job, so that release keeps its retries.
+        if is_parent_dead || !self.is_releasing {
+            self.hurry();
+        }
+        self.feed(Input::ParentDied(Parent::death_signal()));
+    }
+
+    /// When [`Self::check_caller`] is due. A parent's death needs no timer, since it causes a signal.
+    pub(super) fn check_caller_at(&self) -> Option<BootInstant> {
+        self.resources.ci_job.as_ref().map(|_| BootInstant::now() + ci::CHECK_EVERY)
+    }
+
+    pub(super) fn say_caller_ended(&self, signal: Option<i32>) {
+        let has_job_ended = self.context.run.job_processes.as_ref().is_some_and(JobProcesses::has_ended);
+        self.log(if has_job_ended { RunNotice::JobEnded(signal) } else { RunNotice::ParentDied(signal) });
+    }
+}

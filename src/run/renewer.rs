@@ -1,0 +1,117 @@
+//! Starts the renewer: the process that `acquire --follow-job` leaves behind.
+//!
+//! The renewer does the whole `acquire`, so that its workers can go on as those of a run do. The process that the step
+//! waits for only passes on signals and the exit.
+
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::{AsFd as _, AsRawFd as _};
+use std::os::unix::net::UnixStream;
+
+use nix::sys::wait::WaitPidFlag;
+use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, getppid, setsid};
+
+use super::acquire::{Acquired, wait_and_print};
+use super::background::{self, cannot_start};
+use super::event_loop::sleep;
+use super::held_claims::HeldClaims;
+use super::parent::Parent;
+use super::setup;
+use crate::ci::{GitHubJob, JobWatch};
+use crate::cli::Format;
+use crate::exit::{Exit, ExitKind};
+use crate::settings::{RunSettings, Settings};
+use crate::signal::{self, Signals};
+use crate::sys::{self, Change};
+
+/// What the renewer has once the claims are printed. Its output goes nowhere, and it reads no more signals.
+pub(crate) struct Renewer {
+    pub(crate) claims: Box<HeldClaims>,
+    pub(crate) job: JobWatch,
+    pub(crate) step: WaitingStep,
+}
+
+/// The step that waits for `acquire` to exit.
+pub(crate) struct WaitingStep(UnixStream);
+
+impl WaitingStep {
+    /// Lets `acquire` exit with 0.
+    pub(crate) fn resume(mut self) {
+        // The lock lasts as long as the job, even if the step is gone.
+        let _ = self.0.write_all(&[0]);
+    }
+}
+
+/// Acquires the keys in a new process, which then runs `follow`. Returns once the step is resumed or the wait has failed.
+pub(crate) fn start(
+    settings: &Settings,
+    run: &RunSettings,
+    format: Format,
+    job: &GitHubJob,
+    follow: impl FnOnce(Renewer) -> anyhow::Result<Exit>,
+) -> anyhow::Result<Exit> {
+    let (ours, theirs) = UnixStream::pair().map_err(|error| cannot_start(&error))?;
+    let signals = Signals::block_all()?;
+    let parent = run.die_with_parent.then(Parent::watch).transpose()?;
+    let caller = Pid::this();
+    if let Some(renewer) = sys::fork().map_err(|error| cannot_start(&error))? {
+        drop(theirs);
+        return await_grant(renewer, &ours, &signals, parent);
+    }
+    background::exit_after(settings, || {
+        let unique = setup::new_claim_id()?;
+        let job = detach(&theirs).and_then(|()| job.watch(unique)).map_err(|error| cannot_start(&error))?;
+        let run = RunSettings { die_with_parent: false, ..run.clone() };
+        let claims = match wait_and_print(settings, &run, format, Some(&|| getppid() != caller || job.has_ended()))? {
+            Acquired::Held(claims) => claims,
+            Acquired::Failed(exit) => return Ok(exit),
+        };
+        // The runner waits for the end of a step's output.
+        dup2_stdout(io::stdin())?;
+        dup2_stderr(io::stdin())?;
+        follow(Renewer { claims, job, step: WaitingStep(theirs) })
+    })
+}
+
+/// Leaves the step's session, and keeps no descriptor but stdout, stderr and `socket`. Stdin becomes /dev/null.
+fn detach(socket: &UnixStream) -> io::Result<()> {
+    sys::spawn::close_inherited(&[socket.as_raw_fd()]);
+    setsid()?;
+    Ok(dup2_stdin(File::options().read(true).write(true).open("/dev/null")?)?)
+}
+
+fn await_grant(
+    renewer: Pid,
+    mut socket: &UnixStream,
+    signals: &Signals,
+    mut parent: Option<Parent>,
+) -> anyhow::Result<Exit> {
+    let timer = setup::timer()?;
+    socket.set_nonblocking(true)?;
+    let mut stop_signal = None;
+    loop {
+        while let Some(received) = signals.read() {
+            if received.signal == libc::SIGCHLD {
+                parent.iter_mut().for_each(|parent| parent.on_sigchld(received));
+            } else if signal::is_deadly(received.signal) {
+                stop_signal = Some(received.signal);
+            }
+        }
+        if parent.as_ref().is_some_and(Parent::is_dead) {
+            return Ok(Exit::Signal(libc::SIGTERM));
+        }
+        if let Some(number) = stop_signal {
+            sys::kill(renewer, number)?;
+        }
+        let ended = sys::wait_child(Some(renewer), WaitPidFlag::WEXITED)?;
+        let bytes_read = socket.read(&mut [0]).ok();
+        match ended {
+            Some((_, Change::Killed(number))) => return Ok(Exit::Signal(number)),
+            Some((_, Change::Exited(code))) if bytes_read != Some(1) => return Ok(Exit::Code(code.try_into()?)),
+            Some(_) => return Err(ExitKind::Lost.error("the CI job has ended, and the lock with it").into()),
+            None if bytes_read == Some(1) => return Ok(stop_signal.map_or(ExitKind::Ok.exit(), Exit::Signal)),
+            None => {}
+        }
+        sleep(&timer, None, &[Some(signals.as_fd()), bytes_read.is_none().then(|| socket.as_fd())])?;
+    }
+}

@@ -1,0 +1,104 @@
+//! Resolves `--follow-job`. The flag is refused where rlock cannot follow the job; the variable and the setting are not.
+
+use std::env;
+
+use super::given::Given;
+use super::sources::Sources;
+use super::{RunSettings, Task, table};
+use crate::ci::{GitHubJob, JobProcesses, System};
+use crate::cli::{AcquireArgs, LockArgs, TaskArgs};
+use crate::exit::{Error, ExitKind};
+use crate::text::short;
+
+const NO_JOB: &str = "this is no job of GitHub Actions or GitLab CI";
+const RELEASE_BY_HAND: &str = "give a --ttl that outlasts the job, and release the lock in its last step";
+const ACT_HIDES_FAILURES: &str = "without `act --rm`, a job that fails keeps its lock until act exits";
+
+/// Adds the job to a `task` that is to follow it.
+pub(super) fn resolve(
+    args: &TaskArgs,
+    sources: &Sources,
+    task: &mut Task,
+    warnings: &mut Vec<String>,
+) -> Result<(), Error> {
+    match (args, task) {
+        (TaskArgs::Run(args), Task::Run(run)) => for_command(&args.lock, sources, run)?,
+        (TaskArgs::Hold(args), Task::Hold(run, _)) => for_command(&args.lock, sources, run)?,
+        (TaskArgs::Acquire(args), Task::Acquire(run, _)) => warnings.extend(for_acquire(args, sources, run)?),
+        _ => {}
+    }
+    Ok(())
+}
+
+fn for_command(args: &LockArgs, sources: &Sources, run: &mut RunSettings) -> Result<(), Error> {
+    if args.follow_job {
+        run.job_processes = Some(job_processes().map_err(|why| refusal(&why))?);
+    } else if is_default(sources)? {
+        run.job_processes = job_processes().ok();
+    }
+    Ok(())
+}
+
+/// Returns a warning if the lock may not end with the job.
+fn for_acquire(args: &AcquireArgs, sources: &Sources, run: &mut RunSettings) -> Result<Option<String>, Error> {
+    // An `acquire --ttl` may be a freeze, which has to outlast the job.
+    if !args.lock.follow_job && (args.ttl.is_some() || System::detect().is_none()) {
+        return Ok(None);
+    }
+    let is_wanted = args.lock.follow_job || is_default(sources)?;
+    let advice = match github_job() {
+        Ok(job) if is_wanted => {
+            return Ok(run.github_job.insert(job).hides_failures().then(|| ACT_HIDES_FAILURES.into()));
+        }
+        Ok(_) => "add --follow-job to hold the lock until the job ends, or give --ttl",
+        Err((cause, advice)) if args.lock.follow_job => return Err(refusal(&format!("{cause}; {advice}"))),
+        Err((_, advice)) => advice,
+    };
+    Ok(Some(format!("nothing renews this lease, so it ends after {}; {advice}", short(run.ttl))))
+}
+
+/// Whether this is a CI job for which the variable, or else the config file, turns the option on.
+fn is_default(sources: &Sources) -> Result<bool, Error> {
+    if System::detect().is_none() {
+        return Ok(false);
+    }
+    let Some(value) = env::var_os("RLOCK_FOLLOW_JOB").filter(|value| !value.is_empty()) else {
+        return Ok(sources.is_on(table::FOLLOW_JOB));
+    };
+    let switch = |text: &str| match text.to_lowercase().as_str() {
+        "true" | "yes" | "on" | "1" => Some(true),
+        "false" | "no" | "off" | "0" => Some(false),
+        _ => None,
+    };
+    Given::global(table::FOLLOW_JOB.name(), &value, true).parse(switch, "is not a switch; write true or false")
+}
+
+/// What `run` and `hold` can follow. The error has the cause and the way out.
+fn job_processes() -> Result<JobProcesses, String> {
+    let or_parent = |cause| format!("{cause}; omit it, or use `exec rlock run --die-with-parent`");
+    match System::detect() {
+        Some(System::GitHub) => JobProcesses::of_github_step().ok_or_else(|| {
+            "GitHub signals only a step's first process; give the step `shell: rlock run -k KEY -- bash -eo pipefail \
+             {0}`, or lock the whole job with `rlock acquire --follow-job`"
+                .into()
+        }),
+        Some(System::GitLab) => JobProcesses::of_gitlab().ok_or_else(|| or_parent("the job's shell is out of sight")),
+        Some(System::Other) | None => Err(or_parent(NO_JOB)),
+    }
+}
+
+/// What `acquire` can follow. The error has the cause and the way out.
+fn github_job() -> Result<GitHubJob, (&'static str, &'static str)> {
+    match System::detect() {
+        Some(System::GitHub) => GitHubJob::find().map_err(|cause| (cause, RELEASE_BY_HAND)),
+        Some(System::GitLab) => Err((
+            "on GitLab, `acquire` could not stop a cancelled job",
+            "use `rlock run` or `rlock hold` with --follow-job, or give --ttl instead",
+        )),
+        Some(System::Other) | None => Err((NO_JOB, RELEASE_BY_HAND)),
+    }
+}
+
+fn refusal(why: &str) -> Error {
+    ExitKind::Usage.error(format!("--follow-job cannot work here: {why}"))
+}

@@ -1,0 +1,117 @@
+//! `--follow-job` in the shells that GitLab's runner starts.
+
+use kit::{Running, is_alive, until};
+
+use super::Fixture;
+use crate::cli::support::manual;
+use crate::cli::support::pipeline::gitlab_lines;
+use crate::cli::support::runner::{Executor, Nesting, Runner, tree};
+
+const LIKE_SU: Runner = Runner::GitLab(Executor::LikeSu, Nesting::Subshell);
+
+/// The jobs of the manual, and then other ways to start rlock.
+fn jobs() -> Vec<String> {
+    let of_manual = ["GitLab CI", "Several lines"].map(|heading| gitlab_lines(&manual::example("ci.md", heading)));
+    let others = [
+        "timeout 600 rlock run -k job:deploy --follow-job ./deploy.sh",
+        "exec rlock run -k job:deploy --follow-job ./deploy.sh",
+        "set -m; true | rlock run -k job:deploy --follow-job ./deploy.sh",
+        "RLOCK_FOLLOW_JOB=1 sh -c 'rlock run -k job:deploy ./deploy.sh; exit'",
+    ];
+    of_manual.into_iter().chain(others.map(String::from)).collect()
+}
+
+fn prepared(runner: Runner, deploy: &str) -> Fixture {
+    let fixture: Fixture = runner.fixture();
+    fixture.write("work", format!("#!/bin/sh\n[ $0 = ./deploy.sh ] || exit 0\necho $$ >> pids\n{deploy}\n"));
+    fixture.through("sh", &["-c", "install work migrate.sh; install work deploy.sh"]).done().is(0, "");
+    fixture
+}
+
+fn start(fixture: &Fixture, runner: Runner, script: &str) -> Running {
+    println!("{runner:?}: {script}");
+    runner.start(fixture, manual::shell(fixture, "bash", script), script)
+}
+
+/// Cancels the job, and waits until all its processes have ended.
+fn cancel(runner: Runner, job: Running) {
+    let processes = tree(&job.pid().to_string());
+    runner.cancel(job);
+    until("the job has ended", || !processes.iter().any(|pid| is_alive(pid)));
+}
+
+fn cancels_the_wait_and_the_work(runner: Runner, script: &str) {
+    let fixture = prepared(runner, "exec sleep 600");
+    let working = start(&fixture, runner, script);
+    let pid = fixture.written("pids");
+    let waiting = start(&fixture, runner, script);
+    fixture.waiting("job:deploy", 1);
+    cancel(runner, waiting);
+    assert!(is_alive(&pid));
+    cancel(runner, working);
+    fixture.freed("job:deploy");
+    assert_eq!(fixture.lines("pids"), [pid]);
+}
+
+#[test]
+fn a_cancel_ends_the_wait_and_the_work() {
+    for script in jobs() {
+        cancels_the_wait_and_the_work(LIKE_SU, &script);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_cancel_ends_them_under_every_executor() {
+    for runner in Runner::gitlab(&[Executor::Su, Executor::Shell, Executor::Docker, Executor::Kubernetes]) {
+        jobs()[..2].iter().for_each(|script| cancels_the_wait_and_the_work(runner, script));
+    }
+}
+
+#[test]
+fn a_job_that_was_cancelled_earlier_starts_nothing() {
+    for script in jobs() {
+        let fixture = prepared(LIKE_SU, "");
+        fixture.fifo("go");
+        let job = start(&fixture, LIKE_SU, &format!("echo $BASHPID > lines; read -r < go; exec 2> log\n{script}"));
+        let lines = fixture.written("lines");
+        LIKE_SU.cancel(job);
+        fixture.go();
+        kit::dies(&lines);
+        assert!(fixture.written("log").contains("the CI job has ended (--follow-job); not run"));
+        assert_eq!(fixture.lines("pids"), [""; 0]);
+    }
+}
+
+#[test]
+fn a_job_that_is_not_cancelled_is_silent_and_healthy() {
+    let detached = "(rlock run -k job:deploy --follow-job -c 'sleep 0.3; ./deploy.sh' &) | cat";
+    for script in jobs().into_iter().chain([detached.into()]) {
+        let fixture = prepared(LIKE_SU, "echo deployed");
+        start(&fixture, LIKE_SU, &script).done().is(0, "deployed\n");
+        fixture.freed("job:deploy");
+        fixture.rlock(["status", "-q"]).done().is(0, "");
+    }
+}
+
+#[test]
+fn acquire_is_refused() {
+    let fixture = Fixture::new();
+    let job = start(&fixture, LIKE_SU, "rlock acquire -k job --follow-job");
+    job.done().assert_message(64, &["use `rlock run` or `rlock hold` with --follow-job"]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn only_an_unguarded_wait_under_su_names_the_option() {
+    let under_su = Runner::GitLab(Executor::Su, Nesting::Subshell);
+    let fixture = prepared(under_su, "exec sleep 600");
+    let _holder = start(&fixture, under_su, &jobs()[0]);
+    fixture.written("pids");
+    for (runner, options, lines) in
+        [(under_su, "", 1), (under_su, "--follow-job", 0), (under_su, "--die-with-parent", 0), (LIKE_SU, "", 0)]
+    {
+        let done = start(&fixture, runner, &format!("rlock run -k job:deploy -w 2s {options} true")).done().code(75);
+        assert_eq!(done.stderr.matches("add --follow-job").count(), lines, "{}", done.stderr);
+    }
+}
