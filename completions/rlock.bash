@@ -218,7 +218,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__acquire)
-            opts="-k -n -w -s -x -E -q -v -h --key --nb --nonblock --timeout --wait --ttl --shared --permits --format --exclusive --label --no-reenter --unset --supersede --next --conflict-exit-code --wait-log --die-with-parent --quiet --verbose --json --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --log-entries --log-max-age --help"
+            opts="-k -n -w -s -x -E -q -v -h --key --nb --nonblock --timeout --wait --ttl --follow-job --shared --permits --format --exclusive --label --no-reenter --unset --supersede --next --conflict-exit-code --wait-log --die-with-parent --quiet --verbose --json --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1307,7 +1307,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__hold)
-            opts="-k -n -w -s -u -x -E -q -v -h --key --nb --nonblock --timeout --wait --ttl --max-runtime --shared --permits --format --unlock --exclusive --label --no-reenter --unset --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --hold-at-least --no-forward --on-lost --signal --kill-after --quiet --verbose --json --report --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
+            opts="-k -n -w -s -u -x -E -q -v -h --key --nb --nonblock --timeout --wait --ttl --max-runtime --follow-job --shared --permits --format --unlock --exclusive --label --no-reenter --unset --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --hold-at-least --no-forward --on-lost --signal --kill-after --quiet --verbose --json --report --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2565,7 +2565,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__run)
-            opts="-k -n -w -s -c -x -E -q -v -h --key --nb --nonblock --timeout --wait --skip --ttl --max-runtime --once-per --once --shared --permits --exclusive --once-name --name --label --no-reenter --unset --attempts --again --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --shell --success-codes --hold-at-least --hold-tree --die-with-parent --no-forward --on-lost --signal --kill-after --pause-at-most --quiet --verbose --report --metrics --keep-stderr --expect --overdue-after --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
+            opts="-k -n -w -s -c -x -E -q -v -h --key --nb --nonblock --timeout --wait --skip --ttl --max-runtime --once-per --once --expect --follow-job --shared --permits --exclusive --once-name --name --label --no-reenter --unset --attempts --again --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --shell --success-codes --hold-at-least --hold-tree --die-with-parent --no-forward --on-lost --signal --kill-after --pause-at-most --quiet --verbose --report --metrics --keep-stderr --overdue-after --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2628,6 +2628,13 @@ _rlock() {
                     return 0
                     ;;
                 --once)
+                    COMPREPLY=("${cur}")
+                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
+                        compopt -o nospace
+                    fi
+                    return 0
+                    ;;
+                --expect)
                     COMPREPLY=("${cur}")
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o nospace
@@ -2799,13 +2806,6 @@ _rlock() {
                     fi
                     if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
                         compopt -o filenames
-                    fi
-                    return 0
-                    ;;
-                --expect)
-                    COMPREPLY=("${cur}")
-                    if [[ "${BASH_VERSINFO[0]}" -ge 4 ]]; then
-                        compopt -o nospace
                     fi
                     return 0
                     ;;
@@ -3432,15 +3432,15 @@ _rlock_words() {
 
     if [[ $at ]]; then
         _rlock_offer_command "${starts[at]}" "$cur"
-    elif [[ $takes == -k || $takes == --key ]]; then
+    elif [[ $takes == -k || $takes == --key || $takes == --acl ]]; then
         _rlock_offer_keys "$cur" "${store[@]}"
-    elif [[ $cur == --key=* ]]; then
+    elif [[ $cur == --key=* || $cur == --acl=* ]]; then
         _rlock_offer_keys "${cur#*=}" "${store[@]}"
     elif [[ $takes == --once-per || $cur == --once-per=* ]]; then
         mapfile -t COMPREPLY < <(compgen -W 'hour day week month' -- "${cur#*=}")
     elif [[ $takes == --signal ]]; then
         mapfile -t COMPREPLY < <(compgen -W "$(compgen -A signal SIG | sed p\;s/SIG//)" -- "$cur")
-    elif [[ ! $takes && $cur != -* && $sub =~ ^(inspect|ttl|history|check|retire|force-release)$ ]]; then
+    elif [[ ! $takes && $cur != -* && $sub =~ ^(inspect|ttl|history|check|retire|force-release|list|status|stats|metrics|export)$ ]]; then
         _rlock_offer_keys "$cur" "${store[@]}"
     elif [[ $cur == --*=* ]]; then
         _rlock "$1" "${cur#*=}" "${cur%%=*}"

@@ -43,7 +43,7 @@ complete -c rlock -n "__fish_rlock_needs_command" -s v -l verbose -d 'Also repor
 complete -c rlock -n "__fish_rlock_needs_command" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_needs_command" -s V -l version -d 'Print version'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "run" -d 'Run a command while holding the lock'
-complete -c rlock -n "__fish_rlock_needs_command" -f -a "hold" -d 'Hold a lock for the calling script, until a descriptor is closed'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "hold" -d 'Hold a lock for the calling script, until a descriptor closes'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "acquire" -d 'Take a lock and leave it held, for the later steps of a script'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "renew" -d 'Extend the lease of an acquired lock'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "release" -d 'Release an acquired lock'
@@ -68,6 +68,7 @@ complete -c rlock -n "__rlock_in_options run" -l ttl -d 'How long the lease last
 complete -c rlock -n "__rlock_in_options run" -l max-runtime -d 'Stop the command after this long and exit 124 [default: never]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l once-per -d 'Succeed once per hour, day, week, month, DUR or cron time, on any host' -r -f -a "hour day week month"
 complete -c rlock -n "__rlock_in_options run" -l once -d 'Succeed once for this ID, such as a commit' -r -f
+complete -c rlock -n "__rlock_in_options run" -l expect -d 'Expect a success this often, or at the times of a cron expression [default: by --once-per]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let at most N hold the key at once, this run included' -r -f
 complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with the shell' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n "__rlock_in_options run" -l name -l once-name -d 'Name the job, to tell it from other jobs on its keys' -r -f
@@ -92,7 +93,6 @@ complete -c rlock -n "__rlock_in_options run" -l kill-after -d 'The time between
 complete -c rlock -n "__rlock_in_options run" -l pause-at-most -d 'Kill a command that has been paused for this long, 1s to 24h [default: 1h]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l report -d 'Append the outcome as one line of JSON to a file, an open descriptor, or stdout (-)' -r -F
 complete -c rlock -n "__rlock_in_options run" -l metrics -d 'Replace this file with the run\'s Prometheus metrics at the end, unless rlock is killed; - is stdout' -r -F
-complete -c rlock -n "__rlock_in_options run" -l expect -d 'Expect a success this often, or at the times of a cron expression [default: by --once-per]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l overdue-after -d 'Count the job as overdue this long after a scheduled time, or the start of a period, without a success' -r -f
 complete -c rlock -n "__rlock_in_options run" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__rlock_in_options run" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
@@ -109,6 +109,7 @@ complete -c rlock -n "__rlock_in_options run" -l log-entries -d 'Keep this many 
 complete -c rlock -n "__rlock_in_options run" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__rlock_in_options run" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
 complete -c rlock -n "__rlock_in_options run" -l skip -d 'Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0'
+complete -c rlock -n "__rlock_in_options run" -l follow-job -d 'End the wait and the lock when the CI job ends'
 complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__rlock_in_options run" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__rlock_in_options run" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
@@ -162,6 +163,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -l recovery-grace -d '
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l follow-job -d 'End the wait and the lock when the CI job ends'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s u -l unlock -d 'Release the descriptor\'s locks now'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s x -l exclusive -d 'Take an exclusive lock (the default)'
@@ -200,6 +202,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l recovery-grace -
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l follow-job -d 'End the wait and the lock when the CI job ends'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
@@ -328,7 +331,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand status" -l json -d 'Print on
 complete -c rlock -n "__fish_rlock_using_subcommand status" -s q -l quiet -d 'Print only the jobs that have a problem'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this, such as 24h, 2026-12-29 or \'2026-12-29 14:05\' in local time' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this, such as 24h, yesterday, 03:00 or \'2026-12-29 14:05\' in local time' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l lines -d 'Show only the last N entries' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store; see rlock --help' -r -f
@@ -344,7 +347,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand history" -l failed -d 'Show 
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -l since -d 'Count only runs that ended since then, such as 24h, 2026-12-29 or \'2026-12-29 14:05\' in local time' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l since -d 'Count only runs that ended since then, such as 24h, yesterday, 03:00 or \'2026-12-29 14:05\' in local time' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -421,7 +424,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l ttl -d 'Check for
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l kill-after -d 'The --kill-after of your runs, for the timeline' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l wait-replicas -d 'The --wait-replicas of your runs' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l accept -d 'Do not count these known findings, as in persistence,fsync' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l acl -d 'Only print the Redis command or the SQL that lets a user use the keys that match this glob' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l acl -d 'Only print the Redis command or the SQL that lets a user use the keys that match this glob' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l for -d 'With --acl, grant only what these subcommands need, as in run,inspect [default: all]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l url -d 'The store; see rlock --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
@@ -529,7 +532,7 @@ function __rlock_keys
     end | sed -En 's/^[{]"v":1,"key":"(([^"\]|[\]["\])*)".*/\1/; t key; d; :key; s/[\](["\])/\1/g; p'
 end
 
-complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl history check retire force-release" -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand list status stats metrics hold acquire renew release" -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl history check retire force-release list status stats metrics export" -f -a "(__rlock_keys)"
+complete -c rlock -n "__fish_rlock_using_subcommand hold acquire renew release" -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -f -a "bash zsh fish"
 complete -c rlock -n __rlock_in_command -f -a "(__rlock_complete_command)"

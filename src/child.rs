@@ -1,5 +1,6 @@
 //! The command: its lookup in PATH, its exit status, and its process tree.
 
+mod lookup;
 pub(crate) mod mark;
 pub(crate) mod script_stderr;
 pub(crate) mod shell_line;
@@ -11,15 +12,12 @@ use std::io::Read as _;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{env, fs, io};
+use std::{env, io};
 
-use nix::fcntl::{AT_FDCWD, AtFlags};
-use nix::unistd::{AccessFlags, faccessat};
 use serde::{Deserialize, Serialize};
 
 use crate::exit::{Error, ExitKind};
 use crate::file::{open_regular, read_within};
-use crate::text::{abridged, lookalike};
 
 pub(crate) use tree::family::{Family, Process};
 pub use tree::freeze::{BlockReason, FreezeStatus, Freezer, PauseBlocker};
@@ -35,9 +33,6 @@ const SHELL: &str = "/bin/sh";
 
 /// The C library's search path if PATH is unset.
 const DEFAULT_PATH: &str = "/bin:/usr/bin";
-
-/// How many characters of PATH or of a command that was not found an error shows.
-const MAX_PATH_SHOWN: usize = 120;
 
 /// How many bytes of a script the kernel reads to find its interpreter.
 const LONGEST_FIRST_LINE: u64 = 256;
@@ -68,7 +63,7 @@ impl Program {
     /// Looks up the first argument as execvp(3) would. The others are passed on verbatim.
     pub fn find(argv: Vec<OsString>) -> Result<Self, Error> {
         let name = argv.first().map(OsString::as_os_str).unwrap_or_default();
-        let path = find_in(name, &env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into()))?;
+        let path = lookup::find_in(name, &env::var_os("PATH").unwrap_or_else(|| DEFAULT_PATH.into()))?;
         Ok(Self { path, argv })
     }
 
@@ -157,133 +152,9 @@ fn has_windows_line_ends(script: &Path) -> bool {
     is_read && matches!(head.split(|byte| *byte == b'\n').next(), Some([b'#', b'!', .., b'\r']))
 }
 
-fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
-    let shown = shortened(name);
-    let hint = match lookalike(&name.to_string_lossy()) {
-        Some(what) => format!("; the name {what}"),
-        // The user may have quoted a whole command line as one argument.
-        None if name.as_bytes().contains(&b' ') => "; to run a shell command, put -c before it".into(),
-        None => String::new(),
-    };
-    if name.as_bytes().contains(&b'/') {
-        let file = PathBuf::from(name);
-        return match check_candidate(&file) {
-            Candidate::Program => Ok(file),
-            Candidate::Missing => {
-                Err(ExitKind::NotFound.error(format!("`{shown}` does not exist; check the path of the command{hint}")))
-            }
-            Candidate::Unusable(why) => Err(ExitKind::CannotRun.error(format!("`{shown}` cannot be run: {why}"))),
-        };
-    }
-    let not_found = || {
-        let searched = shortened(path);
-        ExitKind::NotFound
-            .error(format!("`{shown}` was not found in PATH={searched}; give its full path or set PATH{hint}"))
-    };
-    if name.is_empty() {
-        return Err(not_found());
-    }
-    let mut unusable = None;
-    for directory in path.as_bytes().split(|byte| *byte == b':') {
-        // An empty entry is the working directory.
-        let directory = if directory.is_empty() { Path::new(".") } else { Path::new(OsStr::from_bytes(directory)) };
-        let file = directory.join(name);
-        match check_candidate(&file) {
-            Candidate::Program => return Ok(file),
-            Candidate::Missing => {}
-            Candidate::Unusable(why) => unusable = unusable.or(Some((file, why))),
-        }
-    }
-    match unusable {
-        Some((file, why)) => Err(ExitKind::CannotRun.error(format!("`{}` cannot be run: {why}", file.display()))),
-        None => Err(not_found()),
-    }
-}
-
-/// `path` for display, without its middle if it is long.
-fn shortened(path: &OsStr) -> String {
-    abridged(&path.to_string_lossy(), MAX_PATH_SHOWN)
-}
-
-enum Candidate {
-    Program,
-    Unusable(String),
-    Missing,
-}
-
-fn check_candidate(file: &Path) -> Candidate {
-    match fs::metadata(file) {
-        Ok(meta) if meta.is_dir() => Candidate::Unusable("it is a directory".into()),
-        Ok(_) => match faccessat(AT_FDCWD, file, AccessFlags::X_OK, AtFlags::AT_EACCESS) {
-            Ok(()) => Candidate::Program,
-            Err(_) => Candidate::Unusable("it is not executable (see chmod +x, and mount options)".into()),
-        },
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Candidate::Unusable(error.to_string()),
-        Err(_) => Candidate::Missing,
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{PermissionsExt, symlink};
-
     use super::*;
-
-    fn file(path: &Path, mode: u32) {
-        fs::write(path, "true\n").unwrap();
-        fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
-    }
-
-    #[test]
-    fn the_search_matches_execvp() {
-        let dir = kit::tempdir();
-        let a = dir.path().join("a");
-        let b = dir.path().join("b");
-        fs::create_dir_all(a.join("both")).unwrap();
-        fs::create_dir(&b).unwrap();
-        file(&a.join("plain"), 0o644);
-        file(&a.join("later"), 0o644);
-        file(&b.join("later"), 0o755);
-        file(&b.join("both"), 0o755);
-        symlink("/proc/no/such/file", a.join("dangling")).unwrap();
-        let path: OsString = format!("/proc/no/such:{}::{}", a.display(), b.display()).into();
-        let find = |name: &str| find_in(name.as_ref(), &path);
-
-        assert_eq!(find("later"), Ok(b.join("later")), "a file that cannot be run is skipped");
-        assert_eq!(find("both"), Ok(b.join("both")), "so is a directory");
-        assert!(
-            find("plain")
-                .is_err_and(|error| error.code == ExitKind::CannotRun && error.to_string().contains("not executable"))
-        );
-        assert!(
-            find("missing").is_err_and(
-                |error| error.code == ExitKind::NotFound && error.to_string().contains(path.to_str().unwrap())
-            )
-        );
-        assert_eq!(find("dangling").unwrap_err().code, ExitKind::NotFound);
-        assert_eq!(find("").unwrap_err().code, ExitKind::NotFound);
-        let line = find("echo hi").unwrap_err().to_string();
-        assert!(line.contains("put -c before it"), "{line}");
-        let line =
-            find_in("missing".as_ref(), "/proc/no/such/directory:".repeat(100).as_ref()).unwrap_err().to_string();
-        assert!(line.contains('…') && line.chars().count() < 200, "{line}");
-        assert_eq!(find_in("src".as_ref(), "".as_ref()).unwrap_err().code.number(), 126, "an empty entry means `.`");
-    }
-
-    #[test]
-    fn a_name_with_a_slash_is_not_searched() {
-        let dir = kit::tempdir();
-        let plain = dir.path().join("plain");
-        let script = dir.path().join("script");
-        file(&plain, 0o644);
-        file(&script, 0o700);
-        let find = |path: &Path| find_in(path.as_os_str(), "".as_ref());
-        assert_eq!(find(&script), Ok(script.clone()));
-        assert_eq!(find(&plain).unwrap_err().code.number(), 126);
-        assert_eq!(find(dir.path()).unwrap_err().code.number(), 126);
-        assert_eq!(find(&script.join("below")).unwrap_err().code.number(), 127);
-        assert_eq!(find(&dir.path().join("none")).unwrap_err().code.number(), 127);
-    }
 
     #[test]
     fn the_shell_gets_its_text_as_one_argument() {

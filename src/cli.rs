@@ -148,6 +148,9 @@ pub fn parse(args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli,
         let line = format!("the subcommand {wrong} before -k, as in: rlock run -k KEY -- COMMAND; try: {help}");
         return Err(ParseExit::Usage(line));
     }
+    if matches!(named, Some("history" | "stats")) {
+        attach_negative_age(&mut args);
+    }
     let near = similar_subcommand(&command, &args);
     let help = near.map_or(help, |name| format!("rlock {name} (a similar subcommand), or rlock --help"));
     let matches = command.try_get_matches_from_mut(&args).map_err(|error| {
@@ -165,6 +168,16 @@ pub fn parse(args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli,
     cli.global.note_source(own)?;
     cli.global.add_before(&args)?;
     Ok(cli)
+}
+
+/// Turns journalctl's `--since -1h` into one word, or clap would take the age for options.
+fn attach_negative_age(args: &mut Vec<OsString>) {
+    let is_pair =
+        |pair: &[OsString]| pair[0] == "--since" && matches!(pair[1].as_encoded_bytes(), [b'-', b'0'..=b'9', ..]);
+    while let Some(at) = args.windows(2).take_while(|pair| pair[0] != "--").position(is_pair) {
+        let age = args.remove(at + 1);
+        args[at].extend(["=".into(), age]);
+    }
 }
 
 /// The fast path for a valid `rlock [OPTIONS] run …`. Errors and help are left to the full parser.

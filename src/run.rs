@@ -12,6 +12,7 @@ mod background;
 mod claim_events;
 mod claim_output;
 mod context;
+mod emptied_stdout;
 mod enclosing;
 mod event_loop;
 mod held_claims;
@@ -66,6 +67,7 @@ fn supervise(
     open: impl FnOnce(&Cancel, &[Requirement]) -> Result<Box<dyn Backend>, Error>,
 ) -> anyhow::Result<Exit> {
     let run = context.run;
+    let is_stdout_emptied = emptied_stdout::applies(run);
     // Take over `--report fd:N` before rlock keeps a descriptor that could get that number.
     let file = run.report.as_ref().map(ReportFile::open).transpose();
     let mut reporter = Reporter::new(&context);
@@ -85,6 +87,9 @@ fn supervise(
     }
     let summary = reporter.conclude(&context, &result);
     late_log::write(&context, &summary);
+    if is_stdout_emptied && summary.is_skip() {
+        emptied_stdout::warn(&context, &reporter);
+    }
     reporter.finish(&context, &summary, file.unwrap_or_default());
     let was_stopped = context.outcome != ExitKind::Ok || context.cause.is_some();
     if let Some(relay) = lagging.filter(|_| !was_stopped) {

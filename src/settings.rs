@@ -20,6 +20,7 @@ mod period;
 mod resolve;
 mod retire;
 mod run;
+mod since;
 mod sources;
 mod store;
 mod table;

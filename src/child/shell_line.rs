@@ -51,7 +51,14 @@ fn word_length(line: &str) -> Option<usize> {
     (quote.is_none() && !line.is_empty()).then_some(line.len())
 }
 
-fn is_assignment(word: &str) -> bool {
+/// Whether `word` is a keyword or a built-in command that no program can stand in for.
+pub(super) fn needs_shell(word: &str) -> bool {
+    PREPARATIONS.contains(&word)
+        || RESERVED.contains(&word)
+        || ["exec", "command", "exit", ":", "!", "{", "[["].contains(&word)
+}
+
+pub(super) fn is_assignment(word: &str) -> bool {
     let is_name = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     word.split_once('=').is_some_and(|(name, _)| is_name(name))
 }

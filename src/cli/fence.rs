@@ -65,4 +65,4 @@ Exit codes:
 
 Examples:
   rlock fence --state /var/lib/app.fence --token \"$RLOCK_TOKEN\" -- ./install.sh
-  rlock run -k job:deploy -c 'ssh web1 rlock fence --evict --state f --token $RLOCK_TOKEN ./up'";
+  ssh web1 rlock fence --evict --state f --token \"$RLOCK_TOKEN\" ./up";

@@ -127,5 +127,5 @@ Exit codes:
 
 Examples:
   exec 9>/run/lock/sync; rlock hold -n -k job:sync 9 || exit
-  ( rlock hold -k job:deploy 9 || exit; ./migrate.sh; ./deploy.sh ) 9>/tmp/deploy
+  ( rlock hold -k job:deploy 9 || exit; ./deploy.sh; exit ) 9>/tmp/deploy
   rlock hold -u 9";

@@ -48,7 +48,7 @@ pub enum MonitorArgs {
         /// The keys; all by default
         #[arg(value_name = "KEY", value_hint = ValueHint::Other)]
         keys: Vec<OsString>,
-        /// Show only entries newer than this, such as 24h, 2026-12-29 or '2026-12-29 14:05' in local time
+        /// Show only entries newer than this, such as 24h, yesterday, 03:00 or '2026-12-29 14:05' in local time
         #[arg(long, value_name = "DUR|DATE", value_hint = ValueHint::Other, allow_negative_numbers = true)]
         since: Option<String>,
         /// Show only the last N entries
@@ -75,7 +75,7 @@ pub enum MonitorArgs {
         /// The patterns after the first
         #[arg(value_name = "PATTERN", hide = true)]
         more_patterns: Vec<OsString>,
-        /// Count only runs that ended since then, such as 24h, 2026-12-29 or '2026-12-29 14:05' in local time
+        /// Count only runs that ended since then, such as 24h, yesterday, 03:00 or '2026-12-29 14:05' in local time
         #[arg(long, value_name = "DUR|DATE", value_hint = ValueHint::Other, allow_negative_numbers = true)]
         since: Option<String>,
     },

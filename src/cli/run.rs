@@ -179,7 +179,12 @@ pub struct RunArgs {
     #[arg(long = "shell", value_name = "PATH", value_hint = ValueHint::CommandName)]
     pub shell_path: Option<OsString>,
     /// Run this string with the shell
-    #[arg(short = 'c', value_name = "STRING", conflicts_with = "command", value_hint = ValueHint::CommandString)]
+    ///
+    /// Put any >, | or && that belongs to the job inside the string. A pipeline has the exit code of its last part. To
+    /// make it fail when any part fails, write:
+    ///
+    /// --shell bash -c 'set -o pipefail; ./dump.sh | gzip > dump.gz'
+    #[arg(short = 'c', visible_alias = "command", value_name = "STRING", conflicts_with = "command", value_hint = ValueHint::CommandString)]
     pub shell: Option<OsString>,
     /// The command and its arguments, passed verbatim
     #[arg(value_name = "COMMAND", trailing_var_arg = true, required_unless_present = "shell", value_hint = ValueHint::CommandWithArguments)]
@@ -258,6 +263,6 @@ Exit codes:
 Examples:
   rlock run -k job:backup -- pg_dump -Fc app -f app.dump
   rlock run -k job:deploy -w 10m -- ./deploy.sh
-  rlock run -k job:report --skip -c 'make report > report.txt'
+  rlock run -k job:log --shell bash -c 'set -o pipefail; report | gzip > r.gz'
   rlock run -k job:report --skip --once-per day -- report
   rlock run -k job:build --permits 4 --max-runtime 1h -- make";

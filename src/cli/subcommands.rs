@@ -42,7 +42,7 @@ pub enum TaskArgs {
     /// If the lease cannot be renewed, or rlock is killed, the command is dead before the lock passes on; see
     /// rlock-guarantees(7). A run inside another run on the same key starts at once; see rlock-locks(7).
     Run(Box<RunArgs>),
-    /// Hold a lock for the calling script, until a descriptor is closed.
+    /// Hold a lock for the calling script, until a descriptor closes.
     ///
     /// Waits for the lock unless -n is given, exits 0 once it is held, and leaves an rlock in the background that renews
     /// it. The lock is released when the last copy of the descriptor is closed, however the script ends. The key names

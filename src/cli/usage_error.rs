@@ -123,6 +123,12 @@ pub(super) fn explain(error: &clap::Error, help: &str) -> ParseExit {
             "RLOCK_CONFIG is empty; give a file, or unset it to use /etc/rlock/config.toml".into(),
         );
     }
+    if error.kind() == ErrorKind::MissingRequiredArgument && help == "rlock run --help" && line.ends_with("--key <KEY>")
+    {
+        return ParseExit::Usage(format!(
+            "{line}; put -k before the command, and any cron expression in quotes; try: {help}"
+        ));
+    }
     ParseExit::Usage(format!("{line}; try: {help}"))
 }
 

@@ -70,14 +70,14 @@ impl JobNote {
 }
 
 /// The record that a doubt has come up. Its round is the day, so that it is written once a day at most.
-pub(super) struct Mark {
-    pub(super) record: JobRecord,
+pub(crate) struct Mark {
+    pub(crate) record: JobRecord,
     remembered_days: u32,
 }
 
 impl Mark {
     /// `words` name the job and the doubt. `keep` is that of the job's records.
-    pub(super) fn new(words: &[&str], claim: ClaimId, host: &str, now_ms: u64, keep: Duration) -> Self {
+    pub(crate) fn new(words: &[&str], claim: ClaimId, host: &str, now_ms: u64, keep: Duration) -> Self {
         let days = |ms: u64| u32::try_from(ms / DAY_MS).unwrap_or(u32::MAX);
         let remembered_ms = ms(keep.max(REMEMBERED_FOR));
         let record = OnceRecord {
@@ -96,7 +96,7 @@ impl Mark {
     }
 
     /// Whether the doubt is still known from the `stored` mark.
-    pub(super) fn is_known_from(&self, stored: &JobRecord) -> bool {
+    pub(crate) fn is_known_from(&self, stored: &JobRecord) -> bool {
         self.record.round.saturating_sub(stored.round) <= self.remembered_days
     }
 }

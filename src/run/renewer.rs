@@ -91,8 +91,10 @@ fn await_grant(
     let mut stop_signal = None;
     loop {
         while let Some(received) = signals.read() {
-            if received.signal == libc::SIGCHLD {
-                parent.iter_mut().for_each(|parent| parent.on_sigchld(received));
+            if received.signal == libc::SIGCHLD
+                && let Some(parent) = &mut parent
+            {
+                parent.on_sigchld(received);
             } else if signal::is_deadly(received.signal) {
                 stop_signal = Some(received.signal);
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::duration::YEAR;
 use super::given::Given;
-use super::period::period;
+use super::period::{length, period};
 use crate::exit::Error;
 use crate::once::LONGEST_ID;
 use crate::once::period::Period;
@@ -26,7 +26,7 @@ pub(super) fn parse(given: &Given<'_>) -> Result<Expected, Error> {
     if is_cron || text.starts_with(|first: char| first == '@' || first.is_ascii_alphabetic()) {
         return period(given).map(Expected::At);
     }
-    given.duration(&(Duration::from_secs(1)..=YEAR)).map(Expected::Every)
+    length(given, &(Duration::from_secs(1)..=YEAR)).map(Expected::Every)
 }
 
 #[cfg(test)]

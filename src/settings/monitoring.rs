@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::given::Given;
+use super::since;
 use super::sources::Sources;
 use super::table::{self, AGE};
 use super::values;
@@ -73,11 +74,11 @@ pub(super) fn task(
         MonitorArgs::Retire { keys, .. } => Monitor::Retire(parse_keys(keys)?),
         MonitorArgs::History { keys, since, lines, failed } => {
             let selection =
-                Selection { since: since_age(since.as_ref())?, lines: number("-n", lines)?, failed: *failed };
+                Selection { since: since::age(since.as_ref())?, lines: number("-n", lines)?, failed: *failed };
             Monitor::History(parse_keys(keys)?, selection)
         }
         MonitorArgs::Stats { pattern, since, .. } => {
-            Monitor::Stats(glob(pattern.as_ref())?, since_age(since.as_ref())?)
+            Monitor::Stats(glob(pattern.as_ref())?, since::age(since.as_ref())?)
         }
         MonitorArgs::Check(args) => {
             let max_held = args.max_held.as_ref().map(|text| Given::from_cli("--max-held", text).duration(&AGE));
@@ -97,17 +98,6 @@ pub(super) fn task(
             Monitor::Metrics(glob(pattern.as_ref())?, output.filter(|path| path.as_os_str() != STDOUT))
         }
     })
-}
-
-/// No duration has these characters after a digit.
-pub(super) fn is_meant_as_date(text: &str) -> bool {
-    text.starts_with(|first: char| first.is_ascii_digit()) && text.contains(['-', '/', ':'])
-}
-
-/// `None` for a date, which the filter has.
-fn since_age(text: Option<&String>) -> Result<Option<Duration>, Error> {
-    let age = text.filter(|text| !is_meant_as_date(text)).map(|text| Given::from_cli("--since", text).age(&AGE));
-    age.transpose().map_err(|error| error.code.error(format!("{error}, or a date such as 2026-12-29")))
 }
 
 pub(super) fn retention(global: &Global, sources: &Sources) -> Result<Retention, Error> {

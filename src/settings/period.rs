@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::duration::has_capital_m;
 use super::given::Given;
+use crate::cli::RunArgs;
 use crate::exit::Error;
 use crate::once::period::Period;
 use crate::once::schedule::Schedule;
@@ -75,11 +76,35 @@ pub(super) fn period(given: &Given<'_>) -> Result<Period, Error> {
     if has_capital_m(text) || text.to_lowercase().contains("month") {
         return refuse("counts months, which differ in length; give month, or m for minutes");
     }
-    let length = given.duration(&FIXED_PERIOD)?;
+    let length = length(given, &FIXED_PERIOD)?;
     if length.subsec_nanos() > 0 {
         return refuse("has a fraction of a second; give whole seconds");
     }
     Ok(Period::Fixed(length.as_secs()))
+}
+
+/// A duration, for an option that also takes a cron expression.
+pub(super) fn length(given: &Given<'_>, range: &RangeInclusive<Duration>) -> Result<Duration, Error> {
+    let may_be_unquoted = given.is_from_cli() && is_minute_field(given.utf8()?);
+    given.duration(range).map_err(|error| {
+        if may_be_unquoted { error.code.error(format!("{error}; {}", quoting_advice(&given.name))) } else { error }
+    })
+}
+
+/// Advice for a command that is not found, if its first words may be the rest of a cron expression.
+pub(super) fn unquoted_advice(args: &RunArgs) -> Option<String> {
+    let options = [("--once-per", &args.once_per), ("--expect", &args.expect)];
+    let (option, _) = options.into_iter().find(|(_, value)| value.as_deref().is_some_and(is_minute_field))?;
+    // Four more fields and a program.
+    (args.command.len() > 4).then(|| quoting_advice(option))
+}
+
+fn is_minute_field(text: &str) -> bool {
+    Schedule::parse(&format!("{text} * * * *")).is_ok()
+}
+
+fn quoting_advice(option: &str) -> String {
+    format!("put a cron expression in quotes, as in {option} '30 2 * * *'")
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::given::Given;
 use super::sources::Sources;
-use super::{Command, ReportTarget, Task, once, order, table, timetable, values};
+use super::{Command, ReportTarget, Task, once, order, period, table, timetable, values};
 use crate::ci::{GitHubJob, JobProcesses};
 use crate::claim::{ClaimOptions, EarlierBuilds, Limit};
 use crate::cli::{AcquireArgs, Format, LockArgs, OnLostArg, RunArgs};
@@ -119,6 +119,8 @@ pub struct RunSettings {
     pub shell: Option<PathBuf>,
     /// The command; `None` for `acquire`.
     pub command: Option<Command>,
+    /// What to advise if the command is not found, in place of a look at PATH.
+    pub(crate) lookup_advice: Option<String>,
     /// A checksum of the command line, without the date and the time.
     pub(crate) command_checksum: Option<u16>,
 }
@@ -221,6 +223,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         forward: false,
         shell: None,
         command: None,
+        lookup_advice: None,
         command_checksum: None,
     })
 }
@@ -272,6 +275,7 @@ pub(super) fn run(
             chosen => chosen,
         },
         command: Some(args.shell.clone().map_or_else(|| Command::Argv(args.command.clone()), Command::Shell)),
+        lookup_advice: period::unquoted_advice(args),
         ..lock
     };
     once::resolve(args, sources, &mut run, started, warnings)?;

@@ -38,6 +38,10 @@ pub fn script(shell: Shell) -> String {
                 .replace(":KEY:' \\", ":KEY:_rlock_keys' \\")
                 .replace(" -- The keys:' \\", " -- The keys:_rlock_keys' \\")
                 .replace("; all by default:' \\", "; all by default:_rlock_keys' \\")
+                .replace(":PATTERN:' \\", ":PATTERN:_rlock_keys' \\")
+                .replace(r"\[a-z\]:' \", r"\[a-z\]:_rlock_keys' \")
+                // The patterns after the first are a hidden argument.
+                .replace("'::pattern -- Include", "'*::pattern -- Include")
                 .replace(":PERIOD:' \\", &format!(":PERIOD:({PERIODS})' \\"))
                 // Its value is never the next word, which `clap_complete` ignores.
                 .replace("'--supersede=[", "'--supersede=-[")
@@ -54,7 +58,7 @@ pub fn script(shell: Shell) -> String {
                     .replace("__fish_rlock_using_subcommand fence", "__rlock_in_options fence");
                 let line = if line.contains(" -l supersede ") { line.replace(" -r -f", "") } else { line };
                 let values = match line {
-                    _ if line.contains(" -l key ") => " -a \"(__rlock_keys)\"\n",
+                    _ if line.contains(" -l key ") || line.contains(" -l acl ") => " -a \"(__rlock_keys)\"\n",
                     _ if line.contains(" -l signal ") => " -a \"(string split ' ' (kill -l))\"\n",
                     _ if line.contains(" -l once-per ") => &format!(" -a \"{PERIODS}\"\n"),
                     _ => "\n",

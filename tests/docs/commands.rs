@@ -183,7 +183,7 @@ fn planted_mistakes_are_caught() {
         ("```crontab\n* * * * *  /usr/bin/rlock run -k job:a -- report\n```", "it failed"),
         ("```ini /etc/systemd/system/x.service\n[Service]\nType=oneshot\nExecStart=/usr/bin/rlok\n```", "it failed"),
         ("```ini /etc/systemd/system/x.service\n[Service]\nTipe=oneshot\nExecStart=/usr/bin/true\n```", "Tipe"),
-        ("```yaml\nsteps:\n  - run: rlock run -k job:a -- ./deploy\n```", "it failed"),
+        ("```yaml\nsteps:\n  - run: rlock run -k job:a -- ./deploy\n```", "no test"),
         ("```text\nnobody makes this\n```", "no test"),
         ("```python\nprint()\n```", "no test"),
         (

@@ -3,7 +3,7 @@
 use crate::docs::commands::host::{self, Step, Workdir};
 use crate::docs::commands::{steps, with_login};
 use crate::docs::markdown::sections;
-use crate::docs::{read, tool};
+use crate::docs::{files_in, pages, read, tool};
 
 /// Has an API server validate the file, and runs the command that it has understood twice.
 const KUBERNETES: &str = r#"
@@ -67,4 +67,14 @@ fn systemd_takes_the_standby() {
 #[ignore = "needs root, iproute2, curl, etcd, jq, openssl and micromamba"]
 fn kubernetes_takes_the_cron_job() {
     passes([with_file("cronjob.yml", &format!("TOOLS='{}'{KUBERNETES}", tool("kubernetes-server")))]);
+}
+
+#[test]
+fn no_example_hides_the_failure_of_a_pipeline() {
+    for path in pages().into_iter().chain(["examples", "src/cli/run.rs"].into_iter().flat_map(files_in)) {
+        for line in read(&path).split(" -c '").skip(1).filter_map(|rest| rest.split('\'').next()) {
+            let is_for_jq = line.starts_with("select(");
+            assert!(!line.contains(" | ") || line.contains("pipefail") || is_for_jq, "{path}: {line}");
+        }
+    }
 }

@@ -40,7 +40,11 @@ fn subcommand(name: &str) -> Command {
 }
 
 fn help(name: &str, flag: &str) -> String {
-    Cli::command().term_width(100).try_get_matches_from(["rlock", name, flag]).unwrap_err().to_string()
+    help_in(100, name, flag)
+}
+
+fn help_in(columns: usize, name: &str, flag: &str) -> String {
+    Cli::command().term_width(columns).try_get_matches_from(["rlock", name, flag]).unwrap_err().to_string()
 }
 
 fn headings(help: &str) -> Vec<&str> {
@@ -165,7 +169,7 @@ fn the_help_names_every_store() {
 #[test]
 fn the_examples_come_first_and_are_not_wrapped() {
     for name in Cli::command().get_subcommands().map(Command::get_name) {
-        let help = help(name, "--help");
+        let help = help_in(80, name, "--help");
         let examples = text(subcommand(name).get_before_help());
         assert_eq!(headings(&help)[0], "Examples", "{name}");
         for example in examples.lines().take_while(|line| !line.is_empty()) {

@@ -108,10 +108,7 @@ impl RunNotice<'_> {
             Self::ParentDied(signal) => stopped_because(PARENT_DIED, signal),
             Self::JobEnded(signal) => stopped_because("the CI job has ended (--follow-job)", signal),
             Self::Kept { until_ms } => format!("kept until {}, as --hold-at-least asks", instant(until_ms)),
-            Self::WasNotHeld { keep } => {
-                let also = if keep { format!(", and it is {NOT_KEPT}") } else { String::new() };
-                format!("the lock was no longer held at its release; another may have run{also} ({hint})")
-            }
+            Self::WasNotHeld { keep } => was_not_held(keep, hint),
             Self::NotReleased { keep, error, left } => {
                 format!("{} the lease expires within {}", not_released(keep, error), rounded_up(left))
             }
@@ -196,6 +193,11 @@ fn consequence(on_lost: OnLost) -> &'static str {
         OnLost::Kill => "the command is killed",
         OnLost::Warn => "the command runs on without it (--on-lost warn)",
     }
+}
+
+fn was_not_held(keep: bool, hint: &str) -> String {
+    let also = if keep { format!(", and it is {NOT_KEPT}") } else { String::new() };
+    format!("the lock was no longer held at its release; another may have run{also} ({hint})")
 }
 
 const PARENT_DIED: &str = "the process that started rlock has died (--die-with-parent)";

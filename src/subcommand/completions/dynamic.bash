@@ -104,15 +104,15 @@ _rlock_words() {
 
     if [[ $at ]]; then
         _rlock_offer_command "${starts[at]}" "$cur"
-    elif [[ $takes == -k || $takes == --key ]]; then
+    elif [[ $takes == -k || $takes == --key || $takes == --acl ]]; then
         _rlock_offer_keys "$cur" "${store[@]}"
-    elif [[ $cur == --key=* ]]; then
+    elif [[ $cur == --key=* || $cur == --acl=* ]]; then
         _rlock_offer_keys "${cur#*=}" "${store[@]}"
     elif [[ $takes == --once-per || $cur == --once-per=* ]]; then
         mapfile -t COMPREPLY < <(compgen -W '@PERIODS@' -- "${cur#*=}")
     elif [[ $takes == --signal ]]; then
         mapfile -t COMPREPLY < <(compgen -W "$(compgen -A signal SIG | sed p\;s/SIG//)" -- "$cur")
-    elif [[ ! $takes && $cur != -* && $sub =~ ^(inspect|ttl|history|check|retire|force-release)$ ]]; then
+    elif [[ ! $takes && $cur != -* && $sub =~ ^(inspect|ttl|history|check|retire|force-release|list|status|stats|metrics|export)$ ]]; then
         _rlock_offer_keys "$cur" "${store[@]}"
     elif [[ $cur == --*=* ]]; then
         _rlock "$1" "${cur#*=}" "${cur%%=*}"

@@ -2,6 +2,7 @@
 
 mod command_line;
 mod config_mistakes;
+mod crontab_lines;
 mod files;
 mod job_tables;
 mod limits;

@@ -51,7 +51,15 @@ fn complete(terminal: &Terminal<Directory>, lines: &[(&str, &str)]) {
 }
 
 /// Completions that bash and zsh share.
-const IN_EACH: [(&str, &str); 27] = [
+const IN_EACH: [(&str, &str); 35] = [
+    ("rlock status job:b", "> rlock status job:backup"),
+    ("rlock status a job:b", "> rlock status a job:backup"),
+    ("rlock stats a job:b", "> rlock stats a job:backup"),
+    ("rlock metrics job:b", "> rlock metrics job:backup"),
+    ("rlock export a job:b", "> rlock export a job:backup"),
+    ("rlock list job:b", "> rlock list job:backup"),
+    ("rlock doctor --acl job:b", "> rlock doctor --acl job:backup"),
+    ("rlock doctor -k job:b", "> rlock doctor -k job:backup"),
     ("rlock ru", "> rlock run"),
     ("rlock fence --state some", r"> rlock fence --state some\ file"),
     ("rlock fence --state s --token 1 whoam", "> rlock fence --state s --token 1 whoami"),
@@ -160,7 +168,14 @@ fn fish_completes_options_held_keys_and_the_command() {
         ("rlock run --on-lost ", &["kill", "pause", "terminate", "warn"]),
         ("rlock run --signal WIN", &["WINCH"]),
         ("rlock completions ", &["bash", "fish", "zsh"]),
-        ("rlock list ", &[]),
+        ("rlock status job:b", &["job:backup"]),
+        ("rlock status a job:b", &["job:backup"]),
+        ("rlock stats a job:b", &["job:backup"]),
+        ("rlock metrics job:b", &["job:backup"]),
+        ("rlock export a job:b", &["job:backup"]),
+        ("rlock list job:b", &["job:backup"]),
+        ("rlock doctor --acl job:b", &["job:backup"]),
+        ("rlock doctor -k job:b", &["job:backup"]),
         ("rlock history past", &["past:job"]),
         ("rlock run --once-per ", &["day", "hour", "month", "week"]),
         ("rlock release ", &[]),

@@ -183,9 +183,9 @@ fn random_ends_leave_no_lock_and_cause_no_overlap() {
             fixture.waiting("job", jobs.len() - 1);
             let job = jobs.remove(random.index(jobs.len()));
             if random.one_in(2) {
-                job.finish()
+                job.finish();
             } else {
-                job.kill_runner()
+                job.kill_runner();
             }
             until("the job has no processes", || !job.has_processes());
         }

@@ -247,7 +247,7 @@ fn bad_options_are_named() {
         ("check job --shared --max-held=1h", "add --max-age"),
         ("check job --max-queue -1", "--max-queue `-1`"),
         ("history job -n x", "-n `x`"),
-        ("stats --since yesterday", "--since `yesterday`"),
+        ("stats --since lately", "--since `lately`"),
         ("stats --log-entries=10001", "0 to 10000"),
         ("run -k job --metrics= true", "--metrics is empty"),
     ] {

@@ -354,7 +354,7 @@ fn since_takes_a_time_as_history_prints_it() {
     assert_eq!([first, &first[..10]].map(runs_since), [2, 2]);
     let last = in_india(&["history", "--json"]).json().pop().unwrap();
     assert_eq!(runs_since(last["logged_at"].as_str().unwrap()), 1);
-    rlock(&fixture, "history --since yesterday").assert_only_message(64, "or a date such as 2026-12-29");
+    rlock(&fixture, "history --since lately").assert_only_message(64, "or a date such as 2026-12-29");
     rlock(&fixture, "history --since 2026-02-30").assert_only_message(64, "is not a date; write 2026-12-29");
 }
 

@@ -1,0 +1,166 @@
+//! Finds a command in PATH, or explains why it cannot be found.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use nix::fcntl::{AT_FDCWD, AtFlags};
+use nix::unistd::{AccessFlags, faccessat};
+
+use super::shell_line::{is_assignment, needs_shell};
+use crate::exit::{Error, ExitKind};
+use crate::text::{abridged, lookalike};
+
+/// How many characters of PATH or of a command that was not found an error shows.
+const MAX_PATH_SHOWN: usize = 120;
+
+/// The file that execvp(3) would run. An error has the exit code that env(1) would give.
+pub(super) fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
+    let has_directory = name.as_bytes().contains(&b'/');
+    let files = if has_directory || name.is_empty() { vec![name.into()] } else { files_in(path, name) };
+    let mut unusable = None;
+    let mut unsearched = None;
+    for file in files {
+        match check_candidate(&file) {
+            Candidate::Program => return Ok(file),
+            Candidate::Missing => {}
+            Candidate::Unsearchable => unsearched = unsearched.or(file.parent().map(|it| shortened(it.as_os_str()))),
+            Candidate::Unusable(why) => unusable = unusable.or(Some((file, why))),
+        }
+    }
+    let code = if unusable.is_some() || unsearched.is_some() { ExitKind::CannotRun } else { ExitKind::NotFound };
+    // The shell's `.` is also an entry of every directory.
+    if let Some((file, why)) = unusable.filter(|_| name != ".") {
+        return Err(code.error(format!("`{}` cannot be run: {why}", shortened(file.as_os_str()))));
+    }
+    let denied = unsearched.map(|directory| format!(", and this user may not search {directory}")).unwrap_or_default();
+    let what = if !has_directory {
+        format!("was not found in PATH={}{denied}; give its full path or set PATH", shortened(path))
+    } else if denied.is_empty() {
+        "does not exist; check the path of the command".into()
+    } else {
+        format!("was not found{denied}; check the path of the command")
+    };
+    Err(code.error(explain_missing(name, &what)))
+}
+
+fn files_in(path: &OsStr, name: &OsStr) -> Vec<PathBuf> {
+    // An empty entry is the working directory.
+    let directories = path.as_bytes().split(|byte| *byte == b':').map(|it| if it.is_empty() { b"." } else { it });
+    directories.map(|directory| Path::new(OsStr::from_bytes(directory)).join(name)).collect()
+}
+
+/// Says `what` has happened to a program's name, unless the name was written for a shell.
+fn explain_missing(name: &OsStr, what: &str) -> String {
+    let text = name.to_string_lossy();
+    let shown = shortened(name);
+    // The value may be a password.
+    if let Some((variable, _)) = shown.split_once('=').filter(|_| is_assignment(&text)) {
+        let advice = "write `env` before it, or give the whole line to -c";
+        format!("`{variable}=…` sets a variable, and is not a program; {advice}")
+    } else if needs_shell(&text) {
+        format!("`{shown}` works only in a shell; give the whole line to -c in quotes, as in -c 'cd DIR && COMMAND'")
+    } else if let Some(oddity) = lookalike(&text) {
+        format!("`{shown}` {what}; the name {oddity}")
+    } else if text.contains(' ') {
+        format!("`{shown}` {what}; to run a shell command, put -c before it")
+    } else {
+        format!("`{shown}` {what}")
+    }
+}
+
+/// `path` for display, without its middle if it is long.
+fn shortened(path: &OsStr) -> String {
+    abridged(&path.to_string_lossy(), MAX_PATH_SHOWN)
+}
+
+enum Candidate {
+    Program,
+    Unusable(String),
+    /// The user may not search its directory, so it may or may not exist.
+    Unsearchable,
+    Missing,
+}
+
+fn check_candidate(file: &Path) -> Candidate {
+    match fs::metadata(file) {
+        Ok(meta) if meta.is_dir() => Candidate::Unusable("it is a directory".into()),
+        Ok(_) => match faccessat(AT_FDCWD, file, AccessFlags::X_OK, AtFlags::AT_EACCESS) {
+            Ok(()) => Candidate::Program,
+            Err(_) => Candidate::Unusable("it is not executable (see chmod +x, and mount options)".into()),
+        },
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            if file.is_symlink() {
+                Candidate::Unusable(error.to_string())
+            } else {
+                Candidate::Unsearchable
+            }
+        }
+        Err(_) => Candidate::Missing,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsString;
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
+
+    fn file(path: &Path, mode: u32) {
+        fs::write(path, "true\n").unwrap();
+        fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+    }
+
+    #[test]
+    fn the_search_matches_execvp() {
+        let dir = kit::tempdir();
+        let a = dir.path().join("a");
+        let b = dir.path().join("b");
+        fs::create_dir_all(a.join("both")).unwrap();
+        fs::create_dir(&b).unwrap();
+        file(&a.join("plain"), 0o644);
+        file(&a.join("later"), 0o644);
+        file(&b.join("later"), 0o755);
+        file(&b.join("both"), 0o755);
+        symlink("/proc/no/such/file", a.join("dangling")).unwrap();
+        let path: OsString = format!("/proc/no/such:{}::{}", a.display(), b.display()).into();
+        let find = |name: &str| find_in(name.as_ref(), &path);
+
+        assert_eq!(find("later"), Ok(b.join("later")), "a file that cannot be run is skipped");
+        assert_eq!(find("both"), Ok(b.join("both")), "so is a directory");
+        assert!(
+            find("plain")
+                .is_err_and(|error| error.code == ExitKind::CannotRun && error.to_string().contains("not executable"))
+        );
+        assert!(
+            find("missing").is_err_and(
+                |error| error.code == ExitKind::NotFound && error.to_string().contains(path.to_str().unwrap())
+            )
+        );
+        assert_eq!(find("dangling").unwrap_err().code, ExitKind::NotFound);
+        assert_eq!(find("").unwrap_err().code, ExitKind::NotFound);
+        let line = find("echo hi").unwrap_err().to_string();
+        assert!(line.contains("put -c before it"), "{line}");
+        let line =
+            find_in("missing".as_ref(), "/proc/no/such/directory:".repeat(100).as_ref()).unwrap_err().to_string();
+        assert!(line.contains('…') && line.chars().count() < 200, "{line}");
+        assert_eq!(find_in("src".as_ref(), "".as_ref()).unwrap_err().code.number(), 126, "an empty entry means `.`");
+    }
+
+    #[test]
+    fn a_name_with_a_slash_is_not_searched() {
+        let dir = kit::tempdir();
+        let plain = dir.path().join("plain");
+        let script = dir.path().join("script");
+        file(&plain, 0o644);
+        file(&script, 0o700);
+        let find = |path: &Path| find_in(path.as_os_str(), "".as_ref());
+        assert_eq!(find(&script), Ok(script.clone()));
+        assert_eq!(find(&plain).unwrap_err().code.number(), 126);
+        assert_eq!(find(dir.path()).unwrap_err().code.number(), 126);
+        assert_eq!(find(&script.join("below")).unwrap_err().code.number(), 127);
+        assert_eq!(find(&dir.path().join("none")).unwrap_err().code.number(), 127);
+    }
+}

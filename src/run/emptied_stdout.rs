@@ -1,0 +1,60 @@
+//! Warns of `rlock run --once-per … > FILE`, where each skipped run destroys the output of the last real run.
+
+use std::io::{self, IsTerminal as _};
+
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::sys::stat::fstat;
+
+use super::context::RunContext;
+use super::reporter::Reporter;
+use crate::clock::{BootInstant, wall_ms};
+use crate::file::STDOUT;
+use crate::net::cancel::Cancel;
+use crate::once::doubt::Mark;
+use crate::report::ticked;
+use crate::settings::{ReportTarget, RunSettings};
+use crate::timing;
+
+/// Whether the run has `--once-per`, and the shell has just emptied a file for the command's stdout alone.
+pub(super) fn applies(run: &RunSettings) -> bool {
+    // A skipped run writes its report and its metrics too.
+    let is_for_rlock = run.report == Some(ReportTarget::Fd(libc::STDOUT_FILENO))
+        || run.metrics.as_ref().is_some_and(|path| path.as_os_str() == STDOUT);
+    run.period_begins_ms.is_some() && !is_for_rlock && is_emptied().unwrap_or(false)
+}
+
+fn is_emptied() -> nix::Result<bool> {
+    let stdout = fstat(io::stdout())?;
+    let stderr = fstat(io::stderr())?;
+    let is_named_file = stdout.st_mode & libc::S_IFMT == libc::S_IFREG && stdout.st_nlink > 0;
+    let is_log = (stdout.st_dev, stdout.st_ino) == (stderr.st_dev, stderr.st_ino);
+    let appends = OFlag::from_bits_retain(fcntl(io::stdout(), FcntlArg::F_GETFL)?).contains(OFlag::O_APPEND);
+    Ok(is_named_file && stdout.st_size == 0 && !appends && !is_log)
+}
+
+/// Call it after a skip. Unless a person watches, only the first such run of the job prints the warning.
+pub(super) fn warn(context: &RunContext<'_>, reporter: &Reporter) {
+    let is_watched = io::stderr().is_terminal() || context.settings.output.verbose;
+    if is_watched || is_first_warning(context).unwrap_or(true) {
+        reporter.warning(&format!(
+            "{}: this run was skipped, but the shell has emptied the file after `>`, as it will at every skip; put the \
+             redirection inside the command, as in -c 'COMMAND > FILE'",
+            ticked(context.run.keys[0].as_str())
+        ));
+    }
+}
+
+/// Records the warning in the store. `None` if the store does not say whether another run has warned.
+fn is_first_warning(context: &RunContext<'_>) -> Option<bool> {
+    let RunContext { run, owner, .. } = context;
+    let member = context.members.configured().next()?;
+    let job = context.job_note(run.occasion.as_ref()?);
+    let words = [&job.keys, run.once_name.as_deref().unwrap_or_default(), &job.cmd, "emptied stdout"];
+    let host = owner.host.as_deref().unwrap_or_default();
+    let mark = Mark::new(&words, member.claim, host, wall_ms(), run.once.as_ref()?.keep);
+    let mut store = context.settings.store.open_backend(&Cancel::new().ok()?);
+    let deadline = BootInstant::now() + timing::LONGEST_TRY;
+    let earlier = store.read_once(&member.key, &mark.record.id, deadline).ok()?;
+    let stored = store.offer_once(&member.key, &mark.record, deadline).ok()?;
+    Some(stored.claim == member.claim && !earlier.is_some_and(|earlier| mark.is_known_from(&earlier)))
+}
