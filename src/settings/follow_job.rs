@@ -3,7 +3,6 @@
 use std::env;
 
 use super::given::Given;
-use super::sources::Sources;
 use super::{RunSettings, Task, table};
 use crate::ci::{GitHubJob, JobProcesses, System};
 use crate::cli::{AcquireArgs, LockArgs, TaskArgs};
@@ -15,37 +14,32 @@ const RELEASE_BY_HAND: &str = "give a --ttl that outlasts the job, and release t
 const ACT_HIDES_FAILURES: &str = "without `act --rm`, a job that fails keeps its lock until act exits";
 
 /// Adds the job to a `task` that is to follow it.
-pub(super) fn resolve(
-    args: &TaskArgs,
-    sources: &Sources,
-    task: &mut Task,
-    warnings: &mut Vec<String>,
-) -> Result<(), Error> {
+pub(super) fn resolve(args: &TaskArgs, task: &mut Task, warnings: &mut Vec<String>) -> Result<(), Error> {
     match (args, task) {
-        (TaskArgs::Run(args), Task::Run(run)) => for_command(&args.lock, sources, run)?,
-        (TaskArgs::Hold(args), Task::Hold(run, _)) => for_command(&args.lock, sources, run)?,
-        (TaskArgs::Acquire(args), Task::Acquire(run, _)) => warnings.extend(for_acquire(args, sources, run)?),
+        (TaskArgs::Run(args), Task::Run(run)) => for_command(&args.lock, run)?,
+        (TaskArgs::Hold(args), Task::Hold(run, _)) => for_command(&args.lock, run)?,
+        (TaskArgs::Acquire(args), Task::Acquire(run, _)) => warnings.extend(for_acquire(args, run)?),
         _ => {}
     }
     Ok(())
 }
 
-fn for_command(args: &LockArgs, sources: &Sources, run: &mut RunSettings) -> Result<(), Error> {
+fn for_command(args: &LockArgs, run: &mut RunSettings) -> Result<(), Error> {
     if args.follow_job {
         run.job_processes = Some(job_processes().map_err(|why| refusal(&why))?);
-    } else if is_default(sources)? {
+    } else if is_default(run)? {
         run.job_processes = job_processes().ok();
     }
     Ok(())
 }
 
 /// Returns a warning if the lock may not end with the job.
-fn for_acquire(args: &AcquireArgs, sources: &Sources, run: &mut RunSettings) -> Result<Option<String>, Error> {
+fn for_acquire(args: &AcquireArgs, run: &mut RunSettings) -> Result<Option<String>, Error> {
     // An `acquire --ttl` may be a freeze, which has to outlast the job.
     if !args.lock.follow_job && (args.ttl.is_some() || System::detect().is_none()) {
         return Ok(None);
     }
-    let is_wanted = args.lock.follow_job || is_default(sources)?;
+    let is_wanted = args.lock.follow_job || is_default(run)?;
     let advice = match github_job() {
         Ok(job) if is_wanted => {
             return Ok(run.github_job.insert(job).hides_failures().then(|| ACT_HIDES_FAILURES.into()));
@@ -58,12 +52,12 @@ fn for_acquire(args: &AcquireArgs, sources: &Sources, run: &mut RunSettings) -> 
 }
 
 /// Whether this is a CI job for which the variable, or else the config file, turns the option on.
-fn is_default(sources: &Sources) -> Result<bool, Error> {
+fn is_default(run: &RunSettings) -> Result<bool, Error> {
     if System::detect().is_none() {
         return Ok(false);
     }
     let Some(value) = env::var_os("RLOCK_FOLLOW_JOB").filter(|value| !value.is_empty()) else {
-        return Ok(sources.is_on(table::FOLLOW_JOB));
+        return Ok(run.is_follow_job_in_file);
     };
     let switch = |text: &str| match text.to_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Some(true),

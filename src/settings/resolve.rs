@@ -47,7 +47,7 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
     };
     let mut input_warnings = Vec::new();
     let mut task = task(cli, sources, started, &mut input_warnings)?;
-    follow_job::resolve(&cli.task, sources, &mut task, &mut input_warnings)?;
+    follow_job::resolve(&cli.task, &mut task, &mut input_warnings)?;
     let filter = Filter::of(&cli.task, started)?;
     let retire_target = RetireTarget::of(&cli.task)?;
     let store = store?;

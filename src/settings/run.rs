@@ -79,6 +79,8 @@ pub struct RunSettings {
     pub success_codes: Vec<u8>,
     /// Whether the death of rlock's parent counts as TERM.
     pub die_with_parent: bool,
+    /// Whether the config file turns `--follow-job` on.
+    pub(crate) is_follow_job_in_file: bool,
     /// The CI job that `run` or `hold` follows.
     pub(crate) job_processes: Option<JobProcesses>,
     /// The CI job that `acquire` follows.
@@ -204,6 +206,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         keep_stderr: false,
         success_codes: Vec::new(),
         die_with_parent: false,
+        is_follow_job_in_file: sources.is_on(table::FOLLOW_JOB),
         job_processes: None,
         github_job: None,
         jitter: Duration::ZERO,
