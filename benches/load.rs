@@ -1,9 +1,8 @@
 //! What rlock costs a server that it shares: `cargo bench --bench load`. Append `-- PATH` to measure another build of
-//! rlock beside this one. It needs redis-server, and takes two minutes for each build.
+//! rlock beside this one. It needs redis-server and GNU time, and takes three minutes for each build.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints, and panics on errors")]
 
-use std::io::{Read as _, copy, sink};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
@@ -16,7 +15,7 @@ use rlock::clock::BootInstant;
 
 /// How many runs wait at once, each for a key of its own. The counts are their mean, the hand-over their median.
 const RUNS: u64 = 9;
-const UNRELATED_KEYS: u32 = 500_000;
+const UNRELATED_KEYS: u32 = 1_000_000;
 const HELD_KEYS: u32 = 10_000;
 const KEYS_OF_ONE_RUN: u32 = 64;
 
@@ -27,7 +26,7 @@ fn main() {
     let columns: Vec<Rows> = [kit::binary()].into_iter().chain(others).map(|build| measure(&build)).collect();
     for (at, (name, _)) in columns[0].iter().enumerate() {
         let cells: Vec<_> = columns.iter().map(|rows| format!("{:>26}", rows[at].1)).collect();
-        println!("{name:<62}{}", cells.concat());
+        println!("{name:<80}{}", cells.concat());
     }
 }
 
@@ -162,23 +161,33 @@ fn holder(build: &Path) -> Rows {
 
 fn searches(build: &Path) -> Rows {
     let server = Server::with(&["slowlog-max-len 100000"]);
-    server.query::<()>(&[
-        "EVAL",
-        &format!("for n = 1, {UNRELATED_KEYS} do redis.call('SET', 'cache:' .. n, n) end"),
-        "0",
-    ]);
+    let fill = format!("for n = 1, {UNRELATED_KEYS} do redis.call('SET', 'cache:' .. n, n) end");
+    server.query::<()>(&["EVAL", &fill, "0"]);
+    server.query::<()>(&["SET", "app:schedule-3f9a", "theirs"]);
     rlock(build, &server.url(), "acquire --ttl 1h -k job:a").done().code(0);
     let meter = Meter::before(&server, Duration::ZERO);
-    server.query::<()>(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
+    server.query::<()>(&["CONFIG", "SET", "slowlog-log-slower-than", "100"]);
     let search = |line| {
         server.query::<()>(&["SLOWLOG", "RESET"]);
-        let counts = meter.during(|| drop(rlock(build, &meter.proxy.url(), line).done().code(0)));
+        let mut peak_mb = None;
+        let counts = meter.during(|| peak_mb = peak_memory(rlock(build, &meter.proxy.url(), line)));
         let log: Vec<Vec<redis::Value>> = server.query(&["SLOWLOG", "GET", "100000"]);
-        let longest = log.iter().map(|entry| redis::from_redis_value_ref::<u32>(&entry[2]).unwrap()).max().unwrap();
-        let name = format!("`{line}` beside {UNRELATED_KEYS} keys: round trips, longest call");
-        (name, format!("{}, {:.1} ms", counts.round_trips, f64::from(longest) / 1000.0))
+        let longest = log.iter().map(|entry| redis::from_redis_value_ref::<u32>(&entry[2]).unwrap()).max().unwrap_or(0);
+        let name = format!("`{line}` beside {UNRELATED_KEYS} keys: round trips, longest call, memory");
+        let cost = |peak_mb| format!("{}, {:.1} ms, {peak_mb} MB", counts.round_trips, f64::from(longest) / 1000.0);
+        (name, peak_mb.map_or("fails".into(), cost))
     };
-    Vec::from(["metrics job:a", "list", "metrics"].map(search))
+    Vec::from(
+        ["metrics job:a", "list", "metrics", "list --all *schedule*", "list --all *", "list --all --json *"]
+            .map(search),
+    )
+}
+
+/// In MB. `None` if the command fails, as an older build does with a newer option.
+fn peak_memory(command: Cmd) -> Option<u32> {
+    let output = command.under(&["time", "--format=%M"]).0.stdout(Stdio::null()).output().unwrap();
+    let kib: u32 = String::from_utf8_lossy(&output.stderr).lines().last().unwrap().parse().unwrap();
+    output.status.success().then_some(kib * 1024 / 1_000_000)
 }
 
 fn large_list(build: &Path) -> Rows {
@@ -189,15 +198,8 @@ fn large_list(build: &Path) -> Rows {
         store.send_acquire(&kit::key(&format!("job:{claim}")), &request, ample()).unwrap();
     }
     let peak = |line| {
-        let mut list = rlock(build, &server.url(), line).0.stdout(Stdio::piped()).spawn().unwrap();
-        let mut output = list.stdout.take().unwrap();
-        // It has all the keys by now, and cannot exit before the pipe is read.
-        output.read_exact(&mut [0]).unwrap();
-        let status = std::fs::read_to_string(format!("/proc/{}/status", list.id())).unwrap();
-        copy(&mut output, &mut sink()).unwrap();
-        assert!(list.wait().unwrap().success());
-        let kib: u32 = status.split("VmHWM:").nth(1).unwrap().split_whitespace().next().unwrap().parse().unwrap();
-        (format!("`{line}` of {HELD_KEYS} held keys: peak memory"), format!("{} MB", kib * 1024 / 1_000_000))
+        let peak_mb = peak_memory(rlock(build, &server.url(), line)).unwrap();
+        (format!("`{line}` of {HELD_KEYS} held keys: peak memory"), format!("{peak_mb} MB"))
     };
     Vec::from(["list", "list --json"].map(peak))
 }

@@ -20,6 +20,7 @@ Runs tests that \`cargo test\` reports as ignored, because they are slow or need
   --help      print this help
 
 It needs root on Debian, and micromamba. It installs some 40 Debian packages, and Consul and other tools under target.
+--rest also installs act, and lock libraries from PyPI, npm and Maven Central.
 --long also needs Go, Maven, pip and the git history. A test that lacks what it needs fails. The logs are kept in $logs.
 
 To run single tests, use cargo: cargo test --test integration -- --include-ignored cli::local::fence::
@@ -216,7 +217,10 @@ need_everything
 install_missing
 scripts/consul.sh --path >/dev/null
 scripts/kvrocks.sh >/dev/null
-[[ $mode == --ci ]] || scripts/tool.sh act >/dev/null
+if [[ $mode == --rest ]]; then
+    scripts/tool.sh act >/dev/null
+    scripts/libraries.sh >/dev/null
+fi
 scripts/tool.sh actionlint >/dev/null
 scripts/tool.sh kubernetes-server >/dev/null
 [[ $mode != --install ]] || exit 0

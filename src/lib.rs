@@ -123,6 +123,7 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
         Task::ReleaseWithin(claims, wait) => subcommand::release::release_within(&settings, &claims, Some(wait)),
         Task::Inspect(keys) => subcommand::inspect::inspect(&settings, &keys),
         Task::List(pattern) => subcommand::list::list(&settings, pattern.as_deref()),
+        Task::ListAll(pattern) => subcommand::list::list_all(&settings, &pattern),
         Task::Watch(watched) => subcommand::watch::watch(&settings, &watched),
         Task::Monitor(Monitor::History(keys, selection)) => subcommand::history::history(&settings, &keys, selection),
         Task::Monitor(Monitor::Stats(pattern, since)) => subcommand::stats::stats(&settings, pattern.as_deref(), since),

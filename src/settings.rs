@@ -164,6 +164,8 @@ pub enum Task {
     Export(Option<String>),
     /// Merge these files into the store.
     Import(Vec<PathBuf>),
+    /// List the keys of all programs that match the glob.
+    ListAll(String),
 }
 
 impl Task {

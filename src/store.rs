@@ -37,8 +37,8 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use self::access::Access;
 pub(crate) use self::backend::{
-    Backend, Batches, Found, Intent, Liveness, Locking, OpRequest, Outcome, Pace, PastClaim, Query, Records, Recovers,
-    Repairs, Scope, Visit, Voter,
+    Backend, Batches, Found, Intent, Liveness, Locking, OpRequest, OtherKey, Outcome, Pace, PastClaim, Query, Records,
+    Recovers, Repairs, Scope, Visit, Voter,
 };
 use self::capabilities::Lack;
 #[doc(hidden)]

@@ -85,12 +85,16 @@ pub enum TaskArgs {
     },
     /// List the keys that rlock holds or is waiting for.
     ///
-    /// A key held by another program is listed only while an rlock is waiting for it; `inspect` always shows it.
+    /// With --all, it also finds the locks of other programs. `inspect` explains such a lock, and `force-release --now`
+    /// clears it.
     #[command(after_long_help = AFTER_LIST)]
     List {
         /// List only keys that match this glob: * ? [a-z]
         #[arg(value_hint = ValueHint::Other)]
         pattern: Option<OsString>,
+        /// Also list other programs' keys, at most 10000, those without an expiry first; needs a PATTERN
+        #[arg(long, conflicts_with = "watch")]
+        all: bool,
         /// Redraw every second until q; if not on a terminal or with --json, print a line per change
         #[arg(long)]
         watch: bool,
@@ -156,6 +160,7 @@ Examples:
   rlock status
   rlock inspect job:backup
   rlock list 'job:*'
+  rlock list --all '*schedule*'
   rlock force-release job:backup";
 
 const AFTER_INSPECT: &str = "\

@@ -124,7 +124,7 @@ fn no_transfers() -> StoreError {
 impl Backend for FromStore {
     fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
         let search = match query.scope {
-            Scope::InUse => Store::search,
+            Scope::InUse | Scope::InUseOrBlocked | Scope::InUseOrOther => Store::search,
             Scope::Logged | Scope::Recorded => Store::search_logs,
             Scope::Either => Store::search_known,
         };

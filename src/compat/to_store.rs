@@ -47,6 +47,8 @@ impl ToStore {
                 true
             }
             Found::Key(key, found) => on_event(SearchEvent::Key(Box::new(Listed { key, look: found.status }))),
+            // No released search asks for these.
+            Found::Other(_) => true,
             Found::Progress(searched, all) => on_event(SearchEvent::Searched(searched, all)),
         })?;
         result

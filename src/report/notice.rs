@@ -168,7 +168,11 @@ impl fmt::Display for Notice<'_> {
             ),
             Self::OnServer(key, line) => format!("{} on {line}", ticked(key)),
             Self::NotAPattern(key) => {
-                format!("{} is a key here, not a pattern (see: {})", ticked(key), suggestion::command("list", &[key]))
+                format!(
+                    "{} is a key here, not a pattern (see: {})",
+                    ticked(key),
+                    suggestion::command("list --all", &[key])
+                )
             }
             Self::Run(key, notice) => format!("{}: {}", ticked(key), notice.text(&inspect_hint(key))),
             Self::Once(key, notice) => format!("{}: {}", ticked(key), notice.text()),

@@ -73,7 +73,7 @@ pub(super) fn foreign(Foreign { what, kind, left, .. }: &Foreign) -> String {
     let what = shown(what, MOST_SHOWN);
     let kind = shown(kind, MOST_SHOWN);
     let kind = if what.split_whitespace().any(|word| word == kind) { String::new() } else { format!(" ({kind})") };
-    format!("{what}{kind}, {}", left.map_or("without end".into(), |left| format!("{} left", short(left))))
+    format!("{what}{kind}, {}", left.map_or("no expiry".into(), |left| format!("{} left", short(left))))
 }
 
 /// `by root@db2 pid 77 (on call): disk full`, if the entry names who revoked a claim.

@@ -85,8 +85,14 @@ fn task(cli: &Cli, sources: &Sources, started: Duration, warnings: &mut Vec<Stri
         },
         TaskArgs::Inspect { keys: names, watch: false } => Task::Inspect(keys(names)?),
         TaskArgs::Inspect { keys: names, watch: true } => Task::Watch(Watched::Keys(keys(names)?)),
-        TaskArgs::List { pattern, watch: false } => Task::List(monitoring::glob(pattern.as_ref())?),
-        TaskArgs::List { pattern, watch: true } => Task::Watch(Watched::Matching(monitoring::glob(pattern.as_ref())?)),
+        TaskArgs::List { pattern, all: true, .. } => {
+            let missing = || ExitKind::Usage.error("--all needs a pattern, as in: rlock list --all '*WORD*'");
+            Task::ListAll(monitoring::glob(pattern.as_ref())?.ok_or_else(missing)?)
+        }
+        TaskArgs::List { pattern, watch: false, .. } => Task::List(monitoring::glob(pattern.as_ref())?),
+        TaskArgs::List { pattern, watch: true, .. } => {
+            Task::Watch(Watched::Matching(monitoring::glob(pattern.as_ref())?))
+        }
         TaskArgs::Monitor(args) => Task::Monitor(monitoring::task(args, keys)?),
         TaskArgs::Ttl { keys: names, ms } => Task::Ttl { keys: keys(names)?, ms: *ms },
         TaskArgs::ForceRelease(args) => {

@@ -115,7 +115,7 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
             | Monitor::Status(pattern)
             | Monitor::WatchStatus(pattern),
         ) => pattern.iter().map(|pattern| ("pattern", pattern.as_str())).collect(),
-        Task::Acl(pattern, _) => vec![("pattern", pattern)],
+        Task::Acl(pattern, _) | Task::ListAll(pattern) => vec![("pattern", pattern)],
         // Their keys come from `acquire` or a run, which has warned.
         Task::Import(_) | Task::Renew(..) | Task::Release(_) | Task::ReleaseWithin(..) => Vec::new(),
     }

@@ -247,6 +247,10 @@ pub(crate) struct Query<'a> {
 pub(crate) enum Scope {
     /// Those that are held or waited for.
     InUse,
+    /// Like `InUse`, and every key with a log that another program holds.
+    InUseOrBlocked,
+    /// Like `InUse`, and the keys of other programs. Where those may be any data, they come as [`Found::Other`].
+    InUseOrOther,
     /// Those that have a log. Their statuses are empty.
     Logged,
     Either,
@@ -256,7 +260,16 @@ pub(crate) enum Scope {
 
 impl Scope {
     pub(super) fn has_keys_in_use(self) -> bool {
-        matches!(self, Self::InUse | Self::Either)
+        !matches!(self, Self::Logged | Self::Recorded)
+    }
+
+    pub(super) fn has_logged_keys(self) -> bool {
+        matches!(self, Self::Logged | Self::Either | Self::Recorded)
+    }
+
+    /// Whether another program's lock counts on any key that has a log.
+    pub(super) fn has_blocked_jobs(self) -> bool {
+        matches!(self, Self::InUseOrBlocked | Self::Either)
     }
 }
 
@@ -264,10 +277,23 @@ impl Scope {
 #[expect(clippy::large_enum_variant, reason = "passed on once, never stored")]
 pub(crate) enum Found {
     Key(Key, Inspection),
+    Other(OtherKey),
     /// A key that cannot be read, and why. It may be held.
     Damaged(Key, String),
     /// Roughly how many keys were scanned, and the total if known.
     Progress(u64, Option<u64>),
+}
+
+/// A key that exists, and has not been inspected. Keys that never expire sort first.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct OtherKey {
+    pub(crate) expires: bool,
+    pub(crate) key: Key,
+}
+
+impl OtherKey {
+    /// A search reports only the first so many, and one more to show that it has left some out.
+    pub(crate) const MOST: usize = 10_000;
 }
 
 /// Takes the results of a search, until it returns false.

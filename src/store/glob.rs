@@ -15,6 +15,13 @@ pub(crate) fn literal_prefix(pattern: Option<&str>) -> &str {
     pattern.and_then(|pattern| pattern.split(['*', '?', '[', '\\']).next()).unwrap_or_default()
 }
 
+/// A glob that a server matches cheaply and byte by byte. It selects every name that begins with a match of `pattern`.
+pub(crate) fn coarse(pattern: Option<&str>) -> String {
+    let plain = pattern.and_then(|pattern| pattern.split(['[', '\\']).next()).unwrap_or_default();
+    let longest_part = plain.split(['*', '?']).skip(1).max_by_key(|part| part.len()).unwrap_or_default();
+    format!("{}*{longest_part}*", literal_prefix(pattern))
+}
+
 /// The only text that `pattern` selects; `None` if it has a wildcard.
 pub(crate) fn literal(pattern: &str) -> Option<String> {
     let mut text = String::new();
@@ -146,6 +153,16 @@ mod tests {
         assert!(selects(None, "job") && selects(Some("j*"), "job") && !selects(Some("j"), "job"));
         let patterns = [None, Some("job"), Some("job:*"), Some("j?b"), Some("j[o]b"), Some("j\\*")];
         assert_eq!(patterns.map(literal_prefix), ["", "job", "job:", "j", "j", "j"]);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn the_coarse_glob_misses_no_key_and_no_side_key(pattern in r"([aü*?]|\[aü\]|\\\*){0,5}") {
+            let key = pattern.replace("[aü]", "ü").replace('?', "ü").replace('\\', "");
+            let coarse = coarse(Some(&pattern));
+            assert!(selects(Some(&pattern), &key) && !coarse.contains(['?', '[', '\\']));
+            assert!(selects(Some(&coarse), &key) && selects(Some(&coarse), &(key + ":rlock1:token")));
+        }
     }
 
     #[test]

@@ -182,13 +182,15 @@ impl Records for Local {
 
 impl Backend for Local {
     fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
-        if query.scope != Scope::InUse {
+        if query.scope.has_logged_keys() {
             history::search(self, query.pattern, query.request_timeout, visit)?;
         }
         match query.scope {
             Scope::Logged => Ok(()),
             Scope::Recorded => self.search_work(query.pattern, query.request_timeout, visit),
-            Scope::InUse | Scope::Either => self.search_keys(query.pattern, query.request_timeout, visit),
+            Scope::InUse | Scope::InUseOrBlocked | Scope::InUseOrOther | Scope::Either => {
+                self.search_keys(query.pattern, query.request_timeout, visit)
+            }
         }
     }
 

@@ -13,6 +13,7 @@ mod facts;
 mod history;
 mod inspect;
 mod layout;
+mod libraries;
 mod once;
 mod ops;
 mod promotion;

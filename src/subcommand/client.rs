@@ -230,12 +230,17 @@ impl<'a> Client<'a> {
 
     /// Tells a person what an empty table means. A program gets no output at all.
     pub(super) fn note_nothing_found(&self, what: &str) {
+        self.tell_person(&format!("{what} in {}", self.store.name()));
+    }
+
+    /// Logs `text` only if a table would go to a terminal.
+    pub(super) fn tell_person(&self, text: &str) {
         if Screen::width().is_some() && !self.logger.output().json {
-            self.logger.log(&Notice::Warning(&format!("{what} in {}", self.store.name())));
+            self.logger.log(&Notice::Warning(text));
         }
     }
 
-    /// Suggests `rlock list` if a free key looks like a glob.
+    /// Suggests `rlock list --all` if a free key looks like a glob.
     pub(super) fn hint_at_list(&self, key: &str) {
         if glob::has_wildcard(key) {
             self.logger.log(&Notice::NotAPattern(key));

@@ -3,6 +3,7 @@
 //! The user sees and confirms specific claims, by id; any claim that acquires the key later is left alone. The holder
 //! is told to stop its command, and the key is released only once the command is dead or the lease has expired.
 
+mod foreign;
 mod pattern;
 mod stop;
 
@@ -240,12 +241,17 @@ impl<'a> Removal<'a> {
     /// The log entry that says who removed `claim`, and why.
     fn log_entry(&self, claim: &Entry) -> LogEntry {
         let holder = self.view.holders.iter().find(|holder| holder.claim == claim.id);
+        let held_ms = holder.map(|holder| holder.held_ms + ms(BootInstant::now().since(self.seen)));
+        self.signed(LogEntry { held_ms, ..LogEntry::about(LogEvent::Condemned, claim) })
+    }
+
+    /// Adds who has forced the release, and why.
+    fn signed(&self, entry: LogEntry) -> LogEntry {
         LogEntry {
             result: Some(RunResult::ForceReleased),
-            held_ms: holder.map(|holder| holder.held_ms + ms(BootInstant::now().since(self.seen))),
             by: Some(Owner::this_process(self.force.label.clone()).to_members()),
             reason: self.force.reason.as_deref().map(|reason| cut_marked(reason, LONGEST_REASON)),
-            ..LogEntry::about(LogEvent::Condemned, claim)
+            ..entry
         }
     }
 
@@ -309,35 +315,6 @@ impl<'a> Removal<'a> {
             };
         }
         client.apply(self.key, &release).map(drop)
-    }
-
-    fn remove_foreign(&self, client: &mut Client<'_>, found: &Foreign) -> anyhow::Result<Explained<'_>> {
-        let Self { key, is, was, .. } = self;
-        let is_removable = !found.seen.is_empty();
-        if !self.force.now {
-            return Ok((Verdict::LeftAlone, ForceReleaseNotice::Foreign { is, is_removable }));
-        }
-        if !is_removable {
-            let by_hand = client.settings.url.backend().removal_command(key, &client.settings.options);
-            return Ok((Verdict::LeftAlone, ForceReleaseNotice::Unremovable { is, by_hand }));
-        }
-        // An unanswered attempt may have removed the lock, in which case the retry finds nothing.
-        let mut is_unsure = false;
-        let removed = client.request(|store, deadline| {
-            let reply = store.remove_foreign(key, found, deadline);
-            is_unsure |= matches!(reply, Err(StoreError::Indeterminate(_)));
-            reply
-        })?;
-        if removed || is_unsure && client.inspect(key)?.foreign.is_none() {
-            let has_more = !self.view.holders.is_empty() || client.inspect(key).is_ok_and(|now| now.foreign.is_some());
-            let notice = if has_more {
-                ForceReleaseNotice::ForeignRemovedFirst { was }
-            } else {
-                ForceReleaseNotice::ForeignRemoved { was }
-            };
-            return Ok((Verdict::ForeignRemoved, notice));
-        }
-        Ok((Verdict::LeftAlone, ForceReleaseNotice::Changed))
     }
 }
 

@@ -11,7 +11,7 @@ use crate::key::Key;
 use crate::report::job::{JobView, RECENT_ENTRIES};
 use crate::report::ticked;
 use crate::settings::Settings;
-use crate::store::glob;
+use crate::store::{Scope, glob};
 
 /// Without a log, a failure would pass for silence.
 pub(super) fn require_log(client: &Client<'_>) -> Result<(), Error> {
@@ -34,12 +34,19 @@ pub(super) fn read(
     let mut unread: BTreeSet<_> =
         expected.keys().filter(|key| filter.selects(pattern, key.as_str())).cloned().collect();
     let ((), mut damage) = search(client, pattern, |search| {
-        let in_use = search.held_as(Box::new)?;
-        let mut keys: BTreeSet<_> = search.logged()?.into_iter().chain(in_use.keys().cloned()).collect();
+        let in_use = search.held_as(Scope::InUseOrBlocked, Box::new)?;
+        let logged = search.logged()?;
+        let mut keys: BTreeSet<_> = logged.iter().chain(in_use.keys()).cloned().collect();
         keys.extend(unread.clone());
         search.read_logs(&Vec::from_iter(keys), RECENT_ENTRIES, |key, log| {
             unread.remove(key);
-            jobs.push(JobView::new(key.as_str(), &log, in_use.get(key).map(Box::as_ref), &audit.configured(key)));
+            let job = JobView::new(key.as_str(), &log, in_use.get(key).map(Box::as_ref), &audit.configured(key));
+            // Clearing another program's lock starts a log, but makes no job of its key.
+            let has_log_without_runs = logged.binary_search(key).is_ok() && log.totals.count() == 0;
+            let is_only_foreign = job.state == JobState::Held && job.holders == 0 && job.waiters == 0;
+            if !(has_log_without_runs && is_only_foreign) {
+                jobs.push(job);
+            }
         })
     })?;
     // The search leaves out what this user may not read.

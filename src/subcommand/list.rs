@@ -1,17 +1,21 @@
 //! `rlock list`: the keys that have a holder or a waiter.
 
-use serde_json::value::to_raw_value;
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::client::Client;
 use super::damage::Damage;
 use super::search::search;
 use crate::exit::{Exit, ExitKind};
 use crate::report::table::{Shrink, aligned, aligned_within, drop_domains, fits};
-use crate::report::{self, KeyView, Screen, ticked};
+use crate::report::{self, KeyView, Notice, Screen, ticked};
 use crate::settings::Settings;
+use crate::store::{OtherKey, Scope, glob};
+use crate::suggestion;
+use crate::text::escape;
 
 const KEY: usize = 0;
 const HOLDER: usize = 2;
+const LEFT: usize = 4;
 /// The holder gives way first, down to its user and host. `inspect` shows the rest.
 const SHRINK: [Shrink; 4] =
     [Shrink::owner(HOLDER, 24), Shrink::middle(KEY, 16), Shrink::owner(HOLDER, 6), Shrink::middle(KEY, 8)];
@@ -28,6 +32,16 @@ impl Row {
     pub(super) fn of(view: &KeyView) -> Self {
         Self { cells: view.row(), has_servers: !view.servers.is_empty() }
     }
+
+    /// A row for `--all`. Its key is never cut, since the user has to copy it.
+    fn in_full(view: &KeyView) -> Self {
+        let mut row = Self::of(view);
+        row.cells[KEY] = escape(&view.key);
+        if never_expires(view) {
+            row.cells[LEFT] = "no expiry".into();
+        }
+        row
+    }
 }
 
 /// Prints a line for each key that matches `pattern`, sorted by key.
@@ -37,14 +51,14 @@ pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> 
         if settings.output.json { print_json(&mut client, pattern)? } else { print_table(&mut client, pattern)? };
     if is_empty && damage.is_empty() {
         client.note_default_store();
-        client.note_nothing_found(&nothing_in_use(pattern));
+        client.tell_person(&nothing_in_use(pattern, &format!(" in {}", client.store.name())));
     }
     Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
 }
 
 /// Returns whether no key was printed, and those that could not be.
 fn print_table(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result<(bool, Damage)> {
-    let (rows, damage) = search(client, pattern, |search| search.held_as(|view| Row::of(&view)))?;
+    let (rows, damage) = search(client, pattern, |search| search.held_as(Scope::InUse, |view| Row::of(&view)))?;
     let is_empty = rows.is_empty();
     if !is_empty {
         client.flush();
@@ -55,18 +69,82 @@ fn print_table(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result
 
 /// Returns whether no key was printed, and those that could not be.
 fn print_json(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result<(bool, Damage)> {
-    let (lines, damage) = search(client, pattern, |search| search.held_as(|view| to_raw_value(&view)))?;
-    let lines: Vec<_> = lines.into_values().collect::<Result<_, _>>()?;
-    for part in lines.chunks(LINES_AT_ONCE) {
-        client.print(part, String::new)?;
-    }
-    Ok((lines.is_empty(), damage))
+    let (lines, damage) = search(client, pattern, |search| search.held_as(Scope::InUse, |view| to_raw_value(&view)))?;
+    let is_empty = lines.is_empty();
+    print_lines(client, lines.into_values())?;
+    Ok((is_empty, damage))
 }
 
-/// What an empty list means.
-pub(super) fn nothing_in_use(pattern: Option<&str>) -> String {
+fn print_lines(
+    client: &Client<'_>,
+    lines: impl IntoIterator<Item = serde_json::Result<Box<RawValue>>>,
+) -> anyhow::Result<()> {
+    let lines: Vec<_> = lines.into_iter().collect::<Result<_, _>>()?;
+    lines.chunks(LINES_AT_ONCE).try_for_each(|part| client.print(part, String::new))
+}
+
+/// `list --all`: also prints the keys of other programs, without their values.
+pub(crate) fn list_all(settings: &Settings, pattern: &str) -> anyhow::Result<Exit> {
+    let mut client = Client::open(settings)?;
+    if settings.output.json {
+        list_all_as(&mut client, pattern, to_raw_value, print_lines)
+    } else {
+        list_all_as(&mut client, pattern, Row::in_full, |client, rows| {
+            client.flush();
+            Ok(report::print(&table(rows, None))?)
+        })
+    }
+}
+
+fn list_all_as<T>(
+    client: &mut Client<'_>,
+    pattern: &str,
+    summary: impl Fn(&KeyView) -> T,
+    print: impl FnOnce(&Client<'_>, Vec<T>) -> anyhow::Result<()>,
+) -> anyhow::Result<Exit> {
+    let ranked = |mut view: KeyView| {
+        if let Some(foreign) = &mut view.foreign {
+            foreign.value.clear();
+        }
+        (!never_expires(&view), summary(&view))
+    };
+    let ((found, is_cut), damage) = search(client, Some(pattern), |search| search.all_as(ranked))?;
+    let mut found: Vec<_> = found.into_values().collect();
+    found.sort_by_key(|(expires, _)| *expires);
+    if !found.is_empty() {
+        print(client, found.into_iter().map(|(_, summary)| summary).collect())?;
+    } else if damage.is_empty() {
+        client.note_default_store();
+        let advice =
+            if glob::has_wildcard(pattern) { String::new() } else { format!(" (try: {})", search_all(Some(pattern))) };
+        client.tell_person(&format!(
+            "found no lock that matches {} in {}{advice}",
+            ticked(pattern),
+            client.store.name()
+        ));
+    }
+    if is_cut {
+        let text = format!("more than {} keys match, and the rest is left out; narrow the pattern", OtherKey::MOST);
+        client.logger.log(&Notice::Warning(&text));
+    }
+    Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
+}
+
+fn never_expires(view: &KeyView) -> bool {
+    view.left_ms.is_none() && !view.free
+}
+
+/// The command that finds the keys of all programs. A word without a wildcard may be only a part of a key.
+fn search_all(pattern: Option<&str>) -> String {
+    let pattern = pattern.unwrap_or("WORD");
+    let pattern = if glob::has_wildcard(pattern) { pattern.into() } else { format!("*{pattern}*") };
+    suggestion::command("list --all", &[&pattern])
+}
+
+/// What an empty list means. `place` is empty, or names the store.
+pub(super) fn nothing_in_use(pattern: Option<&str>, place: &str) -> String {
     let which = pattern.map(|pattern| format!(" that matches {}", ticked(pattern))).unwrap_or_default();
-    format!("no key{which} is held or awaited")
+    format!("rlock holds or awaits no key{which}{place} (for other programs' locks: {})", search_all(pattern))
 }
 
 /// The table for a terminal of `width` columns, or for a pipe.

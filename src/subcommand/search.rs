@@ -1,6 +1,8 @@
 //! Finds keys and reads their logs, with a progress line if that takes long.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::time::Duration;
 
 use super::client::{Client, catch_sigint};
@@ -12,7 +14,7 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::report::job::RECENT_ENTRIES;
 use crate::report::{KeyView, Logger, Notice};
-use crate::store::{Found, Inspection, Query, Scope, together};
+use crate::store::{Found, Inspection, OtherKey, Query, Scope, together};
 use crate::sys;
 
 /// A search that finishes sooner shows no progress line.
@@ -53,6 +55,7 @@ pub(super) struct KeySearch<'a, 'b> {
     pattern: Option<&'a str>,
     progress: ProgressLine,
     damage: Damage,
+    others: BTreeSet<OtherKey>,
 }
 
 /// Runs `work`, then removes the progress line. Also returns the keys that were left out as damaged.
@@ -64,7 +67,7 @@ pub(super) fn search<'a, 'b, T>(
     let logger = client.logger.clone();
     let cancel = client.cancel.clone();
     let progress = ProgressLine { logger, cancel, redraw_at: BootInstant::now() + PROGRESS_AFTER, is_drawn: false };
-    let mut search = KeySearch { client, pattern, progress, damage: Damage::default() };
+    let mut search = KeySearch { client, pattern, progress, damage: Damage::default(), others: BTreeSet::new() };
     let done = work(&mut search);
     if search.progress.is_drawn {
         search.progress.logger.finish(PROGRESS_AFTER);
@@ -80,11 +83,36 @@ pub(super) fn search<'a, 'b, T>(
 }
 
 impl KeySearch<'_, '_> {
-    /// A `summary` of each key that has a holder or a waiter.
-    pub(super) fn held_as<T>(&mut self, summary: impl Fn(KeyView) -> T) -> anyhow::Result<BTreeMap<Key, T>> {
+    /// A `summary` of each key in `scope`.
+    pub(super) fn held_as<T>(
+        &mut self,
+        scope: Scope,
+        summary: impl Fn(KeyView) -> T,
+    ) -> anyhow::Result<BTreeMap<Key, T>> {
         let name = self.client.store.name();
         let keep = |key: &Key, status| summary(KeyView::of(key.as_str(), &name, &status));
-        self.find(Scope::InUse, keep)
+        self.find(scope, keep)
+    }
+
+    /// A `summary` of each key that any program holds, and whether some were left out for their number.
+    pub(super) fn all_as<T>(&mut self, summary: impl Fn(KeyView) -> T) -> anyhow::Result<(BTreeMap<Key, T>, bool)> {
+        let mut found = self.held_as(Scope::InUseOrOther, &summary)?;
+        let others = mem::take(&mut self.others);
+        let is_cut = others.len() > OtherKey::MOST;
+        let all = u64::try_from(others.len().min(OtherKey::MOST)).ok();
+        for (searched, OtherKey { key, .. }) in (0..).zip(others).take(OtherKey::MOST) {
+            let goes_on = self.progress.show(&Notice::Searching { searched, all, found: found.len() });
+            if !goes_on {
+                break;
+            }
+            let Entry::Vacant(place) = found.entry(key) else { continue };
+            let status = self.client.inspect(place.key())?;
+            if !status.is_unknown() {
+                let view = self.client.view(place.key(), &status);
+                place.insert(summary(view));
+            }
+        }
+        Ok((found, is_cut))
     }
 
     /// The keys that have a holder, a waiter or a log.
@@ -150,6 +178,10 @@ impl KeySearch<'_, '_> {
             Found::Key(key, status) => {
                 let kept = keep(&key, status);
                 found.insert(key, kept);
+                true
+            }
+            Found::Other(other) => {
+                self.others.insert(other);
                 true
             }
             Found::Damaged(key, why) => {

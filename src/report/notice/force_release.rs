@@ -58,7 +58,7 @@ pub enum ForceReleaseNotice<'a> {
     NotPassed {
         was: &'a str,
     },
-    /// Another program's lock was one of several.
+    /// Another program's lock was removed, and the key is held again or still.
     ForeignRemovedFirst {
         was: &'a str,
     },
@@ -86,7 +86,9 @@ impl ForceReleaseNotice<'_> {
             }
             Self::ForeignRemoved { was } => format!("{key} was held by {was}; removed"),
             Self::ForeignRemovedFirst { was } => {
-                format!("{key} was held by {was}; one lock is removed, but others hold it; repeat this to remove them")
+                format!(
+                    "{key} was held by {was}; removed; a waiter has taken over, or a second holder remains ({hint})"
+                )
             }
             Self::Changed => format!("{key} has changed since it was shown; left alone ({hint})"),
             Self::WaiterRemoved(id) => format!("claim {id} waited for {key}; removed"),

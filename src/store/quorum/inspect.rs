@@ -11,7 +11,7 @@ use super::worker::JobKind;
 use super::{Quorum, tally};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::{Backend, Found, KeyStatus, Obstacle, Query, Scope, StoreResult, Visit};
+use crate::store::{Backend, Found, KeyStatus, Obstacle, Query, StoreResult, Visit};
 
 /// How often a search reports its progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(50);
@@ -52,10 +52,12 @@ impl Quorum {
         let pool = self.pool()?;
         let pattern = pattern.map(str::to_owned);
         let (progress, reports) = channel();
+        let (other_sender, others) = channel();
         let search = move |store: &mut dyn Backend, _| {
             let mut found = BTreeMap::new();
             store.search(Query { scope, pattern: pattern.as_deref(), request_timeout }, &mut |event| match event {
                 Found::Progress(searched, all) => progress.send((searched, all)).is_ok(),
+                Found::Other(other) => other_sender.send(other).is_ok(),
                 // Redis reports what it cannot read as a foreign value.
                 Found::Damaged(..) => true,
                 Found::Key(key, inspection) => {
@@ -80,6 +82,9 @@ impl Quorum {
             }
         }
         let servers = round.into_replies()?;
+        if !others.try_iter().all(|other| each(Found::Other(other))) {
+            return Ok(());
+        }
         for key in servers.iter().flat_map(|(_, found)| found).flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
             let views = servers.iter().map(|(name, found)| {
                 (
@@ -92,7 +97,7 @@ impl Quorum {
             if !status.is_free() && status.servers.iter().flat_map(|(_, view)| view).any(KeyStatus::is_free) {
                 status = pool.inspect(key, BootInstant::now() + request_timeout)?;
             }
-            if scope == Scope::InUse && status.is_free() {
+            if !scope.has_logged_keys() && status.is_free() {
                 continue;
             }
             if !each(Found::Key(key.clone(), status.into())) {

@@ -430,7 +430,7 @@ impl<S: RecordStore> Transfers for Recorded<S> {
 
 impl<S: RecordStore> Backend for Recorded<S> {
     fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
-        if query.scope != Scope::InUse {
+        if query.scope.has_logged_keys() {
             match history::search(&mut self.store, query, visit) {
                 Ok(()) | Err(StoreError::Refused(_)) if query.scope == Scope::Either => {}
                 result => return result,

@@ -50,8 +50,8 @@ const NEEDS: &Rights = &[
     ("doctor", &[INFO]),
 ];
 
-/// The commands that protect locks against a loss of data, that show a grace, or that make the log more recent. Each
-/// subcommand works without them.
+/// The commands that protect locks against a loss of data, that show a grace or a library's name, or that make the log
+/// more recent. Each subcommand works without them.
 const PROTECTIONS: &Rights = &[
     ("run", &[INFO, TRACKING, SWEEP]),
     ("hold", &[INFO, TRACKING, SWEEP]),
@@ -60,6 +60,7 @@ const PROTECTIONS: &Rights = &[
     ("release", &[INFO, SWEEP]),
     ("force-release", &[INFO, SWEEP]),
     ("inspect", &[INFO, "evalsha"]),
+    ("list", &[FOREIGN_HASH]),
     ("retire", &[INFO, SWEEP]),
     ("import", &[INFO]),
     ("history", &[LOSSES]),

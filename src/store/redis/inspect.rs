@@ -3,6 +3,7 @@
 mod awaited;
 pub(super) mod foreign;
 mod obstacles;
+mod other_keys;
 pub(super) mod search;
 
 use std::collections::HashMap;
@@ -16,7 +17,7 @@ use super::client::connection::Connection;
 use super::client::reads::{ReadMode, malformed, read};
 use super::client::reply::{items, text};
 use super::layout::{self, LONGEST_VALUE, Stored, side_key};
-use super::script;
+use super::{libraries, script};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::BootInstant;
 use crate::key::Key;
@@ -81,11 +82,20 @@ fn snapshot(connection: &mut Connection, mode: ReadMode, keys: &[Key]) -> RedisR
     if mode == ReadMode::Script {
         let requests: Vec<_> = keys.iter().map(|key| (key, reads(key).to_vec())).collect();
         let replies = read(connection, mode, &requests)?;
-        return Ok(replies.chunks(replies.len() / keys.len().max(1)).map(decode_plain).collect());
+        return Ok(replies
+            .chunks(replies.len() / keys.len().max(1))
+            .zip(keys)
+            .map(|(replies, key)| decode_plain(key, replies))
+            .collect());
     }
     let together = |key| [cmd("MULTI")].into_iter().chain(reads(key)).chain([cmd("EXEC")]);
     let commands: Vec<Cmd> = keys.iter().flat_map(together).collect();
-    Ok(connection.pipeline(&commands)?.chunks(commands.len() / keys.len().max(1)).map(decode_multi).collect())
+    Ok(connection
+        .pipeline(&commands)?
+        .chunks(commands.len() / keys.len().max(1))
+        .zip(keys)
+        .map(|(replies, key)| decode_multi(key, replies))
+        .collect())
 }
 
 /// For Redis 6.0 to 7.2, which refuse to queue anything in a MULTI when out of memory. Two identical reads in a row
@@ -100,27 +110,27 @@ fn snapshot_without_multi(connection: &mut Connection, key: &Key) -> RedisResult
             break;
         }
     }
-    Ok(decode_plain(&read))
+    Ok(decode_plain(key, &read))
 }
 
 /// Decodes the replies to reads outside a MULTI.
-fn decode_plain(replies: &[Value]) -> RedisResult<KeyStatus> {
+fn decode_plain(key: &Key, replies: &[Value]) -> RedisResult<KeyStatus> {
     let refused = replies.iter().find_map(|reply| match reply {
         Value::ServerError(err) if err.code() != "WRONGTYPE" => Some(err.clone()),
         _ => None,
     });
-    refused.map_or_else(|| decode(replies), |err| Err(err.into()))
+    refused.map_or_else(|| decode(key, replies), |err| Err(err.into()))
 }
 
-fn decode_multi(replies: &[Value]) -> RedisResult<KeyStatus> {
+fn decode_multi(key: &Key, replies: &[Value]) -> RedisResult<KeyStatus> {
     // A queued command's error says more than the EXECABORT that follows it.
     match replies.iter().find(|reply| matches!(reply, Value::ServerError(_))).or(replies.last()) {
         Some(Value::ServerError(err)) => Err(err.clone().into()),
-        exec => decode(exec.map_or(&[], items)),
+        exec => decode(key, exec.map_or(&[], items)),
     }
 }
 
-fn decode(values: &[Value]) -> RedisResult<KeyStatus> {
+fn decode(key: &Key, values: &[Value]) -> RedisResult<KeyStatus> {
     let [time, kind, pttl, length, value, token, holders, queue, waiters, pins, awaited] = values else {
         return Err(malformed());
     };
@@ -147,7 +157,7 @@ fn decode(values: &[Value]) -> RedisResult<KeyStatus> {
             status.foreign = Some(foreign(&format!("another program's string, {length} bytes long")));
         }
         ("string", Value::BulkString(value), Value::Int(_)) => {
-            let removable = |what| Foreign { value: value.clone(), seen: vec![value.clone()], ..foreign(what) };
+            let removable = |what: &str| Foreign { value: value.clone(), seen: vec![value.clone()], ..foreign(what) };
             match Stored::of(value) {
                 Stored::Holder(entry) => status.holders.push(*entry),
                 Stored::Aside => match entries(holders).collect::<Option<Vec<_>>>() {
@@ -157,7 +167,7 @@ fn decode(values: &[Value]) -> RedisResult<KeyStatus> {
                     None => status.foreign = Some(removable("an rlock lock with a holder that cannot be read")),
                 },
                 Stored::Newer => status.foreign = Some(removable("the lock of a newer rlock")),
-                Stored::Foreign => status.foreign = Some(removable(foreign::guess(value))),
+                Stored::Foreign => status.foreign = Some(removable(&libraries::of_string(key, value))),
             }
         }
         _ => status.foreign = Some(foreign("")),

@@ -4,6 +4,7 @@ mod confirm;
 mod direct;
 mod discovery;
 mod doctor;
+mod foreign;
 mod logs;
 mod migration;
 mod scout;

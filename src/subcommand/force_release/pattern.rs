@@ -21,28 +21,44 @@ pub(super) fn refuse_any(client: &mut Client<'_>, force: &ForceReleaseSettings) 
         if !client.inspect(key).is_ok_and(|status| status.is_unknown()) {
             continue;
         }
-        let matches = in_use(client, key.as_str()).unwrap_or_default();
+        let (matches, has_foreign) = in_use(client, key.as_str()).unwrap_or_default();
         if !matches.is_empty() {
             return Err(refusal(key, &matches));
+        }
+        if has_foreign {
+            let list = suggestion::command("list --all", &[key.as_str()]);
+            let key = ticked(key.as_str());
+            let advice = format!("it matches keys of other programs, so name each in full (see: {list})");
+            return Err(
+                ExitKind::Usage.error(format!("{key} is a key here, not a pattern; nothing was freed; {advice}"))
+            );
         }
     }
     Ok(())
 }
 
+/// The matching keys that no other program holds, and whether any further key matches.
+///
 /// Has no progress line, which would take the one handler for Ctrl-C that the wait for a holder needs.
-fn in_use(client: &mut Client<'_>, pattern: &str) -> anyhow::Result<BTreeSet<Key>> {
+fn in_use(client: &mut Client<'_>, pattern: &str) -> anyhow::Result<(BTreeSet<Key>, bool)> {
     let mut keys = BTreeSet::new();
+    let mut has_foreign = false;
     let mut visit = |event| {
-        if let Found::Key(key, _) | Found::Damaged(key, _) = event {
-            keys.insert(key);
+        match event {
+            Found::Key(_, status) if status.foreign.is_some() => has_foreign = true,
+            Found::Other(_) => has_foreign = true,
+            Found::Key(key, _) | Found::Damaged(key, _) => _ = keys.insert(key),
+            Found::Progress(..) => {}
         }
         true
     };
     client.request(|store, deadline| {
-        store
-            .search(Query { scope: Scope::InUse, pattern: Some(pattern), request_timeout: deadline.left() }, &mut visit)
+        store.search(
+            Query { scope: Scope::InUseOrOther, pattern: Some(pattern), request_timeout: deadline.left() },
+            &mut visit,
+        )
     })?;
-    Ok(keys)
+    Ok((keys, has_foreign))
 }
 
 fn refusal(pattern: &Key, matches: &BTreeSet<Key>) -> Error {

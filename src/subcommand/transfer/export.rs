@@ -12,7 +12,7 @@ use crate::history::{History, KEPT_FAILURES};
 use crate::key::Key;
 use crate::report::{self, KeyView, Notice};
 use crate::settings::Settings;
-use crate::store::{glob, together};
+use crate::store::{Scope, glob, together};
 use crate::subcommand::client::Client;
 use crate::subcommand::damage::why_damaged;
 use crate::subcommand::search::search;
@@ -36,8 +36,9 @@ struct Export<'a> {
 
 pub(crate) fn export(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
-    let ((mut keys, held), damage) =
-        search(&mut client, pattern, |search| Ok((search.recorded()?, search.held_as(|lock| holder_of(&lock)))))?;
+    let ((mut keys, held), damage) = search(&mut client, pattern, |search| {
+        Ok((search.recorded()?, search.held_as(Scope::InUse, |lock| holder_of(&lock))))
+    })?;
     let (held, code) = match held {
         // All keys that were locked lately may be those of other users.
         Err(error) if ExitKind::of(&error) == ExitKind::Refused => {

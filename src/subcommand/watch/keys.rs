@@ -32,7 +32,7 @@ impl Subject for Watched {
     fn body(&self, views: &[KeyView], width: usize) -> String {
         match self {
             Self::Keys(_) => blocks(views, Some(width)),
-            Self::Matching(pattern) if views.is_empty() => nothing_in_use(pattern.as_deref()),
+            Self::Matching(pattern) if views.is_empty() => nothing_in_use(pattern.as_deref(), ""),
             Self::Matching(_) => table(views.iter().map(Row::of).collect(), Some(width)),
         }
     }
@@ -76,7 +76,7 @@ fn read_matching(store: &mut dyn Backend, pattern: Option<&str>, step: Duration)
         match found {
             Found::Key(key, status) => _ = views.insert(key.clone(), KeyView::of(key.as_str(), &name, &status)),
             Found::Damaged(key, why) => damage.add(&key, why),
-            Found::Progress(..) => {}
+            Found::Progress(..) | Found::Other(_) => {}
         }
         true
     })?;

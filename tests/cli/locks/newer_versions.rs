@@ -49,7 +49,7 @@ fn hold_in_a_higher_layout(fixture: &Fixture, ms: Option<u64>) -> Box<dyn Fn() -
 
 #[test]
 fn a_higher_layout_keeps_every_kind_out_until_it_is_removed_by_force() {
-    for (ms, end) in [(Some(600_000), " left"), (None, "without end")] {
+    for (ms, end) in [(Some(600_000), " left"), (None, "no expiry")] {
         let fixture = Fixture::new();
         let stored = hold_in_a_higher_layout(&fixture, ms);
         let before = stored();

@@ -1,5 +1,6 @@
 //! On Redis: one server, or the deployment that `RLOCK_DEPLOYMENT` names.
 
+mod applications;
 mod failed_releases;
 mod foreign_keys;
 mod hung_files;
@@ -17,6 +18,7 @@ mod random_signals;
 mod release_retries;
 mod server;
 mod setuid;
+mod stuck_locks;
 mod suggested_commands;
 mod wrong_protocol;
 

@@ -409,10 +409,10 @@ fn run_and_inspect_describe_a_foreign_key_alike() {
     let ends = |key: &str| format!(": it never expires; only its program or `{force} {key}` frees it");
     for (key, what, ends) in [
         ("timed", "probably a redis-py lock (string), 9m", renewed.to_owned()),
-        ("endless", "probably a redis-py lock (string), without end", ends("endless")),
+        ("endless", "probably a redis-py lock (string), no expiry", ends("endless")),
         (
             "a b",
-            "another program's list with 1 element, without end",
+            "another program's list with 1 element, no expiry",
             ": it never expires, and rlock does not remove it".into(),
         ),
         ("newer", "the lock of a newer rlock (string), 9m", renewed.to_owned()),

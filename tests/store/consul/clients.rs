@@ -30,11 +30,13 @@ fn each_keeps_the_other_out_and_rlock_says_who_holds() {
         let shown = fixture.rlock(["inspect", "-v", "job"]).done().code(0).stdout;
         assert!(shown.contains("`consul lock` on node node") && !shown.contains("SECRET"), "{shown}");
         assert_eq!(fixture.keys(), ["job"]);
+        assert!(fixture.rlock(["list", "--all", "*ob*"]).done().code(0).stdout.contains("\njob "));
         fixture.rlock(["force-release", "--yes", "job"]).done().assert_message(1, &["--now"]);
         fixture
             .rlock(["force-release", "--yes", "--now", "job"])
             .done()
             .assert_message(0, &["`consul lock`", "removed"]);
+        assert!(fixture.rlock(["history", "job"]).done().code(0).stdout.contains("foreign_removed, by "));
         kit::dies(&pid);
         theirs.ended();
         until("rlock has all permits", || fixture.lines("ours").len() == permits);
@@ -49,7 +51,7 @@ fn other_data_at_the_lock_is_left_alone() {
     let fixture = Fixture::new();
     let path = format!("{}/job/.lock", fixture.store.prefix);
     fixture.store.agent.call("PUT", &format!("kv/{path}"), "precious");
-    fixture.run("job", &["-n", "true"]).done().assert_message(75, &["another program's value", "without end"]);
+    fixture.run("job", &["-n", "true"]).done().assert_message(75, &["another program's value", "no expiry"]);
     fixture.rlock(["force-release", "--yes", "--now", "job"]).done().assert_message(1, &[&path, "does not remove"]);
     assert_eq!(fixture.store.agent.call("GET", &format!("kv/{path}"), "")[0]["Value"], "cHJlY2lvdXM=");
 }

@@ -10,7 +10,8 @@ const CALLS: &str = "eval evalsha blpop";
 const SENTINEL: &str = "sentinel|master sentinel|get-master-addr-by-name";
 pub(in crate::store::redis) const ROLE: &str = "role";
 pub(in crate::store::redis) const CLUSTER: &str = "cluster|slots asking";
-const REMOVAL: &str = "eval pexpire type strlen get hlen hget del";
+const REMOVAL: &str = "eval pexpire type strlen get hlen hget zcard zscore del";
+const WAKING: &str = "'~lock-signal:*' '~redisson_lock_queue:*' '~uniquejobs:*' '&*' +@pubsub +lrange +rpush +zrem";
 pub(super) const INSPECT: &str = "multi exec time type pttl strlen getrange get zrange hvals zscore";
 
 /// What a request is for.
@@ -40,6 +41,8 @@ pub(in crate::store::redis) enum Purpose {
     Diagnose,
     /// To remove a foreign value.
     Remove,
+    /// To wake the waiters of a foreign lock that was removed.
+    Wake,
     /// To find keys and inspect them.
     List,
 }
@@ -54,6 +57,7 @@ pub(in crate::store::redis) fn rule(user: &str, key: Option<&Key>, purpose: Purp
         Purpose::FindMaster => return keyless(SENTINEL),
         Purpose::CheckRole => return keyless(ROLE),
         Purpose::FindSlots => return keyless(CLUSTER),
+        Purpose::Wake => return format!("ACL SETUSER {user} {WAKING}"),
         Purpose::Diagnose => return format!("ACL SETUSER {user} +info"),
         Purpose::Change | Purpose::Wait | Purpose::Watch => format!("{CALLS} {SCRIPT}"),
         Purpose::Replicate => format!("{CALLS} wait {SCRIPT}"),

@@ -1,10 +1,11 @@
-//! Scans one server for keys that are in use or have a log. It goes by their side keys, so it reads no foreign values.
+//! Scans one server for keys that are in use or have a log. It finds rlock's own keys by their side keys.
 
 use std::collections::HashSet;
 use std::time::Duration;
 
 use redis::{ConnectionLike as _, Value, cmd};
 
+use super::other_keys::OtherKeys;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::redis::acl::rights::Purpose;
@@ -34,6 +35,7 @@ pub(in crate::store::redis) struct Search<'a> {
     reported: HashSet<Key>,
     refused: Option<StoreError>,
     any_readable: bool,
+    others: OtherKeys,
 }
 
 impl<'a> Search<'a> {
@@ -48,6 +50,7 @@ impl<'a> Search<'a> {
             reported: HashSet::new(),
             refused: None,
             any_readable: false,
+            others: OtherKeys::default(),
         }
     }
 
@@ -56,24 +59,33 @@ impl<'a> Search<'a> {
         self.wanted == Scope::Recorded
     }
 
-    /// Fails if this user could read none of the keys that were found.
-    pub(in crate::store::redis) fn result(self) -> StoreResult<()> {
-        match self.refused {
-            Some(error) if !self.any_readable => Err(error),
-            _ => Ok(()),
+    /// Names the matching keys of other programs that cannot be reported.
+    pub(in crate::store::redis) fn warning(&self) -> Option<String> {
+        self.others.warning()
+    }
+
+    /// Reports the keys of other programs. Fails if this user could read none of the keys that were found.
+    pub(in crate::store::redis) fn finish(self, each: Visit<'_>) -> StoreResult<()> {
+        let refused = self.refused.or_else(|| self.others.refusal());
+        let others = self.others.into_keys();
+        if let Some(error) = refused.filter(|_| !self.any_readable && others.is_empty()) {
+            return Err(error);
         }
+        others.into_iter().all(|other| each(Found::Other(other)));
+        Ok(())
     }
 
     /// Searches one server. Returns false if `each` has ended the search.
     pub(in crate::store::redis) fn scan_node(&mut self, store: &mut Redis, each: Visit<'_>) -> StoreResult<bool> {
-        let side = match self.wanted {
-            Scope::InUse => "token",
-            Scope::Logged => "log",
-            Scope::Either => "[tl]o",
-            Scope::Recorded => "[lob]",
-        };
         // The prefix has no character that is special in a glob.
-        let glob = format!("{}*:rlock1:{side}*", glob::literal_prefix(self.pattern));
+        let sides = |side| format!("{}*:rlock1:{side}*", glob::literal_prefix(self.pattern));
+        let glob = match self.wanted {
+            Scope::InUse => sides("token"),
+            Scope::Logged => sides("log"),
+            Scope::Either | Scope::InUseOrBlocked => sides("[tl]o"),
+            Scope::Recorded => sides("[lob]"),
+            Scope::InUseOrOther => glob::coarse(self.pattern),
+        };
         let mut cursor = "0".to_owned();
         let mut total = None;
         loop {
@@ -85,6 +97,9 @@ impl<'a> Search<'a> {
             }
             let (next, names) = scan(store, &cursor, &glob, self.step)?;
             self.searched += STEP;
+            if self.wanted == Scope::InUseOrOther {
+                self.others.add(&mut store.client, self.pattern, &names, self.step)?;
+            }
             if !self.report(store, &names, each)? {
                 return Ok(false);
             }
@@ -97,9 +112,12 @@ impl<'a> Search<'a> {
 
     /// Reports the keys that have these side keys.
     fn report(&mut self, store: &mut Redis, names: &[Vec<u8>], each: Visit<'_>) -> StoreResult<bool> {
-        let mut tokens = if self.wanted.has_keys_in_use() { self.keys_with(&["token"], names) } else { Vec::new() };
-        tokens.retain(|key| self.inspected.insert(key.clone()));
-        for keys in tokens.chunks(together::MOST_KEYS) {
+        let mut candidates = if self.wanted.has_keys_in_use() { self.keys_with(&["token"], names) } else { Vec::new() };
+        if self.wanted.has_blocked_jobs() {
+            candidates.extend(self.keys_with(&LOG_KEYS, names));
+        }
+        candidates.retain(|key| self.inspected.insert(key.clone()));
+        for keys in candidates.chunks(together::MOST_KEYS) {
             for (key, status) in self.inspect(store, keys)? {
                 self.reported.insert(key.clone());
                 if !each(Found::Key(key, status.into())) {
@@ -107,7 +125,7 @@ impl<'a> Search<'a> {
                 }
             }
         }
-        let mut logged = if self.wanted == Scope::InUse { Vec::new() } else { self.keys_with(&LOG_KEYS, names) };
+        let mut logged = if self.wanted.has_logged_keys() { self.keys_with(&LOG_KEYS, names) } else { Vec::new() };
         if self.wanted == Scope::Recorded {
             logged.extend(self.keys_with(&[ONCE_KEY, BUILD_KEY], names));
         }

@@ -20,11 +20,17 @@ impl Router {
         each: Visit<'_>,
     ) -> StoreResult<()> {
         if let Some(literal) = pattern.and_then(glob::literal) {
-            let Ok(key) = Key::parse(&literal) else { return Ok(()) };
-            if let Some(status) = self.look_up(wanted, &key, step)? {
-                each(Found::Key(key, status));
+            match Key::parse(&literal) {
+                Ok(key) => {
+                    if let Some(status) = self.look_up(wanted, &key, step)? {
+                        each(Found::Key(key, status));
+                    }
+                    return Ok(());
+                }
+                // Other programs use names that rlock cannot.
+                Err(_) if wanted == Scope::InUseOrOther => {}
+                Err(_) => return Ok(()),
             }
-            return Ok(());
         }
         let mut search = Search::new(wanted, pattern, step);
         if !self.scan_masters(&mut search, step, each)? {
@@ -36,25 +42,40 @@ impl Router {
                 return Ok(());
             }
         }
-        search.result()
+        if let Some(warning) = search.warning() {
+            self.warn(&warning);
+        }
+        search.finish(each)
     }
 
     /// The status that a scan would report for `key`, if any.
     fn look_up(&mut self, wanted: Scope, key: &Key, step: Duration) -> StoreResult<Option<Inspection>> {
+        let mut status = Inspection::default();
         if wanted.has_keys_in_use() {
-            let status = self.inspect(key, BootInstant::now() + step)?;
+            status = self.inspect(key, BootInstant::now() + step)?;
             let is_recovering = status.foreign.as_ref().is_some_and(|found| found.kind == Foreign::RECOVERY);
             let is_only_foreign =
                 !is_recovering && status.number == 0 && status.holders.is_empty() && status.queue.is_empty();
-            if !status.is_unknown() && !is_only_foreign {
+            if status.is_unknown() {
+                status = Inspection::default();
+            } else if !is_only_foreign || wanted == Scope::InUseOrOther {
                 return Ok(Some(status));
             }
         }
-        if wanted == Scope::InUse {
+        let may_be_blocked_job = wanted.has_blocked_jobs() && status.foreign.is_some();
+        if !wanted.has_logged_keys() && !may_be_blocked_job {
             return Ok(None);
         }
         let logs = self.history(slice::from_ref(key), 1, BootInstant::now() + step)?;
-        Ok(logs.iter().any(|log| !log.entries.is_empty() || log.totals != Totals::default()).then(Inspection::default))
+        Ok(logs.iter().any(|log| !log.entries.is_empty() || log.totals != Totals::default()).then_some(status))
+    }
+
+    /// Adds to the warning that the caller takes next.
+    pub(super) fn warn(&mut self, text: &str) {
+        if let Some(node) = self.nodes.first_mut() {
+            node.warning =
+                Some(node.warning.take().map_or_else(|| text.into(), |earlier| format!("{earlier}; {text}")));
+        }
     }
 
     /// Returns false if `each` has ended the search.

@@ -97,7 +97,7 @@ impl Locking for Router {
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
-        self.route(key, deadline, |node| node.client.remove_if_unchanged(key, shown, deadline))
+        self.release_foreign(key, shown, deadline)
     }
 
     fn refresh_interval(&self, position: usize, lapse: Option<Duration>) -> Duration {

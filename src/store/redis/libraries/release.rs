@@ -1,0 +1,72 @@
+//! What a library's own release does besides deleting its key. No I/O.
+
+use super::{HashLock, NUMBER, by_format, is_sidekiq_digest, is_uuid};
+use crate::key::Key;
+use crate::store::Foreign;
+
+/// The rest of a release. Each is harmless if the lock is held again by then.
+pub(in crate::store::redis) enum FollowUp {
+    /// Publish `message` on each channel.
+    Publish { channels: Vec<String>, message: String },
+    /// Wake Redisson's waiters on `channel`. If the lock is fair, they are in the list `queue`, and have own channels.
+    Redisson { channel: String, queue: String },
+    /// Push to the list on which the waiters of python-redis-lock sleep.
+    Signal(Key),
+    /// Remove the other keys of this digest of sidekiq-unique-jobs, and wake its next job.
+    Sidekiq(String),
+    /// rlock cannot do the rest, and says this instead.
+    Unsupported(&'static str),
+}
+
+const PERMITS_ARE_LOST: &str = "if it was a semaphore, its program must set up the permits again";
+
+impl FollowUp {
+    /// What follows the removal of `removed` from `key`. Nothing does for the libraries whose waiters poll.
+    pub(in crate::store::redis) fn after(key: &Key, removed: &Foreign) -> Vec<Self> {
+        match removed.kind.as_str() {
+            "hash" => Self::after_hash(key, &removed.seen).into_iter().collect(),
+            "string" => Self::after_string(key.as_str(), &removed.value),
+            _ => Vec::new(),
+        }
+    }
+
+    fn after_hash(key: &Key, content: &[Vec<u8>]) -> Option<Self> {
+        let pairs: Vec<_> = content.chunks_exact(2).map(|pair| (&pair[0][..], &pair[1][..])).collect();
+        let tagged = if key.hash_tag().is_some() { key.to_string() } else { format!("{{{key}}}") };
+        Some(match HashLock::of(key, &pairs)? {
+            HashLock::Redisson { .. } | HashLock::RedissonMulti => Self::Redisson {
+                channel: format!("redisson_lock__channel:{tagged}"),
+                queue: format!("redisson_lock_queue:{tagged}"),
+            },
+            // This message wakes all waiters of a process, since several readers may go ahead.
+            HashLock::RedissonReadWrite { .. } => {
+                Self::Publish { channels: vec![format!("redisson_rwlock:{tagged}")], message: "1".into() }
+            }
+            HashLock::Sidekiq { digest, .. } => Self::Sidekiq(digest.into()),
+            HashLock::RedisSemaphore => Self::Unsupported(PERMITS_ARE_LOST),
+        })
+    }
+
+    /// A string may fit several libraries, and gets the follow-up of each.
+    fn after_string(name: &str, value: &[u8]) -> Vec<Self> {
+        let limits = [
+            (is_sidekiq_digest(name, value), "the lock itself is the key that ends in :LOCKED, so remove that too"),
+            (name.starts_with("rueidislock:"), "rueidislock has several keys for one lock, so remove the others too"),
+            (by_format(value) == NUMBER, PERMITS_ARE_LOST),
+        ];
+        let mut all: Vec<_> =
+            limits.into_iter().filter(|(fits, _)| *fits).map(|(_, text)| Self::Unsupported(text)).collect();
+        let signal = name.strip_prefix("lock:").and_then(|rest| Key::parse(&format!("lock-signal:{rest}")).ok());
+        all.extend(signal.map(Self::Signal));
+        if str::from_utf8(value).is_ok_and(is_uuid) {
+            all.push(Self::Publish { channels: spring_channels(name), message: name.into() });
+        }
+        all
+    }
+}
+
+/// The channels of older and of newer Spring versions. The name of the registry may end at any colon of the key.
+fn spring_channels(name: &str) -> Vec<String> {
+    let registries = name.match_indices(':').map(|(at, _)| &name[..at]);
+    registries.flat_map(|registry| [format!("{registry}-channel"), format!("{registry}-channel:{name}")]).collect()
+}

@@ -1,0 +1,102 @@
+//! Removes another program's lock, and does the rest of what its library's release would do.
+
+use redis::{RedisResult, Value, cmd};
+
+use super::Router;
+use crate::clock::BootInstant;
+use crate::key::Key;
+use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::client::connection::Connection;
+use crate::store::redis::libraries::release::FollowUp;
+use crate::store::{Foreign, StoreResult};
+
+/// How many waiters of a fair lock are woken. Those at the head may be dead.
+const MOST_WOKEN: usize = 100;
+
+/// Leaves one wake-up for a second. KEYS: the list.
+const SIGNAL: &str = "
+if redis.call('TYPE', KEYS[1]).ok == 'none' then
+  redis.call('RPUSH', KEYS[1], 1)
+  redis.call('PEXPIRE', KEYS[1], 1000)
+end
+";
+
+/// Changes nothing if another job has taken the lock.
+const SIDEKIQ: &str = "
+local lock, digest, info, primed, queued, index, expiring_index = unpack(KEYS)
+if redis.call('TYPE', lock).ok == 'none' then
+  redis.call('DEL', digest, info, primed)
+  redis.call('ZREM', index, digest)
+  redis.call('ZREM', expiring_index, digest)
+  redis.call('RPUSH', queued, 1)
+  redis.call('PEXPIRE', queued, 5000)
+end
+";
+
+const NOT_WOKEN: &str = "any waiters that listen for its release were not woken, so restart them if they hang";
+const DEAD_WAITER: &str = "the first waiter of this fair lock seems to be gone, and Redisson keeps its place until its \
+                           wait times out";
+
+impl Router {
+    /// Removes the lock if it still equals `shown`. What is left undone becomes the store's warning.
+    pub(super) fn release_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+        let is_removed = self.route(key, deadline, |node| node.client.remove_if_unchanged(key, shown, deadline))?;
+        // Even if nothing was removed now: an earlier try may have done that, and lost only its reply.
+        for follow_up in FollowUp::after(key, shown) {
+            let routed_by = if let FollowUp::Signal(list) = &follow_up { list } else { key };
+            let result = self.route(routed_by, deadline, |node| {
+                node.client.request((Purpose::Wake, Some(routed_by)), deadline, |connection| {
+                    perform(connection, key, &follow_up)
+                })
+            });
+            match result {
+                Ok(None) => {}
+                Ok(Some(remark)) => self.warn(remark),
+                Err(error) => self.warn(&format!("{NOT_WOKEN}: {error}")),
+            }
+        }
+        Ok(is_removed)
+    }
+}
+
+/// Returns what the user has to know.
+fn perform(connection: &mut Connection, key: &Key, follow_up: &FollowUp) -> RedisResult<Option<&'static str>> {
+    match follow_up {
+        FollowUp::Publish { channels, message } => {
+            publish(connection, channels, message)?;
+        }
+        FollowUp::Redisson { channel, queue } => {
+            publish(connection, std::slice::from_ref(channel), "0")?;
+            let waiters: Vec<String> = cmd("LRANGE").arg(queue).arg(0).arg(MOST_WOKEN - 1).query(connection)?;
+            let channels: Vec<_> = waiters.iter().map(|waiter| format!("{channel}:{waiter}")).collect();
+            let is_heard = publish(connection, &channels, "0")?;
+            return Ok((!waiters.is_empty() && !is_heard).then_some(DEAD_WAITER));
+        }
+        FollowUp::Signal(list) => cmd("EVAL").arg(SIGNAL).arg(1).arg(list.as_str()).exec(connection)?,
+        FollowUp::Sidekiq(digest) => {
+            let mut keys = vec![key.to_string()];
+            keys.extend(["", ":INFO", ":PRIMED", ":QUEUED"].map(|end| format!("{digest}{end}")));
+            keys.extend(["uniquejobs:digests", "uniquejobs:expiring_digests"].map(String::from));
+            cmd("EVAL").arg(SIDEKIQ).arg(keys.len()).arg(keys).exec(connection)?;
+        }
+        FollowUp::Unsupported(remark) => return Ok(Some(remark)),
+    }
+    Ok(None)
+}
+
+/// Publishes in both ways, since clients of a cluster may use sharded channels. Returns whether the first channel has a
+/// listener on this server.
+fn publish(connection: &mut Connection, channels: &[String], message: &str) -> RedisResult<bool> {
+    let both = |channel| ["PUBLISH", "SPUBLISH"].map(|name| cmd(name).arg(channel).arg(message).clone());
+    let commands: Vec<_> = channels.iter().flat_map(both).collect();
+    let replies = connection.pipeline(&commands)?;
+    for (at, reply) in replies.iter().enumerate() {
+        // SPUBLISH is unknown before Redis 7, and is redirected for a channel that no library shards.
+        if let Value::ServerError(error) = reply
+            && (at.is_multiple_of(2) || error.code() == "NOPERM")
+        {
+            return Err(error.clone().into());
+        }
+    }
+    Ok(replies.iter().take(2).any(|reply| matches!(reply, Value::Int(1..))))
+}
