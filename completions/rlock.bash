@@ -1875,7 +1875,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__list)
-            opts="-q -h --watch --json --quiet --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --help"
+            opts="-q -h --all --watch --json --quiet --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -272,6 +272,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-ca -d 'For TLS,
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l all -d 'Also list other programs\' keys, at most 10000, those without an expiry first; needs a PATTERN'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l watch -d 'Redraw every second until q; if not on a terminal or with --json, print a line per change'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -s q -l quiet -d 'Do not show the progress of a long search'

@@ -51,8 +51,8 @@ unpack() {
 }
 
 build() {
-    command -v cargo >/dev/null || die "there is no release archive, and no cargo to build rlock; give the input archive, or install rlock on the runner"
-    say "there is no release archive, so rlock is built, which takes a few minutes"
+    command -v cargo >/dev/null || die "no release archive was fetched, and there is no cargo to build rlock; check the input archive, or install rlock on the runner"
+    say "no release archive was fetched, so rlock is built, which takes a few minutes"
     # The job's own directory may choose another toolchain.
     (cd "$checkout" && cargo install --quiet --locked --path . --root "$work" --target-dir "$work/build")
 }

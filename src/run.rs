@@ -15,7 +15,7 @@ mod context;
 mod emptied_stdout;
 mod enclosing;
 mod event_loop;
-mod held_claims;
+pub(crate) mod held_claims;
 pub(crate) mod holding;
 pub(crate) mod job;
 mod kept_stderr;

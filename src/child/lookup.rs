@@ -60,7 +60,8 @@ fn explain_missing(name: &OsStr, what: &str) -> String {
         let advice = "write `env` before it, or give the whole line to -c";
         format!("`{variable}=…` sets a variable, and is not a program; {advice}")
     } else if needs_shell(&text) {
-        format!("`{shown}` works only in a shell; give the whole line to -c in quotes, as in -c 'cd DIR && COMMAND'")
+        let shell = if ["source", "[[", "function", "select"].contains(&&*text) { "--shell bash " } else { "" };
+        format!("`{shown}` works only in a shell; give the whole line, with any && in it, as {shell}-c 'LINE'")
     } else if let Some(oddity) = lookalike(&text) {
         format!("`{shown}` {what}; the name {oddity}")
     } else if text.contains(' ') {

@@ -108,8 +108,11 @@ pub(crate) struct JobWatch {
 impl JobWatch {
     /// A step that deletes the marker, or kills the sentinel, has not ended the job.
     pub(crate) fn has_ended(&self) -> bool {
-        let is_sentinel_gone = self.sentinel.as_ref().is_none_or(|mut socket| socket.read(&mut [0]).is_ok());
-        self.job.runner.stat().is_none() || is_sentinel_gone && matches!(fs::exists(&self.marker), Ok(false))
+        let may_be_cleaning_up = match self.sentinel.as_ref() {
+            Some(mut socket) => socket.read(&mut [0]).is_ok(),
+            None => !is_worker(self.job.runner.pid),
+        };
+        self.job.runner.stat().is_none() || may_be_cleaning_up && matches!(fs::exists(&self.marker), Ok(false))
     }
 
     /// Kills the job's processes, which a runner that has died cannot do. Returns whether there were any.

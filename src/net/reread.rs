@@ -3,12 +3,20 @@
 use std::fmt::Debug;
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::cancel::Cancel;
 use super::loader::{Loader, Miss};
 use super::poll::Abort;
 use crate::clock::BootInstant;
 use crate::file::{HUNG, LoadError, read_password};
+
+static OUTLIVES_FILES: AtomicBool = AtomicBool::new(false);
+
+/// From now on, this process uses the last good content of a file that it can no longer read.
+pub(crate) fn outlive_files() {
+    OUTLIVES_FILES.store(true, Ordering::Relaxed);
+}
 
 /// Reads the same files again and again, on a thread, since a file system can block for ever.
 pub(crate) struct Rereader<T>(Loader<T>);
@@ -37,7 +45,7 @@ impl<T: Clone + Send + Sync + 'static> Rereader<T> {
         self.0.load(fallback.is_some(), deadline, load.clone()).or_else(|miss| match miss {
             // A holder that is out of threads must still be able to reconnect.
             Miss::NoThread(_) => load(),
-            Miss::Failed(error) => Err(error),
+            Miss::Failed(error) => fallback.filter(|_| OUTLIVES_FILES.load(Ordering::Relaxed)).ok_or(error),
             Miss::Aborted(Abort::Cancelled) => Err(Abort::Cancelled.into()),
             Miss::Aborted(Abort::Late) => fallback
                 .ok_or_else(|| io::Error::new(ErrorKind::TimedOut, format!("cannot read {what} in time; {HUNG}"))),

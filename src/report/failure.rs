@@ -31,6 +31,7 @@ pub(super) fn describe(run: &LogEntry, log: &History) -> String {
 fn how(run: &LogEntry) -> String {
     match (run.result, run.cause(), run.signal(), run.code) {
         (Some(RunResult::Lost), ..) => "lost the lock".into(),
+        _ if run.is_step() && run.outcome == Some(word(ExitKind::Lost)) => "lost the lock".into(),
         (Some(RunResult::ForceReleased), ..) => "force-released".into(),
         (_, Some(Cause::TimedOut), ..) => "timed out waiting".into(),
         _ if run.outcome == Some(word(ExitKind::MaxRuntime)) => "exceeded --max-runtime".into(),

@@ -29,7 +29,9 @@ fn is_emptied() -> nix::Result<bool> {
     let is_named_file = stdout.st_mode & libc::S_IFMT == libc::S_IFREG && stdout.st_nlink > 0;
     let is_log = (stdout.st_dev, stdout.st_ino) == (stderr.st_dev, stderr.st_ino);
     let appends = OFlag::from_bits_retain(fcntl(io::stdout(), FcntlArg::F_GETFL)?).contains(OFlag::O_APPEND);
-    Ok(is_named_file && stdout.st_size == 0 && !appends && !is_log)
+    // The job's only warning must not be spent on /dev/null.
+    let is_unread = stderr.st_mode & libc::S_IFMT == libc::S_IFCHR && !io::stderr().is_terminal();
+    Ok(is_named_file && stdout.st_size == 0 && !appends && !is_log && !is_unread)
 }
 
 /// Call it after a skip. Unless a person watches, only the first such run of the job prints the warning.

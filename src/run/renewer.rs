@@ -24,31 +24,14 @@ use crate::settings::{RunSettings, Settings};
 use crate::signal::{self, Signals};
 use crate::sys::{self, Change};
 
-/// What the renewer has once the claims are printed. Its output goes nowhere, and it reads no more signals.
-pub(crate) struct Renewer {
-    pub(crate) claims: Box<HeldClaims>,
-    pub(crate) job: JobWatch,
-    pub(crate) step: WaitingStep,
-}
-
-/// The step that waits for `acquire` to exit.
-pub(crate) struct WaitingStep(UnixStream);
-
-impl WaitingStep {
-    /// Lets `acquire` exit with 0.
-    pub(crate) fn resume(mut self) {
-        // The lock lasts as long as the job, even if the step is gone.
-        let _ = self.0.write_all(&[0]);
-    }
-}
-
-/// Acquires the keys in a new process, which then runs `follow`. Returns once the step is resumed or the wait has failed.
+/// Acquires the keys in a new process, and returns once the claims are printed or the wait has failed. That process
+/// then runs `follow`. Its output goes nowhere, and it reads no more signals.
 pub(crate) fn start(
     settings: &Settings,
     run: &RunSettings,
     format: Format,
     job: &GitHubJob,
-    follow: impl FnOnce(Renewer) -> anyhow::Result<Exit>,
+    follow: impl FnOnce(HeldClaims, &JobWatch) -> anyhow::Result<Exit>,
 ) -> anyhow::Result<Exit> {
     let (ours, theirs) = UnixStream::pair().map_err(|error| cannot_start(&error))?;
     let signals = Signals::block_all()?;
@@ -69,7 +52,9 @@ pub(crate) fn start(
         // The runner waits for the end of a step's output.
         dup2_stdout(io::stdin())?;
         dup2_stderr(io::stdin())?;
-        follow(Renewer { claims, job, step: WaitingStep(theirs) })
+        // The lock lasts as long as the job, even if the step is gone.
+        let _ = (&theirs).write_all(&[0]);
+        follow(*claims, &job)
     })
 }
 

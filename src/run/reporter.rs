@@ -6,14 +6,13 @@ mod admission;
 mod summary;
 
 use std::collections::BTreeMap;
+use std::slice;
 use std::time::Duration;
-use std::{mem, slice};
 
 use super::context::RunContext;
 use super::members::Level;
 use crate::child::script_stderr::Announcement;
 use crate::child::{HIDDEN, Script, Survivor};
-use crate::ci;
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
 use crate::history::LogEntry;
@@ -40,7 +39,8 @@ pub(super) struct Reporter {
     script: Option<Script>,
     report: Report,
     progress: WaitProgress,
-    has_queued: bool,
+    /// Printed when the run first has to wait.
+    wait_warning: Option<String>,
     /// The member that the latest event concerns; lines name its key.
     subject: MemberId,
     /// The members whose last renewal failed, and why.
@@ -67,7 +67,7 @@ impl Reporter {
             script: context.holding.as_ref().map(|holding| holding.script.clone()),
             report: Report { limit: run.limit.into(), ..Report::new(&run.keys[0], settings.store.url.name()) },
             progress: WaitProgress::every(run.wait_log),
-            has_queued: false,
+            wait_warning: run.wait_warning.clone(),
             subject: MemberId::from_index(0),
             renewal_errors: BTreeMap::new(),
             status_at_loss: None,
@@ -155,17 +155,10 @@ impl Reporter {
     }
 
     pub(super) fn queued(&mut self, context: &RunContext<'_>, position: usize, held: Box<KeyStatus>) {
-        if !mem::replace(&mut self.has_queued, true) {
-            self.warn_of_unseen_cancel(context.run);
+        if let Some(warning) = self.wait_warning.take() {
+            self.warning(&warning);
         }
         self.progress.queued(self.key(context), context.began, position, held);
-    }
-
-    fn warn_of_unseen_cancel(&self, run: &RunSettings) {
-        if run.job_processes.is_none() && !run.die_with_parent && ci::is_under_su() {
-            let advice = if run.command.is_some() { "add --follow-job" } else { "use `rlock hold --follow-job`" };
-            self.warning(&format!("this GitLab job runs under su, so a cancel would not end this wait; {advice}"));
-        }
     }
 
     pub(super) fn store_silent(

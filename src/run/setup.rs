@@ -1,6 +1,5 @@
 //! Everything up to the first request. The order matters: the keeper is forked before any thread or socket exists.
 
-use std::ffi::OsString;
 use std::os::fd::{AsRawFd as _, RawFd};
 use std::time::Duration;
 
@@ -38,8 +37,8 @@ use crate::{registry, sys, timing};
 /// How long a run that cannot begin waits for the store to release its claim.
 const SETUP_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
-const JOB_HAS_ENDED: &str = "the CI job has ended (--follow-job); not run: work that outlives its job needs \
-                             RLOCK_FOLLOW_JOB=false instead of the option";
+const JOB_HAS_ENDED: &str = "the CI job has ended (--follow-job); not run; to run after the job, omit the option and set \
+                             RLOCK_FOLLOW_JOB=false";
 
 /// A store that is ready for its worker.
 pub(super) struct OpenStore {
@@ -102,7 +101,7 @@ pub(super) fn start(
     let program = match run.command.clone().context("a run needs a command")? {
         Command::Shell(line) => Program::in_shell(run.shell.as_deref(), line)?,
         Command::Descriptor(_) => Program::none(),
-        Command::Argv(args) => find_program(args, run.lookup_advice.as_deref())?,
+        Command::Argv(args) => Program::find(args)?,
     };
     sys::prepare_heap();
     let signals = Signals::block_all()?;
@@ -135,14 +134,6 @@ pub(super) fn start(
         return Err(error.into());
     }
     Ok(Resources { program, signals, timer, job: Job::new(keeper), lock, parent, ci_job })
-}
-
-fn find_program(args: Vec<OsString>, advice: Option<&str>) -> Result<Program, Error> {
-    let name = args.first().map(|name| ticked(&name.to_string_lossy())).unwrap_or_default();
-    Program::find(args).map_err(|error| match advice {
-        Some(advice) => error.code.error(format!("{name} is taken for the command, but is not a program; {advice}")),
-        None => error,
-    })
 }
 
 /// Only after the fork, since a file that hangs leaves a thread.

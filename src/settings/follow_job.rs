@@ -4,7 +4,7 @@ use std::env;
 
 use super::given::Given;
 use super::{RunSettings, Task, table};
-use crate::ci::{GitHubJob, JobProcesses, System};
+use crate::ci::{self, GitHubJob, JobProcesses, System};
 use crate::cli::{AcquireArgs, LockArgs, TaskArgs};
 use crate::exit::{Error, ExitKind};
 use crate::text::short;
@@ -28,13 +28,26 @@ fn for_command(args: &LockArgs, run: &mut RunSettings) -> Result<(), Error> {
     if args.follow_job {
         run.job_processes = Some(job_processes().map_err(|why| refusal(&why))?);
     } else if is_default(run)? {
-        run.job_processes = job_processes().ok();
+        match job_processes() {
+            Ok(processes) => run.job_processes = Some(processes),
+            Err(why) => run.wait_warning = Some(format!("a cancel may not end this wait: {why}")),
+        }
+    } else {
+        warn_under_su(run, "add --follow-job");
     }
     Ok(())
 }
 
+fn warn_under_su(run: &mut RunSettings, advice: &str) {
+    if !run.die_with_parent && ci::is_under_su() {
+        run.wait_warning =
+            Some(format!("this GitLab job runs under su, so a cancel would not end this wait; {advice}"));
+    }
+}
+
 /// Returns a warning if the lock may not end with the job.
 fn for_acquire(args: &AcquireArgs, run: &mut RunSettings) -> Result<Option<String>, Error> {
+    warn_under_su(run, "use `rlock hold --follow-job`");
     // An `acquire --ttl` may be a freeze, which has to outlast the job.
     if !args.lock.follow_job && (args.ttl.is_some() || System::detect().is_none()) {
         return Ok(None);
@@ -69,7 +82,7 @@ fn is_default(run: &RunSettings) -> Result<bool, Error> {
 
 /// What `run` and `hold` can follow. The error has the cause and the way out.
 fn job_processes() -> Result<JobProcesses, String> {
-    let or_parent = |cause| format!("{cause}; omit it, or use `exec rlock run --die-with-parent`");
+    let or_parent = |cause| format!("{cause}; omit --follow-job, or use `exec rlock run --die-with-parent`");
     match System::detect() {
         Some(System::GitHub) => JobProcesses::of_github_step().ok_or_else(|| {
             "GitHub signals only a step's first process; give the step `shell: rlock run -k KEY -- bash -eo pipefail \

@@ -1,10 +1,12 @@
 //! The periods of `--once-per`, as people write them.
 
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::time::Duration;
 
 use super::duration::has_capital_m;
 use super::given::Given;
+use crate::child::Program;
 use crate::cli::RunArgs;
 use crate::exit::Error;
 use crate::once::period::Period;
@@ -91,12 +93,26 @@ pub(super) fn length(given: &Given<'_>, range: &RangeInclusive<Duration>) -> Res
     })
 }
 
-/// Advice for a command that is not found, if its first words may be the rest of a cron expression.
-pub(super) fn unquoted_advice(args: &RunArgs) -> Option<String> {
+/// Fails if the command is no program, but the rest of a cron expression. This comes before the run is logged, which
+/// would leave a job whose period is the minute field in seconds.
+pub(super) fn check_quoted(args: &RunArgs) -> Result<(), Error> {
     let options = [("--once-per", &args.once_per), ("--expect", &args.expect)];
-    let (option, _) = options.into_iter().find(|(_, value)| value.as_deref().is_some_and(is_minute_field))?;
-    // Four more fields and a program.
-    (args.command.len() > 4).then(|| quoting_advice(option))
+    let option = options.into_iter().find(|(_, value)| value.as_deref().is_some_and(is_minute_field));
+    let (Some((option, _)), [hour, _day, _month, _weekday, _program, ..]) = (option, &args.command[..]) else {
+        return Ok(());
+    };
+    let text = hour.to_string_lossy();
+    // The shell replaces a star with the names in the working directory.
+    let may_be_hour = is_minute_field(&text) || !text.contains('/') && Path::new(hour).exists();
+    match Program::find(args.command.clone()) {
+        Err(error) if may_be_hour => {
+            let advice = quoting_advice(option);
+            Err(error
+                .code
+                .error(format!("`{}` is taken for the command, but is not a program; {advice}", shown(&text, 40))))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn is_minute_field(text: &str) -> bool {

@@ -121,8 +121,8 @@ pub struct RunSettings {
     pub shell: Option<PathBuf>,
     /// The command; `None` for `acquire`.
     pub command: Option<Command>,
-    /// What to advise if the command is not found, in place of a look at PATH.
-    pub(crate) lookup_advice: Option<String>,
+    /// A warning that is due only if the run has to wait.
+    pub(crate) wait_warning: Option<String>,
     /// A checksum of the command line, without the date and the time.
     pub(crate) command_checksum: Option<u16>,
 }
@@ -226,7 +226,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         forward: false,
         shell: None,
         command: None,
-        lookup_advice: None,
+        wait_warning: None,
         command_checksum: None,
     })
 }
@@ -278,12 +278,12 @@ pub(super) fn run(
             chosen => chosen,
         },
         command: Some(args.shell.clone().map_or_else(|| Command::Argv(args.command.clone()), Command::Shell)),
-        lookup_advice: period::unquoted_advice(args),
         ..lock
     };
     once::resolve(args, sources, &mut run, started, warnings)?;
     run.command_checksum = once::command_checksum(&run, started);
     timetable::resolve(args, sources, &mut run, started, warnings)?;
+    period::check_quoted(args)?;
     order::reconcile(args, run)
 }
 

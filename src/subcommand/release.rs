@@ -29,32 +29,24 @@ pub fn release(settings: &Settings, claims: &ClaimList) -> anyhow::Result<Exit> 
 
 /// Like [`release`], but exits 75 and releases nothing if an adopter is still running after `wait`.
 pub(crate) fn release_within(settings: &Settings, claims: &ClaimList, wait: Option<Duration>) -> anyhow::Result<Exit> {
-    release_with(&mut Client::open(settings)?, claims, wait)
-}
-
-/// Like [`release_within`], with a client that may be connected already.
-pub(super) fn release_with(
-    client: &mut Client<'_>,
-    claims: &ClaimList,
-    wait: Option<Duration>,
-) -> anyhow::Result<Exit> {
-    let (mut acquired, mut worst) = Acquired::select(claims, "release", client)?;
+    let mut client = Client::open(settings)?;
+    let (mut acquired, mut worst) = Acquired::select(claims, "release", &mut client)?;
     acquired.reverse();
     let mut runs = inherited::enclosing_runs();
     runs.extend(mark::enclosing_holds());
     if let Some(claim) = acquired.iter().find(|claim| runs.iter().any(|run| ClaimFile::is_used_by(claim.id, *run))) {
-        let result = claim.report(client, ClaimNotice::InsideAdopter, ExitKind::Usage);
-        return Ok(Exit::Code(result.finish(client, claim.key, claim.id)));
+        let result = claim.report(&client, ClaimNotice::InsideAdopter, ExitKind::Usage);
+        return Ok(Exit::Code(result.finish(&client, claim.key, claim.id)));
     }
-    let is_vacant = wait_for_adopters(client, &acquired, wait)?;
+    let is_vacant = wait_for_adopters(&client, &acquired, wait)?;
     for claim in &acquired {
         let result = if is_vacant {
-            claim.release(client).or_else(|error| ClaimResult::failed(client, "release", claim.key, error))?
+            claim.release(&mut client).or_else(|error| ClaimResult::failed(&mut client, "release", claim.key, error))?
         } else {
             let by = claim.file.as_ref().and_then(|file| file.descriptors().find_map(locking_processes));
-            claim.report(client, ClaimNotice::InUse { by: by.as_deref() }, ExitKind::Busy)
+            claim.report(&client, ClaimNotice::InUse { by: by.as_deref() }, ExitKind::Busy)
         };
-        worst = worst.max(result.finish(client, claim.key, claim.id));
+        worst = worst.max(result.finish(&client, claim.key, claim.id));
     }
     Ok(Exit::Code(worst))
 }

@@ -119,6 +119,7 @@ fn details(entry: &LogEntry, owner: &Owner) -> String {
 /// What is known of a loss that the run could not log itself. Only its keeper logs an outcome without a code.
 fn why_unreported(entry: &LogEntry, owner: &Owner) -> Option<&'static str> {
     match (&entry.outcome, entry.code) {
+        (Some(outcome), None) if entry.is_step() && *outcome == word(RunResult::Lost) => Some("its rlock was killed"),
         _ if entry.result != Some(RunResult::Lost) || owner.acquired => None,
         (None, _) => Some("its rlock was killed, stopped or cut off"),
         (Some(_), None) => Some("its rlock was killed"),

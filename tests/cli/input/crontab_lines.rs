@@ -17,7 +17,7 @@ fn words_for_a_shell_get_advice_that_works() {
     for (wrong, code, advice, right) in [
         ("-- A=secret true", 127, "write `env` before it", "-- env A=secret true"),
         ("-- A=/secret true", 127, "write `env` before it", "-- env A=/secret true"),
-        ("-- source notes", 127, "-c 'cd DIR && COMMAND'", "-c 'cd / && true'"),
+        ("-- source notes", 127, "--shell bash -c 'LINE'", "--shell bash -c 'source notes'"),
         ("-- . ./notes", 126, "works only in a shell", "-c '. ./notes'"),
         ("--once-per 30 2 * * * -- true", 127, "--once-per '30 2 * * *'", "--once-per '30 2 * * *' -- true"),
         ("--once-per 0 2 * * * -- true", 64, "--once-per '30 2 * * *'", "--name b --once-per '0 2 * * *' -- true"),
@@ -32,7 +32,10 @@ fn words_for_a_shell_get_advice_that_works() {
     // Some systems have a program called cd.
     fixture.run("job", &["cd", "/"]).env("PATH", "/none").done().assert_message(127, &["`cd` works only in a shell"]);
     shell(&fixture, "rlock run --once-per 30 2 * * * -k job true").assert_message(64, &["cron expression in quotes"]);
-    typed(&fixture, "run -k job --once-per 3600 -- missing a b c d").assert_message(127, &["set PATH"]);
+    // The mistaken line must not leave a job that is due every 30 seconds.
+    shell(&fixture, "rlock run -k new --once-per 30 2 * * * true").code(127);
+    assert_eq!(typed(&fixture, "status new").stdout, "");
+    typed(&fixture, "run -k job --once-per 30 -- missing a b c d").assert_message(127, &["set PATH"]);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod applications;
 mod failed_releases;
+mod followed_jobs;
 mod foreign_keys;
 mod hung_files;
 mod large_list;

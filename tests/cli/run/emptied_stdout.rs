@@ -16,6 +16,7 @@ fn tick(fixture: &Fixture, rest: &str) -> Done {
 fn only_the_first_skip_warns() {
     let fixture = Fixture::new();
     tick(&fixture, "echo rows > dump").is(0, "");
+    tick(&fixture, "echo rows > dump 2> /dev/null").is(0, "");
     tick(&fixture, "echo rows > dump").assert_message(0, &[WARNING, "-c 'COMMAND > FILE'"]);
     tick(&fixture, "echo rows > dump").is(0, "");
     fixture.rlock(["status", "-q"]).done().is(0, "");

@@ -37,12 +37,13 @@ fn the_lock_is_renewed_until_the_job_ends() {
 fn neither_sign_of_the_end_counts_alone() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
-    let [mut emptied, mut killed] = ["a", "b"].map(|name| GitHubJob::start(&fixture, name));
+    let [mut emptied, mut killed, mut untracked] = ["a", "b", "c"].map(|name| GitHubJob::start(&fixture, name));
     emptied.step(r#"rlock acquire -k a --follow-job; rm -r "$RUNNER_TEMP""#, 0);
     killed.step("rlock acquire -k b --follow-job", 0);
+    untracked.step(r#"RUNNER_TRACKING_ID= rlock acquire -k c --follow-job; rm -r "$RUNNER_TEMP""#, 0);
     killed.kill_orphans();
     renewed(&fixture, "a");
-    assert!(fixture.is_held("b"));
+    assert!(fixture.is_held("b") && fixture.is_held("c"));
 }
 
 #[test]
@@ -149,6 +150,8 @@ fn a_run_follows_only_as_the_first_process_of_its_step() {
     }
     job.begin_step("exec rlock run -k job --follow-job -c 'echo $$ > pid; exec sleep 600'");
     let pid = fixture.written("pid");
+    let waited = GitHubJob::start(&fixture, "b").step("RLOCK_FOLLOW_JOB=1 rlock run -k job -w 2s true", 75);
+    assert!(waited.contains("a cancel may not end this wait: GitHub signals only"), "{waited}");
     job.kill_runner();
     kit::dies(&pid);
     fixture.freed("job");

@@ -27,7 +27,8 @@ fn is_logged_once_after_the_release(fixture: &Fixture, claim: &str) {
         fixture.rlock(["release", "-q", claim]).done().is(0, "");
         assert_eq!(outcomes(fixture), ["ran", "lost"]);
     }
-    fixture.rlock(["check", "job"]).done().code(1);
+    let finding = fixture.rlock(["check", "job"]).done().code(1).stdout;
+    assert!(finding.contains("failing: lost"), "{finding}");
 }
 
 #[test]
