@@ -249,6 +249,11 @@ impl HolderView {
 }
 
 impl ForeignView {
+    /// A warning for a value that the store has described without naming a library.
+    pub(crate) fn caution(&self) -> Option<&'static str> {
+        self.what.contains("another program's").then_some("this may be data, and not a lock")
+    }
+
     /// Escapes and cuts the texts of `foreign`.
     pub fn new(foreign: &Foreign) -> Self {
         Self {
@@ -341,6 +346,9 @@ impl KeyView {
             line("held by", &foreign.line);
             if !foreign.value.is_empty() {
                 line("value", &foreign.value);
+            }
+            if let Some(caution) = foreign.caution() {
+                line("caution", caution);
             }
         }
         if self.is_unordered && !self.free {

@@ -22,6 +22,20 @@ pub(crate) fn coarse(pattern: Option<&str>) -> String {
     format!("{}*{longest_part}*", literal_prefix(pattern))
 }
 
+/// Makes a backslash before a letter or a digit stand for itself, as in the name of a PHP class.
+pub(crate) fn with_plain_backslashes(pattern: &str) -> String {
+    let mut result = String::new();
+    let mut is_escaped = false;
+    for character in pattern.chars() {
+        if is_escaped && character.is_alphanumeric() {
+            result.push('\\');
+        }
+        result.push(character);
+        is_escaped = character == '\\' && !is_escaped;
+    }
+    result
+}
+
 /// The only text that `pattern` selects; `None` if it has a wildcard.
 pub(crate) fn literal(pattern: &str) -> Option<String> {
     let mut text = String::new();

@@ -16,6 +16,7 @@ use crate::text::escape;
 const KEY: usize = 0;
 const HOLDER: usize = 2;
 const LEFT: usize = 4;
+const WAITERS: usize = 5;
 /// The holder gives way first, down to its user and host. `inspect` shows the rest.
 const SHRINK: [Shrink; 4] =
     [Shrink::owner(HOLDER, 24), Shrink::middle(KEY, 16), Shrink::owner(HOLDER, 6), Shrink::middle(KEY, 8)];
@@ -39,6 +40,10 @@ impl Row {
         row.cells[KEY] = escape(&view.key);
         if never_expires(view) {
             row.cells[LEFT] = "no expiry".into();
+        }
+        // Redis does not show the waiters of other programs.
+        if view.foreign.is_some() && view.waiting() == 0 && !row.has_servers {
+            row.cells[WAITERS] = "-".into();
         }
         row
     }
@@ -108,20 +113,20 @@ fn list_all_as<T>(
         }
         (!never_expires(&view), summary(&view))
     };
-    let ((found, is_cut), damage) = search(client, Some(pattern), |search| search.all_as(ranked))?;
+    let glob = glob::with_plain_backslashes(pattern);
+    let ((found, is_cut), damage) = search(client, Some(&glob), |search| search.all_as(ranked))?;
     let mut found: Vec<_> = found.into_values().collect();
     found.sort_by_key(|(expires, _)| *expires);
     if !found.is_empty() {
         print(client, found.into_iter().map(|(_, summary)| summary).collect())?;
     } else if damage.is_empty() {
         client.note_default_store();
-        let advice =
-            if glob::has_wildcard(pattern) { String::new() } else { format!(" (try: {})", search_all(Some(pattern))) };
-        client.tell_person(&format!(
-            "found no lock that matches {} in {}{advice}",
-            ticked(pattern),
-            client.store.name()
-        ));
+        let advice = if glob::has_wildcard(pattern) {
+            " (case matters)".into()
+        } else {
+            format!(" (try: {})", search_all(Some(pattern)))
+        };
+        client.tell_person(&format!("nothing to show for {} in {}{advice}", ticked(pattern), client.store.name()));
     }
     if is_cut {
         let text = format!("more than {} keys match, and the rest is left out; narrow the pattern", OtherKey::MOST);
@@ -144,7 +149,7 @@ fn search_all(pattern: Option<&str>) -> String {
 /// What an empty list means. `place` is empty, or names the store.
 pub(super) fn nothing_in_use(pattern: Option<&str>, place: &str) -> String {
     let which = pattern.map(|pattern| format!(" that matches {}", ticked(pattern))).unwrap_or_default();
-    format!("rlock holds or awaits no key{which}{place} (for other programs' locks: {})", search_all(pattern))
+    format!("no key{which} is held or awaited by rlock{place} (for other programs' locks: {})", search_all(pattern))
 }
 
 /// The table for a terminal of `width` columns, or for a pipe.

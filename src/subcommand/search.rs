@@ -100,17 +100,28 @@ impl KeySearch<'_, '_> {
         let others = mem::take(&mut self.others);
         let is_cut = others.len() > OtherKey::MOST;
         let all = u64::try_from(others.len().min(OtherKey::MOST)).ok();
+        let mut refusal = None;
         for (searched, OtherKey { key, .. }) in (0..).zip(others).take(OtherKey::MOST) {
             let goes_on = self.progress.show(&Notice::Searching { searched, all, found: found.len() });
             if !goes_on {
                 break;
             }
             let Entry::Vacant(place) = found.entry(key) else { continue };
-            let status = self.client.inspect(place.key())?;
-            if !status.is_unknown() {
-                let view = self.client.view(place.key(), &status);
-                place.insert(summary(view));
+            match self.client.inspect(place.key()) {
+                Err(error) if ExitKind::of(&error) == ExitKind::Refused => refusal = Some(error),
+                Ok(status) if status.is_unknown() => {}
+                status => {
+                    let view = self.client.view(place.key(), &status?);
+                    place.insert(summary(view));
+                }
             }
+        }
+        match refusal {
+            Some(error) if found.is_empty() => return Err(error),
+            Some(error) => {
+                self.client.logger.log(&Notice::Warning(&format!("some matching keys are left out: {error}")))
+            }
+            None => {}
         }
         Ok((found, is_cut))
     }

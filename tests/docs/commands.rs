@@ -24,6 +24,11 @@ const GUIDE: &str = "docs/guide.md";
 /// The section of docs/redis.md that creates the login.
 const LOGIN: &str = "Setting up a server";
 
+/// The section that begins with the lock of another program, and the command that leaves that lock.
+const STUCK_LOCK: &str = "An application's lock is stuck";
+const KILLED_SCHEDULER: &str = "REDISCLI_AUTH=$(cat /etc/rlock/password) redis-cli -h db1 --user app \
+                                SET job:framework/schedule-3f9a aB3dE6gH9jK2mN5p\n";
+
 /// The pages and headings whose blocks are not run here.
 const NOT_RUN: &[(&str, &[&str])] = &[
     // Run by tests/docs/fencing.rs.
@@ -93,6 +98,7 @@ fn failures(path: &str, page: &str, workdir: Workdir) -> Vec<String> {
     let run = |section: Section| {
         let before = match (path, section.title.as_str()) {
             (GUIDE, _) | (_, IN_CHECKOUT | LOGIN) => Vec::new(),
+            (_, STUCK_LOCK) => with_login().into_iter().chain([Step::new(0, KILLED_SCHEDULER.into())]).collect(),
             _ => with_login(),
         };
         let steps = steps_of(path, section)?;

@@ -9,7 +9,7 @@ pub(super) mod search;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use redis::{Cmd, RedisResult, Value, cmd};
+use redis::{Cmd, RedisError, RedisResult, Value, cmd};
 
 use super::acl::rights::Purpose;
 use super::client::Client;
@@ -19,7 +19,7 @@ use super::client::reply::{items, text};
 use super::layout::{self, LONGEST_VALUE, Stored, side_key};
 use super::{libraries, script};
 use crate::claim::{ClaimId, Entry};
-use crate::clock::BootInstant;
+use crate::clock::{BootInstant, wall};
 use crate::key::Key;
 use crate::store::{Foreign, KeyStatus, StoreResult};
 
@@ -53,6 +53,10 @@ pub(super) fn statuses(
     for (key, status) in keys.iter().zip(&mut statuses) {
         if matches!(status, Err(err) if err.code() == Some("OOM")) {
             *status = snapshot_without_multi(connection, key)?;
+        } else if status.as_ref().is_err_and(lacks_multi_or_time)
+            && let Some(foreign) = foreign_status(connection, key)?
+        {
+            *status = Ok(foreign);
         }
     }
     add_details(connection, *mode, keys, &mut statuses)?;
@@ -111,6 +115,19 @@ fn snapshot_without_multi(connection: &mut Connection, key: &Key) -> RedisResult
         }
     }
     Ok(decode_plain(key, &read))
+}
+
+/// Neither command is in the ACL category `@read`.
+fn lacks_multi_or_time(err: &RedisError) -> bool {
+    err.code() == Some("NOPERM") && err.detail().is_some_and(|why| why.contains("'multi'") || why.contains("'time'"))
+}
+
+/// The status of a key, if another program holds it. That depends on neither a snapshot nor the server's clock.
+fn foreign_status(connection: &mut Connection, key: &Key) -> RedisResult<Option<KeyStatus>> {
+    let [_time, reads @ ..] = reads(key);
+    let own_time = [wall().as_secs(), 0].map(|part| Value::BulkString(part.to_string().into()));
+    let replies = [vec![Value::Array(own_time.into())], connection.pipeline(&reads)?].concat();
+    Ok(decode_plain(key, &replies).ok().filter(|status| status.foreign.is_some()))
 }
 
 /// Decodes the replies to reads outside a MULTI.

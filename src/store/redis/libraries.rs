@@ -21,6 +21,7 @@ pub(super) fn is_side_key(name: &str) -> bool {
     let of_sidekiq = [":QUEUED", ":PRIMED", ":INFO", "digests", ":changelog"];
     starts.iter().any(|start| name.starts_with(start))
         || name.contains(":rwlock_timeout:")
+        || name.starts_with("bull:") && !name.ends_with(":lock")
         || name.starts_with(SIDEKIQ) && of_sidekiq.iter().any(|end| name.ends_with(end))
 }
 
@@ -28,7 +29,7 @@ pub(super) fn is_side_key(name: &str) -> bool {
 pub(super) fn of_string(key: &Key, value: &[u8]) -> String {
     let what = by_name(key.as_str(), value).unwrap_or_else(|| by_format(value));
     match str::from_utf8(value).ok().and_then(holder) {
-        Some(holder) => format!("{what}, held by {holder}"),
+        Some(holder) => format!("{what} from {holder}"),
         None => what.into(),
     }
 }
@@ -44,7 +45,8 @@ fn by_name(name: &str, value: &[u8]) -> Option<&'static str> {
         (name.starts_with("SINGLETONLOCK_"), "probably a celery-singleton lock"),
         (name == "redbeat::lock", "probably a Celery RedBeat lock"),
         (name.starts_with("bull:") && name.ends_with(":lock"), "probably a Bull or BullMQ job lock"),
-        (is_sidekiq_digest(name, value), "probably the digest of a sidekiq-unique-jobs lock"),
+        (is_sidekiq_digest(name, value), "probably a sidekiq-unique-jobs digest, whose lock ends in :LOCKED"),
+        (name.starts_with("mutex:") && str::from_utf8(value).is_ok_and(is_uuid), "probably a redis-semaphore mutex"),
     ];
     guesses.into_iter().find(|(fits, _)| *fits).map(|(_, what)| what)
 }
@@ -73,7 +75,7 @@ fn by_format(value: &[u8]) -> &'static str {
     let guesses = [
         (text.is_empty() && value.len() == 20, "probably an rslock lock"),
         (text.starts_with("ADDED:") && text.contains('@'), "probably a ShedLock lock"),
-        (is_hex(text) && value[12] == b'1' && b"89ab".contains(&value[16]), "probably a redis-py lock"),
+        (is_hex(text) && b"14".contains(&value[12]) && b"89ab".contains(&value[16]), "probably a redis-py lock"),
         (is_hex(text), "probably a node-redlock lock, or another made of 32 hexadecimal digits"),
         (is_uuid(text), "probably a Spring, RedLock.net or redlock-rb lock"),
         (text.rsplit('_').next().is_some_and(is_hex), "probably a DistributedLock lock"),
@@ -141,12 +143,16 @@ pub(super) fn part_in_sorted_set(key: &Key, members: &[&[u8]]) -> Option<&'stati
 }
 
 /// Describes a sorted set whose members are the holders of a lock.
-pub(super) fn of_sorted_set(members: &[&[u8]]) -> Option<&'static str> {
+pub(super) fn of_sorted_set(key: &Key, members: &[&[u8]]) -> Option<&'static str> {
     let first = members.first()?;
     if members.contains(&&b"__write__"[..]) || first.len() == 44 && first.ends_with(b"=") {
         return Some("probably a Symfony lock");
     }
-    holder(str::from_utf8(first).ok()?).map(|_| "probably a DistributedLock semaphore")
+    let first = str::from_utf8(first).ok()?;
+    if key.as_str().starts_with("semaphore:") && is_uuid(first) {
+        return Some("probably a redis-semaphore semaphore");
+    }
+    holder(first).map(|_| "probably a DistributedLock semaphore")
 }
 
 fn is_hex(text: &str) -> bool {
@@ -176,10 +182,11 @@ mod tests {
     fn libraries_are_recognised_by_their_strings() {
         for (value, part) in [
             ("2b8fd0a6c3f611ee8a6a0242ac120002", "redis-py"),
+            ("2b8fd0a6c3f641ee8a6a0242ac120002", "redis-py"),
             ("0123456789abcdef0123456789abcdef", "node-redlock"),
             ("7d1b3f0e-8f0a-4e5b-9d53-0a5a1c1f2b3c", "Spring"),
-            ("ADDED:2026-01-01T00:00:00.000Z@db1", "ShedLock lock, held by db1"),
-            ("host_12_0123456789abcdef0123456789abcdef", "DistributedLock lock, held by host pid 12"),
+            ("ADDED:2026-01-01T00:00:00.000Z@db1", "ShedLock lock from db1"),
+            ("host_12_0123456789abcdef0123456789abcdef", "DistributedLock lock from host pid 12"),
             ("AAAAAAAAAAAAAAAAAAAAAA==", "redsync"),
             ("AAAAAAAAAAAAAAAAAAAAAAAA", "python-redis-lock"),
             ("1764536400.25", "redis-mutex"),

@@ -50,7 +50,7 @@ fn redlock_from_npm_on_a_quorum() {
     let servers = fixture.store.servers();
     let ports: Vec<_> = servers.iter().map(|server| server.port().to_string()).collect();
     let line = format!(r#"NODE_PATH="$LIB/node_modules" node "$APP/invoices.js" {}"#, ports.join(","));
-    // One random value in 64 has the form of redis-py's.
+    // One random value in 32 has the form of redis-py's.
     recovers(&fixture, &line, "probably a ", || servers[0].calls("exists") > 2);
 }
 

@@ -169,12 +169,49 @@ fn the_rest_of_a_release_is_done_or_named() {
         &format!("HSET fair {CLIENT}:7 1"),
         &format!("RPUSH redisson_lock_queue:{{fair}} {CLIENT}:8"),
         "SET permits 0",
+        &format!("ZADD semaphore:mail 9 {CLIENT}"),
     ]);
     let clear = |key: &str| typed(&fixture, &format!("force-release --now -y {key}")).code(0);
     clear("uniquejobs:ab:LOCKED").assert_only_message(0, &format!("held by job {JOB_ID}; removed"));
     assert_eq!(fixture.redis::<Vec<String>>(&["ZRANGE", "uniquejobs:digests", "0", "-1"]), ["uniquejobs:other"]);
     clear("symfony").assert_only_message(0, "Symfony lock; removed");
+    clear("semaphore:mail").assert_only_message(0, "redis-semaphore semaphore; removed");
     assert!(clear("fair").stderr.contains("the first waiter of this fair lock seems to be gone"));
     assert!(clear("permits").stderr.contains("must set up the permits again"));
     typed(&fixture, "list --all *").is(0, "");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_name_of_a_php_class_is_found_as_it_is_written() {
+    let key = r"laravel_unique_job:App\Jobs\Import";
+    let fixture = alone(&[&format!("SET {key} x")]);
+    for pattern in [key, r"*App\Jobs*", r"*App\\Jobs*"] {
+        assert_eq!(keys(&typed(&fixture, &format!("list --all --json {pattern}"))), [key]);
+    }
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_user_with_only_the_category_read_finds_and_inspects_a_lock() {
+    let fixture = alone(&[&format!("HSET app:mail {CLIENT}:7 1"), "ACL SETUSER reader on >pw ~* +@read"]);
+    let _holder = fixture.holder("own:mail", &["sleep", "600"]);
+    let url = fixture.url().replace("://", "://reader:pw@");
+    let as_reader = |line: &str| fixture.rlock(line.split(' ')).env("RLOCK_URL", &url).done();
+    assert!(as_reader("inspect app:mail").code(0).stdout.contains("a Redisson lock"));
+    // The leases of rlock's own locks cannot be judged without the server's clock.
+    let done = as_reader("list --all *mail").code(0);
+    assert!(done.stdout.contains("a Redisson lock") && done.stderr.contains("are left out"), "{done:?}");
+    as_reader("list --all own:*").code(77);
+    let _waiter = fixture.waiter("app:mail", 1, &["true"]);
+    as_reader("list").code(77);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn data_is_not_passed_off_as_a_lock() {
+    let fixture = alone(&["SET bull:mail:id 7", "HSET bull:mail:1 data x", "SET bull:mail:1:lock x"]);
+    assert_eq!(keys(&typed(&fixture, "list --all --json *mail*")), ["bull:mail:1:lock"]);
+    let has_caution = |key: &str| typed(&fixture, &format!("inspect {key}")).stdout.contains("may be data");
+    assert_eq!(["bull:mail:id", "bull:mail:1", "bull:mail:1:lock"].map(has_caution), [true, true, false]);
 }

@@ -141,7 +141,7 @@ fn sorted_set(key: &Key, members: &[&[u8]], found: &mut Foreign) -> Option<Strin
     if let Some(part) = libraries::part_in_sorted_set(key, members) {
         return Some(part.into());
     }
-    let lock = libraries::of_sorted_set(members)?;
+    let lock = libraries::of_sorted_set(key, members)?;
     if members.len() <= MOST_MEMBERS {
         found.seen = members.iter().map(|member| member.to_vec()).collect();
     }

@@ -152,10 +152,13 @@ impl<'a> Search<'a> {
                 self.redirected.push(key.clone());
                 continue;
             }
+            // Such a user could read only the locks of other programs, and the result would pass for complete.
+            let sees_no_claims =
+                self.wanted != Scope::InUseOrOther && status.as_ref().is_err_and(inspect::lacks_multi_or_time);
             self.any_readable |= status.is_ok();
             match status.map_err(|err| store.client.context(Some(key), Purpose::Inspect).explain(&err, None)) {
                 // This user may have no access to other users' keys.
-                Err(error @ StoreError::Refused(_)) => self.refused = Some(error),
+                Err(error @ StoreError::Refused(_)) if !sees_no_claims => self.refused = Some(error),
                 Ok(status) if status.is_unknown() => {}
                 status => in_use.push((key.clone(), status?)),
             }
