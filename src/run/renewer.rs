@@ -85,7 +85,7 @@ fn await_grant(
             }
         }
         if parent.as_ref().is_some_and(Parent::is_dead) {
-            return Ok(Exit::Signal(libc::SIGTERM));
+            stop_signal = Some(libc::SIGTERM);
         }
         if let Some(number) = stop_signal {
             sys::kill(renewer, number)?;

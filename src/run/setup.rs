@@ -37,8 +37,8 @@ use crate::{registry, sys, timing};
 /// How long a run that cannot begin waits for the store to release its claim.
 const SETUP_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
-const JOB_HAS_ENDED: &str = "the CI job has ended (--follow-job); not run; to run after the job, omit the option and set \
-                             RLOCK_FOLLOW_JOB=false";
+const JOB_HAS_ENDED: &str = "the CI job has ended (--follow-job); not run; to run after the job, omit the option and \
+                             set RLOCK_FOLLOW_JOB=false";
 
 /// A store that is ready for its worker.
 pub(super) struct OpenStore {

@@ -1,4 +1,4 @@
-//! Resolves `--follow-job`. The flag is refused where rlock cannot follow the job; the variable and the setting are not.
+//! Resolves `--follow-job`. The flag is refused where rlock cannot follow the job; the variable and setting are not.
 
 use std::env;
 
@@ -9,7 +9,7 @@ use crate::cli::{AcquireArgs, LockArgs, TaskArgs};
 use crate::exit::{Error, ExitKind};
 use crate::text::short;
 
-const NO_JOB: &str = "this is no job of GitHub Actions or GitLab CI";
+const NO_JOB: &str = "this is not a job of GitHub Actions or GitLab CI";
 const RELEASE_BY_HAND: &str = "give a --ttl that outlasts the job, and release the lock in its last step";
 const ACT_HIDES_FAILURES: &str = "without `act --rm`, a job that fails keeps its lock until act exits";
 

@@ -225,12 +225,10 @@ impl<'a> Removal<'a> {
             Target::Foreign(found) if self.force.now && !found.seen.is_empty() => "Remove it, whatever it protects?",
             Target::Foreign(_) | Target::Recovery | Target::Nothing | Target::Another => return Ok(true),
         };
+        let caution = self.view.foreign.as_ref().and_then(ForeignView::caution).map(|text| format!("; {text}"));
         let state = match &self.target {
             Target::Waiter(waiter) => format!("claim {} waits for `{}`", waiter.id, self.name),
-            _ => {
-                let caution = self.view.foreign.as_ref().and_then(ForeignView::caution).map(|text| format!("; {text}"));
-                format!("`{}` is held by {}{}", self.name, self.is, caution.unwrap_or_default())
-            }
+            _ => format!("`{}` is held by {}{}", self.name, self.is, caution.unwrap_or_default()),
         };
         let answer = prompt(&format!("rlock: {}\n{question} [y/N] ", escape(&state)))
             .ok_or_else(|| ExitKind::Usage.error(format!("{state}; no terminal to confirm on: give --yes")))?;

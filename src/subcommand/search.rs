@@ -119,7 +119,7 @@ impl KeySearch<'_, '_> {
         match refusal {
             Some(error) if found.is_empty() => return Err(error),
             Some(error) => {
-                self.client.logger.log(&Notice::Warning(&format!("some matching keys are left out: {error}")))
+                self.client.logger.log(&Notice::Warning(&format!("some matching keys are left out: {error}")));
             }
             None => {}
         }

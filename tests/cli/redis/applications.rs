@@ -1,5 +1,5 @@
-//! An application with a real lock library is killed, and its next instance hangs. An operator who knows one word of the
-//! lock's name gets it running.
+//! An application with a real lock library is killed, and its next instance hangs. An operator who knows one word of
+//! the lock's name gets it running.
 
 use std::process::Command;
 

@@ -134,7 +134,7 @@ fn outside_ci_only_the_flag_is_refused() {
     fixture.write("config", "follow-job = true\n");
     for line in ["run -k a $FLAG true", "hold -k b $FLAG 9", "acquire -k c $FLAG > /dev/null"] {
         let shell = || fixture.through("sh", &["-c", &format!(r#"exec 9</dev/null; "$R" {line}; exit"#)]);
-        shell().env("FLAG", "--follow-job").done().assert_message(64, &["no job of GitHub Actions or GitLab CI; "]);
+        shell().env("FLAG", "--follow-job").done().assert_message(64, &["not a job of GitHub Actions or GitLab CI; "]);
         shell().env("RLOCK_CONFIG", "config").env("RLOCK_FOLLOW_JOB", "maybe").done().is(0, "");
     }
     let done = fixture.rlock(["acquire", "-k", "d"]).env("CI", "true").done().code(0);

@@ -1,4 +1,4 @@
-//! A job as GitHub's runner 2.336 runs and ends it, according to its source. act tracks no processes, and cannot show that.
+//! A job as GitHub's runner 2.336 runs and ends it, according to its source. Unlike act, it tracks processes.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 
 use super::manual;
 
-/// Runs each step that appears in the directory `$0`, with the variables of earlier steps, and reads its output to the end.
+/// Runs each step that appears in the directory `$0`, with earlier steps' variables, and reads all its output.
 const WORKER: &str = r#"
 for ((n = 1; ; n++)); do
     until [[ -e $0/step$n ]]; do sleep 0.02; done

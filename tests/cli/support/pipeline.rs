@@ -1,4 +1,4 @@
-//! The patterns for a lock across steps, from this manual and earlier ones, as the scripts that each CI system would run.
+//! The patterns for a lock across steps, from this manual and earlier ones, as the scripts that CI systems run.
 
 use kit::{Cmd, Fixture, TestStore};
 
