@@ -55,8 +55,13 @@ pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> 
     let (is_empty, damage) =
         if settings.output.json { print_json(&mut client, pattern)? } else { print_table(&mut client, pattern)? };
     if is_empty && damage.is_empty() {
-        client.note_default_store();
-        client.tell_person(&nothing_in_use(pattern, &format!(" in {}", client.store.name())));
+        if client.store.features().locks.other_hosts {
+            client.note_default_store();
+            client.tell_person(&nothing_in_use(pattern, &format!(" in {}", client.store.name())));
+        } else {
+            // A local store has no locks of other programs.
+            client.note_nothing_found(&no_key_in_use(pattern));
+        }
     }
     Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
 }
@@ -146,10 +151,14 @@ fn search_all(pattern: Option<&str>) -> String {
     suggestion::command("list --all", &[&pattern])
 }
 
+fn no_key_in_use(pattern: Option<&str>) -> String {
+    let which = pattern.map(|pattern| format!(" that matches {}", ticked(pattern))).unwrap_or_default();
+    format!("no key{which} is held or awaited")
+}
+
 /// What an empty list means. `place` is empty, or names the store.
 pub(super) fn nothing_in_use(pattern: Option<&str>, place: &str) -> String {
-    let which = pattern.map(|pattern| format!(" that matches {}", ticked(pattern))).unwrap_or_default();
-    format!("no key{which} is held or awaited by rlock{place} (for other programs' locks: {})", search_all(pattern))
+    format!("{} by rlock{place} (for other programs' locks: {})", no_key_in_use(pattern), search_all(pattern))
 }
 
 /// The table for a terminal of `width` columns, or for a pipe.
