@@ -85,7 +85,9 @@ fn await_grant(
             }
         }
         if parent.as_ref().is_some_and(Parent::is_dead) {
-            stop_signal = Some(libc::SIGTERM);
+            // A renewer that ignores TERM gives up once this process has exited.
+            sys::kill(renewer, libc::SIGTERM)?;
+            return Ok(Exit::Signal(libc::SIGTERM));
         }
         if let Some(number) = stop_signal {
             sys::kill(renewer, number)?;

@@ -109,6 +109,25 @@ fn a_wait_that_fails_leaves_nothing() {
 }
 
 #[test]
+fn the_death_of_the_parent_ends_the_wait_even_if_term_is_ignored() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.capabilities().detached);
+    let _holder = fixture.holder_until_go(&[]);
+    let mut job = GitHubJob::start(&fixture, "a");
+    for trap in ["-", "''"] {
+        job.begin_step(&format!(
+            "trap {trap} TERM; echo $$ > pid; {}; exit",
+            acquire("--follow-job --die-with-parent")
+        ));
+        fixture.waiting("job", 1);
+        kit::send(&fixture.written("pid"), Signal::SIGKILL);
+        job.await_step(137);
+        until("the renewer has ended", || !job.has_processes());
+        assert_eq!(fixture.inspect("job").queue, []);
+    }
+}
+
+#[test]
 fn the_variable_and_the_setting_leave_a_ttl_alone() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
