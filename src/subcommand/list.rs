@@ -55,8 +55,8 @@ pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> 
     let (is_empty, damage) =
         if settings.output.json { print_json(&mut client, pattern)? } else { print_table(&mut client, pattern)? };
     if is_empty && damage.is_empty() {
+        client.note_default_store();
         if client.store.features().locks.other_hosts {
-            client.note_default_store();
             client.tell_person(&nothing_in_use(pattern, &format!(" in {}", client.store.name())));
         } else {
             // A local store has no locks of other programs.

@@ -32,7 +32,7 @@ fn suggested_rlock_commands_quote_the_key() {
     }
     let free = fixture.rlock(["inspect", "--", "-*"]).done().code(1);
     let list = pasted(between(&free, "(see: ", ")\n"));
-    assert_eq!(list, ["rlock", "list", "--url", &fixture.url(), "--", "-*"]);
+    assert_eq!(list, ["rlock", "list", "--all", "--url", &fixture.url(), "--", "-*"]);
     fixture.rlock(&list[1..]).done().code(0);
 }
 

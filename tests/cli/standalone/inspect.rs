@@ -83,7 +83,7 @@ fn a_pattern_given_as_a_key_suggests_list() {
     let server = Server::start();
     for args in [&["inspect", "job:*"][..], &["ttl", "job:*"], &["force-release", "job:*"]] {
         let ended = server.rlock(args);
-        let list = format!("rlock list --url {} 'job:*'", server.0.unix_url());
+        let list = format!("rlock list --all --url {} 'job:*'", server.0.unix_url());
         let hint = format!("rlock: `job:*` is a key here, not a pattern (see: {list})\n");
         assert!(ended.stderr.contains(&hint), "{args:?}: {ended:?}");
     }
@@ -94,7 +94,7 @@ fn a_pattern_given_as_a_key_suggests_list() {
     }
     let ended = server.rlock(&["ttl", "--", "-[a]"]);
     let (_, hint) = ended.stderr.trim_end().trim_end_matches(')').split_once("(see: rlock ").unwrap();
-    assert_eq!(hint, format!("list --url {} -- '-[a]'", server.0.unix_url()));
+    assert_eq!(hint, format!("list --all --url {} -- '-[a]'", server.0.unix_url()));
 }
 
 #[test]
