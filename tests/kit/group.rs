@@ -21,6 +21,7 @@ const MEMBERS: [u32; 2] = [1, 2];
 const ONE_MEMBER: &[&str] = &[
     // A claim file is open only to its own user.
     "::nested::",
+    "::killed_steps::",
     "::acquire_release::",
     "::hold::",
     "::freeze::a_fix_under",
