@@ -49,7 +49,7 @@ pub const TABLE: &[(ExitKind, &str, &str)] = &[
     (
         ExitKind::Busy,
         "busy",
-        "busy (-n, -w, --max-queue, --attempts), superseded, or removed from the queue (-E changes the code); `force-release`, `release`, `fence`: still in use after -w",
+        "busy (-n, -w, --max-queue, --attempts), superseded, or removed from the queue (-E changes the code); the CI job had ended; `force-release`, `release`, `fence`: still in use after -w",
     ),
     (ExitKind::Stale, "stale", "`fence`: the token is too old"),
     (ExitKind::Refused, "refused", "refused by the store: login or permission"),

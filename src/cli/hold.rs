@@ -119,7 +119,7 @@ Exit codes:
   70   an internal error in rlock
   71   the operating system refused something that rlock needs
   73   the report cannot be opened
-  75   busy, superseded, or removed from the queue (-E changes the code); with -u, not released yet
+  75   busy, superseded, or removed from the queue (-E changes the code); the CI job had ended; with -u, not released yet
   77   refused by the store: login or permission
   78   bad configuration, or a store that cannot do what was asked
   79   the lock was lost before hold was done; with -u, it was lost earlier

@@ -252,7 +252,7 @@ Exit codes:
   70   an internal error in rlock, or its keeper process was killed
   71   the operating system refused something that rlock needs
   73   the report cannot be opened
-  75   busy (-n, -w, --max-queue, --attempts), superseded, or removed from the queue (-E changes the code)
+  75   busy (-n, -w, --max-queue, --attempts), superseded, or removed from the queue (-E changes the code); the CI job had ended
   77   refused by the store: login or permission
   78   bad configuration, or a store that cannot do what was asked
   79   the lease was lost; the command was stopped or not run (with --on-lost warn it runs on)
