@@ -26,6 +26,8 @@ trait Replicated: TestStore + Sized {
     fn isolate(&self);
     /// Sets how long a node may be silent before it counts as failed, and returns the former setting.
     fn set_failure_timeout(&self, ms: &str) -> String;
+    /// Lets only one node stand for election, so that the vote cannot split.
+    fn allow_one_candidate(&self);
 
     /// Injects the fault, and returns the new master.
     fn inject(&mut self, fault: Fault) -> &Server {
@@ -60,6 +62,13 @@ impl Replicated for Sentinel {
         settings.remove(SETTING).unwrap()
     }
 
+    fn allow_one_candidate(&self) {
+        // A sentinel whose quorum is out of reach still votes, but starts no failover.
+        for voter in &self.sentinels()[..2] {
+            voter.query::<()>(&["SENTINEL", "SET", SERVICE, "quorum", "4"]);
+        }
+    }
+
     fn hand_over(&self) {
         self.fail_over();
     }
@@ -87,6 +96,10 @@ impl Replicated for Cluster {
             node.query::<()>(&["CONFIG", "SET", SETTING, ms]);
         }
         settings.remove(SETTING).unwrap()
+    }
+
+    fn allow_one_candidate(&self) {
+        self.servers()[Self::REPLICAS[1]].query::<()>(&["CONFIG", "SET", "cluster-replica-no-failover", "yes"]);
     }
 
     fn hand_over(&self) {
@@ -163,6 +176,8 @@ fn a_replicated_lock_survives<P: Replicated>(fault: Fault, replicas: &str) {
     let mut fixture = P::fixture();
     // A stall while the waiters start must not cause a failover of its own.
     let usual_timeout = fixture.store.set_failure_timeout("15000");
+    // A place in the queue expires after 10 s, and a failover with a split vote can take longer.
+    fixture.store.allow_one_candidate();
     let runs = crowd(&fixture, &["--ttl", "24s", "--kill-after", "1s", "--wait-replicas", replicas]);
     fixture.store.nodes()[0].await_replicas(2);
     fixture.store.set_failure_timeout(&usual_timeout);

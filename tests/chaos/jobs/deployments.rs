@@ -211,6 +211,19 @@ impl Deployment {
         }
     }
 
+    /// Lets only the last sentinel, or a cluster's last replica, stand for election, so that the vote cannot split.
+    pub(super) fn allow_one_candidate(&self) {
+        let (others, command): (&[usize], _) = match self.kind {
+            // A sentinel whose quorum is out of reach still votes, but starts no failover.
+            Kind::Sentinel => (&[3, 4], "SENTINEL SET locks quorum 4"),
+            Kind::Cluster => (&[1], "CONFIG SET cluster-replica-no-failover yes"),
+            kind => unreachable!("{kind:?} has no such setting"),
+        };
+        for host in others {
+            until("the server takes the setting", || redis(*host, command).starts_with("+OK"));
+        }
+    }
+
     pub(super) fn disconnect_replicas(&self) {
         redis(self.leader, "CLIENT KILL TYPE replica");
     }

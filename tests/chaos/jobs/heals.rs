@@ -53,6 +53,8 @@ pub(crate) fn hold_on(kind: Kind) {
             scope.spawn(move || {
                 let timing = Timing::of(kind);
                 let fixture = Fixture::at(Deployment::with_timeout(kind, timing.timeout_ms));
+                // The ttls cover one election. After a split vote, this cluster would wait a minute for the next.
+                fixture.store.allow_one_candidate();
                 let url = if is_restricted { fixture.store.with_advised_login() } else { fixture.url() };
                 let faults = Heal { fixture, url, timing }.play();
                 assert!(faults.is_empty(), "{kind:?}, restricted: {is_restricted}: {faults:#?}");
