@@ -14,8 +14,8 @@ use crate::cli::support::suspend::stop_between_operations;
 
 /// Notes TERM, but works on until the test is over.
 const WORK: &str = "trap 'echo > term' TERM; echo $$ > pid; while [ -e work ]; do sleep 0.2 & wait; done";
-/// Prints something if the worker is alive.
-const NEXT: &str = "grep -s '^State:.[RSDT]' /proc/$(cat pid)/status; echo next";
+/// Prints the worker's state and pending signals if it is alive. The bit 0x100 means that KILL has been sent.
+const NEXT: &str = "grep -sE '^(State|ShdPnd):' /proc/$(cat pid)/status | grep -A1 '^State:.[RSDT]'; echo next";
 
 /// How a job's shell starts the worker. It has the file of a `hold` open as 9.
 const SHAPES: [&str; 11] = [
