@@ -177,7 +177,8 @@ impl<'a> Checker<'a> {
                     let served =
                         next.filter(|next| next.queues(&ahead.claim) && next.holders.contains_key(&behind.claim));
                     let Some(by) = served.map(|next| next.to).or(started) else { continue };
-                    if self.faults(run, sample.from.before(QUEUE_AFTERMATH), by).is_empty() {
+                    // The grant can precede the sample: a rollback puts served runs back in the queue.
+                    if self.faults(run, sample.from.min(by).before(QUEUE_AFTERMATH), by).is_empty() {
                         let line = format!("run {} overtook run {} after {sample:?}", behind.run, ahead.run);
                         found.insert((ahead.run, behind.run), line);
                     }

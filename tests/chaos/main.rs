@@ -138,6 +138,7 @@ fn checker_tests() -> Vec<Trial> {
         ),
         ignored("needs Redis", "an_overlap_after_a_flush_needs_a_run_that_came_first", planted::overlap_after_flush),
         ignored("needs Redis", "a_grant_of_a_kept_key_is_detected", planted::kept_key),
+        ignored("needs Redis", "an_overtaken_waiter_needs_a_fault_before_the_grant", planted::overtaking),
         trial("pipelined_calls_get_their_own_replies", traffic::pipelined_calls_get_their_own_replies),
         trial("a_result_that_shows_nothing_does_not_pass", planted::inconclusive),
     ]

@@ -16,7 +16,7 @@ use crate::plan::{
 };
 use crate::stats::Stats;
 use crate::traffic::{Exchange, Response};
-use crate::world::{self, Applied, Recording, World};
+use crate::world::{self, Applied, Recording, Sample, World};
 
 const UNEXPLAINED: &str = "no fault explains the exit status";
 const CUT_OFF: FaultKind = FaultKind::Network { host: 0, how: NetworkFault::LostLost };
@@ -332,6 +332,31 @@ pub(crate) fn kept_key() {
     overlaps(&recording);
     recording.runs[0].plan.hold_at_least = Some(SECOND * 5);
     passes(&recording);
+}
+
+/// A rollback can put a run back in the queue, behind another, long after it was served.
+pub(crate) fn overtaking() {
+    let mut runs = vec![RunPlan::plain(0), RunPlan::plain(1)];
+    for run in &mut runs {
+        run.job.lasts = Duration::ZERO;
+    }
+    let mut recording = record(runs, |world| {
+        for run in 0..2 {
+            world.start_one();
+            await_end(world, run);
+        }
+    });
+    let queue: Vec<_> = recording.runs.iter().rev().flat_map(|run| run.claims().map(String::from)).collect();
+    let is_found = |recording: &Recording| check(recording).wrong.concat().contains("run 0 overtook run 1");
+    for at in [recording.runs[0].from, recording.runs[0].to + SECOND * 20] {
+        recording.samples = vec![Sample { key: 0, from: at, to: at, holders: [].into(), queue: queue.clone() }];
+        only_fault(&mut recording, FaultKind::Server(ServerFault::FlushAll));
+        assert!(!is_found(&recording), "the flush has emptied the queue");
+        recording.faults[0].from = recording.runs[0].to;
+        assert!(is_found(&recording), "the flush came after the grant");
+        recording.faults.clear();
+        assert!(is_found(&recording), "there was no fault");
+    }
 }
 
 pub(crate) fn inconclusive() {
