@@ -11,11 +11,11 @@
 
 mod entry;
 mod memory;
+pub(crate) mod metadata;
 mod op;
 mod options;
 pub mod order;
 mod queue;
-pub(crate) mod record;
 #[cfg(test)]
 mod simulator;
 mod slots;
@@ -29,7 +29,7 @@ pub use self::op::{
     AcquireRequest, AcquireResult, Op, OpResult, ReleaseResult, RenewRequest, RenewResult, RevokeResult,
 };
 
-pub(crate) use self::record::{counts_at_grant, with_slot, without_supersede};
+pub(crate) use self::metadata::{counts_at_grant, with_slot, without_supersede};
 // Public for the simulator.
 #[doc(hidden)]
 pub use self::{

@@ -71,7 +71,7 @@ pub(crate) mod in_claim_file {
 }
 
 pub(crate) mod in_claimant {
-    pub use crate::lock::claimant::{ClaimAction as Due, ClaimConfig as Terms, Response as Heard};
+    pub use crate::lock::claimant::{ClaimAction as Due, ClaimConfig as WaitLimits, Response as Heard};
 }
 
 pub(crate) mod in_lease {

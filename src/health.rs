@@ -9,7 +9,7 @@ use serde::Serialize;
 pub(crate) use self::deadlines::Deadline;
 pub(crate) use self::failures::Failure;
 pub(crate) use self::remedies::Remedy;
-use crate::claim::record::{self, OwnerMembers};
+use crate::claim::metadata::{self, OwnerMembers};
 use crate::clock::ms;
 use crate::exit::Error;
 use crate::history::jobs::{Job, Jobs, Line, MOST_JOBS};
@@ -92,8 +92,8 @@ impl<'a> Health<'a> {
         configured: &'a Configured,
     ) -> Self {
         grants.sort_by_key(|grant| grant.at_ms);
-        let is_held = grants.first().map_or(is_foreign, |oldest| record::is_acquired(&oldest.record));
-        grants.retain(|grant| !record::is_acquired(&grant.record));
+        let is_held = grants.first().map_or(is_foreign, |oldest| metadata::is_acquired(&oldest.record));
+        grants.retain(|grant| !metadata::is_acquired(&grant.record));
         let mut jobs = log.totals.current_jobs().cloned().unwrap_or_default();
         let mut running = Vec::new();
         for grant in grants.iter().filter(|grant| Some(grant.at_ms) > log.totals.last_retirement_ms()) {

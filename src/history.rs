@@ -31,7 +31,7 @@ use self::due::Due;
 pub(crate) use self::mended::Mended;
 pub(crate) use self::span::Span;
 pub use self::totals::{BUCKETS_MS, Histogram, Totals};
-use crate::claim::{ClaimId, Entry, Limit, record};
+use crate::claim::{ClaimId, Entry, Limit, metadata};
 use crate::exit::ExitKind;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -363,7 +363,7 @@ impl LogEntry {
 
     /// Whether it is about an `acquire` or a `hold`.
     fn cannot_succeed(&self) -> bool {
-        record::is_acquire_or_hold(&self.record)
+        metadata::is_acquire_or_hold(&self.record)
     }
 
     /// Whether it tells of a command that ran to its end and exited with 0.
@@ -410,7 +410,7 @@ impl LogEntry {
     pub(crate) fn is_minor(&self) -> bool {
         let is_grant_or_release =
             matches!(self.event, LogEvent::Acquired | LogEvent::Released) && self.result.is_none();
-        self.is_skip() || is_grant_or_release && record::may_skip_after_grant(&self.record)
+        self.is_skip() || is_grant_or_release && metadata::may_skip_after_grant(&self.record)
     }
 
     /// Whether a claim was restored although somebody else may have held the key meanwhile.

@@ -3,10 +3,10 @@
 pub(crate) mod background;
 pub mod cancel;
 pub(crate) mod dial;
+pub(crate) mod extended_wait;
 pub mod http;
 mod loader;
 pub(crate) mod password_command;
-pub(crate) mod patience;
 pub mod poll;
 pub(crate) mod reread;
 pub(crate) mod servers;

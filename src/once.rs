@@ -4,12 +4,12 @@
 //! or delayed offer therefore undoes nothing, and the servers of a quorum converge.
 //! `once/attempt.rs` decides what to offer, and `store/redis/lua/once.lua` does on Redis what this file does locally.
 
+pub(crate) mod ambiguity;
 pub(crate) mod attempt;
-pub(crate) mod doubt;
 pub(crate) mod edit;
+pub(crate) mod invocation;
 pub(crate) mod job;
 pub(crate) mod merge;
-pub(crate) mod occasion;
 pub(crate) mod period;
 pub(crate) mod schedule;
 
@@ -155,7 +155,7 @@ pub(crate) fn current(mut records: Vec<JobRecord>) -> Vec<JobRecord> {
         let stored = StoredId::parse(&record.id);
         StoredId { keys: stored.keys.or(record.job.as_ref().map(|job| job.keys.as_str())), ..stored }.to_string()
     };
-    records.retain(|record| !doubt::is_mark(&record.id));
+    records.retain(|record| !ambiguity::is_warning_record(&record.id));
     records.sort_by_key(JobRecord::rank);
     let by_job: BTreeMap<_, _> = records.into_iter().map(|record| (identity(&record), record)).collect();
     let mut current: Vec<_> = by_job.into_values().collect();

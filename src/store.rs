@@ -10,6 +10,7 @@
 
 mod access;
 mod backend;
+pub(crate) mod bulk;
 mod capabilities;
 pub mod consul;
 pub mod doctor;
@@ -26,7 +27,6 @@ pub mod quorum;
 pub(crate) mod records;
 pub mod redis;
 mod status;
-pub(crate) mod together;
 pub(crate) mod transfer;
 mod url;
 pub mod zk;
@@ -51,7 +51,7 @@ pub use self::own_client::ClientSettings;
 pub use self::status::{ClaimOutcome, Foreign, KeyStatus};
 pub(crate) use self::status::{Inspection, Obstacle};
 pub(crate) use self::url::BackendUrl;
-pub use crate::claim::record::{LONGEST_RECORD, PAUSE_MEMBER};
+pub use crate::claim::metadata::{LONGEST_RECORD, PAUSE_MEMBER};
 use crate::clock::BootInstant;
 use crate::history::{LogEntry, Retention};
 pub use crate::key::Key;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::record::with_slot;
+use super::metadata::with_slot;
 use super::{ClaimId, ClaimOptions, Transaction};
 
 impl Transaction<'_> {

@@ -149,7 +149,7 @@ impl Store for ToStore {
 
     fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         let records = self.backend.once_records(key, deadline)?.into_iter().map(|stored| stored.record);
-        Ok(records.filter(|record| !crate::once::doubt::is_mark(&record.id)).collect())
+        Ok(records.filter(|record| !crate::once::ambiguity::is_warning_record(&record.id)).collect())
     }
 
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {

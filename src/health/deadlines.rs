@@ -1,7 +1,7 @@
 //! When each job of a key is overdue.
 
 use super::{Health, host_of};
-use crate::claim::record;
+use crate::claim::metadata;
 use crate::clock::ms;
 use crate::history::due::Due;
 use crate::history::expectation::Expectation;
@@ -52,7 +52,7 @@ impl Health<'_> {
         let counts_holds = self.configured.counts_holds && self.is_configured(&line);
         let hold_ms = self.log.totals.last_hold_ms.filter(|_| counts_holds).map(|[_, ended_ms]| ended_ms);
         let is_running =
-            self.running.contains(&line) || counts_holds && self.runs.iter().any(|run| record::is_hold(&run.record));
+            self.running.contains(&line) || counts_holds && self.runs.iter().any(|run| metadata::is_hold(&run.record));
         let (due, first_limit_ms) = job.due(hold_ms);
         let usual = Deadline::new(job.expected(), job.success_ms().max(hold_ms), due, is_running)?;
         let holder = self.runs.first().filter(|_| is_running).and_then(host_of);

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{LogEntry, RunResult, RunVerdict, is_default};
-use crate::claim::record;
+use crate::claim::metadata;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -29,11 +29,11 @@ impl Expectation {
     /// After a run that counts. One that says nothing, such as a run by hand, leaves the job as it is.
     pub(super) fn after(self, run: &LogEntry) -> Self {
         let at_ms = run.at_ms;
-        let Some(every_ms) = record::expect_ms(&run.record) else {
+        let Some(every_ms) = metadata::expect_ms(&run.record) else {
             return if self.retired { Self { at_ms, ..Self::default() } } else { self };
         };
         let is_done = matches!(run.verdict(), Some(RunVerdict::AlreadyDone | RunVerdict::Result(RunResult::Succeeded)));
-        let due_ms = match (record::due_ms(&run.record), self.every_ms) {
+        let due_ms = match (metadata::due_ms(&run.record), self.every_ms) {
             (Some(_), 1..) if !is_done => return self,
             (Some(due_ms), _) => due_ms,
             (None, 0) => at_ms.saturating_add(every_ms),

@@ -14,7 +14,7 @@ use super::{
     Cause, Earlier, FAILURE_KEPT_FOR, KEPT_FAILURES, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict, STDERR,
     Skips, is_default,
 };
-use crate::claim::{ClaimId, Limit, record};
+use crate::claim::{ClaimId, Limit, metadata};
 
 /// The upper bounds of a [`Histogram`]'s buckets: 0.1 s, 1 s, 10 s, 1, 5 and 15 minutes, 1, 4 and 24 hours.
 pub const BUCKETS_MS: [u64; 9] = [100, 1000, 10_000, 60_000, 300_000, 900_000, 3_600_000, 14_400_000, 86_400_000];
@@ -297,7 +297,7 @@ impl Totals {
             let is_mended =
                 |text: &mut String| serde_json::from_str(text).is_ok_and(|it: LogEntry| it.cannot_succeed());
             self.failure_like(entry).take_if(is_mended);
-            if record::is_hold(&entry.record) {
+            if metadata::is_hold(&entry.record) {
                 self.last_hold_ms = Some([entry.at_ms.saturating_sub(entry.held_ms.unwrap_or(0)), entry.at_ms]);
             }
         }

@@ -1,8 +1,8 @@
 //! The keeper process: a single-threaded event loop that runs from the fork until it exits.
 
+mod announcer;
 mod kill;
 mod spawn;
-mod voice;
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, OwnedFd};
@@ -15,7 +15,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::WaitPidFlag;
 use nix::unistd::{Pid, getpid, getppid};
 
-use self::voice::Voice;
+use self::announcer::Announcer;
 use super::pause::PauseDriver;
 use super::{
     Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, Release, SharedState, Spec, receive, send,
@@ -76,7 +76,7 @@ enum FirstState {
 struct KeeperProcess {
     spec: Spec,
     script: Option<Script>,
-    voice: Voice,
+    announcer: Announcer,
     rlock: Pid,
     socket: OwnedFd,
     /// Stays open until we exit.
@@ -134,7 +134,7 @@ impl KeeperProcess {
         Some(Self {
             pause: spec.pause.as_ref().map(|pause| PauseDriver::new(pause, shared)),
             spec,
-            voice: Voice::new(script.clone()),
+            announcer: Announcer::new(script.clone()),
             rlock: getppid(),
             socket,
             liveness_pipe,
@@ -188,7 +188,7 @@ impl KeeperProcess {
 
     /// rlock is dead and the tree is empty. Work that may go on elsewhere keeps the rest of the lease.
     fn exit_after(&mut self, release: Release<'_>) -> ! {
-        self.voice.close();
+        self.announcer.close();
         if !self.may_work_elsewhere && !self.shared.lease_left().is_zero() {
             sys::restore_priority();
             release(self.spawned_at);
@@ -201,7 +201,7 @@ impl KeeperProcess {
             match receive(&self.socket) {
                 Incoming::Message(Instruction::Spawn(environment, subject)) => {
                     self.to_spawn = Some(environment);
-                    self.voice.set_subject(subject);
+                    self.announcer.set_subject(subject);
                 }
                 Incoming::Message(Instruction::Reload) => {}
                 Incoming::Message(Instruction::Done) => {
@@ -261,7 +261,7 @@ impl KeeperProcess {
         // The usual end, for which rlock then needs no scan of /proc.
         if matches!(status, ChildStatus::Code(_)) && !sys::has_live_children() {
             self.shared.set_empty();
-            self.voice.close();
+            self.announcer.close();
         }
         self.survey_at = None;
         self.first = Some(FirstProcess { pid, state: FirstState::Ended });

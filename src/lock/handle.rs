@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 use std::{io, thread};
 
-use super::claimant::Clearance;
+use super::claimant::PrecheckResult;
 use super::lock_set::{LockSet, LockSetAction};
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
@@ -134,10 +134,10 @@ impl LockHandle {
         self.lock_set.is_extended()
     }
 
-    /// Ends the wait of members that are held back. [`Clearance::OnlyLog`] takes effect with their final command.
-    pub(crate) fn give_clearance(&self, clearance: Clearance) {
-        self.send_to_each(|| MemberCommand::Clear(clearance));
-        if clearance != Clearance::OnlyLog {
+    /// Ends the wait of members that are held back. [`PrecheckResult::OnlyLog`] takes effect with their final command.
+    pub(crate) fn finish_precheck(&self, precheck: PrecheckResult) {
+        self.send_to_each(|| MemberCommand::Clear(precheck));
+        if precheck != PrecheckResult::OnlyLog {
             self.wake_all();
         }
     }

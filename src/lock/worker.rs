@@ -1,13 +1,13 @@
 //! Sends, listens and sleeps for the claimants of one store, on a thread of its own.
 
 mod batch;
-mod patience;
+mod extended_wait;
 
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::time::Duration;
 use std::{mem, thread};
 
-use super::claimant::{ClaimAction, Claimant, Clearance, Errand, Request, Response};
+use super::claimant::{ClaimAction, Claimant, PrecheckResult, Request, RequestKind, Response};
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
 use super::query::{Answer, Query};
@@ -16,7 +16,7 @@ use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::net::patience::without;
+use crate::net::extended_wait::without;
 use crate::net::poll::{self, Woken};
 use crate::store::{Backend, KeyStatus, OpRequest, Outcome, StoreError, StoreResult};
 use crate::{suggestion, timing};
@@ -46,7 +46,7 @@ pub(super) enum MemberCommand {
     Claim(ClaimCommand),
     /// Send this for its key, in one try.
     Query(Box<Query>),
-    Clear(Clearance),
+    Clear(PrecheckResult),
     /// Renew its claim now, for this longer ttl.
     Extend(Duration),
 }
@@ -210,17 +210,17 @@ impl StoreWorker {
 
     /// Carries out `action` and posts the events.
     fn perform(&mut self, action: WorkerAction) {
-        let patience = match &action {
-            WorkerAction::Query(at, _) => self.patience(Errand::Query, &[*at]),
-            WorkerAction::Send(at, ..) => self.patience(Errand::Request, &[*at]),
+        let extended_wait = match &action {
+            WorkerAction::Query(at, _) => self.extended_wait(RequestKind::Query, &[*at]),
+            WorkerAction::Send(at, ..) => self.extended_wait(RequestKind::Request, &[*at]),
             WorkerAction::SendTogether(ops, _) => {
-                self.patience(Errand::Request, &ops.iter().map(|(at, _)| *at).collect::<Vec<_>>())
+                self.extended_wait(RequestKind::Request, &ops.iter().map(|(at, _)| *at).collect::<Vec<_>>())
             }
-            WorkerAction::Listen(listeners, _) => self.patience(Errand::Listen, listeners),
+            WorkerAction::Listen(listeners, _) => self.extended_wait(RequestKind::Listen, listeners),
             WorkerAction::Rest(_) => None,
         };
-        match patience {
-            Some(patience) => patience.during(|| self.carry_out(action)),
+        match extended_wait {
+            Some(extended_wait) => extended_wait.during(|| self.carry_out(action)),
             None => self.carry_out(action),
         }
         self.post_events();
@@ -388,7 +388,7 @@ impl StoreWorker {
     fn deliver(&mut self, at: usize, command: MemberCommand, now: BootInstant) {
         match command {
             MemberCommand::Query(query) => self.query = Some((at, query)),
-            MemberCommand::Clear(clearance) => self.claims[at].claimant.clear(clearance, now),
+            MemberCommand::Clear(precheck) => self.claims[at].claimant.clear(precheck, now),
             MemberCommand::Extend(ttl) => self.claims[at].claimant.extend(ttl, now),
             MemberCommand::Claim(command) => {
                 // A run that is ending must not use up an attempt.

@@ -11,8 +11,8 @@ use nix::poll::PollFlags;
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::cancel::Cancel;
+use super::extended_wait;
 use super::loader::{Loader, Miss};
-use super::patience;
 use super::stream::{Abort, Stream, ready};
 use crate::clock::BootInstant;
 use crate::sys;
@@ -64,7 +64,7 @@ impl Dialer {
 
     /// Connects before `deadline`, which also becomes the stream's deadline. The error may carry an [`Abort`].
     pub(crate) fn dial(&mut self, deadline: BootInstant) -> io::Result<Stream> {
-        let deadline = patience::for_dialling(deadline);
+        let deadline = extended_wait::for_dialling(deadline);
         let socket = match self.endpoint.clone() {
             Endpoint::Unix(path) => connect_unix(&path, &self.cancel, deadline)?,
             Endpoint::Tcp { host, port } => {
@@ -80,7 +80,7 @@ impl Dialer {
 
     /// Tries the last good address first, in whatever order the resolver has listed them this time.
     fn connect(&mut self, mut found: Vec<SocketAddr>, deadline: BootInstant) -> io::Result<Socket> {
-        let overdue = patience::overdue_peer();
+        let overdue = extended_wait::overdue_peer();
         found.sort_by_key(|address| Some(*address) == overdue);
         // A new address ranks behind the one in use, but before those that have failed.
         found.sort_by_key(|address| match self.known.iter().position(|known| known == address) {

@@ -16,7 +16,7 @@ use self::decoder::Decoder;
 pub use self::decoder::HttpResponse;
 use super::cancel::Cancel;
 use super::dial::{Dialer, Endpoint};
-use super::patience;
+use super::extended_wait;
 use super::stream::{Abort, Stream, ready};
 use super::tls::{TlsChecks, TlsClient, TlsFiles};
 use crate::clock::{BootInstant, ServerClock, ms};
@@ -151,7 +151,7 @@ impl HttpClient {
         }
         // A member that takes no more connections may still serve the open one, so it is not given up.
         let exchange =
-            patience::without(|| self.dial(deadline)).and_then(|stream| self.send(stream, request, deadline));
+            extended_wait::without(|| self.dial(deadline)).and_then(|stream| self.send(stream, request, deadline));
         exchange.map_err(|cause| HttpError { member: self.members[0].authority.clone(), is_sent: true, cause })
     }
 

@@ -13,7 +13,7 @@ use nix::poll::PollFlags;
 use socket2::{SockAddr, Socket};
 
 use super::cancel::Cancel;
-use super::patience::Awaited;
+use super::extended_wait::Awaited;
 pub(crate) use super::poll::Abort;
 use super::poll::{self, Woken};
 use super::tls::{TlsFailure, TlsSession};

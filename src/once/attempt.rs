@@ -4,15 +4,15 @@
 //! record for them all. That *common* record belongs to the first of them that succeeds, and until then to the last that
 //! has started. The others' are kept *apart*, under an ID that names their keys.
 
-mod doubts;
+mod ambiguities;
 mod edits;
 
 use std::collections::BTreeMap;
 
-use super::doubt::is_mark;
+use super::ambiguity::is_warning_record;
 use super::edit::Precedent;
+use super::invocation::Invocation;
 use super::job::{JobNote, StoredId};
-use super::occasion::Occasion;
 use super::{FORMAT, JobRecord, Once, OnceRecord};
 use crate::claim::ClaimId;
 use crate::clock::ms;
@@ -27,7 +27,7 @@ pub(crate) struct Attempt {
     keys: Vec<KeyState>,
     /// What is known of other attempts, by their claims.
     others: BTreeMap<ClaimId, Presence>,
-    occasion: Option<Occasion>,
+    invocation: Option<Invocation>,
     /// Whether a scheduler has started the run, so that it says only new doubts.
     is_tick: bool,
     /// The marks that other runs had left when this one looked.
@@ -78,8 +78,8 @@ pub(crate) enum Request {
 impl Request {
     pub(crate) fn is_about_mark(&self) -> bool {
         match self {
-            Self::Read(id) => is_mark(id),
-            Self::Offer(record) => is_mark(&record.id),
+            Self::Read(id) => is_warning_record(id),
+            Self::Offer(record) => is_warning_record(&record.id),
             Self::List | Self::Probe(_) => false,
         }
     }
@@ -116,7 +116,7 @@ impl Attempt {
             host,
             keys,
             others: BTreeMap::new(),
-            occasion: None,
+            invocation: None,
             is_tick: false,
             marks_found: BTreeMap::new(),
             has_listed: false,
@@ -124,9 +124,9 @@ impl Attempt {
         }
     }
 
-    /// Has the attempt heed other schedules and the doubts of the `occasion`. If it `is_tick`, nobody watches it.
-    pub(crate) fn on(self, occasion: Occasion, is_tick: bool) -> Self {
-        Self { occasion: Some(occasion), is_tick, ..self }
+    /// Has the attempt heed other schedules and the doubts of the `invocation`. If it `is_tick`, nobody watches it.
+    pub(crate) fn on(self, invocation: Invocation, is_tick: bool) -> Self {
+        Self { invocation: Some(invocation), is_tick, ..self }
     }
 
     /// Has the record on each key say how the job writes that key.
@@ -140,7 +140,7 @@ impl Attempt {
     /// Takes the store's answer to a read or an offer.
     pub(crate) fn on_record(&mut self, index: usize, id: String, record: Option<JobRecord>) {
         let answers = &mut self.keys[index].answers;
-        if is_mark(&id) && !answers.contains_key(&id) {
+        if is_warning_record(&id) && !answers.contains_key(&id) {
             self.marks_found.extend(record.clone().map(|found| (id.clone(), found)));
         }
         answers.insert(id, record);

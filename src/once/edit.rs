@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
 use super::JobRecord;
-use super::doubt::Doubt;
+use super::ambiguity::Ambiguity;
 use super::job::{JobNote, Likeness, StoredId};
 use super::period::{Interval, Period};
 use super::schedule::ON_TIME;
@@ -27,7 +27,7 @@ pub(super) struct Precedent {
     pub(super) record: JobRecord,
     /// Whether it stands for the present period. If not, the run may be a repeat.
     pub(super) counts: bool,
-    pub(super) doubt: Doubt,
+    pub(super) ambiguity: Ambiguity,
 }
 
 impl Cadence {
@@ -78,9 +78,17 @@ impl Cadence {
         let other_id = period_id(record).to_owned();
         if self.is_late_for_cron() {
             let next = self.zone.to_datetime(self.present.end);
-            return Some(Precedent { record: record.clone(), counts: true, doubt: Doubt::Counted { other_id, next } });
+            return Some(Precedent {
+                record: record.clone(),
+                counts: true,
+                ambiguity: Ambiguity::Counted { other_id, next },
+            });
         }
-        record.done.then(|| Precedent { record: record.clone(), counts: false, doubt: Doubt::NotCounted(other_id) })
+        record.done.then(|| Precedent {
+            record: record.clone(),
+            counts: false,
+            ambiguity: Ambiguity::NotCounted(other_id),
+        })
     }
 
     /// Whether the record's period is not over.

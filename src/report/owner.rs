@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::within;
 use crate::child::shell_line;
 use crate::claim::ClaimOptions;
-use crate::claim::record::{ACQUIRE, HOLD, OwnerMembers};
+use crate::claim::metadata::{ACQUIRE, HOLD, OwnerMembers};
 use crate::history::timetable::Timetable;
 use crate::lock::boot;
 use crate::settings::{Command, RunSettings};
@@ -122,7 +122,7 @@ impl Owner {
             zone: run.timetable.as_ref().and_then(Timetable::posix_zone),
             overdue_after_ms: run.timetable.as_ref().and_then(Timetable::overdue_after_ms),
             own_ttl: run.has_own_ttl,
-            backfill: run.once.as_ref().zip(run.occasion.as_ref()).is_some_and(|(once, it)| it.is_backfill(&once.id)),
+            backfill: run.once.as_ref().zip(run.invocation.as_ref()).is_some_and(|(once, it)| it.is_backfill(&once.id)),
             args: run.command_checksum.map(Into::into),
             overdue_ms: run.timetable.as_ref().and_then(|timetable| timetable.first_limit_ms(run.launched_ms)),
             warn_held_ms: run.warn_held.map(crate::clock::ms),

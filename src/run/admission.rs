@@ -7,11 +7,11 @@
 use std::time::Duration;
 
 use crate::clock::BootInstant;
-use crate::lock::claimant::Clearance;
+use crate::lock::claimant::PrecheckResult;
 use crate::lock::query::{Answer, Query};
 use crate::once::JobRecord;
+use crate::once::ambiguity::Ambiguity;
 use crate::once::attempt::{Attempt, Request, Step};
-use crate::once::doubt::Doubt;
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
@@ -24,7 +24,7 @@ pub(super) enum AdmissionAction {
     /// [`Admission::on_answer`] follows.
     Send(usize, Query),
     /// Request the lock.
-    Clear(Clearance),
+    Clear(PrecheckResult),
     /// Start the command, as this attempt.
     Admit(Option<u32>),
     /// The ID is done, or has no attempts left.
@@ -54,7 +54,7 @@ pub(super) enum Phase {
 }
 
 /// What a run's options ask for.
-pub(super) struct Terms {
+pub(super) struct WaitLimits {
     /// With `--once`.
     pub(super) attempt: Option<Attempt>,
     pub(super) supersedes: bool,
@@ -67,7 +67,7 @@ pub(super) struct Terms {
 }
 
 pub(super) struct Admission {
-    terms: Terms,
+    terms: WaitLimits,
     phase: Phase,
     /// How many keys have accepted the build, and the higher one that the next has.
     announced: usize,
@@ -87,7 +87,7 @@ pub(super) struct Admission {
 
 impl Admission {
     /// Begins a check `at` this time.
-    pub(super) fn new(terms: Terms, phase: Phase, at: BootInstant) -> Self {
+    pub(super) fn new(terms: WaitLimits, phase: Phase, at: BootInstant) -> Self {
         Self {
             phase,
             announced: 0,
@@ -117,9 +117,9 @@ impl Admission {
         true
     }
 
-    /// See [`Attempt::doubts`].
-    pub(super) fn doubts(&self, refused: Option<&JobRecord>) -> Vec<Doubt> {
-        self.terms.attempt.as_ref().map(|attempt| attempt.doubts(refused)).unwrap_or_default()
+    /// See [`Attempt::ambiguities`].
+    pub(super) fn ambiguities(&self, refused: Option<&JobRecord>) -> Vec<Ambiguity> {
+        self.terms.attempt.as_ref().map(|attempt| attempt.ambiguities(refused)).unwrap_or_default()
     }
 
     /// Takes a grant or a renewal for `ttl`, whose request was `sent` then.
@@ -287,9 +287,9 @@ impl Admission {
             Step::Ask(index, request) => AdmissionAction::Send(index, Query::Once(request)),
             Step::Refuse(index, record) => AdmissionAction::Refuse(index, record),
             Step::Proceed if is_locked => AdmissionAction::Admit(attempt.and_then(Attempt::number)),
-            Step::Proceed => AdmissionAction::Clear(Clearance::Acquire),
+            Step::Proceed => AdmissionAction::Clear(PrecheckResult::Acquire),
             Step::Await(index, record) if is_locked => AdmissionAction::Await(index, record),
-            Step::Await(..) => AdmissionAction::Clear(Clearance::WaitInTurn),
+            Step::Await(..) => AdmissionAction::Clear(PrecheckResult::WaitInTurn),
         })
     }
 }

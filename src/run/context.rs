@@ -16,12 +16,12 @@ use crate::exit::{Error, Exit, ExitKind};
 use crate::history::Cause;
 use crate::keeper::Environment;
 use crate::lock::claim_file::ClaimInfo;
-use crate::lock::claimant::Clearance;
+use crate::lock::claimant::PrecheckResult;
 use crate::lock::inherited::{self, ClaimList};
 use crate::lock::member::MemberId;
 use crate::lock::message::AcquireFailure;
+use crate::once::invocation::Invocation;
 use crate::once::job::JobNote;
-use crate::once::occasion::Occasion;
 use crate::report::{Deadlock, Owner};
 use crate::settings::{RunSettings, Settings};
 use crate::store::KeyStatus;
@@ -53,7 +53,7 @@ pub(super) struct RunContext<'a> {
     /// The workers were started, so the store may have heard of the run.
     pub(super) has_workers: bool,
     /// `None` until `--once` has said whether the lock is needed.
-    pub(super) clearance: Option<Clearance>,
+    pub(super) precheck: Option<PrecheckResult>,
     pub(super) granted: Option<BootInstant>,
     /// The keeper was told to start the command, which may run from then on.
     pub(super) is_spawned: bool,
@@ -91,7 +91,7 @@ impl<'a> RunContext<'a> {
             began: BootInstant::now(),
             last_crowded: None,
             has_workers: false,
-            clearance: run.once.as_ref().is_none_or(|once| once.again).then_some(Clearance::Acquire),
+            precheck: run.once.as_ref().is_none_or(|once| once.again).then_some(PrecheckResult::Acquire),
             granted: None,
             is_spawned: false,
             is_started: false,
@@ -132,10 +132,10 @@ impl<'a> RunContext<'a> {
     }
 
     /// What the records of `--once` say of this run.
-    pub(super) fn job_note(&self, occasion: &Occasion) -> JobNote {
+    pub(super) fn job_note(&self, invocation: &Invocation) -> JobNote {
         let args = self.run.command_line();
         JobNote::new(&self.run.keys, self.owner.cmd.as_deref().unwrap_or_default(), &args, self.run.period_begins_ms)
-            .on(occasion, &args)
+            .on(invocation, &args)
     }
 
     /// Takes each member's slot from what the store has added to its grant.

@@ -10,7 +10,7 @@ use super::reporter::Reporter;
 use crate::clock::{BootInstant, wall_ms};
 use crate::file::STDOUT;
 use crate::net::cancel::Cancel;
-use crate::once::doubt::Mark;
+use crate::once::ambiguity::WarningRecord;
 use crate::report::ticked;
 use crate::settings::{ReportTarget, RunSettings};
 use crate::timing;
@@ -50,10 +50,10 @@ pub(super) fn warn(context: &RunContext<'_>, reporter: &Reporter) {
 fn is_first_warning(context: &RunContext<'_>) -> Option<bool> {
     let RunContext { run, owner, .. } = context;
     let member = context.members.configured().next()?;
-    let job = context.job_note(run.occasion.as_ref()?);
+    let job = context.job_note(run.invocation.as_ref()?);
     let words = [&job.keys, run.once_name.as_deref().unwrap_or_default(), &job.cmd, "emptied stdout"];
     let host = owner.host.as_deref().unwrap_or_default();
-    let mark = Mark::new(&words, member.claim, host, wall_ms(), run.once.as_ref()?.keep);
+    let mark = WarningRecord::new(&words, member.claim, host, wall_ms(), run.once.as_ref()?.keep);
     let mut store = context.settings.store.open_backend(&Cancel::new().ok()?);
     let deadline = BootInstant::now() + timing::LONGEST_TRY;
     let earlier = store.read_once(&member.key, &mark.record.id, deadline).ok()?;

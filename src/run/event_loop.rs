@@ -511,7 +511,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     /// A run that is skipped before its lock has time to get that into the log.
     fn give_up(&mut self) {
         let now = BootInstant::now();
-        if self.is_hurried || self.context.clearance.is_some() {
+        if self.is_hurried || self.context.precheck.is_some() {
             return self.end_claims(ClaimCommand::give_up(now));
         }
         self.is_releasing = true;

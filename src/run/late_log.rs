@@ -15,7 +15,7 @@ use crate::clock::BootInstant;
 use crate::exit::ExitKind;
 use crate::history::{LogEntry, RunResult};
 use crate::key::Key;
-use crate::lock::claimant::Clearance;
+use crate::lock::claimant::PrecheckResult;
 use crate::net::cancel::Cancel;
 use crate::store::{LogKind, OpRequest};
 
@@ -79,7 +79,7 @@ fn unlogged<'a>(context: &'a RunContext<'_>, summary: &LogEntry) -> Vec<(&'a Key
     }
     // `--local-first` is there to keep a host's skips away from the server, unless that has decided them.
     let has_first_level = context.members.ids_at(Level::LocalFirst).next().is_some();
-    let is_local_skip = has_first_level && summary.is_skip() && context.clearance != Some(Clearance::OnlyLog);
+    let is_local_skip = has_first_level && summary.is_skip() && context.precheck != Some(PrecheckResult::OnlyLog);
     let may_be_unlogged = context.members.len() > 1 || summary.is_failure() && !context.run.jitter.is_zero();
     if !may_be_unlogged || is_local_skip {
         return Vec::new();

@@ -12,9 +12,9 @@ use super::zone::Zone;
 use super::{RunSettings, table, values};
 use crate::cli::RunArgs;
 use crate::exit::{Error, ExitKind};
-use crate::once::doubt::Doubt;
+use crate::once::ambiguity::Ambiguity;
 use crate::once::edit::Cadence;
-use crate::once::occasion::Occasion;
+use crate::once::invocation::Invocation;
 use crate::once::period::{Interval, Period};
 use crate::once::schedule::Schedule;
 use crate::once::{LONGEST_ID, Once};
@@ -30,12 +30,12 @@ pub(super) fn resolve(
     let (id, keep) = match (&args.once, sources.value(table::ONCE_PER, args.once_per.as_ref())?) {
         (Some(text), _) => (id(&Given::from_cli("--once", text))?, Duration::ZERO),
         (_, Some(period)) => {
-            let Occasion { now, zone, .. } = run.occasion.insert(occasion(Some(&period), started)).clone();
+            let Invocation { now, zone, .. } = run.invocation.insert(invocation(Some(&period), started)).clone();
             let zone = if matches!(period, Period::Fixed(_)) { TimeZone::UTC } else { zone };
             let beyond = || ExitKind::Config.error(format!("--once-per has no period at {now}; set this host's clock"));
             let interval = period.at(now, &zone).ok_or_else(beyond)?;
             run.period_begins_ms = interval.start.as_millisecond().try_into().ok();
-            run.period_doubt = doubt(&period, &interval, &zone, now);
+            run.period_doubt = ambiguity(&period, &interval, &zone, now);
             (interval.id.clone(), period.kept_for(&interval))
         }
         _ if args.again && !matches!(args.lock.supersede, Some(Some(_))) => {
@@ -52,10 +52,10 @@ pub(super) fn resolve(
         return Err(needs_exclusive_lock(args, sources));
     }
     let is_skip = run.is_skip();
-    let doubts = &mut run.occasion.get_or_insert_with(|| occasion(None, started)).doubts;
+    let ambiguities = &mut run.invocation.get_or_insert_with(|| invocation(None, started)).ambiguities;
     if Schedule::parse(&id).is_ok() {
         let text = "the ID of --once is a cron expression, so the job runs once and never again; write --once-per";
-        if is_skip { doubts.push(Doubt::Setting(text.into())) } else { warnings.push(text.into()) }
+        if is_skip { ambiguities.push(Ambiguity::Setting(text.into())) } else { warnings.push(text.into()) }
     }
     let attempts = sources.value(table::ATTEMPTS, args.attempts.as_ref())?;
     run.once = Some(Once { id, keep, attempts, again: args.again });
@@ -65,17 +65,18 @@ pub(super) fn resolve(
 /// A checksum of the run's command line, without the date and the time. `None` if it has no command.
 pub(super) fn command_checksum(run: &RunSettings, started: Duration) -> Option<u16> {
     let args = run.command_line();
-    (!args.is_empty()).then(|| run.occasion.clone().unwrap_or_else(|| occasion(None, started)).command_checksum(&args))
+    (!args.is_empty())
+        .then(|| run.invocation.clone().unwrap_or_else(|| invocation(None, started)).command_checksum(&args))
 }
 
-fn occasion(period: Option<&Period>, started: Duration) -> Occasion {
+fn invocation(period: Option<&Period>, started: Duration) -> Invocation {
     let now = Timestamp::UNIX_EPOCH.checked_add(started).unwrap_or(Timestamp::MAX);
     let mut warnings = Vec::new();
     let zone = Zone::local().or_guess(now, &mut warnings);
     let is_local = period.is_some_and(|period| !matches!(period, Period::Fixed(_)));
-    let doubts = warnings.into_iter().filter(|_| is_local).map(Doubt::Setting).collect();
+    let ambiguities = warnings.into_iter().filter(|_| is_local).map(Ambiguity::Setting).collect();
     let cadence = period.and_then(|period| Cadence::new(period.clone(), zone.clone(), now));
-    Occasion { now, zone, cadence, doubts }
+    Invocation { now, zone, cadence, ambiguities }
 }
 
 fn needs_exclusive_lock(args: &RunArgs, sources: &Sources) -> Error {
@@ -89,7 +90,7 @@ fn needs_exclusive_lock(args: &RunArgs, sources: &Sources) -> Error {
 }
 
 /// Why the scheduler may have meant the next period. It follows "not run, but", and is the same at each tick.
-fn doubt(period: &Period, interval: &Interval, zone: &TimeZone, now: Timestamp) -> Option<String> {
+fn ambiguity(period: &Period, interval: &Interval, zone: &TimeZone, now: Timestamp) -> Option<String> {
     if interval.is_about_to_end(now) {
         let advice = "if the scheduler meant that, set this host's clock";
         return Some(format!("the next period was only seconds away ({advice})"));

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use super::given::Given;
-use crate::claim::record::LONGEST_RECORD;
+use crate::claim::metadata::LONGEST_RECORD;
 use crate::cli::{MonitorArgs, TaskArgs};
 use crate::exit::{Error, ExitKind};
 

@@ -16,7 +16,7 @@ use crate::history::timetable::Timetable;
 use crate::key::Key;
 use crate::lock::lease::OnLost;
 use crate::once::Once;
-use crate::once::occasion::Occasion;
+use crate::once::invocation::Invocation;
 use crate::store::Requirement;
 use crate::timing;
 
@@ -106,7 +106,7 @@ pub struct RunSettings {
     /// Why the scheduler may have meant another period, which a skip has to say.
     pub period_doubt: Option<String>,
     /// Goes with `once`.
-    pub(crate) occasion: Option<Occasion>,
+    pub(crate) invocation: Option<Invocation>,
     /// How often the job should succeed.
     pub expect: Option<Duration>,
     /// If that is by a timetable: when the next period ends, in milliseconds since 1970.
@@ -218,7 +218,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         once_name: None,
         period_begins_ms: None,
         period_doubt: None,
-        occasion: None,
+        invocation: None,
         expect: None,
         next_period_ends_ms: None,
         timetable: None,

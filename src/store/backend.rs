@@ -14,7 +14,7 @@ use crate::claim::{ClaimId, Detail, Limit, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::history::{History, LogEntry};
 use crate::key::Key;
-use crate::net::patience::Scout;
+use crate::net::extended_wait::Scout;
 use crate::once::JobRecord;
 
 /// Keeps the claims on each key: those that hold it under a lease, and those that wait for it.

@@ -3,6 +3,7 @@
 //! A session is the lease. Every write is a transaction that fails if what it was decided on has changed, and a claim's
 //! end destroys its session, so a late request revives nothing. Whoever tries first gets a free key.
 
+mod bulk;
 mod client;
 mod doctor;
 mod history;
@@ -10,7 +11,6 @@ mod inspect;
 mod layout;
 mod ops;
 mod records;
-mod together;
 mod url;
 mod variables;
 mod wait;
@@ -32,7 +32,7 @@ use crate::claim::{AcquireResult, ClaimId, Limit};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::net::patience::Scout;
+use crate::net::extended_wait::Scout;
 use crate::timing;
 
 #[doc(hidden)]

@@ -4,6 +4,7 @@
 //! server decides nothing: each client reads the list and works out whether it holds. Every write is conditional on
 //! what was read, so that a late one changes nothing.
 
+mod bulk;
 mod client;
 mod doctor;
 mod history;
@@ -11,7 +12,6 @@ mod inspect;
 mod layout;
 mod ops;
 mod records;
-mod together;
 mod url;
 mod variables;
 mod wait;
@@ -34,7 +34,7 @@ use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::net::patience::Scout;
+use crate::net::extended_wait::Scout;
 use crate::timing;
 
 const SCHEME_AND_PORT: (&str, u16) = ("etcd", 2379);

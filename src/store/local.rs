@@ -54,7 +54,7 @@ use crate::history::{History, Retention};
 use crate::key::Key;
 use crate::net::background::Background;
 use crate::net::cancel::Cancel;
-use crate::net::patience::Scout;
+use crate::net::extended_wait::Scout;
 use crate::once::JobRecord;
 
 /// How soon a claim notices that its directory was deleted, or a revocation that its FIFO could not report.

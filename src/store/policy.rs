@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use super::StoreError::{self, Cancelled, Config, HostExhausted, Indeterminate, Refused, Unavailable};
 use super::{Foreign, Options, StoreResult};
-use crate::claim::{AcquireResult, Entry, Op, OpResult, ReleaseResult, RenewResult, RevokeResult, record};
+use crate::claim::{AcquireResult, Entry, Op, OpResult, ReleaseResult, RenewResult, RevokeResult, metadata};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
 use crate::history::{LogEntry, LogEvent, RunResult};
 use crate::net::cancel::Cancel;
-use crate::net::patience::{Probe, Scout};
+use crate::net::extended_wait::{Probe, Scout};
 use crate::net::stream::Abort;
 use crate::net::tls::TlsFailure;
 use crate::text;
@@ -114,7 +114,7 @@ pub(super) fn is_lost(held: &Entry, now_ms: u64) -> bool {
 }
 
 pub(super) fn lost_at_ms(held: &Entry) -> u64 {
-    let pause_ms = record::pause_at_most_ms(&held.record).unwrap_or(0);
+    let pause_ms = metadata::pause_at_most_ms(&held.record).unwrap_or(0);
     held.until_ms.saturating_add(pause_ms)
 }
 
@@ -126,7 +126,7 @@ pub(super) fn loss(held: &Entry) -> LogEntry {
 
 /// Whether the holder's command is over, and only `--hold-at-least` keeps the key.
 pub(super) fn has_ended(held: &Entry) -> bool {
-    !held.process && !record::is_acquired(&held.record)
+    !held.process && !metadata::is_acquired(&held.record)
 }
 
 /// Whether work that takes this many bytes may begin. An allocation that fails would end the process, which may hold a

@@ -6,6 +6,7 @@
 
 mod acl;
 mod builds;
+mod bulk;
 mod catalog;
 mod client;
 mod creation;
@@ -19,7 +20,6 @@ mod records;
 mod recovery;
 mod restore_warning;
 mod sql;
-mod together;
 mod url;
 mod wait;
 
@@ -38,7 +38,7 @@ use super::{
 use crate::claim::{ClaimId, Entry};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::net::patience::Scout;
+use crate::net::extended_wait::Scout;
 
 /// What this process remembers of a claim that holds or waits.
 struct ClaimState {

@@ -46,7 +46,7 @@ use crate::clock::{self, BootInstant};
 use crate::history::History;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::net::patience::Scout;
+use crate::net::extended_wait::Scout;
 use crate::once::JobRecord;
 use crate::timing;
 

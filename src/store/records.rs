@@ -3,6 +3,7 @@
 //! Such a store only reads, writes and lists *records*: small values with a version. They lie under a root of their own,
 //! where no other client takes them for a lock or for its data. [`Recorded`] wraps the store, and does the rest.
 
+mod bulk;
 mod compact;
 mod envelope;
 mod history;
@@ -14,12 +15,11 @@ mod recorded;
 mod supersede;
 mod sweep;
 mod time;
-mod together;
 mod writer;
 
 pub(crate) use self::name::RecordName;
 pub(crate) use self::recorded::Recorded;
-use super::together::Together;
+use super::bulk::BulkValues;
 use super::{ClaimOutcome, Locking, Obstacle, PastClaim, Query, Recovers, StoreResult, Visit};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ServerClock};
@@ -84,10 +84,10 @@ pub(crate) trait RecordStore: Locking {
     }
 
     /// For each of `starts`, the records that begin like it, as they were at one instant.
-    fn read_together(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<Together<Leaves>>;
+    fn read_in_bulk(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<BulkValues<Leaves>>;
 
     /// For each of `keys`, the claims that hold it.
-    fn holders_together(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Vec<ClaimId>>>;
+    fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>>;
 
     /// Makes all of up to [`MOST_AT_ONCE`] changes. Returns false, and makes none, if another writer was faster.
     fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool>;

@@ -5,13 +5,13 @@
 //! keep alive; the last release ends it, so that a late request finds nothing to revive.
 
 mod acl;
+mod bulk;
 mod client;
 mod doctor;
 mod inspect;
 mod layout;
 mod ops;
 mod records;
-mod together;
 mod tree;
 mod url;
 mod wait;
@@ -32,7 +32,7 @@ use crate::claim::ClaimId;
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::net::patience::Scout;
+use crate::net::extended_wait::Scout;
 use crate::timing;
 
 #[doc(hidden)]

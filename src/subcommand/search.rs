@@ -14,7 +14,7 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::report::job::RECENT_ENTRIES;
 use crate::report::{KeyView, Logger, Notice};
-use crate::store::{Found, Inspection, OtherKey, Query, Scope, together};
+use crate::store::{Found, Inspection, OtherKey, Query, Scope, bulk};
 use crate::sys;
 
 /// A search that finishes sooner shows no progress line.
@@ -155,7 +155,7 @@ impl KeySearch<'_, '_> {
         newest: usize,
         mut each: impl FnMut(&Key, History),
     ) -> anyhow::Result<()> {
-        let at_once = if newest <= RECENT_ENTRIES { together::MOST_KEYS } else { WHOLE_LOGS };
+        let at_once = if newest <= RECENT_ENTRIES { bulk::MOST_KEYS } else { WHOLE_LOGS };
         let mut batches = keys.chunks(at_once).rev().collect::<Vec<_>>();
         let mut read = 0;
         let mut refusal = None;

@@ -87,6 +87,7 @@ fn store_of(module: &str) -> Option<&str> {
     const SHARED: [&str; 15] = [
         "access",
         "backend",
+        "bulk",
         "capabilities",
         "doctor",
         "endpoints",
@@ -97,7 +98,6 @@ fn store_of(module: &str) -> Option<&str> {
         "policy",
         "records",
         "status",
-        "together",
         "transfer",
         "url",
     ];

@@ -2,7 +2,7 @@
 
 use super::line::{Line, SHARED};
 use crate::claim::Limit;
-use crate::claim::record::OwnerMembers;
+use crate::claim::metadata::OwnerMembers;
 use crate::history::LogEntry;
 
 pub(super) struct Run<'a> {

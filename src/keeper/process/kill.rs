@@ -36,9 +36,9 @@ impl KeeperProcess {
         self.shared.set_cut_short();
         // A running rlock says why itself, as does one that Ctrl-Z has stopped.
         if self.is_orphaned && !self.shared.is_left() {
-            self.voice.say_killed(self.rlock);
+            self.announcer.say_killed(self.rlock);
         } else if !self.is_orphaned && !self.shared.is_suspended() && proc::is_stopped(self.rlock) {
-            self.voice.say_stopped(self.rlock);
+            self.announcer.say_stopped(self.rlock);
         }
     }
 
@@ -61,7 +61,7 @@ impl KeeperProcess {
             self.survey_at = Some(BootInstant::now() + SURVEY_EVERY);
             if self.kill == KillState::NotDue && !self.is_near_deadline() {
                 self.had_client = self.tree.survey(BootInstant::now()).client.is_some();
-                self.voice.check();
+                self.announcer.check();
             }
         }
     }

@@ -87,7 +87,7 @@ impl KeeperProcess {
         // These fail only for a closed descriptor.
         let _ = dup2_stdin(placeholder);
         let _ = dup2_stdout(placeholder);
-        if !self.voice.needs_stderr() {
+        if !self.announcer.needs_stderr() {
             let _ = dup2_stderr(placeholder);
         }
     }

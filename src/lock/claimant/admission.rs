@@ -9,7 +9,7 @@ use crate::store::ConnectionState;
 
 /// What the check before the first request has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Clearance {
+pub(crate) enum PrecheckResult {
     Acquire,
     /// The run may turn out to have nothing to do, so it waits without superseding.
     WaitInTurn,
@@ -23,13 +23,13 @@ impl Claimant {
         Self { is_held_back, ..self }
     }
 
-    pub(in crate::lock) fn clear(&mut self, clearance: Clearance, now: BootInstant) {
-        match clearance {
-            Clearance::Acquire => {}
-            Clearance::WaitInTurn => self.config.ask.record = without_supersede(&self.config.ask.record),
-            Clearance::OnlyLog => self.requests.note_requested(),
+    pub(in crate::lock) fn clear(&mut self, precheck: PrecheckResult, now: BootInstant) {
+        match precheck {
+            PrecheckResult::Acquire => {}
+            PrecheckResult::WaitInTurn => self.config.ask.record = without_supersede(&self.config.ask.record),
+            PrecheckResult::OnlyLog => self.requests.note_requested(),
         }
-        self.is_held_back = clearance == Clearance::OnlyLog;
+        self.is_held_back = precheck == PrecheckResult::OnlyLog;
         self.tries.reset_store_timeout(now);
     }
 

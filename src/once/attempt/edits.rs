@@ -12,7 +12,7 @@ use crate::once::{self, JobRecord, OnceRecord};
 
 impl Attempt {
     fn cadence(&self) -> Option<&Cadence> {
-        self.occasion.as_ref()?.cadence.as_ref().filter(|_| !self.once.again)
+        self.invocation.as_ref()?.cadence.as_ref().filter(|_| !self.once.again)
     }
 
     /// Takes the store's answer to [`Request::List`].

@@ -2,7 +2,7 @@
 
 use super::Level;
 use crate::once::OnceRecord;
-use crate::once::doubt::Doubt;
+use crate::once::ambiguity::Ambiguity;
 use crate::once::job::{LONGEST_NAME, StoredId};
 use crate::store::StoreError;
 use crate::text::{instant, short_ms, shown};
@@ -54,8 +54,10 @@ impl OnceNotice<'_> {
                 format!("{}; not run (--again runs it anyway)", state(record))
             }
             Self::NoAttemptsLeft(record) => format!("{}; not run (--attempts; --again runs it anyway)", state(record)),
-            Self::Doubted(record, doubts) => format!("{}; not run, but {}", state(record), doubts.join(", and ")),
-            Self::RunsInDoubt(doubt) => format!("the command runs, but {doubt}"),
+            Self::Doubted(record, ambiguities) => {
+                format!("{}; not run, but {}", state(record), ambiguities.join(", and "))
+            }
+            Self::RunsInDoubt(ambiguity) => format!("the command runs, but {ambiguity}"),
             Self::NotRecorded { id, why } => {
                 format!("the command exited with 0, but {} {}; it may run again", ticked(id), why.text())
             }
@@ -81,7 +83,7 @@ fn state(record: &OnceRecord) -> String {
     format!("{} {what} on {} at {}", ticked(&record.id), shown(&record.host, 64), instant(record.at_ms))
 }
 
-impl Doubt {
+impl Ambiguity {
     /// Unless it is about a setting, it follows "but".
     pub(crate) fn text(&self) -> String {
         // A new name starts with no ID done.

@@ -10,33 +10,33 @@ use super::extension::Extension;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::history::Cause;
-use crate::lock::claimant::Clearance;
+use crate::lock::claimant::PrecheckResult;
 use crate::lock::inherited;
 use crate::lock::query::{Answer, Query};
+use crate::once::ambiguity::Ambiguity;
 use crate::once::attempt::{Attempt, Request};
-use crate::once::doubt::Doubt;
-use crate::once::occasion::Occasion;
+use crate::once::invocation::Invocation;
 use crate::report::{NotRecorded, OnceNotice};
-use crate::run::admission::{Admission, AdmissionAction, Phase, Terms};
+use crate::run::admission::{Admission, AdmissionAction, Phase, WaitLimits};
 use crate::run::context::RunContext;
 use crate::run::members::Level;
 use crate::store::StoreResult;
 
-fn terms(context: &RunContext<'_>) -> Terms {
+fn terms(context: &RunContext<'_>) -> WaitLimits {
     let RunContext { run, settings, members, owner, .. } = context;
     let claims = members.configured().map(|member| (member.claim, member.adopted()));
     let host = owner.host.clone().unwrap_or_default();
-    let attempt = |(once, mut occasion): (_, Occasion)| {
-        occasion.doubts.extend(run.period_doubt.clone().map(Doubt::OtherPeriod));
-        occasion.doubts.extend(env::var_os(inherited::AGAIN).map(|_| Doubt::OuterAgain));
+    let attempt = |(once, mut invocation): (_, Invocation)| {
+        invocation.ambiguities.extend(run.period_doubt.clone().map(Ambiguity::OtherPeriod));
+        invocation.ambiguities.extend(env::var_os(inherited::AGAIN).map(|_| Ambiguity::OuterAgain));
         let is_watched = io::stderr().is_terminal() || settings.output.verbose;
-        let is_tick = (occasion.cadence.is_some() || run.is_skip()) && !is_watched;
-        Attempt::new(once, run.once_name.as_deref(), context.job_note(&occasion), host, claims)
+        let is_tick = (invocation.cadence.is_some() || run.is_skip()) && !is_watched;
+        Attempt::new(once, run.once_name.as_deref(), context.job_note(&invocation), host, claims)
             .spelled(run.keys.iter().map(|key| run.spellings.get(key).map(ToString::to_string)))
-            .on(occasion, is_tick)
+            .on(invocation, is_tick)
     };
-    Terms {
-        attempt: run.once.as_ref().zip(run.occasion.clone()).map(attempt),
+    WaitLimits {
+        attempt: run.once.as_ref().zip(run.invocation.clone()).map(attempt),
         supersedes: run.supersede,
         announcements: run.build.map(|_| vec![context.record(Level::Configured); run.keys.len()]).unwrap_or_default(),
         wait: (context.began, run.wait),
@@ -47,7 +47,7 @@ fn terms(context: &RunContext<'_>) -> Terms {
 
 impl EventLoop<'_, '_> {
     pub(super) fn check_before_lock(&mut self) {
-        if self.context.clearance.is_none() {
+        if self.context.precheck.is_none() {
             self.admission = Some(Admission::new(terms(self.context), Phase::BeforeLock, self.context.began));
         }
     }
@@ -78,15 +78,15 @@ impl EventLoop<'_, '_> {
         self.admission.iter_mut().for_each(Admission::abandon);
         let context = &self.context;
         let is_connected = BootInstant::now() >= context.began && context.outcome != ExitKind::Unavailable;
-        if context.clearance.is_none() && is_connected && context.settings.store.options.log.entries > 0 {
-            self.clear(Clearance::OnlyLog);
+        if context.precheck.is_none() && is_connected && context.settings.store.options.log.entries > 0 {
+            self.clear(PrecheckResult::OnlyLog);
         }
     }
 
-    fn clear(&mut self, clearance: Clearance) {
-        self.context.clearance = Some(clearance);
+    fn clear(&mut self, precheck: PrecheckResult) {
+        self.context.precheck = Some(precheck);
         self.reporter.end_progress();
-        self.resources.lock.give_clearance(clearance);
+        self.resources.lock.finish_precheck(precheck);
     }
 
     pub(super) fn drive_admission(&mut self) {
@@ -123,16 +123,16 @@ impl EventLoop<'_, '_> {
 
     fn perform_admission(&mut self, action: AdmissionAction) {
         let run = self.context.run;
-        let doubts = |refused| self.admission.as_ref().map(|it| it.doubts(refused)).unwrap_or_default();
+        let ambiguities = |refused| self.admission.as_ref().map(|it| it.ambiguities(refused)).unwrap_or_default();
         match action {
             AdmissionAction::Send(index, query) => self.send_query(index, query),
-            AdmissionAction::Clear(clearance) => self.clear(clearance),
+            AdmissionAction::Clear(precheck) => self.clear(precheck),
             AdmissionAction::Admit(attempt) => {
-                self.reporter.admitted(&run.keys[0], attempt, &doubts(None));
+                self.reporter.admitted(&run.keys[0], attempt, &ambiguities(None));
                 self.extend_and_start();
             }
             AdmissionAction::Refuse(index, record) => {
-                self.reporter.refused(self.context, &run.keys[index], &record, &doubts(Some(&record)));
+                self.reporter.refused(self.context, &run.keys[index], &record, &ambiguities(Some(&record)));
                 if record.done {
                     self.context.done_at_ms = Some(record.at_ms);
                     self.decline(ExitKind::Ok, ExitKind::Ok.exit());

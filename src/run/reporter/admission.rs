@@ -5,30 +5,31 @@ use std::time::Duration;
 
 use super::Reporter;
 use crate::key::Key;
-use crate::lock::claimant::Clearance;
+use crate::lock::claimant::PrecheckResult;
 use crate::lock::member::MemberId;
 use crate::once::JobRecord;
-use crate::once::doubt::Doubt;
+use crate::once::ambiguity::Ambiguity;
 use crate::report::{NotRecorded, Notice, OnceNotice, RunNotice};
 use crate::run::context::RunContext;
 use crate::store::StoreError;
 
 impl Reporter {
-    pub(in crate::run) fn admitted(&mut self, key: &Key, attempt: Option<u32>, doubts: &[Doubt]) {
+    pub(in crate::run) fn admitted(&mut self, key: &Key, attempt: Option<u32>, ambiguities: &[Ambiguity]) {
         self.report.attempt = attempt;
-        for text in self.warn_of_settings(doubts) {
+        for text in self.warn_of_settings(ambiguities) {
             self.logger.log(&Notice::Once(key.as_str(), &OnceNotice::RunsInDoubt(&text)));
         }
     }
 
     /// Returns the texts of the other doubts.
-    fn warn_of_settings(&mut self, doubts: &[Doubt]) -> Vec<String> {
+    fn warn_of_settings(&mut self, ambiguities: &[Ambiguity]) -> Vec<String> {
         self.progress.end();
-        let (settings, others): (Vec<_>, Vec<_>) = doubts.iter().partition(|it| matches!(it, Doubt::Setting(_)));
-        for doubt in settings {
-            self.warning(&doubt.text());
+        let (settings, others): (Vec<_>, Vec<_>) =
+            ambiguities.iter().partition(|it| matches!(it, Ambiguity::Setting(_)));
+        for ambiguity in settings {
+            self.warning(&ambiguity.text());
         }
-        others.into_iter().map(Doubt::text).collect()
+        others.into_iter().map(Ambiguity::text).collect()
     }
 
     pub(in crate::run) fn not_admitted(&mut self, key: &Key, notice: &OnceNotice<'_>) {
@@ -42,17 +43,17 @@ impl Reporter {
         context: &RunContext<'_>,
         key: &Key,
         record: &JobRecord,
-        doubts: &[Doubt],
+        ambiguities: &[Ambiguity],
     ) {
         let run = context.run;
-        let doubts = self.warn_of_settings(doubts);
+        let ambiguities = self.warn_of_settings(ambiguities);
         // A line from a crontab has `--skip`, and whoever tries it by hand wants to know why nothing happens.
         let quiet = self.logger.output().quiet;
         let is_watched = io::stderr().is_terminal() && (quiet < 2 || run.is_skip());
         // Another deploy may have replaced this one since.
         let is_deploy = run.supersede && quiet == 0;
         let notice = match record.done {
-            _ if !doubts.is_empty() => OnceNotice::Doubted(record, &doubts),
+            _ if !ambiguities.is_empty() => OnceNotice::Doubted(record, &ambiguities),
             true if is_watched || is_deploy => OnceNotice::DoneInView(record),
             true => OnceNotice::AlreadyDone(record),
             false => OnceNotice::NoAttemptsLeft(record),
@@ -80,7 +81,7 @@ impl Reporter {
         }
         if let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted) {
             self.logger.log(&Notice::Run(&claim.key, RunNotice::AdopterCannotSupersede));
-        } else if context.clearance == Some(Clearance::WaitInTurn) {
+        } else if context.precheck == Some(PrecheckResult::WaitInTurn) {
             self.logger.log(&Notice::Once(self.key(context), &OnceNotice::RetryCannotSupersede));
         }
     }

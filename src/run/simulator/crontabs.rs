@@ -9,11 +9,11 @@ use kit::jobs::crontabs::{self, Tick};
 
 use crate::claim::ClaimId;
 use crate::key::Key;
+use crate::once::ambiguity::Ambiguity;
 use crate::once::attempt::{Attempt, Request, Step};
-use crate::once::doubt::Doubt;
 use crate::once::edit::Cadence;
+use crate::once::invocation::Invocation;
 use crate::once::job::JobNote;
-use crate::once::occasion::Occasion;
 use crate::once::period::Period;
 use crate::once::schedule::Schedule;
 use crate::once::{JobRecord, Once};
@@ -55,19 +55,19 @@ impl World {
         let interval = period.at(now, &TimeZone::UTC).unwrap();
         let once = Once { keep: period.kept_for(&interval), id: interval.id, attempts: None, again: false };
         let cadence = Cadence::new(period, TimeZone::UTC, now);
-        let occasion = Occasion { now, zone: TimeZone::UTC, cadence, doubts: Vec::new() };
+        let invocation = Invocation { now, zone: TimeZone::UTC, cadence, ambiguities: Vec::new() };
         let program = if self.bug == Some(Bug::OneProgramForAll) { "save" } else { tick.program };
-        let note = JobNote::new(&[Key::parse("a").unwrap()], program, &[], None).on(&occasion, &[]);
-        Attempt::new(&once, None, note, String::new(), [(claim, None)].into_iter()).on(occasion, true)
+        let note = JobNote::new(&[Key::parse("a").unwrap()], program, &[], None).on(&invocation, &[]);
+        Attempt::new(&once, None, note, String::new(), [(claim, None)].into_iter()).on(invocation, true)
     }
 
     fn answer(&mut self, attempt: &mut Attempt, request: Request, tick: &mut Tick) {
-        let is_mark = request.is_about_mark();
+        let is_warning_record = request.is_about_mark();
         match request {
             Request::Read(id) => attempt.on_record(0, id.clone(), self.records.get(&id).cloned()),
             Request::Offer(offer) => {
-                let is_lost =
-                    self.bug == Some(if is_mark { Bug::MarksLost } else { Bug::CopiesLost }) && offer.at_ms > 0;
+                let is_lost = self.bug == Some(if is_warning_record { Bug::MarksLost } else { Bug::CopiesLost })
+                    && offer.at_ms > 0;
                 let stored = self.records.get(&offer.id).filter(|stored| !offer.replaces(stored));
                 let kept = stored.cloned().unwrap_or_else(|| offer.dated(now_ms(tick)));
                 self.records.extend((!is_lost).then(|| (kept.id.clone(), kept.clone())));
@@ -102,7 +102,7 @@ impl World {
         });
         tick.has_started = refused.is_none();
         if self.bug != Some(Bug::DoubtsUnsaid) {
-            tick.said = attempt.doubts(refused.as_ref()).iter().map(Doubt::text).collect();
+            tick.said = attempt.ambiguities(refused.as_ref()).iter().map(Ambiguity::text).collect();
         }
         if let Some((_, success)) = attempt.success().filter(|_| !tick.fails) {
             self.answer(&mut attempt, Request::Offer(success), tick);

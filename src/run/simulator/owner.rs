@@ -12,13 +12,13 @@ use crate::claim::{
 };
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::lock::claimant::Clearance;
+use crate::lock::claimant::PrecheckResult;
 use crate::lock::query::{Answer, Query};
 use crate::once::attempt::{Attempt, Presence, Request};
 use crate::once::job::JobNote;
 use crate::once::{JobRecord, Once};
 use crate::report;
-use crate::run::admission::{Admission, AdmissionAction, Phase, Terms};
+use crate::run::admission::{Admission, AdmissionAction, Phase, WaitLimits};
 use crate::store::records::Recorded;
 use crate::store::{Locking as _, OpRequest, Outcome, StoreResult};
 
@@ -148,7 +148,7 @@ impl Owner {
             Attempt::new(&once, job.name, self.note(world), String::new(), claims)
         };
         let announces = matches!(job.order, Order::Build(_)) && !is_nested && !world.has(Bug::NoAnnouncement);
-        let terms = Terms {
+        let terms = WaitLimits {
             attempt: job.id.map(attempt),
             supersedes: job.order != Order::Plain && !world.has(Bug::RepeatSupersedes),
             announcements: self.keys.iter().filter(|_| announces).map(|_| self.record()).collect(),
@@ -249,14 +249,14 @@ impl Owner {
                 assert!(self.admissions[top].begin_recording(now, NO_DEADLINE));
             }
             _ if top > 0 => self.work(world),
-            AdmissionAction::Clear(clearance) => {
-                self.waits_in_turn = clearance == Clearance::WaitInTurn;
+            AdmissionAction::Clear(precheck) => {
+                self.waits_in_turn = precheck == PrecheckResult::WaitInTurn;
                 self.admissions.clear();
                 self.stage = Stage::Acquiring;
             }
             AdmissionAction::Admit(_) => self.start(world),
             AdmissionAction::Refuse(_, record) => {
-                self.run.names_other_command = !self.admissions[0].doubts(Some(&record)).is_empty();
+                self.run.names_other_command = !self.admissions[0].ambiguities(Some(&record)).is_empty();
                 let done = if world.has(Bug::SkipToldAsSuccess) { Verdict::Succeeded } else { Verdict::AlreadyDone };
                 self.end(world, if record.done { done } else { Verdict::NoAttemptsLeft });
             }

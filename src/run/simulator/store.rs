@@ -10,11 +10,11 @@ use crate::claim::{Applied, ClaimOptions, Memory, Op, State, without_supersede};
 use crate::clock::{BootInstant, ServerClock};
 use crate::history::Retention;
 use crate::key::Key;
-use crate::net::patience::Scout;
+use crate::net::extended_wait::Scout;
 use crate::report::OnceView;
+use crate::store::bulk::BulkValues;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::records::{Change, Leaves, Record, RecordName, RecordStore, Recorded};
-use crate::store::together::Together;
 use crate::store::{
     Backend as _, Cancel, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, KeyStatus, Locking, Obstacle,
     OpRequest, OptionSupport, Options, Outcome, PastClaim, Query, Records as _, StoreError, StoreResult, Visit,
@@ -177,11 +177,11 @@ impl RecordStore for Client {
         unreachable!("the log is off")
     }
 
-    fn read_together(&mut self, _: &[RecordName], _: BootInstant) -> StoreResult<Together<Leaves>> {
+    fn read_in_bulk(&mut self, _: &[RecordName], _: BootInstant) -> StoreResult<BulkValues<Leaves>> {
         unreachable!("not part of a run")
     }
 
-    fn holders_together(&mut self, _: &[Key], _: BootInstant) -> StoreResult<Together<Vec<claim::ClaimId>>> {
+    fn holders_in_bulk(&mut self, _: &[Key], _: BootInstant) -> StoreResult<BulkValues<Vec<claim::ClaimId>>> {
         unreachable!("not part of a run")
     }
 

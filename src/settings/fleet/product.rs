@@ -14,8 +14,8 @@ use crate::cli::{self, Cli};
 use crate::exit::ExitKind;
 use crate::history::{ALREADY_DONE, Cause, History, LogEntry, LogEvent, RunResult, keep_newest};
 use crate::once::JobRecord;
+use crate::once::ambiguity::Ambiguity;
 use crate::once::attempt::{Attempt, Presence, Request, Step};
-use crate::once::doubt::Doubt;
 use crate::once::job::JobNote;
 use crate::report::job::JobView;
 use crate::report::{KeyView, Owner, metrics};
@@ -97,13 +97,13 @@ impl<'a> Product<'a> {
             ttl_ms: TTL,
             record: owner.to_record(run.claim_options()),
         };
-        let attempt = run.once.as_ref().zip(run.occasion.clone()).map(|(once, mut occasion)| {
-            occasion.doubts.extend(run.period_doubt.clone().map(Doubt::OtherPeriod));
+        let attempt = run.once.as_ref().zip(run.invocation.clone()).map(|(once, mut invocation)| {
+            invocation.ambiguities.extend(run.period_doubt.clone().map(Ambiguity::OtherPeriod));
             let odd = self.has(Bug::OtherArguments) && self.claims % 2 == 1;
             let args = [PROGRAM.as_bytes(), if odd { b"-v" } else { b"-q" }];
-            let note = JobNote::new(&run.keys, PROGRAM, &args, run.period_begins_ms).on(&occasion, &args);
+            let note = JobNote::new(&run.keys, PROGRAM, &args, run.period_begins_ms).on(&invocation, &args);
             let claims = [(claim.id, None)].into_iter();
-            Attempt::new(once, run.once_name.as_deref(), note, host.into(), claims).on(occasion, true)
+            Attempt::new(once, run.once_name.as_deref(), note, host.into(), claims).on(invocation, true)
         });
         Process { run, claim, attempt }
     }
@@ -151,8 +151,8 @@ impl<'a> Product<'a> {
             step = self.settle(&mut process, Attempt::under_lock, now);
         }
         let refusal = if let Step::Refuse(_, record) = step { Some(record) } else { None };
-        let doubts = process.attempt.iter().flat_map(|attempt| attempt.doubts(refusal.as_ref()));
-        mail.extend(doubts.map(|doubt| doubt.text()));
+        let ambiguities = process.attempt.iter().flat_map(|attempt| attempt.ambiguities(refusal.as_ref()));
+        mail.extend(ambiguities.map(|ambiguity| ambiguity.text()));
         let Some(record) = refusal else {
             self.holder = Some(process);
             return Outcome { has_started: true, is_done: false, mail };

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
+use super::bulk::{Lock, locks};
 use super::client::{Client, Commit, TTLS_TO_EXPIRY};
 use super::layout::{KvPair, LOCK, Subtree};
-use super::together::{Lock, locks};
 use super::url::LONGEST_DELAY;
 use super::wait::queue;
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::together::Together;
-use crate::store::{Foreign, Found, Inspection, KeyStatus, StoreError, StoreResult, Visit, glob, together};
+use crate::store::bulk::BulkValues;
+use crate::store::{Foreign, Found, Inspection, KeyStatus, StoreError, StoreResult, Visit, bulk, glob};
 use crate::text::{short, short_ms, shown};
 
 /// How much of a key's name is shown, in characters.
@@ -164,7 +164,7 @@ fn names_like(client: &mut Client, start: &str, deadline: BootInstant) -> StoreR
     Ok(names?.unwrap_or_default())
 }
 
-fn read_together(client: &mut Client, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<(Subtree, Known)>> {
+fn read_in_bulk(client: &mut Client, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<(Subtree, Known)>> {
     let locks = locks(client, keys, deadline)?;
     let abandoned: Vec<_> = locks.iter().flatten().flat_map(|lock| lock.tree.abandoned()).collect();
     // A token that may test only some of the keys tests each alone.
@@ -194,8 +194,8 @@ pub(super) fn find_keys(
     };
     let all: Vec<_> = names.iter().filter_map(key_of).collect();
     let mut done = 0;
-    for keys in all.chunks(together::MOST_KEYS) {
-        for (key, lock) in together::attempt(keys, || read_together(client, keys, deadline())) {
+    for keys in all.chunks(bulk::MOST_KEYS) {
+        for (key, lock) in bulk::attempt(keys, || read_in_bulk(client, keys, deadline())) {
             let status = match lock {
                 Some((tree, known)) => status_of(client, &tree, known, deadline())?,
                 None => key_status(client, key, deadline())?,

@@ -2,12 +2,12 @@
 
 use super::client::{Client, Commit};
 use super::layout::{KvOp, KvPair, ROOT};
-use super::{Consul, together};
+use super::{Consul, bulk};
 use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ServerClock, wall_ms};
 use crate::key::Key;
+use crate::store::bulk::BulkValues;
 use crate::store::records::{Change, Leaves, Record, RecordName, RecordStore};
-use crate::store::together::Together;
 use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, Query, StoreResult, Visit};
 
 impl Consul {
@@ -46,9 +46,9 @@ impl RecordStore for Consul {
     }
 
     /// An empty folder may be hidden, so it is read alone.
-    fn read_together(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<Together<Leaves>> {
+    fn read_in_bulk(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<BulkValues<Leaves>> {
         let prefixes: Vec<_> = starts.iter().map(|start| self.record_path(start)).collect();
-        let found = together::read(&mut self.client, &prefixes, deadline)?;
+        let found = bulk::read(&mut self.client, &prefixes, deadline)?;
         let leaves = |(start, pairs): (&RecordName, Option<Vec<KvPair>>)| {
             let folder = self.record_path(&start.sibling(String::new()));
             let leaf = |pair: &KvPair| Some((pair.key.strip_prefix(&folder)?.into(), record(pair)));
@@ -57,9 +57,9 @@ impl RecordStore for Consul {
         Ok(starts.iter().zip(found).map(leaves).collect())
     }
 
-    fn holders_together(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Vec<ClaimId>>> {
-        let holders = |lock: together::Lock| lock.tree.holders(wall_ms()).map(|holder| holder.claim.id).collect();
-        Ok(together::locks(&mut self.client, keys, deadline)?.into_iter().map(|lock| lock.map(holders)).collect())
+    fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>> {
+        let holders = |lock: bulk::Lock| lock.tree.holders(wall_ms()).map(|holder| holder.claim.id).collect();
+        Ok(bulk::locks(&mut self.client, keys, deadline)?.into_iter().map(|lock| lock.map(holders)).collect())
     }
 
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {

@@ -9,7 +9,7 @@ use super::client::api::{self, KeyValue};
 use super::layout::{self, Listing, ROOT, Ticket, TicketState};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{Foreign, Found, KeyStatus, StoreResult, Visit, glob, together};
+use crate::store::{Foreign, Found, KeyStatus, StoreResult, Visit, bulk, glob};
 use crate::text::shown;
 
 /// For how many holders the remaining lease is read, at one request each. The others are shown with their whole ttl.
@@ -113,8 +113,8 @@ impl Etcd {
     /// Reports those of `keys` that are in use. Returns false if `on_event` has ended the search.
     fn visit_keys(&mut self, keys: &[Key], request_timeout: Duration, on_event: Visit<'_>) -> StoreResult<bool> {
         let deadline = || BootInstant::now() + request_timeout;
-        for keys in keys.chunks(together::MOST_KEYS) {
-            for (key, listing) in together::attempt(keys, || self.listings(keys, deadline())) {
+        for keys in keys.chunks(bulk::MOST_KEYS) {
+            for (key, listing) in bulk::attempt(keys, || self.listings(keys, deadline())) {
                 let listing = listing.map_or_else(|| self.read_listing(key, deadline()), Ok)?;
                 let status = self.status_of(&listing, deadline())?;
                 if !status.is_unknown() && !on_event(Found::Key(key.clone(), status.into())) {

@@ -7,8 +7,8 @@ use super::layout::{Listing, ROOT, Ticket};
 use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
+use crate::store::bulk::BulkValues;
 use crate::store::records::{Change, Leaves, Record, RecordName, RecordStore};
-use crate::store::together::Together;
 use crate::store::{ClaimOutcome, PastClaim, Query, StoreResult, Visit};
 
 impl Etcd {
@@ -62,11 +62,11 @@ impl RecordStore for Etcd {
         Ok(self.for_records(|client| client.txn(&api::txn(&conditions, &writes, &[]), deadline))?.succeeded)
     }
 
-    fn read_together(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<Together<Leaves>> {
+    fn read_in_bulk(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<BulkValues<Leaves>> {
         self.records_like(starts, deadline)
     }
 
-    fn holders_together(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Vec<ClaimId>>> {
+    fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>> {
         let holders = |Listing { all, holding, .. }| {
             all.iter().take(holding).filter_map(|(kv, _)| Ticket::parse(kv)).map(|ticket| ticket.claim.id).collect()
         };

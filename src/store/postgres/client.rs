@@ -21,7 +21,7 @@ use super::{PostgresUrl, creation, sql};
 use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ServerClock, ms, wall_ms};
 use crate::net::cancel::Cancel;
-use crate::net::patience;
+use crate::net::extended_wait;
 use crate::net::stream::ready;
 use crate::store::{ConnectionState, Options, StoreError, StoreResult};
 
@@ -172,7 +172,7 @@ impl Client {
         }
         self.connection.take_if(|connection| connection.take_in(deadline).is_err());
         // Without patience, nothing would find out in time that such a connection is dead.
-        self.connection.take_if(|connection| connection.is_owed() && patience::latest(deadline) == deadline);
+        self.connection.take_if(|connection| connection.is_owed() && extended_wait::latest(deadline) == deadline);
         if self.connection.is_none() {
             let began = BootInstant::now();
             let connection = self.connector.connect(deadline);
@@ -191,7 +191,7 @@ impl Client {
     }
 
     fn exchange(&mut self, statements: &str, writes: bool, deadline: BootInstant) -> StoreResult<Reply> {
-        let timeout_ms = ms(patience::latest(deadline).left() + SERVER_PATIENCE).min(i32::MAX as u64);
+        let timeout_ms = ms(extended_wait::latest(deadline).left() + SERVER_PATIENCE).min(i32::MAX as u64);
         let settings = format!("{SETTINGS}; {}", sql::set_local("statement_timeout", timeout_ms));
         let sent = BootInstant::now();
         let reply = self.with_connection(writes, |connection| connection.request(&settings, statements, deadline));

@@ -8,7 +8,7 @@ use super::{Postgres, recovery, sql};
 use crate::claim::{ClaimId, Op, State};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::{Foreign, Found, KeyStatus, Obstacle, Query, StoreError, StoreResult, Visit, glob, together};
+use crate::store::{Foreign, Found, KeyStatus, Obstacle, Query, StoreError, StoreResult, Visit, bulk, glob};
 use crate::timing;
 
 /// Adds a row of [`sql::excerpt`], where the clock comes first. `None` if it is damaged.
@@ -112,8 +112,8 @@ impl Postgres {
         let deadline = || BootInstant::now() + query.request_timeout;
         let mut keys = self.read_keys(&sql::keys_in_use(self.schema()), deadline())?;
         keys.retain(|key| glob::selects(query.pattern, key.as_str()));
-        for keys in keys.chunks(together::MOST_KEYS) {
-            for (key, status) in together::attempt(keys, || self.statuses(keys, deadline())) {
+        for keys in keys.chunks(bulk::MOST_KEYS) {
+            for (key, status) in bulk::attempt(keys, || self.statuses(keys, deadline())) {
                 let found = match status.map_or_else(|| self.key_status(key, deadline()), Ok) {
                     Ok(status) if status.is_unknown() => continue,
                     Ok(status) => Found::Key(key.clone(), status.into()),

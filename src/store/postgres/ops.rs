@@ -10,7 +10,7 @@ use super::{ClaimState, Postgres, sql};
 use crate::claim::{AcquireResult, ClaimId, Entry, EventKind, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
-use crate::net::patience;
+use crate::net::extended_wait;
 use crate::store::records::ABSENT;
 use crate::store::{Outcome, Pace, Recovery, StoreError, StoreResult, policy};
 
@@ -69,7 +69,7 @@ impl Postgres {
             }
             let plan = Plan::of(&excerpt, op, &decision, new_version()?);
             // A frozen server must not grant what its client has given up. A release may come at any time.
-            let left_us = ms(patience::latest(deadline).left()) * 1000;
+            let left_us = ms(extended_wait::latest(deadline).left()) * 1000;
             let by_us = if matches!(op, Op::Ask(_)) { excerpt.now_us + left_us } else { NUMBER_LIMIT };
             let woken = self.to_wake(key, op, &excerpt, &decision);
             let mut commit = sql::commit(self.schema(), key, &plan, op.id(), &woken, by_us);

@@ -8,8 +8,8 @@ use super::{Postgres, sql};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
+use crate::store::bulk::BulkValues;
 use crate::store::records::{ABSENT, Change, Leaves, OwnBuilds, Record, RecordName, RecordStore};
-use crate::store::together::Together;
 use crate::store::{ClaimOutcome, Obstacle, PastClaim, Query, Recovers, StoreResult, Visit};
 
 /// How many names one request of a sweep reads.
@@ -92,11 +92,11 @@ impl RecordStore for Postgres {
         Ok(self.client.write(&statement, deadline)?.len() == 2)
     }
 
-    fn read_together(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<Together<Leaves>> {
+    fn read_in_bulk(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<BulkValues<Leaves>> {
         self.records_like(starts, deadline)
     }
 
-    fn holders_together(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Vec<ClaimId>>> {
+    fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>> {
         Ok(self.statuses(keys, deadline)?.into_iter().map(|status| Some(status?.holder_ids())).collect())
     }
 

@@ -9,7 +9,7 @@ use super::{Postgres, sql};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::net::patience;
+use crate::net::extended_wait;
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
@@ -89,7 +89,7 @@ impl Postgres {
         loop {
             match if is_due { self.poll(claims, until) } else { Ok(None) } {
                 // Another slow poll would take the time that the renewal needs.
-                Ok(None) if patience::was_needed() => return Ok(ids.first().copied()),
+                Ok(None) if extended_wait::was_needed() => return Ok(ids.first().copied()),
                 Ok(None) => {}
                 // The request that is due now finds out more.
                 Err(error) if error.is_transient() && until.left().is_zero() => return Ok(None),

@@ -6,7 +6,7 @@ use super::Quorum;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::once::JobRecord;
-use crate::once::doubt::is_mark;
+use crate::once::ambiguity::is_warning_record;
 use crate::store::{Backend, StoreResult};
 
 /// The record that counts among those of one ID. Of two with the same rank, that is not the one of the `offer`.
@@ -15,7 +15,7 @@ fn highest<'a>(records: &'a [JobRecord], offer: Option<&JobRecord>) -> Option<&'
     let standing = records.iter().filter(|record| !records.iter().any(|other| other.done && record.has_missed(other)));
     standing.max_by_key(|record| {
         let is_rival = offer.is_some_and(|offer| record.claim != offer.claim);
-        (record.rank(), is_mark(&record.id).then_some(record.claim), is_rival)
+        (record.rank(), is_warning_record(&record.id).then_some(record.claim), is_rival)
     })
 }
 

@@ -11,7 +11,7 @@ use crate::claim::{AcquireRequest, AcquireResult, ClaimId, Op, OpResult, RenewRe
 use crate::clock::{self, BootInstant};
 use crate::history::LogEntry;
 use crate::key::Key;
-use crate::net::patience;
+use crate::net::extended_wait;
 use crate::store::{Ballot, Lack, Locking as _, OpRequest, Recovery, Requirement, StoreError, StoreResult};
 use crate::text::short;
 use crate::timing;
@@ -35,9 +35,8 @@ impl Quorum {
         let id = op.id();
         let result = match op {
             // The votes of a try count only if they are close together: see `try_ends`.
-            Op::Ask(request) => {
-                patience::without(|| self.acquire(&pool, key, request, note, recovery, deadline)).map(OpResult::Ask)
-            }
+            Op::Ask(request) => extended_wait::without(|| self.acquire(&pool, key, request, note, recovery, deadline))
+                .map(OpResult::Ask),
             Op::Renew(renew) => {
                 let was_woken = self.woken.remove(&id);
                 pool.renew(key, renew, self.contender(key, id), was_woken, deadline).map(OpResult::Renew)

@@ -12,7 +12,7 @@ use super::worker::{Delivery, JobKind, Worker, WorkerJob, WorkerState};
 use super::{Quorum, health};
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
-use crate::net::patience::{Awaited, Loan};
+use crate::net::extended_wait::{Awaited, Loan};
 use crate::net::poll::{self, Woken};
 use crate::store::{Backend, BackendUrl, Options, Outcome, Recovery, StoreError, StoreResult};
 

@@ -5,7 +5,7 @@ use super::{Quorum, tally};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::net::patience;
+use crate::net::extended_wait;
 use crate::store::{Backend, StoreResult};
 use crate::timing;
 
@@ -24,7 +24,7 @@ impl Quorum {
         let listen = move |store: &mut dyn Backend, until| {
             store.wait(&claims.iter().map(|(key, id)| (key, *id)).collect::<Vec<_>>(), until)
         };
-        let mut round = patience::without(|| pool.send(JobKind::Listen, until, |_| true, listen));
+        let mut round = extended_wait::without(|| pool.send(JobKind::Listen, until, |_| true, listen));
         let woken = |replies: &tally::Replies<Option<ClaimId>>| tally::successes(replies).find_map(|woken| *woken);
         round.gather(until, |replies| woken(replies).is_some() || tally::has_majority_failed(replies))?;
         self.woken.extend(woken(&round.replies));

@@ -9,11 +9,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use super::bulk::histories;
 use super::log::{OpenRun, Release};
 use super::name::HEAD;
 use super::read::spelling;
 use super::supersede::{self, Arrival};
-use super::together::histories;
 use super::writer::LogWriter;
 use super::{RecordName, RecordStore, compact, history, once, sweep, time};
 use crate::claim::{
@@ -22,14 +22,14 @@ use crate::claim::{
 use crate::clock::{BootInstant, ms};
 use crate::history::{History, LogEntry, LogEvent, Retention, Totals};
 use crate::key::Key;
-use crate::net::patience::{self, Scout};
+use crate::net::extended_wait::{self, Scout};
 use crate::once::JobRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Intent, Liveness, Locking, LogKind,
     Obstacle, OpRequest, OptionSupport, Options, Outcome, PastClaim, Query, Records, Recovers, Recovery, Repairs,
-    Scope, StoreError, StoreResult, Visit, Voter, policy, together,
+    Scope, StoreError, StoreResult, Visit, Voter, bulk, policy,
 };
 use crate::timing;
 
@@ -216,7 +216,7 @@ impl<S: RecordStore> Recorded<S> {
         let key = request.key;
         let mut claim = self.take_claim(key, acquire.id);
         let outcome = self.contend(request, acquire, deadline);
-        patience::end_unless_needed();
+        extended_wait::end_unless_needed();
         self.log_losses(key, deadline);
         let now_ms = time::now_ms(&self.store);
         match outcome.result {
@@ -224,7 +224,7 @@ impl<S: RecordStore> Recorded<S> {
                 let waited_ms = Some(if claim.has_waited { ms(BootInstant::now().since(claim.began)) } else { 0 });
                 let entry = entry(LogEvent::Acquired, acquire.id, acquire.limit, Some(token), &acquire.record);
                 claim.grant(LogEntry { waited_ms, ..entry }, left_ms, now_ms);
-                if !(claim.has_waited || patience::was_needed()) || !acquire.process {
+                if !(claim.has_waited || extended_wait::was_needed()) || !acquire.process {
                     let limit = timing::LONGEST_TRY.min(Duration::from_millis(acquire.ttl_ms) / GRANT_SHARE);
                     let deadline = self.patiently(deadline, BootInstant::now() + limit);
                     claim.writer.flush(&mut self.store, deadline);
@@ -247,7 +247,7 @@ impl<S: RecordStore> Recorded<S> {
 
     fn renew(&mut self, request: OpRequest<'_>, renew: &RenewRequest, deadline: BootInstant) -> Outcome {
         let outcome = self.store.apply(request, deadline);
-        patience::end_unless_needed();
+        extended_wait::end_unless_needed();
         self.log_losses(request.key, deadline);
         if let Ok(OpResult::Renew(RenewResult::Renewed { left_ms, restored: true })) = outcome.result {
             let mut claim = self.take_claim(request.key, renew.id);
@@ -267,10 +267,10 @@ impl<S: RecordStore> Recorded<S> {
         let has_held = claim.is_granted || note.is_some_and(|note| note.held_ms.is_some() && !note.is_step());
         if has_held || is_revocation {
             claim.end(request, !is_revocation, time::now_ms(&self.store));
-            patience::with_half(|| claim.flush_ahead(&mut self.store, BootInstant::now() + deadline.left() / 2));
+            extended_wait::with_half(|| claim.flush_ahead(&mut self.store, BootInstant::now() + deadline.left() / 2));
         }
         let mut outcome = self.store.apply(request, deadline);
-        patience::end_unless_needed();
+        extended_wait::end_unless_needed();
         self.log_losses(key, deadline);
         // Otherwise only now, since the reply may be the first to show the store's time.
         claim.end(request, false, time::now_ms(&self.store));
@@ -330,9 +330,9 @@ impl<S: RecordStore> Locking for Recorded<S> {
         for claim in self.claims.values_mut().filter(|claim| !claim.is_ending && until.left() >= needed) {
             // The log must leave the next renewal its time.
             let deadline = until.min(BootInstant::now() + timing::LONGEST_TRY);
-            patience::ending_at(until + timing::LONGEST_TRY, || claim.flush_ahead(&mut self.store, deadline));
+            extended_wait::ending_at(until + timing::LONGEST_TRY, || claim.flush_ahead(&mut self.store, deadline));
         }
-        if patience::was_needed() {
+        if extended_wait::was_needed() {
             return Ok(claims.first().map(|(_, id)| *id));
         }
         self.store.wait(claims, until)
@@ -376,7 +376,7 @@ impl<S: RecordStore> Locking for Recorded<S> {
 impl<S: RecordStore> Records for Recorded<S> {
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         let allowed = deadline.left();
-        let read = together::attempt(keys, || histories(&mut self.store, keys, newest, deadline));
+        let read = bulk::attempt(keys, || histories(&mut self.store, keys, newest, deadline));
         let mut alone = |key| history::history(&mut self.store, key, newest, BootInstant::now() + allowed);
         read.into_iter().map(|(key, log)| log.map_or_else(|| alone(key), Ok)).collect()
     }

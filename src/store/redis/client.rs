@@ -30,7 +30,7 @@ use crate::claim::Op;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::net::patience;
+use crate::net::extended_wait;
 use crate::net::stream::Abort;
 use crate::store::{Options, Pace, StoreError, StoreResult};
 
@@ -496,7 +496,7 @@ impl Client {
         let is_overdue = mem::take(&mut self.is_pop_overdue);
         if is_overdue && matches!(op, Op::Ask(_)) && self.connection.is_none() {
             let half_time = BootInstant::now() + deadline.left() / 2;
-            self.connection = patience::without(|| self.unanswered.recover(half_time))?;
+            self.connection = extended_wait::without(|| self.unanswered.recover(half_time))?;
         }
         Ok(())
     }

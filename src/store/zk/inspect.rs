@@ -8,7 +8,7 @@ use super::layout::{LEASES, LOCKS, LockNode, NodeData, Recipe, entry};
 use super::{Zk, records};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{Foreign, Found, KeyStatus, StoreResult, Visit, glob, together};
+use crate::store::{Foreign, Found, KeyStatus, StoreResult, Visit, bulk, glob};
 use crate::text::shown_bytes;
 
 /// A server's default for `maxSessionTimeout`: 20 ticks of 2 s.
@@ -115,7 +115,7 @@ impl Zk {
                 keys.extend(key.filter(|key| is_key && glob::selects(pattern, key.as_str())));
             }
             let deadline = || BootInstant::now() + request_timeout;
-            for (key, status) in together::attempt(&keys, || self.statuses(&keys, deadline())) {
+            for (key, status) in bulk::attempt(&keys, || self.statuses(&keys, deadline())) {
                 let status = status.map_or_else(|| self.key_status(key, deadline()), Ok)?;
                 if !status.is_unknown() && !on_event(Found::Key(key.clone(), status.into())) {
                     return Ok(());

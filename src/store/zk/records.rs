@@ -7,8 +7,8 @@ use super::{Zk, acl, tree};
 use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
+use crate::store::bulk::BulkValues;
 use crate::store::records::{ABSENT, Change, Leaves, Record, RecordName, RecordStore};
-use crate::store::together::Together;
 use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, Query, StoreError, StoreResult, Visit};
 
 /// No key has a node of this name.
@@ -127,11 +127,11 @@ impl RecordStore for Zk {
         }
     }
 
-    fn read_together(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<Together<Leaves>> {
+    fn read_in_bulk(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<BulkValues<Leaves>> {
         self.records_like(starts, deadline)
     }
 
-    fn holders_together(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Vec<ClaimId>>> {
+    fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>> {
         Ok(self.statuses(keys, deadline)?.into_iter().map(|status| Some(status?.holder_ids())).collect())
     }
 

@@ -12,7 +12,7 @@ use crate::history::{History, KEPT_FAILURES};
 use crate::key::Key;
 use crate::report::{self, KeyView, Notice};
 use crate::settings::Settings;
-use crate::store::{Scope, glob, together};
+use crate::store::{Scope, bulk, glob};
 use crate::subcommand::client::Client;
 use crate::subcommand::damage::why_damaged;
 use crate::subcommand::search::search;
@@ -79,7 +79,7 @@ fn holder_of(lock: &KeyView) -> Option<String> {
 impl Export<'_> {
     fn write(&mut self, keys: BTreeSet<Key>) -> anyhow::Result<()> {
         report::print(&file::header(&self.client.store.name(), wall_ms()))?;
-        for keys in Vec::from_iter(keys).chunks(together::MOST_KEYS) {
+        for keys in Vec::from_iter(keys).chunks(bulk::MOST_KEYS) {
             let logs = self.client.request(|store, deadline| store.history(keys, KEPT_FAILURES, deadline));
             let mut logs = match logs {
                 Err(error) if is_about_a_key(&error) => Vec::new().into_iter(),

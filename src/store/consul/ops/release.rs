@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Operation;
 use crate::claim::{ReleaseResult, RenewResult, RevokeResult};
 use crate::clock::{BootInstant, wall_ms};
-use crate::net::patience;
+use crate::net::extended_wait;
 use crate::store::StoreError::{self, Config};
 use crate::store::StoreResult;
 use crate::store::consul::client::TTLS_TO_EXPIRY;
@@ -16,7 +16,7 @@ use crate::timing;
 impl Operation<'_> {
     pub(super) fn release(&mut self) -> StoreResult<ReleaseResult> {
         // A run that gives up on a silent store leaves no time. One request must still go out, to undo a late grant.
-        if patience::latest(self.deadline).left().is_zero() && self.state.session.is_some() {
+        if extended_wait::latest(self.deadline).left().is_zero() && self.state.session.is_some() {
             self.deadline = BootInstant::now() + timing::FIRST_PAUSE;
             return self.end_session().map(|()| ReleaseResult::Unknown);
         }

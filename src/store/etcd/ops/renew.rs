@@ -6,7 +6,7 @@
 //! After an election the ticket moves to a new lease. In older versions of etcd, a leader that wakes from a stall
 //! revokes the leases that have expired on its own clock, although its successor has renewed them.
 
-use crate::claim::record::may_pause;
+use crate::claim::metadata::may_pause;
 use crate::claim::{AcquireRequest, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backlog::Backlog;
 use super::extras::Extras;
-use crate::claim::record::may_pause;
+use crate::claim::metadata::may_pause;
 use crate::claim::{AcquireRequest, Applied, ClaimId, ClaimOptions, Entry, EventKind, Memory, Op, RenewRequest, State};
 use crate::clock::{ms, us, wall};
 use crate::store::local::client::host::Host;

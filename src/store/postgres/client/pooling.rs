@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::Client;
 use super::connection::Connection;
 use crate::clock::BootInstant;
-use crate::net::patience;
+use crate::net::extended_wait;
 use crate::timing;
 
 /// A run that is shorter than this needs no second login.
@@ -74,7 +74,7 @@ impl Client {
     fn probe_pooler(&mut self) -> Option<bool> {
         let round_trips = self.state().round_trip.unwrap_or_default() * PROBE_ROUND_TRIPS;
         let deadline = BootInstant::now() + (LEAST_TIMEOUT + round_trips).min(timing::LONGEST_TRY);
-        patience::without(|| self.shares_backend(deadline))
+        extended_wait::without(|| self.shares_backend(deadline))
     }
 
     /// Lets a second connection take turns with the first.

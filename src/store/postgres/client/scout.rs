@@ -4,7 +4,7 @@ use super::Client;
 use super::errors::Failure;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
-use crate::net::patience::Scout;
+use crate::net::extended_wait::Scout;
 use crate::net::stream::Abort;
 use crate::store::{StoreResult, policy};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, Op, OpResult, RenewRequest, RenewResult};
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
-use crate::net::patience;
+use crate::net::extended_wait;
 use crate::store::quorum::contender::{Broadcast, Contender, try_ends};
 use crate::store::quorum::pool::{Round, STRAGGLER, WorkerPool};
 use crate::store::quorum::tally::{self, Election};
@@ -183,7 +183,8 @@ impl WorkerPool {
             renew.number.is_none()
                 && tally::successes(replies).any(|result| *result == OpResult::Renew(RenewResult::Gone))
         };
-        let mut round = self.propose(key, contender.renewal(renew, patience::latest(deadline)), deadline, |_| true);
+        let mut round =
+            self.propose(key, contender.renewal(renew, extended_wait::latest(deadline)), deadline, |_| true);
         round.gather_majority()?;
         let is_split = |replies: &tally::Replies<OpResult>| {
             tally::has_majority(replies) && is_missing(replies) && tally::renewal(replies).is_none()
@@ -225,7 +226,7 @@ impl WorkerPool {
         let held = self.inspect(key, deadline)?.holders.into_iter().find(|held| held.id == renew.id);
         Ok(held.map(|Entry { limit, number: token, record, .. }| {
             let restoring = RenewRequest { limit, number: Some(token), record, ..renew.clone() };
-            self.propose(key, contender.renewal(&restoring, patience::latest(deadline)), deadline, |_| true)
+            self.propose(key, contender.renewal(&restoring, extended_wait::latest(deadline)), deadline, |_| true)
         }))
     }
 

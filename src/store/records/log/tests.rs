@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::*;
 use crate::claim::Limit;
-use crate::claim::record::ACQUIRE;
+use crate::claim::metadata::ACQUIRE;
 use crate::exit::ExitKind;
 use crate::history::{Cause, RunResult};
 use crate::report::Owner;

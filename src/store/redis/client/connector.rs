@@ -14,7 +14,7 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::dial::{Dialer, Endpoint};
-use crate::net::patience;
+use crate::net::extended_wait;
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::{TlsClient, TlsFailure};
 use crate::store::access::PasswordSource;
@@ -192,7 +192,7 @@ impl Connector {
     fn handshake(&mut self, stream: &mut Stream, deadline: BootInstant) -> io::Result<()> {
         let soon = BootInstant::now() + TLS_SILENCE;
         if !self.has_answered && soon < deadline {
-            match patience::without(|| stream.handshake(soon)) {
+            match extended_wait::without(|| stream.handshake(soon)) {
                 Err(err) if Abort::of(&err) == Some(Abort::Late) => {
                     if let Some([b'+' | b'-', _]) =
                         self.probe(&cmd("PING").get_packed_command(), soon + deadline.left() / 2)

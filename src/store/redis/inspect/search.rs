@@ -13,7 +13,7 @@ use crate::store::redis::client::errors::BYPASS_PROXY;
 use crate::store::redis::client::reply::items;
 use crate::store::redis::layout::{BUILD_KEY, LOG_KEYS, ONCE_KEY, key_of};
 use crate::store::redis::{Redis, inspect};
-use crate::store::{Found, Inspection, KeyStatus, Scope, StoreError, StoreResult, Visit, glob, together};
+use crate::store::{Found, Inspection, KeyStatus, Scope, StoreError, StoreResult, Visit, bulk, glob};
 
 /// Keys per SCAN: a few milliseconds of server time. `cargo bench --bench load` measures it.
 const STEP: u64 = 3000;
@@ -117,7 +117,7 @@ impl<'a> Search<'a> {
             candidates.extend(self.keys_with(&LOG_KEYS, names));
         }
         candidates.retain(|key| self.inspected.insert(key.clone()));
-        for keys in candidates.chunks(together::MOST_KEYS) {
+        for keys in candidates.chunks(bulk::MOST_KEYS) {
             for (key, status) in self.inspect(store, keys)? {
                 self.reported.insert(key.clone());
                 if !each(Found::Key(key, status.into())) {

@@ -23,7 +23,7 @@ use crate::claim::OpResult;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::dial::Endpoint;
-use crate::net::patience;
+use crate::net::extended_wait;
 use crate::store::doctor::in_parallel;
 use crate::store::redis::acl;
 use crate::store::redis::client::Client;
@@ -170,7 +170,7 @@ impl Router {
         loop {
             let reply = match step {
                 // On a slow server, a third round trip could cost the lease.
-                Step::ListReplicas if patience::was_needed() || self.nodes[0].client.round_trip() > Some(SLOW) => {
+                Step::ListReplicas if extended_wait::was_needed() || self.nodes[0].client.round_trip() > Some(SLOW) => {
                     let count = self.topology.replicas_of(master);
                     let listed;
                     (listed, copies) =

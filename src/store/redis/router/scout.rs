@@ -8,7 +8,7 @@ use super::{Router, Trust};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::net::patience::Scout;
+use crate::net::extended_wait::Scout;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::{StoreResult, policy};
 

@@ -8,7 +8,7 @@ use crate::claim::{ClaimId, Op};
 use crate::clock::{self, BootInstant};
 use crate::history::{History, Totals};
 use crate::key::Key;
-use crate::net::patience::Scout;
+use crate::net::extended_wait::Scout;
 use crate::once::JobRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::redis::Redis;

@@ -11,7 +11,7 @@ use super::{LEAST_WAIT, sleep};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::net::patience;
+use crate::net::extended_wait;
 use crate::net::stream::Abort;
 use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
@@ -59,7 +59,7 @@ impl Redis {
         }
         if self.client.may_open_tracker() && self.has_time(until) {
             let deadline = until.min(self.check_ends());
-            patience::without(|| self.client.open_tracker(deadline))?;
+            extended_wait::without(|| self.client.open_tracker(deadline))?;
         }
         Ok(self.client.tracker().is_some())
     }
@@ -115,7 +115,7 @@ impl Redis {
         until: BootInstant,
     ) -> StoreResult<Option<ClaimId>> {
         let reads = self.presence_reads(claims);
-        if reads.is_empty() || !self.has_time(until) || patience::was_needed() {
+        if reads.is_empty() || !self.has_time(until) || extended_wait::was_needed() {
             return Ok(hurried(claims));
         }
         let deadline = until.min(self.check_ends());
@@ -195,7 +195,7 @@ impl Redis {
 
 /// After a slow reply a holder renews at once, since another read would take the time that the renewal needs.
 fn hurried(claims: &[(&Key, ClaimId)]) -> Option<ClaimId> {
-    claims.first().filter(|_| patience::was_needed()).map(|(_, id)| *id)
+    claims.first().filter(|_| extended_wait::was_needed()).map(|(_, id)| *id)
 }
 
 fn first_missing(reads: &[PresenceRead], replies: &[Value]) -> Option<ClaimId> {

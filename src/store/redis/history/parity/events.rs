@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::tz::TimeZone;
 use kit::Random;
 
-use crate::claim::record::{self, ACQUIRE, HOLD};
+use crate::claim::metadata::{self, ACQUIRE, HOLD};
 use crate::claim::{ClaimId, ClaimOptions, Entry, Limit};
 use crate::exit::ExitKind;
 use crate::history::due::Due;
@@ -172,7 +172,7 @@ impl Events {
             self.timetable = timetable(&mut self.random);
         }
         let granted_ms = self.random.percent(70).then_some(claim.since_ms);
-        let is_scheduled = record::due_ms(&claim.record).is_some() || self.random.one_in(9);
+        let is_scheduled = metadata::due_ms(&claim.record).is_some() || self.random.one_in(9);
         is_scheduled.then(|| self.timetable.due(claim.since_ms, granted_ms, self.now_ms))?
     }
 
@@ -222,7 +222,7 @@ impl Events {
 
     fn end(&mut self, claim: &Entry) -> LogEntry {
         let mut end = self.exit();
-        if record::is_acquire_or_hold(&claim.record) && end.result == Some(RunResult::Succeeded) {
+        if metadata::is_acquire_or_hold(&claim.record) && end.result == Some(RunResult::Succeeded) {
             end = LogEntry { result: Some(RunResult::Released), outcome: Some("released".into()), code: None, ..end };
         }
         LogEntry { renewals: self.random.percent(80).then_some(3), ..self.note(claim, end) }

@@ -9,14 +9,14 @@ use super::wait::queue;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::StoreResult;
-use crate::store::together::Together;
+use crate::store::bulk::BulkValues;
 
 /// The pairs that begin with each of `prefixes`.
 pub(super) fn read(
     client: &mut Client,
     prefixes: &[String],
     deadline: BootInstant,
-) -> StoreResult<Together<Vec<KvPair>>> {
+) -> StoreResult<BulkValues<Vec<KvPair>>> {
     let mut all = Vec::new();
     for prefixes in prefixes.chunks(MOST_OPS) {
         let ops: Vec<_> = prefixes.iter().map(|prefix| KvOp::new("get-tree", prefix)).collect();
@@ -39,7 +39,7 @@ pub(super) struct Lock {
 }
 
 /// The lock of each key. A semaphore is read alone, since it needs all of its folder.
-pub(super) fn locks(client: &mut Client, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Lock>> {
+pub(super) fn locks(client: &mut Client, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Lock>> {
     let dirs = keys.iter().map(|key| client.url.dir(key)).collect::<StoreResult<Vec<_>>>()?;
     let prefixes: Vec<_> =
         dirs.iter().flat_map(|dir| [dir.clone() + LOCK, queue::ticket_prefix(client, dir)]).collect();

@@ -6,7 +6,7 @@ use std::thread;
 
 use nix::poll::PollFlags;
 
-use super::{Awaited, Terms};
+use super::{Awaited, WaitLimits};
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
@@ -32,7 +32,7 @@ pub(crate) fn overdue_peer() -> Option<SocketAddr> {
 }
 
 /// Waits for the reply until the scout succeeds. A host that cannot afford a scout does not wait.
-pub(super) fn wait_beside(awaited: &Awaited<'_>, terms: Terms, scout: &Scout, report: &Report) -> Woken {
+pub(super) fn wait_beside(awaited: &Awaited<'_>, terms: WaitLimits, scout: &Scout, report: &Report) -> Woken {
     let has_memory = std::hint::black_box(&mut Vec::<u8>::new()).try_reserve_exact(MEMORY).is_ok();
     let (true, Ok(over)) = (has_memory, Cancel::new()) else { return Woken::Late };
     let peer = awaited.peer;
@@ -59,7 +59,7 @@ pub(super) fn wait_beside(awaited: &Awaited<'_>, terms: Terms, scout: &Scout, re
 }
 
 /// Also ends when the wait is `over`. The scout's connection is closed by then, since a new try may need its place.
-fn try_until_success(mut probe: Probe, terms: Terms, over: &Cancel, report: &Report) {
+fn try_until_success(mut probe: Probe, terms: WaitLimits, over: &Cancel, report: &Report) {
     let mut limit = terms.first_try;
     let mut pause = timing::FIRST_PAUSE;
     loop {

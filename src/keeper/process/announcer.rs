@@ -12,14 +12,14 @@ use crate::child::script_stderr::{Announcement, StderrWatch};
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// It says one line at most.
-pub(super) struct Voice {
+pub(super) struct Announcer {
     subject: Option<String>,
     script: Option<Script>,
     stderr: StderrWatch,
     said: Option<Announcement>,
 }
 
-impl Voice {
+impl Announcer {
     pub(super) fn new(script: Option<Script>) -> Self {
         Self { subject: None, script, stderr: StderrWatch::new(), said: None }
     }

@@ -8,8 +8,8 @@ use super::layout::{LEASES, LockNode, Queue, Recipe};
 use super::records::record;
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::store::bulk::BulkValues;
 use crate::store::records::{Leaves, MOST_TOGETHER, RecordName, RecordStore as _};
-use crate::store::together::Together;
 use crate::store::{KeyStatus, StoreResult};
 
 /// How many reads of records are in flight at most: half of what a server takes from all its clients. It answers them
@@ -26,7 +26,7 @@ impl Zk {
     }
 
     /// The holders and waiters of each key. One with nodes of another program is read alone, since they may be data.
-    fn queues(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Vec<LockNode>>> {
+    fn queues(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<LockNode>>> {
         let recipe = self.session.url.recipe;
         let has_leases = recipe == Recipe::Semaphore;
         let paths: Vec<_> = keys.iter().map(|key| self.session.url.path(key)).collect();
@@ -47,7 +47,7 @@ impl Zk {
         Ok(paths.iter().map(queue).collect())
     }
 
-    pub(super) fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<KeyStatus>> {
+    pub(super) fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
         let queues = self.queues(keys, deadline)?;
         let all: Vec<_> = queues.iter().flatten().flatten().cloned().collect();
         let mut nodes = self.read(&all, deadline)?.into_iter();
@@ -63,7 +63,7 @@ impl Zk {
         &mut self,
         starts: &[RecordName],
         deadline: BootInstant,
-    ) -> StoreResult<Together<Leaves>> {
+    ) -> StoreResult<BulkValues<Leaves>> {
         let folders: Vec<_> = starts.iter().map(|start| self.folder_path(start)).collect();
         let like = |(start, response): (&RecordName, Response)| {
             let mut leaves = response.ok()?.children;

@@ -27,7 +27,7 @@ const MOMENT: Duration = Duration::from_millis(100);
 
 /// How long an overdue reply is awaited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Terms {
+pub(crate) struct WaitLimits {
     pub(crate) until: BootInstant,
     /// The timeout of the scout's first try. It doubles up to `longest_try`.
     pub(crate) first_try: Duration,
@@ -38,10 +38,10 @@ pub(crate) struct Terms {
 type Limits = (BootInstant, BootInstant);
 
 /// The patience for one operation.
-pub(crate) struct Patience {
+pub(crate) struct ExtendedWait {
     /// The store's name.
     name: String,
-    terms: Terms,
+    terms: WaitLimits,
     scout: Scout,
     report: Report,
     limits: Cell<Limits>,
@@ -60,7 +60,7 @@ pub(crate) struct Loan(Weak<()>);
 enum Mode {
     #[default]
     Impatient,
-    Own(Rc<Patience>),
+    Own(Rc<ExtendedWait>),
     Borrowed(Loan),
 }
 
@@ -75,12 +75,12 @@ fn in_mode<T>(mode: Mode, work: impl FnOnce() -> T) -> T {
     result
 }
 
-fn own() -> Option<Rc<Patience>> {
-    if let Mode::Own(patience) = MODE.with_borrow(Mode::clone) { Some(patience) } else { None }
+fn own() -> Option<Rc<ExtendedWait>> {
+    if let Mode::Own(extended_wait) = MODE.with_borrow(Mode::clone) { Some(extended_wait) } else { None }
 }
 
-impl Patience {
-    pub(crate) fn new(name: String, terms: Terms, scout: Scout, report: Report) -> Self {
+impl ExtendedWait {
+    pub(crate) fn new(name: String, terms: WaitLimits, scout: Scout, report: Report) -> Self {
         let limits = Cell::new((terms.until, terms.until));
         Self {
             name,
@@ -120,7 +120,7 @@ impl Patience {
             woken = Woken::Late;
         } else if woken == Woken::Late && !until.left().is_zero() {
             (self.report)(format!("{} did not answer in time", self.name));
-            woken = scout::wait_beside(awaited, Terms { until, ..self.terms }, &self.scout, &self.report);
+            woken = scout::wait_beside(awaited, WaitLimits { until, ..self.terms }, &self.scout, &self.report);
             self.was_needed.set(self.was_needed.get() || woken == Woken::Ready);
         }
         if woken == Woken::Late && !until.left().is_zero() {
@@ -171,7 +171,7 @@ impl Awaited<'_> {
     pub(crate) fn outwait(&self) -> Woken {
         match MODE.with_borrow(Mode::clone) {
             Mode::Impatient => Woken::Late,
-            Mode::Own(patience) => patience.outwait(self),
+            Mode::Own(extended_wait) => extended_wait.outwait(self),
             Mode::Borrowed(loan) => loan.outwait(self),
         }
     }
@@ -179,18 +179,20 @@ impl Awaited<'_> {
 
 /// The latest time at which the reply to a request with this `deadline` may be accepted.
 pub(crate) fn latest(deadline: BootInstant) -> BootInstant {
-    own().and_then(|patience| patience.until()).map_or(deadline, |until| until.max(deadline))
+    own().and_then(|extended_wait| extended_wait.until()).map_or(deadline, |until| until.max(deadline))
 }
 
 /// The time limit for connecting, in an operation whose `deadline` a slow reply may have used up.
 pub(super) fn for_dialling(deadline: BootInstant) -> BootInstant {
-    let slow = own().filter(|patience| patience.was_needed.get());
-    slow.map_or(deadline, |patience| (BootInstant::now() + patience.terms.first_try).clamp(deadline, latest(deadline)))
+    let slow = own().filter(|extended_wait| extended_wait.was_needed.get());
+    slow.map_or(deadline, |extended_wait| {
+        (BootInstant::now() + extended_wait.terms.first_try).clamp(deadline, latest(deadline))
+    })
 }
 
 /// Whether the present operation has had a reply after its deadline.
 pub(crate) fn was_needed() -> bool {
-    own().is_some_and(|patience| patience.was_needed.get())
+    own().is_some_and(|extended_wait| extended_wait.was_needed.get())
 }
 
 /// Does `work`, for which silence is an answer.
@@ -209,17 +211,17 @@ pub(crate) fn ending_at<T>(end: BootInstant, work: impl FnOnce() -> T) -> T {
 }
 
 fn with_limits<T>(shorten: impl FnOnce(Limits) -> Limits, work: impl FnOnce() -> T) -> T {
-    let Some(patience) = own() else { return work() };
-    let before = patience.limits.replace(shorten(patience.limits.get()));
+    let Some(extended_wait) = own() else { return work() };
+    let before = extended_wait.limits.replace(shorten(extended_wait.limits.get()));
     let result = work();
-    patience.limits.set(before);
+    extended_wait.limits.set(before);
     result
 }
 
 /// The operation has its result, and the rest is best effort. Only a store that has been slow is waited for.
 pub(crate) fn end_unless_needed() {
-    if let Some(patience) = own().filter(|patience| !patience.was_needed.get()) {
-        patience.is_over.set(true);
+    if let Some(extended_wait) = own().filter(|extended_wait| !extended_wait.was_needed.get()) {
+        extended_wait.is_over.set(true);
     }
 }
 

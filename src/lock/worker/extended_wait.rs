@@ -2,16 +2,18 @@
 
 use super::{StoreWorker, WorkerMessage};
 use crate::clock::BootInstant;
-use crate::lock::claimant::Errand;
-use crate::net::patience::{Patience, Terms};
+use crate::lock::claimant::RequestKind;
+use crate::net::extended_wait::{ExtendedWait, WaitLimits};
 use crate::store::StoreError;
 
 impl StoreWorker {
-    /// The patience for an `errand` of the claims at these indices. Each of them must have some.
-    pub(super) fn patience(&self, errand: Errand, indices: &[usize]) -> Option<Patience> {
+    /// The patience for an `request_kind` of the claims at these indices. Each of them must have some.
+    pub(super) fn extended_wait(&self, request_kind: RequestKind, indices: &[usize]) -> Option<ExtendedWait> {
         let now = BootInstant::now();
         let connection = self.store.connection();
-        let each = indices.iter().map(|at| Some((*at, self.claims[*at].claimant.patience(errand, now, &connection)?)));
+        let each = indices
+            .iter()
+            .map(|at| Some((*at, self.claims[*at].claimant.extended_wait(request_kind, now, &connection)?)));
         let (at, (terms, overdue)) =
             each.collect::<Option<Vec<_>>>()?.into_iter().min_by_key(|(_, (terms, _))| terms.until)?;
         let own = &self.claims[at];
@@ -25,11 +27,11 @@ impl StoreWorker {
         let member = own.member;
         let outbox = self.outbox.clone();
         let report = move |error| {
-            outbox.send(match errand {
-                Errand::Query => WorkerMessage::Overdue(StoreError::Indeterminate(error)),
+            outbox.send(match request_kind {
+                RequestKind::Query => WorkerMessage::Overdue(StoreError::Indeterminate(error)),
                 _ => WorkerMessage::Event { member, event: overdue.event(error), detail: None },
             });
         };
-        Some(Patience::new(self.store.name(), Terms { until, ..terms }, scout, Box::new(report)))
+        Some(ExtendedWait::new(self.store.name(), WaitLimits { until, ..terms }, scout, Box::new(report)))
     }
 }

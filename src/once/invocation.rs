@@ -5,7 +5,7 @@ use std::cell::LazyCell;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
-use super::doubt::Doubt;
+use super::ambiguity::Ambiguity;
 use super::edit::Cadence;
 use super::job::{JobNote, checksum};
 use super::period::Interval;
@@ -16,29 +16,29 @@ const CLOCK_FORMS: [&str; 9] = ["%s", "%F", "%Y%m%d", "%T", "%H-%M-%S", "%H%M%S"
 const LONGEST_LAUNCH_SECS: i64 = 2;
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Occasion {
+pub(crate) struct Invocation {
     /// The wall clock at rlock's start.
     pub(crate) now: Timestamp,
     pub(crate) zone: TimeZone,
     /// With `--once-per`.
     pub(crate) cadence: Option<Cadence>,
-    pub(crate) doubts: Vec<Doubt>,
+    pub(crate) ambiguities: Vec<Ambiguity>,
 }
 
 impl JobNote {
     /// Adds the time of the run, whose command line is `args`.
-    pub(crate) fn on(self, occasion: &Occasion, args: &[&[u8]]) -> Self {
+    pub(crate) fn on(self, invocation: &Invocation, args: &[&[u8]]) -> Self {
         Self {
-            timeless: occasion.timeless(args),
-            began_ms: occasion.cadence.as_ref().map(|_| occasion.now_ms()),
-            ends_ms: occasion.cadence.as_ref().and_then(Cadence::ends_ms),
-            schedule: occasion.cadence.as_ref().and_then(Cadence::checksum),
+            timeless: invocation.timeless(args),
+            began_ms: invocation.cadence.as_ref().map(|_| invocation.now_ms()),
+            ends_ms: invocation.cadence.as_ref().and_then(Cadence::ends_ms),
+            schedule: invocation.cadence.as_ref().and_then(Cadence::checksum),
             ..self
         }
     }
 }
 
-impl Occasion {
+impl Invocation {
     /// A checksum of the command line `args`, without the present date and time.
     pub(crate) fn command_checksum(&self, args: &[&[u8]]) -> u16 {
         self.timeless(args).unwrap_or_else(|| checksum(args.iter().copied()))

@@ -19,7 +19,7 @@ const TOLERATED_SKEW_MS: u64 = 5 * 60 * 1000;
 
 /// Why a run may be dropped or repeated against its author's will.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Doubt {
+pub(crate) enum Ambiguity {
     /// This program has made the record that refuses the run.
     OtherProgram(String),
     OtherArguments(String),
@@ -40,7 +40,7 @@ pub(crate) enum Doubt {
     Setting(String),
 }
 
-impl Doubt {
+impl Ambiguity {
     /// What stays the same when the doubt comes up again.
     pub(super) fn subject(&self) -> String {
         match self {
@@ -57,25 +57,25 @@ impl Doubt {
 
 impl JobNote {
     /// Why `record` may not stand for the run that it refuses.
-    pub(super) fn doubt(&self, record: &JobRecord) -> Option<Doubt> {
+    pub(super) fn ambiguity(&self, record: &JobRecord) -> Option<Ambiguity> {
         let other = record.job.as_ref()?;
         match self.likeness(record) {
-            Likeness::Other => Some(Doubt::OtherProgram(other.cmd.clone())),
-            Likeness::Unsure => Some(Doubt::OtherArguments(other.cmd.clone())),
+            Likeness::Other => Some(Ambiguity::OtherProgram(other.cmd.clone())),
+            Likeness::Unsure => Some(Ambiguity::OtherArguments(other.cmd.clone())),
             Likeness::Same => {
-                other.begins_ms?.checked_sub(record.at_ms).filter(|ms| *ms > TOLERATED_SKEW_MS).map(Doubt::Early)
+                other.begins_ms?.checked_sub(record.at_ms).filter(|ms| *ms > TOLERATED_SKEW_MS).map(Ambiguity::Early)
             }
         }
     }
 }
 
 /// The record that a doubt has come up. Its round is the day, so that it is written once a day at most.
-pub(crate) struct Mark {
+pub(crate) struct WarningRecord {
     pub(crate) record: JobRecord,
     remembered_days: u32,
 }
 
-impl Mark {
+impl WarningRecord {
     /// `words` name the job and the doubt. `keep` is that of the job's records.
     pub(crate) fn new(words: &[&str], claim: ClaimId, host: &str, now_ms: u64, keep: Duration) -> Self {
         let days = |ms: u64| u32::try_from(ms / DAY_MS).unwrap_or(u32::MAX);
@@ -101,7 +101,7 @@ impl Mark {
     }
 }
 
-/// Whether this stored ID is that of a [`Mark`].
-pub(crate) fn is_mark(id: &str) -> bool {
+/// Whether this stored ID is that of a [`WarningRecord`].
+pub(crate) fn is_warning_record(id: &str) -> bool {
     id.starts_with(MARK)
 }

@@ -19,20 +19,20 @@ fn read(stream: &mut Stream) -> Result<usize, Option<Abort>> {
 }
 
 /// Patience for `time`, whose scout finds `found`. `on_report` runs whenever the reply is reported missing.
-fn patience(time: Duration, found: Result<(), String>, on_report: impl Fn() + Sync + 'static) -> Patience {
-    let terms = Terms { until: BootInstant::now() + time, first_try: MOMENT, longest_try: MOMENT };
+fn extended_wait(time: Duration, found: Result<(), String>, on_report: impl Fn() + Sync + 'static) -> ExtendedWait {
+    let terms = WaitLimits { until: BootInstant::now() + time, first_try: MOMENT, longest_try: MOMENT };
     let scout = move |_: &Cancel| -> Probe {
         let found = found.clone();
         Box::new(move |_| found.clone())
     };
-    Patience::new("store".into(), terms, Box::new(scout), Box::new(move |_| on_report()))
+    ExtendedWait::new("store".into(), terms, Box::new(scout), Box::new(move |_| on_report()))
 }
 
 #[test]
 fn a_late_reply_counts_while_the_scout_gets_none() {
     let (mut stream, peer) = overdue(&Cancel::new().unwrap());
     let peer = Mutex::new(peer);
-    patience(LONG, Err("silent".into()), move || peer.lock().unwrap().write_all(b"x").unwrap()).during(|| {
+    extended_wait(LONG, Err("silent".into()), move || peer.lock().unwrap().write_all(b"x").unwrap()).during(|| {
         assert_eq!(without(|| read(&mut stream)), Err(Some(Abort::Late)));
         assert_eq!(read(&mut stream), Ok(1));
         end_unless_needed();
@@ -44,7 +44,7 @@ fn a_late_reply_counts_while_the_scout_gets_none() {
 #[test]
 fn a_scout_that_is_answered_ends_the_patience() {
     let (mut stream, _peer) = overdue(&Cancel::new().unwrap());
-    patience(LONG, Ok(()), || {}).during(|| {
+    extended_wait(LONG, Ok(()), || {}).during(|| {
         assert_eq!(with_half(|| read(&mut stream)), Err(Some(Abort::Late)));
         assert!(!was_needed() && latest(BootInstant::now()).left().is_zero());
         assert!(Loan::of(&Arc::new(())).is_none());
@@ -56,10 +56,11 @@ fn patience_ends_at_its_time_and_on_a_cancel() {
     let cancel = Cancel::new().unwrap();
     let (mut stream, _peer) = overdue(&cancel);
     let silent = || Err("silent".into());
-    assert_eq!(patience(MOMENT * 2, silent(), || {}).during(|| read(&mut stream)), Err(Some(Abort::Late)));
-    let cut = patience(LONG, silent(), || {}).during(|| ending_at(BootInstant::now() + MOMENT, || read(&mut stream)));
+    assert_eq!(extended_wait(MOMENT * 2, silent(), || {}).during(|| read(&mut stream)), Err(Some(Abort::Late)));
+    let cut =
+        extended_wait(LONG, silent(), || {}).during(|| ending_at(BootInstant::now() + MOMENT, || read(&mut stream)));
     assert_eq!(cut, Err(Some(Abort::Late)));
-    let cancelled = patience(LONG, silent(), move || cancel.fire()).during(|| read(&mut stream));
+    let cancelled = extended_wait(LONG, silent(), move || cancel.fire()).during(|| read(&mut stream));
     assert_eq!(cancelled, Err(Some(Abort::Cancelled)));
 }
 
@@ -67,7 +68,7 @@ fn patience_ends_at_its_time_and_on_a_cancel() {
 fn listening_ends_at_its_deadline() {
     let (mut stream, _peer) = overdue(&Cancel::new().unwrap());
     stream.listen_until(BootInstant::now());
-    let listened = patience(LONG, Err("silent".into()), || panic!("nothing is owed")).during(|| read(&mut stream));
+    let listened = extended_wait(LONG, Err("silent".into()), || panic!("nothing is owed")).during(|| read(&mut stream));
     assert_eq!(listened, Err(Some(Abort::Late)));
 }
 
@@ -75,7 +76,7 @@ fn listening_ends_at_its_deadline() {
 fn a_loan_ends_with_its_lender() {
     let (mut stream, mut peer) = overdue(&Cancel::new().unwrap());
     let lender = Arc::new(());
-    let loan = patience(LONG, Ok(()), || {}).during(|| Loan::of(&lender));
+    let loan = extended_wait(LONG, Ok(()), || {}).during(|| Loan::of(&lender));
     peer.write_all(b"x").unwrap();
     Loan::during(loan, || {
         assert_eq!(read(&mut stream), Ok(1));
@@ -92,7 +93,7 @@ fn a_reply_that_trickles_is_given_up() {
             std::thread::sleep(MOMENT / 10);
         }
     });
-    let whole = patience(LONG, Err("silent".into()), || {}).during(|| stream.read_exact(&mut [0; 1000]));
+    let whole = extended_wait(LONG, Err("silent".into()), || {}).during(|| stream.read_exact(&mut [0; 1000]));
     assert_eq!(whole.map_err(|error| Abort::of(&error)), Err(Some(Abort::Late)));
     drop(stream);
     sender.join().unwrap();

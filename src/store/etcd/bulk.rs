@@ -10,8 +10,8 @@ use super::records::record;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::StoreResult;
+use crate::store::bulk::BulkValues;
 use crate::store::records::{Leaves, MOST_TOGETHER, RecordName, RecordStore as _};
-use crate::store::together::Together;
 
 /// A server's default for `--max-txn-ops`.
 const MOST_OPS: usize = 128;
@@ -19,7 +19,7 @@ const MOST_OPS: usize = 128;
 const MOST_ENTRIES: usize = 64;
 
 /// A response for each of `ranges`; `None` for one that exceeds its limit.
-fn read(client: &mut Client, ranges: &[Value], deadline: BootInstant) -> StoreResult<Together<RangeResponse>> {
+fn read(client: &mut Client, ranges: &[Value], deadline: BootInstant) -> StoreResult<BulkValues<RangeResponse>> {
     let mut all = Vec::new();
     for ranges in ranges.chunks(MOST_OPS) {
         let reads: Vec<_> = ranges.iter().map(api::get).collect();
@@ -31,7 +31,7 @@ fn read(client: &mut Client, ranges: &[Value], deadline: BootInstant) -> StoreRe
 
 impl Etcd {
     /// As [`Self::read_listing`], this reads the names first. A key that also has an application's data is read alone.
-    pub(super) fn listings(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<Listing>> {
+    pub(super) fn listings(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Listing>> {
         let names = |key| api::with(layout::tickets(key), [("keys_only", true.into()), ("limit", MOST_ENTRIES.into())]);
         let names = read(&mut self.client, &keys.iter().map(names).collect::<Vec<_>>(), deadline)?;
         let values = |(key, names): (&Key, Option<RangeResponse>)| {
@@ -52,7 +52,7 @@ impl Etcd {
         &mut self,
         starts: &[RecordName],
         deadline: BootInstant,
-    ) -> StoreResult<Together<Leaves>> {
+    ) -> StoreResult<BulkValues<Leaves>> {
         let range = |start| api::with(api::prefixed(&self.record_path(start)), [("limit", MOST_TOGETHER.into())]);
         let ranges: Vec<_> = starts.iter().map(range).collect();
         let found = read(&mut self.client, &ranges, deadline)?;

@@ -8,10 +8,10 @@ use crate::key::Key;
 pub(crate) const MOST_KEYS: usize = 64;
 
 /// A value for each of several keys, in their order; `None` for one that must be read alone.
-pub(crate) type Together<T> = Vec<Option<T>>;
+pub(crate) type BulkValues<T> = Vec<Option<T>>;
 
 /// Each key with what `read` has yielded for it. A single key is always read alone.
-pub(super) fn attempt<T>(keys: &[Key], read: impl FnOnce() -> StoreResult<Together<T>>) -> Vec<(&Key, Option<T>)> {
+pub(super) fn attempt<T>(keys: &[Key], read: impl FnOnce() -> StoreResult<BulkValues<T>>) -> Vec<(&Key, Option<T>)> {
     let values = if keys.len() > 1 { read().ok() } else { None };
     let mut values = values.filter(|values| values.len() == keys.len()).into_iter().flatten();
     keys.iter().map(|key| (key, values.next().flatten())).collect()

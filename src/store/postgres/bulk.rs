@@ -6,12 +6,12 @@ use super::records::{LAST, record};
 use super::{Postgres, sql};
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::store::bulk::BulkValues;
 use crate::store::records::{Leaves, MOST_TOGETHER, RecordName};
-use crate::store::together::Together;
 use crate::store::{KeyStatus, StoreResult};
 
 impl Postgres {
-    pub(super) fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Together<KeyStatus>> {
+    pub(super) fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
         let statements: Vec<_> =
             keys.iter().map(|key| sql::excerpt(self.schema(), key, None, sql::ALL, false)).collect();
         let rows = self.client.read(&statements.join("; "), deadline)?.unwrap_or_default();
@@ -30,7 +30,7 @@ impl Postgres {
         &mut self,
         starts: &[RecordName],
         deadline: BootInstant,
-    ) -> StoreResult<Together<Leaves>> {
+    ) -> StoreResult<BulkValues<Leaves>> {
         let statement = format!(
             "SELECT version, created, encode(value, 'base64'), name, nth - 1 \
              FROM unnest({}) WITH ORDINALITY wanted (start, nth), LATERAL ( \

@@ -12,7 +12,7 @@ use crate::clock::BootInstant;
 use crate::history::History;
 use crate::key::Key;
 use crate::store::StoreResult;
-use crate::store::together::Together;
+use crate::store::bulk::BulkValues;
 
 /// The logs that have been read, by the spelling of their keys.
 type Logs = BTreeMap<String, (Head, OldLog)>;
@@ -23,7 +23,7 @@ pub(super) fn histories(
     keys: &[Key],
     newest: usize,
     deadline: BootInstant,
-) -> StoreResult<Together<History>> {
+) -> StoreResult<BulkValues<History>> {
     envelope::check_memory(keys.len() * MOST_AT_ONCE * PER_RECORD)?;
     let names: Vec<_> = keys.iter().map(|key| spelling(store, key)).collect();
     let mut logs = read_logs(store, &names, deadline)?;
@@ -46,7 +46,7 @@ fn read_logs(store: &mut impl RecordStore, names: &[String], deadline: BootInsta
     let start = RecordName { folder: OLD_LOG.into(), leaf: start };
     let old_logs = read_all(store, &start, |leaf| old_leaves.contains(leaf), deadline)?;
     let starts: Vec<_> = names.iter().map(|name| RecordName::in_log(name, "")).collect();
-    for ((name, start), found) in names.iter().zip(&starts).zip(store.read_together(&starts, deadline)?) {
+    for ((name, start), found) in names.iter().zip(&starts).zip(store.read_in_bulk(&starts, deadline)?) {
         let Some(found) = found else { continue };
         let mut records = named(start, found, is_in_log);
         sort_by_age(&mut records);
@@ -75,7 +75,7 @@ fn missing_runs(
         (!open.is_empty()).then(|| (key.clone(), open))
     };
     let (keys, open): (Vec<_>, Vec<_>) = keys.iter().filter_map(open_runs).unzip();
-    let holders = if keys.is_empty() { Vec::new() } else { store.holders_together(&keys, deadline)? };
+    let holders = if keys.is_empty() { Vec::new() } else { store.holders_in_bulk(&keys, deadline)? };
     let mut missing = BTreeMap::new();
     for ((key, mut open), holders) in keys.iter().zip(open).zip(holders) {
         let name = spelling(store, key);
@@ -107,7 +107,7 @@ fn read_parts(
             wanted.push((name.clone(), leaves));
         }
     }
-    let found = if starts.is_empty() { Vec::new() } else { store.read_together(&starts, deadline)? };
+    let found = if starts.is_empty() { Vec::new() } else { store.read_in_bulk(&starts, deadline)? };
     let mut parts = BTreeMap::<_, Vec<_>>::new();
     for (((name, leaves), start), found) in wanted.into_iter().zip(&starts).zip(found) {
         let Some(found) = found else {

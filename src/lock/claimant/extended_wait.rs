@@ -3,13 +3,13 @@
 use super::{Claimant, Phase};
 use crate::clock::BootInstant;
 use crate::lock::message::ClaimEvent;
-use crate::net::patience::Terms;
+use crate::net::extended_wait::WaitLimits;
 use crate::store::ConnectionState;
 use crate::timing;
 
 /// What a claim waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::lock) enum Errand {
+pub(in crate::lock) enum RequestKind {
     Request,
     Query,
     Listen,
@@ -33,33 +33,33 @@ impl Overdue {
 
 impl Claimant {
     /// `None` if a try's timeout is final: rlock is giving up, or has no use for a late answer.
-    pub(in crate::lock) fn patience(
+    pub(in crate::lock) fn extended_wait(
         &self,
-        errand: Errand,
+        request_kind: RequestKind,
         now: BootInstant,
         connection: &ConnectionState,
-    ) -> Option<(Terms, Overdue)> {
+    ) -> Option<(WaitLimits, Overdue)> {
         let holder = |until| {
             let limit = timing::try_limit(self.ttl(), connection.round_trip, false);
-            Terms { until, first_try: limit, longest_try: limit }
+            WaitLimits { until, first_try: limit, longest_try: limit }
         };
         let waiter = |until| {
             let first_try = timing::waiter_try_limit(connection.round_trip, false);
             let silent = Overdue::Silent { since: self.tries.responded_at(), until: self.tries.store_timeout_at() };
-            (Terms { until, first_try, longest_try: timing::LONGEST_WAITERS_TRY }, silent)
+            (WaitLimits { until, first_try, longest_try: timing::LONGEST_WAITERS_TRY }, silent)
         };
-        match (&self.phase, errand) {
+        match (&self.phase, request_kind) {
             // A success is worth recording even after the lease.
-            (Phase::Holding { .. }, Errand::Query) => {
+            (Phase::Holding { .. }, RequestKind::Query) => {
                 Some((holder(self.lease_of_use_until().max(now + self.config.store_timeout)), Overdue::NotRenewed))
             }
             (Phase::Holding { .. }, _) => Some((holder(self.lease_of_use_until()), Overdue::NotRenewed)),
             // The main thread owns the deadline of its queries.
-            (Phase::Acquiring | Phase::Pending, Errand::Query) => Some(waiter(now + self.config.store_timeout)),
-            (Phase::Acquiring | Phase::InspectingHolders { .. }, Errand::Request) => {
+            (Phase::Acquiring | Phase::Pending, RequestKind::Query) => Some(waiter(now + self.config.store_timeout)),
+            (Phase::Acquiring | Phase::InspectingHolders { .. }, RequestKind::Request) => {
                 Some(waiter(self.tries.gives_up_at()))
             }
-            (&Phase::Releasing { deadline: until, .. }, Errand::Request) => {
+            (&Phase::Releasing { deadline: until, .. }, RequestKind::Request) => {
                 Some((holder(until), Overdue::Silent { since: self.schedule.sent(), until }))
             }
             _ => None,
