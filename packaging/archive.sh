@@ -14,6 +14,6 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 name=rlock-$(rlock_version)-$target
 install -D "$binary" "$work/$name/rlock"
-cp -r CHANGELOG.md LICENSE-* README.md SECURITY.md assets completions docs examples install.sh man "$work/$name"
+cp -r --parents ./*.md LICENSE-* assets benches/README.md completions docs examples install.sh man "$work/$name"
 packaging/notices.sh "$target" >"$work/$name/THIRD-PARTY-NOTICES"
 tar -C "$work" --sort=name --owner=0 --group=0 --mode=u+w,go=rX -czf "$output/$name.tar.gz" "$name"

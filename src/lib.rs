@@ -8,7 +8,7 @@
 //! implementation; [`main`] runs a command line. The other modules are public for the tests and hidden here. What a
 //! release made public keeps compiling, but new programs should not depend on it.
 //!
-//! To read or change the source, start with `docs/architecture.md`.
+//! To read or change the source, start with `docs/dev/architecture.md`.
 
 // Elsewhere the library is empty, so that the one error in `main.rs` is not buried under hundreds.
 #![cfg(target_os = "linux")]

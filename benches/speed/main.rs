@@ -1,5 +1,5 @@
 //! rlock beside flock(1), a C program of its shape and other lock wrappers: `cargo bench --bench speed`.
-//! docs/benchmarks.md explains the figures.
+//! benches/README.md explains the figures.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, clippy::print_stderr, reason = "it prints, and panics on errors")]
 #![allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]

@@ -1,4 +1,4 @@
-//! The Redis user that docs/redis.md advises can lock the examples' keys, on every kind of deployment.
+//! The Redis user that docs/stores/redis.md advises can lock the examples' keys, on every kind of deployment.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ const NOT_REDIS_KEYS: [&str; 2] = ["KEY", "job/sync"];
 
 /// The words of the page's `ACL SETUSER` command, with a password.
 fn advised_command() -> Vec<String> {
-    let page = read("docs/redis.md").replace("\\\n", "");
+    let page = read("docs/stores/redis.md").replace("\\\n", "");
     let (_, command) = page.lines().find_map(|line| line.split_once("redis-cli -h db1 -x ")).unwrap();
     pasted(&format!("{command} '>pw'"))
 }

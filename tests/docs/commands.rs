@@ -1,5 +1,5 @@
 //! Runs every command in the README and in docs/, and checks the result. Each section runs verbatim, top to bottom, on
-//! a fresh host with the login of docs/redis.md. A block that is neither run nor listed here is an error.
+//! a fresh host with the login of docs/stores/redis.md. A block that is neither run nor listed here is an error.
 
 pub(crate) mod host;
 pub(crate) mod steps;
@@ -21,7 +21,7 @@ const TEST_COMMAND: &str = "cargo test";
 /// The page whose sections build on each other, from a host without a config file.
 const GUIDE: &str = "docs/guide.md";
 
-/// The section of docs/redis.md that creates the login.
+/// The section of docs/stores/redis.md that creates the login.
 const LOGIN: &str = "Setting up a server";
 
 /// The section that begins with the lock of another program, and the command that leaves that lock.
@@ -32,12 +32,12 @@ const KILLED_SCHEDULER: &str = "REDISCLI_AUTH=$(cat /etc/rlock/password) redis-c
 /// The pages and headings whose blocks are not run here.
 const NOT_RUN: &[(&str, &[&str])] = &[
     // Run by tests/docs/fencing.rs.
-    ("docs/fencing.md", &["A host", "SQLite", "PostgreSQL", "etcd"]),
+    ("docs/jobs/fencing.md", &["A host", "SQLite", "PostgreSQL", "etcd"]),
     // Run by tests/docs/remote.rs.
-    ("docs/remote.md", &["ssh", "docker run", "docker exec", "psql", "sudo"]),
+    ("docs/jobs/fencing.md", &["ssh", "docker run", "docker exec", "psql", "sudo"]),
     // Run or compared with the program by tests/cli.
     (
-        "docs/ci.md",
+        "docs/jobs/ci.md",
         &[
             "GitHub Actions",
             "The action",
@@ -48,20 +48,20 @@ const NOT_RUN: &[(&str, &[&str])] = &[
             "Jenkins",
         ],
     ),
-    ("docs/redis.md", &["Commands by subcommand"]),
+    ("docs/stores/redis.md", &["Commands by subcommand"]),
     // scripts/archive.sh, scripts/deb.sh and tests/store do the same with commands of their own.
     ("docs/install.md", &["Static binary", "Debian package"]),
-    ("docs/postgres.md", &["Rights"]),
-    ("docs/etcd.md", &["Permissions"]),
-    ("docs/consul.md", &["Sessions and the lock delay", "Access"]),
+    ("docs/stores/postgres.md", &["Rights"]),
+    ("docs/stores/etcd-zookeeper-consul.md", &["Permissions"]),
+    ("docs/stores/etcd-zookeeper-consul.md", &["Sessions and the lock delay", "Access"]),
     // Run by scripts/guest.sh.
-    ("docs/cron.md", &["A cron job at shutdown"]),
+    ("docs/jobs/cron.md", &["A cron job at shutdown"]),
     // Run by no test.
-    ("docs/fencing.md", &["MariaDB", "An object store", "ZooKeeper"]),
-    ("docs/benchmarks.md", &["Running it"]),
-    ("docs/redis-hosted.md", &["Hosted Redis", "Short-lived tokens"]),
+    ("docs/jobs/fencing.md", &["MariaDB", "An object store", "ZooKeeper"]),
+    ("benches/README.md", &["Running it"]),
+    ("docs/stores/redis.md", &["Hosted Redis", "Short-lived tokens"]),
     // A diagram.
-    ("docs/architecture.md", &["Processes and threads"]),
+    ("docs/dev/architecture.md", &["Processes and threads"]),
 ];
 
 fn is_run(path: &str, block: &Block) -> bool {
@@ -78,10 +78,10 @@ fn workdir_of(section: &Section) -> Workdir {
     if section.title == IN_CHECKOUT { Workdir::Checkout } else { Workdir::Stubs }
 }
 
-/// What a reader has done by the end of docs/redis.md, but without the jobs that try the config file.
+/// What a reader has done by the end of docs/stores/redis.md, but without the jobs that try the config file.
 pub(crate) fn with_login() -> Vec<Step> {
     let mut all = Vec::new();
-    for block in blocks(&read("docs/redis.md")).iter().filter(|block| block.heading == LOGIN) {
+    for block in blocks(&read("docs/stores/redis.md")).iter().filter(|block| block.heading == LOGIN) {
         all.push(match block.language.as_str() {
             "toml" => Step::new(0, steps::write_file(block).unwrap()),
             "console" => continue,

@@ -5,7 +5,7 @@ use rlock::text::short;
 
 use crate::docs::{assert_current, read};
 
-pub(crate) const STORES_PAGE: &str = "docs/stores.md";
+pub(crate) const STORES_PAGE: &str = "docs/stores/stores.md";
 
 /// Opening a store makes no connection.
 const STORES: [(&str, &str); 7] = [

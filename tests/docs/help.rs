@@ -8,7 +8,7 @@ use rlock::exit;
 
 use crate::docs::{assert_current, read};
 
-pub(crate) const EXIT_CODES_PAGE: &str = "docs/exit-codes.md";
+pub(crate) const EXIT_CODES_PAGE: &str = "docs/configuration.md";
 
 /// Every fixed exit code with its meaning.
 pub(crate) fn exit_codes() -> impl Iterator<Item = (u8, &'static str)> {

@@ -37,10 +37,10 @@ fn every_relative_link_resolves() {
 
 #[test]
 fn a_missing_file_or_heading_does_not_resolve() {
-    assert!(resolves("docs/cron.md", "../README.md#try-it"));
-    assert!(!resolves("docs/cron.md", "README.md"));
-    assert!(!resolves("docs/cron.md", "../README.md#try-that"));
-    assert!(!resolves("docs/cron.md", "#try-it"));
+    assert!(resolves("docs/guide.md", "../README.md#try-it"));
+    assert!(!resolves("docs/guide.md", "README.md"));
+    assert!(!resolves("docs/guide.md", "../README.md#try-that"));
+    assert!(!resolves("docs/guide.md", "#try-it"));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use kit::Done;
 
+use self::topics::Topic;
 use crate::docs::{assert_current, files_in, markdown, read, root};
 
 /// The SEE ALSO section for pages with these names and section numbers.
@@ -29,8 +30,12 @@ fn assert_section_current(suffix: &str, pages: Vec<(String, String)>) {
 
 /// The page as man(1) shows it. Any warning of the formatter is a failure.
 fn rendered(path: &str) -> String {
+    // A redirection names its target as `man7/PAGE`.
+    let installed = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink(root("man"), installed.path().join("man7")).unwrap();
     let mut man = Command::new("man");
-    man.args(["--warnings", "-l"]).arg(root(path)).env("LC_ALL", "C.UTF-8").env("MANWIDTH", "80");
+    man.args(["--warnings", "-l"]).arg(root(path)).current_dir(&installed);
+    man.env("LC_ALL", "C.UTF-8").env("MANWIDTH", "80");
     let done = Done::from(man.output().expect("man")).code(0);
     assert_eq!(done.stderr, "", "{path}");
     done.stdout
@@ -43,14 +48,14 @@ fn the_pages_of_section_1_are_current() {
 
 #[test]
 fn the_pages_of_section_7_are_current() {
-    assert_section_current(".7", topics::all().iter().map(|topic| (topic.man_path(), topic.man_page())).collect());
+    assert_section_current(".7", topics::ALL.iter().flat_map(Topic::man_files).collect());
 }
 
 #[test]
 fn the_pages_that_were_released_still_exist() {
-    let topics = "ci configuration consul cron etcd exit-codes fencing guarantees hosts input install local locks \
-        migrating monitoring once pausing queues redis-failover redis-hosted redis-quorum redis-recovery \
-        redis steps stores troubleshooting upgrading zookeeper";
+    let topics = "changing-stores ci configuration consul cron etcd exit-codes fencing guarantees guide hosts input \
+        install local locks logins migrating monitoring once pausing postgres queues redis redis-failover \
+        redis-hosted redis-quorum redis-recovery remote scripts steps stores terms troubleshooting upgrading zookeeper";
     for topic in topics.split(' ') {
         assert!(root(&format!("man/rlock-{topic}.7")).exists(), "{topic}");
     }
@@ -82,7 +87,7 @@ fn man_shows_every_page_without_a_warning() {
 #[test]
 #[ignore = "needs man"]
 fn man_shows_every_code_block_verbatim() {
-    for topic in topics::all() {
+    for topic in topics::ALL {
         let shown = rendered(&topic.man_path());
         for block in markdown::blocks(&read(&topic.source())) {
             for line in block.text.lines() {

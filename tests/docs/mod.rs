@@ -51,7 +51,8 @@ pub(crate) fn tool(name: &str) -> String {
 
 /// The paths of all Markdown pages.
 fn pages() -> Vec<String> {
-    ["README.md", "CHANGELOG.md", "SECURITY.md", "docs"].into_iter().flat_map(files_in).collect()
+    let paths = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "benches/README.md", "docs"];
+    paths.into_iter().flat_map(files_in).collect()
 }
 
 /// Asserts that the file contains `text`, after writing it if `RLOCK_BLESS` is set.

@@ -1,4 +1,4 @@
-//! The first example on the page of each store that a throwaway host lacks, with the URL of a real one.
+//! The first example for each store that a throwaway host lacks, with the URL of a real one.
 
 use kit::{Cluster, ConsulPrefix, Etcd, Fixture, PgServer, Quorum, Sentinel, TestStore, ZooKeeper};
 
@@ -6,14 +6,14 @@ use crate::docs::commands::steps::console;
 use crate::docs::markdown::{Block, blocks};
 use crate::docs::read;
 
-const PAGES: [&str; 6] = ["consul", "etcd", "postgres", "redis-failover", "redis-quorum", "zookeeper"];
+const PAGES: [&str; 3] = ["etcd-zookeeper-consul", "postgres", "redis-failover"];
 
 pub(crate) fn runs(path: &str, block: &Block) -> bool {
-    PAGES.iter().any(|page| path == format!("docs/{page}.md")) && block.text.starts_with("$ rlock run --url ")
+    PAGES.iter().any(|page| path == format!("docs/stores/{page}.md")) && block.text.starts_with("$ rlock run --url ")
 }
 
 fn works_on<S: TestStore>(page: &str, index: usize) {
-    let path = format!("docs/{page}.md");
+    let path = format!("docs/stores/{page}.md");
     let mut block = blocks(&read(&path)).into_iter().filter(|block| runs(&path, block)).nth(index).unwrap();
     let (start, rest) = block.text.split_once(" -k ").unwrap();
     rlock::stores::Url::parse(kit::pasted(start).last().unwrap()).unwrap();
@@ -28,14 +28,14 @@ fn works_on<S: TestStore>(page: &str, index: usize) {
 fn on_redis() {
     works_on::<Sentinel>("redis-failover", 0);
     works_on::<Cluster>("redis-failover", 1);
-    works_on::<Quorum<3>>("redis-quorum", 0);
+    works_on::<Quorum<3>>("redis-failover", 2);
 }
 
 #[test]
 #[ignore = "needs Consul, etcd, PostgreSQL and ZooKeeper"]
 fn on_the_others() {
-    works_on::<ConsulPrefix>("consul", 0);
-    works_on::<Etcd>("etcd", 0);
+    works_on::<ConsulPrefix>("etcd-zookeeper-consul", 2);
+    works_on::<Etcd>("etcd-zookeeper-consul", 0);
     works_on::<PgServer>("postgres", 0);
-    works_on::<ZooKeeper>("zookeeper", 0);
+    works_on::<ZooKeeper>("etcd-zookeeper-consul", 1);
 }

@@ -185,7 +185,7 @@ fn a_replicated_lock_survives<P: Replicated>(fault: Fault, replicas: &str) {
     is_served_in_order(&fixture, runs);
 }
 
-/// The price of asynchronous replication, as docs/redis-recovery.md describes it.
+/// The price of asynchronous replication, as docs/stores/redis-failover.md describes it.
 fn an_unreplicated_lock_is_granted_twice<P: Replicated>() {
     let mut fixture = P::fixture();
     fixture.store.nodes()[0].cut_replicas();

@@ -1,4 +1,4 @@
-//! The export file, as `docs/formats.md` describes it: a header, a line for each key, and an end.
+//! The export file, as `docs/dev/formats.md` describes it: a header, a line for each key, and an end.
 //!
 //! An import cannot be undone, so each key has a checksum: one wrong digit in a build could block a key for a year.
 

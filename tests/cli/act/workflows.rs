@@ -9,7 +9,7 @@ use crate::cli::support::manual;
 const HEADINGS: [&str; 3] = ["GitHub Actions", "The action", "One step"];
 
 fn examples() -> impl Iterator<Item = String> {
-    let of_manual = HEADINGS.map(|heading| workflow(&["a"], &manual::example("ci.md", heading)));
+    let of_manual = HEADINGS.map(|heading| workflow(&["a"], &manual::example("jobs/ci.md", heading)));
     of_manual.into_iter().chain([manual::read("examples/github-actions.yml")]).inspect(|text| println!("{text}"))
 }
 
@@ -19,7 +19,7 @@ fn two_jobs_take_turns_whether_they_succeed_or_fail() {
     for heading in HEADINGS {
         for (then, code, steps) in [("sleep 0.3", 0, 2), ("false", 1, 1)] {
             let fixture = project(then);
-            act(&fixture, &workflow(&["a", "b"], &manual::example("ci.md", heading))).done().code(code);
+            act(&fixture, &workflow(&["a", "b"], &manual::example("jobs/ci.md", heading))).done().code(code);
             assert_eq!(fixture.lines("log"), ["./migrate.sh", "./deploy.sh"][..steps].repeat(2), "{heading}");
             promptly("the key is free", || !fixture.is_held("job:deploy"));
         }
@@ -30,7 +30,7 @@ fn two_jobs_take_turns_whether_they_succeed_or_fail() {
 #[ignore = "needs root, iproute2 and micromamba"]
 fn a_step_may_outlast_the_ttl_and_empty_the_temporary_directory() {
     let fixture = project(r#"[ $0 = ./deploy.sh ] || { find "$RUNNER_TEMP" -mindepth 1 -delete; sleep 8; }"#);
-    let steps = manual::example("ci.md", "GitHub Actions").replace("--follow-job", "--follow-job --ttl 6s");
+    let steps = manual::example("jobs/ci.md", "GitHub Actions").replace("--follow-job", "--follow-job --ttl 6s");
     act(&fixture, &workflow(&["a"], &steps)).done().code(0);
     assert_eq!(fixture.lines("log"), ["./migrate.sh", "./deploy.sh"]);
 }

@@ -91,7 +91,7 @@ fn the_rule_needs_no_server_and_shows_no_password() {
 
 #[test]
 fn the_manual_has_the_rule_of_every_subcommand() {
-    let page = manual::read("docs/redis.md");
+    let page = manual::read("docs/stores/redis.md");
     let table = manual::blocks(&page, "text").into_iter().find(|block| block.starts_with("LOCK = ")).unwrap();
     let table = table.replace("\n ", " ");
     let mut rules = BTreeMap::<_, BTreeSet<_>>::new();

@@ -1,4 +1,4 @@
-//! One profile for each kind of service. `docs/redis-hosted.md` says what they lack.
+//! One profile for each kind of service. `docs/stores/redis.md` says what they lack.
 
 use kit::{Certificates, Cluster, Fate, Kvrocks, Proxy, Sentinel, Server, Tls, promptly};
 

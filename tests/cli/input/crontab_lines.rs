@@ -53,7 +53,7 @@ fn a_directory_that_cannot_be_searched_is_named() {
 #[test]
 fn the_manuals_pipeline_fails_with_its_first_part_and_is_retried() {
     let fixture = Fixture::new();
-    let line = manual::example("cron.md", "Redirections and pipes");
+    let line = manual::example("jobs/cron.md", "Redirections and pipes");
     shell(&fixture, &format!("echo 'exit 3' > dump.sh; chmod +x dump.sh; {line}")).is(3, "");
     shell(&fixture, &format!("echo 'echo rows' > dump.sh; {line}{line}gzip -dc dump.gz")).is(0, "rows\n");
 }

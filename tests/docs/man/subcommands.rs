@@ -110,7 +110,7 @@ fn page(command: &clap::Command) -> String {
 fn related(command: &clap::Command) -> Vec<(String, u8)> {
     if command.get_name() == "rlock" {
         let subcommands = command.get_subcommands().map(|sub| (format!("rlock-{}", sub.get_name()), 1));
-        let topics = topics::all().into_iter().map(|topic| (topic.man_name(), 7));
+        let topics = topics::ALL.iter().map(|topic| (topic.man_name(), 7));
         return subcommands.chain(topics).chain([("flock".to_owned(), 1)]).collect();
     }
     let topics: &[&str] = match command.get_name() {

@@ -8,47 +8,97 @@ use std::fmt::Write as _;
 use super::see_also;
 use crate::docs::features::{STORES_PAGE, stores_page};
 use crate::docs::help::{EXIT_CODES_PAGE, exit_codes_page};
-use crate::docs::markdown::{cells, links, sections};
+use crate::docs::markdown::{cells, links};
 use crate::docs::{files_in, read};
 
-/// Pages about the repository, which are of no use on a host.
-const NOT_INSTALLED: [&str; 5] = ["architecture", "benchmarks", "contributing", "formats", "mechanisms"];
-
-/// A row of the README's tables of pages.
+/// A page of the manual that is also a man page.
 pub(super) struct Topic {
-    name: String,
+    /// The path below docs/, without `.md`.
+    page: &'static str,
     /// Becomes the NAME section, which apropos(1) searches.
-    summary: String,
+    summary: &'static str,
+    /// Released names that also open this page.
+    aliases: &'static [&'static str],
 }
 
-fn listed_in_readme() -> Vec<Topic> {
-    let section = sections(&read("README.md")).into_iter().find(|section| section.title == "Documentation").unwrap();
-    let topic = |(_, cells): &(usize, Vec<String>)| Topic {
-        name: links(&cells[0])[0].text.to_owned(),
-        summary: cells[1].clone(),
-    };
-    section.rows.iter().filter(|(_, cells)| cells[0].starts_with('[')).map(topic).collect()
-}
-
-/// The topics that have a man page.
-pub(super) fn all() -> Vec<Topic> {
-    listed_in_readme().into_iter().filter(|topic| !NOT_INSTALLED.contains(&topic.name.as_str())).collect()
-}
+/// All pages but those in docs/dev/, which are of no use on a host.
+pub(super) const ALL: &[Topic] = &[
+    Topic { page: "install", summary: "install and upgrade rlock", aliases: &["upgrading"] },
+    Topic { page: "guide", summary: "a first job, a second host, a stuck lock, and the terms", aliases: &["terms"] },
+    Topic { page: "guarantees", summary: "what rlock guarantees, and what it assumes", aliases: &[] },
+    Topic {
+        page: "configuration",
+        summary: "settings, exit codes, and the command's environment",
+        aliases: &["exit-codes", "hosts", "input"],
+    },
+    Topic { page: "monitoring", summary: "find out about stuck, skipped and failing jobs", aliases: &[] },
+    Topic { page: "troubleshooting", summary: "find out why a job does not run", aliases: &[] },
+    Topic { page: "jobs/cron", summary: "run jobs from cron, systemd timers and Kubernetes", aliases: &[] },
+    Topic { page: "jobs/once", summary: "one success per day or per release, across hosts", aliases: &[] },
+    Topic {
+        page: "jobs/ci",
+        summary: "lock in GitHub Actions, GitLab CI and Jenkins, and across steps",
+        aliases: &["steps"],
+    },
+    Topic {
+        page: "jobs/scripts",
+        summary: "let a script lock itself, and move from flock or a lock library",
+        aliases: &["migrating"],
+    },
+    Topic {
+        page: "jobs/locks",
+        summary: "shared locks, permits, nested runs, queues and freezes",
+        aliases: &["queues"],
+    },
+    Topic {
+        page: "jobs/fencing",
+        summary: "fencing tokens, work on other hosts, and pausing",
+        aliases: &["remote", "pausing"],
+    },
+    Topic {
+        page: "stores/stores",
+        summary: "choose or change a store, lock locally, and log in",
+        aliases: &["local", "logins", "changing-stores"],
+    },
+    Topic {
+        page: "stores/redis",
+        summary: "set up Redis or Valkey, or use a hosted service",
+        aliases: &["redis-hosted"],
+    },
+    Topic {
+        page: "stores/redis-failover",
+        summary: "Sentinel, Cluster, quorums, and recovery of lost locks",
+        aliases: &["redis-quorum", "redis-recovery"],
+    },
+    Topic { page: "stores/postgres", summary: "lock on PostgreSQL", aliases: &[] },
+    Topic {
+        page: "stores/etcd-zookeeper-consul",
+        summary: "lock on etcd, ZooKeeper or Consul",
+        aliases: &["etcd", "zookeeper", "consul"],
+    },
+];
 
 impl Topic {
     pub(super) fn source(&self) -> String {
-        format!("docs/{}.md", self.name)
+        format!("docs/{}.md", self.page)
     }
 
     pub(super) fn man_name(&self) -> String {
-        format!("rlock-{}", self.name)
+        format!("rlock-{}", self.page.rsplit('/').next().unwrap())
+    }
+
+    /// The path and the text of the man page, and of a one-line redirection for each alias.
+    pub(super) fn man_files(&self) -> Vec<(String, String)> {
+        let redirection = format!(".so man7/{}.7\n", self.man_name());
+        let aliases = self.aliases.iter().map(|alias| (format!("man/rlock-{alias}.7"), redirection.clone()));
+        aliases.chain([(self.man_path(), self.man_page())]).collect()
     }
 
     pub(super) fn man_path(&self) -> String {
         format!("man/{}.7", self.man_name())
     }
 
-    pub(super) fn man_page(&self) -> String {
+    fn man_page(&self) -> String {
         let name = self.man_name();
         let source = self.source();
         // These pages are themselves generated, and may be rewritten in the same run.
@@ -57,9 +107,10 @@ impl Topic {
             STORES_PAGE => stores_page(),
             _ => read(&source),
         };
-        let markdown = format!("## NAME\n\n{name} - {}\n\n{}", self.summary, adapt_markdown(&page));
+        let markdown = format!("## NAME\n\n{name} - {}\n\n{}", self.summary, adapt_markdown(&source, &page));
         let body = adapt_roff(&mandown::convert(&markdown, &name, 7));
-        let linked: BTreeSet<String> = links(&page).iter().filter_map(|link| man_name_of(link.target)).collect();
+        let linked: BTreeSet<String> =
+            links(&page).iter().filter_map(|link| man_name_of(&linked_file(&source, link.target)?)).collect();
         let mut related = vec![("rlock".to_owned(), 1)];
         related.extend(linked.into_iter().map(|name| (name, 7)));
         // Hyphenation would break options and paths.
@@ -70,15 +121,28 @@ impl Topic {
     }
 }
 
-/// The man page that a link from docs/ leads to, if there is one.
-fn man_name_of(target: &str) -> Option<String> {
-    let name = target.split('#').next()?.strip_suffix(".md")?;
-    let is_installed = !name.contains('/') && !NOT_INSTALLED.contains(&name);
-    is_installed.then(|| format!("rlock-{name}"))
+/// The path in the repository to which a link on the page `source` leads. `None` for a link within the page.
+fn linked_file(source: &str, target: &str) -> Option<String> {
+    let file = target.split('#').next().filter(|file| !file.is_empty())?;
+    let mut parts: Vec<&str> = source.split('/').collect();
+    parts.pop();
+    for part in file.split('/') {
+        if part == ".." {
+            parts.pop();
+        } else {
+            parts.push(part);
+        }
+    }
+    Some(parts.join("/"))
+}
+
+/// The name of the man page that is generated from the file at `path`.
+fn man_name_of(path: &str) -> Option<String> {
+    ALL.iter().find(|topic| topic.source() == path).map(Topic::man_name)
 }
 
 /// Rewrites the title, the headings, the tables and the links of a page.
-fn adapt_markdown(page: &str) -> String {
+fn adapt_markdown(source: &str, page: &str) -> String {
     let body = page.split_once("\n\n").unwrap().1;
     let mut out = if body.starts_with("## ") { String::new() } else { "## DESCRIPTION\n\n".to_owned() };
     let mut is_code = false;
@@ -102,9 +166,9 @@ fn adapt_markdown(page: &str) -> String {
         } else if line.starts_with('|') && header.is_empty() {
             header = cells(line);
         } else if line.starts_with('|') {
-            out += &tagged_paragraph(&header, &cells(&spell_out_links(line)));
+            out += &tagged_paragraph(&header, &cells(&spell_out_links(source, line)));
         } else {
-            let _ = writeln!(out, "{}", spell_out_links(line));
+            let _ = writeln!(out, "{}", spell_out_links(source, line));
         }
     }
     out
@@ -122,17 +186,15 @@ fn tagged_paragraph(header: &[String], row: &[String]) -> String {
 }
 
 /// Follows the text of each link with the man page or the file of the repository that it leads to.
-fn spell_out_links(line: &str) -> String {
+fn spell_out_links(source: &str, line: &str) -> String {
     let mut out = line.to_owned();
     for link in links(line) {
         let text = link.text;
-        let file = link.target.split('#').next().unwrap();
-        let path = file.strip_prefix("../").map_or(format!("docs/{file}"), str::to_owned);
-        let spelled = match man_name_of(link.target) {
+        let path = linked_file(source, link.target).filter(|path| path != text);
+        let spelled = path.map_or(text.to_owned(), |path| match man_name_of(&path) {
             Some(name) => format!("{text} (see **{name}**(7))"),
-            None if file.is_empty() || text == path => text.to_owned(),
             None => format!("{text} (see {path})"),
-        };
+        });
         out = out.replace(&format!("[{text}]({})", link.target), &spelled);
     }
     out
@@ -178,7 +240,17 @@ fn adapt_roff(roff: &str) -> String {
 
 #[test]
 fn the_readme_lists_every_page() {
-    let mut listed: Vec<String> = listed_in_readme().iter().map(Topic::source).collect();
-    listed.sort();
-    assert_eq!(listed, files_in("docs"));
+    let readme = read("README.md");
+    let (_, table) = readme.split_once("## Documentation").unwrap();
+    let listed: Vec<String> = links(table).iter().filter_map(|link| linked_file("README.md", link.target)).collect();
+    for path in files_in("docs") {
+        assert!(listed.contains(&path), "{path}");
+    }
+}
+
+#[test]
+fn every_page_for_users_has_a_man_page() {
+    for path in files_in("docs") {
+        assert_eq!(man_name_of(&path).is_none(), path.starts_with("docs/dev/"), "{path}");
+    }
 }
