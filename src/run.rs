@@ -2,8 +2,8 @@
 //!
 //! `supervisor` decides what happens next, without I/O. `event_loop` carries that out on the main thread, which owns
 //! the deadline. It leaves the store, name look-ups and pipes that could be full to other threads. `context` is the
-//! state of the run, and `reporter` prints and records it. `admission` adds the steps of `--once` and
-//! `--supersede=N`.
+//! state of the run, `ending` decides its result, and `reporter` prints both. `admission` adds the steps of `--once`
+//! and `--supersede=N`.
 
 mod acquire;
 mod admission;
@@ -14,6 +14,7 @@ mod claim_output;
 mod context;
 mod emptied_stdout;
 mod enclosing;
+mod ending;
 mod event_loop;
 pub(crate) mod held_claims;
 pub(crate) mod holding;
@@ -27,6 +28,7 @@ mod reporter;
 mod script_link;
 mod setup;
 mod stderr_relay;
+mod work;
 // Public for the simulator.
 pub mod events;
 pub mod supervisor;
@@ -39,6 +41,7 @@ use crate::store::{Backend, Requirement};
 
 pub use acquire::acquire;
 use context::RunContext;
+use ending::Ending;
 use event_loop::EventLoop;
 use kept_stderr::KeptStderr;
 use reporter::Reporter;
@@ -85,7 +88,8 @@ fn supervise(
     {
         reporter.warning(&hint);
     }
-    let summary = reporter.conclude(&context, &result);
+    let ending = Ending::at_exit(&context, &result, reporter.report().why.is_some());
+    let summary = reporter.conclude(&context, &ending);
     late_log::write(&context, &summary);
     if is_stdout_emptied && summary.is_skip() {
         emptied_stdout::warn(&context, &reporter);

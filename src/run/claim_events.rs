@@ -78,7 +78,7 @@ fn apply(
         }
         ClaimEvent::NotRenewed(error) => reporter.not_renewed(context, error),
         ClaimEvent::Lost(loss, status) => {
-            reporter.record_status_at_loss(status);
+            context.status_at_loss = status;
             return Some(Input::Lost(loss));
         }
         ClaimEvent::Released(release) => {

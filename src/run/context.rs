@@ -7,7 +7,7 @@ use nix::unistd::Pid;
 use super::enclosing::{Enclosing, OuterClaim};
 use super::kept_stderr::KeptStderr;
 use super::members::{Level, Members};
-use super::script_link::ScriptLink;
+use super::work::Work;
 use crate::child::ChildStatus;
 use crate::child::mark::Mark;
 use crate::claim::{ClaimId, ClaimOptions, Detail, Entry};
@@ -34,8 +34,7 @@ pub(super) struct RunContext<'a> {
     pub(super) run: &'a RunSettings,
     pub(super) members: Members,
     pub(super) enclosing: Enclosing,
-    /// Set for `rlock hold`.
-    pub(super) holding: Option<ScriptLink>,
+    pub(super) work: Work,
     /// This process, as its claims describe it. Set when the wait begins.
     pub(super) owner: Owner,
     /// The run's options for the locking rule, as far as the store acts on them.
@@ -66,6 +65,8 @@ pub(super) struct RunContext<'a> {
     /// How the run ends, as far as is known.
     pub(super) outcome: ExitKind,
     pub(super) cause: Option<Cause>,
+    /// The status of the key when the store reported the lease lost.
+    pub(super) status_at_loss: Option<Box<KeyStatus>>,
     /// The command's own exit code, if `--success-codes` has made it 0.
     pub(super) command_code: Option<u8>,
     /// If `--once` has found its ID done: when that was, by the store's clock.
@@ -82,7 +83,7 @@ impl<'a> RunContext<'a> {
             run,
             members: Members::default(),
             enclosing: Enclosing::of(ClaimList::inherited()),
-            holding: None,
+            work: Work::Command,
             owner: Owner::default(),
             options: ClaimOptions::default(),
             ttl: run.ttl,
@@ -99,6 +100,7 @@ impl<'a> RunContext<'a> {
             may_still_hold: false,
             outcome: ExitKind::Software,
             cause: None,
+            status_at_loss: None,
             command_code: None,
             done_at_ms: None,
             kept_stderr: None,
@@ -169,21 +171,15 @@ impl<'a> RunContext<'a> {
 
     /// Why `member` would wait for ever, if one of the holders is waiting for this run to end.
     pub(super) fn find_deadlock(&self, member: MemberId, status: &KeyStatus) -> Option<Deadlock> {
-        if !self.run.reenter || self.meets_own_lock_as_busy() {
+        if !self.run.reenter || self.work.meets_own_lock_as_busy(self.run) {
             return None;
         }
         let key = &self.members[member].key;
-        // A skip would hide the mistake. A refused `hold` would let its script go on without the lock.
-        let is_refused = self.holding.is_none() && (self.run.wait.is_none() || self.run.busy_code == 0);
+        let is_refused = self.work.is_refused_inside_hold(self.run);
         if is_refused && status.holders.iter().any(|holder| self.is_inside_hold(holder)) {
             return Some(Deadlock::InsideHold);
         }
         status.holders.iter().find_map(|holder| self.enclosing.deadlock(key, holder, &self.owner))
-    }
-
-    /// As under flock, a `hold` whose wait has a limit takes any lock around it for busy.
-    pub(super) fn meets_own_lock_as_busy(&self) -> bool {
-        self.holding.is_some() && self.run.wait.is_some()
     }
 
     /// Whether `holder` is the `hold` of a script that waits for this run.
@@ -199,9 +195,12 @@ impl<'a> RunContext<'a> {
             // The supervisor gave up, and knows the exit.
             AcquireFailure::GivenUp => return ExitKind::Software.exit(),
             AcquireFailure::Busy { .. } | AcquireFailure::QueueFull { .. } | AcquireFailure::Removed => ExitKind::Busy,
-            AcquireFailure::HeldAround if self.meets_own_lock_as_busy() => ExitKind::Busy,
+            AcquireFailure::HeldAround if self.work.meets_own_lock_as_busy(self.run) => ExitKind::Busy,
             AcquireFailure::HeldAround => ExitKind::Usage,
-            AcquireFailure::Lost(..) => ExitKind::Lost,
+            AcquireFailure::Lost(_, status) => {
+                self.status_at_loss.clone_from(status);
+                ExitKind::Lost
+            }
             AcquireFailure::Silent { last, .. } if last.is_transient() => last.code(),
             AcquireFailure::Silent { .. } => ExitKind::Unavailable,
             AcquireFailure::Failed(error) => error.code(),

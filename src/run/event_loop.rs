@@ -19,11 +19,11 @@ use nix::unistd::Pid;
 use self::extension::Extension;
 use super::admission::Admission;
 use super::context::RunContext;
+use super::ending::Ending;
 use super::events::{Action, Input, Policy};
 use super::job::{Job, SURVIVOR_TIMEOUT};
 use super::parent::Parent;
 use super::reporter::Reporter;
-use super::script_link::ScriptLink;
 use super::supervisor::Supervisor;
 use super::{after_kill, claim_events};
 use crate::child::Program;
@@ -157,7 +157,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             self.reporter.next_progress_at(),
         ];
         let keeper = self.keeper().filter(|keeper| !keeper.is_gone()).map(Keeper::as_fd);
-        let caller = self.context.holding.as_ref().and_then(ScriptLink::caller);
+        let caller = self.context.work.caller();
         let fds = [Some(self.resources.signals.as_fd()), self.resources.lock.fd(), keeper, caller];
         sleep(&self.resources.timer, due.into_iter().flatten().min(), &fds)
             .context(ExitKind::Os.error("cannot wait for events"))
@@ -328,8 +328,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             }
             Action::SayTreeStopped(number) => self.reporter.tree_stopped(self.context, number),
             Action::SaySignalInPause(number) => self.log(RunNotice::Pause(PauseNotice::Signal(number))),
-            Action::SayHoldingTree(_) if self.context.holding.is_some() => self.admit_script(),
-            Action::SayHoldingTree(count) => self.log(RunNotice::HoldingTree(count)),
+            Action::SayHoldingTree(count) => self.begin_holding_tree(count),
             Action::SayParentDied(signal) => self.say_caller_ended(signal),
             Action::SayLeftToAdopter => self.log(RunNotice::LeftToAdopter),
             Action::SayAtRisk { since, ends } => self.reporter.at_risk(self.context, since, ends),
@@ -405,9 +404,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             return;
         }
         self.note_client();
-        if let Some(holding) = &self.context.holding {
-            holding.script.end_serving();
-        }
+        self.end_serving_script();
         self.context.outcome = ExitKind::Lost;
         self.lost_lease_end = self.supervisor.lease().map(Lease::ends_at);
         self.reporter.lost(self.context, loss);
@@ -530,8 +527,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             admission.hurry(planned.retry_until);
         }
         if self.is_releasing {
-            // A service manager sends TERM to the `hold` of every script that has just ended.
-            let retry_until = if self.context.holding.is_some() { now + timing::BRIEF_RELEASE } else { now };
+            let retry_until = now + self.context.work.release_time_after_signal();
             self.resources.lock.send_to_all(ClaimCommand::release(retry_until, now, None));
         }
     }
@@ -561,7 +557,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         if let Some(kept) = self.context.kept_stderr.as_mut().filter(|_| has_failed) {
             self.context.stderr = kept.tail(has_spoken).or(self.context.stderr.take());
         }
-        let entry = self.reporter.log_entry(self.context, self.context.outcome, exit);
+        let entry = self.reporter.log_entry(self.context, &Ending::at_release(self.context, exit));
         self.resources.lock.set_log_entry(&entry);
         self.resources.lock.send_to_all(command);
     }

@@ -23,6 +23,7 @@ use super::context::RunContext;
 use super::enclosing::Enclosing;
 use super::event_loop::sleep;
 use super::script_link::{HELD, ScriptLink, Start};
+use super::work::Work;
 use super::{claim_output, setup, supervise};
 use crate::child::Process;
 use crate::child::mark::{self, Mark};
@@ -194,10 +195,10 @@ impl Request<'_> {
 /// Runs in the forked child.
 fn run_in_background(settings: &Settings, run: &RunSettings, start: Start, adopted: ClaimList) -> ! {
     background::exit_after(settings, || {
-        let holding = Some(ScriptLink::new(start).map_err(|error| cannot_start(&error))?);
+        let work = Work::Script(ScriptLink::new(start).map_err(|error| cannot_start(&error))?);
         let _entry = register::enter(&run.keys);
         let enclosing = Enclosing::of(ClaimList::inherited().with(adopted.0));
-        let context = RunContext { enclosing, holding, ..RunContext::new(settings, run) };
+        let context = RunContext { enclosing, work, ..RunContext::new(settings, run) };
         supervise(context, |cancel, requirements| setup::open(&settings.store, cancel, requirements))
     })
 }

@@ -1,6 +1,6 @@
 //! What a run prints on stderr and records in its report, its log entry and its metrics.
 //!
-//! The reporter only reads the [`RunContext`]: it decides nothing about the lock, the command or the exit code.
+//! The reporter only reads the [`RunContext`]: it decides nothing about the lock, the command or the result.
 
 mod admission;
 mod summary;
@@ -45,8 +45,6 @@ pub(super) struct Reporter {
     subject: MemberId,
     /// The members whose last renewal failed, and why.
     renewal_errors: BTreeMap<MemberId, String>,
-    /// The status of the key when the store reported the lease lost.
-    status_at_loss: Option<Box<KeyStatus>>,
     /// The log entry that says who removed this run from a queue.
     removal: Option<LogEntry>,
     /// When the current pause began.
@@ -64,13 +62,12 @@ impl Reporter {
         let RunContext { settings, run, .. } = context;
         Self {
             logger: Logger::new(settings.output),
-            script: context.holding.as_ref().map(|holding| holding.script.clone()),
+            script: context.work.script().cloned(),
             report: Report { limit: run.limit.into(), ..Report::new(&run.keys[0], settings.store.url.name()) },
             progress: WaitProgress::every(run.wait_log),
             wait_warning: run.wait_warning.clone(),
             subject: MemberId::from_index(0),
             renewal_errors: BTreeMap::new(),
-            status_at_loss: None,
             removal: None,
             paused_since: None,
             terminal: None,
@@ -240,10 +237,7 @@ impl Reporter {
                 };
                 self.deadlock(context, deadlock);
             }
-            AcquireFailure::Lost(loss, status) => {
-                self.record_status_at_loss(status);
-                self.lost(context, loss);
-            }
+            AcquireFailure::Lost(loss, _) => self.lost(context, loss),
             AcquireFailure::Busy { held, waited } => {
                 self.busy(context, &held, &Notice::Busy { key, held: &held, waited, is_first_level });
             }
@@ -334,17 +328,13 @@ impl Reporter {
         self.log(context, RunNotice::AtRisk { silent, left: ends.left(), error: error.as_deref(), on_lost });
     }
 
-    pub(super) fn record_status_at_loss(&mut self, status: Option<Box<KeyStatus>>) {
-        self.status_at_loss = status;
-    }
-
     pub(super) fn lost(&mut self, context: &RunContext<'_>, loss: Loss) {
         let on_lost = context.is_spawned.then(|| self.effect_of(context, loss));
         if on_lost.is_some_and(|on_lost| on_lost != OnLost::Warn) {
             self.before_kill();
         }
         let error = if loss == Loss::Late { self.select_failed_renewal() } else { None };
-        let mut status = self.status_at_loss.clone().unwrap_or_default();
+        let mut status = context.status_at_loss.clone().unwrap_or_default();
         let own = context.members[self.subject].claim_in_force();
         let is_given_up = self.report.unproven_reclaims > 0 && status.holders.iter().any(|holder| holder.id == own);
         // A claim that the worker has declined to take back is still listed.
@@ -409,8 +399,7 @@ impl Reporter {
         if self.logger.has_terminal() {
             self.flush_briefly();
         }
-        // `hold` is about to leave the terminal.
-        self.terminal = Terminal::now().filter(|_| context.holding.is_none());
+        self.terminal = context.work.save_terminal();
     }
 
     pub(super) fn flush_briefly(&self) {
@@ -421,8 +410,7 @@ impl Reporter {
         if signal == libc::SIGKILL {
             return self.announce(&Notice::Run(self.key(context), RunNotice::TreeStopped(signal)));
         }
-        let notice = if context.holding.is_some() { RunNotice::ScriptStopped } else { RunNotice::TreeStopped };
-        self.explain(context, notice(signal));
+        self.explain(context, context.work.stop_notice(signal));
     }
 
     pub(super) fn not_started(&mut self, error: &Error) {
@@ -570,7 +558,7 @@ impl Reporter {
     ) -> Option<PauseNotice<'e>> {
         let since = self.paused_since?;
         let at_most = context.run.on_lost.pause_at_most()?;
-        let last_token = self.status_at_loss.as_ref().filter(|status| status.is_free()).map(|status| status.number);
+        let last_token = context.status_at_loss.as_ref().filter(|status| status.is_free()).map(|status| status.number);
         match loss {
             Loss::Late if BootInstant::now() >= since + at_most => Some(PauseNotice::Expired { at_most, error }),
             Loss::Gone if last_token > context.members[self.subject].token => Some(PauseNotice::Overtaken),

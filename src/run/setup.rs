@@ -110,7 +110,7 @@ pub(super) fn start(
     if stores.last_mut().is_some_and(OpenStore::suits_provisional_leases) {
         context.begin_provisionally();
     }
-    let script = context.holding.as_ref().map(|holding| holding.script.clone());
+    let script = context.work.script().cloned();
     keep.extend(script.iter().map(|script| script.file().as_raw_fd()));
     let pause =
         run.on_lost.pause_at_most().map(|at_most| PauseSpec { at_most, gates: context.members.own_descriptors() });

@@ -3,8 +3,10 @@
 use super::EventLoop;
 use crate::claim::Limit;
 use crate::clock::BootInstant;
+use crate::report::RunNotice;
 use crate::run::claim_output;
 use crate::run::events::{Action, Input};
+use crate::run::work::Work;
 
 const SHELL_IS_SPARED: &str = "this shell is interactive, so a lost lease stops only its running commands, and later \
                                ones run without the lock; lock in a script or a subshell instead";
@@ -14,57 +16,66 @@ const NO_CALLER: &str = "no calling script of this user has the descriptor, so t
                          open the descriptor before it, as in: exec 9>/run/lock/NAME";
 
 impl EventLoop<'_, '_> {
-    /// The lock is held, and the keeper guards it.
-    pub(super) fn admit_script(&mut self) {
-        let Some(holding) = &self.context.holding else { return };
-        match holding.script.callers().last() {
+    /// Lets a script continue, now that the keeper guards its lock. For a command, only reports that `count` of its
+    /// processes still keep the lock.
+    pub(super) fn begin_holding_tree(&mut self, count: usize) {
+        let Work::Script(link) = &self.context.work else { return self.log(RunNotice::HoldingTree(count)) };
+        match link.script.callers().last() {
             Some(caller) if caller.pid.as_raw() == 1 => self.reporter.warning(PID_1_IS_SPARED),
             Some(caller) if caller.is_spared() => self.reporter.warning(SHELL_IS_SPARED),
             None if self.context.settings.output.quiet == 0 => self.reporter.warning(NO_CALLER),
             _ => {}
         }
-        let text = holding.format.map(|format| claim_output::text(self.context, self.reporter.report(), format));
+        let text = link.format.map(|format| claim_output::text(self.context, self.reporter.report(), format));
         self.reporter.flush_briefly();
-        if let Some(holding) = &mut self.context.holding {
-            holding.admit(&text.unwrap_or_default());
+        if let Work::Script(link) = &mut self.context.work {
+            link.admit(&text.unwrap_or_default());
         }
     }
 
     /// Call it before signals are read: a service manager sends TERM to whatever a finished script has left.
     pub(super) fn check_script(&mut self) {
-        let Some(holding) = &mut self.context.holding else { return };
-        let is_cancelled = holding.take_cancel();
+        let Work::Script(link) = &mut self.context.work else { return };
+        let is_cancelled = link.take_cancel();
         if is_cancelled {
             self.hurry();
             self.feed(Input::Signal { number: libc::SIGTERM, from_terminal: false, from_command: false });
         } else if self.supervisor.is_holding_tree() {
-            holding.script.watch_commands();
-            if let Some((name, pid)) = holding.take_orphaned_closer() {
+            link.script.watch_commands();
+            if let Some((name, pid)) = link.take_orphaned_closer() {
                 self.reporter.warning(&format!(
                     "{name} (pid {pid}) has outlived the shell that started it; the lock is held until it ends"
                 ));
             }
-            holding.check_stderr();
+            link.check_stderr();
             self.perform_all(vec![Action::CheckTree]);
         } else if self.is_releasing && self.context.is_started {
-            holding.check_stderr();
+            link.check_stderr();
         }
     }
 
     /// When [`Self::check_script`] is due, where the supervisor has no tick for it.
     pub(super) fn check_script_at(&self) -> Option<BootInstant> {
-        Some(self.context.holding.as_ref().filter(|_| self.is_releasing && self.context.is_started)?.check_stderr_at)
+        let Work::Script(link) = &self.context.work else { return None };
+        (self.is_releasing && self.context.is_started).then_some(link.check_stderr_at)
+    }
+
+    /// Shows other processes that this `hold` no longer keeps a lock for its script.
+    pub(super) fn end_serving_script(&self) {
+        if let Some(script) = self.context.work.script() {
+            script.end_serving();
+        }
     }
 
     /// `hold -u` need not wait for the adopters of a shared lock, which are readers like any other.
     pub(super) fn leave_to_readers(&self) {
-        if let Some(holding) = self.context.holding.as_ref().filter(|_| self.context.run.limit == Limit::SHARED) {
-            holding.script.leave_to_readers();
+        if let Some(script) = self.context.work.script().filter(|_| self.context.run.limit == Limit::SHARED) {
+            script.leave_to_readers();
         }
     }
 
     /// With `--no-forward`, the sender is trusted to signal the script itself.
     pub(super) fn leaves_signals_to_script(&self) -> bool {
-        self.context.holding.is_some() && !self.context.run.forward && self.supervisor.is_holding_tree()
+        self.context.work.script().is_some() && !self.context.run.forward && self.supervisor.is_holding_tree()
     }
 }

@@ -1,0 +1,77 @@
+//! What a run's lock protects: the command of `run`, or the script of `hold`. This file says how the two differ.
+
+use std::os::fd::BorrowedFd;
+use std::time::Duration;
+
+use super::script_link::ScriptLink;
+use crate::child::Script;
+use crate::report::{RunNotice, Terminal};
+use crate::settings::RunSettings;
+use crate::timing;
+
+pub(super) enum Work {
+    /// A command that rlock starts. `acquire` starts nothing, but waits by the same rules.
+    Command,
+    /// The script that called `rlock hold`.
+    Script(ScriptLink),
+}
+
+impl Work {
+    /// The processes of the script, for the keeper and for messages on the script's stderr.
+    pub(super) fn script(&self) -> Option<&Script> {
+        match self {
+            Self::Command => None,
+            Self::Script(link) => Some(&link.script),
+        }
+    }
+
+    /// The socket that becomes readable when the script's `rlock hold` gives up its wait.
+    pub(super) fn caller(&self) -> Option<BorrowedFd<'_>> {
+        match self {
+            Self::Command => None,
+            Self::Script(link) => link.caller(),
+        }
+    }
+
+    /// Whether rlock learns the work's exit code. Only a script's parent learns how the script ended.
+    pub(super) fn has_exit_code(&self) -> bool {
+        matches!(self, Self::Command)
+    }
+
+    /// Whether a lock held around this run counts as busy instead of a deadlock. As under flock, it does for a script
+    /// whose wait has a limit.
+    pub(super) fn meets_own_lock_as_busy(&self, run: &RunSettings) -> bool {
+        matches!(self, Self::Script(_)) && run.wait.is_some()
+    }
+
+    /// Whether it is a usage error to request a key that the calling script holds. A command would wait for ever, or
+    /// hide the mistake in a skip. A refused `hold` would let its script go on without the lock.
+    pub(super) fn is_refused_inside_hold(&self, run: &RunSettings) -> bool {
+        matches!(self, Self::Command) && (run.wait.is_none() || run.busy_code == 0)
+    }
+
+    /// How long a release is still retried after a stop signal. A service manager sends TERM to the `hold` of every
+    /// script that has just ended, so that signal must not abort the release.
+    pub(super) fn release_time_after_signal(&self) -> Duration {
+        match self {
+            Self::Command => Duration::ZERO,
+            Self::Script(_) => timing::BRIEF_RELEASE,
+        }
+    }
+
+    /// The terminal's settings, to restore if rlock kills the work. `hold` detaches from the terminal, and saves none.
+    pub(super) fn save_terminal(&self) -> Option<Terminal> {
+        match self {
+            Self::Command => Terminal::now(),
+            Self::Script(_) => None,
+        }
+    }
+
+    /// The notice that `signal` stops the work's processes.
+    pub(super) fn stop_notice(&self, signal: i32) -> RunNotice<'static> {
+        match self {
+            Self::Command => RunNotice::TreeStopped(signal),
+            Self::Script(_) => RunNotice::ScriptStopped(signal),
+        }
+    }
+}
