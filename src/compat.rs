@@ -71,7 +71,7 @@ pub(crate) mod in_claim_file {
 }
 
 pub(crate) mod in_claimant {
-    pub use crate::lock::claimant::{ClaimAction as Due, ClaimConfig as WaitLimits, Response as Heard};
+    pub use crate::lock::claimant::{ClaimAction as Due, ClaimConfig as Terms, Response as Heard};
 }
 
 pub(crate) mod in_lease {
@@ -157,7 +157,7 @@ pub(crate) mod in_timing {
     pub use crate::timing::{FINAL_RELEASE_TIMEOUT as LAST_WORD, poll_interval as between_looks};
 }
 
-/// A method cannot be re-exported, so its old name forwards to the present one.
+/// The old names of renamed methods. A method cannot be re-exported, so each forwards to the current name.
 mod methods {
     use std::time::Duration;
 
