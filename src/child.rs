@@ -37,7 +37,7 @@ const DEFAULT_PATH: &str = "/bin:/usr/bin";
 /// How many bytes of a script the kernel reads to find its interpreter.
 const LONGEST_FIRST_LINE: u64 = 256;
 
-/// How long reading that line may take after a failed start.
+/// The timeout for reading a script's `#!` line after a failed start.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const WINDOWS_LINE_ENDS: &str = "its first line ends in a carriage return (\\r), as on Windows; save it with LF line \
@@ -46,9 +46,9 @@ const WINDOWS_LINE_ENDS: &str = "its first line ends in a carriage return (\\r),
 /// How a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChildStatus {
-    /// It exited with this code, 0 to 255.
+    /// The process exited with this code, 0 to 255.
     Code(i32),
-    /// It was killed by this signal.
+    /// The process was killed by this signal.
     Signal(i32),
 }
 
@@ -67,12 +67,12 @@ impl Program {
         Ok(Self { path, argv })
     }
 
-    /// `/bin/sh -c text`.
+    /// Returns the command `/bin/sh -c text`.
     pub fn shell(text: OsString) -> Result<Self, Error> {
         Self::find(vec![SHELL.into(), "-c".into(), text])
     }
 
-    /// Likewise, with another `shell` if one is chosen.
+    /// Returns the command `shell -c text`. The default shell is `/bin/sh`.
     pub(crate) fn in_shell(shell: Option<&Path>, text: OsString) -> Result<Self, Error> {
         match shell {
             Some(shell) => Self::find(vec![shell.into(), "-c".into(), text]),
@@ -80,18 +80,18 @@ impl Program {
         }
     }
 
-    /// For `hold`, which starts nothing.
+    /// Returns an empty placeholder for `hold`, which starts no command.
     pub(crate) fn none() -> Self {
         Self { path: PathBuf::new(), argv: Vec::new() }
     }
 
-    /// The line, if this is a shell with `-c`.
+    /// Returns `LINE` if the command has the form `SHELL -c LINE`.
     fn shell_line(&self) -> Option<&OsStr> {
         let [shell, option, line] = &self.argv[..] else { return None };
         (shell.as_bytes().ends_with(b"sh") && option == "-c").then_some(line)
     }
 
-    /// Whether this is a shell line that leaves its work running when it ends.
+    /// Whether the command is a shell line that starts its work in the background and then exits.
     pub(crate) fn ends_in_background(&self) -> bool {
         self.shell_line().is_some_and(|line| shell_syntax::ends_in_background(line, &self.path))
     }
@@ -111,8 +111,8 @@ impl Program {
         self.path.file_name().unwrap_or(self.path.as_os_str()).to_string_lossy().into_owned()
     }
 
-    /// For a command that has failed: a warning if it is a script from Windows, or a shell line that begins with one.
-    /// `env` and the shell start such a script, and their messages hide the cause.
+    /// Returns a warning for a failed command that is a script with CRLF line endings, or a shell line that begins with
+    /// such a script. The errors that `env` and the shell print do not show this cause.
     pub(crate) fn line_end_warning(&self) -> Option<String> {
         let script = match self.shell_line() {
             Some(line) => Self::find(vec![shell_line::program_in(line)?.into()]).ok()?.path,
@@ -126,7 +126,7 @@ impl Program {
     pub fn not_started(&self, errno: i32) -> Error {
         let path = self.path.display();
         let reason = io::Error::from_raw_os_error(errno);
-        // The lock is still held, so a file system that hangs must not keep it.
+        // Read the script with a timeout, so that a hung file system cannot delay the release of the lock.
         let script = self.path.clone();
         let is_from_windows =
             errno == libc::ENOENT && read_within(SCRIPT_TIMEOUT, move || has_windows_line_ends(&script)) == Some(true);

@@ -12,10 +12,10 @@ use super::shell_line::{is_assignment, needs_shell};
 use crate::exit::{Error, ExitKind};
 use crate::text::{abridged, lookalike};
 
-/// How many characters of PATH or of a command that was not found an error shows.
+/// The most characters of PATH or of a command's name to show in an error.
 const MAX_PATH_SHOWN: usize = 120;
 
-/// The file that execvp(3) would run. An error has the exit code that env(1) would give.
+/// Returns the file that execvp(3) would run for `name`. An error has the exit code that env(1) would give.
 pub(super) fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
     let has_directory = name.as_bytes().contains(&b'/');
     let files = if has_directory || name.is_empty() { vec![name.into()] } else { files_in(path, name) };
@@ -30,7 +30,7 @@ pub(super) fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
         }
     }
     let code = if unusable.is_some() || unsearched.is_some() { ExitKind::CannotRun } else { ExitKind::NotFound };
-    // The shell's `.` is also an entry of every directory.
+    // Treat `.` as the shell built-in, although it matches an entry of every directory.
     if let Some((file, why)) = unusable.filter(|_| name != ".") {
         return Err(code.error(format!("`{}` cannot be run: {why}", shortened(file.as_os_str()))));
     }
@@ -46,16 +46,17 @@ pub(super) fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
 }
 
 fn files_in(path: &OsStr, name: &OsStr) -> Vec<PathBuf> {
-    // An empty entry is the working directory.
+    // An empty entry in PATH means the working directory.
     let directories = path.as_bytes().split(|byte| *byte == b':').map(|it| if it.is_empty() { b"." } else { it });
     directories.map(|directory| Path::new(OsStr::from_bytes(directory)).join(name)).collect()
 }
 
-/// Says `what` has happened to a program's name, unless the name was written for a shell.
+/// Builds the error message for a program that was not found: `name` followed by `what`, or advice to use a shell if
+/// `name` is shell syntax.
 fn explain_missing(name: &OsStr, what: &str) -> String {
     let text = name.to_string_lossy();
     let shown = shortened(name);
-    // The value may be a password.
+    // Never print the value in `NAME=VALUE`: it may be a password.
     if let Some((variable, _)) = shown.split_once('=').filter(|_| is_assignment(&text)) {
         let advice = "write `env` before it, or give the whole line to -c";
         format!("`{variable}=…` sets a variable, and is not a program; {advice}")
@@ -79,7 +80,7 @@ fn shortened(path: &OsStr) -> String {
 enum Candidate {
     Program,
     Unusable(String),
-    /// The user may not search its directory, so it may or may not exist.
+    /// The user may not search the file's directory, so the file may or may not exist.
     Unsearchable,
     Missing,
 }

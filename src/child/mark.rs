@@ -1,8 +1,10 @@
 //! The mark by which `rlock hold` follows a script's descriptor: a lock on a random byte, far beyond the file's end.
 //!
 //! The kernel removes that lock when the last copy of the descriptor is closed, and /proc shows it in every process
-//! that has a copy. The background rlock locks a byte nearby for as long as it serves the mark, and keeps the file as
-//! its stdin, where others find it with one read.
+//! that has a copy. The background rlock that holds the keys for the script *serves* the mark. To show that, it locks a
+//! nearby byte and keeps the file as its stdin, where other processes find it with one read.
+//!
+//! A `file` parameter is a separate open file description of the marked file.
 
 use std::iter;
 use std::os::fd::AsFd;
@@ -13,19 +15,22 @@ use crate::sys::byte_locks::{self, Found};
 use crate::sys::descriptors::{Depth, Descriptor};
 use crate::sys::proc::{self, Stat};
 
-/// The bits that tell a mark's offset from other programs' locks. The three lowest keep neighbours from merging.
+/// The high bits of every mark's offset, which distinguish marks from other programs' locks. The three lowest bits stay
+/// zero, so that the kernel never merges the locks of neighbouring marks.
 const PATTERN: i64 = 0x726c << 48;
 const RANDOM_BITS: i64 = (1 << 48) - 8;
-/// How far after the mark the background process has its lock.
+/// The distance from the mark to the byte that the background rlock locks while it works for the script.
 const SERVED: i64 = 2;
-/// Where it has another while only other readers keep its shared lock.
+/// The distance from the mark to the byte that the background rlock locks while it keeps a shared lock only for other
+/// readers.
 const LEFT_TO_READERS: i64 = 4;
-/// Where the descriptor itself has another until `hold` has the lock.
-const ASKING: i64 = 6;
-/// A lock of the background process at this offset plus a pid says that it serves that process, with or without a mark.
+/// The distance from the mark to the byte that the script's descriptor locks while `hold` is still acquiring.
+const ACQUIRING: i64 = 6;
+/// The background rlock locks the byte at this offset plus a pid to show that it holds its keys for that process, even
+/// if the mark is gone.
 const FOLLOWED: i64 = 0x726d << 48;
 
-/// The offset of the locked byte.
+/// A byte lock that identifies a script's descriptor and its copies. The value is the offset of the locked byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark(i64);
 
@@ -38,15 +43,15 @@ impl Mark {
         (offset & !RANDOM_BITS == PATTERN).then_some(Self(offset))
     }
 
-    /// The marks of a descriptor.
+    /// Returns all marks that are set on `descriptor`.
     pub(crate) fn all_on(descriptor: Descriptor) -> Vec<Self> {
         descriptor.locked_bytes().into_iter().filter_map(Self::at).collect()
     }
 
-    /// Those of them whose `hold` has got its lock.
+    /// Returns the marks on `descriptor` whose `hold` has finished acquiring its lock.
     pub(crate) fn granted_on(descriptor: Descriptor) -> Vec<Self> {
         let bytes = descriptor.locked_bytes();
-        bytes.iter().copied().filter_map(Self::at).filter(|mark| !bytes.contains(&(mark.0 + ASKING))).collect()
+        bytes.iter().copied().filter_map(Self::at).filter(|mark| !bytes.contains(&(mark.0 + ACQUIRING))).collect()
     }
 
     /// The marks of all of this process's descriptors.
@@ -54,19 +59,19 @@ impl Mark {
         Descriptor::all_of(Pid::this()).flat_map(Self::all_on).collect()
     }
 
-    /// The mark that `pid` serves, if that is the background process of a `hold`.
+    /// If `pid` is the background process of a `hold`, returns the mark of that hold.
     pub(crate) fn served_by(pid: Pid) -> Option<Self> {
         let stdin = Descriptor { pid, number: libc::STDIN_FILENO };
         stdin.locked_bytes().into_iter().find_map(|offset| Self::at(offset - SERVED))
     }
 
     pub(crate) fn set(self, descriptor: impl AsFd) -> nix::Result<()> {
-        byte_locks::lock(&descriptor, self.0 + ASKING)?;
+        byte_locks::lock(&descriptor, self.0 + ACQUIRING)?;
         byte_locks::lock(descriptor, self.0)
     }
 
     pub(crate) fn end_asking(self, descriptor: impl AsFd) {
-        byte_locks::unlock(descriptor, self.0 + ASKING);
+        byte_locks::unlock(descriptor, self.0 + ACQUIRING);
     }
 
     pub(crate) fn remove(self, descriptor: impl AsFd) {
@@ -74,18 +79,19 @@ impl Mark {
         self.end_asking(descriptor);
     }
 
-    /// Whether `descriptor` is a copy of the marked one.
+    /// Whether `descriptor` is a copy of the descriptor that has this mark.
     pub(crate) fn is_at(self, descriptor: Descriptor) -> bool {
         descriptor.has_path() && Self::all_on(descriptor).contains(&self)
     }
 
-    /// Whether `pid` has such a copy.
+    /// Whether `pid` has a copy of the marked descriptor open.
     pub(crate) fn is_in(self, pid: Pid, depth: Depth) -> bool {
         depth.descriptors_of(pid).any(|descriptor| self.is_at(descriptor))
     }
 
-    /// Whether the lock lasts as long as this process, so that it must not wait for it. Only a script that has started
-    /// it with `&` can unlock meanwhile, and a shell ignores INT for such a command.
+    /// Whether the hold cannot end before this process does, so that waiting for its lock would deadlock.
+    ///
+    /// The script can unlock earlier only if it started this process with `&`. An ignored SIGINT identifies that case.
     pub(crate) fn awaits_this_process(self) -> bool {
         let lineage = iter::successors(Some(Pid::this()), |pid| proc::parent_of(*pid));
         let Some(script) = lineage.take_while(|pid| self.is_in(*pid, Depth::All)).last() else { return false };
@@ -93,11 +99,12 @@ impl Mark {
         !ignores_int(Pid::this()) || ignores_int(script)
     }
 
-    /// Whether any process has a copy. Here and below, `file` is another description of the marked file.
+    /// Whether any process still has the marked descriptor open. `file` is a separate description of the same file.
     pub(crate) fn exists(self, file: impl AsFd) -> bool {
         let find = || byte_locks::find(&file, self.0..=self.0);
         match find() {
-            // The wider lock is usually that of `await_removal`, which ends at once.
+            // A wider lock hides the mark, so search /proc while that lock lasts. It is usually the brief lock of
+            // `await_removal`.
             Found::Unknown => {
                 let mut pids = proc::all_pids().take_while(|_| find() == Found::Unknown);
                 pids.any(|pid| self.is_in(pid, Depth::All)) || matches!(find(), Found::Byte(_))
@@ -106,7 +113,7 @@ impl Mark {
         }
     }
 
-    /// Returns at once if the marked descriptor is only for reading.
+    /// Blocks until the mark is removed. Returns at once if the marked descriptor is read-only.
     pub(crate) fn await_removal(self, file: impl AsFd) {
         byte_locks::await_unlock(file, self.0);
     }
@@ -119,18 +126,19 @@ impl Mark {
         byte_locks::unlock(file, self.0 + SERVED);
     }
 
-    /// Without that, `hold -u` waits for those readers.
+    /// Flags that the shared lock is now kept only for other readers, so that `hold -u` does not wait for them.
     pub(crate) fn leave_to_readers(self, file: impl AsFd) {
         let _ = byte_locks::lock(file, self.0 + LEFT_TO_READERS);
     }
 
-    /// Whether the lock is not released yet, for the script's own sake.
+    /// Whether `hold -u` must keep waiting: the lock is not released yet, and is not merely kept for other readers.
     pub(crate) fn is_awaited(self, descriptor: impl AsFd) -> bool {
         let offset = self.0 + LEFT_TO_READERS;
         self.is_served(&descriptor) && byte_locks::find(descriptor, offset..=offset) != Found::Byte(offset)
     }
 
-    /// `descriptor` is any of the file but the background process's own.
+    /// Whether a background rlock still works for this mark. `descriptor` may be any descriptor of the marked file
+    /// except that rlock's own.
     pub(crate) fn is_served(self, descriptor: impl AsFd) -> bool {
         match byte_locks::find(descriptor, self.0 + SERVED..=self.0 + SERVED) {
             Found::Unknown => proc::all_pids().any(|pid| Self::served_by(pid) == Some(self)),
@@ -139,18 +147,19 @@ impl Mark {
     }
 }
 
-/// Shows others that the lock lasts as long as `pid`. Without that, the next `hold -n` only takes longer to give up.
+/// Publishes, as a byte lock on `file`, that the hold lasts as long as `pid`. If this fails, the next `hold -n` only
+/// takes longer to give up.
 pub(super) fn follow(file: impl AsFd, pid: Pid) {
     let _ = byte_locks::lock(file, FOLLOWED + i64::from(pid.as_raw()));
 }
 
-/// Whether the background process with this `stdin` follows a live process.
+/// Whether the background rlock with this `stdin` keeps its lock for a live process, as published by [`follow`].
 pub(crate) fn is_following(stdin: Descriptor) -> bool {
     let mut pids = stdin.locked_bytes().into_iter().filter_map(|offset| i32::try_from(offset - FOLLOWED).ok());
     pids.any(|pid| !proc::is_exiting(Pid::from_raw(pid)))
 }
 
-/// The background processes of the holds whose descriptors this process has.
+/// Returns the background process of each `hold` whose descriptor this process has inherited.
 pub(crate) fn enclosing_holds() -> Vec<Pid> {
     Mark::all_inherited()
         .into_iter()

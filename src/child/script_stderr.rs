@@ -1,4 +1,4 @@
-//! The stderr of a script that `rlock hold` guards. It may have become another file than the stderr that rlock has.
+//! Writes to the stderr of a script that `rlock hold` guards, which the script may have redirected since rlock started.
 
 use std::io::{self, Write as _};
 use std::sync::mpsc::{self, Receiver};
@@ -12,19 +12,20 @@ use crate::sys::descriptors::Descriptor;
 use crate::sys::proc;
 use crate::text::escape;
 
-/// How long a line may delay the signal that it announces. A dead script's stderr cannot be found any more.
+/// How long writing a message may delay the signal that it announces. The message goes first, because a dead script's
+/// stderr can no longer be opened.
 const BEFORE_SIGNAL: Duration = Duration::from_millis(10);
 
-/// A line that a thread is writing, since stderr may block.
+/// A message that is being written to stderr on a separate thread, since the write may block.
 pub(crate) struct Announcement(Receiver<()>);
 
 impl Announcement {
-    /// Writes `line` to the present stderr of `script`, if that is not ours, and to ours if `is_for_own`.
+    /// Writes `line` to the script's current stderr if that differs from our stderr, and to our stderr if `is_for_own`.
     pub(crate) fn make(line: &str, script: Option<&Script>, is_for_own: bool) -> Self {
         let theirs = script.and_then(other_stderr);
         let line = format!("rlock: {}\n", escape(line));
         let (done, finished) = mpsc::channel();
-        // A failure has nowhere to be reported.
+        // Ignore write errors: there is nowhere to report them.
         let write = move || {
             let _ = theirs.map(|stderr| stderr.reopen_to_append()?.write_all(line.as_bytes()));
             if is_for_own {
@@ -43,7 +44,7 @@ impl Announcement {
     }
 
     pub(crate) fn wait(&self, limit: Duration) {
-        // It ends when the sender is dropped.
+        // The wait ends when the writer thread drops its sender.
         let _ = self.0.recv_timeout(limit);
     }
 }
@@ -54,9 +55,10 @@ fn other_stderr(script: &Script) -> Option<Descriptor> {
     (theirs.target()? != Descriptor::own(libc::STDERR_FILENO).target()?).then_some(theirs)
 }
 
-/// Keeps a pipe or a socket as our stderr only while the script itself does, so that no reader waits for us.
+/// Closes our stderr, if it is a pipe or socket, once the script has closed it. Otherwise we would delay the reader's
+/// end of file.
 pub(crate) struct StderrWatch {
-    /// At the last check, the script had our stderr.
+    /// Whether the script had our stderr open at the last check.
     was_shared: bool,
 }
 
@@ -65,7 +67,7 @@ impl StderrWatch {
         Self { was_shared: true }
     }
 
-    /// Our stdout must be /dev/null.
+    /// Redirects stderr to stdout, which must be /dev/null, if stderr is a pipe or socket that the script has closed.
     pub(crate) fn check(&mut self, script: &Script) {
         let Some(pipe) = Descriptor::own(libc::STDERR_FILENO).target().filter(|name| name.is_relative()) else {
             return;
@@ -74,11 +76,11 @@ impl StderrWatch {
             proc::hides_descriptors(caller.pid)
                 || Descriptor::all_of(caller.pid).any(|fd| fd.target().as_ref() == Some(&pipe) && fd.is_for_writing())
         });
-        // The release of a script that has just ended may have something to say.
+        // Keep stderr for one more check after the script has ended, since the release may print a message.
         let is_kept = is_shared || self.was_shared && !script.wants_lock();
         self.was_shared = is_shared;
         if !is_kept {
-            // Both are open.
+            // `dup2` cannot fail: stdout and stderr are both open.
             let _ = dup2_stderr(io::stdout());
         }
     }

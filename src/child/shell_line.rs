@@ -1,15 +1,15 @@
-//! Finds the name of the program in the line of `-c`, as far as that needs no shell.
+//! Extracts the program's name from a `-c` shell line, if that is possible without a full shell parser.
 //!
-//! Every user of the store can read the name, so any doubt ends the search: a wrong guess could be a password.
+//! Every user of the store can read the name, so an ambiguous line yields no name: a wrong guess could be a password.
 
 use std::ffi::OsStr;
 
-/// Commands that only prepare for the next one.
-const PREPARATIONS: [&str; 8] = ["cd", "set", "export", "unset", "umask", "ulimit", ".", "source"];
-/// Words that begin a compound command, or otherwise name no program.
+/// Shell built-ins that only set up the environment, and are skipped in the search for the program.
+const SETUP_COMMANDS: [&str; 8] = ["cd", "set", "export", "unset", "umask", "ulimit", ".", "source"];
+/// Shell words that begin a compound command, or otherwise name no program.
 const RESERVED: [&str; 9] = ["if", "for", "while", "until", "case", "eval", "trap", "function", "select"];
 
-/// The first program that `line` starts, with its directory.
+/// Returns the first program that the shell line starts, including any directory.
 pub(crate) fn program_in(line: &OsStr) -> Option<&str> {
     program(line.to_str()?)
 }
@@ -28,14 +28,14 @@ fn program(mut line: &str) -> Option<&str> {
         if is_preparing || word == "exec" || is_assignment(word) {
             continue;
         }
-        if !PREPARATIONS.contains(&word) {
+        if !SETUP_COMMANDS.contains(&word) {
             return is_program(word, rest).then_some(word);
         }
         is_preparing = true;
     }
 }
 
-/// The length of the first word; `None` if there is none, or it takes a shell to find its end.
+/// Returns the length of the first shell word; `None` if it is missing or uses syntax that is not parsed here.
 fn word_length(line: &str) -> Option<usize> {
     let mut quote = None;
     for (at, c) in line.char_indices() {
@@ -53,7 +53,7 @@ fn word_length(line: &str) -> Option<usize> {
 
 /// Whether `word` is a keyword or a built-in command that no program can stand in for.
 pub(super) fn needs_shell(word: &str) -> bool {
-    PREPARATIONS.contains(&word)
+    SETUP_COMMANDS.contains(&word)
         || RESERVED.contains(&word)
         || ["exec", "command", "exit", ":", "!", "{", "[["].contains(&word)
 }

@@ -1,16 +1,16 @@
-//! Finds what makes the line of `-c` do something other than it seems to. Only warnings depend on it.
+//! Detects likely mistakes in a `-c` shell line, for warnings only: bash syntax, and work left in the background.
 
 use std::ffi::OsStr;
 use std::path::Path;
 
 use super::SHELL;
 
-/// What dash accepts with another meaning than bash's, or fails at without ending the line.
+/// Bash syntax that dash interprets differently, or rejects without aborting the line.
 const OPERATORS: [&str; 2] = ["&>", "$'"];
 const COMMANDS: [&str; 5] = ["[[ ", "((", "source ", "pushd ", "echo -e "];
 const VARIABLES: [&str; 7] = ["RANDOM", "SECONDS", "EPOCHSECONDS", "HOSTNAME", "UID", "EUID", "PIPESTATUS"];
-/// Commands that are not the work of a line if they follow its `&`.
-const AFTER_THE_WORK: [&str; 3] = ["echo", "disown", "exit"];
+/// Trivial commands that may follow the last `&` without counting as foreground work.
+const TRIVIAL_COMMANDS: [&str; 3] = ["echo", "disown", "exit"];
 const SEPARATORS: [char; 4] = [';', '\n', '&', '|'];
 
 /// A warning if `line` was written for bash, and /bin/sh would misread it.
@@ -44,7 +44,7 @@ pub(super) fn ends_in_background(line: &OsStr, shell: &Path) -> bool {
     let line = line.replace("&>", ">").replace([')', '}'], " ");
     let Some((_, rest)) = line.rsplit_once('&') else { return false };
     let mut programs = rest.split(SEPARATORS).filter_map(|command| command.split_whitespace().next());
-    programs.all(|program| AFTER_THE_WORK.contains(&program) || ["done", "fi"].contains(&program))
+    programs.all(|program| TRIVIAL_COMMANDS.contains(&program) || ["done", "fi"].contains(&program))
 }
 
 fn bash_syntax(line: &str) -> Option<String> {
@@ -72,8 +72,8 @@ fn has_brace_expansion(bare: &str) -> bool {
     groups.any(|inside| !inside.contains(char::is_whitespace) && (inside.contains(',') || inside.contains("..")))
 }
 
-/// The line without its comments and without what is quoted, except in double quotes if it `keeps_expansions`. It ends
-/// at a here-document.
+/// Returns `line` without comments and quoted text, up to any here-document. Text in double quotes is kept if
+/// `keeps_expansions` is set.
 fn masked(line: &str, keeps_expansions: bool) -> String {
     let mut kept = String::new();
     let mut quote = None;

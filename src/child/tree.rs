@@ -33,31 +33,31 @@ const MAX_BY_WAITID: usize = 4;
 /// How many scans may be spent on confirming that a tree is empty.
 const MAX_SCANS: u32 = 50;
 
-/// The pid of a [`Survivor`] that has the descriptor of a `hold`, but that /proc does not show.
+/// The placeholder pid of a [`Survivor`] that has the descriptor of a `hold` open, but cannot be found in /proc.
 pub(crate) const HIDDEN: Pid = Pid::from_raw(0);
 
 /// A process that could not be stopped, for messages and the report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Survivor {
-    /// Its pid.
+    /// The process ID.
     pub pid: i32,
-    /// The kernel's name for it, or `?`.
+    /// The kernel's name for the process, or `?`.
     pub comm: String,
-    /// Why it survives.
+    /// Why the process is still alive.
     pub why: SurvivalReason,
 }
 
 /// Why a process survives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SurvivalReason {
-    /// It belongs to another user, so we may not signal it.
+    /// The process belongs to another user, so we may not signal it.
     NotPermitted,
-    /// It was signalled but has not died yet, for example in uninterruptible sleep.
+    /// The process was signalled but has not died yet, for example in uninterruptible sleep.
     NotDead,
 }
 
 impl SurvivalReason {
-    /// Why a process may still be there after a signal was `sent`; `None` if it is gone.
+    /// Interprets the result of sending a signal: why the process may still be alive, or `None` if it is gone.
     fn after(sent: &io::Result<()>) -> Option<Self> {
         match sent {
             Ok(()) => Some(Self::NotDead),
@@ -82,13 +82,13 @@ struct ScanHistory {
 #[derive(Clone, Debug)]
 pub struct Tree {
     root: Pid,
-    /// See [`Tree::through`].
+    /// The child of the root whose descendants form the tree while it lives. See [`Tree::through`].
     through: Option<Pid>,
-    /// See [`Tree::without`].
+    /// Processes that are excluded from the tree, along with their descendants.
     except: Vec<Pid>,
-    /// See [`Tree::keeping`].
+    /// Children that are never reaped, so that their pids cannot be reused.
     kept: Vec<Pid>,
-    /// See [`Tree::or_script`].
+    /// The `hold` script whose processes take the place of the root's descendants.
     script: Option<Script>,
 }
 
@@ -98,7 +98,7 @@ impl Tree {
         Self { root, through: None, except: Vec::new(), kept: Vec::new(), script: None }
     }
 
-    /// Stands for the processes of `script` instead, if there is one. They cannot be paused.
+    /// If `script` is given, makes the tree consist of that script's processes instead. Such a tree cannot be paused.
     #[must_use]
     pub(crate) fn or_script(self, script: Option<&Script>) -> Self {
         Self { script: script.cloned(), ..self }
@@ -137,8 +137,8 @@ impl Tree {
         self.signal_until(signal, BootInstant::NEVER).unwrap_or_default()
     }
 
-    /// [`Tree::signal`] with KILL due at `kill_at`. Gives up on a tree of more than a few once half of the time has
-    /// passed, and returns `None`: KILL will be as slow, and should begin now.
+    /// Like [`Tree::signal`], but gives up on a large tree once half of the time until `kill_at` has passed. It then
+    /// returns `None`: sending KILL will be just as slow, so the caller should start now.
     pub(crate) fn signal_before(&self, signal: i32, kill_at: BootInstant) -> Option<Vec<Survivor>> {
         self.signal_until(signal, BootInstant::now() + kill_at.left() / 2)
     }
@@ -147,7 +147,7 @@ impl Tree {
         if let Some(script) = &self.script {
             return script.signal(signal, deadline);
         }
-        // List them all first: a parent that dies of the signal would hide its children.
+        // List all processes before signalling any: a parent that dies of the signal would hide its children.
         let mut members = Vec::new();
         self.visit(listed_children, deadline, |_, pid| members.push(pid)).then_some(())?;
         let listed = self.listed(members.iter().copied());
@@ -161,7 +161,7 @@ impl Tree {
                     survivors.push(Survivor::of(pid, SurvivalReason::NotPermitted));
                 }
                 Some(SurvivalReason::NotDead) => {
-                    // The process may have exited meanwhile.
+                    // Ignore the result: the process may have exited meanwhile.
                     listed.send(pid, libc::SIGCONT);
                 }
                 _ => {}
@@ -183,7 +183,7 @@ impl Tree {
                 return survivors.len();
             }
         }
-        // Processes fork and exit faster than we can scan.
+        // Processes fork and exit faster than we can scan, so assume that one is alive.
         1
     }
 
@@ -192,8 +192,8 @@ impl Tree {
         let mut survivors = Vec::new();
         let mut dead = HashSet::new();
         let mut is_steady = true;
-        // Signal them all before reading any state: reading takes the CPU time that they need to die, and a short-lived
-        // process would be gone by then.
+        // Signal all processes before reading any state: reading takes CPU time that they need to die, and a
+        // short-lived process would be gone by then.
         let (found, is_listed) = self.scan(signal);
         for (pid, sent) in found {
             if is_dead(pid) {
@@ -227,8 +227,8 @@ impl Tree {
         }
         let mut reaped = Vec::new();
         while let Ok(Some((pid, _))) = sys::wait_child(None, WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) {
-            // waitid would return a kept child each time and hide the rest. It also walks all children on each call:
-            // with 1,000 that took 0.8 ms, under locks that they needed to die.
+            // Switch to a list of all children. waitid would keep returning a child that we never reap, and hide the
+            // rest. Each call also walks all children (0.8 ms for 1,000), under locks that they need to die.
             if self.kept.contains(&pid) || reaped.len() == MAX_BY_WAITID {
                 let others = children_of(self.root).into_iter().filter(|child| !self.kept.contains(child));
                 for child in others {
@@ -244,7 +244,7 @@ impl Tree {
     /// Sends `signal` to every descendant, zombies included, without reading its state. Also returns whether every list
     /// of children could be read; if not, processes may be missing.
     fn scan(&self, signal: i32) -> (Vec<Signalled>, bool) {
-        // A caller that only probes will scan again if it misses a process.
+        // Signal 0 only probes, so one pass is enough: the caller scans again if it may have missed a process.
         let passes = if signal == 0 { 1 } else { MAX_PASSES };
         let mut signalled = Vec::new();
         let mut is_listed = true;
@@ -274,33 +274,37 @@ impl Tree {
         (signalled, is_listed)
     }
 
-    /// Where a walk starts. The root is decided on last, so that a tree which it inherits meanwhile is not missed.
+    /// Returns the processes at which a walk starts: `through` if set, then the root unless `through` is alive. That
+    /// check is lazy, so that a tree which the root inherits during the walk is not missed.
     fn roots(&self) -> impl Iterator<Item = Pid> {
         let root = iter::once_with(|| self.through.is_none_or(is_exiting).then_some(self.root));
         self.through.into_iter().chain(root.flatten())
     }
 
-    /// `members`, and the processes above them.
+    /// Returns a listing of `members` and the tree's roots.
     fn listed(&self, members: impl IntoIterator<Item = Pid>) -> TreeListing {
         TreeListing::of(members.into_iter().chain(self.through).chain([self.root]))
     }
 
-    /// The number of processes and threads, where a busy one counts for as many as could be killed in its time slice.
-    /// The time for counting begins when that was `due`: if we got the processor late, so will KILL.
+    /// Estimates the cost of killing the tree, in processes and threads. A busy process adds as many as could be killed
+    /// during its time slice.
+    ///
+    /// The time limit starts at `due`, when the count should have begun: if we were scheduled late, KILL will be too.
     pub(crate) fn workload(&self, due: BootInstant) -> usize {
         let weight = |stat: Stat| stat.threads as usize + if stat.is_running() { timing::BUSY_WEIGHT } else { 0 };
         self.sum(timing::MOST_TASKS, due + timing::COUNTING, weight)
     }
 
-    /// Returns `limit` if the sum is more, or if a tree of more than a few has not been seen by the `deadline`.
+    /// Sums `weight` over all processes, capped at `limit`. Returns `limit` if a large tree is not fully visited by the
+    /// `deadline`.
     pub(crate) fn sum(&self, limit: usize, deadline: BootInstant, weight: impl Fn(Stat) -> usize) -> usize {
         let mut sum = 0;
         let is_whole = self.visit(children_of_first_thread, deadline, |_, pid| sum += Stat::of(pid).map_or(0, &weight));
         if is_whole { sum.min(limit) } else { limit }
     }
 
-    /// Shows `see` the parent and the pid of each descendant, zombies included, parents first. Returns false if a tree of
-    /// more than a few has not been seen by the `deadline`.
+    /// Calls `see(parent, pid)` for each descendant, zombies included, parents first. Returns false if a large tree is
+    /// not fully visited by the `deadline`.
     fn visit(&self, list: ListChildren, deadline: BootInstant, mut see: impl FnMut(Pid, Pid)) -> bool {
         if let Some(script) = &self.script {
             return script.visit(deadline, see);
@@ -327,12 +331,12 @@ impl Tree {
     }
 }
 
-/// Whether work on a tree must end if it has this many processes.
+/// Whether to give up on a tree of `count` processes because the `deadline` has passed. Small trees are exempt.
 fn is_overdue(count: usize, deadline: BootInstant) -> bool {
     count > SMALL_TREE && BootInstant::now() >= deadline
 }
 
-/// A process and the result of [`send`].
+/// A process and the result of signalling it with [`send`].
 type Signalled = (Pid, Option<SurvivalReason>);
 
 impl Survivor {

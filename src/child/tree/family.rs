@@ -1,6 +1,6 @@
-//! Processes that are not our descendants, together with theirs.
+//! Collects processes that are not our descendants, along with their descendants.
 //!
-//! No subreaper of ours is above them, so a child is out of sight once its parent is dead. Before KILL, each process is
+//! We are not their subreaper, so a child cannot be found once its parent is dead. Before KILL, each process is
 //! therefore stopped, and only then are its children listed.
 
 use std::collections::{HashSet, VecDeque};
@@ -15,7 +15,7 @@ use crate::sys::reaper::ProcessHandle;
 
 const SHELLS: &str = "ash bash busybox csh dash fish ksh ksh93 mksh nu oksh rbash sh tcsh yash zsh";
 
-/// A process, told apart from a later owner of its pid.
+/// A process, identified by pid and start time so that a reused pid does not match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Process {
     pub(super) started: u64,
@@ -27,25 +27,25 @@ impl Process {
         Stat::of(pid).map(|stat| Self { started: stat.started, pid })
     }
 
-    /// `None` once it is dead.
+    /// Reads the process's state from /proc; `None` once the process is dead.
     pub(crate) fn stat(self) -> Option<Stat> {
         Stat::of(self.pid).filter(|stat| stat.started == self.started && !stat.is_dead())
     }
 
-    /// Returns why the process may still be there, or `None` if it is gone.
+    /// Sends `signal`. Returns why the process may still be alive, or `None` if it is gone.
     pub(crate) fn send(self, signal: i32) -> Option<SurvivalReason> {
         let handle = ProcessHandle::open(self.pid);
         self.stat()?;
         SurvivalReason::after(&handle.kill(signal))
     }
 
-    /// Whether it must outlive its lock: a shell at which a person types, or PID 1, which no signal can kill.
+    /// Whether the process is left alive when its lock ends: an interactive shell, or PID 1, which cannot be killed.
     pub(crate) fn is_spared(self) -> bool {
         self.pid.as_raw() == 1 || self.is_interactive_shell()
     }
 
-    /// Whether it is a shell without commands of its own that was given `-i`, or that does job control and therefore
-    /// ignores Ctrl-Z.
+    /// Whether the process is an interactive shell: it has neither `-c` nor a script, and either was given `-i` or does
+    /// job control (and therefore ignores Ctrl-Z).
     fn is_interactive_shell(self) -> bool {
         let is_shell = |name: &str| SHELLS.split(' ').any(|shell| shell == name);
         let Some(stat) = self.stat().filter(|stat| is_shell(&stat.comm) && !stat.is_fork()) else { return false };
@@ -61,7 +61,7 @@ fn has_flag(arguments: &[String], letter: char) -> bool {
     options.filter(|letters| !letters.starts_with('-')).any(|letters| letters.contains(letter))
 }
 
-/// Whether a shell was given `-c` or a script. In doubt it was not, since a person's shell must not be killed.
+/// Whether a shell was given `-c` or a script. Returns false if unsure, since an interactive shell must not be killed.
 fn has_commands(arguments: &[String]) -> bool {
     let is_option = |word: &str| word.starts_with(['-', '+']);
     let may_take_value = |word: &str| word.starts_with("--") || is_option(word) && word.ends_with(['o', 'O', 'C']);
@@ -70,18 +70,18 @@ fn has_commands(arguments: &[String]) -> bool {
     has_flag(arguments, 'c') || !has_flag(arguments, 's') && arguments.windows(2).any(is_script)
 }
 
-/// A search for live processes.
+/// A growing set of live processes, each added with its descendants.
 pub(crate) struct Family {
-    /// Parents come before the children that were found through them.
+    /// The processes found so far. Parents come before the children that were found through them.
     pub(crate) members: Vec<Process>,
     seen: HashSet<Pid>,
     children: Children,
-    /// When a search of more than a few processes is given up.
+    /// When to give up collecting processes, unless there are only a few.
     deadline: BootInstant,
 }
 
 impl Family {
-    /// It will lack this process, those in `except`, and what descends from them.
+    /// Creates an empty set that will exclude the current process, the processes in `except`, and their descendants.
     pub(crate) fn new(except: impl IntoIterator<Item = Pid>, deadline: BootInstant) -> Self {
         let seen = except.into_iter().chain([Pid::this()]).collect();
         Self { members: Vec::new(), seen, children: Children::new(listed_children), deadline }
@@ -95,9 +95,9 @@ impl Family {
         self.children.of(parent).unwrap_or_default()
     }
 
-    /// Adds `ancestor` and its descendants. `meet` gets each before its children are listed. Returns `None` at the
-    /// deadline.
-    pub(crate) fn add(&mut self, ancestor: Process, meet: &impl Fn(Process)) -> Option<()> {
+    /// Adds `ancestor` and its descendants, and calls `on_found` for each process before listing its children. Returns
+    /// `None` at the deadline.
+    pub(crate) fn add(&mut self, ancestor: Process, on_found: &impl Fn(Process)) -> Option<()> {
         let mut pending = VecDeque::from([ancestor]);
         while let Some(process) = pending.pop_front() {
             if is_overdue(self.members.len() + pending.len(), self.deadline) {
@@ -108,7 +108,7 @@ impl Family {
             }
             self.seen.insert(process.pid);
             self.members.push(process);
-            meet(process);
+            on_found(process);
             pending.extend(self.children_of(process.pid).into_iter().filter_map(Process::of));
         }
         Some(())

@@ -1,10 +1,13 @@
 //! Stops a whole tree, keeps it stopped, and continues it.
 //!
 //! Anybody can undo SIGSTOP: `fg`, `timeout`, systemd, and the kernel when a process group is orphaned. So each stopped
-//! thread is also pinned with ptrace. Where that is not permitted, the tree has to be watched.
+//! thread is also *pinned*: attached with ptrace, which `ps` shows as state `t`. Where that is not permitted, the tree
+//! has to be watched.
 //!
 //! A parent must not learn that its child has stopped. A shell with job control would go on to its next command; su,
-//! nsenter and script would stop themselves after the pause, and hold the lock for ever.
+//! nsenter and script would stop themselves after the pause, and hold the lock for ever. So parents are stopped first.
+//! There is no time for that order after a suspend of the host, or once a third of the kill delay has passed.
+//! `--max-runtime` bounds a run that hangs for this reason.
 
 use std::collections::HashSet;
 use std::ffi::CStr;
@@ -22,24 +25,24 @@ use crate::sys::{self, Change};
 /// A process that keeps a tree from being paused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseBlocker {
-    /// Its pid.
+    /// The process ID.
     pub pid: i32,
-    /// The kernel's name for it, or `?`.
+    /// The kernel's name for the process, or `?`.
     pub comm: String,
-    /// Why it is in the way.
+    /// Why the process prevents the pause.
     pub why: BlockReason,
 }
 
 /// Why a process keeps a tree from being paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlockReason {
-    /// We may not signal it.
+    /// We lack the permission to signal the process.
     NotPermitted,
-    /// It is a keeper. Its lease would expire, and its command would resume along with it.
+    /// The process is a nested run's keeper. Its lease would expire, and its command would resume along with it.
     Guards,
-    /// It was stopped already and cannot be pinned, so whoever stopped it may continue it at any time.
+    /// The process was already stopped and cannot be held with ptrace, so whoever stopped it may continue it any time.
     StoppedByOther,
-    /// It has not stopped yet, or was continued.
+    /// The process has not stopped yet, or was continued.
     Runs,
 }
 
@@ -48,23 +51,23 @@ pub enum BlockReason {
 pub enum FreezeStatus {
     /// The whole tree has stopped.
     Halted,
-    /// Something may still run; this process, if one was seen running.
+    /// Part of the tree may still be running. Contains a process that was seen running, if any.
     Moving(Option<PauseBlocker>),
     /// This process cannot be paused, and trying again will not help.
     Unfit(PauseBlocker),
 }
 
-/// What has been done to a tree in order to pause it.
+/// Pauses and resumes a process tree, and tracks which processes and threads it has stopped.
 #[derive(Default)]
 pub struct Freezer {
-    /// The processes that we stopped. The others were stopped before, and stay so afterwards.
+    /// The processes that we stopped. A process that was already stopped is not listed, and stays stopped on resume.
     stopped: HashSet<Pid>,
-    /// The stopped threads at the last scan, each after its process; parents come first.
+    /// The `(process, thread)` pairs of the last scan, parents first.
     threads: Vec<(Pid, Pid)>,
     pinned: HashSet<Pid>,
-    /// Nothing runs, and every thread is pinned.
+    /// Whether every thread is stopped and held with ptrace.
     is_fully_pinned: bool,
-    /// Until then, a process is stopped only after its parent has stopped.
+    /// Until this time, a process is stopped only after its parent has stopped.
     parents_first_until: Option<BootInstant>,
 }
 
@@ -76,7 +79,7 @@ impl Freezer {
             return FreezeStatus::Halted;
         }
         let is_late = || deadline.is_some_and(|deadline| BootInstant::now() >= deadline);
-        // Two thirds of the time remain for the children of a parent that is slow to stop.
+        // Stop parents first for a third of the time. The rest remains for the children of a parent that stops slowly.
         self.parents_first_until = match (deadline, self.parents_first_until) {
             (None, _) => None,
             (Some(deadline), None) => Some(BootInstant::now() + deadline.left() / 3),
@@ -111,24 +114,27 @@ impl Freezer {
         FreezeStatus::Halted
     }
 
-    /// Signalling the parent first is not enough: woken in waitpid, it looks at its children before its signals.
+    /// Whether stopping `pid` must wait until its parent has stopped. Signalling the parent first is not enough: woken
+    /// in waitpid, a parent checks its children before its signals.
     fn waits_for_parent(&self, pid: Pid, running: &HashSet<Pid>) -> bool {
         self.parents_first_until.is_some_and(|end| BootInstant::now() < end)
             && proc::parent_of(pid).is_some_and(|parent| running.contains(&parent))
     }
 
-    /// A parent that reads a signalfd would find the stop described in its SIGCHLD. Only one can be pending, so a blank
-    /// one takes its place. A parent with a handler gets none, since it may have asked not to be told of stops.
+    /// Sends the parent a plain SIGCHLD, so that it cannot learn from a signalfd that `pid` has stopped.
+    ///
+    /// Only one SIGCHLD can be pending, so the kernel drops the real one. A parent with a handler is skipped, since it
+    /// may have opted out of stop notifications.
     fn hide_from_parent(&self, pid: Pid) {
         if let Some(parent) = proc::parent_of(pid).filter(|parent| self.stopped.contains(parent))
             && Stat::of(parent).is_some_and(|stat| stat.caught & sys::bit(libc::SIGCHLD) == 0)
         {
-            // The parent may have been killed meanwhile.
+            // Ignore errors: the parent may have been killed meanwhile.
             let _ = sys::kill(parent, libc::SIGCHLD);
         }
     }
 
-    /// Returns whether the process may still run.
+    /// Sends SIGSTOP to each running thread of `pid`. Returns whether the process may still be running.
     fn stop_process(&mut self, pid: Pid) -> bool {
         // A process that cannot be seen, as under hidepid, cannot be shown to have stopped.
         let threads = proc::threads_of(pid).unwrap_or_default();
@@ -138,7 +144,7 @@ impl Freezer {
                 continue;
             }
             self.threads.push((pid, thread));
-            // Another tracer's stop may last for only one system call.
+            // A ptrace stop counts only if we are the tracer: another tracer's may last for just one system call.
             let is_pinned = state == ThreadState::Traced && self.pinned.contains(&thread);
             if state == ThreadState::Stopped || is_pinned {
                 continue;
@@ -148,13 +154,13 @@ impl Freezer {
                 self.hide_from_parent(pid);
             }
             sys::stop_thread(pid, thread);
-            // A parent in vfork sleeps until its stopped child goes on, and then meets the signal first.
+            // A parent in vfork counts as stopped: it sleeps until its child continues, and then gets the signal.
             may_run |= is_new || state != ThreadState::Uninterruptible || !proc::has_forked(pid);
         }
         may_run
     }
 
-    /// Pins the threads of a tree that has stopped, as far as permitted. Returns what makes the pause unsafe.
+    /// Holds the stopped threads with ptrace, where permitted. Returns a process that makes the pause unsafe, if any.
     pub fn pin(&mut self) -> Option<PauseBlocker> {
         for (pid, thread) in &self.threads {
             if self.pinned.contains(thread) {
@@ -183,10 +189,10 @@ impl Freezer {
         }
         to_resume.extend(self.stopped.drain());
         for pid in to_resume {
-            // The process may have been killed meanwhile.
+            // Ignore errors: the process may have been killed meanwhile.
             let _ = sys::kill(pid, libc::SIGCONT);
         }
-        // Parents get a head start to read the SIGCHLD of the pause, before that of an exit is merged into it.
+        // Detach parents first, so that they read the pause's SIGCHLD before the SIGCHLD of an exit is merged into it.
         for (_, thread) in self.threads.drain(..) {
             if !self.pinned.contains(&thread) {
                 continue;
@@ -195,7 +201,8 @@ impl Freezer {
                 self.pinned.remove(&thread);
             }
         }
-        // A parent in vfork can be unpinned only after its child has run. SIGCHLD says when to call this again.
+        // Retry, since a parent in vfork can be detached only after its child has run. If that still fails, the caller
+        // tries again on SIGCHLD.
         for thread in mem::take(&mut self.pinned) {
             let is_unpinned = sys::unpin(thread);
             if !is_unpinned && Stat::of(thread).is_some() {
@@ -204,7 +211,7 @@ impl Freezer {
         }
     }
 
-    /// Collects pinned threads that were killed; until then their processes look alive.
+    /// Reaps the killed threads that we hold with ptrace. Until they are reaped, their processes look alive.
     pub fn reap(&mut self, tree: &Tree) {
         if self.pinned.is_empty() || !tree.has_dead() {
             return;

@@ -1,7 +1,10 @@
 //! Kills a tree, from the top down.
 //!
-//! Without real-time priority we share the processors with the tree, and get a hundredth of one if 200 processes are
-//! busy. So each process is killed as soon as its parent names it, and the tree is scanned only afterwards.
+//! Without real-time priority we share the CPUs with the tree, and get a hundredth of one if 200 processes are busy. So
+//! each process is killed as soon as it appears in its parent's list, and the tree is scanned only afterwards.
+//!
+//! A *relay* is the parent, such as sudo, of a process that we may not signal. It gets TERM shortly before KILL, so
+//! that it can forward a signal.
 
 use std::collections::HashSet;
 use std::thread;
@@ -28,15 +31,15 @@ const EXIT_TIME_PER_TASK: Duration = Duration::from_micros(25);
 const SAMPLE_SIZE: usize = 16;
 /// How many bulk kills in a row may fail to shrink the tree.
 const MAX_FUTILE_ROUNDS: u32 = 4;
-/// The longest that a relay gets to pass TERM on.
+/// The longest that a relay such as sudo gets to forward TERM to its child.
 const RELAY_TIME: Duration = Duration::from_millis(500);
 /// How long a process that has the descriptor of a `hold` is looked for, before it counts as hidden.
 const SEARCH_TIME: Duration = Duration::from_secs(1);
 
 /// One attempt to kill a tree.
-struct Killing<'a> {
+struct KillAttempt<'a> {
     tree: &'a Tree,
-    /// The processes that have had KILL, and when the last of them did.
+    /// The processes that were sent KILL. `last_at` is when the latest was, in the current pass.
     killed: HashSet<Pid>,
     last_at: Option<BootInstant>,
     on_sent: &'a dyn Fn(BootInstant),
@@ -49,8 +52,8 @@ impl Tree {
         self.kill_surveyed(&Survey::default(), Duration::ZERO, deadline, &|_| ())
     }
 
-    /// [`Tree::kill`], where the relays of the `survey` get TERM first, and the `spare` time. After each pass that has
-    /// found new processes, `on_sent` is told when the last of them got KILL.
+    /// Like [`Tree::kill`], but first sends TERM to the `survey`'s relays, such as sudo, and gives them up to `spare`
+    /// to forward it. After each pass that kills new processes, calls `on_sent` with the time of the last KILL.
     pub(crate) fn kill_surveyed(
         &self,
         survey: &Survey,
@@ -58,7 +61,7 @@ impl Tree {
         deadline: BootInstant,
         on_sent: &dyn Fn(BootInstant),
     ) -> Vec<Survivor> {
-        let mut killing = Killing { tree: self, killed: HashSet::new(), last_at: None, on_sent };
+        let mut killing = KillAttempt { tree: self, killed: HashSet::new(), last_at: None, on_sent };
         killing.through_relays(&survey.relays, BootInstant::now() + RELAY_TIME.min(spare));
         if let Some(script) = &self.script {
             return killing.finish_script(script, deadline);
@@ -68,8 +71,9 @@ impl Tree {
     }
 }
 
-impl Killing<'_> {
-    /// KILL would end the only process that can pass a signal on. The rest of the tree does not wait for that.
+impl KillAttempt<'_> {
+    /// Sends TERM to each relay such as sudo, kills the rest of the tree, and waits until `deadline` for the relays'
+    /// children to exit. KILL would end the only process that can signal such a child.
     fn through_relays(&mut self, relays: &[(Pid, Pid)], deadline: BootInstant) {
         if relays.is_empty() {
             return;
@@ -79,7 +83,7 @@ impl Killing<'_> {
             let handle = ProcessHandle::open(*relay);
             if !spared.contains(relay) && sys::proc::parent_of(*behind) == Some(*relay) {
                 spared.push(*relay);
-                // It fails only if the relay is gone.
+                // Signalling fails only if the relay process is already gone.
                 let _ = handle.kill(libc::SIGTERM).and_then(|()| handle.kill(libc::SIGCONT));
             }
         }
@@ -111,10 +115,10 @@ impl Killing<'_> {
     }
 
     /// Kills and returns the processes that are cheap to find: the children of main threads, which is nearly all. Runs
-    /// at raised priority: 1,000 processes of 9 threads, waking up to die, preempted the sender so often that the last
-    /// signal went out after 70 to 150 ms.
+    /// at raised priority, because processes that wake up to die would preempt the sender (for 70 to 150 ms with 1,000
+    /// processes of 9 threads).
     fn sweep(&mut self, spared: &[Pid]) -> Vec<Pid> {
-        // Without the privilege, our latency depends on the load.
+        // Best effort: without the privilege for real-time priority, our latency depends on the load.
         let _ = sys::raise_priority();
         let mut counter = PidCounter::start(BootInstant::now().since_boot());
         let mut may_be_new = |pid| counter.may_be_new(pid, BootInstant::now().since_boot());
@@ -130,17 +134,18 @@ impl Killing<'_> {
                 let mut children = lists.of(parent).unwrap_or_default();
                 children
                     .retain(|pid| !listed.contains(*pid) && !self.tree.except.contains(pid) && !spared.contains(pid));
-                // The parent's own pid may have been reused since it was killed.
+                // Skip the children if the parent's pid was reused after we killed the parent.
                 if children.is_empty() || !roots.contains(&parent) && may_be_new(parent) && !listed.is_member(parent) {
                     continue;
                 }
                 let is_large = found.len() + children.len() > SMALL_TREE;
                 for pid in children {
                     listed.add(pid);
-                    // Checking a process in /proc costs several times as much as killing it.
+                    // In a large tree, skip the check in /proc for a pid that cannot have been reused. The check costs
+                    // several times as much as the kill.
                     let is_known = is_large && !may_be_new(pid);
                     let sent = if is_known { send(pid, libc::SIGKILL) } else { listed.send(pid, libc::SIGKILL) };
-                    // The full scan that follows deals with failures.
+                    // Ignore a failed kill here: the full scan that follows handles it.
                     if sent == Some(SurvivalReason::NotDead) {
                         self.note_killed(pid);
                         found.push(pid);
@@ -177,7 +182,8 @@ impl Killing<'_> {
         self.end_pass();
     }
 
-    /// [`Self::finish`] for a script. Its descriptor shows whether a pass has missed a process.
+    /// Kills a `hold` script's processes repeatedly, and returns the survivors. While the script's descriptor is still
+    /// open, a process remains to be found.
     fn finish_script(mut self, script: &Script, deadline: BootInstant) -> Vec<Survivor> {
         let search_until = deadline.min(BootInstant::now() + SEARCH_TIME);
         loop {
@@ -196,7 +202,7 @@ impl Killing<'_> {
         }
     }
 
-    /// Scans until nothing can have been missed, and returns the survivors.
+    /// Kills and rescans until no process can have been missed, or until the `deadline`. Returns the survivors.
     fn finish(mut self, deadline: BootInstant) -> Vec<Survivor> {
         let mut history = ScanHistory::default();
         loop {

@@ -1,4 +1,7 @@
-//! Lists processes, and signals one that was listed a moment ago without hitting a later owner of its pid.
+//! Lists processes, and signals a listed process without hitting another process that has reused its pid.
+//!
+//! Signals go through a pidfd. Before Linux 5.3 and under a seccomp filter, the only protection is a check of the
+//! process's parent just before the signal.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -12,7 +15,7 @@ use crate::sys::reaper::ProcessHandle;
 /// Reads the kernel's list of a process's children.
 pub(super) type ListChildren = fn(Pid) -> io::Result<Vec<Pid>>;
 
-/// Finds children, in a snapshot of all processes if the kernel does not list them.
+/// The source of child lists: the kernel's `children` files, or a snapshot of all processes if the kernel lacks them.
 pub(super) enum Children {
     Kernel(ListChildren),
     Snapshot(io::Result<HashMap<Pid, Vec<Pid>>>),
@@ -32,7 +35,7 @@ impl Children {
     }
 }
 
-/// The pids that a scan of a tree has found, and those where it began.
+/// The pids that a scan of a tree has found, including the roots of the scan.
 pub(super) struct TreeListing(HashSet<Pid>);
 
 impl TreeListing {
@@ -48,7 +51,8 @@ impl TreeListing {
         self.0.contains(&pid)
     }
 
-    /// Whether the present owner of `pid` is in the tree. In doubt it is: a survivor would run without the lock.
+    /// Whether the process that now has `pid` is in the tree. Returns true if unsure: a process that escaped the kill
+    /// would run without the lock.
     pub(super) fn is_member(&self, pid: Pid) -> bool {
         proc::parent_of(pid).is_none_or(|parent| self.contains(parent))
     }
@@ -58,7 +62,7 @@ impl TreeListing {
         if signal == 0 {
             return super::send(pid, signal);
         }
-        // The handle comes first: if the pid is reused after the check, the signal reaches nobody.
+        // Open the pidfd before the membership check: if the pid is reused afterwards, the signal reaches nobody.
         let handle = ProcessHandle::open(pid);
         if !self.is_member(pid) {
             return None;

@@ -1,7 +1,10 @@
 //! The processes that `rlock hold` guards: those that have the marked descriptor, and their descendants.
 //!
-//! From the first signal on, whatever has been one of them remains so, even if it closes the descriptor or is orphaned.
-//! Before that, a process is watched if its descriptors do not show that it is the script's.
+//! From the first signal on, a process remains a member even if it closes the descriptor or is orphaned.
+//!
+//! Before that, a watch list tracks the members that their descriptors do not identify: ssh, doas, and processes with
+//! hidden descriptors. It holds 64 processes. rlock checks each caller's newest child every 50 ms, and 32 descendants
+//! every second. An orphaned ssh keeps the lock if it was the newest child of a sleeping shell at the last check.
 
 mod memory;
 mod search;
@@ -13,7 +16,7 @@ use std::sync::Arc;
 
 use nix::unistd::Pid;
 
-use self::memory::{Memory, Stage};
+use self::memory::{SharedMemory, Stage};
 use self::search::Search;
 use super::family::{Family, Process};
 use super::{HIDDEN, SurvivalReason, Survivor, is_overdue};
@@ -22,35 +25,35 @@ use crate::clock::BootInstant;
 use crate::sys::descriptors::{Depth, Descriptor};
 use crate::sys::proc::{self, Stat};
 
-/// Programs that close what they inherit. That must not end the lock while their work goes on.
+/// Programs that close inherited descriptors. Closing the script's descriptor must not end the lock while they run.
 const CLOSERS: [&str; 2] = ["ssh", "doas"];
 
-/// Where `hold` was called.
+/// The descriptor that `hold` was given, and the processes that it was called from.
 #[derive(Clone, Debug)]
 pub(crate) struct Origin {
     pub(crate) mark: Mark,
-    /// The number that the descriptor had, and probably has in all of the script's processes.
+    /// The descriptor's number in `hold`, and probably in all of the script's processes.
     pub(crate) number: RawFd,
-    /// Outermost first.
+    /// The ancestors of the `hold` process, outermost first.
     pub(crate) ancestors: Vec<Process>,
-    /// Those of them that had the descriptor.
+    /// The ancestors of `hold` that had the descriptor open.
     pub(crate) callers: Vec<Process>,
 }
 
-/// A script that locks itself. Create it in rlock, before the keeper is forked.
+/// The processes of a script that has called `rlock hold`. Create it in rlock, before the keeper is forked.
 #[derive(Clone, Debug)]
 pub(crate) struct Script {
     origin: Origin,
-    /// Our own description of the marked file.
+    /// Our own open file description of the file behind the script's descriptor.
     file: Arc<File>,
     rlock: Process,
-    memory: Memory,
+    memory: SharedMemory,
 }
 
 impl Script {
     pub(crate) fn new(origin: Origin, file: File) -> io::Result<Self> {
         let rlock = Process::of(Pid::this()).ok_or(io::ErrorKind::NotFound)?;
-        Ok(Self { origin, file: file.into(), rlock, memory: Memory::new()? })
+        Ok(Self { origin, file: file.into(), rlock, memory: SharedMemory::new()? })
     }
 
     pub(crate) fn file(&self) -> &File {
@@ -62,7 +65,8 @@ impl Script {
         &self.origin.callers
     }
 
-    /// Returns false if the lock has ended already, so that the script must not go on.
+    /// Notes that the script now runs under the lock. Returns false if the lock has already ended, in which case the
+    /// script must not continue.
     pub(crate) fn admit(&self) -> bool {
         self.memory.admit()
     }
@@ -71,7 +75,7 @@ impl Script {
         matches!(self.memory.stage(), Stage::Running | Stage::Stopping)
     }
 
-    /// May return early.
+    /// Blocks until the last copy of the script's descriptor is closed. May return early.
     pub(crate) fn await_closing(&self) {
         self.origin.mark.await_removal(&self.file);
     }
@@ -80,14 +84,15 @@ impl Script {
         self.origin.mark.exists(&self.file)
     }
 
-    /// Whether the script has neither ended nor let go of the lock.
+    /// Whether the script still needs the lock: it has neither ended nor unlocked.
     pub(crate) fn wants_lock(&self) -> bool {
         self.has_descriptor()
             || self.callers().iter().any(|caller| self.follows(*caller))
             || self.orphaned_closer().is_some_and(|closer| self.follows(closer))
     }
 
-    /// Whether `process` is one of [`CLOSERS`]. A shell may exec its last command.
+    /// Whether `process` is a program such as ssh that closes its descriptors. If so, publishes that the lock lasts as
+    /// long as `process`. The script's shell can become such a program, since it may exec its last command.
     fn follows(&self, process: Process) -> bool {
         let is_closer = process.stat().is_some_and(|stat| is_closer(&stat));
         if is_closer {
@@ -96,22 +101,24 @@ impl Script {
         is_closer
     }
 
-    /// One of [`CLOSERS`] whose shell has died while it waited for it.
+    /// Returns an ssh or doas process ([`CLOSERS`]) whose shell died while waiting for it.
     pub(crate) fn orphaned_closer(&self) -> Option<Process> {
         self.memory.watched().find(|process| process.stat().is_some_and(|it| is_closer(&it) && self.is_orphan(&it)))
     }
 
-    /// A dying process closes its descriptors before its children get a new parent.
+    /// Whether the process has lost its parent. An exiting parent counts too, because it closes its descriptors before
+    /// its children are reparented.
     fn is_orphan(&self, stat: &Stat) -> bool {
         proc::is_exiting(stat.parent) || self.reaper() == Some(stat.parent)
     }
 
-    /// The process that inherits the script's orphans, as it has inherited rlock, or the keeper after rlock.
+    /// Returns the process that inherits the script's orphans: the background rlock's parent, or the keeper's parent
+    /// once rlock is dead.
     fn reaper(&self) -> Option<Pid> {
         self.rlock.stat().map(|stat| stat.parent).or_else(|| proc::parent_of(Pid::this()))
     }
 
-    /// Watches the commands that the callers are running now. It takes a few reads.
+    /// Updates the watch list from the commands that the script's shells are running now. Costs a few reads of /proc.
     pub(crate) fn watch_commands(&self) {
         let callers = self.callers().iter().filter(|caller| caller.stat().is_some());
         let commands = callers.filter_map(|caller| Process::of(newest_child(caller.pid)?));
@@ -120,8 +127,8 @@ impl Script {
         }
     }
 
-    /// Watches a member that could not be recognised as an orphan. One of [`CLOSERS`] counts only while its shell waits
-    /// for it, since a tunnel in the background may stay for ever.
+    /// Puts `member` on the watch list if its descriptors would not identify it once it is orphaned. ssh and doas are
+    /// listed only while their shell waits for them, since a background tunnel may run for ever.
     fn watch(&self, member: Process) {
         let Some(stat) = member.stat() else { return self.memory.unwatch(member) };
         if !is_closer(&stat) {
@@ -141,23 +148,24 @@ impl Script {
         }
     }
 
-    /// Tells `hold -u` that the lock is gone. In a trap, that must not wait for us while we wait for the script.
+    /// Notifies `hold -u` that the lock is gone. A `hold -u` in a trap must not wait for us while we wait for the
+    /// script.
     pub(crate) fn end_serving(&self) {
         self.origin.mark.end_serving(&self.file);
     }
 
-    /// Tells `hold -u` that other readers keep the shared lock.
+    /// Notifies `hold -u` that the shared lock is kept only for other readers.
     pub(crate) fn leave_to_readers(&self) {
         self.origin.mark.leave_to_readers(&self.file);
     }
 
-    /// Returns whether there can be anything to stop.
+    /// Notes that the script is being stopped. Returns false if it never ran under the lock, so nothing needs stopping.
     fn begin_stop(&self) -> bool {
         self.end_serving();
         self.memory.begin_stop()
     }
 
-    /// Whether `caller` has not let go of the lock, as far as can be seen.
+    /// Whether `caller` is still under the lock: it has the descriptor, hides its descriptors, or is ssh or doas.
     fn is_inside(&self, caller: Process) -> bool {
         let Origin { mark, number, .. } = self.origin;
         mark.is_at(Descriptor { pid: caller.pid, number })
@@ -170,13 +178,13 @@ impl Script {
         self.callers().iter().copied().filter(|caller| caller.is_spared())
     }
 
-    /// The processes that can be found without a search.
+    /// Returns the script's processes that can be found without searching /proc.
     fn known(&self) -> impl Iterator<Item = Process> {
         let or_its_commands = |caller: Process| {
             let Some(session) = caller.stat().filter(|_| caller.is_spared()).map(|stat| stat.session) else {
                 return vec![caller];
             };
-            // PID 1 also inherits the orphans of other sessions.
+            // Count only children in the caller's session, since PID 1 also inherits the orphans of other sessions.
             let is_command =
                 |child: &Process| *child > self.rlock && child.stat().is_some_and(|it| it.session == session);
             proc::children_of(caller.pid).into_iter().filter_map(Process::of).filter(is_command).collect()
@@ -189,7 +197,7 @@ impl Script {
         Family::new(self.spared().chain([self.rlock]).map(|process| process.pid), deadline)
     }
 
-    /// Shows `see` the parent and the pid of the known processes. Returns false if the `deadline` cut that short.
+    /// Calls `see(parent, pid)` for each known process of the script. Returns false if the `deadline` cut that short.
     pub(super) fn visit(&self, deadline: BootInstant, mut see: impl FnMut(Pid, Pid)) -> bool {
         let mut family = self.new_family(deadline);
         let is_whole = self.known().try_for_each(|process| family.add(process, &|_| ())).is_some();
@@ -240,7 +248,8 @@ impl Script {
         alive
     }
 
-    /// With no process to stop: whether the descriptor is still open, and no spared caller accounts for that.
+    /// Whether the descriptor is open, and not in a spared caller such as an interactive shell. If no process of the
+    /// script was found, an unknown process must then have it.
     fn is_unexplained(&self) -> bool {
         !self.spared().any(|caller| self.origin.mark.is_in(caller.pid, Depth::All)) && self.has_descriptor()
     }
@@ -257,7 +266,8 @@ impl Script {
     }
 }
 
-/// A fork of ssh is a daemon: that of `-f` or `ControlPersist`.
+/// Whether the process is ssh or doas ([`CLOSERS`]). A fork does not count: it is a daemon, as with `ssh -f` or
+/// `ControlPersist`.
 fn is_closer(stat: &Stat) -> bool {
     CLOSERS.contains(&stat.comm.as_str()) && !stat.is_fork()
 }

@@ -1,4 +1,4 @@
-//! Finds the work of a tree that KILL would not stop.
+//! Checks a process tree for work that KILL would not stop: remote clients, and processes that we may not signal.
 
 use nix::unistd::Pid;
 
@@ -6,27 +6,27 @@ use super::{SurvivalReason, Tree, send};
 use crate::clock::BootInstant;
 use crate::sys::proc::{Stat, listed_children};
 
-/// Programs whose work goes on elsewhere when they are killed.
+/// Client programs whose work continues on a server or in a daemon after they are killed.
 const CLIENTS: [&str; 9] =
     ["docker", "docker-compose", "kubectl", "mariadb", "mysql", "podman-remote", "psql", "ssh", "systemd-run"];
 
-/// The name, if it is one of [`CLIENTS`].
+/// Returns `name` if it names a program such as ssh, whose remote work survives a kill ([`CLIENTS`]).
 pub(crate) fn remote_client(name: &str) -> Option<&'static str> {
     CLIENTS.into_iter().find(|client| *client == name)
 }
 
-/// What was seen in a tree.
+/// The work in a process tree that KILL would not stop.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
-    /// Each live process that we may not signal, after a parent that we may, such as sudo.
+    /// The `(parent, child)` pairs in which we may signal the parent, such as sudo, but not its live child.
     pub(super) relays: Vec<(Pid, Pid)>,
-    /// One of [`CLIENTS`] that is in the tree, dead or alive.
+    /// The name of a remote client such as ssh ([`CLIENTS`]) that is in the tree, dead or alive.
     pub(crate) client: Option<&'static str>,
     pub(crate) is_complete: bool,
 }
 
 impl Tree {
-    /// Sees the first few processes even if the `deadline` has passed.
+    /// Scans the tree for work that KILL would not stop. A small tree is scanned even after the `deadline`.
     pub(crate) fn survey(&self, deadline: BootInstant) -> Survey {
         let is_out_of_reach = |pid| send(pid, 0) == Some(SurvivalReason::NotPermitted);
         let roots = self.listed([]);

@@ -1,4 +1,4 @@
-//! What rlock and its keeper both know about a script. Either may have to finish what the other has begun.
+//! The state of a `hold` script, in memory shared by rlock and its keeper. Either may have to finish the other's work.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,30 +10,30 @@ use nix::unistd::Pid;
 use crate::child::tree::family::Process;
 use crate::sys;
 
-/// How many processes are kept in all. Memory is used only for those that are.
+/// The size of the shared memory, in words. Each tracked process takes one word, and unused pages cost nothing.
 const WORDS: usize = 1 << 17;
-/// How many of them can be watched at a time.
+/// The most processes on the watch list at a time.
 const MOST_WATCHED: usize = 64;
-/// The kernel's limit for a pid. The rest of a word is the time of the process's start.
+/// The bits that the kernel's highest pid needs. The rest of a packed word is the process's start time.
 const PID_BITS: u32 = 22;
 
-/// How far a script has come.
+/// The stage of a `hold` script's life under its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// It has not been told that it has the lock, and is left alone.
+    /// The script is still waiting for the lock, and is never signalled.
     Waiting,
     Running,
-    /// The lock has ended while it was waiting.
+    /// The lock ended before the script was allowed to continue.
     Refused,
     Stopping,
 }
 
-// The bits of the state.
+// The flags in `SharedMemory::state`.
 const ADMITTED: u64 = 1;
 const STOPPING: u64 = 2;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Memory {
+pub(super) struct SharedMemory {
     state: &'static AtomicU64,
     has_searched_all: &'static AtomicU64,
     watched: &'static [AtomicU64],
@@ -41,7 +41,7 @@ pub(super) struct Memory {
     remembered: &'static [AtomicU64],
 }
 
-impl Memory {
+impl SharedMemory {
     pub(super) fn new() -> io::Result<Self> {
         let [state, has_searched_all, remembered_count, processes @ ..] = sys::shared_words::<WORDS>()?;
         let (watched, remembered) = processes.split_at(MOST_WATCHED);
@@ -57,17 +57,17 @@ impl Memory {
         }
     }
 
-    /// Returns false if the lock has ended already.
+    /// Moves the script from waiting to running. Returns false if the lock has already ended.
     pub(super) fn admit(self) -> bool {
         self.state.compare_exchange(0, ADMITTED, SeqCst, SeqCst).is_ok()
     }
 
-    /// Returns whether the script was admitted.
+    /// Sets the stopping flag. Returns whether the script had begun to run under the lock.
     pub(super) fn begin_stop(self) -> bool {
         self.state.fetch_or(STOPPING, SeqCst) & ADMITTED != 0
     }
 
-    /// Records that every descriptor of the host was read in vain. That can take seconds, and is not repeated.
+    /// Notes that a search of every descriptor on the host found nothing. It can take seconds, and is not repeated.
     pub(super) fn set_searched_all(self) {
         self.has_searched_all.store(1, SeqCst);
     }
@@ -76,7 +76,7 @@ impl Memory {
         self.has_searched_all.load(SeqCst) != 0
     }
 
-    /// Keeps `process` while it lives, if there is room.
+    /// Adds `process` to the watch list, if there is room. The entries of dead processes are reused.
     pub(super) fn watch(self, process: Process) {
         if self.watched().any(|watched| watched == process) {
             return;
@@ -88,17 +88,17 @@ impl Memory {
 
     pub(super) fn unwatch(self, process: Process) {
         for word in self.watched {
-            // It fails for the words of other processes.
+            // Clear only the entry of `process`: the exchange fails for all others.
             let _ = word.compare_exchange(pack(process), 0, SeqCst, SeqCst);
         }
     }
 
-    /// Some may be dead.
+    /// Returns the processes on the watch list, some of which may be dead.
     pub(super) fn watched(self) -> impl Iterator<Item = Process> {
         self.watched.iter().filter_map(read)
     }
 
-    /// Keeps `process` for good.
+    /// Adds `process` permanently to the script's known members.
     pub(super) fn remember(self, process: Process) {
         let index = usize::try_from(self.remembered_count.fetch_add(1, SeqCst)).unwrap_or(usize::MAX);
         if let Some(word) = self.remembered.get(index) {

@@ -1,8 +1,14 @@
 //! Finds the processes of a script that is being stopped, in a time that depends on the script and not on its host.
 //!
-//! Reading every descriptor of a busy host takes seconds. So a search begins with the known processes, goes on to the
-//! places where their orphans end up, and reads the host only if the descriptor is open without any of those. It acts on
-//! what it has found before it goes on, and ends as soon as the descriptor is closed.
+//! Reading every descriptor of a busy host takes seconds, so the search has three steps. It acts on each process that
+//! it finds before it goes on, and ends as soon as the descriptor is closed.
+//!
+//! 1. The callers of `hold`, the processes seen before, and their descendants.
+//! 2. The orphans, the descendants of orphans that are younger than the script, and the children of the script's
+//!    ancestors. Only the descriptor with the script's number is read. For a young orphan all are read, or the lowest
+//!    20 if there are more than 64.
+//! 3. All processes, but only if the descriptor is still open once the others are dead. These may miss the first
+//!    signal.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::iter;
@@ -18,34 +24,36 @@ use crate::clock::BootInstant;
 use crate::sys::descriptors::{Depth, Descriptor};
 use crate::sys::proc;
 
-/// How a process that is not known might belong to the script.
+/// How a candidate process might be related to the script.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kin {
+enum Relation {
     Orphan,
     BelowOrphan,
-    /// Its parent is an ancestor that has closed the descriptor, or is spared.
+    /// A child of one of the script's ancestors, which has itself closed the descriptor or is exempt from the kill.
     Sibling,
 }
 
-/// The script remembers whatever it finds. Its methods return `None` if the deadline has cut a large family short.
+/// One search for a script's processes, which saves each process found in the script's shared memory. Methods return
+/// `None` if the deadline passed while they were handling many processes.
 pub(super) struct Search<'a> {
     script: &'a Script,
     deadline: BootInstant,
-    /// What every copy of the descriptor links to. A link is quicker to read than the locks.
+    /// The path that every copy of the descriptor links to in /proc. A link is quicker to read than the locks.
     path: Option<PathBuf>,
     family: Family,
     remembered: BTreeSet<Process>,
-    meet: &'a dyn Fn(Process),
+    on_found: &'a dyn Fn(Process),
     act: &'a mut dyn FnMut(Process),
 }
 
 impl<'a> Search<'a> {
-    /// `meet` gets each process before its children are listed. `act` gets it once all its relatives are, oldest first:
-    /// a shell must have a signal before its command, or it would go on to the next.
+    /// Creates a search that calls `on_found` for each process before listing its children, and `act` once the whole
+    /// subtree is listed. `act` goes oldest first: a shell must be signalled before its command, or it would start the
+    /// next command.
     pub(super) fn new(
         script: &'a Script,
         deadline: BootInstant,
-        meet: &'a dyn Fn(Process),
+        on_found: &'a dyn Fn(Process),
         act: &'a mut dyn FnMut(Process),
     ) -> Self {
         Self {
@@ -54,22 +62,23 @@ impl<'a> Search<'a> {
             path: Descriptor::own(script.file.as_raw_fd()).target(),
             family: script.new_family(deadline),
             remembered: script.memory.remembered(),
-            meet,
+            on_found,
             act,
         }
     }
 
     pub(super) fn for_all(mut self) -> Option<()> {
-        // They are listed first, or the signal would also reach the commands of a trap that it has started.
+        // List the candidates before signalling, or the signal would also hit the commands of a trap that it triggers.
         let candidates = self.candidates();
         self.add(self.script.known())?;
         self.add_orphans(candidates)?;
-        // Once these are dead, the descriptor shows whether there are others.
+        // Put off the host-wide search while killable members live. Once they are dead, an open descriptor shows that
+        // there are other processes.
         let may_die = |member: &Process| member.send(0) == Some(SurvivalReason::NotDead);
         if self.family.members.iter().any(may_die) { Some(()) } else { self.add_others() }
     }
 
-    /// Whether there is any process.
+    /// Whether the script has any live process.
     pub(super) fn for_any(mut self) -> bool {
         self.add(self.script.known());
         if self.family.members.is_empty() {
@@ -84,13 +93,13 @@ impl<'a> Search<'a> {
     /// Adds the `processes` and their descendants.
     fn add(&mut self, processes: impl IntoIterator<Item = Process>) -> Option<()> {
         let before = self.family.members.len();
-        let meet = |process| {
+        let on_found = |process| {
             if !self.remembered.contains(&process) {
                 self.script.memory.remember(process);
             }
-            (self.meet)(process);
+            (self.on_found)(process);
         };
-        processes.into_iter().try_for_each(|process| self.family.add(process, &meet))?;
+        processes.into_iter().try_for_each(|process| self.family.add(process, &on_found))?;
         let added = &mut self.family.members[before..];
         added.sort_unstable();
         for (done, process) in added.iter().enumerate() {
@@ -106,7 +115,7 @@ impl<'a> Search<'a> {
         BootInstant::now() >= self.deadline || !self.script.has_descriptor()
     }
 
-    /// Whether `pid` has the descriptor at its usual number, or at this `depth`.
+    /// Whether `pid` has the script's descriptor at its usual number, or among the descriptors that `depth` selects.
     fn has_descriptor(&self, pid: Pid, depth: Option<Depth>) -> bool {
         let Origin { mark, number, .. } = self.script.origin;
         let others = depth.into_iter().flat_map(|depth| depth.descriptors_of(pid));
@@ -114,32 +123,33 @@ impl<'a> Search<'a> {
         descriptors.any(|descriptor| descriptor.target() == self.path && mark.is_at(descriptor))
     }
 
-    /// The orphans of this part of the host, and the other children of our ancestors.
-    fn candidates(&self) -> VecDeque<(Pid, Kin)> {
+    /// Returns the processes that may belong to the script: the children of its reaper and of its ancestors.
+    fn candidates(&self) -> VecDeque<(Pid, Relation)> {
         let reaper = self.script.reaper();
         let ancestors = self.script.origin.ancestors.iter().filter(|it| it.stat().is_some()).map(|it| it.pid);
         let mut candidates = VecDeque::new();
         for parent in reaper.into_iter().chain(ancestors.filter(|pid| Some(*pid) != reaper)) {
-            let kin = if Some(parent) == reaper { Kin::Orphan } else { Kin::Sibling };
-            // The kernel lists the latest children last.
-            candidates.extend(self.family.children_of(parent).into_iter().rev().map(|pid| (pid, kin)));
+            let relation = if Some(parent) == reaper { Relation::Orphan } else { Relation::Sibling };
+            // Try the newest children first; the kernel lists them last.
+            candidates.extend(self.family.children_of(parent).into_iter().rev().map(|pid| (pid, relation)));
         }
         candidates
     }
 
-    /// Adds the candidates that have the descriptor. An orphan that is younger than the script may have moved it, or have
-    /// left it to a descendant.
-    fn add_orphans(&mut self, mut pending: VecDeque<(Pid, Kin)>) -> Option<()> {
+    /// Adds the candidates that have the descriptor. An orphan that is younger than the script may have moved it, or
+    /// have left it to a descendant.
+    fn add_orphans(&mut self, mut pending: VecDeque<(Pid, Relation)>) -> Option<()> {
         let began = self.script.callers().first().unwrap_or(&self.script.rlock).started;
-        while let Some((pid, kin)) = pending.pop_front().filter(|_| !self.is_over()) {
+        while let Some((pid, relation)) = pending.pop_front().filter(|_| !self.is_over()) {
             if self.family.has_seen(pid) {
                 continue;
             }
-            let is_young = kin != Kin::Sibling && Process::of(pid).is_some_and(|process| process.started >= began);
-            if self.has_descriptor(pid, (is_young && kin == Kin::Orphan).then_some(Depth::Shallow)) {
+            let is_young =
+                relation != Relation::Sibling && Process::of(pid).is_some_and(|process| process.started >= began);
+            if self.has_descriptor(pid, (is_young && relation == Relation::Orphan).then_some(Depth::Shallow)) {
                 self.add(Process::of(pid))?;
             } else if is_young {
-                pending.extend(self.family.children_of(pid).into_iter().map(|child| (child, Kin::BelowOrphan)));
+                pending.extend(self.family.children_of(pid).into_iter().map(|child| (child, Relation::BelowOrphan)));
             }
         }
         Some(())
