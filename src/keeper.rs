@@ -1,9 +1,15 @@
 //! The keeper: the process between rlock and the command that kills the command's tree when rlock cannot.
 //!
-//! The keeper is forked before any thread or connection exists, and is the command's parent. rlock publishes the
-//! two [`Deadlines`] in one word of shared memory: a queue could fill with stale ones while the keeper is stopped.
-//! All other messages use a socket pair. The keeper acts slightly later than rlock would, or at once if the socket
-//! closes, which means that rlock has died.
+//! The keeper is forked before any thread or connection exists, and is the command's parent. rlock publishes the two
+//! [`Deadlines`] in one word of shared memory: a queue could fill with stale ones while the keeper is stopped. All
+//! other messages use a socket pair. The keeper acts slightly later than rlock would, or at once if the socket closes,
+//! which means that rlock has died.
+//!
+//! A cgroup could not replace the keeper, because some process must survive to write `cgroup.kill`.
+//!
+//! rlock stops and waits for only what its command started. The jobs of a shell that ran `exec rlock` are left alone,
+//! and so are their orphans. But if the keeper is killed, rlock cannot distinguish the command's orphans from others
+//! that it has inherited since it last counted the tree, and kills both.
 //!
 //! This file is rlock's side; `keeper/process.rs` is the keeper's.
 
@@ -59,15 +65,16 @@ pub struct Spec {
     pub program: Program,
     /// The signal mask and dispositions that the command inherits.
     pub at_entry: AtEntry,
-    /// The first signal (`--signal`).
+    /// The signal that asks the command to stop before KILL (`--signal`).
     pub signal: i32,
     /// Descriptors that the keeper holds open until it exits, after the tree. Their close-on-exec flags still apply.
     pub keep: Vec<RawFd>,
-    /// If set, the first signal is SIGSTOP, and KILL is due only if the tree has not stopped.
+    /// The settings of `--on-lost pause`. If set, the first signal is SIGSTOP, and KILL is due only if the tree has not
+    /// stopped.
     pub pause: Option<PauseSpec>,
 }
 
-/// Ends the claims of a dead rlock. It is told when the command was started, if it was.
+/// A callback that releases the claims after rlock has died. Its argument is the command's start time, if it started.
 pub(crate) type Release<'a> = &'a dyn Fn(Option<BootInstant>);
 
 /// How the command's environment differs from rlock's.
@@ -84,7 +91,7 @@ pub struct Environment {
 pub enum KeeperEvent {
     /// The command is running.
     Started {
-        /// Its first process. The pid cannot be reused before [`Keeper::done`].
+        /// The pid of the command's first process. It cannot be reused before [`Keeper::done`].
         pid: i32,
     },
     /// The command could not be started. See [`Program::not_started`].
@@ -94,7 +101,7 @@ pub enum KeeperEvent {
     },
     /// The first process was stopped.
     Stopped {
-        /// By this signal.
+        /// The signal that stopped the process.
         signal: i32,
     },
     /// The first process was resumed.
@@ -120,11 +127,11 @@ pub enum KeeperEvent {
 /// A message to the keeper.
 #[derive(Debug, Serialize, Deserialize)]
 enum Instruction {
-    /// Start the command. The text is that of [`Keeper::speaking_of`].
+    /// Start the command. The string names the lock in the keeper's messages; see [`Keeper::speaking_of`].
     Spawn(Environment, Option<String>),
     /// The deadlines in shared memory have changed.
     Reload,
-    /// Exit.
+    /// rlock has finished, and the keeper must exit.
     Done,
 }
 
@@ -136,14 +143,15 @@ pub struct Keeper {
     /// A pipe that closes when the keeper dies and then resumes us if we are stopped: only we can still kill the tree.
     _liveness_pipe: OwnedFd,
     shared: SharedState,
-    /// What `hold` guards in place of a command.
+    /// The script that `hold` guards in place of a command.
     script: Option<Script>,
     subject: Option<String>,
     /// The command's first process, once it has started.
     first: Option<Pid>,
     /// The first process is dead.
     has_ended: bool,
-    /// This process's other children when the keeper was last seen alive: those it was started with, and their orphans.
+    /// This process's children outside the command's tree, as of when the keeper was last seen alive: the children that
+    /// it was started with, and their orphans.
     unrelated_children: Mutex<Vec<Pid>>,
     /// The keeper was asked to start the command and has not replied yet.
     is_starting: bool,
@@ -157,8 +165,8 @@ impl Keeper {
         Self::fork_with(spec, None, &|_| ())
     }
 
-    /// [`Keeper::fork`]. The keeper calls `release` if rlock dies, once all of the command's work is over. With a
-    /// `script` it starts nothing, and reports a first process that has exited at once and left the script running.
+    /// Like [`Keeper::fork`], but if rlock dies, the keeper calls `release` once all of the command's work is over.
+    /// With a `script`, the keeper starts no command, and reports a first process that exits at once.
     pub(crate) fn fork_with(spec: Spec, script: Option<Script>, release: Release<'_>) -> Result<Self, Error> {
         check_proc()?;
         sys::reaper::become_subreaper().map_err(cannot_start)?;
@@ -189,7 +197,7 @@ impl Keeper {
         })
     }
 
-    /// Has the keeper say why it ends the command, if rlock cannot. `subject` names the lock.
+    /// Lets the keeper print why it ends the command if rlock cannot. `subject` names the lock in that message.
     pub(crate) fn speaking_of(self, subject: String) -> Self {
         Self { subject: Some(subject), ..self }
     }
@@ -225,7 +233,7 @@ impl Keeper {
     /// sent the first signal itself, `signal_at` must be `None`.
     pub fn set_deadlines(&self, deadlines: Option<Deadlines>, ends_at: Option<BootInstant>) {
         self.shared.set_lease_end(ends_at);
-        // Without a command there is nothing to wake the keeper for: it reads the deadlines before it starts one.
+        // Do not wake a keeper that has no command yet: it reads the deadlines before it starts the command.
         let is_idle = !self.is_starting && self.first.is_none();
         let needs_reload = self.shared.set_deadlines(deadlines);
         if !needs_reload {
@@ -281,7 +289,7 @@ impl Keeper {
         self.pid
     }
 
-    /// Closes the socket, which tells the keeper that it is on its own. rlock has said why.
+    /// Closes the socket, so that the keeper takes over. The keeper prints nothing, since rlock has printed the reason.
     pub(crate) fn leave(self) {
         self.shared.set_left();
     }
@@ -296,12 +304,12 @@ impl Keeper {
         self.shared.is_cut_short()
     }
 
-    /// Whether rlock is to send the first signal for a lost lease. If so, the keeper no longer sends it.
+    /// Returns true if rlock must send the first signal for a lost lease, in which case the keeper will not send it.
     pub(crate) fn take_first_signal(&self) -> bool {
         self.shared.take_first_signal()
     }
 
-    /// By when the keeper has sent KILL to a live tree, if it has.
+    /// The time by which the keeper had sent KILL to the whole tree; `None` if it has killed nothing.
     pub(crate) fn killed_at(&self) -> Option<BootInstant> {
         self.shared.killed_at().map(|at| at.min(BootInstant::now()))
     }
@@ -316,8 +324,9 @@ impl Keeper {
         self.pid
     }
 
-    /// Tells the keeper whether rlock has stopped itself along with the command. If so, it resumes rlock along with it.
-    /// Set it before checking that the command is stopped, so that the keeper sees it after any later SIGCONT.
+    /// Publishes whether rlock has stopped itself along with the command. If so, the keeper resumes rlock when the
+    /// command resumes. Set it before checking that the command is stopped, so that the keeper sees it after any later
+    /// SIGCONT.
     pub(crate) fn set_suspended(&self, is_suspended: bool) {
         self.shared.set_suspended(is_suspended);
     }
@@ -339,7 +348,7 @@ impl Keeper {
         self.tree().count(known_zombie)
     }
 
-    /// A quick check, which can miss a live process.
+    /// Whether a quick check finds a live process of the command or script. The check can miss a process.
     pub(crate) fn sees_live_process(&self) -> bool {
         self.script.as_ref().map_or_else(|| proc::has_live_child(self.pid), Script::wants_lock)
     }
@@ -360,11 +369,12 @@ impl Keeper {
         self.update_unrelated_children();
     }
 
-    /// While the keeper lives, the command's orphans are its children, so any other child of ours is unrelated.
+    /// Refreshes and returns the list of our children that are not part of the command. While the keeper lives, it
+    /// inherits the command's orphans, so all our other children are unrelated.
     fn update_unrelated_children(&self) -> Vec<Pid> {
         let mut unrelated = self.unrelated_children.lock().unwrap_or_else(PoisonError::into_inner);
         let children = proc::children_of(getpid());
-        // The check comes after the list: a keeper that is alive now has left nothing in it.
+        // Check the keeper after listing: if it is still alive, the list cannot contain the command's orphans.
         if children.contains(&self.pid) && !proc::is_exiting(self.pid) {
             *unrelated = children.into_iter().filter(|child| *child != self.pid).collect();
         }
@@ -397,7 +407,7 @@ fn cannot_start(error: impl Into<io::Error>) -> Error {
         .error(format!("cannot start the process that guards the command: {} (see ulimit -u, -n and -i)", error.into()))
 }
 
-/// The tree is read from /proc, which must therefore belong to our PID namespace.
+/// Fails unless /proc is mounted and belongs to our PID namespace, since the process tree is read from it.
 pub(crate) fn check_proc() -> Result<(), Error> {
     if proc::is_ours() {
         return Ok(());

@@ -21,19 +21,20 @@ pub const PAUSED_MODE: u32 = 0o700;
 /// The keeper's configuration for pausing.
 #[derive(Clone, Debug)]
 pub struct PauseSpec {
-    /// `--pause-at-most`.
+    /// The longest pause before the tree is killed (`--pause-at-most`).
     pub at_most: Duration,
-    /// The claim files, which get [`PAUSED_MODE`], for `inspect`: rlock itself may be stopped.
+    /// The run's claim files. The keeper sets their mode to [`PAUSED_MODE`] during a pause, so that `inspect` sees the
+    /// pause even if rlock is stopped.
     pub gates: Vec<RawFd>,
 }
 
 /// A change in a pause. Instants are times since boot, because rlock may read them much later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PauseEvent {
-    /// The whole tree has stopped, as was due at this instant.
+    /// The whole tree has stopped. The value is the instant at which the pause was due.
     Paused(Duration),
     /// The tree was continued at this instant.
     Resumed(Duration),
-    /// The tree will be killed unless the lease is renewed first.
+    /// This process prevents the pause. The tree will be killed unless the lease is renewed first.
     Failed(PauseBlocker),
 }

@@ -79,11 +79,11 @@ struct KeeperProcess {
     announcer: Announcer,
     rlock: Pid,
     socket: OwnedFd,
-    /// Stays open until we exit.
+    /// The pipe whose closing notifies rlock of the keeper's death. It stays open until we exit.
     liveness_pipe: OwnedFd,
     shared: SharedState,
     signals: SignalReader,
-    /// Wakes us even when we are stopped.
+    /// The deadline timer. It sends SIGCONT, and so wakes the keeper even if it is stopped.
     timer: ResumeTimer,
     armed_for: Option<BootInstant>,
     /// A pending request to start the command.
@@ -91,9 +91,9 @@ struct KeeperProcess {
     first: Option<FirstProcess>,
     spawned_at: Option<BootInstant>,
     is_first_stopped: bool,
-    /// The tree had a client such as ssh when it was killed, or was too large to tell.
+    /// Whether remote work may survive the kill: the tree had a client such as ssh, or was too large to check.
     may_work_elsewhere: bool,
-    /// It had one at the last survey, and when the next is due.
+    /// Whether the last periodic survey found a remote client such as ssh. `survey_at` is when the next survey is due.
     had_client: bool,
     survey_at: Option<BootInstant>,
     tree: Tree,
@@ -103,7 +103,7 @@ struct KeeperProcess {
     /// How long the tree needs to die, as counted at our first signal.
     time_to_die: Duration,
     kill: KillState,
-    /// Set with `--on-lost pause`.
+    /// The driver that pauses and resumes the tree; `None` without `--on-lost pause`.
     pause: Option<PauseDriver>,
     /// The survivors last reported to rlock.
     reported: Vec<Survivor>,
@@ -113,7 +113,7 @@ struct KeeperProcess {
 #[derive(PartialEq, Eq)]
 enum KillState {
     NotDue,
-    /// With the survivors of the previous round, if there was one.
+    /// The tree is being killed. Contains the survivors of the previous round, if there was one.
     InProgress(Option<Vec<Survivor>>),
     Done,
 }
@@ -164,7 +164,7 @@ impl KeeperProcess {
         loop {
             // Read messages first: rlock may be done, or may have moved the deadlines.
             self.read_instructions();
-            // The first process comes before the orphans: rlock is waiting for its status.
+            // Reap paused threads and check the first process before reaping orphans: rlock is waiting for its status.
             if let Some(pause) = &mut self.pause {
                 pause.reap(&self.tree);
             }
@@ -186,7 +186,8 @@ impl KeeperProcess {
         }
     }
 
-    /// rlock is dead and the tree is empty. Work that may go on elsewhere keeps the rest of the lease.
+    /// Releases the claims of a dead rlock and exits, once the tree is empty. If remote work may still be running, the
+    /// lease is left to expire instead.
     fn exit_after(&mut self, release: Release<'_>) -> ! {
         self.announcer.close();
         if !self.may_work_elsewhere && !self.shared.lease_left().is_zero() {
@@ -205,7 +206,7 @@ impl KeeperProcess {
                 }
                 Incoming::Message(Instruction::Reload) => {}
                 Incoming::Message(Instruction::Done) => {
-                    // What a finished command leaves behind needs no lease.
+                    // Resume any paused processes that a finished command has left behind: they need no lease.
                     if matches!(self.first, Some(FirstProcess { state: FirstState::Ended, .. })) {
                         self.resume_tree();
                     }
@@ -229,15 +230,15 @@ impl KeeperProcess {
         self.armed_for.is_some_and(|at| at.left() < NEAR_DEADLINE)
     }
 
-    /// Reaps at normal priority: the kernel spins until the process's last thread has finished, and at real-time
-    /// priority we would starve that thread. 1,000 processes of 9 threads took 900 ms to die then, and 150 ms now.
+    /// Reaps dead orphans, at normal priority. The kernel spins until a process's last thread has finished, and at
+    /// real-time priority we would starve that thread (900 ms instead of 150 ms for 1,000 processes of 9 threads).
     fn reap_orphans(&self) {
         if self.is_near_deadline() || self.is_orphaned || self.shared.is_empty() || !self.tree.has_dead() {
             return;
         }
         sys::restore_priority();
         self.tree.reap();
-        // Best effort, as in `spawn`.
+        // Best effort: real-time priority needs a privilege.
         let _ = sys::raise_priority();
     }
 
@@ -255,10 +256,11 @@ impl KeeperProcess {
             Ok(Some((_, Change::Exited(code)))) => ChildStatus::Code(code),
             Ok(Some((_, Change::Killed(signal)))) => ChildStatus::Signal(signal),
             Ok(_) => return,
-            // We would never see the exit, and the key would be held for ever. rlock kills the tree once we are gone.
+            // Exit if waitid fails, so that rlock kills the tree. Otherwise we would never see the command's exit, and
+            // the key would be held for ever.
             Err(_) => sys::exit_now(ExitKind::Software.number().into()),
         };
-        // The usual end, for which rlock then needs no scan of /proc.
+        // Usually the command exits and leaves no process. Publish that, so that rlock need not scan /proc.
         if matches!(status, ChildStatus::Code(_)) && !sys::has_live_children() {
             self.shared.set_empty();
             self.announcer.close();
@@ -269,15 +271,15 @@ impl KeeperProcess {
         self.emit(KeeperEvent::Ended(status));
     }
 
-    /// Whether rlock has stopped along with a command that somebody has since resumed or killed. If the keeper did,
-    /// the lease is lost, and the job stays stopped until its shell resumes it.
+    /// Whether rlock needs SIGCONT: it stopped along with the command, which has since been resumed or killed. False if
+    /// the keeper itself did that: the lease is then lost, and the job stays stopped until its shell resumes it.
     fn must_resume_rlock(&self) -> bool {
         let has_acted = self.has_signalled || self.kill != KillState::NotDue;
         self.shared.is_suspended() && !self.is_first_stopped && !has_acted && !self.is_orphaned
     }
 
-    /// The published deadlines. If the first signal was left to us, KILL is due earlier by the time that the tree needs
-    /// to die: an rlock that has not sent that signal is not counting the tree either, which may have grown.
+    /// Returns the deadlines that rlock has published. If the keeper had to send the first signal, KILL moves earlier
+    /// by the time that the tree needs to die: rlock is then no longer measuring the tree, which may have grown.
     fn deadlines(&self) -> Option<Deadlines> {
         let deadlines = self.shared.deadlines()?;
         let earlier = if deadlines.signal_at.is_some() { self.time_to_die } else { Duration::ZERO };
@@ -296,7 +298,7 @@ impl KeeperProcess {
             self.drive_pause(deadlines);
         }
         let now = BootInstant::now();
-        // With `--on-lost pause`, only the driver goes by the deadlines.
+        // With `--on-lost pause`, only the pause driver acts on the deadlines.
         let deadlines = if self.pause.is_some() { None } else { deadlines };
         let is_due = |at: BootInstant| now >= at + timing::KEEPER_LATER;
         let is_signal_due = !self.has_signalled && deadlines.and_then(|due| due.signal_at).is_some_and(is_due);
@@ -367,8 +369,8 @@ impl KeeperProcess {
         Some(signal_at.unwrap_or(deadlines.kill_at) + timing::KEEPER_LATER)
     }
 
-    /// The timer repeats while there is work to do, so a SIGSTOP only delays us. Past its deadline it is set anew at
-    /// every call, because a stop may have used up its spares.
+    /// Sets the timer for the next deadline. The timer repeats while there is work to do, so a SIGSTOP only delays us.
+    /// Past its deadline it is reset at every call, because a stop may have used up its backup timers.
     fn arm_timer(&mut self) {
         let next = match self.kill {
             KillState::NotDue => self.next_wake_up(),
@@ -394,7 +396,7 @@ impl KeeperProcess {
         } else {
             None
         };
-        // A SIGCONT that reached rlock just before it stopped must be repeated.
+        // Wake up soon to resend SIGCONT, which has no effect if it reaches rlock just before rlock stops.
         if self.must_resume_rlock() {
             return Some(timeout.unwrap_or(REPEAT_INTERVAL).min(REPEAT_INTERVAL));
         }
@@ -421,7 +423,7 @@ impl KeeperProcess {
 /// Becomes a subreaper, blocks all signals and reads the two that wake us. rlock's death and the timer both send
 /// SIGCONT: otherwise nothing would kill the tree if the keeper were stopped together with rlock.
 fn prepare() -> Result<(SignalReader, ResumeTimer), Errno> {
-    // Whoever kills rlock by name must miss us. If either call fails, we still guard against everything else.
+    // Rename the keeper, so that `pkill rlock` misses it. If either call fails, all other protection still works.
     let _ = sys::process::set_name(super::NAME);
     let _ = proc::set_command_line(super::NAME);
     sys::reaper::become_subreaper()?;

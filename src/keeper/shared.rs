@@ -1,4 +1,4 @@
-//! The memory that rlock shares with its keeper, for facts of which only the latest counts.
+//! The memory that rlock shares with its keeper, for state of which only the latest value matters.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,7 +8,7 @@ use super::Deadlines;
 use crate::clock::{self, BootInstant};
 use crate::sys;
 
-// The index of each word.
+// The index of each word in the shared memory.
 const DEADLINES: usize = 0;
 const IS_RELOAD_PENDING: usize = 1;
 const LEASE_END: usize = 2;
@@ -28,7 +28,7 @@ impl SharedState {
         sys::shared_words().map(Self)
     }
 
-    /// Returns whether the keeper needs a wake-up, which it does unless one is already pending.
+    /// Publishes the deadlines. Returns whether the keeper needs a wake-up, which is false if one is already pending.
     pub(super) fn set_deadlines(self, deadlines: Option<Deadlines>) -> bool {
         self.0[DEADLINES].store(deadlines.map_or(0, pack), Ordering::SeqCst);
         self.0[IS_RELOAD_PENDING].swap(1, Ordering::SeqCst) == 0
@@ -43,12 +43,12 @@ impl SharedState {
         self.instant(LEASE_END).map(BootInstant::left).unwrap_or_default()
     }
 
-    /// Records by when the keeper has sent KILL to the whole tree.
+    /// Publishes the time by which the keeper had sent KILL to the whole tree.
     pub(super) fn set_killed_at(self, at: BootInstant) {
         self.0[KILLED_AT].store(whole_ms(at), Ordering::SeqCst);
     }
 
-    /// If the first KILL has found nobody, then none was sent.
+    /// Clears the placeholder kill time, which remains if the first round of KILL found no process.
     pub(super) fn end_first_kill(self) {
         let _ = self.0[KILLED_AT].compare_exchange(whole_ms(BootInstant::NEVER), 0, Ordering::SeqCst, Ordering::SeqCst);
     }
@@ -70,7 +70,7 @@ impl SharedState {
         self.0[IS_PAUSED].load(Ordering::SeqCst) != 0
     }
 
-    /// Records that the tree has no live process, which is final: there is none left to fork.
+    /// Publishes that the tree has no live process. That is final, since no process is left to fork.
     pub(super) fn set_empty(self) {
         self.0[IS_EMPTY].store(1, Ordering::SeqCst);
     }
@@ -97,13 +97,13 @@ impl SharedState {
         self.0[IS_CUT_SHORT].load(Ordering::SeqCst) != 0
     }
 
-    /// Whether the caller is to send the first signal for a lost lease. Only the first caller is: many programs take a
-    /// second TERM as the order to exit at once.
+    /// Returns true only to the first caller, which must send the first signal for a lost lease. Many programs take a
+    /// second TERM as a request to exit at once.
     pub(super) fn take_first_signal(self) -> bool {
         self.0[IS_SIGNALLED].swap(1, Ordering::SeqCst) == 0
     }
 
-    /// Records that rlock closes its socket on purpose, and has said why.
+    /// Publishes that rlock closes its socket on purpose, and has already printed the reason.
     pub(super) fn set_left(self) {
         self.0[IS_LEFT].store(1, Ordering::SeqCst);
     }
@@ -116,25 +116,25 @@ impl SharedState {
         self.0[IS_RELOAD_PENDING].store(0, Ordering::SeqCst);
     }
 
-    /// Reads the deadlines, and so uses up a pending wake-up: the next change needs a new one.
+    /// Reads the deadlines and clears the pending flag, so that the next change wakes the keeper again.
     pub(super) fn deadlines(self) -> Option<Deadlines> {
         self.clear_reload_pending();
         unpack(self.0[DEADLINES].load(Ordering::SeqCst))
     }
 }
 
-/// Milliseconds between the two deadlines: 25 bits hold 9 hours, and `--kill-after` is at most 8.
-const GRACE_BITS: u32 = 25;
-const GRACE_MAX: u64 = (1 << GRACE_BITS) - 1;
-/// Milliseconds since boot: the other 39 bits hold 17 years.
-const KILL_MAX: u64 = (1 << (64 - GRACE_BITS)) - 1;
+/// The width of the packed kill delay, in milliseconds: 25 bits hold 9 hours, and `--kill-after` is at most 8.
+const KILL_DELAY_BITS: u32 = 25;
+const KILL_DELAY_MAX: u64 = (1 << KILL_DELAY_BITS) - 1;
+/// The latest KILL time that can be packed, in milliseconds since boot: 39 bits hold 17 years.
+const KILL_MAX: u64 = (1 << (64 - KILL_DELAY_BITS)) - 1;
 
 /// Packs both deadlines into one word, so that updates are atomic. The result is never 0, which means no deadlines. A
-/// grace of 0 means no first signal.
+/// kill delay of 0 means no first signal.
 fn pack(deadlines: Deadlines) -> u64 {
     let kill = whole_ms(deadlines.kill_at).clamp(1, KILL_MAX);
-    let grace = deadlines.signal_at.map_or(0, |at| kill.saturating_sub(whole_ms(at)).min(GRACE_MAX));
-    (kill << GRACE_BITS) | grace
+    let kill_delay = deadlines.signal_at.map_or(0, |at| kill.saturating_sub(whole_ms(at)).min(KILL_DELAY_MAX));
+    (kill << KILL_DELAY_BITS) | kill_delay
 }
 
 fn whole_ms(at: BootInstant) -> u64 {
@@ -142,10 +142,10 @@ fn whole_ms(at: BootInstant) -> u64 {
 }
 
 fn unpack(word: u64) -> Option<Deadlines> {
-    let kill = word >> GRACE_BITS;
-    let grace = word & GRACE_MAX;
+    let kill = word >> KILL_DELAY_BITS;
+    let kill_delay = word & KILL_DELAY_MAX;
     let kill_at = BootInstant::at(Duration::from_millis(kill));
-    let signal_at = (grace > 0).then(|| kill_at.before(Duration::from_millis(grace)));
+    let signal_at = (kill_delay > 0).then(|| kill_at.before(Duration::from_millis(kill_delay)));
     (word != 0).then_some(Deadlines { signal_at, kill_at })
 }
 

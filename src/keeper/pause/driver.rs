@@ -18,7 +18,7 @@ pub(in crate::keeper) struct PauseDriver {
     freezer: Freezer,
     shared: SharedState,
     claim_files: Vec<RawFd>,
-    /// The pause is complete, and has been reported.
+    /// Whether the whole tree has stopped, and that was reported to rlock.
     is_paused: bool,
 }
 
@@ -33,7 +33,7 @@ impl PauseDriver {
         }
     }
 
-    /// What is due now.
+    /// Decides whether the tree must now run, stop or be killed.
     pub(in crate::keeper) fn next_step(&mut self, deadlines: Deadlines) -> PauseStep {
         self.rule.next(deadlines, BootInstant::now())
     }
@@ -43,7 +43,7 @@ impl PauseDriver {
         self.rule.next_at(deadlines)
     }
 
-    /// Carries out [`PauseStep::Stop`] for a pause that was due at `since`. Returns what rlock must be told.
+    /// Stops the tree, for a pause that was due at `since`. Returns the event to send to rlock, if any.
     pub(in crate::keeper) fn stop(
         &mut self,
         tree: &Tree,
@@ -59,9 +59,10 @@ impl PauseDriver {
             let is_newly_paused = self.is_paused && !was_paused;
             return is_newly_paused.then_some(PauseEvent::Paused(since.since_boot()));
         }
-        // The kill waits for the next step, which reads the deadlines again: after a renewal, running is no fault.
+        // The pause has failed. Leave the kill to the next step, which rereads the deadlines: after a renewal the tree
+        // may run.
         self.shared.set_paused(false);
-        // rlock forwards a SIGCONT right after a renewal, which may have come during the scan.
+        // Report no failure if the lease was renewed during the scan: rlock forwards a SIGCONT right after a renewal.
         if self.shared.deadlines().is_some_and(|renewed| renewed.signal_at > Some(BootInstant::now())) {
             return None;
         }
@@ -76,17 +77,18 @@ impl PauseDriver {
         if status != FreezeStatus::Halted || self.is_paused {
             return status;
         }
-        // Each thread must be scheduled once to be pinned, which rlock need not wait for.
+        // Publish the pause before attaching with ptrace. Attaching must schedule each thread, which rlock need not
+        // await.
         self.shared.set_paused(true);
         if let Some(blocker) = self.freezer.pin() {
             return FreezeStatus::Unfit(blocker);
         }
         self.is_paused = true;
-        self.mark_claim_files(PAUSED_MODE);
+        self.set_claim_file_mode(PAUSED_MODE);
         status
     }
 
-    /// Continues whatever was stopped. Returns what rlock must be told.
+    /// Continues the processes that the pause has stopped. Returns the event to send to rlock, if any.
     pub(in crate::keeper) fn resume(&mut self, tree: &Tree) -> Option<PauseEvent> {
         self.shared.set_paused(false);
         self.freezer.resume(tree);
@@ -94,18 +96,18 @@ impl PauseDriver {
             return None;
         }
         self.is_paused = false;
-        self.mark_claim_files(RUNNING_MODE);
+        self.set_claim_file_mode(RUNNING_MODE);
         Some(PauseEvent::Resumed(BootInstant::now().since_boot()))
     }
 
-    /// See [`Freezer::reap`].
+    /// Reaps the threads that were killed during a pause. See [`Freezer::reap`].
     pub(in crate::keeper) fn reap(&mut self, tree: &Tree) {
         self.freezer.reap(tree);
     }
 
-    fn mark_claim_files(&self, mode: u32) {
+    fn set_claim_file_mode(&self, mode: u32) {
         for fd in &self.claim_files {
-            // Only `inspect` and `force-release` depend on the mark.
+            // Ignore errors: only `inspect` and `force-release` read the mode.
             let _ = sys::fs::chmod_raw(*fd, mode);
         }
     }

@@ -2,6 +2,8 @@
 //!
 //! The keeper alone stops and continues, so a stop cannot race with a continue. It takes no commands, which could be
 //! stale: **the tree may run exactly while the first deadline in shared memory lies ahead**.
+//!
+//! A stop by Ctrl-Z may therefore outlast the lease, and `fg` resumes the command only once the store has renewed it.
 
 use std::time::Duration;
 
@@ -18,30 +20,30 @@ const SCAN_WHILE_STOPPED: Duration = Duration::from_millis(50);
 /// What the keeper must do to the tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseStep {
-    /// Let it run, continuing it if necessary.
+    /// Let the tree run, continuing it if necessary.
     Run,
     /// Stop whatever runs and call [`PauseRule::saw`]. The pause was due at this instant.
     Stop(BootInstant),
-    /// Leave it as it is.
+    /// Leave the tree as it is.
     Wait,
-    /// Kill it.
+    /// Kill the tree.
     Kill,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum PauseState {
     Running,
-    /// Whatever still runs at `deadline` gets the tree killed.
+    /// The tree is stopping or stopped. It is killed if any process still runs at `deadline`.
     Pausing {
         since: BootInstant,
         deadline: BootInstant,
         scan_at: BootInstant,
     },
-    /// The tree is treated as with `--on-lost kill`.
+    /// The pause has failed, so the tree is treated as with `--on-lost kill`.
     Failed,
 }
 
-/// The state of the keeper's decisions.
+/// The state machine that decides when the keeper pauses, resumes or kills the tree.
 #[derive(Clone, Copy, Debug)]
 pub struct PauseRule {
     at_most: Duration,
@@ -54,7 +56,7 @@ impl PauseRule {
         Self { at_most, state: PauseState::Running }
     }
 
-    /// What is due at `now`.
+    /// Advances the state to `now`, and returns what the keeper must do to the tree.
     pub fn next(&mut self, Deadlines { signal_at, kill_at }: Deadlines, now: BootInstant) -> PauseStep {
         let is_due = |at: BootInstant| now >= at + timing::KEEPER_LATER;
         match (signal_at, self.state) {
@@ -62,12 +64,12 @@ impl PauseRule {
                 self.state = PauseState::Running;
                 PauseStep::Run
             }
-            // Without a first deadline the lease is lost for good.
+            // Without `signal_at`, the lease is lost for good, so only KILL remains.
             (None, _) | (_, PauseState::Failed) if is_due(kill_at) => PauseStep::Kill,
             (None, _) | (_, PauseState::Failed) => PauseStep::Wait,
             (Some(since), PauseState::Running) => {
-                // Give up just before rlock checks, so that it can say why. After a suspend both deadlines have
-                // passed, and SIGSTOP is as quick as KILL.
+                // Give up on the pause just before rlock's KILL is due, so that rlock can print the reason. Allow a
+                // minimum time even if a host suspend has outlasted both deadlines: SIGSTOP is as quick as KILL.
                 let deadline = kill_at.before(timing::KEEPER_LATER).max(now + timing::slack(timing::LEAST_TTL, 0));
                 self.state = PauseState::Pausing { since, deadline, scan_at: now };
                 PauseStep::Stop(since)
@@ -77,11 +79,11 @@ impl PauseRule {
         }
     }
 
-    /// Records the result of a scan that `began` then and ended `now`. Returns false if the pause has failed.
+    /// Takes the result of a scan of the tree that ran from `began` to `now`. Returns false if the pause has failed.
     pub fn saw(&mut self, status: &FreezeStatus, began: BootInstant, now: BootInstant) -> bool {
         let PauseState::Pausing { since, deadline, scan_at } = &mut self.state else { return false };
         let scan_time = now.since(began);
-        // Scanning takes at most half of a CPU from a large tree that is stopping, and a tenth afterwards.
+        // Space the scans so that they use at most half of a CPU while the tree is stopping, and a tenth afterwards.
         match status {
             FreezeStatus::Halted => {
                 let gap = SCAN_WHILE_STOPPED.max(scan_time * 9);

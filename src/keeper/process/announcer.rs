@@ -1,4 +1,4 @@
-//! Says why the keeper ends the command, when rlock cannot.
+//! Prints why the keeper ends the command, when rlock cannot.
 
 use std::io;
 use std::time::Duration;
@@ -11,57 +11,57 @@ use crate::child::script_stderr::{Announcement, StderrWatch};
 /// How long a blocked stderr may delay the release.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// It says one line at most.
+/// Prints at most one line on stderr, to explain why the keeper ends the command.
 pub(super) struct Announcer {
     subject: Option<String>,
     script: Option<Script>,
     stderr: StderrWatch,
-    said: Option<Announcement>,
+    announcement: Option<Announcement>,
 }
 
 impl Announcer {
     pub(super) fn new(script: Option<Script>) -> Self {
-        Self { subject: None, script, stderr: StderrWatch::new(), said: None }
+        Self { subject: None, script, stderr: StderrWatch::new(), announcement: None }
     }
 
-    /// Without one, it says nothing.
+    /// Sets the lock's name for the message. With `None`, nothing is printed.
     pub(super) fn set_subject(&mut self, subject: Option<String>) {
         self.subject = subject;
     }
 
-    /// rlock has the same stderr open, so no reader waits longer for that.
+    /// Whether stderr must stay open for a possible message. That delays no reader, since rlock has it open too.
     pub(super) fn needs_stderr(&self) -> bool {
         self.subject.is_some()
     }
 
-    pub(super) fn say_killed(&mut self, rlock: Pid) {
-        self.say(&format!("rlock (pid {rlock}) was killed; the command is killed with it"));
+    pub(super) fn print_killed(&mut self, rlock: Pid) {
+        self.print(&format!("rlock (pid {rlock}) was killed; the command is killed with it"));
     }
 
-    pub(super) fn say_stopped(&mut self, rlock: Pid) {
-        self.say(&format!("rlock (pid {rlock}) is stopped and cannot renew the lease, so the command is ended"));
+    pub(super) fn print_stopped(&mut self, rlock: Pid) {
+        self.print(&format!("rlock (pid {rlock}) is stopped and cannot renew the lease, so the command is ended"));
     }
 
-    fn say(&mut self, text: &str) {
+    fn print(&mut self, text: &str) {
         let is_running = self.script.as_ref().is_none_or(Script::is_admitted);
         if let Some(subject) = self.subject.take().filter(|_| is_running) {
-            self.said = Some(Announcement::make(&format!("{subject}: {text}"), self.script.as_ref(), true));
+            self.announcement = Some(Announcement::make(&format!("{subject}: {text}"), self.script.as_ref(), true));
         }
     }
 
-    /// Lets go of stderr if the script has.
+    /// Closes our stderr if it is a pipe or socket that the `hold` script has closed.
     pub(super) fn check(&mut self) {
         if let Some(script) = &self.script {
             self.stderr.check(script);
         }
     }
 
-    /// There is nothing more to say, and no reader must wait for us.
+    /// Flushes any message and closes stderr, so that its reader does not wait for the keeper.
     pub(super) fn close(&mut self) {
-        if let Some(said) = self.said.take() {
-            said.wait(FLUSH_TIMEOUT);
+        if let Some(announcement) = self.announcement.take() {
+            announcement.wait(FLUSH_TIMEOUT);
         }
-        // Both are open, and stdout leads nowhere.
+        // Replace stderr with stdout, which discards output. This cannot fail, since both are open.
         let _ = dup2_stderr(io::stdout());
     }
 }

@@ -1,4 +1,8 @@
 //! Signals and kills the tree when rlock has not.
+//!
+//! After rlock's death, the keeper lets the lease expire instead of releasing it if the tree had a remote client such
+//! as ssh, or was too large to check. If the whole process group was killed, the keeper has only its periodic survey,
+//! which finds a client that has run for a second among at most 32 processes.
 
 use std::time::Duration;
 
@@ -12,10 +16,10 @@ use crate::timing;
 
 /// How long one round of killing lasts before messages are read again.
 const KILL_ROUND: Duration = Duration::from_millis(200);
-/// How long the tree of a dead rlock may be surveyed before it is killed.
+/// After rlock's death, how long the tree may be scanned for remote clients and relays before it is killed.
 const LONGEST_SURVEY: Duration = Duration::from_millis(500);
 pub(super) const SURVEY_EVERY: Duration = Duration::from_secs(1);
-/// What a relay such as sudo gets of the 75 ms that are left when we kill at the deadline.
+/// The minimum time for a relay such as sudo to forward TERM, out of the 75 ms left when we kill at the deadline.
 const LEAST_RELAY_TIME: Duration = Duration::from_millis(50);
 /// How many survivors are reported.
 const MAX_SURVIVORS: usize = 16;
@@ -25,7 +29,8 @@ impl KeeperProcess {
         self.script.as_ref().map_or_else(sys::has_live_children, Script::is_alive)
     }
 
-    /// Call it before a signal: rlock may find the tree empty before it reads our event.
+    /// If a process is alive, publishes that the keeper is ending the command. Call it before signalling: rlock may
+    /// find the tree empty before it reads our event.
     fn note_cut_short(&mut self) {
         if self.has_live_process() {
             self.announce_cut();
@@ -34,11 +39,11 @@ impl KeeperProcess {
 
     pub(super) fn announce_cut(&mut self) {
         self.shared.set_cut_short();
-        // A running rlock says why itself, as does one that Ctrl-Z has stopped.
+        // Print the reason only if rlock cannot. rlock prints it if it is running, or was stopped by Ctrl-Z.
         if self.is_orphaned && !self.shared.is_left() {
-            self.announcer.say_killed(self.rlock);
+            self.announcer.print_killed(self.rlock);
         } else if !self.is_orphaned && !self.shared.is_suspended() && proc::is_stopped(self.rlock) {
-            self.announcer.say_stopped(self.rlock);
+            self.announcer.print_stopped(self.rlock);
         }
     }
 
@@ -55,7 +60,8 @@ impl KeeperProcess {
         }
     }
 
-    /// Looks for a client now and then. A KILL to the whole group, rlock included, may leave no trace of one.
+    /// Checks the tree periodically for a remote client such as ssh. After a KILL to the whole process group, rlock
+    /// included, the client could no longer be found.
     pub(super) fn watch_for_client(&mut self) {
         if self.survey_at.is_some_and(|at| BootInstant::now() >= at) {
             self.survey_at = Some(BootInstant::now() + SURVEY_EVERY);
@@ -66,7 +72,8 @@ impl KeeperProcess {
         }
     }
 
-    /// How long the tree may be surveyed. Only after rlock's death is there time, and a release to decide on.
+    /// How long the tree may be scanned before the kill. Zero while rlock lives: there is then no time to spare, and no
+    /// release to decide on.
     fn survey_time(&self) -> Duration {
         let left = self.deadlines().map_or(self.shared.lease_left(), |deadlines| deadlines.kill_at.left());
         if self.is_orphaned { LONGEST_SURVEY.min(left / 4) } else { Duration::ZERO }
@@ -84,7 +91,7 @@ impl KeeperProcess {
                 shared.set_killed_at(at);
             }
         };
-        // rlock may find the tree empty before the first pass is over.
+        // Publish a placeholder kill time now: rlock may find the tree empty before the first pass is over.
         on_sent(BootInstant::NEVER);
         let spare = self.survey_time().max(LEAST_RELAY_TIME);
         let survivors = self.tree.kill_surveyed(&survey, spare, BootInstant::now() + KILL_ROUND, &on_sent);
@@ -96,12 +103,12 @@ impl KeeperProcess {
         }
         let is_over =
             survivors.iter().all(|left| left.why == SurvivalReason::NotPermitted || left.pid == HIDDEN.as_raw());
-        // While any process survives, the key must not pass before the lease expires.
+        // With unkillable survivors, exit only once the lease has expired, so that the key cannot pass on earlier.
         if self.is_orphaned && is_over && !survivors.is_empty() && shared.lease_left().is_zero() {
             sys::exit_now(ExitKind::Ok.number().into());
         }
         if survivors.is_empty() && !self.is_orphaned {
-            // A frozen rlock shares our locks on claim files, and would make the owner of its claim wait for ever.
+            // Unlock the claim files. A frozen rlock shares these locks, and would block its claim's owner for ever.
             for fd in &self.spec.keep {
                 sys::set_file_lock(*fd, libc::F_UNLCK);
             }

@@ -17,7 +17,8 @@ use crate::keeper::{Environment, KeeperEvent};
 use crate::sys::{self, Launch};
 
 impl KeeperProcess {
-    /// The deadlines apply from the start: the child could be stopped before its exec, or its file be slow to read.
+    /// Starts the command. The deadlines apply even before the exec, since the child could be stopped, or its file be
+    /// slow to read.
     pub(super) fn spawn(&mut self, environment: &Environment) -> Result<(), Errno> {
         // Arm the timer first: we could be stopped together with the command as soon as it exists.
         self.arm_timer();
@@ -38,7 +39,7 @@ impl KeeperProcess {
             environment: variables(environment)?,
             mask: at_entry.mask,
             ignored: at_entry.ignored,
-            // rlock detects our death when these close.
+            // The child must not keep these descriptors: rlock detects the keeper's death when they close.
             private: [self.socket.as_raw_fd(), self.liveness_pipe.as_raw_fd()],
         };
         let (pid, is_killed) = launch.start((&reader, writer), self.socket.as_fd(), is_late)?;
@@ -46,16 +47,17 @@ impl KeeperProcess {
         self.first = Some(FirstProcess { pid, state: FirstState::Starting(reader) });
         self.tree = Tree::below(getpid()).keeping([pid]);
         if is_killed {
-            // The child may be dead already.
+            // Report the kill unconditionally: the child may be dead already, so `kill_tree` could find no process.
             self.announce_cut();
             self.kill_tree(None);
         }
         Ok(())
     }
 
-    /// The keeper itself stands for the first process: it blocks whatever is forwarded to it.
+    /// Starts guarding a `hold` script. The keeper reports its own pid as the first process, which is safe because it
+    /// blocks all forwarded signals.
     fn guard_script(&mut self) {
-        // Fails only for a group's leader.
+        // `setsid` fails only for a process group leader.
         let _ = setsid();
         self.begin_guarding(&[]);
         self.first = Some(FirstProcess { pid: getpid(), state: FirstState::Ended });
@@ -64,8 +66,8 @@ impl KeeperProcess {
     }
 
     fn begin_guarding(&mut self, keep: &[RawFd]) {
-        // With 20 busy processes on each of two CPUs, 600 sleepers woke up to 75 ms late, which is all the time that a
-        // killed tree has; at this priority, 0.1 ms. Without the privilege, our latency depends on the load.
+        // Use real-time priority if permitted. With 20 busy processes per CPU, it cuts the wake-up latency to 0.1 ms
+        // from up to 75 ms, which is all the time that a killed tree has.
         let _ = sys::raise_priority();
         self.spawned_at = Some(BootInstant::now());
         self.survey_at = (!self.shared.lease_left().is_zero()).then(|| BootInstant::now() + SURVEY_EVERY);
@@ -82,9 +84,9 @@ impl KeeperProcess {
         let own = [self.socket.as_fd(), self.liveness_pipe.as_fd(), self.signals.as_fd()].map(|fd| fd.as_raw_fd());
         sys::spawn::close_inherited(&[&own, keep, &self.spec.keep[..]].concat());
         let null = OpenOptions::new().read(true).write(true).open("/dev/null");
-        // Any descriptor that no other process waits on will do.
+        // Without /dev/null, any descriptor that no other process waits on can replace the standard streams.
         let placeholder = null.as_ref().map_or(self.signals.as_fd(), AsFd::as_fd);
-        // These fail only for a closed descriptor.
+        // `dup2` fails only for a closed descriptor.
         let _ = dup2_stdin(placeholder);
         let _ = dup2_stdout(placeholder);
         if !self.announcer.needs_stderr() {
@@ -123,7 +125,7 @@ fn variables(Environment { set, unset }: &Environment) -> Result<Vec<&'static CS
         .collect()
 }
 
-/// A keeper starts only one command.
+/// Copies `text` into a leaked C string. The leak is harmless, since a keeper starts only one command.
 fn leaked(text: &[u8]) -> Result<&'static CStr, Errno> {
     Ok(Box::leak(CString::new(text).map_err(|_| Errno::EINVAL)?.into_boxed_c_str()))
 }
