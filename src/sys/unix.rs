@@ -57,13 +57,13 @@ pub(crate) fn start_in_own_session(command: &mut Command) {
 /// A change in a child's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It exited with this code.
+    /// The child exited with this code.
     Exited(i32),
-    /// It was killed by this signal.
+    /// The child was killed by this signal.
     Killed(i32),
-    /// It was stopped by this signal.
+    /// The child was stopped by this signal.
     Stopped(i32),
-    /// It was resumed.
+    /// The child was resumed.
     Continued,
 }
 
@@ -81,7 +81,7 @@ pub fn wait_child(which: Option<Pid>, flags: WaitPidFlag) -> io::Result<Option<(
     let info = unsafe { info.assume_init() };
     // SAFETY: waitid has written the field, or it is still zero.
     let pid = unsafe { info.si_pid() };
-    // SAFETY: likewise.
+    // SAFETY: waitid has written the field, or it is still zero.
     let status = unsafe { info.si_status() };
     if result != 0 {
         let error = io::Error::last_os_error();
@@ -169,7 +169,7 @@ pub fn errno_of(error: &io::Error) -> Errno {
     error.raw_os_error().map_or(Errno::EIO, Errno::from_raw)
 }
 
-/// The limits to look at, if `errno` means that this host has run out of something.
+/// Returns the `ulimit` options to suggest, if `errno` means that this host has run out of a resource.
 pub(crate) fn limits_behind(errno: Errno) -> Option<&'static str> {
     match errno {
         Errno::EMFILE | Errno::ENFILE => Some("ulimit -n"),

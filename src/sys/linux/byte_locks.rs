@@ -6,13 +6,13 @@ use std::os::fd::AsFd;
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 
-/// What [`find`] has found.
+/// The result of looking for a lock on a range of bytes with [`find`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
     Nothing,
     /// A lock on the byte at this offset.
     Byte(i64),
-    /// A wider lock, which may hide one on a byte, or an error.
+    /// The query failed, or found a wider lock that may hide a single-byte lock.
     Unknown,
 }
 
@@ -38,19 +38,19 @@ pub(crate) fn await_lock(fd: impl AsFd, offset: i64) -> nix::Result<()> {
 }
 
 pub(crate) fn unlock(fd: impl AsFd, offset: i64) {
-    // It fails only where no lock could have been set.
+    // Unlocking fails only where no lock could have been set.
     let _ = set(fd, libc::F_UNLCK, offset);
 }
 
-/// Blocks while another description has the byte locked exclusively. Returns at once unless `fd` is for reading.
+/// Blocks while another open file description has the byte locked exclusively. Returns at once if `fd` is write-only.
 pub(crate) fn await_unlock(fd: impl AsFd, offset: i64) {
-    // With the byte before it, so that nobody takes our brief lock for the one that has ended.
+    // Lock the preceding byte too, so that nobody mistakes our brief lock for the single-byte lock that we await.
     let two_bytes = |kind| request(kind, offset - 1, 2);
     while fcntl(&fd, FcntlArg::F_OFD_SETLKW(&two_bytes(libc::F_RDLCK))) == Err(Errno::EINTR) {}
     let _ = fcntl(fd, FcntlArg::F_OFD_SETLK(&two_bytes(libc::F_UNLCK)));
 }
 
-/// Any lock that another description has on these bytes.
+/// Looks for a lock that another open file description has on these bytes.
 pub(crate) fn find(fd: impl AsFd, bytes: RangeInclusive<i64>) -> Found {
     let mut lock = request(libc::F_WRLCK, *bytes.start(), bytes.end() - bytes.start() + 1);
     match fcntl(fd, FcntlArg::F_OFD_GETLK(&mut lock)) {

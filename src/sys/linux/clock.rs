@@ -25,7 +25,7 @@ pub(crate) fn namespace_offset_us() -> io::Result<i64> {
         return Ok(0);
     }
     let text = match fs::read_to_string(OFFSETS_FILE) {
-        // A kernel without time namespaces.
+        // The file is missing on a kernel without time namespaces.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         text => text?,
     };

@@ -12,7 +12,7 @@ use nix::unistd::Pid;
 /// How many of a process's descriptors are read. A server can have a hundred thousand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// All if they are few. Otherwise those that scripts name, and those to which shells move them.
+    /// All descriptors if there are few. Otherwise only the low numbers, which scripts and shells use.
     Shallow,
     All,
 }
@@ -23,7 +23,7 @@ impl Depth {
     const LOW_NUMBERS: Range<RawFd> = 0..20;
 
     pub(crate) fn descriptors_of(self, pid: Pid) -> Box<dyn Iterator<Item = Descriptor>> {
-        // The directory's size is their number, or 0 before Linux 6.2.
+        // The size of /proc/PID/fd is the number of open descriptors, or 0 before Linux 6.2.
         let has_few =
             || fs::metadata(format!("/proc/{pid}/fd")).is_ok_and(|list| (1..=Self::FEW).contains(&list.len()));
         if self == Self::All || has_few() {
@@ -34,7 +34,7 @@ impl Depth {
     }
 }
 
-/// It need not be open. Those of another user's process look closed.
+/// A descriptor number in some process, open or not. The descriptors of another user's process look closed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Descriptor {
     pub(crate) pid: Pid,
@@ -51,7 +51,7 @@ impl Descriptor {
         entries.filter_map(move |entry| Some(Self { pid, number: entry.file_name().to_str()?.parse().ok()? }))
     }
 
-    /// A link that leads to the file, even if that was deleted.
+    /// The descriptor's link in /proc, which leads to the file even if it was deleted.
     pub(super) fn link(self) -> String {
         format!("/proc/{}/fd/{}", self.pid, self.number)
     }
@@ -61,7 +61,7 @@ impl Descriptor {
         fs::read_link(self.link()).ok()
     }
 
-    /// Whether it is open, and neither a pipe nor a socket nor the like. The locks of those can be slow to list.
+    /// Whether the descriptor is open and has a path, unlike a pipe or socket, whose locks can be slow to list.
     pub(crate) fn has_path(self) -> bool {
         self.target().is_some_and(|path| path.is_absolute())
     }
@@ -70,25 +70,25 @@ impl Descriptor {
         fs::symlink_metadata(self.link()).is_ok_and(|link| link.mode() & 0o200 != 0)
     }
 
-    /// A new description of the same file: for reading, or else for writing.
+    /// Opens the same file again, as a new open file description: for reading, or for writing if that fails.
     pub(crate) fn reopen(self) -> io::Result<File> {
         let open =
             |reads: bool| File::options().read(reads).write(!reads).custom_flags(libc::O_NONBLOCK).open(self.link());
         open(true).or_else(|_| open(false))
     }
 
-    /// A new description of the same file or pipe, which writes at its end and never waits for a reader.
+    /// Opens the same file or pipe again for appending, without ever blocking on a reader.
     pub(crate) fn reopen_to_append(self) -> io::Result<File> {
         File::options().append(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(self.link())
     }
 
-    /// A line for each lock that its description has.
+    /// Returns the `lock:` lines of the descriptor's fdinfo, one for each lock that it holds.
     pub(super) fn locks(self) -> Vec<String> {
         let info = fs::read_to_string(format!("/proc/{}/fdinfo/{}", self.pid, self.number)).unwrap_or_default();
         info.lines().filter_map(|line| line.strip_prefix("lock:")).map(Into::into).collect()
     }
 
-    /// The offsets of its description's locks on single bytes.
+    /// Returns the offsets of the single-byte locks that this descriptor holds.
     pub(crate) fn locked_bytes(self) -> Vec<i64> {
         self.locks().iter().filter_map(|line| locked_byte(line)).collect()
     }

@@ -12,7 +12,7 @@ use nix::poll::{PollFd, ppoll};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use nix::sys::signal::{SigEvent, SigSet, SigevNotify, Signal};
 use nix::sys::signalfd::SfdFlags;
-/// Named by the signatures of two deprecated methods. Other code uses [`SignalReader`].
+/// The raw signalfd, which two deprecated methods have in their signatures. Other code uses [`SignalReader`].
 pub(crate) use nix::sys::signalfd::SignalFd as RawSignalReader;
 use nix::sys::time::TimeSpec;
 use nix::sys::timer::{self, Expiration, TimerSetTimeFlags};
@@ -31,7 +31,7 @@ pub(crate) struct SignalInfo {
     pub(crate) signal: i32,
     /// The `si_code` of sigaction(2).
     pub(crate) code: i32,
-    /// `None` for the kernel or a process in another PID namespace.
+    /// The sending process; `None` for the kernel or a process in another PID namespace.
     pub(crate) sender: Option<Pid>,
 }
 
@@ -91,7 +91,7 @@ impl AsFd for Flag {
     }
 }
 
-/// A descriptor that becomes readable at an instant. Unlike the timeout of `poll`, it counts suspend.
+/// A descriptor that becomes readable at an instant. Unlike the timeout of `poll`, its clock runs during suspend.
 #[derive(Debug)]
 pub(crate) struct Timer(TimerFd);
 
@@ -100,7 +100,7 @@ impl Timer {
         TimerFd::new(timerfd::ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC | TimerFlags::TFD_NONBLOCK).map(Self)
     }
 
-    /// Replaces the instant; `None` disarms the timer.
+    /// Sets the time since boot at which the timer fires; `None` disarms it.
     pub(crate) fn set(&self, at: Option<Duration>) -> nix::Result<()> {
         match at {
             Some(at) => self.0.set(Expiration::OneShot(at.into()), TimerSetTimeFlags::TFD_TIMER_ABSTIME),
@@ -115,12 +115,12 @@ impl AsFd for Timer {
     }
 }
 
-/// How long after the first each further timer of a [`ResumeTimer`] fires.
-const SPARE_DELAYS: [Duration; 3] = [Duration::from_millis(25), Duration::from_millis(250), Duration::from_secs(5)];
+/// The delays of a [`ResumeTimer`]'s backup timers, relative to its first timer.
+const BACKUP_DELAYS: [Duration; 3] = [Duration::from_millis(25), Duration::from_millis(250), Duration::from_secs(5)];
 
-/// A timer that sends this process SIGCONT, and so wakes it even if it is stopped. It counts suspend.
+/// A timer that sends this process SIGCONT, and so wakes it even if it is stopped. Its clock runs during suspend.
 ///
-/// SIGSTOP discards a pending SIGCONT, and the kernel repeats a timer only once its signal was read. So spare timers
+/// SIGSTOP discards a pending SIGCONT, and the kernel repeats a timer only once its signal was read. So backup timers
 /// follow the first.
 pub(crate) struct ResumeTimer(Vec<timer::Timer>);
 
@@ -129,14 +129,14 @@ impl ResumeTimer {
         let event = SigevNotify::SigevSignal { signal: Signal::SIGCONT, si_value: 0 };
         let new = || timer::Timer::new(ClockId::CLOCK_BOOTTIME, SigEvent::new(event));
         let mut timers = vec![new()?];
-        // A low `ulimit -i` leaves fewer.
-        timers.extend(SPARE_DELAYS.iter().map_while(|_| new().ok()));
+        // Create as many of the backup timers as `ulimit -i` allows.
+        timers.extend(BACKUP_DELAYS.iter().map_while(|_| new().ok()));
         Ok(Self(timers))
     }
 
     /// Fires at `at`, and from then on at every `interval`. `None` disarms the timer.
     pub(crate) fn set(&mut self, at: Option<Duration>, interval: Duration) -> nix::Result<()> {
-        for (timer, delay) in self.0.iter_mut().zip(iter::once(Duration::ZERO).chain(SPARE_DELAYS)) {
+        for (timer, delay) in self.0.iter_mut().zip(iter::once(Duration::ZERO).chain(BACKUP_DELAYS)) {
             let at = TimeSpec::from_duration(at.map_or(Duration::ZERO, |at| at.saturating_add(delay)));
             let repeating = Expiration::IntervalDelayed(at, TimeSpec::from_duration(interval));
             timer.set(repeating, TimerSetTimeFlags::TFD_TIMER_ABSTIME)?;

@@ -66,7 +66,7 @@ pub(crate) struct Usage {
     pub(crate) total: u128,
 }
 
-/// The blocks that ordinary users may fill, and the inodes, of the file system that contains `directory`.
+/// Returns the usage of blocks and of inodes on `directory`'s file system. Blocks reserved for root are not free.
 pub(crate) fn disk_usage(directory: &OwnedFd) -> nix::Result<[Usage; 2]> {
     let disk = fstatfs(directory)?;
     let blocks = Usage { free: disk.blocks_available().into(), total: disk.blocks().into() };
@@ -74,7 +74,7 @@ pub(crate) fn disk_usage(directory: &OwnedFd) -> nix::Result<[Usage; 2]> {
     Ok([blocks, inodes])
 }
 
-/// The bytes and the inodes of the file system that contains `directory`.
+/// Returns the total size of `directory`'s file system, in bytes and in inodes.
 pub(crate) fn disk_size(directory: &OwnedFd) -> nix::Result<[u128; 2]> {
     let disk = fstatfs(directory)?;
     let block_size = u128::try_from(i128::from(disk.block_size())).unwrap_or_default();
@@ -108,7 +108,7 @@ const SHARED_TYPES: [(i128, &str); 17] = [
     (0xbacb_acbc, "a VMware share"),
 ];
 const FUSE: i128 = 0x6573_5546;
-/// A FUSE file system can be backed by anything. These are known to use a local disk.
+/// The FUSE file systems that are known to use a local disk. Any other may be shared with other hosts.
 const LOCAL_FUSE: [&str; 6] =
     ["fuseblk", "fuse.fuse-overlayfs", "fuse.gocryptfs", "fuse.encfs", "fuse.mergerfs", "fuse.bindfs"];
 
@@ -133,15 +133,15 @@ pub(crate) fn is_overlay(directory: &OwnedFd) -> bool {
     mount_type(directory).is_some_and(|kind| kind == "overlay")
 }
 
-/// Whether `directory`, at `path`, is in a temporary directory that systemd has made for one start of a service. That
-/// is a part of the host's, or since systemd 257 a file system in memory.
+/// Whether `directory`, at `path`, is in a systemd service's `PrivateTmp`, which lasts for one start of the service.
+/// That is a subdirectory of the host's temporary directory, or since systemd 257 a tmpfs.
 pub(crate) fn is_private_tmp(path: &Path, directory: &OwnedFd) -> bool {
     let is_var_tmp = path.starts_with("/var/tmp");
     let is_private = |mount: String| mount.contains("/systemd-private-") || is_var_tmp && mount.contains(" - tmpfs ");
     (is_var_tmp || path.starts_with("/tmp")) && mount_of(directory).is_some_and(is_private)
 }
 
-/// The line about the mount that contains `directory`.
+/// Returns the line of /proc/self/mountinfo for the mount that contains `directory`.
 fn mount_of(directory: impl AsFd) -> Option<String> {
     let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", directory.as_fd().as_raw_fd())).ok()?;
     let mount = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim();

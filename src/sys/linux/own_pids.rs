@@ -1,5 +1,5 @@
-//! The variables in which systemd names the process that its sockets and its watchdog are for. They name rlock, but only
-//! the command can use either, and it ignores them unless they have its own pid.
+//! Rewrites systemd's `LISTEN_PID` and `WATCHDOG_PID` from rlock's pid to the command's. Only the command can use the
+//! sockets and the watchdog, and it ignores them unless these variables have its own pid.
 
 use std::ffi::CStr;
 use std::io::Write as _;
@@ -7,16 +7,16 @@ use std::io::Write as _;
 use nix::unistd::Pid;
 
 const NAMES: [&str; 2] = ["LISTEN_PID", "WATCHDOG_PID"];
-/// systemd 258 identifies the process by this as well. Without it, the pid counts.
-const SECOND_IDENTITY: &[u8] = b"LISTEN_PIDFDID=";
-/// Room for a name, any pid and the null.
+/// The variable by which systemd 258 also identifies the process. It is removed, so that only the pid counts.
+const PIDFD_ID_PREFIX: &[u8] = b"LISTEN_PIDFDID=";
+/// The buffer size for `NAME=PID` and its terminating null.
 const LONGEST: usize = 32;
 
-/// The variables that are to name the command, each with the room for its text.
+/// The names of the variables to set to the command's pid, each with a buffer for `NAME=PID`.
 pub(super) struct OwnPids(Vec<(&'static str, [u8; LONGEST])>);
 
 impl OwnPids {
-    /// Takes those that name `rlock` out of an `environment`, and returns the rest too.
+    /// Splits `environment` into the systemd pid variables that are set to `rlock`, and the remaining variables.
     pub(super) fn split_off(environment: &[&'static CStr], rlock: Pid) -> (Self, Vec<&'static CStr>) {
         let mut others = environment.to_vec();
         let mut names = Vec::new();
@@ -28,7 +28,7 @@ impl OwnPids {
             }
         }
         if !names.is_empty() {
-            others.retain(|variable| !variable.to_bytes().starts_with(SECOND_IDENTITY));
+            others.retain(|variable| !variable.to_bytes().starts_with(PIDFD_ID_PREFIX));
         }
         (Self(names), others)
     }
@@ -37,10 +37,10 @@ impl OwnPids {
         self.0.len()
     }
 
-    /// Each variable with `pid` as its value, and a null. It does not allocate, so a forked child may call it.
+    /// Formats each variable as a null-terminated `NAME=pid`. Does not allocate, so a forked child may call it.
     pub(super) fn naming(&mut self, pid: Pid) -> impl Iterator<Item = &[u8]> {
         self.0.iter_mut().map(move |(name, text)| {
-            // It fits.
+            // The write cannot fail: the buffer has room for any pid.
             let _ = write!(&mut text[..], "{name}={pid}");
             &text[..]
         })

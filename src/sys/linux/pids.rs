@@ -1,4 +1,4 @@
-//! Tells cheaply that a pid has not been given out again.
+//! A cheap check that a pid has not been reused.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use nix::unistd::Pid;
 
-/// The kernel's counter is taken not to go all the way round in this time, which needs 32,000 forks or more.
+/// The longest gap between reads in which the pid counter is assumed not to go full circle (32,000 forks or more).
 const LONGEST_GAP: Duration = Duration::from_secs(1);
 
-/// Follows the counter from which the kernel gives out pids, in ascending order until it wraps.
+/// Tracks the counter from which the kernel allocates pids, in ascending order until it wraps.
 pub(crate) struct PidCounter {
-    /// `None` if the kernel lacks it, or once it may have wrapped.
+    /// The open `ns_last_pid` file; `None` if the kernel lacks it, or once the counter may have wrapped.
     file: Option<File>,
     first: i32,
     last: i32,
@@ -19,7 +19,7 @@ pub(crate) struct PidCounter {
 }
 
 impl PidCounter {
-    /// `now` is the time on any steady clock.
+    /// Starts tracking the kernel's pid counter. `now` is the time on any monotonic clock.
     pub(crate) fn start(now: Duration) -> Self {
         Self::in_file(File::open("/proc/sys/kernel/ns_last_pid").ok(), now)
     }
@@ -29,7 +29,7 @@ impl PidCounter {
         Self { file, first, last: first, read_at: now }
     }
 
-    /// Whether `pid` may have been given out since the start.
+    /// Whether `pid` may have been allocated to a new process since [`Self::start`].
     pub(crate) fn may_be_new(&mut self, pid: Pid, now: Duration) -> bool {
         let last = self.file.as_ref().and_then(read);
         let Some(last) = last.filter(|last| *last >= self.last && now < self.read_at + LONGEST_GAP) else {

@@ -21,7 +21,7 @@ const DELETED: &str = " (deleted)";
 /// The keeper's process name. It must not contain `rlock`, or `pkill rlock` would kill the keeper too.
 pub(crate) const KEEPER_NAME: &CStr = c"lease-keeper";
 
-/// Whether this is the name of a keeper, which may be one of version 0.1.
+/// Whether `name` is a keeper's process name, including the name that version 0.1 uses.
 pub(crate) fn is_keeper_name(name: &str) -> bool {
     name.as_bytes() == KEEPER_NAME.to_bytes() || name == "rlock-keeper"
 }
@@ -59,7 +59,7 @@ fn command_line_span(stat: &[u8]) -> Option<(u64, usize)> {
     Some((address, end.checked_sub(address)?.try_into().ok()?))
 }
 
-/// The content of [`BOOT_ID`], which is read once. An error is not remembered.
+/// Returns the content of [`BOOT_ID`], cached after the first successful read.
 pub(crate) fn boot_id() -> io::Result<&'static str> {
     static ID: OnceLock<String> = OnceLock::new();
     if let Some(id) = ID.get() {
@@ -83,7 +83,7 @@ pub(crate) struct Stat {
     pub(crate) session: Pid,
     pub(crate) has_terminal: bool,
     pub(crate) threads: u32,
-    /// In clock ticks since the boot. It tells the owners of one pid apart.
+    /// The start time, in clock ticks since boot. It distinguishes processes that reuse a pid.
     pub(crate) started: u64,
     /// The signals up to 31 that are ignored, one bit each.
     pub(crate) ignored: u64,
@@ -116,7 +116,7 @@ impl Stat {
         Some(Self { comm, state, flags, parent, group, session, has_terminal, threads, started, ignored, caught })
     }
 
-    /// Whether it has not called exec since its fork, like a subshell.
+    /// Whether the process has not called exec since its fork, like a subshell.
     pub(crate) fn is_fork(&self) -> bool {
         self.flags & libc::PF_FORKNOEXEC.unsigned_abs() != 0
     }
@@ -125,12 +125,12 @@ impl Stat {
         self.ignored & crate::sys::bit(signal) != 0
     }
 
-    /// Whether its main thread has a processor, or waits for one.
+    /// Whether the process's main thread is running or runnable.
     pub(crate) fn is_running(&self) -> bool {
         self.state == b'R'
     }
 
-    /// A process whose main thread has exited shows as a zombie although its other threads still run.
+    /// Whether all threads have exited. The zombie state alone shows only that the main thread has.
     pub(crate) fn is_dead(&self) -> bool {
         self.state == b'Z' && self.threads <= 1
     }
@@ -141,12 +141,12 @@ pub(crate) fn parent_of(pid: Pid) -> Option<Pid> {
     Stat::of(pid).map(|stat| stat.parent)
 }
 
-/// Whether `pid` is dead, or so nearly that orphans no longer pass to it.
+/// Whether `pid` is dead or exiting, and so no longer inherits orphans.
 pub(crate) fn is_exiting(pid: Pid) -> bool {
     Stat::of(pid).is_none_or(|stat| stat.flags & libc::PF_EXITING.unsigned_abs() != 0)
 }
 
-/// Whether `pid` lives, but does not show its descriptors. Another user's are shown only with `CAP_SYS_PTRACE`.
+/// Whether `pid` is alive but its descriptors are unreadable. Reading another user's needs `CAP_SYS_PTRACE`.
 pub(crate) fn hides_descriptors(pid: Pid) -> bool {
     let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
     fs::read_link(format!("/proc/{pid}/cwd")).is_err_and(is_denied) && !is_exiting(pid)
@@ -225,7 +225,7 @@ pub(crate) fn has_live_child(pid: Pid) -> bool {
     children_of(pid).into_iter().rev().filter_map(Stat::of).any(|stat| !stat.is_dead())
 }
 
-/// As [`listed_children`], but only those of the main thread.
+/// Returns the children of the main thread of `pid`. [`listed_children`] covers all threads.
 pub(crate) fn children_of_first_thread(pid: Pid) -> io::Result<Vec<Pid>> {
     read_children(Path::new(&format!("/proc/{pid}/task/{pid}")))
 }
@@ -269,7 +269,7 @@ pub(crate) fn all_pids() -> impl Iterator<Item = Pid> {
     entries.filter_map(|entry| parse_pid(entry.file_name().to_str()?))
 }
 
-/// A thread of this process, which the kernel still counts for a moment after it was joined.
+/// The /proc entry of a thread of this process. It still exists for a moment after the thread was joined.
 pub(crate) struct ThreadEntry(PathBuf);
 
 impl ThreadEntry {
@@ -287,7 +287,7 @@ pub(crate) fn path_of(fd: RawFd) -> io::Result<PathBuf> {
     fs::read_link(format!("/proc/self/fd/{fd}"))
 }
 
-/// The names of the files that `pid` has open, as they were before any was deleted.
+/// Returns the names of the files that `pid` has open, without the kernel's suffix for deleted files.
 pub(crate) fn open_names(pid: Pid) -> impl Iterator<Item = String> {
     Descriptor::all_of(pid).filter_map(|fd| Some(fd.target()?.file_name()?.to_str()?.trim_end_matches(DELETED).into()))
 }
@@ -309,11 +309,11 @@ fn deleted(path: &Path) -> PathBuf {
     format!("{}{DELETED}", path.display()).into()
 }
 
-/// The processes that have or share a lock on more than one byte of the file that we have open as `fd`. All
-/// descriptors are read only if a shallow look finds none.
+/// The processes that have or share a lock on more than one byte of the file that we have open as `fd`. All descriptors
+/// are read only if a [`Depth::Shallow`] search finds no holder.
 pub(crate) fn lock_holders(fd: RawFd) -> Vec<Pid> {
     let Ok(file) = fs::metadata(Descriptor::own(fd).link()) else { return Vec::new() };
-    // Another container may have another file at the same path. The lock comes first, because a `stat` can hang.
+    // Compare inodes, since paths differ between containers. Check the lock first, because a `stat` can hang.
     let is_locked = |other: Descriptor| {
         other.has_path()
             && other.locks().iter().any(|line| locked_byte(line).is_none() && locked_inode(line) == Some(file.ino()))
@@ -353,7 +353,7 @@ fn flock_on(line: &str, inode: u64) -> Option<Pid> {
     parse_pid(pid).filter(|_| locked_inode(line) == Some(inode))
 }
 
-/// The inode number in such a line. The device is ignored: `stat`'s may differ.
+/// Returns the inode number in a `lock:` line of fdinfo. The device is ignored, since it may differ from `stat`'s.
 fn locked_inode(line: &str) -> Option<u64> {
     line.split_ascii_whitespace().nth(5)?.rsplit(':').next()?.parse().ok()
 }

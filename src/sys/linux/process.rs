@@ -55,12 +55,13 @@ pub fn raise_priority() -> io::Result<()> {
 /// Undoes [`raise_priority`], if that changed the policy.
 pub fn restore_priority() {
     if PRIORITY_RAISED.swap(false, Ordering::Relaxed) {
-        // A failure changes nothing.
+        // Ignore errors: the thread then just keeps its raised priority.
         let _ = set_scheduler(libc::SCHED_OTHER, 0);
     }
 }
 
-/// Makes the system call itself, because musl's `sched_setscheduler` and `sched_getscheduler` always fail.
+/// Sets this thread's scheduling policy. Uses the raw system call, because musl's `sched_setscheduler` and
+/// `sched_getscheduler` always fail.
 fn set_scheduler(policy: c_int, priority: c_int) -> io::Result<()> {
     // SAFETY: the call reads the kernel's `sched_param`, which is one int and outlives the call.
     Errno::result(unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const priority) })?;

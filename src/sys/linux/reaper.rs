@@ -29,7 +29,8 @@ pub fn has_live_children() -> bool {
     waitid(Id::All, flags) != Err(Errno::ECHILD)
 }
 
-/// A pidfd. Before Linux 5.3, under a seccomp filter and without a free descriptor, only the pid.
+/// A handle for signalling a process through a pidfd. Falls back on the plain pid before Linux 5.3, under a seccomp
+/// filter, or if no descriptor is free.
 pub(crate) struct ProcessHandle {
     pid: Pid,
     fd: Option<OwnedFd>,
@@ -44,16 +45,16 @@ impl ProcessHandle {
         Self { pid, fd: fd.map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }) }
     }
 
-    /// As [`kill`].
+    /// Sends `signal` to the process, with the same errors as [`kill`].
     pub(crate) fn kill(&self, signal: i32) -> io::Result<()> {
         let Some(fd) = &self.fd else { return kill(self.pid, signal) };
         let no_details = ptr::null::<libc::siginfo_t>();
-        // SAFETY: without details, the call touches no memory.
+        // SAFETY: with a null `siginfo_t`, the call touches no memory.
         let sent = unsafe { libc::syscall(libc::SYS_pidfd_send_signal, fd.as_raw_fd(), signal, no_details, 0) };
         match Errno::result(sent) {
             Ok(_) => Ok(()),
             Err(Errno::ESRCH) => Err(Errno::ESRCH.into()),
-            // Only `kill` is certain to mean by EPERM that the process is another user's.
+            // Retry with `kill`: only its EPERM is certain to mean that the process belongs to another user.
             Err(_) => kill(self.pid, signal),
         }
     }

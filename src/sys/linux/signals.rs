@@ -21,7 +21,7 @@ pub const LAST_SIGNAL: i32 = 64;
 static IGNORED_AT_ENTRY: AtomicU64 = AtomicU64::new(0);
 static PARENT_AT_ENTRY: AtomicI32 = AtomicI32::new(0);
 
-/// Runs before `main`, and so before Rust's runtime ignores SIGPIPE.
+/// Saves the parent's pid and the ignored signals. Runs before `main`, and so before Rust's runtime ignores SIGPIPE.
 extern "C" fn record_entry_state() {
     PARENT_AT_ENTRY.store(Pid::parent().as_raw(), Ordering::Relaxed);
     for signal in 1..=LAST_SIGNAL {

@@ -1,4 +1,4 @@
-//! Starts processes: a fork of this one, and a program, with a wait for its exec that can be cut short.
+//! Starts processes: forks of this process, and programs. The wait for a program's exec can be cut short.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_uint};
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
@@ -15,7 +15,7 @@ use super::own_pids::OwnPids;
 use super::process::is_filtered;
 use crate::sys::{bit, exit_now, kill};
 
-/// How often the parent checks whether it is too late for the exec, in milliseconds: a twentieth of the least slack.
+/// How often the parent checks the deadline while it waits for the exec: a twentieth of the minimum kill slack.
 const CHECK_INTERVAL_MS: u8 = 5;
 const SHELL: &CStr = c"/bin/sh";
 
@@ -82,7 +82,7 @@ pub(crate) fn fork_helper(name: &CStr, socket: &OwnedFd, work: impl FnOnce()) ->
         close_unlisted(&[socket.as_raw_fd()]);
         close_range(0, 2);
     }
-    // A panic's message must not land in a file that has got the number of stderr.
+    // Occupy descriptors 0 to 2, so that a panic message cannot end up in a file that is opened later.
     let _standard_streams = [(); 3].map(|()| fs::File::open("/"));
     let _ = nix::unistd::setsid();
     let _ = nix::unistd::chdir("/");
@@ -98,11 +98,12 @@ pub(crate) fn pipe(flags: OFlag) -> nix::Result<(OwnedFd, OwnedFd)> {
 
 /// A program, and the state in which it starts.
 pub struct Launch {
-    /// The file. One that the kernel cannot run goes to `/bin/sh`, as in execvp(3).
+    /// The file to execute. If the kernel cannot run it, it is passed to `/bin/sh`, as in execvp(3).
     pub path: &'static CStr,
     /// The arguments, starting with the program's name.
     pub argv: Vec<&'static CStr>,
-    /// The variables, as `NAME=VALUE`. Those in which systemd names the caller's parent will name the program.
+    /// The environment, as `NAME=VALUE`. systemd's pid variables get the program's pid if they name the caller's
+    /// parent.
     pub environment: Vec<&'static CStr>,
     /// The signal mask.
     pub mask: SigSet,
@@ -131,9 +132,9 @@ impl Launch {
     ) -> Result<(Pid, bool), Errno> {
         let pid = self.fork_child(writer.as_raw_fd())?;
         drop(writer);
-        // The child stays in the process group that gets the terminal's signals; we must not die with that group. A new
-        // group is not enough: with a parent in the same session but another group, the kernel would assume that a
-        // shell is there to resume the child after Ctrl-Z. Fails only for a group's leader.
+        // Start a new session, so that the terminal's signals reach the child's process group but not us. A new group
+        // is not enough: with a parent in the same session but another group, the kernel would assume that a shell is
+        // there to resume the child after Ctrl-Z. `setsid` fails only for a group leader.
         let _ = setsid();
         let mut fds = [PollFd::new(reader.as_fd(), PollFlags::POLLIN), PollFd::new(peer, PollFlags::empty())];
         loop {
@@ -178,7 +179,7 @@ fn pointers<'a>(strings: impl IntoIterator<Item = &'a &'static CStr>) -> Vec<*co
     strings.into_iter().map(|string| string.as_ptr()).chain([ptr::null()]).collect()
 }
 
-/// Runs in the child, and must not allocate, lock or panic. Returns the errno of a failure.
+/// Executes the program in the forked child, and returns the errno on failure. Must not allocate, lock or panic.
 fn exec(launch: &Launch, ExecArrays { argv, shell_argv, environment }: &ExecArrays, parent: Pid) -> c_int {
     // SAFETY: these calls are async-signal-safe, and read only the mask and null-terminated arrays of static strings.
     unsafe {
@@ -188,7 +189,7 @@ fn exec(launch: &Launch, ExecArrays { argv, shell_argv, environment }: &ExecArra
         if libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) != 0 {
             return Errno::last_raw();
         }
-        // The parent died before the prctl took effect.
+        // Give up if the parent died before the prctl took effect.
         if libc::getppid() != parent.as_raw() {
             return libc::ESRCH;
         }
@@ -208,7 +209,7 @@ fn exec(launch: &Launch, ExecArrays { argv, shell_argv, environment }: &ExecArra
 #[doc(hidden)]
 #[deprecated(note = "it closes descriptors that other values own; mark them close-on-exec instead")]
 pub fn close_all_but(keep: &[RawFd]) {
-    // SAFETY: none is checked. The released signature is safe, and leaves the condition to the caller.
+    // SAFETY: not checked. The released signature is safe, so the caller must ensure that no closed descriptor is used.
     unsafe { close_unlisted(keep) }
 }
 
@@ -221,6 +222,8 @@ pub(crate) fn close_inherited(keep: &[RawFd]) {
     }
 }
 
+/// Closes every descriptor except the standard streams and those in `keep`.
+///
 /// # Safety
 ///
 /// Values that own a descriptor above 2 which is not in `keep` must never be used or dropped afterwards.
@@ -230,29 +233,31 @@ unsafe fn close_unlisted(keep: &[RawFd]) {
     let mut first: c_uint = 3;
     for fd in kept.into_iter().filter(|fd| *fd >= 3) {
         if fd > first {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller guarantees that descriptors outside `keep` are never used again.
             unsafe { close_range(first, fd - 1) };
         }
         first = fd + 1;
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that descriptors outside `keep` are never used again.
     unsafe { close_range(first, c_uint::MAX) };
 }
 
+/// Closes the descriptors from `first` to `last`, inclusive.
+///
 /// # Safety
 ///
 /// Values that own one of these descriptors must never be used or dropped afterwards.
 unsafe fn close_range(first: c_uint, last: c_uint) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that these descriptors are never used again.
     if unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) } == 0 {
         return;
     }
-    // Linux before 5.9.
+    // Linux before 5.9 lacks `close_range`, so close the descriptors one by one.
     let open: Vec<c_uint> = fs::read_dir("/proc/self/fd")
         .map(|names| names.flatten().filter_map(|name| name.file_name().to_str()?.parse().ok()).collect())
         .unwrap_or_default();
     for fd in open.into_iter().filter(|fd| (first..=last).contains(fd)) {
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees that this descriptor is never used again.
         unsafe { libc::close(fd.cast_signed()) };
     }
 }

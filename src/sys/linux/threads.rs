@@ -26,11 +26,11 @@ pub fn pin(thread: Pid) -> bool {
     if unsafe { libc::ptrace(libc::PTRACE_SEIZE, thread, none, options) } != 0 {
         return false;
     }
-    // SAFETY: likewise.
+    // SAFETY: the request reads and writes no memory.
     unsafe { libc::ptrace(libc::PTRACE_INTERRUPT, thread, none, none) == 0 }
 }
 
-/// Undoes [`pin`]. Returns false if the thread is dying, or is still inside a system call.
+/// Detaches from a thread that [`pin`] has attached to. Returns false if it is dying, or is still in a system call.
 pub fn unpin(thread: Pid) -> bool {
     let none = ptr::null_mut::<libc::c_void>();
     // SAFETY: the request reads and writes no memory.
