@@ -1,4 +1,4 @@
-//! Connections and waits that end at a deadline or on a cancel. Nothing here knows a store.
+//! Connections and waits that end at a deadline or on cancellation, independent of any store.
 
 pub(crate) mod background;
 pub mod cancel;

@@ -1,4 +1,4 @@
-//! Runs blocking work on a thread, so that the wait for it has a deadline and a cancel.
+//! Runs blocking work on a thread, so that waiting for it can time out or be cancelled.
 
 use std::sync::{Arc, OnceLock};
 use std::{io, thread};

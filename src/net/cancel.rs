@@ -14,17 +14,17 @@ use crate::sys::events::{Flag, RawSignalReader};
 pub struct Cancel(Arc<Flag>);
 
 impl Cancel {
-    /// A cancel that has not fired.
+    /// Creates a cancellation flag that has not fired.
     pub fn new() -> io::Result<Self> {
         Ok(Self(Arc::new(Flag::new()?)))
     }
 
-    /// Fires. Never blocks.
+    /// Cancels the current and all later waits. Never blocks.
     pub fn fire(&self) {
         self.0.set();
     }
 
-    /// Whether it has fired.
+    /// Whether cancellation has been requested.
     pub fn is_fired(&self) -> bool {
         is_readable(self.as_fd(), PollTimeout::ZERO)
     }

@@ -1,4 +1,7 @@
 //! Resolves an endpoint and connects to it, within one deadline.
+//!
+//! The name is resolved again for each new connection, but a working connection is kept even if the name has moved. The
+//! last good addresses are cached in memory only, so they do not help a run that starts during a DNS outage.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -12,7 +15,7 @@ use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::cancel::Cancel;
 use super::extended_wait;
-use super::loader::{Loader, Miss};
+use super::loader::{LoadFailure, Loader};
 use super::stream::{Abort, Stream, ready};
 use crate::clock::BootInstant;
 use crate::sys;
@@ -30,7 +33,7 @@ pub(crate) enum Endpoint {
 }
 
 impl Endpoint {
-    /// The very address that `stream` is connected to.
+    /// Returns the IP address and port, or the socket path, that `stream` is connected to.
     pub(crate) fn of_peer(stream: &Stream) -> Option<Self> {
         let peer = stream.peer_address()?;
         let tcp = peer.as_socket().map(|address| Self::Tcp { host: address.ip().to_string(), port: address.port() });
@@ -45,7 +48,7 @@ pub(crate) struct Dialer {
     resolver: Loader<Vec<SocketAddr>>,
     /// The host's addresses at the last successful dial, best first.
     known: Vec<SocketAddr>,
-    /// The first known address was reached last, and has not been given up since.
+    /// Whether `known[0]` is the address of the last connection, and has not been demoted since.
     is_first_in_use: bool,
 }
 
@@ -55,7 +58,7 @@ impl Dialer {
         Self { endpoint, cancel, resolver, known: Vec::new(), is_first_in_use: false }
     }
 
-    /// Gives up the address that was reached last: later dials try it after the others.
+    /// Demotes the address of the last connection, so that later dials try the other addresses first.
     pub(crate) fn next_address(&mut self) {
         if std::mem::take(&mut self.is_first_in_use) {
             self.known.rotate_left(1);
@@ -78,7 +81,7 @@ impl Dialer {
         Ok(Stream::new(socket, self.cancel.clone(), deadline))
     }
 
-    /// Tries the last good address first, in whatever order the resolver has listed them this time.
+    /// Connects to one of the `found` addresses. Tries the last good address first, whatever the resolver's order.
     fn connect(&mut self, mut found: Vec<SocketAddr>, deadline: BootInstant) -> io::Result<Socket> {
         let overdue = extended_wait::overdue_peer();
         found.sort_by_key(|address| Some(*address) == overdue);
@@ -97,14 +100,18 @@ impl Dialer {
         Ok(socket)
     }
 
-    /// Returns at least one address. While the name does not resolve, its last addresses serve.
+    /// Resolves `host` to at least one address. Falls back on the last good result if the look-up fails or is slow.
     fn resolve(&mut self, host: String, port: u16, deadline: BootInstant) -> io::Result<Vec<SocketAddr>> {
         let fallback = self.resolver.last_good();
-        self.resolver.load(fallback.is_some(), deadline, move || look_up(&host, port)).or_else(|miss| match miss {
-            Miss::Aborted(Abort::Cancelled) => Err(Abort::Cancelled.into()),
-            Miss::Aborted(Abort::Late) => fallback.ok_or_else(|| not_found("no answer from the resolver in time")),
-            Miss::NoThread(error) | Miss::Failed(error) => fallback.ok_or(error),
-        })
+        self.resolver.load(fallback.is_some(), deadline, move || look_up(&host, port)).or_else(
+            |failure| match failure {
+                LoadFailure::Aborted(Abort::Cancelled) => Err(Abort::Cancelled.into()),
+                LoadFailure::Aborted(Abort::Late) => {
+                    fallback.ok_or_else(|| not_found("no answer from the resolver in time"))
+                }
+                LoadFailure::NoThread(error) | LoadFailure::Failed(error) => fallback.ok_or(error),
+            },
+        )
     }
 }
 
@@ -225,7 +232,7 @@ mod tests {
         assert!((deadline.left() > Duration::from_millis(500) || !kit::is_timed()) && socket.tcp_nodelay().unwrap());
         assert_eq!(socket.peer_addr().unwrap().as_socket(), Some(alive));
         assert_eq!(fcntl(&socket, FcntlArg::F_GETFD), Ok(libc::FD_CLOEXEC));
-        // Alone, it takes all the time and no more.
+        // A silent address on its own times out at the deadline.
         let deadline = in_ms(200);
         assert_eq!(Abort::of(&connect_tcp(&[silent], &cancel, deadline).unwrap_err()), Some(Abort::Late));
         let late = BootInstant::now().since(deadline);
@@ -242,7 +249,7 @@ mod tests {
             (0, &[closed, a, b][..], a),
             (0, &[b, closed, a], a),
             (1, &[a, b], b),
-            // Both connections of a holder fail together.
+            // Two failures in a row, as when both connections of a holder break, demote only one address.
             (2, &[b, a], a),
             (0, &[c, a], a),
             (0, &[b], b),

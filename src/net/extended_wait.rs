@@ -1,10 +1,13 @@
-//! Slow is not down: a reply that is overdue is awaited until another connection shows that a new try would do better.
+//! Keeps waiting for an overdue reply, until a second connection shows that a retry would do better.
 //!
-//! A timeout cannot tell a slow store from a connection that has died in silence. So while a reply is overdue, a scout
-//! asks the store something harmless on a connection of its own. The request itself is neither repeated nor changed,
-//! and a lease in its reply counts from when it was sent.
+//! A timeout cannot distinguish a slow store from a connection that has died silently. So while a reply is overdue, a
+//! *scout* sends a harmless request on its own connection, first to the store's next server or address. If the scout
+//! gets a reply, the first connection counts as dead. So does a connection whose overdue reply keeps arriving in small
+//! pieces for the time of another try.
 //!
-//! The patience belongs to the thread, so that it reaches each read without passing through every client.
+//! The wait neither repeats nor changes the request, and a lease in the reply counts from when the request was sent.
+//!
+//! The extended wait is thread-local, so that it reaches each read without being passed through every client.
 
 mod scout;
 
@@ -22,44 +25,44 @@ use super::cancel::Cancel;
 use super::poll::{self, Woken};
 use crate::clock::BootInstant;
 
-/// No scout sets out for a reply that has had less time than this. A borrower checks its loan this often.
-const MOMENT: Duration = Duration::from_millis(100);
+/// The minimum wait for a reply before a second connection is tried. Also how often a [`Loan`] is checked for its end.
+const SHORT_WAIT: Duration = Duration::from_millis(100);
 
 /// How long an overdue reply is awaited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WaitLimits {
     pub(crate) until: BootInstant,
-    /// The timeout of the scout's first try. It doubles up to `longest_try`.
+    /// The timeout of the first probe on the scout's connection. It doubles up to `longest_try`.
     pub(crate) first_try: Duration,
     pub(crate) longest_try: Duration,
 }
 
-/// When the present step stops waiting, and when it does so on a store that has proved to be slow.
-type Limits = (BootInstant, BootInstant);
+/// Two deadlines for the current step: the usual deadline, and the deadline once the store has proved to be slow.
+type StepDeadlines = (BootInstant, BootInstant);
 
-/// The patience for one operation.
+/// Lets one store operation wait for replies past their deadline, while a scout checks whether the store is just slow.
 pub(crate) struct ExtendedWait {
     /// The store's name.
     name: String,
-    terms: WaitLimits,
+    limits: WaitLimits,
     scout: Scout,
     report: Report,
-    limits: Cell<Limits>,
+    deadlines: Cell<StepDeadlines>,
     is_over: Cell<bool>,
-    /// A reply has come after its deadline.
+    /// Whether a reply has arrived after its deadline.
     was_needed: Cell<bool>,
-    /// For how long the present reply has come in pieces that left a scout no time to set out.
+    /// How long the current reply has been arriving in pieces, with gaps too short for a scout to start.
     trickled: Cell<Duration>,
 }
 
-/// Lets another thread's reads wait for as long as the lender keeps its `Arc`.
+/// Extends another thread's waits for replies, for as long as the lending thread keeps its `Arc` alive.
 #[derive(Clone)]
 pub(crate) struct Loan(Weak<()>);
 
 #[derive(Clone, Default)]
 enum Mode {
     #[default]
-    Impatient,
+    Off,
     Own(Rc<ExtendedWait>),
     Borrowed(Loan),
 }
@@ -80,34 +83,35 @@ fn own() -> Option<Rc<ExtendedWait>> {
 }
 
 impl ExtendedWait {
-    pub(crate) fn new(name: String, terms: WaitLimits, scout: Scout, report: Report) -> Self {
-        let limits = Cell::new((terms.until, terms.until));
+    pub(crate) fn new(name: String, limits: WaitLimits, scout: Scout, report: Report) -> Self {
+        let deadlines = Cell::new((limits.until, limits.until));
         Self {
             name,
-            terms,
+            limits,
             scout,
             report,
-            limits,
+            deadlines,
             is_over: Cell::new(false),
             was_needed: Cell::new(false),
             trickled: Cell::default(),
         }
     }
 
-    /// Applies it to the replies that this thread awaits in `work`.
+    /// Runs `work`, and applies this extended wait to the replies that the current thread awaits in it.
     pub(crate) fn during<T>(self, work: impl FnOnce() -> T) -> T {
         in_mode(Mode::Own(Rc::new(self)), work)
     }
 
     fn until(&self) -> Option<BootInstant> {
-        let (usual, if_slow) = self.limits.get();
+        let (usual, if_slow) = self.deadlines.get();
         (!self.is_over.get()).then_some(if self.was_needed.get() { if_slow } else { usual })
     }
 
     fn outwait(&self, awaited: &Awaited<'_>) -> Woken {
         let Some(until) = self.until() else { return Woken::Late };
-        // After a slow reply the operation's deadline has passed, and each further step gets the time of a try.
-        let head_start = if self.was_needed.get() { self.terms.first_try } else { MOMENT };
+        // After a slow reply the operation's deadline has passed, so give each later reply a full try's timeout before
+        // starting a scout.
+        let head_start = if self.was_needed.get() { self.limits.first_try } else { SHORT_WAIT };
         let began = BootInstant::now();
         let mut woken = awaited.until(until.min(awaited.since + head_start));
         let trickles = awaited.has_begun && woken == Woken::Ready;
@@ -116,11 +120,11 @@ impl ExtendedWait {
         } else {
             Duration::ZERO
         });
-        if self.trickled.get() > self.terms.first_try {
+        if self.trickled.get() > self.limits.first_try {
             woken = Woken::Late;
         } else if woken == Woken::Late && !until.left().is_zero() {
             (self.report)(format!("{} did not answer in time", self.name));
-            woken = scout::wait_beside(awaited, WaitLimits { until, ..self.terms }, &self.scout, &self.report);
+            woken = scout::wait_while_probing(awaited, WaitLimits { until, ..self.limits }, &self.scout, &self.report);
             self.was_needed.set(self.was_needed.get() || woken == Woken::Ready);
         }
         if woken == Woken::Late && !until.left().is_zero() {
@@ -131,21 +135,21 @@ impl ExtendedWait {
 }
 
 impl Loan {
-    /// `None` if this thread has no patience left.
+    /// Creates a loan that lasts as long as `lender`; `None` unless this thread has an extended wait with time left.
     pub(crate) fn of(lender: &Arc<()>) -> Option<Self> {
         let until = own()?.until()?;
         (!until.left().is_zero()).then(|| Self(Arc::downgrade(lender)))
     }
 
-    /// Applies it to the replies that this thread awaits in `work`.
+    /// Runs `work`, in which this thread waits for overdue replies for as long as `loan` lasts.
     pub(crate) fn during<T>(loan: Option<Self>, work: impl FnOnce() -> T) -> T {
-        in_mode(loan.map_or(Mode::Impatient, Mode::Borrowed), work)
+        in_mode(loan.map_or(Mode::Off, Mode::Borrowed), work)
     }
 
     fn outwait(&self, awaited: &Awaited<'_>) -> Woken {
         let mut woken = Woken::Late;
         while woken == Woken::Late && self.0.strong_count() > 0 {
-            woken = awaited.until(BootInstant::now() + MOMENT);
+            woken = awaited.until(BootInstant::now() + SHORT_WAIT);
         }
         woken
     }
@@ -153,11 +157,11 @@ impl Loan {
 
 /// A reply that has not come by its deadline.
 pub(crate) struct Awaited<'a> {
-    /// Becomes readable with the reply.
+    /// The descriptor that becomes readable when the reply arrives.
     pub(crate) fd: &'a dyn AsFd,
     pub(crate) cancel: &'a Cancel,
     pub(crate) since: BootInstant,
-    /// A part of the reply has come.
+    /// Whether part of the reply has arrived.
     pub(crate) has_begun: bool,
     pub(crate) peer: Option<SocketAddr>,
 }
@@ -167,10 +171,10 @@ impl Awaited<'_> {
         poll::wait(&[(self.fd, PollFlags::POLLIN)], self.cancel, deadline)
     }
 
-    /// Waits on for as long as this thread's patience allows.
+    /// Keeps waiting for the overdue reply, for as long as this thread's extended wait allows.
     pub(crate) fn outwait(&self) -> Woken {
         match MODE.with_borrow(Mode::clone) {
-            Mode::Impatient => Woken::Late,
+            Mode::Off => Woken::Late,
             Mode::Own(extended_wait) => extended_wait.outwait(self),
             Mode::Borrowed(loan) => loan.outwait(self),
         }
@@ -182,11 +186,11 @@ pub(crate) fn latest(deadline: BootInstant) -> BootInstant {
     own().and_then(|extended_wait| extended_wait.until()).map_or(deadline, |until| until.max(deadline))
 }
 
-/// The time limit for connecting, in an operation whose `deadline` a slow reply may have used up.
+/// Returns the deadline for connecting: `deadline`, extended to allow one more try if a slow reply has used it up.
 pub(super) fn for_dialling(deadline: BootInstant) -> BootInstant {
     let slow = own().filter(|extended_wait| extended_wait.was_needed.get());
     slow.map_or(deadline, |extended_wait| {
-        (BootInstant::now() + extended_wait.terms.first_try).clamp(deadline, latest(deadline))
+        (BootInstant::now() + extended_wait.limits.first_try).clamp(deadline, latest(deadline))
     })
 }
 
@@ -195,30 +199,31 @@ pub(crate) fn was_needed() -> bool {
     own().is_some_and(|extended_wait| extended_wait.was_needed.get())
 }
 
-/// Does `work`, for which silence is an answer.
+/// Runs `work` without any extended wait, for requests whose timeout is itself a useful result.
 pub(crate) fn without<T>(work: impl FnOnce() -> T) -> T {
-    in_mode(Mode::Impatient, work)
+    in_mode(Mode::Off, work)
 }
 
-/// Does `work` with half of the patience, so that what follows still reaches a store that is frozen.
+/// Runs `work` with half of the remaining extended wait, which leaves time to send later requests to a frozen store. A
+/// store that has proved to be merely slow gets the full time.
 pub(crate) fn with_half<T>(work: impl FnOnce() -> T) -> T {
-    with_limits(|(usual, if_slow)| (usual.before(usual.left() / 2), if_slow), work)
+    with_deadlines(|(usual, if_slow)| (usual.before(usual.left() / 2), if_slow), work)
 }
 
-/// Does `work` with a patience that ends at `end`, however slow the store is.
+/// Runs `work` with the extended wait capped at `end`, however slow the store is.
 pub(crate) fn ending_at<T>(end: BootInstant, work: impl FnOnce() -> T) -> T {
-    with_limits(|(usual, if_slow)| (usual.min(end), if_slow.min(end)), work)
+    with_deadlines(|(usual, if_slow)| (usual.min(end), if_slow.min(end)), work)
 }
 
-fn with_limits<T>(shorten: impl FnOnce(Limits) -> Limits, work: impl FnOnce() -> T) -> T {
+fn with_deadlines<T>(shorten: impl FnOnce(StepDeadlines) -> StepDeadlines, work: impl FnOnce() -> T) -> T {
     let Some(extended_wait) = own() else { return work() };
-    let before = extended_wait.limits.replace(shorten(extended_wait.limits.get()));
+    let before = extended_wait.deadlines.replace(shorten(extended_wait.deadlines.get()));
     let result = work();
-    extended_wait.limits.set(before);
+    extended_wait.deadlines.set(before);
     result
 }
 
-/// The operation has its result, and the rest is best effort. Only a store that has been slow is waited for.
+/// Ends the extended wait, unless the store has already replied late. Call it when only best-effort requests remain.
 pub(crate) fn end_unless_needed() {
     if let Some(extended_wait) = own().filter(|extended_wait| !extended_wait.was_needed.get()) {
         extended_wait.is_over.set(true);

@@ -24,11 +24,11 @@ use crate::clock::{BootInstant, ServerClock, ms};
 /// One request.
 #[derive(Clone, Copy)]
 pub struct HttpRequest<'a> {
-    /// `GET`, `PUT`, …
+    /// The HTTP method, such as `GET` or `PUT`.
     pub method: &'a str,
     /// The path and the query, percent-encoded.
     pub path: &'a str,
-    /// Names and values, other than the host and the length.
+    /// The header names and values, other than `Host` and `Content-Length`.
     pub headers: &'a [(&'a str, &'a str)],
     /// The body, which may be empty.
     pub body: &'a [u8],
@@ -39,10 +39,11 @@ pub struct HttpRequest<'a> {
 pub struct HttpError {
     /// The host and port of the member that was tried last.
     pub member: String,
-    /// Whether the request may have reached it.
+    /// Whether the request may have reached the server.
     pub is_sent: bool,
-    /// `InvalidInput` for unusable TLS files or headers, `QuotaExceeded` if the host lacks the means to read those files,
-    /// `InvalidData` if the member does not speak HTTP. It may carry a timeout, a cancel or a TLS failure.
+    /// The underlying error: `InvalidInput` for unusable TLS files or headers, `QuotaExceeded` if the host lacks the
+    /// resources to read those files, `InvalidData` if the member does not speak HTTP. It may wrap a timeout, a
+    /// cancellation or a TLS failure.
     pub cause: io::Error,
 }
 
@@ -59,12 +60,12 @@ struct Origin {
 
 /// Sends requests to one member until that fails, and then to the next. It never repeats a request that was sent.
 pub struct HttpClient {
-    /// The member in use comes first.
+    /// The cluster's members, with the member in use first.
     members: Vec<Origin>,
     tls: Option<TlsClient>,
     idle: Option<Stream>,
     round_trip: Option<Duration>,
-    /// From the `Date` of the responses.
+    /// The server's clock, estimated from the `Date` headers of its responses.
     pub(crate) clock: ServerClock,
 }
 
@@ -108,7 +109,7 @@ impl HttpClient {
         self.idle.is_some()
     }
 
-    /// Gives up the member in use, for instance because it answers that it has no leader.
+    /// Switches to the next cluster member, for instance because the current member reports that it has no leader.
     pub fn next_member(&mut self) {
         self.idle = None;
         self.members[0].dialer.next_address();
@@ -120,7 +121,7 @@ impl HttpClient {
         &self.members[0].authority
     }
 
-    /// Moves on to the member that follows this one.
+    /// Switches to the cluster member that follows `member` in the list.
     pub(crate) fn pass(&mut self, member: &str) {
         let count = self.members.iter().position(|origin| origin.authority == member).map_or(0, |at| at + 1);
         self.members.rotate_left(count);
@@ -149,7 +150,7 @@ impl HttpClient {
             let stream = self.connect(deadline)?;
             return self.send(stream, request, deadline).map_err(|err| self.failed(err, true));
         }
-        // A member that takes no more connections may still serve the open one, so it is not given up.
+        // Do not switch members if this fails: a member that refuses new connections may still serve the open one.
         let exchange =
             extended_wait::without(|| self.dial(deadline)).and_then(|stream| self.send(stream, request, deadline));
         exchange.map_err(|cause| HttpError { member: self.members[0].authority.clone(), is_sent: true, cause })
@@ -162,7 +163,8 @@ impl HttpClient {
         Ok(Exchange { stream, member, decoder: Decoder::default() })
     }
 
-    /// Tries each member once. One that is silent uses up the time, and is the last to be tried next time.
+    /// Connects to the first member that accepts, trying each once. An unresponsive member uses up the time, and is
+    /// tried last next time.
     fn connect(&mut self, deadline: BootInstant) -> Result<Stream, HttpError> {
         let mut untried = self.members.len();
         loop {
@@ -185,7 +187,7 @@ impl HttpClient {
         Ok(stream)
     }
 
-    /// Moves on to the next member, unless the request was cancelled.
+    /// Builds the error for a failed request, and switches to the next member unless the request was cancelled.
     fn failed(&mut self, cause: io::Error, is_sent: bool) -> HttpError {
         let member = self.members[0].authority.clone();
         if Abort::of(&cause) != Some(Abort::Cancelled) {

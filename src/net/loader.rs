@@ -1,7 +1,7 @@
 //! Loads what a new connection needs from a source that can hang: a file, the password command or the resolver.
 //!
-//! All clients of a process share each source. So a source that hangs costs one thread, and its last good value also
-//! serves a scout, or the client of a new master.
+//! All clients of a process share each source. So a source that hangs costs one thread, and new clients, such as a
+//! scout or the client of a new master, can fall back on its last good value.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -14,12 +14,12 @@ use super::cancel::Cancel;
 use super::poll::Abort;
 use crate::clock::BootInstant;
 
-/// How long a source is waited for if its last good value can serve instead.
+/// How long to wait for a new value when the last good value is available as a fallback.
 const WAIT_WITH_FALLBACK: Duration = Duration::from_millis(250);
-/// For this long, a value that came too late for one connection serves the next.
+/// How long a value that was loaded too late for one connection stays usable for the next.
 const FRESH: Duration = Duration::from_secs(10);
 
-/// The sources that some client uses, by their names.
+/// The shared state of each file, password command and host name that a client loads from, by name.
 static SOURCES: Mutex<BTreeMap<String, Weak<dyn Any + Send + Sync>>> = Mutex::new(BTreeMap::new());
 
 /// One load, which yields its result and the time at which it ended.
@@ -30,15 +30,15 @@ struct Source<T> {
     last_good: Option<T>,
 }
 
-/// Why a source has given no new value.
+/// Why a load has returned no new value.
 #[derive(Debug)]
-pub(super) enum Miss {
+pub(super) enum LoadFailure {
     NoThread(io::Error),
     Failed(io::Error),
     Aborted(Abort),
 }
 
-/// One client's access to a source.
+/// One client's handle for loading from a shared source: a file, the password command or the resolver.
 pub(super) struct Loader<T> {
     source: Arc<Mutex<Source<T>>>,
     thread_name: &'static str,
@@ -48,7 +48,7 @@ pub(super) struct Loader<T> {
 }
 
 impl<T: Clone + Send + Sync + 'static> Loader<T> {
-    /// Loaders with the same two names share their source.
+    /// Creates a loader. Loaders with the same `thread_name` and `source_name` share their loads and last good value.
     pub(super) fn new(thread_name: &'static str, source_name: &str, cancel: &Cancel) -> Self {
         let name = format!("{thread_name} {source_name}");
         let mut sources = locked(&SOURCES);
@@ -71,20 +71,20 @@ impl<T: Clone + Send + Sync + 'static> Loader<T> {
         has_fallback: bool,
         deadline: BootInstant,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
-    ) -> Result<T, Miss> {
+    ) -> Result<T, LoadFailure> {
         let pending = self.pending.take().filter(|load| match load.result() {
             Some((Ok(_), ended)) => BootInstant::now().since(*ended) < FRESH,
             Some((Err(_), _)) => !has_fallback,
             None => true,
         });
-        let load = pending.map_or_else(|| self.join_or_start(work), Ok).map_err(Miss::NoThread)?;
+        let load = pending.map_or_else(|| self.join_or_start(work), Ok).map_err(LoadFailure::NoThread)?;
         let soon = BootInstant::now() + WAIT_WITH_FALLBACK.min(deadline.left() / 4);
         match load.wait(&self.cancel, if has_fallback { soon } else { deadline }) {
             Ok((Ok(value), _)) => Ok(value.clone()),
-            Ok((Err(error), _)) => Err(Miss::Failed(copy_of(error))),
+            Ok((Err(error), _)) => Err(LoadFailure::Failed(copy_of(error))),
             Err(abort) => {
                 self.pending = Some(load);
-                Err(Miss::Aborted(abort))
+                Err(LoadFailure::Aborted(abort))
             }
         }
     }
@@ -126,9 +126,9 @@ mod tests {
         let later = BootInstant::now() + Duration::from_secs(60);
         let (sender, receiver) = channel();
         let hung = first.load(false, BootInstant::now(), move || Ok(receiver.recv().unwrap()));
-        assert!(matches!(hung, Err(Miss::Aborted(Abort::Late))));
+        assert!(matches!(hung, Err(LoadFailure::Aborted(Abort::Late))));
         cancel.fire();
-        assert!(matches!(second.load(false, later, || Ok(2)), Err(Miss::Aborted(Abort::Cancelled))));
+        assert!(matches!(second.load(false, later, || Ok(2)), Err(LoadFailure::Aborted(Abort::Cancelled))));
         cancel.clear();
         sender.send(1).unwrap();
         assert_eq!(first.load(false, later, || Ok(3)).unwrap(), 1);

@@ -8,23 +8,24 @@ use std::time::Duration;
 use nix::poll::PollFlags;
 
 use super::cancel::Cancel;
-use super::loader::{Loader, Miss};
+use super::loader::{LoadFailure, Loader};
 use super::poll::{self, Abort, Woken};
 use crate::clock::BootInstant;
 use crate::file::{LONGEST_PASSWORD, LoadError, without_blank_lines};
 use crate::sys;
 use crate::text::short;
 
-/// Runs the line in `$1`, and appends its exit code between two [`SEPARATOR`]s, because rlock's main thread reaps every
-/// child. When stdin closes, at the time limit or at rlock's death, it kills its whole process group.
+/// A shell script that runs the line in `$1` and prints its exit code between two [`SEPARATOR`]s, because rlock's main
+/// thread reaps every child. When stdin closes, at the timeout or at rlock's death, it kills its process group.
 const WRAPPER: &str = r#"{ /bin/sh -c "$1"; printf '\036%d\036' "$?"; } </dev/null &
 exec >/dev/null
 read -r _
 kill -9 "-$$""#;
 const SEPARATOR: u8 = 0o36;
-/// In bytes, with its separators.
+/// The most bytes that the wrapper script appends to the output: the exit code and its two separators.
 const LONGEST_EXIT_CODE: usize = 5;
-/// Begins the errors of a command that fails or is slow. The released `StoreError` has no other place for their source.
+/// The prefix of the errors of a failed or slow password command. It identifies their source, for which the public
+/// `StoreError` has no field.
 pub(crate) const SUBJECT: &str = "the password command";
 const BY_HAND: &str = "run it by hand to see why";
 
@@ -32,7 +33,7 @@ const BY_HAND: &str = "run it by hand to see why";
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct PasswordCommand {
     pub(crate) line: OsString,
-    /// After this long it is killed.
+    /// The timeout after which the command is killed.
     pub(crate) limit: Duration,
 }
 
@@ -42,7 +43,7 @@ impl std::fmt::Debug for PasswordCommand {
     }
 }
 
-/// Runs one command again and again, on a thread, since it may take longer than one try of a request.
+/// Runs the password command for each login, on a thread, since it may take longer than one try of a request.
 pub(crate) struct PasswordFetcher {
     command: PasswordCommand,
     loader: Loader<String>,
@@ -57,24 +58,24 @@ impl PasswordFetcher {
         Self { command, loader, last_used: None, refused: None }
     }
 
-    /// A new password, or the last one if the command is slow or fails. The error is `InvalidInput` or
-    /// `QuotaExceeded` if it fails and `TimedOut` at `deadline`, or carries a cancel.
+    /// Returns a new password, or the last good password if the command is slow or fails. The error is `InvalidInput`
+    /// or `QuotaExceeded` if the command fails, `TimedOut` at `deadline`, or a cancellation.
     pub(crate) fn password(&mut self, deadline: BootInstant) -> io::Result<String> {
         let fallback = self.loader.last_good().filter(|password| Some(password) != self.refused.as_ref());
         let command = self.command.clone();
         let password = match self.loader.load(fallback.is_some(), deadline, move || Ok(command.run()?)) {
             Ok(password) => password,
-            Err(Miss::Aborted(Abort::Cancelled)) => return Err(Abort::Cancelled.into()),
-            Err(Miss::Aborted(Abort::Late)) => fallback
+            Err(LoadFailure::Aborted(Abort::Cancelled)) => return Err(Abort::Cancelled.into()),
+            Err(LoadFailure::Aborted(Abort::Late)) => fallback
                 .ok_or_else(|| io::Error::new(ErrorKind::TimedOut, format!("{SUBJECT} has not finished; {BY_HAND}")))?,
-            Err(Miss::NoThread(error)) => fallback.ok_or_else(|| not_started(&error))?,
-            Err(Miss::Failed(error)) => fallback.ok_or(error)?,
+            Err(LoadFailure::NoThread(error)) => fallback.ok_or_else(|| not_started(&error))?,
+            Err(LoadFailure::Failed(error)) => fallback.ok_or(error)?,
         };
         self.refused = None;
         Ok(self.last_used.insert(password).clone())
     }
 
-    /// Call it when the server has refused the last password.
+    /// Stops using the last password as a fallback. Call it when the server has refused that password.
     pub(crate) fn forget(&mut self) {
         self.refused.clone_from(&self.last_used);
     }
@@ -89,7 +90,7 @@ impl PasswordCommand {
         let never = Cancel::new().map_err(|error| not_started(&error))?;
         let mut child = shell.spawn().map_err(|error| not_started(&error))?;
         let password = child.stdout.take().map_or(Err("has no output".into()), |out| self.read(out, &never));
-        // This closes its stdin. It fails if the main thread has reaped the child first.
+        // `wait` closes the wrapper's stdin, which ends it. It fails if the main thread has reaped the child first.
         let _ = child.wait();
         password.map_err(|what| format!("{SUBJECT} {what}; {BY_HAND}").into())
     }
@@ -117,7 +118,7 @@ fn not_started(error: &io::Error) -> LoadError {
     }
 }
 
-/// The result of a command, once the `output` of its wrapper is complete.
+/// Parses the wrapper script's `output` into a password or an error; `None` while the output is incomplete.
 fn password_in(output: &[u8]) -> Option<Result<String, String>> {
     if output.len() as u64 > LONGEST_PASSWORD + LONGEST_EXIT_CODE as u64 {
         return Some(Err(format!("prints more than {LONGEST_PASSWORD} bytes")));

@@ -58,8 +58,8 @@ pub fn wait(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, deadline: BootInsta
     polled.push(PollFd::new(cancel.as_fd(), PollFlags::POLLIN));
     loop {
         let left = deadline.left();
-        // A precise poll that keeps failing must not hide the cancel, so fall back on the coarser one. If that fails
-        // too, so does the main thread's, which ends the run.
+        // If `ppoll` fails, fall back on `poll`, so that a cancellation is still seen. If `poll` fails here, it also
+        // fails on the main thread, which ends the run.
         let ready = poll_precisely(&mut polled, left.min(SLICE))
             .or_else(|_| poll(&mut polled, poll_timeout(deadline.left().min(SLICE))))
             .unwrap_or(0);

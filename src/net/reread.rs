@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::cancel::Cancel;
-use super::loader::{Loader, Miss};
+use super::loader::{LoadFailure, Loader};
 use super::poll::Abort;
 use crate::clock::BootInstant;
 use crate::file::{HUNG, LoadError, read_password};
@@ -18,11 +18,11 @@ pub(crate) fn outlive_files() {
     OUTLIVES_FILES.store(true, Ordering::Relaxed);
 }
 
-/// Reads the same files again and again, on a thread, since a file system can block for ever.
+/// Rereads the same files for each connection, on a thread, since a file system can block for ever.
 pub(crate) struct Rereader<T>(Loader<T>);
 
 impl<T: Clone + Send + Sync + 'static> Rereader<T> {
-    /// Readers of the same `files` share their last good content.
+    /// Creates a reader. Readers of the same `files` share their last good content.
     pub(crate) fn new(files: &impl Debug, cancel: &Cancel) -> Self {
         Self(Loader::new("file", &format!("{files:?}"), cancel))
     }
@@ -32,8 +32,8 @@ impl<T: Clone + Send + Sync + 'static> Rereader<T> {
         self.0.last_good()
     }
 
-    /// The result of `load`, or the last good one if that takes long. The error is `InvalidInput` or
-    /// `QuotaExceeded` if `load` fails and `TimedOut` at `deadline`, or carries a cancel. `what` names the files.
+    /// Returns the result of `load`, or the last good result if `load` is slow. The error is `InvalidInput` or
+    /// `QuotaExceeded` if `load` fails, `TimedOut` at `deadline`, or a cancellation. `what` names the files.
     pub(crate) fn read(
         &mut self,
         what: &str,
@@ -42,12 +42,12 @@ impl<T: Clone + Send + Sync + 'static> Rereader<T> {
     ) -> io::Result<T> {
         let load = move || Ok(load()?);
         let fallback = self.last_good();
-        self.0.load(fallback.is_some(), deadline, load.clone()).or_else(|miss| match miss {
-            // A holder that is out of threads must still be able to reconnect.
-            Miss::NoThread(_) => load(),
-            Miss::Failed(error) => fallback.filter(|_| OUTLIVES_FILES.load(Ordering::Relaxed)).ok_or(error),
-            Miss::Aborted(Abort::Cancelled) => Err(Abort::Cancelled.into()),
-            Miss::Aborted(Abort::Late) => fallback
+        self.0.load(fallback.is_some(), deadline, load.clone()).or_else(|failure| match failure {
+            // Read on this thread instead: a holder that is out of threads must still be able to reconnect.
+            LoadFailure::NoThread(_) => load(),
+            LoadFailure::Failed(error) => fallback.filter(|_| OUTLIVES_FILES.load(Ordering::Relaxed)).ok_or(error),
+            LoadFailure::Aborted(Abort::Cancelled) => Err(Abort::Cancelled.into()),
+            LoadFailure::Aborted(Abort::Late) => fallback
                 .ok_or_else(|| io::Error::new(ErrorKind::TimedOut, format!("cannot read {what} in time; {HUNG}"))),
         })
     }

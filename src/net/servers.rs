@@ -4,17 +4,17 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::dial::Endpoint;
 
-/// A server as an address names it.
+/// A server's identity as written in a URL or address, without any DNS look-up.
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
     pub(crate) endpoint: Endpoint,
     pub(crate) is_tls: bool,
-    /// For a sentinel, the master that it is asked for.
+    /// For a Redis sentinel, the service name of the master to look up.
     pub(crate) service: Option<String>,
 }
 
 impl Server {
-    /// Whether this is one of the `named` servers, and is encrypted if that one is.
+    /// Whether this server matches one of the `named` servers, and uses TLS if the named server does.
     pub(crate) fn is_among(&self, named: &[Self]) -> bool {
         named.iter().any(|named| {
             canonical(&named.endpoint) == canonical(&self.endpoint)
@@ -24,7 +24,7 @@ impl Server {
     }
 }
 
-/// No name is looked up: DNS must not decide who gets a password.
+/// Normalises an endpoint's spelling for comparison. Never resolves a name: DNS must not decide who gets a password.
 fn canonical(endpoint: &Endpoint) -> Endpoint {
     let Endpoint::Tcp { host, port } = endpoint else { return endpoint.clone() };
     let host = match host.parse::<IpAddr>() {

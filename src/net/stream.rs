@@ -1,6 +1,6 @@
 //! A socket whose reads and writes end at an absolute deadline, or at once on a cancel, whatever the peer does. A
 //! timeout per read would not do: a peer that sends one byte at a time never trips it. Only the thread's
-//! [patience](super::patience) lets a reply come later.
+//! [extended wait](super::extended_wait) lets a reply come later.
 
 use std::cell::RefCell;
 use std::io::ErrorKind::{Interrupted, WouldBlock};
@@ -30,15 +30,15 @@ pub(crate) fn ready(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, deadline: B
 /// A connection with a deadline and a cancel.
 pub(crate) struct Stream {
     socket: Socket,
-    /// In a cell, because checking for unread data has to decrypt it.
+    /// The TLS session, if any. It is in a `RefCell` because checking for unread data has to decrypt that data.
     tls: Option<Box<RefCell<TlsSession>>>,
     cancel: Cancel,
     deadline: BootInstant,
-    /// The peer owes nothing, so no patience applies.
+    /// Whether reads await optional data rather than a reply, so that their deadline is never extended.
     is_listening: bool,
-    /// Something has come since the last write.
+    /// Whether any data has arrived since the last write.
     has_received: bool,
-    /// Something has come at any time.
+    /// Whether any data has ever arrived on this connection.
     has_answered: bool,
     /// Why a read or write gave up under the current deadline: for callers whose protocol library hides the error.
     pub(crate) aborted: Option<Abort>,
@@ -102,7 +102,7 @@ impl Stream {
         self.aborted = None;
     }
 
-    /// Sets the deadline for reading what the peer may or may not send.
+    /// Sets the deadline for reading optional data, such as notifications. Unlike a reply's, it is never extended.
     pub(crate) fn listen_until(&mut self, deadline: BootInstant) {
         self.set_deadline(deadline);
         self.is_listening = true;
@@ -194,7 +194,7 @@ impl Write for Stream {
                 Ok(()) => break,
                 Err(err) if err.kind() == WouldBlock => self.wait_for(PollFlags::POLLOUT)?,
                 Err(err) => {
-                    // The peer may have said why before it hung up.
+                    // Read any TLS alert that the peer sent before it hung up: it explains the failure.
                     tls.is_quiet(&mut self.socket);
                     return Err(tls.failure.clone().map_or(err, io::Error::other));
                 }
@@ -207,10 +207,11 @@ impl Write for Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         if let Some(tls) = self.tls.as_deref_mut().map(RefCell::get_mut) {
-            // With a session ticket unread, the kernel would reset the connection and discard our last request.
+            // Drain the socket: with a session ticket unread, the kernel would reset the connection and discard our
+            // last request.
             tls.is_quiet(&mut self.socket);
             tls.close();
-            // Nobody could act on an error.
+            // Ignore errors, since the connection is closing anyway.
             let _ = tls.send(&mut NoSigpipe(&self.socket));
         }
     }

@@ -53,8 +53,8 @@ impl TlsFiles {
         }
     }
 
-    /// Takes a pair from a URL's query if `name` is `prefix` and an option's name, and returns whether it is. The error
-    /// completes the sentence "the URL …".
+    /// Applies a URL query parameter if `name` is `prefix` plus a TLS file option. Returns whether the name matched.
+    /// The error completes the sentence "the URL …".
     pub(crate) fn set(&mut self, prefix: &str, name: &str, value: &str) -> Result<bool, String> {
         let Some(file) = name.strip_prefix(prefix).and_then(|name| self.named(name)) else { return Ok(false) };
         if value.is_empty() {
@@ -66,14 +66,14 @@ impl TlsFiles {
         }
     }
 
-    /// These files, and those of `defaults` where there is none.
+    /// Returns these files, with each unset file taken from `defaults`.
     pub(crate) fn or(&self, defaults: &Self) -> Self {
         let own = self.clone();
         let defaults = defaults.clone();
         Self { ca: own.ca.or(defaults.ca), cert: own.cert.or(defaults.cert), key: own.key.or(defaults.key) }
     }
 
-    /// The files for a message that cannot tell which of them is at fault.
+    /// Lists all the files, joined by "or", for an error that could concern any of them.
     fn names(&self) -> String {
         let named = |option, path: &Option<PathBuf>| Some(format!("{option} {}", path.as_ref()?.display()));
         let ca = named("tls-ca", &self.ca).unwrap_or_else(|| HOST_ROOTS.into());
@@ -101,7 +101,7 @@ impl TlsFiles {
 /// The content of a client's files.
 #[derive(Clone)]
 struct Loaded {
-    /// `None` if any certificate is accepted.
+    /// The trusted certificates; `None` if any certificate is accepted.
     trusted: Option<Arc<Trusted>>,
     identity: Option<Arc<SingleCertAndKey>>,
 }
@@ -119,8 +119,8 @@ impl TlsClient {
         Self { files, checks, reader }
     }
 
-    /// A session with `host`. The files are read each time, since a run may outlive its certificate; while they are
-    /// being replaced or hang, the last good ones serve. The error is as for [`Rereader::read`], and says what to fix.
+    /// Creates a session with `host`. Rereads the files each time, since a run may outlive its certificate, and uses
+    /// their last good content if they are being replaced or hang. The error is as for [`Rereader::read`].
     pub(crate) fn session(&mut self, host: &str, deadline: BootInstant) -> io::Result<TlsSession> {
         let files = self.files.clone();
         let is_insecure = self.checks.is_insecure == Some(true);
@@ -149,7 +149,8 @@ impl TlsClient {
 fn provider() -> CryptoProvider {
     #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but is small and quick to build")]
     let mut provider = ring::default_provider();
-    // The hello has a key for the first group only. OpenSSL 3.5 would ask again for this one: a round trip more.
+    // Put X25519 first. The ClientHello has a key share only for the first group, and OpenSSL 3.5 would spend a round
+    // trip to ask for X25519.
     provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
     provider
 }
@@ -169,19 +170,20 @@ fn config(
         Some(identity) => builder.with_client_cert_resolver(identity),
         None => builder.with_no_client_auth(),
     };
-    // A configuration serves one connection, so no ticket would ever be used.
+    // Each configuration is used for one connection, so a session ticket would never be used.
     config.resumption = Resumption::disabled();
     config.enable_sni = !checks.omits_sni;
     Ok(config)
 }
 
-/// Read once for all threads: it takes milliseconds.
+/// Returns the host's root certificates. They are cached for all threads, since loading them takes milliseconds.
 fn system_roots() -> Result<Arc<RootCertStore>, LoadError> {
     static ROOTS: Mutex<Option<Arc<RootCertStore>>> = Mutex::new(None);
     let mut roots = ROOTS.lock().unwrap_or_else(PoisonError::into_inner);
     if roots.is_none() {
         let found = rustls_native_certs::load_native_certs();
-        // Other failures cost only the certificates of one file. These could leave an arbitrary part for good.
+        // Fail if the host ran out of resources, or an arbitrary subset of the roots would be cached for good. Other
+        // errors lose only the certificates of one file.
         let causes = found.errors.iter().filter_map(|error| error.source()?.downcast_ref::<io::Error>());
         let mut failures = causes.map(|cause| LoadError::unreadable(HOST_ROOTS, cause, ""));
         if let Some(failure) = failures.find(|failure| matches!(failure, LoadError::HostExhausted(_))) {
@@ -208,14 +210,15 @@ fn root_store(certificates: Vec<CertificateDer<'static>>) -> Option<Arc<RootCert
 fn identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, LoadError> {
     let chain = certificates("tls-cert", cert)?;
     let shown = key.display();
-    // The parser's error could quote a line of the key.
+    // Discard the parser's error, which could quote a line of the private key.
     let key = PrivateKeyDer::from_pem_slice(&read("tls-key", key)?)
         .map_err(|_| format!("{shown} has no private key in PEM without a passphrase; name one with --tls-key"))?;
     let key = ring::sign::any_supported_type(&key).map_err(|_| {
         format!("the key in {shown} is not supported; use RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519")
     })?;
     let identity = CertifiedKey::new(chain, key);
-    // Any other flaw is for the server to judge: OpenSSL issues and accepts version 1, which rustls cannot parse.
+    // Reject only a key mismatch, and leave other flaws to the server: OpenSSL issues and accepts X.509 version 1,
+    // which rustls cannot parse.
     if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
         let why = format!("the key in {shown} does not belong to tls-cert {}; correct --tls-key", cert.display());
         return Err(why.into());
@@ -231,7 +234,7 @@ fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>
     })
 }
 
-/// Removes any indentation, such as a YAML file leaves.
+/// Reads a PEM file and strips any indentation, as left by pasting from YAML.
 fn read(option: &str, path: &Path) -> Result<Vec<u8>, LoadError> {
     let unindented =
         |text: Vec<u8>| text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).collect::<Vec<_>>().join(&b'\n');

@@ -2,7 +2,7 @@
 
 use crate::text::decode;
 
-/// The limit of DNS, in bytes.
+/// The longest host name that DNS allows, in bytes.
 const LONGEST_HOST: usize = 255;
 const ENCODE: &str = "special characters in a user or a password must be percent-encoded, `@` as %40, `/` as %2F";
 
@@ -80,7 +80,7 @@ pub(crate) fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
     query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")))
 }
 
-/// Quotes a query key only if it looks like one.
+/// Returns the error for an unknown query parameter. Quotes `name` only if it looks like a name, not a password.
 pub(crate) fn unknown(name: &str) -> String {
     let is_plain =
         (1..=40).contains(&name.len()) && name.bytes().all(|b| b.is_ascii_alphabetic() || b"_-.".contains(&b));

@@ -1,4 +1,4 @@
-//! Tries another connection beside an overdue reply, on a thread that ends with the wait.
+//! Probes the store on a second connection while a reply is overdue. The probing thread ends with the wait.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -12,33 +12,34 @@ use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::timing;
 
-/// Bytes: a thread's stack, and a client. An allocation that fails would end the process, which may hold a lock.
+/// The bytes that must be available to start a scout, for its stack and client. A failed allocation would abort the
+/// process, which may hold a lock.
 const MEMORY: usize = 4 << 20;
 
-/// One try, with its deadline. It succeeds if the overdue request had better be sent anew, and otherwise says why not.
+/// Probes the store once, with a deadline. Returns `Ok` if the overdue request should be resent, or else the reason.
 pub(crate) type Probe = Box<dyn FnMut(BootInstant) -> Result<(), String>>;
-/// Opens a client that ends on this cancel.
+/// Opens a second client that probes the store until the given [`Cancel`] fires.
 pub(crate) type Scout = Box<dyn Fn(&Cancel) -> Probe + Sync>;
-/// Takes the reasons why there is no reply yet.
+/// A callback that receives each reason why the store has not replied yet.
 pub(crate) type Report = Box<dyn Fn(String) + Sync>;
 
 thread_local! {
     static OVERDUE_PEER: Cell<Option<SocketAddr>> = const { Cell::new(None) };
 }
 
-/// To a scout: the address that owes the reply. Its host's other addresses come first.
+/// On a scout's thread, returns the address whose reply is overdue, so that other addresses can be tried first.
 pub(crate) fn overdue_peer() -> Option<SocketAddr> {
     OVERDUE_PEER.get()
 }
 
-/// Waits for the reply until the scout succeeds. A host that cannot afford a scout does not wait.
-pub(super) fn wait_beside(awaited: &Awaited<'_>, terms: WaitLimits, scout: &Scout, report: &Report) -> Woken {
+/// Waits for the overdue reply until the scout's probe succeeds. Gives up at once if the scout cannot be started.
+pub(super) fn wait_while_probing(awaited: &Awaited<'_>, limits: WaitLimits, scout: &Scout, report: &Report) -> Woken {
     let has_memory = std::hint::black_box(&mut Vec::<u8>::new()).try_reserve_exact(MEMORY).is_ok();
     let (true, Ok(over)) = (has_memory, Cancel::new()) else { return Woken::Late };
     let peer = awaited.peer;
     let explore = || {
         OVERDUE_PEER.set(peer);
-        try_until_success(scout(&over), terms, &over, report);
+        try_until_success(scout(&over), limits, &over, report);
         over.fire();
     };
     thread::scope(|scope| {
@@ -46,21 +47,22 @@ pub(super) fn wait_beside(awaited: &Awaited<'_>, terms: WaitLimits, scout: &Scou
             return Woken::Late;
         }
         let woken =
-            poll::wait(&[(awaited.fd, PollFlags::POLLIN), (&over, PollFlags::POLLIN)], awaited.cancel, terms.until);
+            poll::wait(&[(awaited.fd, PollFlags::POLLIN), (&over, PollFlags::POLLIN)], awaited.cancel, limits.until);
         let has_succeeded = over.is_fired();
         over.fire();
-        // A store that has just recovered answers both at about the same time.
+        // Wait a little longer: a store that has just recovered answers the probe and the request almost together.
         if woken == Woken::Ready && has_succeeded {
-            awaited.until(terms.until.min(BootInstant::now() + timing::FIRST_PAUSE / 5))
+            awaited.until(limits.until.min(BootInstant::now() + timing::FIRST_PAUSE / 5))
         } else {
             woken
         }
     })
 }
 
-/// Also ends when the wait is `over`. The scout's connection is closed by then, since a new try may need its place.
-fn try_until_success(mut probe: Probe, terms: WaitLimits, over: &Cancel, report: &Report) {
-    let mut limit = terms.first_try;
+/// Retries `probe` with backoff until it succeeds or `over` fires. Closes the probe's connection on return, since the
+/// retried request may need that connection slot.
+fn try_until_success(mut probe: Probe, limits: WaitLimits, over: &Cancel, report: &Report) {
+    let mut limit = limits.first_try;
     let mut pause = timing::FIRST_PAUSE;
     loop {
         let began = BootInstant::now();
@@ -70,7 +72,7 @@ fn try_until_success(mut probe: Probe, terms: WaitLimits, over: &Cancel, report:
         }
         report(why);
         if BootInstant::now() >= began + limit {
-            limit = timing::backoff(limit, terms.longest_try);
+            limit = timing::backoff(limit, limits.longest_try);
         }
         if poll::wait(&[], over, began + pause) == Woken::Cancelled {
             return;

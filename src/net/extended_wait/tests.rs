@@ -18,14 +18,14 @@ fn read(stream: &mut Stream) -> Result<usize, Option<Abort>> {
     stream.read(&mut [0]).map_err(|error| Abort::of(&error))
 }
 
-/// Patience for `time`, whose scout finds `found`. `on_report` runs whenever the reply is reported missing.
+/// Creates an extended wait of `time` whose probes return `found`. Calls `on_report` for each report of a late reply.
 fn extended_wait(time: Duration, found: Result<(), String>, on_report: impl Fn() + Sync + 'static) -> ExtendedWait {
-    let terms = WaitLimits { until: BootInstant::now() + time, first_try: MOMENT, longest_try: MOMENT };
+    let limits = WaitLimits { until: BootInstant::now() + time, first_try: SHORT_WAIT, longest_try: SHORT_WAIT };
     let scout = move |_: &Cancel| -> Probe {
         let found = found.clone();
         Box::new(move |_| found.clone())
     };
-    ExtendedWait::new("store".into(), terms, Box::new(scout), Box::new(move |_| on_report()))
+    ExtendedWait::new("store".into(), limits, Box::new(scout), Box::new(move |_| on_report()))
 }
 
 #[test]
@@ -56,9 +56,9 @@ fn patience_ends_at_its_time_and_on_a_cancel() {
     let cancel = Cancel::new().unwrap();
     let (mut stream, _peer) = overdue(&cancel);
     let silent = || Err("silent".into());
-    assert_eq!(extended_wait(MOMENT * 2, silent(), || {}).during(|| read(&mut stream)), Err(Some(Abort::Late)));
-    let cut =
-        extended_wait(LONG, silent(), || {}).during(|| ending_at(BootInstant::now() + MOMENT, || read(&mut stream)));
+    assert_eq!(extended_wait(SHORT_WAIT * 2, silent(), || {}).during(|| read(&mut stream)), Err(Some(Abort::Late)));
+    let cut = extended_wait(LONG, silent(), || {})
+        .during(|| ending_at(BootInstant::now() + SHORT_WAIT, || read(&mut stream)));
     assert_eq!(cut, Err(Some(Abort::Late)));
     let cancelled = extended_wait(LONG, silent(), move || cancel.fire()).during(|| read(&mut stream));
     assert_eq!(cancelled, Err(Some(Abort::Cancelled)));
@@ -90,7 +90,7 @@ fn a_reply_that_trickles_is_given_up() {
     let (mut stream, mut peer) = overdue(&Cancel::new().unwrap());
     let sender = std::thread::spawn(move || {
         while peer.write_all(b"x").is_ok() {
-            std::thread::sleep(MOMENT / 10);
+            std::thread::sleep(SHORT_WAIT / 10);
         }
     });
     let whole = extended_wait(LONG, Err("silent".into()), || {}).during(|| stream.read_exact(&mut [0; 1000]));

@@ -58,7 +58,7 @@ fn closed() -> io::Error {
 }
 
 impl Decoder {
-    /// Takes the next bytes; none means that the connection was closed.
+    /// Parses the next bytes of the response. An empty slice means that the connection was closed.
     pub(super) fn push(&mut self, bytes: &[u8]) -> io::Result<()> {
         if bytes.is_empty() {
             if self.next != Framing::BodyUntilClose {

@@ -8,23 +8,23 @@ use crate::text::decode;
 /// How a server's certificate is checked. By default it must be for the host that is dialled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TlsChecks {
-    /// The name to ask for and to accept, instead of any other.
+    /// The name to send in SNI and to require in the certificate, in place of the host's name.
     pub(crate) server_name: Option<String>,
-    /// Whether any certificate is accepted; `None` if nothing says.
+    /// Whether any certificate is accepted; `None` if not configured.
     pub(crate) is_insecure: Option<bool>,
-    /// Whether a trusted issuer is enough.
+    /// Whether to skip the host name check, and require only a trusted issuer.
     pub(crate) accepts_any_name: bool,
     pub(crate) needs_tls13: bool,
     pub(crate) omits_sni: bool,
-    /// Further names to accept: for a server that another has announced, those in the URL.
+    /// Further names to accept in the certificate. A server that another server has announced may use the URL's names.
     pub(crate) aliases: Vec<String>,
-    /// For the message if either side refuses the other: which settings were left out, and why.
+    /// A hint to append to handshake errors: which settings were not applied, and why.
     pub(crate) left_out: Option<String>,
 }
 
 impl TlsChecks {
-    /// Takes a pair from a URL's query if `name` is `prefix` and an option's name, and returns whether it is. The error
-    /// completes the sentence "the URL …".
+    /// Applies a URL query parameter if `name` is `prefix` plus `tls-server-name` or `tls-insecure`. Returns whether
+    /// the name matched. The error completes the sentence "the URL …".
     pub(crate) fn set(&mut self, prefix: &str, name: &str, value: &str) -> Result<bool, String> {
         let is_repeated = match (name.strip_prefix(prefix), value) {
             (Some("tls-server-name"), _) => {
@@ -39,15 +39,15 @@ impl TlsChecks {
         if is_repeated { Err(format!("has `{name}` twice; remove one")) } else { Ok(true) }
     }
 
-    /// Whoever names a CA wants it checked, so no default may then turn verification off. `files` must have the same
-    /// source as these settings.
+    /// Keeps a default from turning verification off if `files` names a CA. `files` must come from the same source as
+    /// these settings.
     pub(crate) fn verify_if_ca(&mut self, files: &TlsFiles) {
         if files.ca.is_some() {
             self.is_insecure.get_or_insert(false);
         }
     }
 
-    /// These settings, and those of `defaults` where there is none.
+    /// Returns these settings, with unset values taken from `defaults`.
     pub(crate) fn or(&self, defaults: &Self) -> Self {
         Self {
             server_name: self.server_name.clone().or(defaults.server_name.clone()),
@@ -57,7 +57,7 @@ impl TlsChecks {
         }
     }
 
-    /// The names that a certificate of `host` may have. The first is sent to the server, which an address never is.
+    /// Returns the names to accept in `host`'s certificate. The first is used for SNI, so IP addresses come last.
     pub(super) fn names(&self, host: &str) -> Vec<ServerName<'static>> {
         if let Some(name) = &self.server_name {
             return Vec::from_iter(parse(name));
@@ -69,13 +69,13 @@ impl TlsChecks {
     }
 }
 
-/// Whether a certificate can have this name.
+/// Whether `text` is a valid DNS name or IP address for a certificate.
 pub(crate) fn is_server_name(text: &str) -> bool {
     ServerName::try_from(text).is_ok()
 }
 
 fn parse(host: &str) -> Option<ServerName<'static>> {
-    // The zone of an IPv6 address means something only on this host.
+    // Strip the zone of an IPv6 address (`%eth0`), which has a meaning only on this host.
     ServerName::try_from(host.split('%').next()?.to_owned()).ok()
 }
 

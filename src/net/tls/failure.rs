@@ -10,14 +10,14 @@ use super::TlsFiles;
 
 const TRUST_IT: &str = "give that very certificate with --tls-ca";
 
-/// A lasting reason why there is no session. The text follows the server's name. It travels inside an [`io::Error`].
+/// A TLS failure that a retry would not fix, wrapped in an [`io::Error`]. Its text is printed after the server's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TlsFailure {
-    /// We do not accept the server.
+    /// The server's certificate or name fails verification.
     Untrusted(String),
-    /// The server has a key or a certificate of a kind that other clients may accept.
+    /// The server uses a kind of key, certificate or cipher that rlock lacks, though other clients may accept it.
     Unsupported(String),
-    /// The server does not accept us.
+    /// The server rejects the client's certificate, or demands one.
     Refused(String),
     /// The server speaks another protocol.
     NotTls,
@@ -28,7 +28,7 @@ impl TlsFailure {
         err.get_ref()?.downcast_ref()
     }
 
-    /// Explains `err`; `None` if it may be an accident of one connection.
+    /// Classifies `err` as a permanent failure; `None` if it may be transient.
     pub(super) fn explain(err: &Error, files: &TlsFiles, is_handshaking: bool) -> Option<Self> {
         match err {
             Error::InvalidCertificate(flaw) => Some(of_certificate(flaw, files)),
@@ -66,7 +66,7 @@ fn of_certificate(flaw: &CertificateError, files: &TlsFiles) -> TlsFailure {
     let unsupported = |what: &str| TlsFailure::Unsupported(format!("has a certificate {what}, or {TRUST_IT}"));
     let date = |at: &UnixTime| humantime::format_rfc3339(SystemTime::UNIX_EPOCH + Duration::from_secs(at.as_secs()));
     let what = match flaw {
-        // The signature is bad if another CA has the same name.
+        // A bad signature also means an unknown issuer: one with the same name as a trusted CA.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             let roots = files.ca.as_ref().map_or("this host's root certificates".into(), |ca| ca.to_string_lossy());
             format!("from an unknown issuer, not in {roots}; give the issuer's certificate or its own with --tls-ca")

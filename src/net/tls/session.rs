@@ -6,16 +6,17 @@ use rustls::{AlertDescription, ClientConnection, Error};
 
 use super::{TlsFailure, TlsFiles};
 
-/// The most reads in one check for unread data: 16 × 4 KiB hold any session tickets, and a flood cannot keep us there.
+/// The most reads in one check for unread data. 16 × 4 KiB fit any session tickets, and the limit guards against
+/// floods.
 const MOST_READS: usize = 16;
 
 /// The state of one encrypted connection.
 pub(crate) struct TlsSession {
     connection: ClientConnection,
-    /// For error messages.
+    /// The paths of the TLS files, for error messages.
     files: TlsFiles,
     left_out: Option<String>,
-    /// Why the session has ended, if a retry would end alike.
+    /// Why the session has failed, if a retry would fail in the same way.
     pub(crate) failure: Option<TlsFailure>,
 }
 
@@ -37,7 +38,7 @@ impl TlsSession {
         self.connection.writer().write(bytes)
     }
 
-    /// Writes all pending records.
+    /// Writes all pending TLS records to `socket`.
     pub(crate) fn send(&mut self, socket: &mut dyn Write) -> io::Result<()> {
         while self.connection.wants_write() {
             self.connection.write_tls(socket)?;
@@ -45,13 +46,13 @@ impl TlsSession {
         Ok(())
     }
 
-    /// Reads once, and processes the complete records. The error may carry a [`TlsFailure`].
+    /// Reads once, and processes the complete TLS records. The error may carry a [`TlsFailure`].
     pub(crate) fn receive(&mut self, socket: &mut dyn Read) -> io::Result<()> {
         if self.connection.read_tls(socket)? == 0 {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it was closed"));
         }
         let Err(err) = self.connection.process_new_packets() else { return Ok(()) };
-        // In TLS 1.2 this alert also stands for a missing client certificate, but only once a cipher is agreed.
+        // In TLS 1.2 a `HandshakeFailure` alert can also mean a missing client certificate, once a cipher is agreed.
         let has_no_cipher = self.connection.negotiated_cipher_suite().is_none();
         self.failure = match err {
             Error::AlertReceived(AlertDescription::HandshakeFailure) if has_no_cipher => {
@@ -88,7 +89,7 @@ impl TlsSession {
         false
     }
 
-    /// Queues the notice of an orderly end, without which servers log an error.
+    /// Queues the TLS `close_notify` alert, without which servers log an error.
     pub(crate) fn close(&mut self) {
         self.connection.send_close_notify();
     }

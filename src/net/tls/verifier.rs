@@ -16,18 +16,18 @@ const LONG_LENGTH: u8 = 0x80;
 /// The certificates that are trusted.
 #[derive(Debug)]
 pub(super) struct Trusted {
-    /// As issuers.
+    /// The certificates that are trusted as issuers.
     pub(super) roots: Arc<RootCertStore>,
-    /// As the server's own, whatever names they have and whoever has issued them.
+    /// Pinned server certificates, which are accepted whatever their names and issuer.
     pub(super) own: Vec<CertificateDer<'static>>,
 }
 
-/// The checks for one connection.
+/// Verifies the server's certificate for one connection.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    /// `None` accepts any certificate.
+    /// The trusted certificates; `None` accepts any certificate.
     pub(super) trusted: Option<Arc<Trusted>>,
-    /// The names that are accepted beside the one that is asked for.
+    /// The names to accept in the certificate, in addition to the requested server name.
     pub(super) names: Vec<ServerName<'static>>,
     pub(super) accepts_any_name: bool,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
@@ -72,7 +72,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         let key = public_key(leaf)?;
         let key = webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
-        // In this version a scheme does not fix the curve.
+        // In TLS 1.2 a signature scheme does not determine the curve, so try every algorithm of the scheme.
         let rows = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
         let mut algorithms = rows.flat_map(|(_, algorithms)| *algorithms);
         if algorithms.any(|algorithm| key.verify_signature(*algorithm, message, signed.signature()).is_ok()) {
@@ -96,7 +96,8 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// The dates are checked before the issuer and the names, so no other flaw hides them.
+/// Whether the certificate has expired or is not valid yet. rustls checks dates before the issuer and the names, so
+/// those errors cannot hide a bad date.
 fn is_out_of_date(error: &Error) -> bool {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
     matches!(
@@ -105,8 +106,8 @@ fn is_out_of_date(error: &Error) -> bool {
     )
 }
 
-/// The certificate's key. It is read as that of a CA, because rustls reads no other certificate of version 1, which is
-/// what OpenSSL before 3.2 issues by default.
+/// Extracts the certificate's public key. Parses it as a CA certificate, the only kind that rustls accepts in X.509
+/// version 1, which OpenSSL before 3.2 issues by default.
 fn public_key(certificate: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
     let anchor = webpki::anchor_from_trusted_cert(certificate).map_err(|_| CertificateError::BadEncoding)?;
     let content = &*anchor.subject_public_key_info;
