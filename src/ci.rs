@@ -1,4 +1,4 @@
-//! The CI job around this process, for `--follow-job`: which system runs it, and how to tell that it has ended.
+//! The CI job that this process runs in, for `--follow-job`: detects the CI system and the end of the job.
 
 mod github;
 mod gitlab;
@@ -24,7 +24,7 @@ pub(crate) enum System {
 }
 
 impl System {
-    /// The system that the environment names. `None` outside CI.
+    /// Detects the CI system from environment variables. Returns `None` outside CI.
     pub(crate) fn detect() -> Option<Self> {
         let variables = [
             ("GITHUB_ACTIONS", Self::GitHub),
@@ -41,13 +41,13 @@ impl System {
 pub(crate) struct JobProcesses(Vec<Option<Process>>);
 
 impl JobProcesses {
-    /// The shell of the GitLab job. `None` if it is out of sight.
+    /// Returns the shells that run the GitLab job; `None` if they are not visible in /proc.
     pub(crate) fn of_gitlab() -> Option<Self> {
         let shells = gitlab::shells();
         (!shells.is_empty()).then(|| Self(shells.into_iter().map(Process::of).collect()))
     }
 
-    /// GitHub's runner, if it has started this very process. It signals no other process of a cancelled step.
+    /// Returns GitHub's runner if it is this process's parent. On a cancel, the runner signals only its direct child.
     pub(crate) fn of_github_step() -> Option<Self> {
         let runner = github::runner().filter(|runner| lineage().nth(1) == Some(runner.pid))?;
         Some(Self(vec![Some(runner)]))

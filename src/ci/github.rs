@@ -24,17 +24,17 @@ use crate::sys::proc::{self, Stat};
 const WORKER: &str = "Runner.Worker";
 const TEMP: &str = "RUNNER_TEMP";
 const TRACKING_ID: &str = "RUNNER_TRACKING_ID";
-/// The runner prints this name when it kills the sentinel.
+/// The name of the idle process that detects the runner's clean-up. The runner prints it when it kills the process.
 const SENTINEL_NAME: &CStr = c"rlock-job-end";
 
-/// The process that starts the job's steps. `None` if it is out of sight, as from a container.
+/// Returns the process that starts the job's steps; `None` if it is not visible, as from a container.
 pub(super) fn runner() -> Option<Process> {
-    // act may itself be a step of a job on GitHub.
+    // Under the local runner `act`, ignore GitHub's worker: `act` may itself be a step of a job on GitHub.
     if let Some(worker) = lineage().find(|pid| is_worker(*pid) && !is_on("ACT")) {
         return Process::of(worker);
     }
     let starter = proc::parent_of(first_started_with(TEMP)?)?;
-    // A process whose variables cannot be read, such as sudo, may be part of the step.
+    // Give up if the parent's environment is unreadable: a process such as sudo may be part of the step.
     proc::was_started_with(starter, TEMP, &env::var_os(TEMP)?)?;
     Process::of(starter)
 }
@@ -43,20 +43,21 @@ fn is_worker(pid: Pid) -> bool {
     Stat::of(pid).is_some_and(|stat| stat.comm == WORKER)
 }
 
-/// A job that rlock can follow.
+/// A GitHub Actions job whose end rlock can detect.
 #[derive(Clone, Debug)]
 pub(crate) struct GitHubJob {
     runner: Process,
     /// A directory that the runner empties at the end of the job.
     directory: PathBuf,
-    /// The runner kills the processes that have this id at the end of the job.
+    /// The value of `RUNNER_TRACKING_ID`. At the end of the job, the runner kills the processes that have it.
     tracking_id: Option<OsString>,
 }
 
 impl GitHubJob {
-    /// The job around this process, or the reason why rlock cannot follow it.
+    /// Returns the job that this process runs in, or the reason why rlock cannot follow it.
     pub(crate) fn find() -> Result<Self, &'static str> {
-        // Steps may empty RUNNER_TEMP, and act gives no second sign of the end.
+        // Under `act`, use the directory of GITHUB_ENV: steps may empty RUNNER_TEMP, and `act` gives no second sign
+        // that the job has ended.
         let of_act = env::var_os("GITHUB_ENV").filter(|_| is_on("ACT"));
         let directory = of_act.and_then(|file| Some(Path::new(&file).parent()?.into())).or_else(|| env::var_os(TEMP));
         let directory = directory
@@ -64,18 +65,19 @@ impl GitHubJob {
             .filter(|directory| directory.is_dir() && access(directory, AccessFlags::W_OK).is_ok())
             .ok_or("RUNNER_TEMP names no directory that this user can write to")?;
         let runner = runner().ok_or("the runner's process is out of sight, as from a container")?;
-        // Workflows set other values to keep their daemons alive.
+        // Accept only a tracking id that the runner has set. Workflows set other values to keep their daemons alive.
         let is_runners = |id: &OsString| is_worker(runner.pid) && id.as_encoded_bytes().starts_with(b"github_");
         Ok(Self { runner, directory, tracking_id: env::var_os(TRACKING_ID).filter(is_runners) })
     }
 
-    /// Whether the runner is an act that may keep the files of a failed job, and so hide the job's end.
+    /// Whether the runner is `act` without `--rm`, which may keep a failed job's files and so hide the job's end.
     pub(crate) fn hides_failures(&self) -> bool {
         let is_act = self.runner.stat().is_some_and(|stat| stat.comm == "act");
         is_act && !proc::arguments_of(self.runner.pid).iter().any(|word| word == "--rm")
     }
 
-    /// Begins to watch, and exempts this process from the runner's clean-up. `unique` names the marker file.
+    /// Starts watching for the job's end, and exempts this process from the runner's clean-up. `unique` goes into the
+    /// name of the file whose deletion is watched.
     pub(crate) fn watch(&self, unique: ClaimId) -> io::Result<JobWatch> {
         let marker = self.directory.join(format!(".rlock-{unique}"));
         File::create_new(&marker)?;
@@ -106,7 +108,8 @@ pub(crate) struct JobWatch {
 }
 
 impl JobWatch {
-    /// A step that deletes the marker, or kills the sentinel, has not ended the job.
+    /// Whether the job has ended: the runner is dead, or has cleaned up. On GitHub's runner a clean-up must both kill
+    /// the sentinel process and delete the marker file, since a step could do either.
     pub(crate) fn has_ended(&self) -> bool {
         let may_be_cleaning_up = match self.sentinel.as_ref() {
             Some(mut socket) => socket.read(&mut [0]).is_ok(),
@@ -119,7 +122,7 @@ impl JobWatch {
     pub(crate) fn kill_leftovers(&self) -> bool {
         let Some(id) = &self.job.tracking_id else { return false };
         let is_tracked = |process: &Process| proc::was_started_with(process.pid, TRACKING_ID, id) == Some(true);
-        // A keeper ends by itself, after it has killed its command.
+        // Do not kill a keeper: it exits by itself after killing its command.
         let is_keeper = |process: &Process| process.stat().is_some_and(|stat| proc::is_keeper_name(&stat.comm));
         let leftovers: Vec<_> = proc::all_pids().filter_map(Process::of).filter(is_tracked).collect();
         for process in leftovers.iter().filter(|process| !is_keeper(process)) {

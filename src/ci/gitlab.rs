@@ -12,11 +12,11 @@ use crate::sys::proc::Stat;
 /// GitLab sets this variable in every job.
 pub(super) const VARIABLE: &str = "GITLAB_CI";
 
-/// The processes that end with the job. They may have ended already.
+/// Returns the shell processes that exit when the job ends. They may have exited already.
 pub(super) fn shells() -> Vec<Pid> {
     let Some(command) = first_started_with(VARIABLE).and_then(Stat::of) else { return Vec::new() };
     let parent = Stat::of(command.parent).filter(|parent| parent.session == command.session);
-    // The command may have a process group of its own, as under `timeout`.
+    // Use the subshell's process group if possible: the command may have its own, as under `timeout`.
     let mut shells = match parent {
         Some(subshell) if subshell.is_fork() => vec![subshell.group],
         Some(_) => vec![command.group, command.parent],
@@ -31,7 +31,7 @@ fn is_hidden(pid: Pid) -> bool {
     Stat::of(pid).is_none() && sys::kill(pid, 0).is_err_and(|error| error.raw_os_error() == Some(libc::EPERM))
 }
 
-/// Whether this is a GitLab job whose cancel sends rlock no signal.
+/// Whether this is a GitLab job that runs under su, where cancelling the job sends rlock no signal.
 pub(crate) fn is_under_su() -> bool {
     is_on(VARIABLE) && lineage().filter_map(Stat::of).any(|ancestor| ancestor.comm == "su")
 }

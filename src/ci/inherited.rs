@@ -15,7 +15,7 @@ pub(super) fn lineage() -> impl Iterator<Item = Pid> {
     iter::successors(Some(Pid::this()), |pid| proc::parent_of(*pid).filter(|parent| parent.as_raw() > 0))
 }
 
-/// The oldest process in the lineage that was started with our value of `variable`.
+/// Returns the oldest of this process and its ancestors that was started with our value of `variable`.
 pub(super) fn first_started_with(variable: &str) -> Option<Pid> {
     let value = env::var_os(variable)?;
     lineage().filter(|pid| proc::was_started_with(*pid, variable, &value) == Some(true)).last()
