@@ -1,4 +1,4 @@
-//! A program's own [`Store`], as the backend of a run.
+//! Adapts a library user's [`Store`] to the [`Backend`] trait that a run needs.
 
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
@@ -94,7 +94,7 @@ impl Records for FromStore {
     }
 }
 
-/// Only a run uses a program's own store.
+/// Export and import always fail, since only runs use a library user's own store.
 impl Transfers for FromStore {
     fn read_work(&mut self, _: &Key, _: BootInstant) -> StoreResult<Work> {
         Err(no_transfers())
@@ -147,7 +147,7 @@ impl Backend for FromStore {
     }
 
     fn recovers(&mut self) -> Option<&mut dyn Recovers> {
-        // Whoever opened the store has set its grace.
+        // Recovery needs no support here: the caller that opened the store has already set its recovery grace.
         None
     }
 

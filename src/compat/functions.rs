@@ -1,4 +1,4 @@
-//! The released functions that take or return a [`Store`], or what it reports.
+//! Public functions of earlier releases that take or return a [`Store`] or its results.
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ use crate::settings::{RunSettings, Settings, StoreSettings};
 use crate::store::{Inspection, KeyStatus, Requirement};
 
 impl Tree {
-    /// A quick count of processes and threads. Returns `limit` if there are more, or if a tree of more than a few has not
-    /// been counted by the `deadline`.
+    /// Counts processes and threads quickly, up to `limit`. Returns `limit` if a large tree is not fully counted by the
+    /// `deadline`.
     pub fn tasks(&self, limit: usize, deadline: BootInstant) -> usize {
         self.sum(limit, deadline, |stat| stat.threads as usize)
     }
@@ -34,7 +34,7 @@ impl StoreSettings {
 impl KeyView {
     /// The view of `key` with this `status`.
     pub fn new(key: &str, store: &str, status: &KeyStatus) -> Self {
-        // The released type has no other place for it.
+        // `KeyStatus` has no field for the number of unlisted waiters, so read it from the facts.
         let count = status.facts.iter().find(|(name, _)| name == "waiters");
         let unlisted_waiters = count.and_then(|(_, count)| count.parse().ok());
         Self::of(key, store, &Inspection { status: status.clone(), unlisted_waiters })
@@ -54,12 +54,12 @@ pub fn run_on(
     })
 }
 
-/// Refuses, before anything is sent, what the store cannot do.
+/// Fails if the store cannot meet `requirement`. Sends no request.
 pub fn check(store: &dyn Store, requirement: Requirement) -> Result<(), Error> {
     registry::refuse(&store.name(), store.refusal(requirement))
 }
 
-/// Refuses `renew` and `release` on a store in which `acquire` cannot have made a claim.
+/// Fails if the store does not support the detached claims of `acquire`, which `renew` and `release` act on.
 pub fn check_detached(store: &dyn Store) -> Result<(), Error> {
     let claim = Requirement::Claim { limit: Limit::EXCLUSIVE, ttl: store.can().least_ttl, detached: true, replicas: 0 };
     if store.can().detached { Ok(()) } else { check(store, claim) }
@@ -70,7 +70,7 @@ pub fn refusal_of_run(store: &dyn Store, ttl: Duration, replicas: u32) -> Option
     store.refusal(Requirement::Claim { limit: Limit::EXCLUSIVE, ttl, detached: false, replicas })
 }
 
-/// The store that `--local-first` puts in front of `store`; `None` if that serves only this host anyway.
+/// Returns the local store that `--local-first` locks before `store`; `None` if `store` is itself local.
 pub fn first_level(store: &dyn Store) -> Option<Url> {
     store.can().other_hosts.then(|| Url::local().0)
 }

@@ -1,4 +1,4 @@
-//! The released [`Store`] trait, which never grows. The program itself uses [`Backend`](crate::store::Backend).
+//! The public [`Store`] trait of earlier releases, which is frozen. rlock uses [`Backend`](crate::store::Backend).
 
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::store::{
 };
 use crate::timing;
 
-/// One key of a list.
+/// A key that a search has found, with its status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     /// The key.
     pub key: Key,
-    /// Its status.
+    /// The key's holders and waiters.
     pub look: KeyStatus,
 }
 
@@ -39,11 +39,12 @@ pub enum SearchEvent {
 pub struct Operation<'a> {
     pub(super) key: &'a Key,
     pub(super) op: Op,
-    /// As in [`Store::obey_noted`].
+    /// The log entry to write along with the operation, as in [`Store::obey_noted`].
     pub(super) note: Option<LogEntry>,
 }
 
-/// Its result, with [`Store::recovery`] and [`Store::detail`]; `None` if it was not carried out, and must be sent alone.
+/// The result of one operation in a batch, with its [`Store::recovery`] and [`Store::detail`]; `None` if the operation
+/// was not carried out and must be sent alone.
 #[doc(hidden)]
 pub type BatchResult = Option<(StoreResult<OpResult>, Option<Recovery>, Option<Detail>)>;
 
@@ -65,7 +66,7 @@ pub trait Store: Send {
         self.can().refusal(requirement)
     }
 
-    /// Which of a claim's options it acts on.
+    /// Which claim options the store supports.
     #[doc(hidden)]
     fn option_support(&self) -> OptionSupport {
         OptionSupport::default()
@@ -115,7 +116,7 @@ pub trait Store: Send {
         self.obey(key, op, deadline)
     }
 
-    /// Whether [`Self::obey_together`] works.
+    /// Whether the store supports batches of operations ([`Self::obey_together`]).
     #[doc(hidden)]
     fn batches(&self) -> bool {
         false
@@ -132,14 +133,14 @@ pub trait Store: Send {
         false
     }
 
-    /// Whether the permissions to lock and to list keys leave out their logs.
+    /// Whether logs need permissions beyond those for locking and listing keys.
     #[doc(hidden)]
     fn has_separate_log(&self) -> bool {
         false
     }
 
-    /// Stores `offer` unless the key has a higher record for its ID, and returns the one that it has now. Unlike the
-    /// log, this is never best effort.
+    /// Stores the `--once` record `offer`, unless the key has a higher record for the same ID. Returns the record that
+    /// is now stored. Unlike a log write, this is never best effort.
     fn offer_once(&mut self, _key: &Key, _offer: &OnceRecord, _deadline: BootInstant) -> StoreResult<OnceRecord> {
         Err(StoreError::Config(format!("{} keeps no records of --once; use Redis or a local store", self.name())))
     }
@@ -149,8 +150,9 @@ pub trait Store: Send {
         Ok(Vec::new())
     }
 
-    /// For each of at most 16 keys, the totals and the `newest` entries of its log, and as many minor ones. A run whose
-    /// lease has expired counts as lost, even if no operation has noticed that yet. Needs no write permission.
+    /// Reads the log of each of at most 16 keys: its totals, its `newest` entries, and as many minor entries (skips). A
+    /// run whose lease has expired counts as lost, even if no operation has noticed that yet. Needs no write
+    /// permission.
     fn history(&mut self, _keys: &[Key], _newest: usize, _deadline: BootInstant) -> StoreResult<Vec<History>> {
         Err(StoreError::Config(format!("{} keeps no log; give your runs --report or --metrics", self.name())))
     }
@@ -165,7 +167,7 @@ pub trait Store: Send {
         self.history(&[], 0, BootInstant::now() + request_timeout).map(drop)
     }
 
-    /// [`Self::search`] and [`Self::search_logs`] in one. If a key comes twice, the later status counts.
+    /// Lists the keys that are in use or have a log. If a key is reported twice, the later status counts.
     #[doc(hidden)]
     fn search_known(
         &mut self,
@@ -179,9 +181,10 @@ pub trait Store: Send {
         self.search(pattern, request_timeout, on_event)
     }
 
-    /// For a store whose log may lack a grant: what became of claim `id`, which no longer holds; `None` if it has
-    /// nothing to add to the key's status. `grant` is the claim's limit and token, if this host acquired it and has not
-    /// released it.
+    /// Finds out what happened to claim `id`, which no longer holds, on a store whose log may miss a grant. Returns
+    /// `None` if the store knows no more than the key's status shows.
+    ///
+    /// `grant` is the claim's limit and token, if this host acquired it and has not released it.
     fn retrace(
         &mut self,
         _key: &Key,
@@ -192,7 +195,7 @@ pub trait Store: Send {
         Ok(None)
     }
 
-    /// Like [`Self::obey`], as one server of a quorum.
+    /// Applies an operation like [`Self::obey`], but as one server of a quorum.
     fn vote(&mut self, _key: &Key, _op: &Op, _ballot: &Ballot, _deadline: BootInstant) -> StoreResult<OpResult> {
         Err(StoreError::no_voter(&self.name()))
     }
@@ -212,7 +215,7 @@ pub trait Store: Send {
         None
     }
 
-    /// Like [`Self::enrol`], for an adopter of a claim that another process has enrolled.
+    /// Like [`Self::enrol`], but for a run that adopts a claim which another process has registered.
     fn join(&mut self, _id: ClaimId) -> Option<BorrowedFd<'_>> {
         None
     }
@@ -223,21 +226,21 @@ pub trait Store: Send {
         timing::rest(position, next_expiry)
     }
 
-    /// Returns a pending warning, once: that the store works, but less well than it could.
+    /// Takes the pending warning, if any, that the store works in a degraded way.
     fn warning(&mut self) -> Option<String> {
         None
     }
 
-    /// Sets how long a server that has just started or been promoted grants nothing new. Until then it is zero.
+    /// Sets how long a server that has just started or been promoted grants no new lock. The default is zero.
     fn set_recovery_grace(&mut self, _grace: Duration) {}
 
-    /// Returns, once, what the result of the last operation has left unsaid.
+    /// Takes the extra details of the last operation, for which [`OpResult`] has no fields.
     #[doc(hidden)]
     fn detail(&mut self) -> Option<Detail> {
         None
     }
 
-    /// Returns, once, what the last operation has shown of a recovery.
+    /// Takes what the last operation reported about the store's recovery of lost locks.
     #[doc(hidden)]
     fn recovery(&mut self) -> Option<Recovery> {
         None

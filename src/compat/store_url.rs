@@ -1,4 +1,4 @@
-//! The released [`StoreUrl`] trait, which never grows. The program itself uses [`BackendUrl`].
+//! The public [`StoreUrl`] trait of earlier releases, which is frozen. rlock uses [`BackendUrl`].
 
 use std::fmt;
 use std::ops::Deref;
@@ -32,7 +32,7 @@ pub trait StoreUrl: fmt::Debug + fmt::Display + Send + Sync {
         None
     }
 
-    /// Identifies the server, whatever the database and login; `None` if it cannot be one of a quorum.
+    /// Identifies the server, whatever the database and login; `None` if it cannot be a member of a quorum.
     fn voter(&self) -> Option<String> {
         None
     }
@@ -47,7 +47,7 @@ pub trait StoreUrl: fmt::Debug + fmt::Display + Send + Sync {
         Vec::new()
     }
 
-    /// Likewise, its other settings for each server or group of servers that is reached over TLS.
+    /// The URL's access settings other than files, for each server or group of servers that is reached over TLS.
     #[doc(hidden)]
     fn tls_access(&self) -> Vec<Access> {
         Vec::new()
@@ -59,29 +59,31 @@ pub trait StoreUrl: fmt::Debug + fmt::Display + Send + Sync {
         None
     }
 
-    /// What the variables of the store's own client say. The error is a sentence about one of them.
+    /// Reads settings from the environment variables of the store's own client, such as `etcdctl`. The error is a
+    /// sentence about an invalid variable.
     #[doc(hidden)]
     fn client_settings(&self) -> Result<ClientSettings, String> {
         Ok(ClientSettings::default())
     }
 
-    /// The variables that such a client gives a command that runs under these claims, each with its token.
+    /// The environment variables that the store's own lock client would set for a command. Each of the `claims` is a
+    /// key, a claim id and a token.
     #[doc(hidden)]
     fn command_variables(&self, _claims: &[(&Key, ClaimId, u64)]) -> Vec<(String, String)> {
         Vec::new()
     }
 
-    /// What to check once retries have ended in `error`, unless the error's text says so.
+    /// Advice for the user after retries have ended in `error`; `None` if there is nothing to add to the error's text.
     fn advice(&self, _error: &StoreError) -> Option<&'static str> {
         None
     }
 
-    /// If an outage restarts the store's leases: how long one of `ttl` can block its key once the store has recovered.
+    /// How long a lease of `ttl` can block its key after an outage; `None` unless the store restarts its leases then.
     fn blocks_after_outage(&self, _ttl: Duration) -> Option<Duration> {
         None
     }
 
-    /// The server's command that grants what `subcommands` (all, if empty) need on the keys that match the glob.
+    /// Returns the server's ACL command that permits `subcommands` (all, if empty) on the keys that match the glob.
     fn acl(&self, _pattern: &str, _subcommands: &[String], _options: &Options) -> Result<String, Error> {
         Err(ExitKind::Config.error(format!("{self} has no ACL that rlock prints; name a Redis server with --url")))
     }
@@ -92,7 +94,7 @@ pub trait StoreUrl: fmt::Debug + fmt::Display + Send + Sync {
     }
 }
 
-/// The URLs that a program can get hold of.
+/// The URL types that library users can obtain. Each implements [`StoreUrl`] through its [`BackendUrl`].
 trait Released: fmt::Debug + fmt::Display + Send + Sync {
     fn url(&self) -> &dyn BackendUrl;
 }

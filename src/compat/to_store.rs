@@ -1,4 +1,4 @@
-//! One of the stores, for a program that expects a [`Store`].
+//! Adapts a built-in [`Backend`] to the public [`Store`] trait.
 
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use crate::store::{
     OpRequest, OptionSupport, Outcome, PastClaim, Query, Recovery, Requirement, Scope, StoreError, StoreResult,
 };
 
-/// Keeps the parts of the last [`Outcome`] that the caller fetches one by one.
+/// A backend wrapped as a [`Store`]. Caches the parts of the last [`Outcome`], which the caller fetches one by one.
 pub(super) struct ToStore {
     backend: Box<dyn Backend>,
     detail: Option<Detail>,
     recovery: Option<Recovery>,
     warning: Option<String>,
-    /// Asking the backend needs `&mut`.
+    /// Whether the backend supports batches. Cached, because asking the backend needs `&mut`.
     batches: bool,
 }
 
@@ -47,7 +47,7 @@ impl ToStore {
                 true
             }
             Found::Key(key, found) => on_event(SearchEvent::Key(Box::new(Listed { key, look: found.status }))),
-            // No released search asks for these.
+            // Skip the keys that are not locks: no search method of `Store` asks for them.
             Found::Other(_) => true,
             Found::Progress(searched, all) => on_event(SearchEvent::Searched(searched, all)),
         })?;
@@ -55,7 +55,7 @@ impl ToStore {
     }
 }
 
-/// A caller of [`Store`] states its intent only in the note.
+/// Builds a backend request. The intent is inferred from the log entry `note`, since [`Store`] has no parameter for it.
 fn request<'a>(key: &'a Key, op: &'a Op, note: Option<&'a LogEntry>) -> OpRequest<'a> {
     let intent = match note {
         Some(LogEntry { event: LogEvent::Condemned, .. }) => Intent::ForceRelease,
