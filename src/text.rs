@@ -69,7 +69,7 @@ pub(crate) fn ascii_json(json: &str) -> String {
 fn json_without(json: &str, is_escaped: fn(char) -> bool) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
-        // These occur only inside strings, where the serializer has already escaped those below U+0020.
+        // Characters to escape occur only inside JSON strings. The serializer has already escaped those below U+0020.
         if is_escaped(c) {
             for unit in c.encode_utf16(&mut [0; 2]) {
                 let _ = write!(out, "\\u{unit:04x}");
@@ -125,11 +125,11 @@ pub fn quoted(text: &str) -> String {
         return printed(text);
     }
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"._:/@%+=,-".contains(&b);
-    // zsh expands `=ls`, and fish `%self`.
+    // Quote a leading `=` or `%`: zsh expands `=ls`, and fish expands `%self`.
     if !text.is_empty() && !text.starts_with(['-', '=', '%']) && text.bytes().all(plain) {
         return text.to_owned();
     }
-    // In fish a backslash escapes even between single quotes.
+    // Put backslashes outside the quotes too: in fish, a backslash escapes even between single quotes.
     let outside = |c| if matches!(c, '\'' | '\\') { format!(r"'\{c}'") } else { c.to_string() };
     format!("'{}'", text.chars().map(outside).collect::<String>())
 }
@@ -141,7 +141,7 @@ fn printed(text: &str) -> String {
             '\'' => format.push_str(r"'\''"),
             '\\' => format.push_str(r"\\"),
             '%' => format.push_str("%%"),
-            // printf would take a leading dash for an option, and a shell `!` for its history.
+            // Also escape a leading dash, which printf takes for an option, and `!`, which expands shell history.
             c if is_unseen(c) || c == '!' || c == '-' && at == 0 => {
                 for byte in c.encode_utf8(&mut [0; 4]).bytes() {
                     let _ = write!(format, "\\{byte:03o}");

@@ -5,7 +5,7 @@
 use super::{escape, is_deceptive};
 
 const QUOTES: [char; 9] = ['"', '\'', '`', '‘', '’', '‚', '“', '”', '„'];
-/// These join or part the letters of some scripts and of emoji, so they are stray only among ASCII.
+/// Invisible characters that some scripts and emoji need. They count as stray only in otherwise ASCII text.
 const JOINERS: [char; 3] = ['\u{200c}', '\u{200d}', '\u{fe0f}'];
 
 /// Describes leading or trailing whitespace, or any control character, as a phrase such as "ends in a tab".
@@ -29,20 +29,21 @@ fn named(c: char) -> String {
     }
 }
 
-/// Like [`unseen`], but also finds quotes that no shell has removed. No URL, path or duration is meant to have these.
+/// Describes stray whitespace or control characters like [`unseen`], or else literal quotes around `text`. No URL, path
+/// or duration is meant to have these.
 pub(crate) fn wrapping(text: &str) -> Option<String> {
     let is_quoted = text.strip_prefix(QUOTES).is_some_and(|rest| rest.ends_with(QUOTES));
     unseen(text).or_else(|| is_quoted.then(|| "has a pair of literal quotes around it".into()))
 }
 
-/// Like [`wrapping`], but also finds an invisible character.
+/// Describes stray whitespace or quotes like [`wrapping`], or else an invisible character in `text`.
 pub(crate) fn stray(text: &str) -> Option<String> {
     let is_ascii = text.chars().all(|c| c.is_ascii() || JOINERS.contains(&c));
     let invisible = text.chars().find(|c| is_deceptive(*c) || is_ascii && JOINERS.contains(c));
     wrapping(text).or_else(|| invisible.map(|c| format!("has the invisible character {}", code_point(c))))
 }
 
-/// Like [`stray`], but also finds a character that passes for one on the keyboard.
+/// Describes a stray character like [`stray`], or else a lookalike of a keyboard character, such as an en dash.
 pub(crate) fn lookalike(text: &str) -> Option<String> {
     let describe = |c: char| match c {
         _ if c.is_whitespace() && c != ' ' => Some(format!("has {}", named(c))),
