@@ -13,7 +13,7 @@ pub(crate) fn id(claim: usize) -> ClaimId {
     ClaimId::from_bits(claim as u128)
 }
 
-/// The inverse of [`id`].
+/// Returns the index of the simulated claim with this ID: the inverse of [`id`].
 pub(crate) fn claim(id: ClaimId) -> usize {
     usize::from_str_radix(&id.to_string()[16..], 16).expect("a claim of ours")
 }
@@ -36,7 +36,7 @@ pub(crate) fn random_options(random: &mut Random) -> ClaimOptions {
     ClaimOptions::of(&kit::random_options(random).applied_to(""))
 }
 
-/// For a property test whose cases are costly: it tries `full` of them only in the full tier.
+/// Configures a costly property test to try `full` cases in the full test tier, and fewer otherwise.
 pub(crate) fn scaled_cases(full: u64) -> ProptestConfig {
     ProptestConfig::with_cases(kit::scaled(full).try_into().unwrap())
 }

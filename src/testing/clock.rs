@@ -13,11 +13,11 @@ pub(crate) const S: Time = 1_000 * MS;
 /// The server's wall clock at the start, in microseconds.
 const BEGINNING_US: u64 = 1_700_000_000_000_000;
 
-/// A clock that runs `ppm` fast.
+/// A simulated clock that runs fast by `ppm` parts per million.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     pub(crate) ppm: i64,
-    /// The offset, in nanoseconds.
+    /// How far the clock is ahead of true time at the start, in nanoseconds.
     pub(crate) ahead: u64,
 }
 
@@ -36,17 +36,17 @@ impl Clock {
         u64::try_from((run * 1_000_000).div_ceil(self.rate())).unwrap_or(Time::MAX)
     }
 
-    /// An owner's reading.
+    /// Reads this clock as a client's boot clock, at the true time `at`.
     pub(crate) fn boot(self, at: Time) -> BootInstant {
         BootInstant::at(Duration::from_nanos(self.read(at)))
     }
 
-    /// The inverse of [`Self::boot`].
+    /// Returns the true time at which the boot clock reads `shown`.
     pub(crate) fn when_boot(self, shown: BootInstant) -> Time {
         self.when(nanos(shown.since_boot()))
     }
 
-    /// The server's reading.
+    /// Reads this clock as the server's wall clock, in microseconds, at the true time `at`.
     pub(crate) fn wall_us(self, at: Time) -> u64 {
         BEGINNING_US + self.read(at) / 1000
     }
