@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 #[doc(hidden)]
 pub use crate::compat::in_exit::*;
 
-/// An outcome of rlock's own, numbered after `sysexits.h`, `timeout` and `env`. A command's code passes through.
+/// rlock's own exit codes, which follow `sysexits.h`, `timeout` and `env`. A command's exit code passes through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`TABLE` describes each code, for users too")]
 pub enum ExitKind {
@@ -66,7 +66,7 @@ pub const TABLE: &[(ExitKind, &str, &str)] = &[
 ];
 
 impl ExitKind {
-    /// The kind of `error`. One without an [`Error`] inside is a bug in rlock.
+    /// Returns the kind of `error`. An error that does not wrap an [`Error`] is a bug in rlock, and yields `Software`.
     pub fn of(error: &anyhow::Error) -> Self {
         error.downcast_ref::<Error>().map_or(Self::Software, |error| error.code)
     }
@@ -112,9 +112,9 @@ impl std::error::Error for Error {}
 /// How the process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// With this code.
+    /// Exit with this code.
     Code(u8),
-    /// By raising this signal on itself, or with 128 + its number if the signal does not kill.
+    /// Die of this signal, or exit with 128 + its number if the signal does not kill.
     Signal(i32),
 }
 

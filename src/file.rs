@@ -1,5 +1,4 @@
-//! Reads the files that users name, however an editor has saved them, and without blocking on a FIFO, a device or a
-//! hung file system.
+//! Reads user-supplied files in UTF-8 or UTF-16, without blocking on a FIFO, a device or a hung file system.
 
 use std::env;
 use std::fmt::Display;
@@ -15,27 +14,28 @@ use std::time::Duration;
 use crate::sys;
 use crate::sys::proc::ThreadEntry;
 
-/// The longest password, in bytes: what Redis reads before a login. A token that lists groups can have half as many.
+/// The longest password, in bytes: the most that Redis reads before a login. An access token that lists groups can
+/// reach half of this.
 pub(crate) const LONGEST_PASSWORD: u64 = 16 << 10;
-/// A time limit is counted in these steps, so that a stop of the whole process uses up only one.
+/// The step in which a read timeout is counted, so that time spent stopped (SIGSTOP) uses up only one step.
 const STEP: Duration = Duration::from_millis(100);
 
-/// In place of a file to write, this name means stdout.
+/// The name of an output file that means stdout.
 pub(crate) const STDOUT: &str = "-";
 /// The advice for a file that was not read in time.
 pub(crate) const HUNG: &str = "check whether its file system hangs";
 
-/// Why the content of a file, or the output of a command, could not be had. The text says what to fix.
+/// Why a file or a command's output could not be read. The text says what to fix.
 #[derive(Debug)]
 pub(crate) enum LoadError {
-    /// The user must correct it, or the setting that names it.
+    /// The user must correct the file or command, or the setting that names it.
     Unusable(String),
     /// This host has run out of descriptors, memory or processes.
     HostExhausted(String),
 }
 
 impl LoadError {
-    /// The failure to read the file `what`. `advice` is for a fault of the file or its name.
+    /// Builds the error for a failed read of the file `what`. Appends `advice`, unless the host ran out of resources.
     pub(crate) fn unreadable(what: impl Display, error: &io::Error, advice: &str) -> Self {
         match sys::limits_behind(sys::errno_of(error)) {
             Some(limits) => Self::HostExhausted(format!("cannot read {what}: {error} (see {limits})")),
@@ -81,7 +81,7 @@ pub(crate) fn read_within<T: Send + 'static>(
         }
     }
     let (result, task) = reader.join().unwrap_or_else(|panic| resume_unwind(panic));
-    // The kernel counts a thread for a moment after it was joined.
+    // Wait until the thread has left /proc: the kernel still counts it for a moment after the join.
     while task.as_ref().is_ok_and(ThreadEntry::exists) {
         thread::yield_now();
     }
@@ -98,8 +98,8 @@ pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Reads a text file of at most `most` bytes. The result is what the file would have if it were saved as UTF-8 without
-/// a byte order mark, but is not checked to be UTF-8.
+/// Reads a text file of at most `most` bytes. Converts UTF-16 to UTF-8 and strips a byte order mark, but does not
+/// validate UTF-8.
 pub(crate) fn read_text(path: &Path, most: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     open_regular(path)?.take(most + 1).read_to_end(&mut bytes)?;
@@ -109,7 +109,7 @@ pub(crate) fn read_text(path: &Path, most: u64) -> io::Result<Vec<u8>> {
     to_utf8(bytes).ok_or_else(|| io::Error::other("it begins as UTF-16, but is not"))
 }
 
-/// Notepad may write a byte order mark, and PowerShell's `>` writes UTF-16.
+/// Strips a byte order mark (from Notepad) and converts UTF-16 (from PowerShell's `>`). `None` for invalid UTF-16.
 fn to_utf8(bytes: Vec<u8>) -> Option<Vec<u8>> {
     let from_utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, []) = bytes.as_chunks() else { return None };
@@ -136,7 +136,7 @@ pub(crate) fn read_password(path: &Path) -> Result<String, LoadError> {
     Err(format!("the password file {} {problem}", path.display()).into())
 }
 
-/// Removes the line end, and the blank lines before and after. Blanks on the password's own line may belong to it.
+/// Strips the line ending and the blank lines around a password. Keeps spaces on its own line, which may be part of it.
 pub(crate) fn without_blank_lines(text: &str) -> &str {
     const LINE_ENDS: [char; 2] = ['\r', '\n'];
     let first = text.len() - text.trim_start().len();
@@ -152,7 +152,8 @@ pub(crate) fn unreadable_password(path: &Path, error: &io::Error) -> LoadError {
     LoadError::unreadable(format_args!("the password file {}", path.display()), error, &format!("correct {setting}"))
 }
 
-/// The variable of `etcdctl` or `consul` that names `path`. Its user may not expect rlock to read that.
+/// Returns the `ETCDCTL_*` or `CONSUL_*` variable whose value is `path`. Errors name the variable, since the user may
+/// not expect rlock to read it.
 pub(crate) fn variable_naming(path: &Path) -> Option<String> {
     let names = env::vars_os().filter(|(_, value)| value == path).filter_map(|(name, _)| name.into_string().ok());
     names.filter(|name| name.starts_with("ETCDCTL_") || name.starts_with("CONSUL_")).min()

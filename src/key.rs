@@ -54,7 +54,7 @@ fn hash_tag(text: &str) -> Option<&str> {
     let open = text.find('{')?;
     let rest = &text[open + 1..];
     let close = rest.find('}')?;
-    // A brace before the tag would end or begin a tag in a side key that appends one.
+    // Reject a `}` before the tag: a stray brace could change the hash tag of a derived Redis key.
     (close > 0 && !text[..open].contains('}')).then(|| &rest[..close])
 }
 

@@ -10,7 +10,7 @@
 //!
 //! To read or change the source, start with `docs/dev/architecture.md`.
 
-// Elsewhere the library is empty, so that the one error in `main.rs` is not buried under hundreds.
+// On other systems the library is empty, so that the compile error in `main.rs` is not buried under hundreds.
 #![cfg(target_os = "linux")]
 
 #[doc(hidden)]
@@ -90,7 +90,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> Exit {
         Err(ParseExit::Usage(line)) => Err(ExitKind::Usage.error(line).into()),
         Err(ParseExit::Config(line)) => Err(ExitKind::Config.error(line).into()),
     }));
-    // The hook has reported any panic.
+    // After a panic, only set the exit code: the panic hook has printed the message.
     done.map_or(ExitKind::Software.exit(), |done| done.unwrap_or_else(|error| fail(&error)))
 }
 
@@ -141,7 +141,7 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
     }
 }
 
-/// Prints the error and returns its exit.
+/// Prints the error and returns the matching exit status.
 fn fail(error: &anyhow::Error) -> Exit {
     if ExitKind::of(error) == ExitKind::Interrupted {
         return Exit::Signal(libc::SIGINT);

@@ -1,6 +1,6 @@
 //! The entry point; all logic is in the library.
 
-/// musl's allocator maps and unmaps memory all the time, which is slow and can fail in the middle of a run.
+/// Replaces musl's allocator, which maps and unmaps memory constantly. That is slow and can fail during a run.
 #[cfg(target_env = "musl")]
 #[global_allocator]
 static ALLOCATOR: dlmalloc::GlobalDlmalloc = dlmalloc::GlobalDlmalloc;
@@ -9,7 +9,7 @@ static ALLOCATOR: dlmalloc::GlobalDlmalloc = dlmalloc::GlobalDlmalloc;
 fn main() -> std::process::ExitCode {
     let exit = rlock::main(std::env::args_os());
     if let rlock::exit::Exit::Signal(signal) = exit {
-        // This returns if the signal does not kill.
+        // `die_of` returns if the signal does not kill.
         rlock::signal::die_of(signal);
     }
     exit.shown().into()

@@ -16,7 +16,7 @@ pub use crate::compat::in_registry::*;
 /// Parses the rest of a URL after its prefix.
 type Parse = fn(&str) -> Result<Url, String>;
 
-/// One line for each form of URL; the first prefix that matches, in either case, wins.
+/// The URL prefixes and their parsers. The first prefix that matches, ignoring case, wins.
 const STORES: &[(&[&str], Parse)] = &[
     (&["local:///"], |rest| local::LocalUrl::parse(&format!("/{rest}")).map(Url::new)),
     (&["local://"], |_| Err("names a host, but the local store has none; write local: or local:/path".into())),
@@ -68,15 +68,15 @@ impl Url {
         (Self::new(own), exists)
     }
 
-    /// Stands for a server that is not configured yet.
+    /// Returns a placeholder Redis URL, for use when no server is configured yet.
     pub fn any_server() -> Result<Self, Error> {
         Self::parse("redis://localhost").map_err(|why| ExitKind::Software.error(why))
     }
 
-    /// Parses a URL, or those of a quorum with blanks between them. The error completes the sentence "the URL …" and
+    /// Parses one URL, or the space-separated URLs of a quorum. The error completes the sentence "the URL …" and
     /// repeats nothing that could be a password.
     pub fn parse(text: &str) -> Result<Self, String> {
-        // Otherwise the second URL, with its password, could pass for the end of a path.
+        // Reject URLs joined by `,` or `;`. The second URL, with its password, could be mistaken for part of a path.
         let is_scheme = |name: &str| name.trim_start().chars().all(|c| c.is_ascii_alphabetic() || c == '+');
         if text.split([',', ';']).skip(1).filter_map(|part| part.split_once("://")).any(|(name, _)| is_scheme(name)) {
             return Err(
@@ -90,7 +90,7 @@ impl Url {
                         ssl=False"
                 .into());
         }
-        // A blank alone does not make a list: it may be part of a path.
+        // A space may be part of a path, so the text is a list only if a later word has a scheme.
         let urls: Vec<_> = text.split(' ').filter(|url| !url.is_empty()).collect();
         if urls.iter().skip(1).any(|url| has_scheme(url)) {
             return quorum::QuorumUrl::parse(&urls, |one| Self::parse(one).map(|url| url.0)).map(Self::new);
@@ -103,7 +103,7 @@ impl Url {
         Err(format!("has no known scheme; {FORMS}"))
     }
 
-    /// See [`BackendUrl::with_access`].
+    /// Fills in the access settings that the URL lacks from `defaults`. See [`BackendUrl::with_access`].
     pub(crate) fn or_access(self, defaults: &Access) -> Self {
         self.0.with_access(defaults).map_or(self, Self)
     }
@@ -114,7 +114,7 @@ impl Url {
         self.0.servers().iter().all(|server| server.is_among(&named))
     }
 
-    /// What the URL can say, whatever its store.
+    /// Returns the store-specific URL behind its common trait.
     pub(crate) fn backend(&self) -> &Arc<dyn BackendUrl> {
         &self.0
     }
@@ -125,7 +125,7 @@ impl Url {
     }
 }
 
-/// The rest of a URL whose address comes from the variables of the store's own client.
+/// Checks that only a query follows a bare scheme such as `etcd:`, whose address comes from environment variables.
 fn only_query(rest: &str) -> Result<&str, String> {
     if rest.is_empty() || rest.starts_with('?') {
         Ok(rest)
@@ -134,7 +134,8 @@ fn only_query(rest: &str) -> Result<&str, String> {
     }
 }
 
-/// Such a URL with its address written out, so that it means the same in any environment; `None` for any other.
+/// Expands a bare URL such as `etcd:` with its address from the environment, so that it means the same anywhere.
+/// Returns `None` for any other URL.
 pub(crate) fn with_address(text: &str) -> Option<String> {
     let (scheme, query) = text.split_once('?').unwrap_or((text, ""));
     if !scheme.ends_with(':') || scheme.contains('/') || has_scheme(scheme) {
@@ -154,7 +155,7 @@ fn after_scheme<'a>(text: &'a str, scheme: &str) -> Option<&'a str> {
     start.eq_ignore_ascii_case(scheme).then_some(rest)
 }
 
-/// The one text for a list of URLs; `None` if it is empty, or one of several is no URL.
+/// Joins URLs into one space-separated string; `None` if the list is empty, or one of several items is not a URL.
 pub fn joined(urls: &[&str]) -> Option<String> {
     if let [url] = urls {
         return Some((*url).into());
@@ -163,17 +164,17 @@ pub fn joined(urls: &[&str]) -> Option<String> {
     Some(each.collect::<Option<Vec<_>>>()?.join(" ")).filter(|all| !all.is_empty())
 }
 
-/// Refuses, before anything is sent, what the store cannot do.
+/// Fails if the store cannot meet `requirement`. Sends no request.
 pub(crate) fn require(store: &dyn Backend, requirement: Requirement) -> Result<(), Error> {
     refuse(&store.name(), store.features().refusal(requirement))
 }
 
-/// Fails if the store with this `name` has given a `refusal`.
+/// Turns a `refusal`, if any, into a configuration error that names the store.
 pub(crate) fn refuse(name: &str, refusal: Option<String>) -> Result<(), Error> {
     refusal.map_or(Ok(()), |why| Err(ExitKind::Config.error(format!("{name}: {why}"))))
 }
 
-/// Refuses `renew` and `release` on a store in which `acquire` cannot have made a claim.
+/// Fails if the store does not support the detached claims of `acquire`, which `renew` and `release` act on.
 pub(crate) fn require_detached(store: &dyn Backend) -> Result<(), Error> {
     let capabilities = store.features().locks;
     let claim =
@@ -181,7 +182,7 @@ pub(crate) fn require_detached(store: &dyn Backend) -> Result<(), Error> {
     if capabilities.detached { Ok(()) } else { require(store, claim) }
 }
 
-/// Refuses a `renew --ttl` that `acquire` would refuse. One that is too short is harmless: no lease is ever shortened.
+/// Refuses a `renew --ttl` that `acquire` would refuse, unless it is merely too short: no lease is ever shortened.
 pub(crate) fn check_renewal(store: &dyn Backend, ttl: Duration) -> Result<(), Error> {
     let ttl = ttl.max(store.features().locks.least_ttl);
     require(store, Requirement::Claim { limit: Limit::EXCLUSIVE, ttl, detached: true, replicas: 0 })
@@ -193,7 +194,8 @@ pub(crate) fn check_once(store: &dyn Backend) -> Result<(), Error> {
     refuse(&store.name(), (store.features().log == LogKind::None).then(|| why.into()))
 }
 
-/// The options of a claim as far as the store acts on them. Permits work without slots; the others are refused.
+/// Returns the claim options to use on `store`. Drops an unsupported slot request, since permits work without slots.
+/// Fails for an unsupported `--supersede` or `--next`.
 pub(crate) fn check_options(store: &dyn Backend, options: ClaimOptions) -> Result<ClaimOptions, Error> {
     let support = store.features().options;
     let (option, others) = match options {
@@ -216,7 +218,7 @@ pub(crate) fn run_refusal(store: &dyn Backend, ttl: Duration, replicas: u32) -> 
     store.features().refusal(Requirement::Claim { limit: Limit::EXCLUSIVE, ttl, detached: false, replicas })
 }
 
-/// The store that `--local-first` puts in front of `store`; `None` if that serves only this host anyway.
+/// Returns the local store that `--local-first` locks before `store`; `None` if `store` is itself local.
 pub(crate) fn local_level(store: &dyn Backend) -> Option<Url> {
     store.features().locks.other_hosts.then(|| Url::new(local::LocalUrl::first_level()))
 }

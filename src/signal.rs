@@ -25,27 +25,27 @@ pub struct AtEntry {
 /// A received signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Received {
-    /// Its number.
+    /// The signal number.
     pub signal: i32,
-    /// How it was sent, the `si_code` of sigaction(2).
+    /// How the signal was sent: the `si_code` of sigaction(2).
     pub code: i32,
     /// The sender; `None` for the kernel or a process in another PID namespace.
     pub sender: Option<Pid>,
 }
 
 impl Received {
-    /// Whether it only says that `ulimit -f` refused to let rlock write a claim file.
+    /// Whether this is a SIGXFSZ that rlock caused itself, by writing a claim file beyond `ulimit -f`.
     pub(crate) fn is_own_size_limit(&self) -> bool {
         self.signal == libc::SIGXFSZ && self.sender == Some(Pid::this())
     }
 
-    /// Whether the kernel sent it because of [`sys::sigcont_on_hangup`].
+    /// Whether this is the SIGCONT that the kernel sends when a pipe closes. See [`sys::sigcont_on_hangup`].
     pub fn is_from_descriptor(&self) -> bool {
         self.signal == libc::SIGCONT && self.code > 0 && self.code != FROM_KERNEL
     }
 
-    /// Whether the terminal sent it, in which case the whole process group already has it. The exception is a session
-    /// leader's HUP and the CONT that follows, which only the leader gets.
+    /// Whether the terminal sent the signal, in which case the whole process group already has it. The exception is a
+    /// session leader's HUP and the CONT that follows, which only the leader gets.
     pub fn is_from_terminal(&self) -> bool {
         if self.code != FROM_KERNEL {
             return false;
@@ -62,7 +62,7 @@ impl Received {
 #[derive(Debug)]
 pub struct Signals {
     reader: SignalReader,
-    /// The signals that it shows, one [`sys::bit`] each.
+    /// The signals that are blocked and read from the descriptor, one [`sys::bit`] each.
     blocked: u64,
     at_entry: AtEntry,
 }
@@ -89,7 +89,7 @@ impl Signals {
         Some(Received { signal, code, sender })
     }
 
-    /// Lends `work` the descriptor, which meanwhile shows only the signals that end or suspend a wait.
+    /// Calls `work` with the signal descriptor, which meanwhile reports only the signals that end or suspend a wait.
     #[doc(hidden)]
     #[deprecated(note = "poll `Signals` itself, which is a descriptor")]
     pub fn lend(&self, work: impl FnOnce(Arc<RawSignalReader>)) {
@@ -115,8 +115,8 @@ impl AsFd for Signals {
     }
 }
 
-/// musl unblocks signal 34 at the first attempt to start a thread, and `kill -RTMIN` would then kill rlock instead of
-/// being forwarded. Get that over with: the attempt fails for want of a stack, so it is still safe to fork.
+/// Triggers musl's one-time thread setup before signals are blocked. The setup unblocks signal 34, so `kill -RTMIN`
+/// would otherwise kill rlock instead of being forwarded. The huge stack makes the spawn fail, so forking stays safe.
 fn initialise_threads() {
     if cfg!(target_env = "musl") {
         let _ = thread::Builder::new().stack_size(usize::MAX / 8).spawn(|| ()).map(thread::JoinHandle::join);
@@ -168,12 +168,12 @@ pub fn is_deadly(signal: i32) -> bool {
 /// Dies of `signal` as the command did: an interactive shell breaks out of a loop on a signal, but not on an exit code.
 /// Dumps no core, which would only be rlock's. Returns if the signal does not kill, as for PID 1.
 pub fn die_of(signal: i32) {
-    // If any of these calls fails, the imitation is merely less exact.
+    // Ignore errors below: they only make rlock's death differ a little from the command's.
     let _ = sys::process::forbid_core_dumps();
     if let Ok((_, hard_limit)) = getrlimit(Resource::RLIMIT_CORE) {
         let _ = setrlimit(Resource::RLIMIT_CORE, 0, hard_limit);
     }
-    // Fails for SIGKILL, which only needs to be sent.
+    // Resetting the disposition fails for SIGKILL, which needs no reset.
     let _ = sys::set_disposition(signal, false);
     let _ = sys::raise(signal);
     let _ = sys::signal_set(sys::bit(signal)).thread_unblock();
@@ -184,7 +184,7 @@ pub fn die_of(signal: i32) {
 pub fn stop_self(signal: i32) {
     let was_ignored = sys::ignored_at_entry() & sys::bit(signal) != 0;
     let set = sys::signal_set(sys::bit(signal));
-    // None can fail: the signal exists and a process may always signal itself.
+    // These calls cannot fail: the signal exists, and a process may always signal itself.
     let _ = sys::set_disposition(signal, false);
     let _ = sys::raise(signal);
     let _ = set.thread_unblock();

@@ -4,7 +4,7 @@ use std::sync::{PoisonError, RwLock};
 
 use crate::text::quoted;
 
-/// Like the command line that it comes from, this holds for the whole process. Messages are made in every layer.
+/// The store options to add to suggested commands. Global like the command line, since every layer builds messages.
 static STORE: RwLock<StoreChoice> =
     RwLock::new(StoreChoice { variable: UrlVariable::Any, options: Vec::new(), switches: Vec::new() });
 
@@ -18,27 +18,27 @@ pub(crate) struct StoreChoice {
     pub(crate) switches: Vec<&'static str>,
 }
 
-/// What a command needs of `RLOCK_URL`.
+/// How a suggested command must treat `RLOCK_URL`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UrlVariable {
     Any,
-    /// It has the store, but its text cannot be shown.
+    /// `RLOCK_URL` must be passed on: it names the store, and its value cannot be printed.
     Set,
-    /// It would override the config file that the options name.
+    /// `RLOCK_URL` must be unset: it would override the config file that the options name.
     Unset,
 }
 
 impl StoreChoice {
-    /// Makes this the store of all suggestions.
+    /// Makes all suggested commands of this process use this store.
     pub(crate) fn install(self) {
         *STORE.write().unwrap_or_else(PoisonError::into_inner) = self;
     }
 
-    /// `rlock`, the `subcommand` with any options of its own, the options of this store, and the `operands`.
+    /// Builds a shell command from `rlock`, the `subcommand` with any options, this store's options and the `operands`.
     pub(crate) fn command(&self, subcommand: &str, operands: &[&str]) -> String {
         let prefix = match self.variable {
             UrlVariable::Any => "",
-            // Where the variable is unset, this is refused instead of asking another store.
+            // If the variable is unset, this passes an empty URL, which rlock refuses instead of using another store.
             UrlVariable::Set => r#"RLOCK_URL="$RLOCK_URL" "#,
             UrlVariable::Unset => "env -u RLOCK_URL ",
         };
@@ -51,7 +51,7 @@ impl StoreChoice {
     }
 }
 
-/// [`StoreChoice::command`] for the store of this process.
+/// Builds an rlock command line that uses this process's store. See [`StoreChoice::command`].
 pub(crate) fn command(subcommand: &str, operands: &[&str]) -> String {
     STORE.read().unwrap_or_else(PoisonError::into_inner).command(subcommand, operands)
 }
