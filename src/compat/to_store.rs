@@ -47,7 +47,7 @@ impl ToStore {
                 true
             }
             Found::Key(key, found) => on_event(SearchEvent::Key(Box::new(Listed { key, look: found.status }))),
-            // Skip the keys that are not locks: no search method of `Store` asks for them.
+            // Skip uninspected keys: no search method of `Store` asks for them.
             Found::Other(_) => true,
             Found::Progress(searched, all) => on_event(SearchEvent::Searched(searched, all)),
         })?;
