@@ -42,7 +42,7 @@ use crate::history::Retention;
 use crate::net::cancel::Cancel;
 use crate::timing;
 
-/// One server, and the claims on it.
+/// The client of one Redis server, and the state of this process's claims on that server.
 struct Redis {
     client: Client,
     cancel: Cancel,
@@ -59,7 +59,7 @@ struct Redis {
 }
 
 impl Redis {
-    /// It connects at its first request.
+    /// Creates the store for one server. Connects lazily, on the first request.
     fn new(url: RedisUrl, options: &Options, cancel: Cancel) -> Self {
         Self {
             client: Client::new(url, options, cancel.clone()),

@@ -1,4 +1,9 @@
 //! The smallest ACL rule for each subcommand.
+//!
+//! Locks work without the optional permissions. `+info` enables the recovery grace, pins, and `--once` records that a
+//! `volatile` policy cannot evict; only a quorum whose servers sit out after a restart requires it. With `+evalsha`,
+//! `inspect` sees that a promotion's grace is over. With the permissions of `inspect`, `run` can report who took a lock
+//! that it lost.
 
 pub(super) mod rights;
 
@@ -11,20 +16,20 @@ use crate::text::quoted;
 
 const EVAL: &str = "eval evalsha";
 const HISTORY: &str = "time get xrevrange";
-/// Reads a hash at the key, such as a Redisson lock, which can be removed only once it has been shown.
+/// The commands that read another program's hash, such as a Redisson lock. A hash must be read before it is removed.
 const FOREIGN_HASH: &str = "object|encoding hgetall";
 
-/// Tells the script of a restart, a promotion and the eviction policy.
+/// The command with which the script detects a restart, a promotion and the eviction policy.
 pub(super) const INFO: &str = "info";
-/// Lets the server report a change of a key. Only Redis 6.0 checks the permission for HELLO.
+/// The commands that subscribe to a key's changes. Only Redis 6.0 checks the permission for HELLO.
 pub(super) const TRACKING: &str = "hello client|tracking";
-/// Finds abandoned pins.
+/// The command that finds the pins (eviction-proof copies of claims) left by killed runs.
 pub(super) const SWEEP: &str = "scan";
 
-/// Finds the runs whose leases have expired since the last operation.
+/// The command that finds runs whose leases have expired since the key's last operation.
 const LOSSES: &str = "hvals";
 
-/// Subcommands, each with lists of commands. A test compares the manual with them.
+/// A table of rlock subcommands and the Redis commands that each uses. A test compares the tables with the manual.
 type Rights = [(&'static str, &'static [&'static str])];
 
 /// The commands that each subcommand needs.
@@ -46,12 +51,12 @@ const NEEDS: &Rights = &[
     ("metrics", &[INSPECT, HISTORY, "scan"]),
     ("export", &[INSPECT, HISTORY, "scan"]),
     ("import", &[EVAL, SCRIPT, HISTORY]),
-    // Not CONFIG GET, which also reveals the server's passwords.
+    // CONFIG GET is left out, because it also reveals the server's passwords.
     ("doctor", &[INFO]),
 ];
 
-/// The commands that protect locks against a loss of data, that show a grace or a library's name, or that make the log
-/// more recent. Each subcommand works without them.
+/// Each subcommand's optional commands. They protect locks against data loss, show a grace or a lock library's name, or
+/// bring the log up to date.
 const PROTECTIONS: &Rights = &[
     ("run", &[INFO, TRACKING, SWEEP]),
     ("hold", &[INFO, TRACKING, SWEEP]),
@@ -76,7 +81,7 @@ fn listed_in(rights: &Rights, is_wanted: impl Fn(&str) -> bool) -> BTreeSet<&'st
     lists.flat_map(|list| list.split_whitespace()).collect()
 }
 
-/// The ACL SETUSER command for `subcommands`, or for all if there are none, and for the commands in `routing`. An
+/// Builds the ACL SETUSER command that allows `subcommands` (all of them if empty) and the commands in `routing`. An
 /// unknown subcommand is a usage error.
 pub(super) fn command(
     user: Option<&str>,
@@ -100,7 +105,7 @@ pub(super) fn command(
     Ok(format!("ACL SETUSER {} {} {}", quoted(user.unwrap_or("USER")), glob_rule(glob), grants(names)))
 }
 
-/// The commands with which a master is confirmed quickly, where `routing` finds it. Each subcommand works without them.
+/// Returns the optional commands that speed up confirming a master, given the `routing` commands that discover it.
 pub(super) fn for_confirmation(routing: &str) -> &'static [&'static str] {
     match routing {
         rights::ROLE => &["wait"],

@@ -6,20 +6,20 @@ use redis::{Cmd, Value, cmd};
 
 use super::client::reply::text;
 
-/// The side key in which the script keeps the age.
+/// The name of the side key in which the script stores the server's uptime.
 pub(super) const AGE_KEY: &str = "age";
 
-/// Asks for the statistics of the allocator.
+/// Returns the command that reads the allocator's statistics, which include a monotonic uptime.
 pub(super) fn query() -> Cmd {
     cmd("MEMORY").arg("MALLOC-STATS").clone()
 }
 
-/// The uptime in the reply to [`query`]. Only jemalloc has one.
+/// Parses the monotonic uptime from the reply to [`query`]. Only jemalloc reports it.
 pub(super) fn steady(reply: &Value) -> Option<Duration> {
     text(reply)?.lines().find_map(|line| line.strip_prefix("uptime: ")?.parse().ok()).map(Duration::from_nanos)
 }
 
-/// The age at `now_ms` according to the side key, if that is about the process `run_id`.
+/// Computes the uptime at `now_ms` from the side key's `value`. Returns `None` if the value is for another `run_id`.
 pub(super) fn stored(value: &str, run_id: &str, now_ms: u64) -> Option<Duration> {
     let (age_ms, at_ms) = value.strip_prefix(run_id)?.strip_prefix(' ')?.split_once(' ')?;
     Some(Duration::from_millis(now_ms.saturating_sub(at_ms.parse().ok()?).saturating_add(age_ms.parse().ok()?)))

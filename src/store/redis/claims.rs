@@ -1,4 +1,4 @@
-//! What a store remembers about each of its claims, which decides how it waits for them.
+//! Client-side state of each claim, which decides how the store waits for that claim.
 
 use std::collections::HashMap;
 
@@ -22,7 +22,8 @@ struct QueuedClaim {
     id: ClaimId,
     position: usize,
     answered: BootInstant,
-    /// Since when it has kept its place, with nothing to gain from asking but what a wake-up or an expiry would tell.
+    /// Since when polling has been unnecessary: the claim has kept its place, and only a wake-up or an expiry can
+    /// unblock it.
     idle_since: BootInstant,
 }
 
@@ -38,7 +39,7 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    /// Records the claim's state after `result`. Returns false if that tells nothing of it.
+    /// Updates the claim's state from `result`. Returns false if `result` does not reveal the state.
     pub(super) fn record_state(&mut self, op: &Op, result: &StoreResult<OpResult>) -> bool {
         let state = match (op, result) {
             _ if is_leased(op, result) => Some(ClaimState::Holds),
@@ -71,7 +72,7 @@ impl Claims {
         self.states.values().any(|state| *state == ClaimState::BehindForeign)
     }
 
-    /// Remembers the claim's `own` entry from a request that has succeeded, and forgets it otherwise.
+    /// Stores the claim's `own` entry after a successful request, or forgets the entry if `own` is `None`.
     pub(super) fn record_entry(&mut self, id: ClaimId, own: Option<Entry>) {
         match own {
             Some(own) => self.renewed.insert(id, own),
@@ -93,17 +94,17 @@ impl Claims {
         };
         let position = *position;
         let answered = BootInstant::now();
-        // If only waiters are in the way, they may be dead, and nothing tells of that.
+        // Keep polling often if only other waiters block this claim: no wake-up reports that they have died.
         let limit = holders.iter().map(|held| held.limit).fold(request.limit, Limit::stricter);
         let is_behind_holders = position == 1 || !limit.allows(count + 1);
-        // One that knows more holders than the others must report their loss within the grace.
+        // A waiter that is shown more holders than the rest must poll often, to report their loss within the grace.
         let is_idle = is_behind_holders && !is_recovering && holders.len() <= SEEN_BY_ALL;
         let kept = before.filter(|before| is_idle && position <= before.position);
         let idle_since = kept.map_or(answered, |before| before.idle_since);
         self.waiter = Some(QueuedClaim { id: request.id, position, answered, idle_since });
     }
 
-    /// Whether the waiter can ask less often.
+    /// Whether the queued claim has been idle for long enough to poll less often.
     pub(super) fn is_in_long_wait(&self) -> bool {
         self.waiter.as_ref().is_some_and(|waiter| waiter.answered.since(waiter.idle_since) >= timing::LONG_WAIT)
     }
@@ -113,7 +114,7 @@ impl Claims {
         self.waiter_among(claims).map(|waiter| (waiter.id, waiter.position))
     }
 
-    /// The waiter among `claims`, and from when it may refresh its place early.
+    /// Returns the waiter among `claims`, and the earliest time at which it may refresh its place in the queue.
     pub(super) fn early_refresh(&self, claims: &[(&Key, ClaimId)]) -> Option<(ClaimId, BootInstant)> {
         self.waiter_among(claims).map(|waiter| (waiter.id, waiter.answered + timing::EARLY_REFRESH))
     }
@@ -123,7 +124,8 @@ impl Claims {
     }
 }
 
-/// Whether `result` is a lease that replicas must have. A finish is answered like a renewal, but needs none.
+/// Whether `result` grants or renews a lease, which must be replicated. `Op::Finish` gets the same reply as a renewal,
+/// but needs no replication.
 pub(super) fn is_leased(op: &Op, result: &StoreResult<OpResult>) -> bool {
     matches!(
         (op, result),

@@ -63,18 +63,18 @@ pub(super) struct Client {
     /// A holder's second connection, for wake-ups. It keeps the first free, so that renewing and releasing need no new
     /// login, name lookup or client slot, any of which may be unavailable by then.
     listener: Option<Connection>,
-    /// Where it is available, a holder's second connection is this one.
+    /// A holder's `CLIENT TRACKING` connection, which replaces `listener` if the server supports it.
     tracker: Watch,
     unanswered: Unanswered,
     mode: ReadMode,
     membership: Membership,
     /// The last redirect from a cluster node, for the router to take.
     redirect: Option<Redirect>,
-    /// When the server was last found loading its data, which its uptime does not tell.
+    /// When the server last replied LOADING. Its uptime does not show when loading ended.
     loading_at: Option<BootInstant>,
     /// A waiter's last BLPOP was not answered in time.
     is_pop_overdue: bool,
-    /// The last new connection has failed, so any other that the client had is in use by now.
+    /// Whether the last attempt on a new connection failed, in which case any spare connection is already in use.
     was_turned_away: bool,
     /// How many replicas must have a grant or a renewal.
     replicas: u32,
@@ -123,7 +123,7 @@ impl Client {
         self.connector.must_be_master = must_be_master;
     }
 
-    /// Starts from what the client of the `last` master has learnt of the network and the settings.
+    /// Copies the round-trip estimate and the `has_answered` flag from the client of the previous master.
     pub(super) fn inherit(&mut self, last: &Self) {
         self.round_trips = last.round_trips;
         self.connector.has_answered = last.connector.has_answered;
@@ -134,7 +134,7 @@ impl Client {
         self.connector.is_port_closed
     }
 
-    /// Says once that the server has had no room for a connection.
+    /// Returns `Pace::Full` if the server has refused a connection for `maxclients` since the last call.
     pub(super) fn take_pace(&mut self) -> Option<Pace> {
         mem::take(&mut self.connector.was_full).then_some(Pace::Full)
     }
@@ -156,7 +156,7 @@ impl Client {
         self.connection.is_some()
     }
 
-    /// Whether there is one that the server has not closed.
+    /// Whether there is a current connection that the server has not closed.
     pub(super) fn is_up(&self) -> bool {
         self.connection.as_ref().is_some_and(|connection| !connection.is_stale())
     }
@@ -191,7 +191,7 @@ impl Client {
         deadline: BootInstant,
         mut send: impl FnMut(&mut Connection) -> RedisResult<T>,
     ) -> StoreResult<T> {
-        // The server may have closed it meanwhile (restart, idle timeout).
+        // Skip the cached connection if the server has closed it (restart, idle timeout).
         if let Some(connection) = self.connection.take().filter(|connection| !connection.is_stale()) {
             return self.request_on(connection, what, deadline, &mut send);
         }
@@ -205,14 +205,14 @@ impl Client {
             Ok(_) | Err(StoreError::Cancelled) => return tried,
             Err(error) => error,
         };
-        // A silent server is silent on every connection.
+        // After a timeout or a redirect, another connection to this server would do no better.
         if deadline.left().is_zero() || self.redirect.is_some() {
             return Err(error);
         }
         if let Some(wrong_url) = self.probe_for_wrong_url(&error, may_be_sentinel, deadline) {
             return Err(wrong_url);
         }
-        // A wait must not block the last connection.
+        // Never use the spare connection for a wait, which would block the last usable connection.
         let may_take_second = self.connection.is_none() && what.0 != Purpose::Wait;
         let second = if may_take_second { self.take_second_connection(deadline) } else { None };
         match second.map_or_else(|| self.unanswered.recover(deadline), |connection| Ok(Some(connection)))? {
@@ -239,7 +239,8 @@ impl Client {
         }
     }
 
-    /// Asks on the open connection. To any other request, a sentinel looks like a server that lacks a command.
+    /// Checks with ROLE on the open connection whether the server is a sentinel. Other requests only show that a
+    /// command is missing.
     fn is_sentinel(&mut self, deadline: BootInstant) -> bool {
         let role =
             self.connection.as_mut().and_then(|connection| connection.until(deadline).req_command(&cmd("ROLE")).ok());
@@ -254,9 +255,9 @@ impl Client {
         StoreError::Config(format!("{url} is a sentinel, which keeps no locks; write {scheme}+sentinel://HOST/SERVICE"))
     }
 
-    /// Sends `commands` behind an operation, and returns their replies; none after an error.
+    /// Sends `commands` on the last operation's connection. Returns their replies, or an empty list after an error.
     pub(super) fn follow_up(&mut self, key: &Key, commands: &[Cmd], deadline: BootInstant) -> Vec<Value> {
-        // WAIT needs the connection of the write, so no other may take its place.
+        // Never reconnect here: a later WAIT must use the connection that made the write.
         let Some(connection) = self.connection.take_if(|_| !commands.is_empty()) else { return Vec::new() };
         let what = (Purpose::Watch, Some(key));
         self.request_on(connection, what, deadline, &mut |connection| connection.pipeline(commands)).unwrap_or_default()
@@ -273,7 +274,8 @@ impl Client {
         self.request_on(connection, (Purpose::Replicate, key), deadline, send)
     }
 
-    /// WAIT covers only its own connection's writes: on a new connection it would succeed at once.
+    /// Takes the connection of the last write, and fails if it was closed. WAIT covers only its own connection's
+    /// writes: on a new connection it would succeed at once.
     fn connection_of_write(&mut self) -> StoreResult<Connection> {
         self.connection.take().filter(|connection| !connection.is_stale()).ok_or_else(|| {
             let what = "closed the connection before its replicas acknowledged the lock";
@@ -343,7 +345,8 @@ impl Client {
         let has_answered = self.connector.has_answered;
         let mode = self.mode;
         let reply = once(self);
-        // A peer that answered before is a proxy or was killed: retry at once. Otherwise the caller backs off.
+        // After a mode switch, retry at once if the peer has replied before: it is a proxy, or the connection was
+        // killed. Otherwise the caller backs off.
         if reply.is_err() && has_answered && self.mode != mode { once(self) } else { reply }
     }
 
@@ -356,7 +359,7 @@ impl Client {
 
 /// The server as a node of a cluster.
 impl Client {
-    /// Call it before the router passes on a request. It forgets the last redirect.
+    /// Prepares for a routed request: sets whether the server is a cluster node, and clears the last redirect.
     pub(super) fn select(&mut self, is_cluster: bool) {
         self.membership = if is_cluster { Membership::Node } else { Membership::Alone };
         self.redirect = None;
@@ -370,7 +373,7 @@ impl Client {
         self.membership == Membership::Importing
     }
 
-    /// The following requests are about a slot that this node is importing.
+    /// Treats the following requests as requests for a hash slot that this node is importing.
     pub(super) fn begin_importing(&mut self) {
         self.membership = Membership::Importing;
         // The new master rejects a MULTI over several keys if one is missing.
@@ -400,7 +403,7 @@ impl Client {
     }
 }
 
-/// The connections that wait, and those that owe a reply.
+/// Connections that wait for wake-ups or have a reply outstanding.
 impl Client {
     /// Runs `send` on the holder's second connection. The two then swap roles, so each proves in turn that it is alive.
     pub(super) fn listen(
@@ -459,7 +462,7 @@ impl Client {
         self.connector.context(Some(key), Purpose::Watch).explain(err, aborted)
     }
 
-    /// Call it when a wait has failed: tracking may have failed for the same passing reason.
+    /// Lets tracking be tried again after a failed wait, since the same transient error may have disabled it.
     pub(super) fn retry_tracking(&mut self) {
         if matches!(self.tracker, Watch::Polling) {
             self.tracker = Watch::Unset;
@@ -471,7 +474,7 @@ impl Client {
         !self.was_turned_away || self.listener.is_some() || matches!(self.tracker, Watch::Tracking(..))
     }
 
-    /// Gives up a holder's second connection, to replace a first one that is lost while new ones are refused.
+    /// Takes a holder's second connection for requests, when the first is lost and the server refuses new connections.
     fn take_second_connection(&mut self, deadline: BootInstant) -> Option<Connection> {
         let Watch::Tracking(mut connection, _) = mem::replace(&mut self.tracker, Watch::Unset) else {
             return self.listener.take().filter(|connection| !connection.is_stale());
@@ -490,8 +493,8 @@ impl Client {
         self.is_pop_overdue = is_overdue;
     }
 
-    /// Lets a waiter's acquire request spend half of its time on the late reply to its BLPOP, to keep its connection.
-    /// Otherwise a server that is a little behind gets a new one from each waiter every second, and never catches up.
+    /// Waits up to half of an acquire request's time for the late reply to a BLPOP, to reuse that connection. Otherwise
+    /// every waiter would reconnect to a lagging server each second, and the server would never catch up.
     pub(super) fn await_overdue_pop(&mut self, op: &Op, deadline: BootInstant) -> StoreResult<()> {
         let is_overdue = mem::take(&mut self.is_pop_overdue);
         if is_overdue && matches!(op, Op::Ask(_)) && self.connection.is_none() {
@@ -501,7 +504,7 @@ impl Client {
         Ok(())
     }
 
-    /// See [`Unanswered::post_and_close`].
+    /// Sends `request` after each unanswered request for `key`. See [`Unanswered::post_and_close`].
     pub(super) fn post_behind_unanswered(&mut self, key: &Key, request: &[u8]) {
         self.unanswered.post_and_close(key, request);
     }

@@ -30,7 +30,7 @@ const SETTINGS: [&str; 5] =
     ["appendfsync", "cluster-node-timeout", "min-replicas-to-write", "no-appendfsync-on-rewrite", KVROCKS_SYNC];
 
 impl Client {
-    /// A survey with what the open connection itself reveals.
+    /// Starts a survey with the facts that need no request: the server's name, its address and the use of TLS.
     pub(super) fn blank_survey(&self) -> Survey {
         let url = self.url();
         let peer = self.address();
@@ -40,7 +40,7 @@ impl Client {
 
     pub(super) fn survey(&mut self, usage: &Usage<'_>, step: Duration) -> StoreResult<Survey> {
         let key = usage.request.key.as_ref().unwrap_or(&usage.request.scratch);
-        // Every server and proxy answers this, so from here on a closed connection is a refusal.
+        // Start with PTTL, which every server and proxy supports. A later disconnect then means a refused command.
         let first = self.exchange(cmd("PTTL").arg(key.as_str()), step)?;
         let mut survey = self.blank_survey();
         survey.obstacles.extend(first.err().and_then(|err| errors::obstacle(&err)).map(|obstacle| ("pttl", obstacle)));
@@ -66,7 +66,7 @@ impl Client {
         Ok(survey)
     }
 
-    /// Sends one command. An error reply is an answer, unless it means that no command would be answered.
+    /// Sends one command. An error reply is the inner error, unless the server would reject every command that way.
     fn exchange(&mut self, command: &Cmd, step: Duration) -> StoreResult<RedisResult<Value>> {
         self.request((Purpose::Diagnose, None), BootInstant::now() + step, |connection| {
             match connection.req_command(command)?.extract_error() {
@@ -76,11 +76,11 @@ impl Client {
         })
     }
 
-    /// Sends a command that the server may lack or deny. Any other error reply counts as an empty one.
+    /// Sends a command that the server may lack or deny. Any other error reply counts as `Nil`.
     fn attempt(&mut self, command: &Cmd, step: Duration) -> StoreResult<Result<Value, Obstacle>> {
         let deadline = BootInstant::now() + step;
         let reply = match self.exchange(command, step) {
-            // Some proxies refuse by hanging up. It was no accident if that recurs on a connection that works.
+            // Some proxies refuse a command by disconnecting. Count it as missing if that recurs after a PING works.
             Err(StoreError::Indeterminate(_)) if !deadline.left().is_zero() => {
                 let _ = self.exchange(&cmd("PING"), step)?;
                 match self.exchange(command, step) {
@@ -133,7 +133,7 @@ impl Client {
     fn try_script_info(&mut self, survey: &Survey, key: &Key, step: Duration) -> StoreResult<Option<Obstacle>> {
         let script = cmd("EVAL").arg("return type(redis.pcall('INFO', 'server'))").arg(1).arg(key.as_str()).clone();
         let kind = self.attempt(&script, step)?.ok().as_ref().and_then(text).map(|kind| kind == "string");
-        // Where this user can run no script on this key, the plain call has to do.
+        // If this user cannot run a script on this key, go by the result of the plain INFO call.
         let works = kind.unwrap_or(survey.get("role").is_some());
         Ok((!works).then_some(if survey.is_info_denied { Obstacle::Denied } else { Obstacle::Lacking }))
     }
@@ -142,7 +142,7 @@ impl Client {
         let mut obstacle = None;
         for command in [&*cmd("HELLO").arg(3), &*cmd("CLIENT").arg("TRACKING").arg("ON")] {
             obstacle = match self.attempt(command, step) {
-                // A proxy may give any error, or never answer.
+                // A proxy without tracking may return any error, or never reply.
                 Ok(Ok(Value::Nil)) | Err(StoreError::Indeterminate(_)) => Some(Obstacle::Lacking),
                 reply => reply?.err(),
             };
@@ -150,7 +150,7 @@ impl Client {
                 break;
             }
         }
-        // It speaks another protocol now.
+        // Drop the connection, which HELLO may have switched to RESP3.
         self.disconnect();
         Ok(obstacle)
     }
@@ -159,12 +159,12 @@ impl Client {
         let mut names = acl::outside_script();
         names.extend((usage.replicas > 0).then_some("wait"));
         names.extend(usage.routing.unwrap_or_default().split_whitespace());
-        // MULTI comes last: it would swallow the others.
+        // Try MULTI last, because the server would only queue the commands after it.
         names.sort_by_key(|name| *name == "multi");
         for name in names {
             survey.obstacles.extend(self.attempt(&probe::sample(name, key), step)?.err().map(|found| (name, found)));
         }
-        // A server without ASKING never asks for it, and INFO stands in for ROLE.
+        // ASKING and ROLE may be missing: a server without ASKING never redirects with ASK, and INFO replaces ROLE.
         survey.obstacles.retain(|name, found| !(matches!(*name, "asking" | "role") && *found == Obstacle::Lacking));
         self.disconnect();
         if survey.obstacles.get("eval") == Some(&Obstacle::Lacking) {

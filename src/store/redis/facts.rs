@@ -14,7 +14,7 @@ pub(super) struct ServerFacts {
     scans_closed: u32,
     /// The server has refused one BLPOP for several hash slots.
     is_sharded: bool,
-    /// The script has said that it runs on a node of a cluster, for the router to take. That may be behind a proxy.
+    /// Whether the script has reported cluster mode since the router last checked. The node may be behind a proxy.
     is_in_cluster_mode: bool,
     /// The server turned out to be older than Redis 6.0.
     is_old: bool,
@@ -23,7 +23,7 @@ pub(super) struct ServerFacts {
 }
 
 impl ServerFacts {
-    /// Takes the result of a SCAN. A failure counts only if the connection `is_closed`.
+    /// Counts consecutive SCANs that ended in a closed connection. An answered SCAN resets the count.
     pub(super) fn note_scan(&mut self, is_answered: bool, is_closed: bool) {
         self.scans_closed = if is_answered { 0 } else { self.scans_closed + u32::from(is_closed) };
     }
@@ -61,7 +61,7 @@ impl ServerFacts {
         self.is_old
     }
 
-    /// Takes the time in a reply that has just arrived.
+    /// Stores the server's time from a reply that has just arrived.
     pub(super) fn note_clock(&mut self, now_ms: u64) {
         self.clock = Some((now_ms, BootInstant::now()));
     }
@@ -70,7 +70,7 @@ impl ServerFacts {
         self.clock
     }
 
-    /// The server's present time, or this host's before the first reply.
+    /// Estimates the server's current time. Uses this host's clock before the first reply.
     pub(super) fn now_ms(&self) -> u64 {
         let advanced =
             |(then_ms, received): (u64, BootInstant)| then_ms.saturating_add(ms(BootInstant::now().since(received)));

@@ -19,8 +19,10 @@ use crate::store::{StoreResult, policy};
 #[cfg(test)]
 mod parity;
 
-/// The most entries per stream in a shared exchange: 32 streams × 200 × 1.5 KiB are under 10 MiB, and the failures
-/// add up to 5. A longer log is read alone. More than 16 keys come only with few entries.
+/// The most entries read per stream when several keys share a request. A longer log is read separately.
+///
+/// This bounds the reply: 32 streams × 200 × 1.5 KiB are under 10 MiB, and failures add at most 5 MiB. Callers pass
+/// more than 16 keys only when they want few entries.
 const TOGETHER: usize = 200;
 /// How many entries are read at least, to find a failure that version 0.1 has logged.
 const LEAST: usize = 8;
@@ -38,12 +40,12 @@ pub(super) fn history(
             return exchange(connection, mode.other(), keys, most).inspect(|_| *mode = mode.other());
         }
         let first = first?;
-        // A proxy that ignores hash tags sends a plain read to another shard than the script that wrote the log.
+        // Reread empty logs in a script: a proxy that ignores hash tags may route a plain read to the wrong shard.
         let counted = |logs: &[History]| logs.iter().filter(|log| log.totals.count() > 0).count();
         if *mode == ReadMode::Multi && counted(&first) < keys.len() {
             match exchange(connection, ReadMode::Script, keys, most) {
                 Ok(second) if counted(&second) > counted(&first) => return Ok(second),
-                // A user who only reads may not run scripts.
+                // Ignore error replies, because a read-only user may not be allowed to run scripts.
                 Err(err) if err.code().is_none() => return Err(err),
                 _ => {}
             }
@@ -60,7 +62,7 @@ fn exchange(connection: &mut Connection, mode: ReadMode, keys: &[Key], most: usi
     let reads = |key| {
         let [open, totals, log, minor, failed] = LOG_KEYS.map(|name| side_key(key, name));
         let newest = |stream| cmd("XREVRANGE").arg(stream).arg(&["+", "-", "COUNT"]).arg(most.max(LEAST)).clone();
-        // In this order, a run that ends meanwhile is not taken for lost.
+        // Read the open runs before the log, so that a run that ends in between is not reported as lost.
         let open = cmd("HVALS").arg(open).clone();
         let failed = cmd("XREVRANGE").arg(failed).arg(&["+", "-", "COUNT"]).arg(KEPT_FAILURES.min(most.max(1))).clone();
         (key, vec![cmd("TIME"), open, cmd("GET").arg(totals).clone(), newest(log), newest(minor), failed])
@@ -74,7 +76,7 @@ fn exchange(connection: &mut Connection, mode: ReadMode, keys: &[Key], most: usi
 
 fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
     let [time, open, totals, log, minor, failed] = replies else { return Err(malformed()) };
-    // The ACL that version 0.1 advised lacks HVALS. Without it, a loss shows after the next operation.
+    // Ignore an error for `open`: the ACL suggested by 0.1 lacks HVALS. A lost run then shows after the next operation.
     for reply in [time, totals, log, minor, failed] {
         if let Value::ServerError(err) = reply {
             return Err(err.clone().into());
@@ -95,14 +97,15 @@ fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
     Ok(history)
 }
 
-/// The `stored` totals, with the failures that are kept beside them, which come newest first.
+/// Parses the `stored` totals, and adds the failures from the stream `failed`, which lists the newest first.
 pub(super) fn totals(stored: &Value, failed: &Value) -> Totals {
     let mut totals: Totals = text(stored).and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default();
     totals.keep_failures(&items(failed).iter().rev().filter_map(entry).map(|(_, it)| it).collect::<Vec<_>>());
     totals
 }
 
-/// An element of a stream, whose id is its time and a sequence number; `None` if it is not rlock's.
+/// Parses a stream element into its sequence number and log entry. The element's id is `TIME-SEQUENCE`. Returns `None`
+/// if rlock did not write it.
 fn entry(element: &Value) -> Option<(u64, LogEntry)> {
     let [id, fields] = items(element) else { return None };
     let id = text(id)?;
@@ -118,7 +121,7 @@ fn entry(element: &Value) -> Option<(u64, LogEntry)> {
     Some((sequence.parse().ok()?, LogEntry { at_ms: at_ms.parse().ok()?, ..entry }))
 }
 
-/// The first layout had a field for each member, and no results.
+/// Parses a log entry in the oldest format, which has one stream field per member and no result.
 fn first_layout(fields: &[Value]) -> Option<LogEntry> {
     let entry: LogEntry = serde_json::from_value(members(fields).collect()).ok()?;
     let result = match entry.event {

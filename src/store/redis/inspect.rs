@@ -63,7 +63,7 @@ pub(super) fn statuses(
     Ok(statuses)
 }
 
-/// The reads of one key.
+/// Returns the commands that read a key's status, in the order that `decode` expects.
 fn reads(key: &Key) -> [Cmd; 11] {
     let side = |name| side_key(key, name);
     [
@@ -102,8 +102,8 @@ fn snapshot(connection: &mut Connection, mode: ReadMode, keys: &[Key]) -> RedisR
         .collect())
 }
 
-/// For Redis 6.0 to 7.2, which refuse to queue anything in a MULTI when out of memory. Two identical reads in a row
-/// count as a snapshot; a key that keeps changing is shown as last read.
+/// Reads a key's status without MULTI, for Redis 6.0 to 7.2, which refuse to queue anything in a MULTI when out of
+/// memory. Two identical reads in a row count as a snapshot; a key that keeps changing is shown as last read.
 fn snapshot_without_multi(connection: &mut Connection, key: &Key) -> RedisResult<RedisResult<KeyStatus>> {
     let reads = reads(key);
     let mut read = connection.pipeline(&reads)?;
@@ -117,12 +117,12 @@ fn snapshot_without_multi(connection: &mut Connection, key: &Key) -> RedisResult
     Ok(decode_plain(key, &read))
 }
 
-/// Neither command is in the ACL category `@read`.
+/// Whether `err` denies MULTI or TIME. Neither command is in the ACL category `@read`.
 fn lacks_multi_or_time(err: &RedisError) -> bool {
     err.code() == Some("NOPERM") && err.detail().is_some_and(|why| why.contains("'multi'") || why.contains("'time'"))
 }
 
-/// The status of a key, if another program holds it. That depends on neither a snapshot nor the server's clock.
+/// Returns the key's status if another program holds it. Needs neither MULTI nor TIME.
 fn foreign_status(connection: &mut Connection, key: &Key) -> RedisResult<Option<KeyStatus>> {
     let [_time, reads @ ..] = reads(key);
     let own_time = [wall().as_secs(), 0].map(|part| Value::BulkString(part.to_string().into()));
@@ -197,7 +197,7 @@ fn decode(key: &Key, values: &[Value]) -> RedisResult<KeyStatus> {
     Ok(status)
 }
 
-/// The reads that depend on the snapshot: which holders are revoked, and what a foreign non-string value is.
+/// Completes `statuses` with further reads: which holders are revoked, and what a foreign non-string value is.
 fn add_details(
     connection: &mut Connection,
     mode: ReadMode,
@@ -208,18 +208,18 @@ fn add_details(
     for (key, status) in keys.iter().zip(statuses.iter()) {
         let Ok(status) = status else { continue };
         let tombstones = side_key(key, "gone");
-        let marks =
+        let revocations =
             status.holders.iter().map(|held| cmd("ZSCORE").arg(&tombstones).arg(format!("c:{}", held.id)).clone());
-        requests.push((key, marks.collect()));
+        requests.push((key, revocations.collect()));
     }
     let mut replies = read(connection, mode, &requests)?.into_iter();
     for (key, status) in keys.iter().zip(statuses.iter_mut()) {
         let Ok(status) = status else { continue };
-        let marked: Vec<_> = status.holders.iter().map(|held| held.id).zip(replies.by_ref()).collect();
-        // An expired mark stays in the set until the next operation sweeps it.
+        let scores: Vec<_> = status.holders.iter().map(|held| held.id).zip(replies.by_ref()).collect();
+        // An expired revocation stays in the set until the next operation sweeps it.
         let now_ms = status.now_ms;
         let is_live = |score: &Value| text(score).and_then(|end| end.parse().ok()).is_some_and(|end: u64| end > now_ms);
-        status.condemned = marked.into_iter().filter(|(_, score)| is_live(score)).map(|(id, _)| id).collect();
+        status.condemned = scores.into_iter().filter(|(_, score)| is_live(score)).map(|(id, _)| id).collect();
         if let Some(held) = status.foreign.as_mut().filter(|held| held.what.is_empty()) {
             foreign::describe(connection, mode, key, held)?;
         }
@@ -227,10 +227,10 @@ fn add_details(
     Ok(())
 }
 
-/// The holders that `pins.lua` has kept of a key that was evicted.
+/// Returns the live holders of an evicted key, from the copies that `pins.lua` keeps.
 fn pinned(pins: &Value, status: &KeyStatus) -> Vec<Entry> {
     let holder = |pin: &Value| layout::parse_entry(text(pin)?.strip_prefix(['h', 'k'])?);
-    // As in `recovery.lua`.
+    // Skip a holder if an exclusive grant came after its own, like `is_overtaken` in `recovery.lua`.
     let is_overtaken = |held: &Entry| {
         held.number < status.number && (held.limit.is_exclusive() || held.since_ms * 1000 <= status.number)
     };
@@ -247,7 +247,8 @@ pub(super) fn now(value: &Value) -> Option<u64> {
     seconds.checked_mul(1000)?.checked_add(micros % MICROS_PER_SECOND / 1000)
 }
 
-/// Whether Envoy has answered TIME itself, with all microseconds since 1970. It routes side keys by their own names.
+/// Whether a TIME reply came from Envoy, which puts all microseconds since 1970 into the second field. Envoy routes
+/// side keys by their own names, so plain reads may miss them.
 pub(super) fn is_time_of_proxy(value: &Value) -> bool {
     time_parts(value).is_some_and(|[_, micros]| micros >= MICROS_PER_SECOND)
 }

@@ -1,23 +1,27 @@
 //! What a lock looks like in Redis: the names of its keys, and the stored form of an entry. No I/O.
 //!
-//! The key itself is a string: the entry ([`entry_text`]) of a single exclusive holder, or else [`MARKER`], with the
-//! entries in the hash `holders`, which is valid only while the marker exists. The sorted set `queue` has the waiters'
-//! ids and the hash `waiters` their entries. The sorted set `gone` has marks scored by expiry: a plain id is a
-//! tombstone, and one prefixed with `c:` is a revocation mark. The sorted set `index` orders the entries of `holders`;
-//! only the script reads it, and rebuilds it if it is lost. `recovery.lua`, `pins.lua` and `server.lua` describe
-//! the side keys `awaited`, `cleared`, `created`, `pins` and `promoted`, `log.lua` those of the log, `options.lua`
-//! `slots`, `build` and `displaced`, and `once.lua` the side key `once`.
+//! The key itself is a string: the entry ([`entry_text`]) of a single exclusive holder, or else the placeholder
+//! [`MARKER`], with the entries in the hash `holders`, which is valid only while the placeholder exists. The sorted set
+//! `queue` has the waiters' ids and the hash `waiters` their entries. The sorted set `gone` has claim ids scored by
+//! expiry: a plain id is a tombstone, and an id prefixed with `c:` is a revocation. The sorted set `index` orders the
+//! entries of `holders`; only the script reads it, and rebuilds it if it is lost. `recovery.lua`, `pins.lua` and
+//! `server.lua` describe the side keys `awaited`, `cleared`, `created`, `pins` and `promoted`, `log.lua` those of the
+//! log, `options.lua` `slots`, `build` and `displaced`, and `once.lua` the side key `once`.
+//!
+//! A tombstone (about 140 bytes) keeps late requests from reviving a claim, and lasts a minute longer than the lease
+//! would have. Once a key has 64, a claim that its owner ended with every request answered gets a tombstone of just a
+//! minute. Ten runs a second therefore take under 100 KiB, whatever their ttl.
 
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::key::Key;
 
-/// The key's value while its holders are in the side key `holders`.
+/// The placeholder value of the lock's key while its holders are in the side key `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
 /// A string of more bytes than this is foreign, and is not read.
 pub const LONGEST_VALUE: usize = 4096;
 /// The largest integer that both Lua and Rust represent exactly.
 const GREATEST: u64 = (1 << 53) - 1;
-/// The side keys that only a call which takes part in recovery names.
+/// The extra side keys of a script call that takes part in recovery.
 pub(super) const RECOVERY_KEYS: [&str; 5] = ["awaited", "pins", "promoted", "created", "cleared"];
 
 /// The side keys of a log. Each may outlive the others.
@@ -25,7 +29,7 @@ pub(super) const LOG_KEYS: [&str; 5] = ["log-open", "log-totals", "log", "log-mi
 
 /// The side key with the records of `--once`.
 pub(super) const ONCE_KEY: &str = "once";
-/// The side key with the record of the highest build.
+/// The side key with the metadata of the claim that had the highest build number.
 pub(super) const BUILD_KEY: &str = "build";
 
 /// The side key `name` of `key`, in the same cluster slot.
@@ -41,9 +45,9 @@ pub fn wake_key(key: &Key, id: ClaimId) -> String {
     side_key(key, &format!("wake:{id}"))
 }
 
-/// The inverse of [`side_key`].
+/// Returns the key whose side key `name` is `side`. The inverse of [`side_key`].
 pub fn key_of(side: &str, name: &str) -> Option<Key> {
-    // Matches can overlap: a key may end in `:rlock1`.
+    // Try every position of `:rlock1:`, including overlapping matches: a key may end in `:rlock1`.
     let ends = (0..side.len()).filter(|at| side.as_bytes()[*at..].starts_with(b":rlock1:"));
     let mut keys = ends.filter_map(|end| Key::parse(&side[..end]).ok());
     keys.find(|key| side_key(key, name) == side)
@@ -53,7 +57,7 @@ pub fn key_of(side: &str, name: &str) -> Option<Key> {
 /// them. `rlock`: the format version; `id`: the claim; `limit`: how many may hold at once, 0 for any number; `process`:
 /// 1 if a process backs the claim; `token`: the key's last token at the grant, 0 while waiting; `since_ms`, `until_ms`:
 /// start and expiry of the hold or wait, in milliseconds since 1970 on the store's clock; `ttl_ms`: the lease per
-/// renewal. The record follows as further members, if any, such as `"host":"db1","pid":4121`.
+/// renewal. The claim's metadata follows as further members, if any, such as `"host":"db1","pid":4121`.
 pub fn entry_text(entry: &Entry) -> String {
     let Entry { id, limit, process, number: token, since_ms, until_ms, ttl_ms, record } = entry;
     let limit = u32::from(*limit);
@@ -64,7 +68,7 @@ pub fn entry_text(entry: &Entry) -> String {
     )
 }
 
-/// The inverse of [`entry_text`].
+/// Parses a stored entry. The inverse of [`entry_text`].
 pub fn parse_entry(text: &str) -> Option<Entry> {
     let mut rest = text.strip_prefix(r#"{"rlock":1,"id":""#)?.strip_suffix('}')?;
     // Takes the value up to `next` and advances `rest` past both.

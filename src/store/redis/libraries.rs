@@ -51,7 +51,7 @@ fn by_name(name: &str, value: &[u8]) -> Option<&'static str> {
     guesses.into_iter().find(|(fits, _)| *fits).map(|(_, what)| what)
 }
 
-/// Whether this is the string beside the hash `NAME:LOCKED`. It holds a job's id.
+/// Whether this is the string with a job id that sidekiq-unique-jobs keeps beside its hash `NAME:LOCKED`.
 fn is_sidekiq_digest(name: &str, value: &[u8]) -> bool {
     name.starts_with(SIDEKIQ) && value.len() == 24
 }
@@ -102,7 +102,7 @@ pub(super) enum HashLock<'a> {
 }
 
 impl<'a> HashLock<'a> {
-    /// `pairs` are the fields with their values.
+    /// Recognises the lock library from a hash's key and its field-value `pairs`.
     pub(super) fn of(key: &'a Key, pairs: &[(&'a [u8], &'a [u8])]) -> Option<Self> {
         let fields: Vec<_> = pairs.iter().filter_map(|(field, _)| str::from_utf8(field).ok()).collect();
         let first = *fields.first()?;

@@ -14,7 +14,7 @@ use crate::once::{JobRecord, KEPT_FOR, KEPT_RECORDS, SPARE_RECORDS};
 use crate::store::{StoreError, StoreResult};
 use crate::text::quoted;
 
-/// The script is short, so it is sent whole instead of by its digest.
+/// The script that reads and writes `--once` records. It is short, so it is sent whole instead of by its digest.
 pub(super) const SOURCE: &str = include_str!("lua/once.lua");
 
 fn readable(records: &Value) -> Vec<JobRecord> {
@@ -60,7 +60,7 @@ impl Client {
     fn parse_once(&self, key: &Key, id: &str, reply: &Value) -> StoreResult<JobRecord> {
         text(reply).and_then(|text| JobRecord::parse(&text)).filter(|stored| stored.id == id).ok_or_else(|| {
             let what = "the record of this --once is damaged, or that of a newer rlock";
-            // redis-cli reads the escapes of JSON that an ID can need.
+            // Quote an ID that contains a tab as JSON, whose escapes redis-cli understands.
             let field = if id.contains('\t') { serde_json::Value::from(id).to_string() } else { quoted(id) };
             let removal = format!("HDEL {} {field}", quoted(&side_key(key, ONCE_KEY)));
             StoreError::Config(format!("{}: {what}; upgrade, or remove it: {removal}", self.name()))

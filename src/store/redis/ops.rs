@@ -1,4 +1,4 @@
-//! Carries out an operation with the script, and acts on what its reply says of a recovery.
+//! Runs an operation through the Lua script, and handles the recovery information in its reply.
 
 mod batch;
 mod sweep;
@@ -24,7 +24,7 @@ use crate::store::{OpRequest, Outcome, StoreError, StoreResult, policy};
 use crate::text::short_ms;
 use crate::timing;
 
-/// What the script has answered.
+/// The script's decoded reply: recovery information, the result and any detail.
 type Reply = StoreResult<(Envelope, ScriptReply, Option<Detail>)>;
 
 impl Redis {
@@ -55,7 +55,7 @@ impl Redis {
         call.recovering(key, self.grace.length(), least_left, self.witnesses.of(key, op, sent))
     }
 
-    /// Records what `reply` says of the claim, and returns the result.
+    /// Updates the claim's client-side state from `reply`, and returns the operation's outcome.
     fn conclude(&mut self, key: &Key, op: &Op, call: &Call, sent: BootInstant, reply: Reply) -> Outcome {
         let envelope = envelope_of(&reply);
         let detail = reply.as_ref().ok().and_then(|(.., detail)| detail.clone());
@@ -66,13 +66,13 @@ impl Redis {
         self.claims.record_waiter(op, &result, envelope.awaited_ms > 0);
         self.record_result(key, op, call, &result);
         if envelope.awaited_ms > 0 {
-            // A key without holders is not another program's.
+            // During recovery a key may be blocked without holders. Do not mistake that for another program's lock.
             self.claims.forget_state(op.id());
         }
         Outcome { detail, recovery, ..Outcome::new(result, self.connection()) }
     }
 
-    /// Wakes the claims that the script could not, on a server that forbids it undeclared keys. Best effort.
+    /// Wakes the claims that the script could not wake, because the server forbids undeclared keys. Best effort.
     fn wake_missed(&mut self, key: &Key, envelope: &Envelope, deadline: BootInstant) {
         let wake = |id: &ClaimId| {
             let list = wake_key(key, *id);
@@ -82,8 +82,8 @@ impl Redis {
         self.client.follow_up(key, &commands, deadline);
     }
 
-    /// Releases a grant for which the server cannot be asked about its replicas. The caller takes such an `error` to
-    /// mean that nothing was done. Best effort.
+    /// Releases a grant if `error` says that WAIT is denied or missing, because the caller then assumes that nothing
+    /// was granted. Best effort.
     fn give_back(&mut self, key: &Key, op: &Op, error: &StoreError, deadline: BootInstant) {
         if let (Op::Ask(request), StoreError::Refused(_) | StoreError::Config(_)) = (op, error) {
             let deadline = deadline.max(BootInstant::now() + timing::FINAL_RELEASE_TIMEOUT);
@@ -112,7 +112,7 @@ impl Redis {
         Ok(self.witnesses.with(key, |witnesses| witnesses.on_reply(op, sent, reply.now_ms, envelope, reply.said)))
     }
 
-    /// Runs the script, and again if it was put off for a grace that another key has already waited out.
+    /// Runs the script, and retries if the request was deferred for a promotion's grace that has passed on another key.
     fn call_with_shared_grace(&mut self, key: &Key, op: &Op, call: &Call, deadline: BootInstant) -> StoreResult<Value> {
         let value = self.call(key, op, call, deadline)?;
         let Some(promotion) = Promotion::in_reply(&value) else { return Ok(value) };
@@ -149,7 +149,7 @@ impl Redis {
         Ok((envelope, reply, script::detail(inner)))
     }
 
-    /// Records the claim's state after `result`. A failed release is sent again behind every request still in flight.
+    /// Records the claim's state after `result`. A failed release is sent again after every request still in flight.
     fn record_result(&mut self, key: &Key, op: &Op, call: &Call, result: &StoreResult<OpResult>) {
         let tells_state = self.claims.record_state(op, result);
         if !tells_state {
@@ -159,9 +159,8 @@ impl Redis {
             self.watch = Watch::Unset;
         }
         if matches!(op, Op::Drop { .. }) && result.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
-            // A request in flight then either runs before the release or finds its tombstone.
-            // Nobody will be there to handle NOSCRIPT, so the full script follows. The short form goes first: a server
-            // that finds the connection closed may not read that far.
+            // Resend the release, so that a request in flight runs before it or finds its tombstone. EVALSHA goes
+            // first, as the server may stop reading a closed connection. EVAL follows, as nobody will handle NOSCRIPT.
             let release = [call.by_name(), call.by_text()].map(|form| form.get_packed_command()).concat();
             self.client.post_behind_unanswered(key, &release);
         }

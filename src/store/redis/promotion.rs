@@ -1,8 +1,13 @@
-//! Makes the grace after a promotion pass once for the server, instead of once for each key.
+//! Makes the grace after a promotion pass once per server, instead of once per key.
 //!
-//! No key can say that it has passed: an ACL or a cluster may confine a client to the keys of its own lock. But all
-//! clients share the script cache. So one that has seen the grace pass caches a script that names the promotion, and
-//! the others call that script by its digest. If the cache is emptied, a key only waits for a grace of its own.
+//! Redis does not report when it was promoted, so the grace begins with a key's first request to the new master. There
+//! is no grace if the master has written too much for the promotion to be recent: 300 kB at the default grace, or more
+//! on a busy server. Time spent loading data uses up a grace, except for runs that saw the server loading.
+//!
+//! The end of the grace cannot be stored in a key: an ACL or a cluster may confine a client to the keys of its own
+//! lock. But all clients share the script cache. So a client that has seen the grace pass caches a script that names
+//! the promotion, and the others call that script by its digest. If the cache is emptied, a key only waits for a grace
+//! of its own.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -16,30 +21,30 @@ use super::layout::side_key;
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 
-/// A promotion after which the server has written too little to show how long ago it was.
+/// A promotion to master that may be recent, judging by how little the server has written since.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Promotion {
     /// The replication id, which is new with each promotion.
-    history: String,
-    /// Whether the grace of the key in question has passed.
+    replid: String,
+    /// Whether the grace has passed for the requested key.
     is_over: bool,
 }
 
 impl Promotion {
-    /// `None` unless `history` is a replication id.
-    pub(super) fn new(history: &str, is_over: bool) -> Option<Self> {
-        history.bytes().all(|byte| byte.is_ascii_hexdigit()).then(|| Self { history: history.into(), is_over })
+    /// Returns `None` unless `replid` is hexadecimal.
+    pub(super) fn new(replid: &str, is_over: bool) -> Option<Self> {
+        replid.bytes().all(|byte| byte.is_ascii_hexdigit()).then(|| Self { replid: replid.into(), is_over })
     }
 
-    /// The one that follows the [`Envelope`](super::recovery::Envelope) in a reply of the script.
+    /// Parses the promotion, if any, that follows the [`Envelope`](super::recovery::Envelope) in the script's reply.
     pub(super) fn in_reply(reply: &Value) -> Option<Self> {
-        let [Value::Array(_), .., history, Value::Int(left_ms)] = items(reply) else { return None };
-        Self::new(&text(history)?, *left_ms == 0)
+        let [Value::Array(_), .., replid, Value::Int(left_ms)] = items(reply) else { return None };
+        Self::new(&text(replid)?, *left_ms == 0)
     }
 
     fn script(&self, grace: Duration) -> String {
         let body = include_str!("lua/promotion.lua");
-        format!("local HISTORY = '{}'\nlocal GRACE = {}\n{body}", self.history, ms(grace))
+        format!("local HISTORY = '{}'\nlocal GRACE = {}\n{body}", self.replid, ms(grace))
     }
 
     /// The call that returns 1 if some client has seen `grace` pass.
@@ -69,12 +74,12 @@ impl Grace {
         self.length = length;
     }
 
-    /// How much is left at least for a request that is `sent` to a server that was last found loading at `loading_at`.
+    /// Returns the minimum grace left when a request is `sent`, counted from the last LOADING reply at `loading_at`.
     pub(super) fn least_left(&self, loading_at: Option<BootInstant>, sent: BootInstant) -> Duration {
         loading_at.map_or(Duration::ZERO, |at| (at + self.length).since(sent))
     }
 
-    /// Ends the grace of `key` if that of another key has passed, and returns whether it did.
+    /// Ends the grace of `key` if the promotion's grace has passed on another key. Returns whether it ended the grace.
     pub(super) fn end_early(
         &self,
         client: &mut Client,
@@ -86,7 +91,7 @@ impl Grace {
         !promotion.is_over && client.follow_up(key, &[lookup], deadline) == [Value::Int(1)]
     }
 
-    /// Tells the other keys, once, if the grace of `key` has passed.
+    /// Publishes through the script cache that the grace has passed on `key`, if it has. Does so once per promotion.
     pub(super) fn share_end(&mut self, client: &mut Client, key: &Key, promotion: &Promotion, deadline: BootInstant) {
         if promotion.is_over && self.shared_promotion.as_ref() != Some(promotion) {
             self.shared_promotion = Some(promotion.clone());

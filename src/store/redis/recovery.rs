@@ -10,6 +10,13 @@
 //! * Only a confirmed answer makes a witness. A master that is cut off would show holders that its successor never had.
 //! * A server that has just started or been promoted grants nothing new for a *grace*, which protects holders that
 //!   nobody waits behind. Holders that no witness can name get at least that time.
+//!
+//! A holder is not put back if the lease that the waiter last saw has run out, or if the key has no room for it. The
+//! first two waiters see the 100 oldest holders, and the others see eight. Further holders are only counted, and block
+//! the key until that many claims hold or have ended.
+//!
+//! If a lease expires before its command starts, the run needs proof that nobody held the key meanwhile. If the server
+//! has lost that proof, or the reply with it is lost, rlock exits 79 and runs nothing.
 
 #[cfg(test)]
 pub(crate) mod model;
@@ -29,33 +36,34 @@ use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 use crate::store::Recovery;
 
-/// How many holders every waiter is shown. The first two are shown more.
+/// How many holders the reply to any waiter lists. The first two waiters get more.
 pub(super) const SEEN_BY_ALL: usize = 8;
 /// The most arguments of an operation, its name included.
 const MOST_ARGS: usize = 7;
 /// A claim that has to be reclaimed without proof this many times in a row is given up: two holders may be taking
 /// turns.
 const MOST_UNPROVEN: u32 = 5;
-/// A holder checks its key every second. So if a claim stays stored for this long, any rival has met it.
+/// The time after which the count of unproven reclaims resets. Holders check their key every second, so any rival has
+/// noticed the claim by then.
 const SETTLED: Duration = Duration::from_millis(2500);
 
 /// Whose view a [`Witness`] is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WitnessKind {
-    /// A holder's, of itself.
+    /// A holder's view of its own entry.
     Own,
-    /// A waiter's.
+    /// A waiter's view of the holders that block it.
     Seen,
-    /// A waiter's, while holders were awaited.
+    /// A waiter's view, taken while the server was waiting for lost holders.
     Recovering,
 }
 
 /// What a client knows of a key's holders.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Witness {
-    /// Whose view it is.
+    /// Whether a holder or a waiter saw these holders.
     pub kind: WitnessKind,
-    /// When it was taken, on the server's clock.
+    /// When the client saw the holders, on the server's clock.
     pub seen_ms: u64,
     /// The number of holders.
     pub count: usize,
@@ -87,23 +95,23 @@ impl Call {
 /// Whether an operation found its claim lost, and put it back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reclaim {
-    /// It did not.
+    /// The operation did not restore the claim.
     #[default]
     None,
-    /// It did, during a grace.
+    /// The claim was restored during a grace, so nobody else can have held the key.
     Proven,
-    /// It did, and somebody else may have held the key meanwhile.
+    /// The claim was restored, but somebody else may have held the key meanwhile.
     Unproven,
 }
 
-/// What the script adds to the reply of an operation.
+/// The recovery information that the script adds to an operation's reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Envelope {
     /// If not zero, the refusal in the reply is not final: it is due to a recovery that lasts this long at most.
     pub put_off_ms: u64,
-    /// For an acquire request that was refused: how much longer holders are awaited, at most.
+    /// For a refused acquire request: how much longer, at most, the server waits for lost holders.
     pub awaited_ms: u64,
-    /// What became of the client's claim.
+    /// Whether the operation restored the client's lost claim.
     pub reclaim: Reclaim,
     /// Whether the key's claims are pinned against eviction.
     pub has_pins: bool,
@@ -116,7 +124,7 @@ pub struct Envelope {
 impl Envelope {
     /// Splits a reply into its envelope and the operation's reply. Any other value is passed on as it is.
     pub fn open(reply: &Value) -> (Self, &Value) {
-        // The server's mode follows, and two fields about a recent promotion.
+        // The trailing fields are read elsewhere: the server's mode, and two about a recent promotion.
         let [inner, tag, Value::Int(put_off), Value::Int(awaited), Value::Int(reclaim), pins, own, unwoken, ..] =
             items(reply)
         else {
@@ -147,7 +155,7 @@ impl Envelope {
     }
 }
 
-/// What a client remembers of its claims, whichever server it talks to.
+/// The holders that each of a client's claims last saw. Kept across a change of master.
 #[derive(Debug, Default)]
 pub struct Witnesses(HashMap<ClaimId, ClaimWitness>);
 
@@ -156,11 +164,11 @@ struct ClaimWitness {
     witness: Witness,
     /// For a holder: the end of its lease.
     ends: Option<BootInstant>,
-    /// When it was last reclaimed without proof, and how many times in a row.
+    /// When the claim was last reclaimed without proof, and how many times in a row.
     unproven: Option<(BootInstant, u32)>,
 }
 
-/// What a claim knew before a request.
+/// A claim's witness state before a request, for rolling back an unconfirmed reply.
 #[derive(Debug)]
 pub(super) struct Snapshot(ClaimId, Option<ClaimWitness>);
 
@@ -170,8 +178,8 @@ impl Witnesses {
         self.0.get(&id).filter(|known| known.ends.is_none_or(|ends| now < ends)).map(|known| &known.witness)
     }
 
-    /// Whether an owner's renewal has found another entry than the last reply showed. A claim that is put back after
-    /// its expiry holds since a new time.
+    /// Whether an owner's renewal shows that its claim expired and was restored unnoticed: the entry's start time
+    /// differs from the start time in the last reply.
     pub(super) fn has_missed_reclaim(&self, op: &Op, envelope: &Envelope, result: &OpResult) -> bool {
         let is_owner = matches!(op, Op::Renew(request) if request.number.is_some());
         let was_stored = matches!(result, OpResult::Renew(RenewResult::Renewed { restored: false, .. }));
@@ -185,13 +193,13 @@ impl Witnesses {
         Snapshot(id, self.0.get(&id).cloned())
     }
 
-    /// Forgets the answers that the claim has had since.
+    /// Rolls the claim's witness back to the snapshot, discarding what later replies showed.
     pub(super) fn restore(&mut self, Snapshot(id, known): Snapshot) {
         self.0.remove(&id);
         self.0.extend(known.map(|known| (id, known)));
     }
 
-    /// Whether an answer has since shown the claim holders or leases that it did not know.
+    /// Whether a reply since the snapshot has shown the claim a holder or a lease that it did not know.
     pub(super) fn has_new_holders(&self, Snapshot(id, known): &Snapshot) -> bool {
         let Some(ClaimWitness { witness, .. }) = self.0.get(id) else { return false };
         let (count, holders) =
@@ -204,7 +212,7 @@ impl Witnesses {
     }
 
     /// Records the reply to `op`, which was sent at `sent` and run at the server's `now_ms`. Returns the result for the
-    /// caller. A reply that puts the operation off must not be passed here.
+    /// caller. A reply that defers the operation (`put_off_ms`) must not be passed here.
     pub fn on_reply(
         &mut self,
         op: &Op,
@@ -247,7 +255,7 @@ impl Witnesses {
     }
 }
 
-/// The witnesses of each key, since a library's caller may use one claim id on several.
+/// Witnesses stored per key, because a library user may use one claim id on several keys.
 #[derive(Default)]
 pub(super) struct WitnessesByKey(HashMap<Key, Witnesses>);
 
@@ -256,7 +264,7 @@ impl WitnessesByKey {
         self.0.get(key)?.of(op.id(), sent)
     }
 
-    /// Runs `action` on the witnesses of `key`, and keeps them only if there are any.
+    /// Runs `action` on the witnesses of `key`, then removes the key's map entry if it is empty.
     pub(super) fn with<T>(&mut self, key: &Key, action: impl FnOnce(&mut Witnesses) -> T) -> T {
         let witnesses = self.0.entry(key.clone()).or_default();
         let result = action(witnesses);

@@ -15,18 +15,18 @@ use crate::key::Key;
 use crate::net::dial::Endpoint;
 use crate::store::{StoreError, StoreResult};
 
-/// A replica reports every second, and `lag` is a difference of whole seconds.
+/// The highest `lag` of a healthy replica: it reports every second, and `lag` is a difference of whole seconds.
 const USUAL_LAG: u64 = 2;
 
 /// The reply to `INFO replication`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Replication {
     /// The replication id, within which offsets can be compared.
-    pub(super) history: String,
+    pub(super) replid: String,
     pub(super) offset: u64,
-    /// It has had a replica lately, by default within the hour.
+    /// Whether the server has a replication backlog, and so had a replica recently (by default within the hour).
     pub(super) has_backlog: bool,
-    /// How many replicas are connected, their addresses, and those of them that have had their first copy.
+    /// How many replicas are connected. `endpoints` lists them all, and `replicas` only those past their initial sync.
     pub(super) connected: usize,
     pub(super) endpoints: Vec<Endpoint>,
     pub(super) replicas: Vec<Replica>,
@@ -34,21 +34,21 @@ pub(super) struct Replication {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Replica {
-    /// How much it has acknowledged.
+    /// The replication offset that the replica has acknowledged.
     pub(super) offset: u64,
-    /// For how long at least its report is overdue.
+    /// A lower bound on how long the replica's acknowledgement is overdue.
     pub(super) silence: Duration,
 }
 
-/// What a replica says when the client asks it.
+/// The result of querying a replica directly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Probe {
-    /// It has the master's writes up to this offset.
+    /// The replica has the master's writes up to this offset.
     Has(u64),
-    /// Nothing listens on its port.
+    /// Nothing listens on the replica's port.
     Closed,
     Silent,
-    /// It follows another master or does not tell, or this host could not ask.
+    /// The replica follows another master or gave no offset, or this host could not send the query.
     Unknown,
 }
 
@@ -57,7 +57,7 @@ impl Replication {
         let fields = || info.lines().filter_map(|line| line.split_once(':'));
         let field = |wanted| fields().find(|(name, _)| *name == wanted).map(|(_, value)| value);
         Some(Self {
-            history: field("master_replid").unwrap_or_default().into(),
+            replid: field("master_replid").unwrap_or_default().into(),
             offset: field("master_repl_offset")?.parse().ok()?,
             has_backlog: field("repl_backlog_active") == Some("1"),
             connected: field("connected_slaves")?.parse().ok()?,
@@ -66,12 +66,13 @@ impl Replication {
         })
     }
 
-    /// How many replicas there may be at least, even if all have been disconnected.
+    /// The number of replicas to assume: those online, but at least 1 if the backlog shows a recent replica.
     pub(super) fn least_replicas(&self) -> usize {
         self.replicas.len().max(self.has_backlog.into())
     }
 
-    /// Whether it sends its writes to replicas, or has lately. A service may feed them from a log of its own instead.
+    /// Whether the master replicates its writes, or did recently. A service such as MemoryDB feeds replicas from its
+    /// own log instead.
     pub(super) fn feeds_replicas(&self) -> bool {
         self.has_backlog || self.connected > 0
     }
@@ -81,7 +82,7 @@ impl Replication {
         self.replicas.iter().filter(|replica| replica.silence.is_zero() && replica.offset >= offset).count()
     }
 
-    /// How many replicas are worth waiting for.
+    /// Counts the replicas whose acknowledgements are not overdue.
     pub(super) fn responsive(&self) -> usize {
         self.replicas.iter().filter(|replica| replica.silence.is_zero()).count()
     }
@@ -94,7 +95,7 @@ impl Replica {
 
     /// Parses `ip=10.0.0.2,port=6379,state=online,offset=42,lag=0`.
     fn parse(text: &str) -> Option<Self> {
-        // Redis reads two clocks for it, so it is -1 for a moment in each second.
+        // Clamp `lag` to 0: Redis computes it from two clocks, so it is briefly -1 in each second.
         let lag = part(text, "lag=")?.parse::<i64>().ok()?.max(0).unsigned_abs();
         let offset = part(text, "offset=")?.parse().ok()?;
         part(text, "state=").is_none_or(|state| state == "online").then(|| Self::new(offset, lag))
@@ -110,38 +111,39 @@ fn part<'a>(text: &'a str, start: &str) -> Option<&'a str> {
 }
 
 impl Client {
-    /// `None` if the server lacks or denies INFO.
+    /// Reads `INFO replication`. Returns `None` if the server lacks or denies INFO.
     pub(super) fn replication(&mut self, deadline: BootInstant) -> StoreResult<Option<Replication>> {
         let reply = self.after_write(cmd("INFO").arg("replication"), deadline)?;
         Ok(reply.ok().and_then(|reply| Replication::parse(&text(&reply)?)))
     }
 
-    /// [`Self::replication`], and in the same round trip how many replicas have this connection's writes, as far as
-    /// the server tells within `patience`.
+    /// Pipelines [`Self::replication`] with WAIT. Also returns how many replicas acknowledged this connection's writes
+    /// within `timeout`.
     pub(super) fn replication_and_copies(
         &mut self,
         count: usize,
-        patience: Duration,
+        timeout: Duration,
         deadline: BootInstant,
     ) -> StoreResult<(Option<Replication>, usize)> {
-        let commands = [cmd("INFO").arg("replication").clone(), wait(count, patience)];
+        let commands = [cmd("INFO").arg("replication").clone(), wait(count, timeout)];
         let replies = self.request_after_write(None, deadline, &mut |connection| connection.pipeline(&commands))?;
         let copies = redis::from_redis_value_ref(&replies[1]).unwrap_or(0);
         Ok((text(&replies[0]).and_then(|info| Replication::parse(&info)), copies))
     }
 
-    /// Waits up to `patience` for `count` replicas to have this connection's writes, and returns how many do.
+    /// Waits up to `timeout` for `count` replicas to have this connection's writes, and returns how many do.
     pub(super) fn acknowledged(
         &mut self,
         count: usize,
-        patience: Duration,
+        timeout: Duration,
         deadline: BootInstant,
     ) -> StoreResult<Result<usize, Obstacle>> {
-        let reply = self.after_write(&wait(count, patience), deadline)?;
+        let reply = self.after_write(&wait(count, timeout), deadline)?;
         Ok(reply.and_then(|reply| redis::from_redis_value(reply).map_err(|_| Obstacle::Lacking)))
     }
 
-    /// Any error reply is an obstacle, since hosted servers have their own words for a missing command.
+    /// Sends `command` on the connection of the last write. Any error reply counts as an unusable command, because
+    /// hosted servers word that error in their own ways.
     pub(super) fn after_write(&mut self, command: &Cmd, deadline: BootInstant) -> StoreResult<Result<Value, Obstacle>> {
         let mut send = |connection: &mut Connection| match command.query(connection) {
             Err(err) if err.code().is_some() => Ok(Err(errors::obstacle(&err).unwrap_or(Obstacle::Lacking))),
@@ -165,12 +167,12 @@ impl Client {
         Err(StoreError::NotReplicated(format!("{}: {what}; check the replicas", self.name())))
     }
 
-    /// Asks a replica how much of `history` it has.
-    pub(super) fn probe(mut self, history: &str, deadline: BootInstant) -> Probe {
+    /// Queries a replica for its offset in the replication stream `replid`.
+    pub(super) fn probe(mut self, replid: &str, deadline: BootInstant) -> Probe {
         let query = |connection: &mut Connection| cmd("INFO").arg("replication").query::<String>(connection);
         match self.request((Purpose::Replicate, None), deadline, query) {
             Ok(info) => {
-                let own = Replication::parse(&info).filter(|own| own.history == history);
+                let own = Replication::parse(&info).filter(|own| own.replid == replid);
                 own.map_or(Probe::Unknown, |own| Probe::Has(own.offset))
             }
             Err(_) if self.is_port_closed() => Probe::Closed,
@@ -180,9 +182,9 @@ impl Client {
     }
 }
 
-fn wait(count: usize, patience: Duration) -> Cmd {
+fn wait(count: usize, timeout: Duration) -> Cmd {
     // A timeout of zero would block forever.
-    cmd("WAIT").arg(count).arg(ms(patience).max(1)).clone()
+    cmd("WAIT").arg(count).arg(ms(timeout).max(1)).clone()
 }
 
 #[cfg(test)]

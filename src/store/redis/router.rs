@@ -1,4 +1,12 @@
 //! The Redis store: sends each request to the master that has its key, and follows when that changes.
+//!
+//! Every new connection to a master named by sentinels checks its role. A replaced master accepts writes until it is
+//! demoted, so the sentinels are queried again after a failure, and whenever their reply is older than `TOPOLOGY_TTL`.
+//! While no sentinel replies, runs that know the master continue as long as all its replicas reply, and new runs exit
+//! 69. READONLY from a demoted master never counts as a lost lock: the request goes to the new master.
+//!
+//! `SENTINEL FAILOVER` does not pause the old master, so for some seconds there are two, and no lock is requested while
+//! a sentinel reports a failover. A plain `CLUSTER FAILOVER` pauses the old master, and loses nothing.
 
 mod confirm;
 mod direct;
@@ -29,10 +37,10 @@ use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
 use crate::store::{Options, StoreError, StoreResult};
 
-/// How long the sentinels' answer is trusted: a replaced master takes writes until they get round to demoting it. Less
-/// than the shortest renewal interval (2 s / 3), so that every renewal goes to the current master.
-const TRUSTED: Duration = Duration::from_millis(500);
-/// The most that silent sentinels delay a request to a master that works.
+/// How long the sentinels' reply is cached: a replaced master takes writes until they demote it. Less than the shortest
+/// renewal interval (2 s / 3), so that every renewal goes to the current master.
+const TOPOLOGY_TTL: Duration = Duration::from_millis(500);
+/// The longest that unresponsive sentinels may delay a request to a working master.
 const LONGEST_CHECK: Duration = Duration::from_millis(250);
 /// The pause before each try of one request, in milliseconds. The first redirect is followed at once; more mean that a
 /// slot is on the move, which usually takes milliseconds.
@@ -45,25 +53,26 @@ struct Router {
     name: String,
     /// The URL names one server, and nothing has shown that there are others.
     is_direct: bool,
-    /// That server is in cluster mode, and has been asked for the others.
+    /// Whether the URL's server has reported cluster mode, and the lookup of the other nodes is done.
     has_sought_cluster: bool,
     deployment: Deployment,
     options: Options,
     grace: Duration,
     cancel: Cancel,
-    /// Created at the first request, because that can fail.
+    /// Finds the masters. Created on the first request, because creating it can fail.
     discovery: Option<Discovery>,
     topology: Topology,
     /// When the topology was last asked for.
     checked: BootInstant,
-    /// That has failed.
+    /// Whether the last topology query failed.
     is_unanswered: bool,
     trust: Trust,
     /// The last operation was an acquire request, and was held back from a master that is being replaced.
     is_failing_over: bool,
-    /// A claim without a process was requested, which could not reclaim a grant from a master that is being replaced.
+    /// Whether to query every sentinel instead of a majority. Set for a claim without a process, which could not
+    /// reclaim a grant that a failover loses.
     queries_all: bool,
-    /// An answer counts only with evidence that it came from the current master.
+    /// Whether a reply is accepted only with evidence that it came from the current master.
     confirms: bool,
     memory: Memory,
     /// The masters that were used, the most recent first.
@@ -73,11 +82,11 @@ struct Router {
 /// Whether the next request asks for the topology first.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Trust {
-    /// Only if it is old, or the master's connection was lost.
+    /// Refresh the topology only if it is stale, or the master's connection was lost.
     Usual,
-    /// Yes: a request has failed.
+    /// Refresh the topology, because a request has failed.
     Suspect,
-    /// No: asking took so long that it may be why the last request failed.
+    /// Skip the refresh: the last refresh was so slow that it may have caused the request to fail.
     Blind,
 }
 
@@ -116,7 +125,7 @@ impl Router {
 
     /// The client of the master at `endpoint`, which becomes the most recent.
     fn node(&mut self, endpoint: &Endpoint) -> &mut Redis {
-        // What the claims have seen goes with them to a new master.
+        // Move the witnesses (the holders that each claim last saw) to the selected master.
         let witnesses = self.nodes.first_mut().map(|node| mem::take(&mut node.witnesses));
         if let Some(at) = self.nodes.iter().position(|node| node.client.url().endpoint == *endpoint) {
             self.nodes[..=at].rotate_right(1);
@@ -152,7 +161,8 @@ impl Router {
         let found = found?;
         if found.epoch >= least_epoch {
             let new = found.masters();
-            // The most recent node stays, without its connections: its successor inherits its round trip.
+            // Keep the most recent node even if it was replaced, but disconnect it. Its successor inherits its
+            // round-trip estimate.
             let is_master = |node: &Redis| new.contains(&node.client.url().endpoint);
             let others = self.nodes.split_off(self.nodes.len().min(1));
             if let Some(node) = self.nodes.first_mut().filter(|node| !is_master(node)) {
@@ -164,8 +174,8 @@ impl Router {
         Ok(())
     }
 
-    /// The master of `slot`. Checking a known one takes only part of the time until `deadline`, and may fail: a lock
-    /// must outlive the sentinels.
+    /// Returns the master of `slot`. Rechecking a cached master uses only part of the time until `deadline`, and
+    /// ignores failures, so that a lock survives an outage of the sentinels.
     fn locate(&mut self, slot: u16, deadline: BootInstant) -> StoreResult<Endpoint> {
         let trust = mem::replace(&mut self.trust, Trust::Usual);
         if let Some(master) = self.topology.master(slot) {
@@ -173,9 +183,9 @@ impl Router {
             let checked = if trust == Trust::Blind || deadline.left().is_zero() {
                 Ok(())
             } else if trust == Trust::Suspect || self.nodes.iter().any(is_lost) {
-                // Any epoch counts here: sentinels that were set up anew start again at 0.
+                // Accept any epoch here: sentinels that were set up again restart at 0.
                 self.refresh(0, BootInstant::now() + deadline.left() / 2)
-            } else if self.follows_master() && BootInstant::now().since(self.checked) > TRUSTED {
+            } else if self.follows_master() && BootInstant::now().since(self.checked) > TOPOLOGY_TTL {
                 self.refresh(self.topology.epoch, BootInstant::now() + LONGEST_CHECK.min(deadline.left() / 3))
             } else {
                 Ok(())
@@ -201,8 +211,8 @@ impl Router {
         self.route_request(key, false, deadline, send)
     }
 
-    /// [`Router::route`]. An acquire request is held back from a master that is being replaced: its successor may miss
-    /// the grant.
+    /// Implements [`Router::route`]. An acquire request is held back from a master that is being replaced: its
+    /// successor may miss the grant.
     ///
     /// Only the sentinel that leads a failover knows of it before the promotion, and it may not be among those asked.
     /// The successor's grace covers that: the holder follows the sentinels and reclaims there.
@@ -273,7 +283,7 @@ impl Router {
     }
 }
 
-/// A master that is short of replicas may be about to be replaced, or may just have been promoted.
+/// Makes `NotReplicated` retryable: a master with too few replicas may be about to be replaced, or newly promoted.
 fn worth_a_retry(error: StoreError) -> StoreError {
     match error {
         StoreError::NotReplicated(text) => StoreError::Indeterminate(text),

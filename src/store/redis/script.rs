@@ -22,7 +22,8 @@ use crate::text::cut;
 
 pub use super::layout::{LONGEST_VALUE, MARKER, Stored, entry_text, key_of, parse_entry, side_key, wake_key};
 
-/// The script. Each part uses those before it.
+/// The source of the Lua lock script. Each part uses the parts before it. Any edit, even to a comment, changes
+/// [`SHA1`].
 pub const SOURCE: &str = concat!(
     include_str!("lua/jobs.lua"),
     include_str!("lua/log.lua"),
@@ -48,12 +49,11 @@ pub(super) fn lock_keys(key: &Key) -> impl Iterator<Item = String> {
     keys.into_iter().filter(move |name| *name != wake_key(key, id)).chain(others)
 }
 
-/// The `EVAL` command that makes `call`, of a script with this `source`, on a cluster node that is importing the slot of
-/// `key`.
+/// Rewrites `call`, a call of the script `source`, as an `EVAL` for a cluster node that is importing the slot of `key`.
 pub(super) fn for_importing(source: &str, key: &str, call: &Cmd) -> Cmd {
     let mut command = redis::cmd("EVAL");
     command.arg([include_str!("lua/importing.lua"), source].concat()).arg(1).arg(key);
-    // What follows the verb and the script.
+    // Copy the key count, keys and arguments, skipping the command name and the script.
     for arg in call.args_iter().skip(2) {
         if let Arg::Simple(arg) = arg {
             command.arg(arg);
@@ -72,7 +72,7 @@ pub struct Call {
 }
 
 impl Call {
-    /// The call for `op` on `key`. A record is a list of JSON members, as in [`entry_text`].
+    /// The call for `op` on `key`. The claim's metadata (`record`) is a list of JSON members, as in [`entry_text`].
     pub fn of(key: &Key, op: &Op) -> Self {
         let sides = ["queue", "waiters", "holders", "token", "gone", "log", "index"].map(|name| side_key(key, name));
         let logs = ["log-open", "log-totals", "log-minor", "log-failed"].map(|name| side_key(key, name));
@@ -104,10 +104,10 @@ impl Call {
         call
     }
 
-    /// Sets the bounds of the log, and the note to add to it.
+    /// Sets the log's retention, and the entry to append to the log, if any.
     #[must_use]
     pub fn logging(self, retention: Retention, note: Option<&LogEntry>) -> Self {
-        // The result goes first, where the script can cut it off.
+        // Put `result` first in the JSON, so that the script can strip it with a pattern.
         let rest = |note: &LogEntry| LogEntry { result: None, ..note.clone() }.to_json();
         let note = note.map(|note| format!(r#"{{"result":"{}",{}"#, word(note.result), &rest(note)[1..]));
         Self { retention, note: note.unwrap_or_default(), ..self }
@@ -174,7 +174,7 @@ pub fn read(op: &Op, value: &Value) -> Result<ScriptReply, String> {
     decode(items(value)).ok_or_else(|| format!("unexpected reply from the server: {}", cut(&quoted(), MOST_SHOWN)))
 }
 
-/// What the reply says besides its result.
+/// Decodes the extra detail of a reply, if any: the assigned slot, or the metadata of the superseding claim.
 #[doc(hidden)]
 pub fn detail(value: &Value) -> Option<Detail> {
     let fields = items(value);

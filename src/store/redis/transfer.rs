@@ -20,7 +20,7 @@ use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 const SOURCE: &str = include_str!("lua/merge.lua");
-/// The numbers of the side keys among the script's KEYS.
+/// The index of the first side key in the script's KEYS.
 const FIRST: u8 = 2;
 const SECOND: u8 = 3;
 
@@ -28,7 +28,7 @@ fn on_side(command: &str, key: &Key, name: &str) -> Cmd {
     cmd(command).arg(side_key(key, name)).clone()
 }
 
-/// The stored record has its leading comma.
+/// Returns the highest build's metadata from `reply`, without the leading comma that it is stored with.
 fn build_in(reply: &Value) -> Option<String> {
     text(reply).map(|tail| tail.trim_start_matches(',').into())
 }
@@ -40,7 +40,7 @@ impl Client {
         Ok(Work { once: self.records_in(key, &records)?, build: build_in(&build) })
     }
 
-    /// The next run that adds an ID trims the records.
+    /// Merges imported `--once` records into the stored records. Leaves trimming to the next run that adds an ID.
     pub(super) fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
         self.update(key, &[ONCE_KEY], deadline, |client| {
             let [reply] = client.read_sides(key, &[on_side("HVALS", key, ONCE_KEY)], deadline)?;
@@ -72,7 +72,8 @@ impl Client {
         })
     }
 
-    /// Every new failure changes the totals, so they guard the stream of failures too.
+    /// Merges `imported` into the stored totals and failures. Only the totals are checked for concurrent changes,
+    /// because every new failure changes them too.
     pub(super) fn merge_totals(
         &mut self,
         key: &Key,
@@ -91,7 +92,7 @@ impl Client {
         })
     }
 
-    /// Stores the change that `decide` returns, and starts over if a run has come in between.
+    /// Stores the change that `decide` returns with a compare-and-swap, and retries if a run has changed the data.
     fn update(
         &mut self,
         key: &Key,
@@ -117,7 +118,7 @@ impl Client {
         Ok(())
     }
 
-    /// In a script if this user may run one, since a proxy may send a plain read to another shard.
+    /// Reads side keys, in a script if the user may run scripts, since a proxy may send a plain read to another shard.
     fn read_sides<const N: usize>(
         &mut self,
         key: &Key,
@@ -160,7 +161,7 @@ fn writes_of(mut totals: Totals, retention: Retention) -> Vec<Json> {
     writes
 }
 
-/// To Lua, both a null and a zero are true.
+/// Recursively removes null members and a zero `due_ms`, both of which Lua would treat as true.
 fn remove_unset(value: &mut Json) {
     let Some(members) = value.as_object_mut() else { return };
     members.retain(|name, value| !(value.is_null() || name == "due_ms" && *value == 0));

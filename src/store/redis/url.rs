@@ -17,19 +17,19 @@ use crate::text::{decode_path, quoted};
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct RedisUrl {
     pub(super) endpoint: Endpoint,
-    /// A new connection starts in database 0.
+    /// The database to select. A new connection starts in database 0.
     pub(super) db: u32,
     pub(super) user: Option<String>,
     pub(super) password: Option<String>,
-    /// The files that the URL names, if the connection is encrypted.
+    /// The TLS files that the URL names, or `None` for an unencrypted connection.
     pub(super) tls: Option<TlsFiles>,
     pub(super) access: Access,
 }
 
 const PORT: u16 = 6379;
-/// The parameter is not named, since it may be the rest of the password.
+/// The error for a bad parameter after `password`. It omits the parameter, which may be the rest of the password.
 pub(super) const AFTER_PASSWORD: &str = "has an unusable parameter after `password`; in a password, write `&` as `%26`";
-/// The kernel's 108 bytes, less the terminating NUL.
+/// The maximum length of a unix socket's path: the kernel's 108 bytes, less the terminating NUL.
 const LONGEST_SOCKET: usize = 107;
 
 impl RedisUrl {
@@ -40,7 +40,7 @@ impl RedisUrl {
 
     /// Parses the part after `rediss://`. The error completes the sentence "the URL …".
     pub(crate) fn parse_tls(rest: &str) -> Result<Self, String> {
-        // The spelling of the redis crate and of its relatives.
+        // Accept `#insecure`, with which the redis crate and related clients turn off verification.
         let Some(rest) = rest.strip_suffix("#insecure") else {
             return Self::of(UrlParts::split(rest)?, Some(TlsFiles::default()));
         };
@@ -81,7 +81,7 @@ impl RedisUrl {
         Ok(url)
     }
 
-    /// Takes a parameter for TLS, or checks that any other can be ignored.
+    /// Applies a TLS parameter of the URL. Any other parameter is an error unless it is safe to ignore.
     fn set_tls(&mut self, name: &str, value: &str) -> Result<(), String> {
         let is_known = if name == "ssl_cert_reqs" {
             self.access.tls.set("", "tls-insecure", insecure_by_cert_reqs(value)?)?
@@ -128,7 +128,7 @@ impl RedisUrl {
         self.password.is_some() || options.password_file.is_some() || self.access.password_command.is_some()
     }
 
-    /// [`acl::command`] for this user and database.
+    /// Builds the ACL SETUSER command for this URL's user and database. See [`acl::command`].
     pub(super) fn acl_command(
         &self,
         routing: &'static str,
@@ -136,7 +136,7 @@ impl RedisUrl {
         subcommands: &[String],
         options: &Options,
     ) -> Result<String, Error> {
-        // A user without a password may really be a password: redis-cli reads redis://WORD@HOST so.
+        // Hide a user name that has no password: redis-cli reads the WORD in redis://WORD@HOST as a password.
         let user = if self.gets_password(options) { self.user.as_deref() } else { None };
         acl::command(user, self.db, routing, glob, subcommands, options)
     }
@@ -189,7 +189,7 @@ fn parse_db(text: &str) -> Result<u32, String> {
     if text.is_empty() { Ok(0) } else { digits(text).ok_or_else(|| "has a database that is not a number".into()) }
 }
 
-/// The parameter is for other clients: rlock chooses the protocol for each connection.
+/// Validates the `protocol` parameter of other clients. rlock ignores the value, and chooses per connection.
 fn check_protocol(text: &str) -> Result<(), String> {
     if matches!(text, "2" | "3" | "resp2" | "resp3") {
         Ok(())

@@ -1,4 +1,14 @@
 //! Waits for a wake-up with BLPOP, or polls where a proxy does not let that through.
+//!
+//! A release wakes the next waiter at once. Waiters also repeat their request, at intervals that `timing.rs` derives. A
+//! waiter that does so less often than every 3 s loses its place if its wake-up is lost. After a signal, a waiter needs
+//! a new connection to leave the queue at once; otherwise its place expires.
+//!
+//! A dead waiter keeps its place for up to 10 s, and until then blocks even a shared run behind it. If its turn comes
+//! in that time, it delays the others by 3 s. Several dead waiters together cost at most 13 s.
+//!
+//! A queued waiter that then hits `maxclients` keeps waiting for its `--wait`, though it may lose its place. Over TLS
+//! the server gives no reason for the refusal, so `--store-timeout` applies.
 
 mod holders;
 mod watch;
@@ -81,7 +91,7 @@ impl Redis {
                 return if due.is_some() { Ok(due) } else { sleep(&self.cancel, until).map(|()| None) };
             }
             let block = if holds { rest.min(timing::HOLDER_CHECK) } else { rest };
-            // A silent server must be noticed while there is time to reclaim on its successor.
+            // Holders use a short timeout, to notice a silent server while there is time to reclaim on its successor.
             let deadline = if holds { until.min(self.check_ends()) } else { until };
             if let Some(woken) = self.pop(claims, holds, block, deadline)? {
                 return Ok(Some(woken));
@@ -106,7 +116,7 @@ impl Redis {
         let key = claims.first().map(|(key, _)| *key);
         let mut blpop = cmd("BLPOP");
         blpop.arg(&lists).arg(format!("{:.3}", block.as_secs_f64()));
-        // During an outage, a closed connection says nothing about BLPOP.
+        // Count a closed connection against BLPOP only if the client was connected, since an outage closes it too.
         let was_up = self.client.is_connected();
         let mut failure = None;
         let pop = |connection: &mut Connection| blpop.query(connection).inspect_err(|err| failure = Some(err.clone()));
@@ -119,7 +129,7 @@ impl Redis {
             self.warn_of_old_server(until);
         }
         if !self.facts.is_sharded() && failure.as_ref().is_some_and(errors::is_cross_slot) {
-            // The router's next wait names one slot at a time.
+            // After CROSSSLOT, make the router wait on one hash slot at a time.
             self.facts.note_sharded();
             return Ok(Some(claims[0].1));
         }
@@ -139,11 +149,11 @@ impl Redis {
         Ok(Some(claims[at.unwrap_or_default()].1))
     }
 
-    /// Stands in for BLPOP. A waiter retries at `until` anyway. Each holder is woken once per refresh, so that it
-    /// renews and learns whether it was revoked.
+    /// Waits by sleeping when BLPOP is unavailable. A waiter retries at `until` anyway. Each holder is woken once per
+    /// refresh, so that it renews and learns whether it was revoked.
     fn poll(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         self.client.close_listener();
-        // A longer rest was meant for a waiter that gets wake-ups.
+        // End the wait early if its length assumed wake-ups, so that the waiter switches to the polling interval.
         if let Some((id, position)) = self.claims.position(claims)
             && until.left() > timing::rest(position, None) + LEAST_WAIT
         {
@@ -151,7 +161,7 @@ impl Redis {
         }
         let holds = |id: &ClaimId| self.claims.holds(*id);
         let mut holders: Vec<_> = claims.iter().map(|(_, id)| *id).filter(holds).collect();
-        // The caller lists them in a different order each time.
+        // Sort the holders for a stable rotation: the caller lists them in a different order each time.
         holders.sort_unstable();
         let pause = timing::REFRESH.checked_div(u32::try_from(holders.len()).unwrap_or(u32::MAX));
         let Some(due) = pause.map(|pause| BootInstant::now() + pause).filter(|due| *due < until) else {

@@ -52,7 +52,7 @@ pub(in crate::store::redis) fn rule(user: &str, key: Option<&Key>, purpose: Purp
     let user = quoted(user);
     let keyless = |commands: &str| format!("ACL SETUSER {user} '+{}'", commands.replace(' ', "' '+"));
     let commands = match purpose {
-        // AUTH needs no permission.
+        // Only SELECT needs a permission at login; AUTH is always allowed.
         Purpose::Login => return format!("ACL SETUSER {user} +select"),
         Purpose::FindMaster => return keyless(SENTINEL),
         Purpose::CheckRole => return keyless(ROLE),
@@ -112,7 +112,7 @@ mod tests {
     fn the_rule_names_what_the_scripts_call() {
         for (source, names, beside) in [(script::SOURCE, SCRIPT, ""), (foreign::REMOVE, REMOVAL, "eval")] {
             let calls = source.split("call('").skip(1).filter_map(|rest| rest.split('\'').next());
-            // Locks work without MEMORY. They do without INFO, except on a quorum, which says so itself.
+            // INFO and MEMORY are optional. Only a quorum requires INFO, and has its own error for it.
             let called: BTreeSet<_> =
                 calls.filter(|name| !["INFO", "MEMORY"].contains(name)).map(str::to_ascii_lowercase).collect();
             let named: BTreeSet<_> = names.split_whitespace().filter(|name| *name != beside).map(Into::into).collect();

@@ -10,7 +10,7 @@ use crate::clock::BootInstant;
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::TlsFailure;
 
-/// The largest reply, in bytes: enough for over ten thousand waiters with full records.
+/// The largest reply, in bytes: enough for over ten thousand waiters with full metadata.
 const LARGEST_REPLY: usize = 16 << 20;
 /// The most lines in one reply. A line of a few bytes parses into a 56-byte value.
 const MOST_LINES: usize = 1 << 20;
@@ -26,7 +26,7 @@ pub(in crate::store::redis) struct Connection {
     owed: Option<usize>,
     /// A push arrived among the replies to the last request.
     pub(in crate::store::redis) has_skipped_push: bool,
-    /// When the last replies were awaited.
+    /// When the client last began to read replies on this connection.
     pub(in crate::store::redis) used_at: BootInstant,
     /// How long the last answered request took.
     pub(in crate::store::redis) round_trip: Option<Duration>,
@@ -75,7 +75,7 @@ impl Connection {
     /// Waits until the server pushes a message or closes the connection.
     pub(in crate::store::redis) fn await_push(&mut self, until: BootInstant) -> Result<(), Abort> {
         self.stream.listen_until(until);
-        // Polling the socket would miss a push that the parser buffered with the last reply.
+        // Read through the parser: polling the socket would miss a push that was buffered with the last reply.
         let _ = self.parser.parse_value(BoundedReader { stream: &mut self.stream, bytes: 0, lines: 0 });
         self.aborted().map_or(Ok(()), Err)
     }
@@ -151,7 +151,7 @@ impl ConnectionLike for Connection {
     }
 
     fn req_packed_commands(&mut self, request: &[u8], offset: usize, count: usize) -> RedisResult<Vec<Value>> {
-        // Closed until the last reply is read: half a request or half a reply leaves the connection unusable.
+        // The connection counts as closed until the last reply is read: a partial request or reply makes it unusable.
         if !self.is_open {
             return Err(io::Error::from(io::ErrorKind::NotConnected).into());
         }

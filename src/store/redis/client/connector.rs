@@ -1,4 +1,7 @@
 //! Opens a connection, logs in and selects the database, all within one deadline.
+//!
+//! The host name is resolved for each new connection. A working connection is kept even if the name has moved. An
+//! address that stops replying, or turns out to be a replica, is tried last from then on.
 
 use std::io::{self, Read as _, Write as _};
 use std::time::Duration;
@@ -26,10 +29,11 @@ use crate::store::{Options, StoreError, StoreResult, policy};
 const TLS_HELLO: &[u8] = b"\x16\x03\x01\x00\x04\x01\x00\x00\x00";
 /// The first bytes of a TLS alert record and of a handshake record.
 const TLS_REPLIES: [[u8; 2]; 2] = [*b"\x15\x03", *b"\x16\x03"];
-/// After this long, a first handshake may be waiting for a plain port. It exceeds a round trip around the world.
+/// How long the first TLS handshake may stall before probing for a plain-text port. Exceeds a round trip around the
+/// world.
 const TLS_SILENCE: Duration = Duration::from_millis(400);
 const TLS_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a login that outlasts its try may still be answered. A server that has to look up a token can be slow.
+/// How long a timed-out login is kept in case its reply still arrives. A server may be slow to look up an auth token.
 const LONGEST_LOGIN: Duration = Duration::from_secs(10);
 
 /// Opens logged-in connections to one server.
@@ -43,7 +47,7 @@ pub(super) struct Connector {
     pub(super) peer: Peer,
     /// The host has refused the last connection.
     pub(super) is_port_closed: bool,
-    /// The server has refused a connection for its `maxclients`, since this was last taken.
+    /// Whether the server has refused a connection for `maxclients` since this flag was last cleared.
     pub(super) was_full: bool,
     options: Options,
     dialer: Dialer,
@@ -53,7 +57,7 @@ pub(super) struct Connector {
     /// The password sent at the last login.
     password: Option<String>,
     password_source: PasswordSource,
-    /// A login that was not answered within its try, and when it was sent.
+    /// The connection of a login that timed out, and when the login was sent.
     slow_login: Option<(Connection, BootInstant)>,
 }
 
@@ -101,7 +105,8 @@ impl Connector {
         self.dialer.next_address();
     }
 
-    /// No request goes out before the login is accepted: it would run as the default user, or in database 0.
+    /// Connects and logs in. Waits for the login's reply, because a request pipelined after a failed login would run as
+    /// the default user, or in database 0.
     pub(super) fn connect(&mut self, deadline: BootInstant) -> StoreResult<Connection> {
         let (mut connection, mut replies) = match self.finish_slow_login(deadline) {
             Some(answered) => answered,
@@ -152,7 +157,7 @@ impl Connector {
         commands
     }
 
-    /// The connection and the replies of an earlier try's login, if those have arrived since.
+    /// Resumes a login that timed out. Returns its connection and replies if the replies have arrived since.
     fn finish_slow_login(&mut self, deadline: BootInstant) -> Option<(Connection, Vec<Value>)> {
         self.slow_login.take_if(|(_, sent)| BootInstant::now().since(*sent) > LONGEST_LOGIN);
         let (mut connection, _) = self.slow_login.take_if(|(connection, _)| connection.is_stale())?;
@@ -188,7 +193,8 @@ impl Connector {
         Ok(stream)
     }
 
-    /// A plain port never answers a TLS hello, so a server that is silent from the start also gets a plain PING.
+    /// Performs the TLS handshake. If a server that has never replied stalls, probes it with a plain PING, because a
+    /// plain-text port ignores a TLS hello.
     fn handshake(&mut self, stream: &mut Stream, deadline: BootInstant) -> io::Result<()> {
         let soon = BootInstant::now() + TLS_SILENCE;
         if !self.has_answered && soon < deadline {
@@ -206,7 +212,7 @@ impl Connector {
         stream.handshake(deadline)
     }
 
-    /// The first bytes of the reply to `request` on a connection of its own.
+    /// Sends `request` on a separate connection, and returns the first two bytes of the reply.
     fn probe(&mut self, request: &[u8], deadline: BootInstant) -> Option<[u8; 2]> {
         let deadline = deadline.min(BootInstant::now() + TLS_PROBE_TIMEOUT);
         let mut stream = self.dialer.dial(deadline).ok()?;
@@ -215,8 +221,8 @@ impl Connector {
         stream.write_all(request).and_then(|()| stream.read_exact(&mut reply)).ok().map(|()| reply)
     }
 
-    /// Probes, once, a server that accepts connections but has never answered: most TLS servers just hang up on plain
-    /// text.
+    /// Whether the server expects TLS. Probes, once, a server that accepts connections but has never answered: most TLS
+    /// servers just hang up on plain text.
     pub(super) fn wants_tls(&mut self, deadline: BootInstant) -> bool {
         if self.has_answered || self.tls.is_some() || self.probed != Some(false) {
             return false;
@@ -225,7 +231,7 @@ impl Connector {
         self.probe(TLS_HELLO, deadline).is_some_and(|reply| TLS_REPLIES.contains(&reply))
     }
 
-    /// `role` is the reply to ROLE. Where that command is missing, INFO tells.
+    /// Fails unless `role`, the reply to ROLE, shows a master. Falls back to INFO if the server lacks ROLE.
     fn check_role(&self, role: Value, connection: &mut Connection) -> StoreResult<()> {
         let is_master = match role.extract_error() {
             Err(err) if errors::obstacle(&err) == Some(Obstacle::Lacking) => {

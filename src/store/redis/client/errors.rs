@@ -16,17 +16,17 @@ pub(in crate::store::redis) const BYPASS_PROXY: &str = "if that is a proxy, name
 const LONGEST_MESSAGE: usize = 200;
 const WITHHELD: &str = "its message is not shown, since it may contain the password";
 
-/// What an error reply means for us.
+/// The category of an error reply, which decides how it is handled.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Meaning {
+enum ErrorClass {
     Retry,
     /// This server is full or no longer the right one; a new connection may reach a better one.
     Reconnect,
-    NoRight,
+    NoPermission,
     NoLogin,
     BadLogin,
     Denied,
-    InTheWay,
+    WrongType,
     CrossSlot,
     TooOld,
     NoCommand,
@@ -36,18 +36,18 @@ enum Meaning {
 
 const FULL: &str = "max number of clients";
 
-/// Each meaning with its error codes, and the phrases that identify it under the generic code `ERR`.
-const MEANINGS: [(Meaning, &[&str], &[&str]); 9] = [
-    (Meaning::Reconnect, &["READONLY", "MOVED", "ASK", "UNBLOCKED", "MASTERDOWN"], &[FULL]),
-    (Meaning::NoRight, &["NOPERM"], &[]),
+/// Each error class with its error codes, and the phrases that identify it under the generic code `ERR`.
+const ERROR_CLASSES: [(ErrorClass, &[&str], &[&str]); 9] = [
+    (ErrorClass::Reconnect, &["READONLY", "MOVED", "ASK", "UNBLOCKED", "MASTERDOWN"], &[FULL]),
+    (ErrorClass::NoPermission, &["NOPERM"], &[]),
     // Before login, the server rejects requests of more than ten arguments as a protocol error.
-    (Meaning::NoLogin, &["NOAUTH"], &["unauthenticated"]),
-    (Meaning::BadLogin, &["WRONGPASS"], &["without any password", "invalid password", "no password is set"]),
-    (Meaning::Denied, &["DENIED"], &[]),
-    (Meaning::InTheWay, &["WRONGTYPE"], &[]),
-    (Meaning::CrossSlot, &["CROSSSLOT"], &[]),
-    (Meaning::TooOld, &[], &["non deterministic", "number of arguments"]),
-    (Meaning::NoDatabase, &[], &["db index", "select is not allowed"]),
+    (ErrorClass::NoLogin, &["NOAUTH"], &["unauthenticated"]),
+    (ErrorClass::BadLogin, &["WRONGPASS"], &["without any password", "invalid password", "no password is set"]),
+    (ErrorClass::Denied, &["DENIED"], &[]),
+    (ErrorClass::WrongType, &["WRONGTYPE"], &[]),
+    (ErrorClass::CrossSlot, &["CROSSSLOT"], &[]),
+    (ErrorClass::TooOld, &[], &["non deterministic", "number of arguments"]),
+    (ErrorClass::NoDatabase, &[], &["db index", "select is not allowed"]),
 ];
 
 /// How servers and proxies say that they lack or forbid a command.
@@ -64,32 +64,40 @@ const NO_COMMAND: [&str; 10] = [
     "unknown subcommand",
 ];
 
-fn meaning(code: &str, detail: &str, is_scan: bool) -> Meaning {
+fn classify(code: &str, detail: &str, is_scan: bool) -> ErrorClass {
     let text = format!("{code} {detail}").to_ascii_lowercase();
     let contains_any = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
-    match MEANINGS.iter().find(|(_, codes, phrases)| codes.contains(&code) || (code == "ERR" && contains_any(phrases)))
+    match ERROR_CLASSES
+        .iter()
+        .find(|(_, codes, phrases)| codes.contains(&code) || (code == "ERR" && contains_any(phrases)))
     {
-        Some((meaning, ..)) if code != "ERR" => *meaning,
+        Some((class, ..)) if code != "ERR" => *class,
         // No proxy supports SCAN, and each phrases its refusal differently.
-        _ if is_scan && contains_any(&["unknown", "unsupported", "not supported", "is not allowed"]) => Meaning::NoScan,
-        None if is_unspecific(code) && contains_any(&NO_COMMAND) => Meaning::NoCommand,
+        _ if is_scan && contains_any(&["unknown", "unsupported", "not supported", "is not allowed"]) => {
+            ErrorClass::NoScan
+        }
+        None if is_unspecific(code) && contains_any(&NO_COMMAND) => ErrorClass::NoCommand,
         // An unknown error most likely comes from a proxy and may be transient.
-        row => row.map_or(Meaning::Retry, |(meaning, ..)| *meaning),
+        row => row.map_or(ErrorClass::Retry, |(class, ..)| *class),
     }
 }
 
-/// Some proxies send no error code, and so does Redis 6 inside a script.
+/// Whether `code` is the generic `ERR` or no error code at all. Some proxies omit the code, as does Redis 6 inside a
+/// script.
 fn is_unspecific(code: &str) -> bool {
     code == "ERR" || code.contains(char::is_lowercase)
 }
 
 /// Whether the connection should be replaced after `err`.
 pub(in crate::store::redis) fn needs_reconnect(err: &RedisError) -> bool {
-    let meaning = innermost(err).map(|(code, detail)| meaning(code, detail, false));
-    matches!(meaning, None | Some(Meaning::Reconnect | Meaning::NoLogin | Meaning::BadLogin | Meaning::Denied))
+    let class = innermost(err).map(|(code, detail)| classify(code, detail, false));
+    matches!(
+        class,
+        None | Some(ErrorClass::Reconnect | ErrorClass::NoLogin | ErrorClass::BadLogin | ErrorClass::Denied)
+    )
 }
 
-/// Whether the server takes no further client.
+/// Whether `err` says that the server has reached `maxclients`.
 pub(super) fn is_full(err: &RedisError) -> bool {
     innermost(err).is_some_and(|(code, detail)| code == "ERR" && detail.contains(FULL))
 }
@@ -97,30 +105,30 @@ pub(super) fn is_full(err: &RedisError) -> bool {
 /// Why a command cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store::redis) enum Obstacle {
-    /// The server does not have it.
+    /// The server lacks the command.
     Lacking,
-    /// The user may not run it.
+    /// The user may not run the command.
     Denied,
-    /// The user may run it, but not on this key.
+    /// The user may run the command, but not on this key.
     KeyDenied,
 }
 
-/// The obstacle that `err` reports, if any.
+/// Returns why the command cannot be used, if `err` says that it is missing or denied.
 pub(in crate::store::redis) fn obstacle(err: &RedisError) -> Option<Obstacle> {
     let (code, detail) = innermost(err)?;
-    match meaning(code, detail, false) {
-        Meaning::NoRight if detail.contains("to access") || detail.contains("can't access") => {
+    match classify(code, detail, false) {
+        ErrorClass::NoPermission if detail.contains("to access") || detail.contains("can't access") => {
             Some(Obstacle::KeyDenied)
         }
-        Meaning::NoRight => Some(Obstacle::Denied),
-        Meaning::NoCommand => Some(Obstacle::Lacking),
+        ErrorClass::NoPermission => Some(Obstacle::Denied),
+        ErrorClass::NoCommand => Some(Obstacle::Lacking),
         _ => None,
     }
 }
 
 /// Whether `err` says that the keys of one command are on different shards.
 pub(in crate::store::redis) fn is_cross_slot(err: &RedisError) -> bool {
-    innermost(err).is_some_and(|(code, detail)| meaning(code, detail, false) == Meaning::CrossSlot)
+    innermost(err).is_some_and(|(code, detail)| classify(code, detail, false) == ErrorClass::CrossSlot)
 }
 
 /// Whether the server would give `err` whatever it is asked.
@@ -137,7 +145,7 @@ pub(in crate::store::redis) struct Context<'a> {
     pub(in crate::store::redis) purpose: Purpose,
     /// The password sent at the last login.
     pub(in crate::store::redis) password: Option<&'a str>,
-    /// Where it came from.
+    /// The source of the password, as named in messages.
     pub(in crate::store::redis) password_source: &'a str,
     /// Extra advice for a login refused without a password.
     pub(in crate::store::redis) hint: Option<&'a str>,
@@ -146,7 +154,8 @@ pub(in crate::store::redis) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Classifies and words `err`. `aborted` is set if the request timed out or was cancelled.
+    /// Converts `err` to a `StoreError` with a message for the user. `aborted` is set if the request timed out or was
+    /// cancelled.
     pub(in crate::store::redis) fn explain(&self, err: &RedisError, aborted: Option<Abort>) -> StoreError {
         let url = self.url;
         let why = one_line(&err.to_string());
@@ -172,55 +181,57 @@ impl Context<'_> {
     fn error_reply(&self, code: &str, detail: &str) -> StoreError {
         let url = self.url;
         let user = self.url.user.as_deref().unwrap_or("default");
-        let meaning = meaning(code, detail, self.purpose == Purpose::List);
-        let message = self.quote(code, detail, meaning);
+        let class = classify(code, detail, self.purpose == Purpose::List);
+        let message = self.quote(code, detail, class);
         let config = |what: &str| Config(format!("{url} {what}: {message}"));
         let refused = |what: &str, advice: &str| Refused(format!("{url} {what}: {message}; {advice}"));
         let grant = |user| format!("grant it with: {}", rights::rule(user, self.key, self.purpose));
-        match meaning {
-            Meaning::Reconnect if code == "MOVED" => {
+        match class {
+            ErrorClass::Reconnect if code == "MOVED" => {
                 Unavailable(format!("{url} is a cluster node, and redirects: {message}"))
             }
             // A proxy may report its own timeout, while the server goes on to run the request.
-            Meaning::Retry if self.purpose == Purpose::Change && is_unspecific(code) => {
+            ErrorClass::Retry if self.purpose == Purpose::Change && is_unspecific(code) => {
                 Indeterminate(format!("{url} is temporarily unavailable: {message}"))
             }
-            Meaning::Retry | Meaning::Reconnect => Unavailable(format!("{url} is temporarily unavailable: {message}")),
-            Meaning::NoRight if self.doubtful_user().is_some() => {
+            ErrorClass::Retry | ErrorClass::Reconnect => {
+                Unavailable(format!("{url} is temporarily unavailable: {message}"))
+            }
+            ErrorClass::NoPermission if self.ambiguous_user().is_some() => {
                 refused("denies permission to the URL's user", &grant("USER"))
             }
-            Meaning::NoRight => refused(&format!("denies permission to user {user}"), &grant(user)),
-            // The login has worked, so a token has expired.
-            Meaning::NoLogin if self.password.is_some() && self.purpose != Purpose::Login => {
+            ErrorClass::NoPermission => refused(&format!("denies permission to user {user}"), &grant(user)),
+            // NOAUTH after a successful login means that an auth token has expired.
+            ErrorClass::NoLogin if self.password.is_some() && self.purpose != Purpose::Login => {
                 Unavailable(format!("{url} wants a new login: {message}"))
             }
-            Meaning::NoLogin | Meaning::BadLogin => self.login_refused(code, meaning, &message),
-            Meaning::Denied => Refused(format!("{url} refuses connections: {message}")),
-            Meaning::InTheWay => {
+            ErrorClass::NoLogin | ErrorClass::BadLogin => self.login_refused(code, class, &message),
+            ErrorClass::Denied => Refused(format!("{url} refuses connections: {message}")),
+            ErrorClass::WrongType => {
                 let keys = self.key.map_or(String::new(), |key| format!(" ({key}:rlock1:*)"));
                 config(&format!("has foreign data in the key's side keys{keys}; remove it"))
             }
-            Meaning::CrossSlot => {
+            ErrorClass::CrossSlot => {
                 let advice = "put a hash tag into the key, as in {job}, that the server's hashing policy knows";
                 Config(format!("{url} keeps the key and its side keys on different shards: {message}; {advice}"))
             }
-            Meaning::TooOld => config("is too old; Redis 6.0 or Valkey 7.2 is needed"),
-            Meaning::NoCommand => self.missing_command(&message),
-            Meaning::NoScan => Config(format!("{url} rejects SCAN, which list needs: {message}; {BYPASS_PROXY}")),
-            Meaning::NoDatabase => config("has no such database"),
+            ErrorClass::TooOld => config("is too old; Redis 6.0 or Valkey 7.2 is needed"),
+            ErrorClass::NoCommand => self.missing_command(&message),
+            ErrorClass::NoScan => Config(format!("{url} rejects SCAN, which list needs: {message}; {BYPASS_PROXY}")),
+            ErrorClass::NoDatabase => config("has no such database"),
         }
     }
 
-    fn login_refused(&self, code: &str, meaning: Meaning, message: &str) -> StoreError {
+    fn login_refused(&self, code: &str, class: ErrorClass, message: &str) -> StoreError {
         let url = self.url;
         let hint = self.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
         let stray = policy::password_hint(self.password);
         let log_in = format!("give a --password-file, and a user as redis://user@host{hint}");
         let of_user = format!("refuses the login of user {}: {message}", url.user.as_deref().unwrap_or("default"));
-        let (what, advice) = match meaning {
-            // The protocol error's text would only mislead.
-            Meaning::NoLogin if code == "ERR" => ("wants a login".into(), log_in),
-            Meaning::NoLogin => (format!("wants a login: {message}"), log_in),
+        let (what, advice) = match class {
+            // Omit the server's message, which misleadingly calls the missing login a protocol error.
+            ErrorClass::NoLogin if code == "ERR" => ("wants a login".into(), log_in),
+            ErrorClass::NoLogin => (format!("wants a login: {message}"), log_in),
             _ if self.password.is_some() => (of_user, format!("check the user and {}{stray}", self.password_source)),
             _ if url.user.is_none() => {
                 (of_user, format!("no password was given: give it in a --password-file or in RLOCK_URL{hint}"))
@@ -240,7 +251,7 @@ impl Context<'_> {
         } else {
             format!("{url} {what}; {advice}")
         };
-        let may_be_rotated = meaning == Meaning::BadLogin && self.password.is_some();
+        let may_be_rotated = class == ErrorClass::BadLogin && self.password.is_some();
         policy::transient_once_answered(Refused(text), self.has_answered && may_be_rotated, Unavailable)
     }
 
@@ -256,21 +267,21 @@ impl Context<'_> {
     }
 
     /// The URL's user name if it may really be a password, which is how redis-cli reads `redis://WORD@host`. A separate
-    /// password or a successful login removes the doubt.
-    fn doubtful_user(&self) -> Option<&str> {
-        let is_doubtful = self.password.is_none() && self.purpose == Purpose::Login;
-        if is_doubtful { self.url.user.as_deref() } else { None }
+    /// password or a successful login rules that out.
+    fn ambiguous_user(&self) -> Option<&str> {
+        let is_ambiguous = self.password.is_none() && self.purpose == Purpose::Login;
+        if is_ambiguous { self.url.user.as_deref() } else { None }
     }
 
     /// The server's message, made safe to show. Servers and proxies echo input they do not understand, so unknown login
     /// errors are withheld, as is any message that contains the password.
-    fn quote(&self, code: &str, detail: &str, meaning: Meaning) -> String {
-        let refused = if meaning == Meaning::BadLogin { self.url.user.as_deref() } else { None };
-        // Search before truncating, which could leave part of the password.
+    fn quote(&self, code: &str, detail: &str, class: ErrorClass) -> String {
+        let refused = if class == ErrorClass::BadLogin { self.url.user.as_deref() } else { None };
+        // Search the message for the password before truncating, which could leave a part of the password.
         let text = format!("{code} {}", without_arguments(detail));
         let is_unknown_at_login = self.purpose == Purpose::Login
-            && (meaning == Meaning::Retry || meaning == Meaning::NoCommand && !detail.starts_with("unknown command"));
-        match self.password.or(self.doubtful_user()).or(refused) {
+            && (class == ErrorClass::Retry || class == ErrorClass::NoCommand && !detail.starts_with("unknown command"));
+        match self.password.or(self.ambiguous_user()).or(refused) {
             Some(password) if is_unknown_at_login || text.contains(password) => WITHHELD.to_owned(),
             _ if code == "ERR" => one_line(detail),
             _ => format!("{} {}", one_line(code), one_line(detail)),
@@ -309,7 +320,8 @@ fn innermost(err: &RedisError) -> Option<(&str, &str)> {
     let wrapped = detail.split_once(": -").or_else(in_script).or_else(|| detail.split_once("because of: "));
     let is_acl = detail.contains("The user executing the script can't") || detail.contains("ACL failure in script");
     // Some services put `ERR` before every code.
-    let prefixed = detail.split_once(' ').filter(|(word, _)| MEANINGS.iter().any(|(_, codes, _)| codes.contains(word)));
+    let prefixed =
+        detail.split_once(' ').filter(|(word, _)| ERROR_CLASSES.iter().any(|(_, codes, _)| codes.contains(word)));
     Some(match prefixed.or(wrapped.map(|(_, inner)| inner.split_once(' ').unwrap_or((inner, "")))) {
         Some(inner) if matches!(code, "ERR" | "EXECABORT") && inner.0.bytes().all(|b| b.is_ascii_uppercase()) => inner,
         _ if is_acl => ("NOPERM", detail),
@@ -493,7 +505,7 @@ mod tests {
         {
             assert!(!without_password(reply).contains("app"), "{reply}");
         }
-        // After login too, and even if truncation would split the password.
+        // The password is also withheld after login, and when truncation would split it.
         for before in ["a proxy's message with ".to_owned(), "x".repeat(LONGEST_MESSAGE - 3)] {
             assert!(explain(Purpose::Inspect, &format!("ERR {before}hunter2 in it")).to_string().ends_with(WITHHELD));
         }

@@ -1,4 +1,4 @@
-//! What a server is to the URL, which decides the settings that advice about it names.
+//! A server's role in the deployment, which decides the URL settings that error messages suggest.
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::store::redis) enum Peer {
@@ -9,7 +9,7 @@ pub(in crate::store::redis) enum Peer {
 }
 
 impl Peer {
-    /// How to reach it with or without TLS.
+    /// Returns advice on how to turn TLS on or off in the URL for this kind of server.
     pub(super) fn switch_tls(self, is_wanted: bool) -> &'static str {
         match (self, is_wanted) {
             (Self::Data, true) => "write rediss:// instead of redis://",

@@ -26,11 +26,11 @@ const STANDARD_ERRORS: [&str; 8] = ["EXECABORT", "NOAUTH", "NOPERM", "OOM", "MOV
 /// How a key's reads are made atomic. Both modes are correct on every server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::store::redis) enum ReadMode {
-    /// In a MULTI.
+    /// The reads run in a MULTI transaction.
     #[default]
     Multi,
-    /// In a script. A proxy may reject MULTI and keyless commands (TIME), or route a side key away from the key's
-    /// server, where the script keeps it. But it must forward scripts, or locking would not work at all.
+    /// The reads run in a Lua script. A proxy may reject MULTI and keyless commands (TIME), or route a side key away
+    /// from the key's server, where the script keeps it. But it must forward scripts, or locking would not work at all.
     Script,
 }
 
@@ -51,7 +51,8 @@ impl ReadMode {
     }
 }
 
-/// Returns the replies in order, error replies as values. Only script mode makes each key's reads atomic here.
+/// Runs each key's reads. Returns the replies in order, error replies as values. Only script mode makes each key's
+/// reads atomic here.
 pub(in crate::store::redis) fn read(
     connection: &mut Connection,
     mode: ReadMode,

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use redis::Value;
 
-/// The text of a string reply. Invalid UTF-8 becomes U+FFFD: the script accepts it in a record, and every reader must
-/// agree on who holds the lock.
+/// The text of a string reply. Invalid UTF-8 becomes U+FFFD: the script accepts it in a claim's metadata, and every
+/// reader must agree on who holds the lock.
 pub(in crate::store::redis) fn text(value: &Value) -> Option<Cow<'_, str>> {
     match value {
         Value::BulkString(bytes) => Some(String::from_utf8_lossy(bytes)),

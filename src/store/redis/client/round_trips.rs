@@ -11,7 +11,7 @@ impl RoundTrips {
         self.0 = [Some(one), self.0[0]];
     }
 
-    /// The shorter of the two: one slow reply must not lengthen every later timeout.
+    /// Returns the shorter of the last two round trips: one slow reply must not lengthen every later timeout.
     pub(super) fn shorter(self) -> Option<Duration> {
         self.0.into_iter().flatten().min()
     }

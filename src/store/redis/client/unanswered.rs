@@ -1,4 +1,5 @@
-//! The connections that owe a reply. The server may still execute their requests, so a release is sent behind them.
+//! Connections with a reply outstanding. The server may still execute their requests, so a release is sent after them
+//! on the same connections.
 
 use super::connection::Connection;
 use crate::clock::BootInstant;
@@ -7,7 +8,7 @@ use crate::net::stream::Abort;
 use crate::store::{StoreError, StoreResult};
 
 /// How many unanswered connections are kept: the newest and the oldest. Closing the others cancels their requests if
-/// the server has put them off. Otherwise the tombstone of the release makes them harmless.
+/// the server has deferred them. Otherwise the tombstone of the release makes them harmless.
 const MOST_UNANSWERED: usize = 2;
 
 /// The connections, newest first, each with its request's key.
@@ -17,8 +18,8 @@ pub(super) struct Unanswered(Vec<(Option<Key>, Connection)>);
 impl Unanswered {
     /// Keeps a connection whose request about `key` was aborted.
     pub(super) fn park(&mut self, key: Option<&Key>, connection: Connection) {
-        // A closed connection cannot carry a release, and an answered one needs none. But a cancel precedes the
-        // release, for which an answered one may be the last that is usable.
+        // After a timeout, drop parked connections that were closed (they cannot carry a release) or answered (they
+        // need no release). After a cancel, keep them: the release follows, and may have no other usable connection.
         if connection.aborted() == Some(Abort::Late) {
             self.0.retain(|(_, connection)| !connection.is_stale());
         }
@@ -57,7 +58,7 @@ impl Unanswered {
         Ok(None)
     }
 
-    /// Sends `request` behind every request that may be about `key`, and closes those connections.
+    /// Sends `request` on every parked connection whose request may concern `key`, and closes those connections.
     pub(super) fn post_and_close(&mut self, key: &Key, request: &[u8]) {
         for (_, connection) in self.0.extract_if(.., |(about, _)| about.as_ref().is_none_or(|about| about == key)) {
             connection.post_and_close(request);

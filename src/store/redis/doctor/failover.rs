@@ -10,8 +10,8 @@ use crate::timing;
 
 /// What an election and the promotion add to the detection of a failure: each is started by a timer of up to 1 s.
 const ELECTION_MS: u64 = 2000;
-/// The ttl that is advised survives this many failovers' time: a silent master is noticed later than a dead one, and an
-/// election may have to be repeated.
+/// How many times the estimated failover time the suggested ttl must survive. A silent master is detected later than a
+/// dead master, and an election may have to be repeated.
 const HEADROOM: u64 = 2;
 
 /// The findings about each master together with its replicas.
@@ -59,7 +59,7 @@ fn slow_failover(server: &Survey, setting: &str, request: &DoctorRequest) -> Opt
     (takes_ms > survived_ms).then(|| Finding::note("failover_time", what, why, fix).on(&server.name))
 }
 
-/// The findings about the sentinels that answered, of `named` in the URL.
+/// Returns the findings about the sentinels that replied. `named` is the number of sentinels in the URL.
 pub(in crate::store::redis) fn sentinel_findings(
     sentinels: &[Survey],
     named: usize,
@@ -119,7 +119,8 @@ mod tests {
             let servers = [server("role:master master_replid:a connected_slaves:1", "db1", 100), replica];
             shard_findings(&servers, &DoctorRequest::example()).iter().map(|finding| finding.check).collect::<Vec<_>>()
         };
-        // 100 + a margin of 302 + twice the error.
+        // The limit of 406 ms is the master's offset (100), the ttl's margin (302) and both measurement errors (2
+        // each).
         assert!(found("a", "db2", 406).is_empty() && found("b", "db1", 407).is_empty());
         assert_eq!(found("a", "db1", 407), ["replica_clock", "redundancy"]);
     }

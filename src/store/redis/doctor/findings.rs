@@ -19,13 +19,13 @@ const LONGEST_MAINTENANCE: Duration = Duration::from_secs(30);
 pub(in crate::store::redis) struct Usage<'a> {
     pub(in crate::store::redis) request: &'a DoctorRequest,
     pub(in crate::store::redis) user: Option<String>,
-    /// `--wait-replicas`.
+    /// The value of `--wait-replicas`.
     pub(in crate::store::redis) replicas: u32,
-    /// That is not 0 by choice.
+    /// Whether masters are confirmed. An explicit `--wait-replicas 0` turns that off.
     pub(in crate::store::redis) confirms: bool,
-    /// `--recovery-grace`.
+    /// The value of `--recovery-grace`.
     pub(in crate::store::redis) recovery_grace: Duration,
-    /// The commands with which rlock finds the master; `None` if the URL names this very server.
+    /// The commands with which rlock finds the master; `None` if the URL names this server directly.
     pub(in crate::store::redis) routing: Option<&'static str>,
 }
 
@@ -41,7 +41,7 @@ impl Usage<'_> {
 }
 
 impl Survey {
-    /// How to change a setting. Managed servers have no CONFIG.
+    /// Returns advice on how to apply `setting` on this server. Managed servers have no CONFIG.
     pub(in crate::store::redis) fn set(&self, setting: &str) -> String {
         match self.get("appendfsync") {
             Some(_) => format!("CONFIG SET {setting}, and the same in the server's configuration file"),
@@ -50,7 +50,7 @@ impl Survey {
         }
     }
 
-    /// How to get a command that the server lacks.
+    /// Returns advice on how to enable a command that the server lacks.
     pub(super) fn enable(&self) -> String {
         if self.is_kvrocks() {
             "none on Kvrocks; Redis and Valkey have it".into()
@@ -79,7 +79,7 @@ impl Survey {
             self.lacking(),
             self.denied(usage),
             self.key_denied(usage),
-            // A server that sits out the longest lease may forget it.
+            // A quorum server needs no persistence if it abstains for the longest lease after a restart.
             sit_out.map_or_else(|| self.persistence(usage), |time| self.restart(time)),
             if sit_out.is_none() { self.fsync(usage) } else { None },
             self.eviction(usage),
@@ -237,7 +237,8 @@ impl Survey {
         let what = format!("{} of the maxmemory of {} is left", size(left), size(most));
         let why = "a full server evicts keys or refuses writes";
         let finding = Finding::problem("memory", what, why, "raise maxmemory, or remove data");
-        // A cache is meant to be full. If it has nothing left to evict, the trial write fails.
+        // With pinned locks, low memory is only a note: a cache is meant to be full. The trial write detects a server
+        // that has nothing left to evict.
         (left <= most / RESERVE).then_some(Finding { is_problem: !self.has_pins(usage), ..finding })
     }
 
@@ -251,7 +252,7 @@ impl Survey {
     }
 }
 
-/// A user who only locks may well lack the commands that only read.
+/// Returns a finding about the unusable commands in `names`. It is only a note if `run` needs none of them.
 fn unusable(check: &'static str, start: &str, names: &[&str], fix: String) -> Option<Finding> {
     if names.is_empty() {
         return None;

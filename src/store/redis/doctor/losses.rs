@@ -8,20 +8,21 @@ use crate::store::doctor::Finding;
 use crate::store::redis::acl;
 use crate::store::redis::client::errors::Obstacle;
 
-/// What a run needs after a recovery grace and a failover, each of which may take up to a ttl.
+/// The margin in the suggested `--store-timeout`, beyond a recovery grace and a failover of up to one ttl each.
 const SPARE_SECONDS: u64 = 10;
 
 /// How far the recovery grace makes up for a restart or a failover that loses locks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Coverage {
     None,
-    /// For the holders that reclaim in time.
+    /// The grace protects only holders that reclaim their locks in time.
     Reclaims,
-    /// It outlasts their leases.
+    /// The grace outlasts every holder's lease.
     Leases,
 }
 
-/// Why such an `event` matters under a [`Coverage`]. A macro, because a finding's reason is a constant.
+/// Builds the text that explains the risk of a data-loss `event` under a [`Coverage`]. This is a macro because a
+/// finding's reason must be a constant.
 macro_rules! why {
     ($coverage:expr, $event:literal) => {
         match $coverage {
@@ -40,7 +41,7 @@ macro_rules! why {
 }
 
 impl Survey {
-    /// Whether holders get a grace and pins here. A quorum relies on its other servers instead.
+    /// Whether the recovery grace and eviction pins work on this server. A quorum relies on its other servers instead.
     fn recovers(&self, usage: &Usage<'_>) -> bool {
         usage.request.sit_out.is_none() && self.script_info.is_none()
     }
@@ -58,7 +59,8 @@ impl Survey {
         self.recovers(usage) && self.get("maxmemory_policy").is_some_and(|policy| policy.starts_with("volatile"))
     }
 
-    /// A finding about a loss that a grace as long as the ttl would make harmless.
+    /// Adjusts a finding about data loss: downgrades it to a note if the grace outlasts the ttl, and otherwise suggests
+    /// a longer grace where recovery works.
     fn loss(&self, usage: &Usage<'_>, mut finding: Finding) -> Finding {
         if self.coverage(usage) == Coverage::Leases {
             finding.is_problem = false;
@@ -85,7 +87,7 @@ impl Survey {
                 let fix = format!("set `{KVROCKS_SYNC} yes` in the server's configuration file");
                 Finding::problem("fsync", format!("{KVROCKS_SYNC} is off"), why, fix)
             }
-            // The finding about the persistence says it all.
+            // With appendonly off, the persistence finding already covers this risk.
             (None, _) if self.number("aof_enabled") == Some(0) => return None,
             (None, _) => Finding::note("fsync", "appendfsync cannot be checked without CONFIG GET", why, always),
             (Some("always"), Some("yes")) => {
@@ -110,7 +112,7 @@ impl Survey {
         {
             let why = "a full server evicts held locks; `run` reclaims its lock and waiters let it, but a second command \
                        can start if it arrives just then, or after `acquire` or --hold-at-least";
-            // Under noeviction, a cache would fill up and then refuse new entries.
+            // Suggest a volatile policy: under noeviction, a cache would fill up and then refuse new entries.
             let fix = self.set(&format!("maxmemory-policy volatile-{order}")) + " (a cache's entries must then expire)";
             Finding::problem("eviction", what, why, fix)
         } else {
@@ -126,7 +128,8 @@ impl Survey {
         Some(finding)
     }
 
-    /// A failover uses up one replica, so jobs go on only if they demand fewer than there are.
+    /// Checks `--wait-replicas` against the number of replicas. A failover uses up a replica, so jobs continue only if
+    /// they do not require every replica.
     pub(super) fn replication(&self, usage: &Usage<'_>) -> Option<Finding> {
         let have = self.replicas()?;
         let awaited = u64::from(usage.replicas);
@@ -167,8 +170,8 @@ impl Survey {
         })
     }
 
-    /// The finding about a master that has `have` replicas, or about one of those: its setting counts once it is
-    /// promoted.
+    /// Returns a finding if `min-replicas-to-write` requires all `have` replicas. Also used for a replica, whose
+    /// setting takes effect when it is promoted.
     pub(super) fn demands_every_replica(&self, have: u64) -> Option<Finding> {
         let why = "after a failover, or while a replica is down, the master refuses every write, and all jobs stop";
         let fix =

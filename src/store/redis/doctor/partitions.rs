@@ -7,7 +7,8 @@ use crate::store::redis::acl;
 use crate::store::redis::client::errors::Obstacle;
 
 impl Survey {
-    /// `min-replicas-to-write` and a cluster's own timeout stop a master that is cut off only after many seconds.
+    /// Returns a finding if nothing prevents a split brain. `min-replicas-to-write` and a cluster's own timeout stop a
+    /// partitioned master only after many seconds.
     pub(super) fn split_brain(&self, usage: &Usage<'_>) -> Option<Finding> {
         let have = self.replicas()?;
         if have == 0 || usage.replicas > 0 || usage.confirms_master() {
@@ -24,7 +25,7 @@ impl Survey {
         Some(Finding::problem("min_replicas", what, why, fix))
     }
 
-    /// The finding about the commands that would confirm a master sooner.
+    /// Returns a finding if commands that speed up confirming a master are missing or denied.
     pub(super) fn confirmation(&self, usage: &Usage<'_>) -> Option<Finding> {
         let names: Vec<_> = self.confirmation_obstacles.keys().copied().collect();
         let fix = match self.confirmation_obstacles.values().next()? {
@@ -40,7 +41,7 @@ impl Survey {
         Some(Finding::note("partition", what, why, fix))
     }
 
-    /// The finding about a quorum's server that tells its age only by its wall clock.
+    /// Returns a finding if a quorum server has no monotonic uptime, only an uptime based on its wall clock.
     pub(super) fn steady_clock(&self, usage: &Usage<'_>) -> Option<Finding> {
         let fix = match self.steady_age?.err()? {
             Obstacle::Lacking => "use a build with jemalloc, or start it only once the clock is set".into(),

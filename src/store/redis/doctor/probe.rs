@@ -17,7 +17,7 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("getrange hset xrevrange xtrim zadd zrange zremrangebyscore zrevrange", "K 0 0"),
     ("set", "K 0 PX 1000"),
     ("xadd", "K * 0 0"),
-    // An invalid timeout, so that it does not block.
+    // An invalid timeout keeps BLPOP from blocking.
     ("blpop", "K x"),
     ("eval evalsha", "return 1 K"),
     ("scan", "0 COUNT 1"),
@@ -38,17 +38,18 @@ pub(super) fn sample(name: &str, key: &Key) -> Cmd {
 /// Tries every command that the script calls, and returns the errors.
 pub(super) fn script_commands(connection: &mut Connection, key: &Key) -> RedisResult<Vec<(&'static str, RedisError)>> {
     let mut names: Vec<_> = SCRIPT.split_whitespace().collect();
-    // After SET, the other writes fail on the key's type. Without it, any one of the last three cleans up.
+    // SET goes first, so that the other writes fail with WRONGTYPE. DEL and the expiry commands go last: if SET is
+    // denied, any one of them cleans up.
     names.sort_by_key(|name| (*name != "set", matches!(*name, "del" | "pexpire" | "pexpireat")));
     let samples = [(key, names.iter().map(|name| sample(name, key)).collect())];
-    // Some servers have other rules inside a script. If none can run here, a plain call still shows the permission.
+    // Prefer a script, where some servers apply other rules. If scripts cannot run, plain calls still show permissions.
     let can_run = connection.pipeline([&*cmd("EVAL").arg("return").arg(1).arg(key.as_str())])? == [Value::Nil];
     let replies = read(connection, if can_run { ReadMode::Script } else { ReadMode::Multi }, &samples)?;
     Ok(names.into_iter().zip(replies).filter_map(|(name, reply)| Some((name, reply.extract_error().err()?))).collect())
 }
 
-/// Replaces an error from inside the script by one that names every missing command. The server names only the first,
-/// and mostly none. Any other error is returned as it is, without a request.
+/// Replaces a missing-command or permission error from the script with an error that names every affected command. The
+/// server names at most the first. Other errors are returned unchanged, without a request.
 pub(in crate::store::redis) fn name_missing(connection: &mut Connection, key: &Key, err: RedisError) -> RedisError {
     let is_from_script = err.detail().is_some_and(|text| text.contains("user_script"));
     let obstacle = if is_from_script { errors::obstacle(&err) } else { None };

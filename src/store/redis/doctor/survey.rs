@@ -13,15 +13,15 @@ use crate::store::redis::router::topology;
 /// The machine of a server on a unix socket or a loopback address.
 pub(super) const THIS_HOST: &str = "this host";
 
-/// The `appendfsync` of Kvrocks.
+/// The Kvrocks setting that corresponds to `appendfsync`.
 pub(super) const KVROCKS_SYNC: &str = "rocksdb.write_options.sync";
 
-/// What a server has revealed.
+/// The facts that `doctor` has gathered about one server.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(in crate::store::redis) struct Survey {
     pub(in crate::store::redis) name: String,
-    /// Its IP address, or [`THIS_HOST`].
+    /// The server's IP address, or [`THIS_HOST`].
     pub(in crate::store::redis) machine: String,
     pub(in crate::store::redis) is_tls: bool,
     pub(in crate::store::redis) round_trip: Duration,
@@ -30,15 +30,15 @@ pub(in crate::store::redis) struct Survey {
     pub(in crate::store::redis) info: BTreeMap<String, String>,
     pub(in crate::store::redis) is_info_denied: bool,
     pub(in crate::store::redis) is_config_denied: bool,
-    /// It has replicas, but no WAIT.
+    /// Whether the server has replicas but lacks the WAIT command.
     pub(in crate::store::redis) lacks_wait: bool,
     /// What keeps a script from calling INFO. Behind a proxy, that may differ from a plain call.
     pub(in crate::store::redis) script_info: Option<Obstacle>,
     /// What keeps a connection from tracking keys.
     pub(in crate::store::redis) tracking: Option<Obstacle>,
-    /// In a quorum: its age on a clock that is never stepped.
+    /// The server's uptime on a monotonic clock. Read only for a quorum.
     pub(in crate::store::redis) steady_age: Option<Result<Duration, Obstacle>>,
-    /// The commands that would confirm a master sooner, and cannot be used.
+    /// The missing or denied commands that would speed up confirming a master.
     pub(in crate::store::redis) confirmation_obstacles: BTreeMap<&'static str, Obstacle>,
     /// The commands that cannot be used.
     pub(in crate::store::redis) obstacles: BTreeMap<&'static str, Obstacle>,
@@ -64,12 +64,12 @@ impl Survey {
         self.get("server_mode").or(self.get("redis_mode"))
     }
 
-    /// It keeps its data on disk and evicts nothing, so it has no settings for either.
+    /// Whether the server is Kvrocks, which stores data on disk and has no `appendonly` or eviction setting.
     pub(super) fn is_kvrocks(&self) -> bool {
         self.get("kvrocks_version").is_some()
     }
 
-    /// Whether it hides its settings from every user, as hosted servers do.
+    /// Whether the server hides its settings from every user, as hosted servers do.
     pub(super) fn is_hosted(&self) -> bool {
         self.get("appendfsync").is_none() && !self.is_config_denied && !self.is_kvrocks()
     }
@@ -96,7 +96,8 @@ impl Survey {
         Some(format!("{}:{}", self.get("ip")?, self.get("port")?))
     }
 
-    /// The product and its version. All the others also give the version of Redis that they imitate.
+    /// Returns the product's name and version. Redis is checked last, because the other products also report a
+    /// `redis_version`.
     pub(super) fn flavour(&self) -> Option<(&'static str, &str)> {
         let plain = if self.get("# KeyDB").is_some() { "KeyDB" } else { "Redis" };
         let fields = [

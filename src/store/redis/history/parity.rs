@@ -29,14 +29,14 @@ use crate::store::redis::script::Call;
 const SOURCE: &str = concat!(include_str!("../lua/jobs.lua"), include_str!("../lua/log.lua"));
 /// The default for `RLOCK_SEEDS`.
 const SEEDS: u64 = 100;
-/// The events of one seed.
+/// The number of events generated per seed.
 const EVENTS: usize = 100;
-/// Nothing is cut off.
+/// A retention large enough that no log entry is trimmed.
 const RETENTION: Retention = Retention { entries: EVENTS, age: Duration::from_secs(390 * 86_400) };
-/// How far the server's own clock may have run while the totals were not written.
+/// The tolerance when comparing the totals' TTL, which counts down in real time between writes.
 const SLACK_MS: u64 = 600_000;
 
-/// Stands in for the rest of the script. It replies with the totals and their time to live.
+/// Lua code that drives the log in place of the rest of the script. Returns the totals and their TTL.
 const DRIVER: &str = "
 local id, now_us, what, limit, token, held_ms, record = ARGV[2], tonumber(ARGV[4]), unpack(ARGV, 5)
 local now = math.floor(now_us / 1000)
@@ -105,7 +105,7 @@ impl Script {
         call.command("EVALSHA", &self.sha1)
     }
 
-    /// The totals after each event, and their time to live.
+    /// Runs `events` through the script. Returns the totals and their TTL after each event.
     fn play(&mut self, events: &[(u64, Event)]) -> Vec<(String, u64)> {
         let mut pipe = redis::pipe();
         pipe.cmd("FLUSHDB").ignore();
@@ -128,7 +128,7 @@ impl Script {
         (super::decode(&replies, EVENTS).unwrap(), kept.collect())
     }
 
-    /// The error says what differs first.
+    /// Runs `events` through both the Lua and the Rust code. The error describes the first difference.
     fn compare(&mut self, events: &[(u64, Event)]) -> Result<(), String> {
         let mut expected = Expected::default();
         for ((at_ms, event), (text, kept_ms)) in events.iter().zip(self.play(events)) {
@@ -151,7 +151,7 @@ fn events(seed: u64) -> Vec<(u64, Event)> {
     Events::new(seed).take(EVENTS).collect()
 }
 
-/// Without the last failures, which Redis has in a stream.
+/// Converts `totals` to JSON for comparison, without the recent failures, which Redis keeps in a separate stream.
 fn comparable(totals: &Totals) -> Value {
     let mut totals = totals.clone();
     totals.forget_failures_before(u64::MAX);
@@ -160,7 +160,7 @@ fn comparable(totals: &Totals) -> Value {
     value
 }
 
-/// The totals keep entries as text, in which the order of the members may differ.
+/// Parses the log entries that `value` embeds as JSON strings, so that the order of their members does not matter.
 fn parse_texts(value: &mut Value) {
     match value {
         Value::String(text) if text.starts_with('{') => *value = serde_json::from_str(text).unwrap_or(json!(text)),
@@ -170,7 +170,7 @@ fn parse_texts(value: &mut Value) {
     }
 }
 
-/// The error has the path of the first difference.
+/// Compares two JSON values. The error has the path of the first difference.
 fn same(path: &str, rust: &Value, lua: &Value) -> Result<(), String> {
     match (rust, lua) {
         _ if rust == lua => return Ok(()),
@@ -230,7 +230,7 @@ fn a_planted_fault_in_the_script_is_caught() {
     ] {
         assert!(SOURCE.contains(right), "the script no longer has `{right}`; plant another fault");
         let mut script = Script::load(&server, &SOURCE.replace(right, wrong));
-        // A seed is compared only if it makes a difference to the script, which is far quicker to find out.
+        // Run the slow comparison with Rust only for seeds on which the planted fault changes the script's output.
         let is_caught = |(events, right): &(Vec<_>, Vec<(String, u64)>)| {
             let differs =
                 |(one, other): (&(String, u64), &(String, u64))| one.0 != other.0 || one.1.abs_diff(other.1) > SLACK_MS;

@@ -14,7 +14,8 @@ use crate::store::redis::layout::side_key;
 use crate::store::redis::script;
 use crate::store::{Foreign, KeyStatus, StoreResult};
 
-/// KEYS: the key, `awaited` and `cleared`. As in `keys.lua`, the first write needs no memory.
+/// The script that stops waiting for lost holders. KEYS: the key, `awaited` and `cleared`. As in `keys.lua`, the first
+/// write needs no memory.
 const FORGET: &str = "
 local DAY = 86400000
 redis.call('DEL', KEYS[2])
@@ -22,7 +23,8 @@ local clock = redis.call('TIME')
 redis.call('SET', KEYS[3], string.format('%.0f', clock[1] * 1000 + math.floor(clock[2] / 1000)), 'PX', DAY)
 ";
 
-/// What blocks the key, if some of the `awaited`, which come with their scores, are not among its holders.
+/// Returns a status that shows the key as blocked by recovery, if an awaited claim is missing from its holders.
+/// `awaited` lists claim ids with their expiries.
 pub(super) fn blocker(awaited: &Value, status: &KeyStatus) -> Option<Foreign> {
     let mut claims = Vec::new();
     let mut left_ms = 0;
@@ -44,7 +46,7 @@ pub(super) fn blocker(awaited: &Value, status: &KeyStatus) -> Option<Foreign> {
 }
 
 impl Client {
-    /// See [`Recovers::forget_lost`](crate::store::Recovers::forget_lost).
+    /// Stops waiting for the key's lost holders. See [`Recovers::forget_lost`](crate::store::Recovers::forget_lost).
     pub(in crate::store::redis) fn forget_lost(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
         let keys = [key.to_string(), side_key(key, "awaited"), side_key(key, "cleared")];
         let mut call = cmd("EVAL").arg(FORGET).arg(keys.len()).arg(&keys).clone();

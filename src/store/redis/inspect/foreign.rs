@@ -63,7 +63,7 @@ impl Client {
             let what = format!("{}: rlock does not remove a {}; remove it with redis-cli", self.name(), shown.kind);
             return Err(StoreError::Config(what));
         }
-        // The marker stays the same when its holders come back.
+        // `MARKER` does not change when its lost holders are restored, so inspect the key again before removing it.
         if shown.value == MARKER.as_bytes()
             && self.inspect(key, deadline)?.foreign.is_none_or(|now| now.seen != shown.seen)
         {

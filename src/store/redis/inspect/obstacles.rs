@@ -16,11 +16,11 @@ use crate::store::redis::layout::side_key;
 use crate::store::redis::promotion::Promotion;
 use crate::store::{Obstacle, StoreResult};
 
-/// As in `server.lua`.
+/// The lowest write rate, in bytes per second, assumed when estimating a promotion's age. Must match `server.lua`.
 const LEAST_RATE: f64 = 100_000.0;
 const RATE_MARGIN: f64 = 4.0;
 
-/// A reply to INFO. It has no fields if that was refused.
+/// A reply to INFO. Empty if the server refused the command.
 struct Info(String);
 
 impl Info {
@@ -33,7 +33,7 @@ impl Info {
         Some((now_ms / 1000 + 1).saturating_sub(self.field("uptime_in_seconds")?).saturating_mul(1000))
     }
 
-    /// When a key's grace began, by its side key `promoted`.
+    /// Parses the start of a key's grace from its side key `promoted`. Returns `None` for another replication id.
     fn promoted_ms(&self, stored: &str) -> Option<u64> {
         stored.strip_prefix(&self.field::<String>("master_replid")?)?.trim().parse().ok()
     }
@@ -79,7 +79,7 @@ impl Client {
         let replies = self.follow_up(key, &commands, deadline);
         let stored =
             || age::stored(&text(replies.get(1)?)?, &info.field::<String>("run_id")?, super::now(replies.get(2)?)?);
-        // It is a difference of whole seconds, so it may be up to one too large.
+        // Subtract a second: INFO's uptime is a difference of whole seconds, so it may be up to 1 s too large.
         let by_wall_clock =
             || Some(Duration::from_secs(info.field::<i64>("uptime_in_seconds")?.max(1).unsigned_abs() - 1));
         Ok(replies.first().and_then(age::steady).or_else(stored).or_else(by_wall_clock))
@@ -112,7 +112,7 @@ impl Client {
         Ok(Info(text(&reply).unwrap_or_default().into()))
     }
 
-    /// The replies of the server that has `key`, error replies as values.
+    /// Runs `reads` on the server that has `key`. Returns error replies as values.
     fn read_each<const N: usize>(
         &mut self,
         key: &Key,

@@ -1,4 +1,4 @@
-//! Picks the keys of other programs out of a scan. It reads only their expiry, and its memory has a bound.
+//! Collects other programs' keys from a scan, in bounded memory. Reads only their expiries.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,12 +26,12 @@ pub(super) struct OtherKeys {
     first: BTreeSet<OtherKey>,
     /// Why this user may not read one of the keys.
     refusal: Option<StoreError>,
-    /// One of the names that are not valid as keys of rlock.
+    /// The first matching name that is not a valid rlock key, for the warning.
     invalid_name: Option<String>,
 }
 
 impl OtherKeys {
-    /// Takes those of the scanned `names` that match `pattern`, and are no side keys.
+    /// Adds the scanned `names` that match `pattern` and are not side keys.
     pub(super) fn add(
         &mut self,
         client: &mut Client,
@@ -52,7 +52,8 @@ impl OtherKeys {
                         let explain = || client.context(Some(key), Purpose::Inspect).explain(&error.into(), None);
                         self.refusal.get_or_insert_with(explain);
                     }
-                    // The caller's inspection follows a redirection, and reports any other error.
+                    // Keep the key on other errors: the caller inspects it, and follows a redirect or reports the
+                    // error.
                     reply => self.keep(OtherKey { expires: reply != NO_EXPIRY, key: key.clone() }),
                 }
             }
@@ -83,7 +84,7 @@ impl OtherKeys {
         self.refusal.clone()
     }
 
-    /// Says which matching keys are left out.
+    /// Returns a warning if matching keys were skipped for an invalid name or a missing permission.
     pub(super) fn warning(&self) -> Option<String> {
         let invalid = self.invalid_name.iter().map(|name| {
             format!("rlock cannot use the names of some matching keys, such as `{name}`; use redis-cli for those")

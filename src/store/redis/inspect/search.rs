@@ -20,7 +20,7 @@ const STEP: u64 = 3000;
 /// After this many keys the search may be long, so fetch the total to show progress.
 const FEW: u64 = 10 * STEP;
 
-/// A search, which goes from one server to the next.
+/// The state of a key search across one or more servers.
 pub(in crate::store::redis) struct Search<'a> {
     wanted: Scope,
     pattern: Option<&'a str>,
@@ -30,7 +30,7 @@ pub(in crate::store::redis) struct Search<'a> {
     pub(in crate::store::redis) redirected: Vec<Key>,
     /// Roughly how many keys were scanned.
     searched: u64,
-    /// The keys that were inspected, since SCAN may return one twice, and those that were reported.
+    /// The keys already inspected. SCAN may return a key twice.
     inspected: HashSet<Key>,
     reported: HashSet<Key>,
     refused: Option<StoreError>,
@@ -54,12 +54,12 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// An export must not pass for whole if it has only a part of the keys.
+    /// Whether a partial result is an error. An export must not silently omit keys.
     pub(in crate::store::redis) fn must_be_whole(&self) -> bool {
         self.wanted == Scope::Recorded
     }
 
-    /// Names the matching keys of other programs that cannot be reported.
+    /// Returns a warning about matching keys of other programs that cannot be listed.
     pub(in crate::store::redis) fn warning(&self) -> Option<String> {
         self.others.warning()
     }
@@ -77,7 +77,7 @@ impl<'a> Search<'a> {
 
     /// Searches one server. Returns false if `each` has ended the search.
     pub(in crate::store::redis) fn scan_node(&mut self, store: &mut Redis, each: Visit<'_>) -> StoreResult<bool> {
-        // The prefix has no character that is special in a glob.
+        // The literal prefix needs no escaping, because it contains no glob characters.
         let sides = |side| format!("{}*:rlock1:{side}*", glob::literal_prefix(self.pattern));
         let glob = match self.wanted {
             Scope::InUse => sides("token"),
@@ -110,7 +110,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Reports the keys that have these side keys.
+    /// Calls `each` for the keys whose side keys are among `names`. Returns false if `each` ends the search.
     fn report(&mut self, store: &mut Redis, names: &[Vec<u8>], each: Visit<'_>) -> StoreResult<bool> {
         let mut candidates = if self.wanted.has_keys_in_use() { self.keys_with(&["token"], names) } else { Vec::new() };
         if self.wanted.has_blocked_jobs() {
@@ -140,7 +140,7 @@ impl<'a> Search<'a> {
         keys.filter(|key| glob::selects(self.pattern, key.as_str())).collect()
     }
 
-    /// Those of `keys` that are in use, and that this user may read.
+    /// Returns the status of each of `keys` that is in use and readable by this user.
     fn inspect(&mut self, store: &mut Redis, keys: &[Key]) -> StoreResult<Vec<(Key, KeyStatus)>> {
         let deadline = BootInstant::now() + self.step;
         let statuses = store.client.read_keys((Purpose::Inspect, keys.first()), deadline, |connection, mode| {
@@ -152,12 +152,12 @@ impl<'a> Search<'a> {
                 self.redirected.push(key.clone());
                 continue;
             }
-            // Such a user could read only the locks of other programs, and the result would pass for complete.
+            // Fail if MULTI or TIME is denied: the result would silently list only other programs' locks.
             let sees_no_claims =
                 self.wanted != Scope::InUseOrOther && status.as_ref().is_err_and(inspect::lacks_multi_or_time);
             self.any_readable |= status.is_ok();
             match status.map_err(|err| store.client.context(Some(key), Purpose::Inspect).explain(&err, None)) {
-                // This user may have no access to other users' keys.
+                // Skip a denied key, which may belong to another user.
                 Err(error @ StoreError::Refused(_)) if !sees_no_claims => self.refused = Some(error),
                 Ok(status) if status.is_unknown() => {}
                 status => in_use.push((key.clone(), status?)),
@@ -179,7 +179,7 @@ fn scan(store: &mut Redis, cursor: &str, glob: &str, step: Duration) -> StoreRes
         }
         let found = cmd("SCAN").arg(cursor).arg("MATCH").arg(glob).arg("COUNT").arg(STEP).query(connection);
         let found: Value = found.inspect_err(|err| is_closed = err.is_connection_dropped())?;
-        // Envoy passes one cursor to all its shards, and returns a cursor and names for each, in one list or in several.
+        // Envoy passes one cursor to all its shards, and returns a cursor and names per shard, flat or nested.
         let is_per_shard = matches!(items(&found), [Value::Array(_), ..] | [_, _, _, ..]);
         Ok(if is_per_shard { None } else { Some(redis::from_redis_value(found)?) })
     });

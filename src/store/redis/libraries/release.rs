@@ -4,7 +4,7 @@ use super::{HashLock, NUMBER, by_format, is_sidekiq_digest, is_uuid};
 use crate::key::Key;
 use crate::store::Foreign;
 
-/// The rest of a release. Each is harmless if the lock is held again by then.
+/// A step of a library's release after its key is deleted. Every step is harmless if the lock is held again by then.
 pub(in crate::store::redis) enum FollowUp {
     /// Publish `message` on each channel.
     Publish { channels: Vec<String>, message: String },
@@ -14,14 +14,14 @@ pub(in crate::store::redis) enum FollowUp {
     Signal(Key),
     /// Remove the other keys of this digest of sidekiq-unique-jobs, and wake its next job.
     Sidekiq(String),
-    /// rlock cannot do the rest, and says this instead.
+    /// rlock cannot complete the release, and prints this warning instead.
     Unsupported(&'static str),
 }
 
 const PERMITS_ARE_LOST: &str = "if it was a semaphore, its program must set up the permits again";
 
 impl FollowUp {
-    /// What follows the removal of `removed` from `key`. Nothing does for the libraries whose waiters poll.
+    /// Returns the steps to take after `removed` was deleted from `key`. Empty for libraries whose waiters poll.
     pub(in crate::store::redis) fn after(key: &Key, removed: &Foreign) -> Vec<Self> {
         match removed.kind.as_str() {
             "hash" => Self::after_hash(key, &removed.seen).into_iter().collect(),
@@ -38,7 +38,7 @@ impl FollowUp {
                 channel: format!("redisson_lock__channel:{tagged}"),
                 queue: format!("redisson_lock_queue:{tagged}"),
             },
-            // This message wakes all waiters of a process, since several readers may go ahead.
+            // The message "1" wakes all waiters of a Redisson process, since several readers may proceed.
             HashLock::RedissonReadWrite { .. } => {
                 Self::Publish { channels: vec![format!("redisson_rwlock:{tagged}")], message: "1".into() }
             }
@@ -47,7 +47,7 @@ impl FollowUp {
         })
     }
 
-    /// A string may fit several libraries, and gets the follow-up of each.
+    /// Returns the release steps of every library that could have written this string.
     fn after_string(name: &str, value: &[u8]) -> Vec<Self> {
         let limits = [
             (is_sidekiq_digest(name, value), "the lock itself is the key that ends in :LOCKED, so remove that too"),
@@ -65,7 +65,8 @@ impl FollowUp {
     }
 }
 
-/// The channels of older and of newer Spring versions. The name of the registry may end at any colon of the key.
+/// Returns every unlock channel that old or new Spring versions may use for the key `name`. Spring's registry name may
+/// end at any colon of the key.
 fn spring_channels(name: &str) -> Vec<String> {
     let registries = name.match_indices(':').map(|(at, _)| &name[..at]);
     registries.flat_map(|registry| [format!("{registry}-channel"), format!("{registry}-channel:{name}")]).collect()

@@ -12,8 +12,9 @@ use crate::store::redis::script::Call;
 use crate::store::{OpRequest, Outcome, StoreResult};
 
 impl Redis {
-    /// [`Batches::apply_all`](crate::store::Batches::apply_all). An operation that gets an error reply is left to
-    /// [`Redis::operate`], which can load the script, follow a redirect and name a missing permission.
+    /// Runs `batch` in one round trip, for [`Batches::apply_all`](crate::store::Batches::apply_all). An operation that
+    /// gets an error reply is left to [`Redis::operate`], which can load the script, follow a redirect and name a
+    /// missing permission.
     pub(in crate::store::redis) fn operate_together(
         &mut self,
         batch: &[OpRequest<'_>],
@@ -52,7 +53,7 @@ impl Redis {
         Ok(results)
     }
 
-    /// One WAIT covers all. If it fails, so do the renewals among `results`.
+    /// Waits for replicas with one WAIT for the whole batch. If the WAIT fails, so do the renewals among `results`.
     fn replicate_leases(&mut self, batch: &[OpRequest<'_>], results: &mut [Option<Outcome>], deadline: BootInstant) {
         let mut outcome = None;
         for (one, result) in batch.iter().zip(results) {

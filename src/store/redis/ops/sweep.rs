@@ -1,4 +1,7 @@
 //! Removes the pins that killed runs have left on keys which nobody uses again. They have no TTL, and block nothing.
+//!
+//! A pin is a copy of a claim that a `volatile` policy cannot evict. Normally the pins are deleted with the key's last
+//! claim, or by the key's next request.
 
 use std::time::Duration;
 
@@ -22,7 +25,8 @@ const MOST_EXAMINED: usize = 16;
 const TIME_LIMIT: Duration = Duration::from_millis(100);
 
 impl Redis {
-    /// Call it after claim `id` was released from a key with pins. Best effort: the user may lack the right to SCAN.
+    /// Occasionally removes abandoned pins, after claim `id` was released from a key with pins. Best effort: the user
+    /// may not be allowed to SCAN.
     pub(super) fn sweep_sometimes(&mut self, id: ClaimId, deadline: BootInstant) {
         if id.bits().is_multiple_of(SWEEP_EVERY) {
             let _ = self.sweep(id, deadline.min(BootInstant::now() + TIME_LIMIT));
@@ -37,12 +41,12 @@ impl Redis {
         }
         names.sort();
         names.dedup();
-        // Begin at a random one, or the pins of live claims could hide the others for ever.
+        // Begin at a random key, or the pins of live claims could hide the others for ever.
         let first = usize::try_from((id.bits() / SWEEP_EVERY) % names.len().max(1) as u128).unwrap_or_default();
         names.rotate_left(first);
         let keys = names.iter().filter_map(|name| layout::key_of(str::from_utf8(name).ok()?, "pins"));
         for key in keys.take(MOST_EXAMINED) {
-            // Any operation removes expired pins, and this one changes nothing else.
+            // Repeat the release on this key: every operation removes expired pins, and this release affects no claim.
             let call = Call::of(&key, &Op::Drop { id, ttl_ms: 0 }).logging(self.retention, None);
             let command = call.recovering(&key, self.grace.length(), Duration::ZERO, None).by_name();
             self.client

@@ -14,7 +14,7 @@ use crate::store::redis::url::RedisUrl;
 use crate::store::{Ballot, Outcome, Recovery, StoreError};
 use crate::text::{quoted, short};
 
-/// The status with which a server declines because it has just started.
+/// The reply status of a server that declines to vote because it has just started.
 const YOUNG: &str = "young";
 const IF_DURABLE: &str = "for a trial, or with appendfsync always, add ?quorum-max-ttl=0 to a URL";
 
@@ -32,7 +32,7 @@ pub(super) fn abstention(url: &RedisUrl, reply: &Value) -> Option<StoreError> {
         ))),
         ("ageless", _) => Some(StoreError::Refused(format!(
             "{url} denies INFO, which tells a quorum of restarts ({IF_DURABLE}); grant it with: ACL SETUSER {} +info",
-            // Without a password, the name may really be one.
+            // Hide the user name if the URL has no password, because the name may really be the password.
             url.user
                 .as_deref()
                 .map_or("default".into(), |user| { if url.password.is_some() { quoted(user) } else { "USER".into() } })

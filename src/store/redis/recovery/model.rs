@@ -1,5 +1,5 @@
-//! A model of `recovery.lua` and `pins.lua`, on top of the plain rule. `script/parity/losses.rs` compares it with
-//! the script, and `simulator.rs` checks the laws on it.
+//! A model of `recovery.lua` and `pins.lua`, on top of the locking rule. `script/parity/losses.rs` compares it with the
+//! script, and `simulator.rs` checks the invariants on it.
 
 use std::collections::BTreeMap;
 
@@ -11,20 +11,20 @@ use crate::clock::ms;
 use crate::store::redis::recovery::{Envelope, Reclaim, Witness, WitnessKind};
 use crate::timing;
 
-/// Holds exclusively during an operation that must grant nothing.
+/// A fake exclusive holder, inserted during an operation that must grant nothing.
 const BLOCKER: ClaimId = ClaimId::from_bits(u128::MAX);
 /// How many holders a reply shows.
 const MOST_SHOWN: usize = 8;
-/// The same for the first two waiters.
+/// How many holders a reply shows to the first two waiters.
 const MOST_WITNESSED: usize = 100;
 
 /// A member of the side key `awaited`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Awaited {
     Claim(ClaimId),
-    /// Until this many hold again or have left a tombstone.
+    /// Blocks the key until this many claims hold again or have left a tombstone.
     Count(usize),
-    /// Holders that nobody could name.
+    /// Stands for lost holders whose ids no client knows.
     Hash,
 }
 
@@ -63,7 +63,7 @@ pub(crate) enum Flaw {
     NoPins,
     WaitersIgnored,
     OwnWitnessIgnored,
-    /// A grant that was served while a holder was missing stands.
+    /// A grant that was made while a holder was missing is not withdrawn.
     GrantKept,
     TombstonesIgnored,
     /// A holder that has expired counts as missing.
@@ -80,7 +80,7 @@ pub(crate) enum Flaw {
     SlotIgnored,
     /// A holder that was put back blocks the places of others too.
     AwaitedBlocksAll,
-    /// Holders that nobody could name are awaited for a ttl.
+    /// Lost holders with unknown ids are awaited for a whole ttl instead of the grace.
     UnnamedOutlastGrace,
     /// A claim that was released from another host is put back.
     RevocationIgnored,
@@ -94,7 +94,7 @@ pub(crate) struct Conditions {
     pub(crate) began_ms: u64,
     pub(crate) grace_ms: u64,
     pub(crate) least_grace_left_ms: u64,
-    /// Whether it evicts only keys with a TTL.
+    /// Whether the server evicts only keys with a TTL.
     pub(crate) is_volatile: bool,
     pub(crate) flaw: Option<Flaw>,
 }
@@ -105,11 +105,11 @@ pub(crate) struct Keys {
     pub(crate) state: State,
     pub(crate) memory: Memory,
     pub(crate) has_token: bool,
-    /// The side key `created`.
+    /// When the token key was created again after being absent (the side key `created`).
     pub(crate) token_created_ms: Option<u64>,
-    /// The side key `cleared`.
+    /// The time of the last `force-release --now` (the side key `cleared`).
     pub(crate) cleared_ms: Option<u64>,
-    /// When the marker expires, if its hash is lost.
+    /// When the key's `MARKER` placeholder expires, if the hash of holders was lost.
     pub(crate) marker_until_ms: Option<u64>,
     pub(crate) awaited: BTreeMap<Awaited, u64>,
     pub(crate) pins: Option<Pins>,
@@ -121,7 +121,7 @@ pub(crate) struct Outcome {
     pub(crate) result: OpResult,
     pub(crate) detail: Option<Detail>,
     pub(crate) envelope: Envelope,
-    /// Those of the plain rule.
+    /// The events of the locking rule, excluding recovery.
     pub(crate) events: Vec<Event>,
 }
 
@@ -158,10 +158,10 @@ impl Keys {
         }
     }
 
-    pub(crate) fn obey(&mut self, conditions: Conditions, op: &Op, witness: Option<&Witness>) -> Outcome {
+    pub(crate) fn execute(&mut self, conditions: Conditions, op: &Op, witness: Option<&Witness>) -> Outcome {
         let now = conditions.now_us / 1000;
         self.expire(now);
-        self.state.traces.retain(|mark| mark.until_ms > now);
+        self.state.traces.retain(|trace| trace.until_ms > now);
         let lacked_token = !self.has_token;
         let mut script = Script { keys: self, conditions, now, op, id: op.id(), reclaim: Reclaim::None, lacked_token };
         script.restore(witness);
@@ -169,7 +169,7 @@ impl Keys {
     }
 }
 
-/// One run of the script. The methods have the names of its functions.
+/// One run of the script. The methods have the names of the Lua functions.
 struct Script<'a> {
     keys: &'a mut Keys,
     conditions: Conditions,
@@ -194,12 +194,12 @@ impl Script<'_> {
         self.keys.state.queue.iter().find(|waiter| waiter.id == id)
     }
 
-    fn is_marked(&self) -> bool {
-        self.keys.state.traces.iter().any(|mark| mark.id == self.id)
+    fn has_trace(&self) -> bool {
+        self.keys.state.traces.iter().any(|trace| trace.id == self.id)
     }
 
     fn has_tombstone(&self, id: ClaimId) -> bool {
-        self.keys.state.traces.iter().any(|mark| mark.id == id && !mark.condemned)
+        self.keys.state.traces.iter().any(|trace| trace.id == id && !trace.condemned)
     }
 
     fn fits(&self, limit: Limit) -> bool {
@@ -208,7 +208,7 @@ impl Script<'_> {
         self.keys.marker_until_ms.is_none() && strictest.allows(holders.len() + 1)
     }
 
-    /// The holder that has the slot in `record`.
+    /// Returns the current holder of the slot named in the claim metadata `record`.
     fn slot_holder(&self, record: &str) -> Option<Entry> {
         let slot = ClaimOptions::of(record).slot.filter(|_| !self.has(Flaw::SlotIgnored))?;
         self.keys.state.holders.iter().find(|held| ClaimOptions::of(&held.record).slot == Some(slot)).cloned()
@@ -309,7 +309,7 @@ impl Script<'_> {
     }
 }
 
-/// Before the operation.
+/// The steps that restore lost holders before the operation.
 impl Script<'_> {
     fn restore(&mut self, witness: Option<&Witness>) {
         self.awaited_left();
@@ -318,7 +318,7 @@ impl Script<'_> {
         }
         let is_own = witness.is_some_and(|witness| witness.kind == WitnessKind::Own);
         match witness.filter(|witness| !witness.holders.is_empty()) {
-            Some(witness) if !is_own => self.hear_waiter(witness),
+            Some(witness) if !is_own => self.restore_from_waiter(witness),
             Some(witness) if !self.has_tombstone(self.id) => self.restore_own(&witness.holders[0]),
             _ => {}
         }
@@ -467,7 +467,7 @@ impl Script<'_> {
     }
 
     fn is_released(&self, seen: &Entry, witness: &Witness) -> bool {
-        let is_revoked = self.keys.state.traces.iter().any(|mark| mark.id == seen.id && mark.condemned);
+        let is_revoked = self.keys.state.traces.iter().any(|trace| trace.id == seen.id && trace.condemned);
         self.has_tombstone(seen.id) && !self.has(Flaw::TombstonesIgnored)
             || is_revoked && !seen.process && !self.has(Flaw::RevocationIgnored)
             || self.was_cleared(witness)
@@ -514,7 +514,7 @@ impl Script<'_> {
         true
     }
 
-    fn hear_waiter(&mut self, witness: &Witness) {
+    fn restore_from_waiter(&mut self, witness: &Witness) {
         let number = self.keys.state.number;
         let oldest = &witness.holders[0];
         let has_gone_back = number < oldest.number && number > 0;
@@ -533,7 +533,7 @@ impl Script<'_> {
             Op::Renew(renew) => renew.ttl_ms,
             Op::Drop { ttl_ms, .. } | Op::Finish { ttl_ms, .. } | Op::Condemn { ttl_ms, .. } => *ttl_ms,
         };
-        let is_known = self.is_marked() || self.find(self.id).is_some() || self.waiter(self.id).is_some();
+        let is_known = self.has_trace() || self.find(self.id).is_some() || self.waiter(self.id).is_some();
         let mut is_loss = self.now < witness.seen_ms + ttl_ms.min(ms(timing::WINDOW)) && !is_known;
         for seen in &witness.holders {
             is_loss |= self.restore_seen(seen, witness, has_forgotten);
@@ -550,10 +550,10 @@ impl Script<'_> {
     }
 }
 
-/// The operation, and what follows it.
+/// The operation itself, and the bookkeeping after it.
 impl Script<'_> {
     fn operate(mut self) -> Outcome {
-        let was_marked = self.is_marked();
+        let had_trace = self.has_trace();
         let before = self.keys.state.clone();
         let Applied { result, detail, events, .. } = self.apply();
         self.keys.has_token |= events.iter().any(|event| event.what == EventKind::Served);
@@ -580,9 +580,7 @@ impl Script<'_> {
         let is_refused = is_waiting || matches!(result, OpResult::Ask(AcquireResult::Busy { .. }));
         let put_off_ms = match self.op {
             Op::Ask(ask) if is_refused && self.fits(ask.limit) => self.grace_left(),
-            Op::Renew(renew)
-                if !is_renewed && !was_marked && self.find(self.id).is_none() && self.fits(renew.limit) =>
-            {
+            Op::Renew(renew) if !is_renewed && !had_trace && self.find(self.id).is_none() && self.fits(renew.limit) => {
                 let is_latest = renew.number.is_none_or(|number| number >= self.keys.state.number);
                 if is_latest && self.may_take_back(&renew.record) {
                     self.grace_left().max(self.blocked_left())
@@ -606,7 +604,7 @@ impl Script<'_> {
         }
     }
 
-    /// Runs the plain rule, which grants nothing during a recovery or behind a marker.
+    /// Runs the locking rule. Grants nothing during a recovery, or while the key's hash of holders is lost.
     fn apply(&mut self) -> Applied {
         let marker = self.keys.marker_until_ms;
         if self.is_on() || marker.is_some() {
@@ -623,7 +621,7 @@ impl Script<'_> {
         }
         let mut applied = self.keys.memory.apply(&mut self.keys.state, self.op, self.conditions.now_us);
         self.keys.state.holders.retain(|held| held.id != BLOCKER);
-        // The operation may have ended the last claim that was awaited.
+        // Serve the queue again, because the operation may have ended the last awaited claim.
         if !matches!(self.op, Op::Ask(_) | Op::Renew(_)) && !self.is_on() && marker.is_none() {
             let mut step = self.keys.state.at(self.conditions.now_us);
             step.serve();
@@ -648,7 +646,7 @@ impl Script<'_> {
         applied
     }
 
-    /// Makes the pins follow what the plain rule did. `role` is the client's, if its entry was stored as a holder's.
+    /// Updates the pins to match the locking rule's changes. `role` is set if the client was stored as a holder.
     fn follow_with_pins(&mut self, before: &State, events: &[Event], role: Option<Role>) {
         if !self.conditions.is_volatile {
             return;
@@ -668,7 +666,7 @@ impl Script<'_> {
             }
         }
         if matches!(self.op, Op::Ask(_))
-            && !self.is_marked()
+            && !self.has_trace()
             && let Some(waiter) = self.waiter(self.id).cloned()
         {
             self.pin(Role::Waits, &waiter);

@@ -1,4 +1,4 @@
-//! One key on a server that is flushed, evicts, restarts empty and fails over to a lagging replica.
+//! Simulates one key on a server that is flushed, evicts, restarts empty and fails over to a lagging replica.
 //!
 //! The server runs `model.rs`, which `script/parity/losses.rs` compares with the script. Each client has
 //! the real `Claimant` and `Witnesses`; a holder reads its key once a second, as one without tracking does. Clients are
@@ -20,13 +20,13 @@ mod world;
 use kit::env_number;
 
 use crate::store::redis::recovery::model::Flaw;
-use laws::{Counts, EXCUSES};
+use laws::{Counts, EXEMPTIONS};
 use world::Bug;
 
-/// The default for `RLOCK_SEEDS`. A tenth would not show every kind of event.
+/// The default for `RLOCK_SEEDS`. A tenth as many seeds would not show every kind of event.
 const SEEDS: u64 = 3000;
 
-/// Plays every `step`th seed. Returns the summed counts, and the laws that were broken.
+/// Simulates every `step`th seed. Returns the summed event counts, and each violated invariant with its seed.
 fn play(seeds: std::ops::Range<u64>, step: usize) -> (Counts, Vec<(u64, String)>) {
     let mut total = Counts::new();
     let mut broken = Vec::new();
@@ -68,12 +68,12 @@ fn the_laws_hold_when_data_is_lost() {
         println!("seed {seed}: {law}");
     }
     assert!(broken.is_empty(), "{} of {seeds} seeds broke a law; trace one with RLOCK_SEED=n", broken.len());
-    // A world where nothing happens would break no law.
+    // Check that enough events occurred: an idle simulation would satisfy every invariant.
     let count = |name| total.get(name).copied().unwrap_or_default();
     for name in ["commands", "adopters", "resumes", "kept", "acquired", "proven reclaims", "unproven reclaims"] {
         assert!(count(name) >= seeds / 100, "too few {name}");
     }
-    let excused: u64 = EXCUSES.map(count).iter().sum();
+    let excused: u64 = EXEMPTIONS.map(count).iter().sum();
     assert!(excused <= count("commands") / 10, "{excused} overlaps were excused");
 }
 

@@ -1,9 +1,23 @@
-//! Confirms that an answer came from the current master. The submodules decide, and this file sends their requests.
+//! Confirms that a reply came from the current master. The submodules decide, and this file sends their requests.
+//!
+//! Missing permissions slow down or weaken the confirmation:
+//!
+//! Without `+wait`, the client queries the replicas itself. If it cannot reach them, each confirmation waits up to a
+//! second for their report to the master.
+//!
+//! Without `+cluster|nodes`, a replica whose port is closed counts as dead. After a replica falls silent, runs wait for
+//! up to 23 s as they start or end, which covers a `cluster-node-timeout` up to the default.
+//!
+//! Without `+info`, the sentinels or masters are trusted until they notice a partition, and grants until then can be
+//! lost. Without `+info` or `+cluster|slots`, a plain `redis://` URL gets no confirmation from its cluster.
+//!
+//! Without `+sentinel|replicas`, each run waits for the sentinels' next ping while a replica is dead. Without
+//! `+sentinel|sentinels`, only the URL's sentinels are queried, and are trusted even if they are a minority.
 
-mod inquiry;
+mod confirmation;
+mod kind;
 mod memory;
 mod question;
-mod stake;
 mod voters;
 
 #[cfg(test)]
@@ -13,10 +27,10 @@ use std::time::Duration;
 
 use redis::cmd;
 
-use self::inquiry::{Case, Inquiry, Reply, Step};
+use self::confirmation::{Case, Confirmation, Step, StepResult};
+use self::kind::ReplyKind;
 pub(super) use self::memory::Memory;
 use self::memory::Subject;
-use self::stake::Stake;
 use super::topology::Topology;
 use super::{Router, Trust};
 use crate::claim::OpResult;
@@ -32,7 +46,7 @@ use crate::store::redis::replicas::Probe;
 use crate::store::redis::wait::sleep;
 use crate::store::{OpRequest, StoreError, StoreResult};
 
-/// From this round trip on, WAIT is sent before the master has listed its replicas.
+/// The round-trip time above which WAIT is pipelined with `INFO replication`, to save a round trip.
 const SLOW: Duration = Duration::from_secs(1);
 
 /// A request whose answer may need confirming, and what its claim knew before it.
@@ -43,13 +57,13 @@ pub(super) struct Pending<'a> {
 }
 
 impl Router {
-    /// Call it before `request` is sent.
+    /// Saves the claim's witness and the time, for confirming the reply later. Call before sending `request`.
     pub(super) fn pending<'a>(&mut self, request: OpRequest<'a>) -> Pending<'a> {
         let before = self.with_witnesses(request.key, |witnesses| witnesses.snapshot(request.op.id()));
         Pending { request, sent: BootInstant::now(), before }
     }
 
-    /// What is left of the `answer` to a request once it has been confirmed, if it needs to be.
+    /// Confirms, if necessary, that `answer` came from the current master. Returns the result for the caller.
     pub(super) fn confirmed(
         &mut self,
         pending: Pending<'_>,
@@ -59,7 +73,7 @@ impl Router {
         self.confirmed_with(pending, answer, &mut None, deadline)
     }
 
-    /// The same for each answer of a batch. They came in one reply, so one `verdict` serves all.
+    /// Like [`Self::confirmed`], but caches the `verdict`, so that a batch of replies needs only one confirmation.
     pub(super) fn confirmed_with(
         &mut self,
         Pending { request, sent, before }: Pending<'_>,
@@ -69,35 +83,38 @@ impl Router {
     ) -> StoreResult<OpResult> {
         let OpRequest { key, op, .. } = request;
         let Ok(answer) = answer else {
-            // There may have been an answer that `--wait-replicas` did not accept.
+            // Roll back the witness: the server may have sent a reply that `--wait-replicas` then rejected.
             self.with_witnesses(key, |witnesses| witnesses.restore(before));
             return answer;
         };
         let shows_new_holders = self.with_witnesses(key, |witnesses| witnesses.has_new_holders(&before));
-        let Some(stake) = Stake::of(op, &answer, shows_new_holders) else {
-            self.memory.forget_doubt(Some(op.id()));
+        let Some(kind) = ReplyKind::of(op, &answer, shows_new_holders) else {
+            self.memory.forget_unconfirmed(Some(op.id()));
             return Ok(answer);
         };
-        let verdict = verdict.get_or_insert_with(|| match stake {
-            Stake::Holders if self.is_direct => self.nodes[0].client.replicate(key, deadline).map(|()| Duration::ZERO),
-            _ => self.confirm(Some(op.id()), stake.clone(), sent, deadline),
+        let verdict = verdict.get_or_insert_with(|| match kind {
+            ReplyKind::Holders if self.is_direct => {
+                self.nodes[0].client.replicate(key, deadline).map(|()| Duration::ZERO)
+            }
+            _ => self.confirm(Some(op.id()), kind.clone(), sent, deadline),
         });
-        self.with_witnesses(key, |witnesses| stake.settle(answer, verdict.clone(), witnesses, before))
+        self.with_witnesses(key, |witnesses| kind.settle(answer, verdict.clone(), witnesses, before))
     }
 
-    /// Call it before a batch is sent: what an earlier try has shown of one claim holds for no other.
-    pub(super) fn forget_doubts(&mut self, batch: &[OpRequest<'_>]) {
+    /// Forgets the unconfirmed replies of the claims in `batch`. Call before sending it: a batch shares one verdict,
+    /// but evidence from one claim's earlier try does not apply to the others.
+    pub(super) fn forget_unconfirmed(&mut self, batch: &[OpRequest<'_>]) {
         for request in batch {
-            self.memory.forget_doubt(Some(request.op.id()));
+            self.memory.forget_unconfirmed(Some(request.op.id()));
         }
     }
 
-    /// Confirms the last answer, which was about a record.
+    /// Confirms that the last reply, to a read or write of a record, came from the current master.
     pub(super) fn confirm_record(&mut self, deadline: BootInstant) -> StoreResult<()> {
-        self.confirm(None, Stake::Record, BootInstant::now(), deadline).map(drop)
+        self.confirm(None, ReplyKind::Record, BootInstant::now(), deadline).map(drop)
     }
 
-    /// The most recent node has them.
+    /// Runs `action` on the witnesses of `key`, which the most recently used node keeps.
     fn with_witnesses<T>(&mut self, key: &Key, action: impl FnOnce(&mut Witnesses) -> T) -> T {
         match self.nodes.first_mut() {
             Some(node) => node.witnesses.with(key, action),
@@ -105,11 +122,11 @@ impl Router {
         }
     }
 
-    /// Confirms the last answer of the most recent node. Returns by how much a lease in it may be too long.
+    /// Confirms the last reply of the most recently used node. Returns how much to subtract from a lease in that reply.
     fn confirm(
         &mut self,
         subject: Subject,
-        stake: Stake,
+        kind: ReplyKind,
         sent: BootInstant,
         deadline: BootInstant,
     ) -> StoreResult<Duration> {
@@ -117,13 +134,13 @@ impl Router {
             return Ok(Duration::ZERO);
         }
         let began = BootInstant::now();
-        let holds_up_run = !matches!(stake, Stake::Renewal | Stake::Holders);
+        let holds_up_run = !matches!(kind, ReplyKind::Renewal | ReplyKind::Holders);
         let node = &self.nodes[0].client;
         let name = node.name();
         let master = node.url().endpoint.clone();
         let case = Case {
             subject,
-            stake,
+            kind,
             sent,
             deadline,
             is_cluster: self.is_cluster(),
@@ -133,10 +150,10 @@ impl Router {
             round_trip: node.round_trip().unwrap_or_default(),
             reply_margin: node.reply_margin(),
         };
-        let mut inquiry = Inquiry::new(case, &mut self.memory, began);
-        let verdict = self.inquire(&mut inquiry, &master);
+        let mut confirmation = Confirmation::new(case, &mut self.memory, began);
+        let verdict = self.run_confirmation(&mut confirmation, &master);
 
-        let missing = inquiry.missing_permissions();
+        let missing = confirmation.missing_permissions();
         let remedy = (!missing.is_empty()).then(|| format!("give this user {}", acl::grants(missing)));
         if let Some(remedy) = remedy.as_ref().filter(|_| holds_up_run) {
             let is_worth_a_warning = self.memory.add_delay(BootInstant::now().since(began));
@@ -144,7 +161,7 @@ impl Router {
                 self.nodes[0].warning = Some(format!("it is slow to confirm the master {name}; {remedy}"));
             }
         }
-        if verdict.is_ok() && inquiry.has_trusted_silence() {
+        if verdict.is_ok() && confirmation.has_trusted_silence() {
             let is_first = self.memory.note_trusted_silence();
             if is_first {
                 let what = format!("a replica of {name} is silent, and the lock is safe only if that replica is dead");
@@ -162,56 +179,56 @@ impl Router {
         }
     }
 
-    fn inquire(&mut self, inquiry: &mut Inquiry, master: &Endpoint) -> StoreResult<Duration> {
-        let deadline = inquiry.deadline();
-        let mut objector = String::new();
+    fn run_confirmation(&mut self, confirmation: &mut Confirmation, master: &Endpoint) -> StoreResult<Duration> {
+        let deadline = confirmation.deadline();
+        let mut rejected_by = String::new();
         let mut step = Step::ListReplicas;
         let mut copies = 0;
         loop {
             let reply = match step {
-                // On a slow server, a third round trip could cost the lease.
+                // Pipeline INFO and WAIT on a slow server, where a third round trip could lose the lease.
                 Step::ListReplicas if extended_wait::was_needed() || self.nodes[0].client.round_trip() > Some(SLOW) => {
                     let count = self.topology.replicas_of(master);
                     let listed;
                     (listed, copies) =
-                        self.nodes[0].client.replication_and_copies(count, inquiry::PATIENCE, deadline)?;
-                    Reply::Replication(listed)
+                        self.nodes[0].client.replication_and_copies(count, confirmation::MIN_REPLICA_WAIT, deadline)?;
+                    StepResult::Replication(listed)
                 }
-                Step::AwaitReplicas { count, .. } if copies >= count => Reply::Acknowledged(Ok(copies)),
-                Step::ListReplicas => Reply::Replication(self.nodes[0].client.replication(deadline)?),
-                Step::CountReplicas => Reply::Counted(self.own_count_of_replicas(master, deadline)?),
-                Step::AwaitReplicas { count, patience } => {
-                    Reply::Acknowledged(self.nodes[0].client.acknowledged(count, patience, deadline)?)
+                Step::AwaitReplicas { count, .. } if copies >= count => StepResult::Acknowledged(Ok(copies)),
+                Step::ListReplicas => StepResult::Replication(self.nodes[0].client.replication(deadline)?),
+                Step::CountReplicas => StepResult::Counted(self.own_count_of_replicas(master, deadline)?),
+                Step::AwaitReplicas { count, timeout } => {
+                    StepResult::Acknowledged(self.nodes[0].client.acknowledged(count, timeout, deadline)?)
                 }
-                Step::ProbeReplicas { endpoints, history, patience } => {
-                    Reply::Probed(self.probe(&endpoints, &history, BootInstant::now() + patience))
+                Step::ProbeReplicas { endpoints, replid, timeout } => {
+                    StepResult::Probed(self.probe(&endpoints, &replid, BootInstant::now() + timeout))
                 }
                 Step::AskVoters(question) => {
                     let vote = self.ask_voters(master, &question, deadline)?;
-                    Reply::Voted(vote.map_err(|(objection, voter)| {
-                        objector = voter;
-                        objection
+                    StepResult::Voted(vote.map_err(|(rejection, voter)| {
+                        rejected_by = voter;
+                        rejection
                     }))
                 }
-                Step::Pause(time) => sleep(&self.cancel, BootInstant::now() + time).map(|()| Reply::Paused)?,
+                Step::Pause(time) => sleep(&self.cancel, BootInstant::now() + time).map(|()| StepResult::Paused)?,
                 Step::Done(verdict) => {
-                    return verdict.map_err(|objection| StoreError::Unavailable(format!("{objector} {objection}")));
+                    return verdict.map_err(|rejection| StoreError::Unavailable(format!("{rejected_by} {rejection}")));
                 }
             };
-            step = inquiry.next(reply, &mut self.memory, BootInstant::now());
+            step = confirmation.next(reply, &mut self.memory, BootInstant::now());
         }
     }
 
-    /// How many replicas the most recent node, which is `master`, takes to be alive.
+    /// Returns how many live replicas `master` lists for itself in CLUSTER SLOTS. It must be the most recent node.
     fn own_count_of_replicas(&mut self, master: &Endpoint, deadline: BootInstant) -> StoreResult<usize> {
         let slots = self.nodes[0].client.after_write(cmd("CLUSTER").arg("SLOTS"), deadline)?;
         Ok(slots.map_or(0, |slots| Topology::of_cluster(&slots, master).replicas_of(master)))
     }
 
-    fn probe(&self, replicas: &[Endpoint], history: &str, deadline: BootInstant) -> Vec<Probe> {
+    fn probe(&self, replicas: &[Endpoint], replid: &str, deadline: BootInstant) -> Vec<Probe> {
         let Self { deployment, options, cancel, .. } = self;
         in_parallel(replicas, |replica| {
-            Client::new(deployment.node(replica), options, cancel.clone()).probe(history, deadline)
+            Client::new(deployment.node(replica), options, cancel.clone()).probe(replid, deadline)
         })
     }
 }

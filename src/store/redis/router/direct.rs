@@ -34,7 +34,7 @@ impl BackendUrl for RedisUrl {
     }
 
     fn login(&self) -> Option<String> {
-        // A password meant for TLS must not go out in plain text.
+        // TLS is part of the login's identity, so that a password meant for TLS is never sent in plain text.
         Some(format!("redis {:?} {:?} {}", self.endpoint, self.user, self.tls.is_some()))
     }
 
@@ -61,7 +61,7 @@ impl BackendUrl for RedisUrl {
     fn advice(&self, error: &StoreError) -> Option<&'static str> {
         match error {
             StoreError::HostExhausted(_) => None,
-            // The text has its own advice, and the server is not at fault.
+            // A password command's error has its own advice, and the server is not at fault.
             StoreError::Unavailable(text) if text.contains(password_command::SUBJECT) => None,
             StoreError::Unavailable(_) => Some("check the server"),
             _ => Some("check that the server is up and reachable"),
@@ -89,7 +89,8 @@ impl Router {
         self.node(&self.deployment.data.endpoint.clone())
     }
 
-    /// Runs `send` on the one server; `None` if there are several, as a redirect or the reply may have just shown.
+    /// Runs `send` on the URL's server. Returns `None` if the request must be routed instead, which a redirect may have
+    /// just revealed.
     pub(super) fn try_directly<T>(
         &mut self,
         deadline: BootInstant,
@@ -104,7 +105,7 @@ impl Router {
         if reply.is_ok()
             && let Err(error) = self.seek_cluster(deadline)
         {
-            // The request itself was carried out.
+            // Report the error as indeterminate, because the request itself was executed.
             return Some(Err(if error == StoreError::Cancelled {
                 error
             } else {
@@ -114,7 +115,8 @@ impl Router {
         self.is_direct.then_some(reply)
     }
 
-    /// A node that has the key sends no redirect, but only its cluster can confirm that it is still a master.
+    /// Switches to cluster routing if the script has reported cluster mode and there are several masters. A node that
+    /// has the key sends no redirect, but only its cluster can confirm that it is still a master.
     fn seek_cluster(&mut self, deadline: BootInstant) -> StoreResult<()> {
         if !self.nodes[0].facts.take_cluster_mode() || !self.confirms || self.has_sought_cluster {
             return Ok(());
@@ -133,14 +135,14 @@ impl Router {
     pub(super) fn is_named_node_in_cluster(&mut self, step: Duration) -> StoreResult<bool> {
         let deadline = BootInstant::now() + step;
         match self.named_node().client.request((Purpose::List, None), deadline, is_in_cluster_mode) {
-            // Some proxies refuse by hanging up.
+            // Some proxies refuse HELLO or INFO by disconnecting, so assume that there is no cluster.
             Err(StoreError::Indeterminate(_)) if !deadline.left().is_zero() => Ok(false),
             mode => mode,
         }
     }
 
-    /// Asks a cluster node for the masters, and uses them from now on if there are several. The inner error says why it
-    /// does not tell.
+    /// Asks a cluster node for the masters, and uses them from now on if there are several. The inner error says why
+    /// CLUSTER SLOTS is unavailable.
     pub(super) fn join_cluster(&mut self, step: Duration) -> StoreResult<Result<(), StoreError>> {
         let slots =
             self.named_node().client.request((Purpose::FindSlots, None), BootInstant::now() + step, |connection| {
@@ -155,7 +157,8 @@ impl Router {
     }
 }
 
-/// HELLO comes first, because it needs no permission, and Envoy's INFO claims a cluster.
+/// Asks whether the server is in cluster mode. Tries HELLO before INFO, because HELLO needs no permission and Envoy's
+/// INFO falsely reports a cluster.
 fn is_in_cluster_mode(connection: &mut Connection) -> redis::RedisResult<bool> {
     let hello = connection.req_command(cmd("HELLO").arg(2))?;
     let mut fields = items(&hello).chunks_exact(2);

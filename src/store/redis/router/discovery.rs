@@ -32,18 +32,18 @@ const CANCEL_CHECK: Duration = Duration::from_millis(5);
 
 /// A request to one server.
 type Query<'a> = &'a (dyn Fn(&mut Client) -> StoreResult<Topology> + Sync);
-/// A condition on the views that have come so far.
+/// A predicate on the topologies received so far.
 type Condition<'a> = &'a dyn Fn(&[Topology]) -> bool;
 
 /// The servers that know the topology.
 pub(super) struct Discovery {
     deployment: Deployment,
     options: Options,
-    /// In the order in which they are asked.
+    /// The sentinels or cluster nodes, in the order in which they are queried.
     peers: Vec<Client>,
-    /// The epoch of the last result.
+    /// The configuration epoch of the last topology returned.
     epoch: u64,
-    /// How many sentinels there were then.
+    /// The number of sentinels in the last topology returned.
     sentinels: usize,
     /// A sentinel has failed, and may have been replaced by one that the URL does not name.
     has_missed_one: bool,
@@ -56,7 +56,7 @@ impl Discovery {
         Self::of(deployment.seeds.clone(), deployment, options)
     }
 
-    /// Asks `seeds` in place of the servers in the URL.
+    /// Creates a discovery that queries `seeds` instead of the servers in the URL.
     pub(super) fn of(seeds: Vec<RedisUrl>, deployment: &Deployment, options: &Options) -> StoreResult<Self> {
         let stop = Cancel::new().map_err(|err| exhausted(deployment, &err, "-n"))?;
         let options = deployment.seed_options(options);
@@ -81,7 +81,7 @@ impl Discovery {
         let query = |peer: &mut Client| query_topology(peer, &deployment, accounted_for, deadline);
         let (mut views, errors) =
             self.query_peers(wanted, (STRAGGLERS, &|views| !views.is_empty()), &query, cancel, deadline);
-        // A minority must not lead back to a replaced master.
+        // Without a majority, ignore views from older epochs, which could name a replaced master.
         if views.len() < needed {
             views.retain(|view| view.epoch >= self.epoch);
         }
@@ -99,28 +99,28 @@ impl Discovery {
         let newest = newest.ok_or_else(|| self.failure(errors))?;
         self.epoch = newest.epoch;
         self.sentinels = newest.sentinels;
-        for informant in newest.informants() {
-            if self.peers.iter().all(|peer| peer.url().endpoint != *informant) {
+        for endpoint in newest.discovery_peers() {
+            if self.peers.iter().all(|peer| peer.url().endpoint != *endpoint) {
                 let at = if is_cluster { 0 } else { self.peers.len() };
-                self.peers.insert(at, Client::new(self.deployment.peer(informant), &self.options, self.stop.clone()));
+                self.peers.insert(at, Client::new(self.deployment.peer(endpoint), &self.options, self.stop.clone()));
             }
         }
         Ok(newest)
     }
 
-    /// The views of the first `needed` servers on which `ask` succeeds.
+    /// Returns the views of the first `needed` servers on which `ask` succeeds.
     ///
-    /// Once one `has_objected`, silent ones get half of the time, since the objection may be gone at the next question.
+    /// After a rejection, unresponsive servers get only half of the time, which leaves time for a retry to succeed.
     pub(super) fn poll(
         &mut self,
         needed: usize,
         ask: Query<'_>,
-        has_objected: &dyn Fn() -> bool,
+        has_rejected: &dyn Fn() -> bool,
         cancel: &Cancel,
         deadline: BootInstant,
     ) -> StoreResult<Vec<Topology>> {
         let (votes, errors) =
-            self.query_peers(needed, (deadline.left() / 2, &|_| has_objected()), ask, cancel, deadline);
+            self.query_peers(needed, (deadline.left() / 2, &|_| has_rejected()), ask, cancel, deadline);
         if votes.len() >= needed {
             return Ok(votes);
         }
@@ -137,12 +137,12 @@ impl Discovery {
         Err(StoreError::Unavailable(format!("{error}; {advice}")))
     }
 
-    /// The servers that it asks.
+    /// Returns the addresses of the known sentinels or cluster nodes.
     pub(super) fn endpoints(&self) -> Vec<Endpoint> {
         self.peers.iter().map(|peer| peer.url().endpoint.clone()).collect()
     }
 
-    /// A sentinel that knows of more than this many is asked for the others.
+    /// Returns how many sentinels count as known. A sentinel that reports more is asked to list its peers.
     pub(super) fn sentinels_accounted_for(&self) -> usize {
         if self.has_missed_one { 1 } else { self.deployment.seeds.len() }
     }
@@ -154,11 +154,12 @@ impl Discovery {
         true
     }
 
-    /// Asks until `needed` servers have answered, each on its own thread, or for `stragglers` after the answers are of use.
+    /// Queries servers, each on its own thread, until `needed` have replied. Once `are_usable` accepts the replies so
+    /// far, waits at most `stragglers` longer.
     fn query_peers(
         &mut self,
         needed: usize,
-        (stragglers, are_of_use): (Duration, Condition<'_>),
+        (stragglers, are_usable): (Duration, Condition<'_>),
         query: Query<'_>,
         cancel: &Cancel,
         deadline: BootInstant,
@@ -204,7 +205,7 @@ impl Discovery {
                     }
                     Err(_) => {}
                 }
-                if are_of_use(&views) {
+                if are_usable(&views) {
                     end.get_or_insert(BootInstant::now() + stragglers);
                 }
             }
@@ -215,7 +216,7 @@ impl Discovery {
         (views, errors)
     }
 
-    /// The error that says most: one that no retry will fix, or else the first.
+    /// Picks the most useful error: a permanent error if there is one, or else the first.
     fn failure(&self, errors: Vec<StoreError>) -> StoreError {
         let name = &self.deployment;
         let peer = if name.service.is_some() { "sentinel" } else { "node" };
@@ -296,16 +297,16 @@ fn query_masters(peer: &mut Client, service: Option<&str>, deadline: BootInstant
     }
 }
 
-/// Renames the options for TLS, which would change the settings of the data servers too.
+/// Rewrites `--tls-` options in an error to the URL's `sentinel-tls-` parameters, which leave data servers unaffected.
 fn for_sentinels(text: &str) -> String {
     text.replace("--tls-", "the URL's sentinel-tls-")
 }
 
 fn query_sentinel(connection: &mut Connection, service: &str) -> RedisResult<Option<Topology>> {
-    // The epoch comes first, so that an old address is never paired with a new epoch.
+    // Read the epoch before the address, so that an old address is never paired with a new epoch.
     let commands = ["MASTER", "GET-MASTER-ADDR-BY-NAME"].map(|what| cmd("SENTINEL").arg(what).arg(service).clone());
     let [state, address] = connection.pipeline(&commands)?.try_into().map_err(|_| malformed())?;
-    // The protocol for clients demands only the second.
+    // Tolerate a missing SENTINEL MASTER: the client protocol requires only GET-MASTER-ADDR-BY-NAME.
     let state = match state.extract_error() {
         Err(err) if is_unknown_subcommand(&err) => HashMap::new(),
         state => redis::from_redis_value(state?)?,

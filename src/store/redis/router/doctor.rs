@@ -33,7 +33,7 @@ impl Router {
         }
         let survey = self.named_node().client.survey(&usage, step)?;
         let mut report = survey.diagnose(&usage);
-        // A quorum's servers are not followed.
+        // Survey the rest of the cluster too, except for a quorum server, whose redirects are never followed.
         if survey.mode() == Some("cluster") && request.sit_out.is_none() && self.is_named_node_in_cluster(step)? {
             match self.join_cluster(step)? {
                 Ok(()) if self.is_direct && !survey.is_replica() => {}
@@ -44,7 +44,7 @@ impl Router {
         Ok(report)
     }
 
-    /// Fails only if no master answers.
+    /// Diagnoses every master, replica and sentinel. Fails only if no master answers.
     fn diagnose_all(&mut self, usage: Usage<'_>, step: Duration) -> StoreResult<DoctorReport> {
         self.is_direct = false;
         self.refresh(0, BootInstant::now() + step)?;
@@ -63,8 +63,8 @@ impl Router {
         }
         let mut replicas: Vec<_> = self.topology.nodes.iter().filter(|node| !masters.contains(node)).cloned().collect();
         replies.extend(in_parallel(&replicas, survey));
-        // Sentinels announce no replicas here, and a cluster omits new ones. A master's addresses are only the second
-        // choice, because they may be internal.
+        // Find further replicas in the masters' INFO: a Sentinel topology lists none, and a cluster omits new replicas.
+        // This is only a fallback, because those addresses may be internal.
         let seen = |master: &Survey| replies.iter().flatten().filter(|other| other.follows(master)).count() as u64;
         let short = replies.iter().flatten().filter(|server| server.replicas() > Some(seen(server)));
         let more: Vec<_> = short.flat_map(Survey::replica_endpoints).filter(|node| !replicas.contains(node)).collect();
@@ -91,7 +91,7 @@ impl Router {
     }
 }
 
-/// What a sentinel knows about `service`. It takes no permission beyond those of a run.
+/// Surveys a sentinel and its view of `service`. Needs no more permissions than a run.
 fn sentinel(mut peer: Client, service: &str, step: Duration) -> StoreResult<Survey> {
     let deadline = BootInstant::now() + step;
     let info = peer.request((Purpose::FindMaster, None), deadline, |connection| {

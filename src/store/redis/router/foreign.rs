@@ -10,10 +10,10 @@ use crate::store::redis::client::connection::Connection;
 use crate::store::redis::libraries::release::FollowUp;
 use crate::store::{Foreign, StoreResult};
 
-/// How many waiters of a fair lock are woken. Those at the head may be dead.
+/// How many waiters of a Redisson fair lock are woken. The first alone is not enough, since it may be dead.
 const MOST_WOKEN: usize = 100;
 
-/// Leaves one wake-up for a second. KEYS: the list.
+/// The script that wakes a python-redis-lock waiter, with a list element that lasts a second. KEYS: the list.
 const SIGNAL: &str = "
 if redis.call('TYPE', KEYS[1]).ok == 'none' then
   redis.call('RPUSH', KEYS[1], 1)
@@ -21,7 +21,7 @@ if redis.call('TYPE', KEYS[1]).ok == 'none' then
 end
 ";
 
-/// Changes nothing if another job has taken the lock.
+/// The script that cleans up after a sidekiq-unique-jobs lock and wakes the next job, unless the lock is held again.
 const SIDEKIQ: &str = "
 local lock, digest, info, primed, queued, index, expiring_index = unpack(KEYS)
 if redis.call('TYPE', lock).ok == 'none' then
@@ -38,10 +38,10 @@ const DEAD_WAITER: &str = "the first waiter of this fair lock seems to be gone, 
                            wait times out";
 
 impl Router {
-    /// Removes the lock if it still equals `shown`. What is left undone becomes the store's warning.
+    /// Removes the lock if it still equals `shown`, and completes its library's release. Warns of steps that fail.
     pub(super) fn release_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
         let is_removed = self.route(key, deadline, |node| node.client.remove_if_unchanged(key, shown, deadline))?;
-        // Even if nothing was removed now: an earlier try may have done that, and lost only its reply.
+        // Run the follow-ups even if nothing was removed: an earlier try may have removed the key and lost its reply.
         for follow_up in FollowUp::after(key, shown) {
             let routed_by = if let FollowUp::Signal(list) = &follow_up { list } else { key };
             let result = self.route(routed_by, deadline, |node| {
@@ -59,7 +59,7 @@ impl Router {
     }
 }
 
-/// Returns what the user has to know.
+/// Performs one step of a library's release. Returns a warning for the user, if any.
 fn perform(connection: &mut Connection, key: &Key, follow_up: &FollowUp) -> RedisResult<Option<&'static str>> {
     match follow_up {
         FollowUp::Publish { channels, message } => {
@@ -84,14 +84,14 @@ fn perform(connection: &mut Connection, key: &Key, follow_up: &FollowUp) -> Redi
     Ok(None)
 }
 
-/// Publishes in both ways, since clients of a cluster may use sharded channels. Returns whether the first channel has a
-/// listener on this server.
+/// Sends both PUBLISH and SPUBLISH, since clients of a cluster may use sharded channels. Returns whether the first
+/// channel has a listener on this server.
 fn publish(connection: &mut Connection, channels: &[String], message: &str) -> RedisResult<bool> {
     let both = |channel| ["PUBLISH", "SPUBLISH"].map(|name| cmd(name).arg(channel).arg(message).clone());
     let commands: Vec<_> = channels.iter().flat_map(both).collect();
     let replies = connection.pipeline(&commands)?;
     for (at, reply) in replies.iter().enumerate() {
-        // SPUBLISH is unknown before Redis 7, and is redirected for a channel that no library shards.
+        // Ignore SPUBLISH errors except NOPERM: it is unknown before Redis 7, and redirected for unsharded channels.
         if let Value::ServerError(error) = reply
             && (at.is_multiple_of(2) || error.code() == "NOPERM")
         {

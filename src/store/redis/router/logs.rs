@@ -12,7 +12,8 @@ use crate::store::redis::history::history;
 use crate::store::{Records as _, StoreResult};
 
 impl Router {
-    /// A redirect is about one key, so the keys of a master that fails are read alone.
+    /// Reads the logs of `keys` with one request per master. If a request fails, reads its keys one by one, because a
+    /// redirect applies to a single key.
     pub(super) fn history_by_master(
         &mut self,
         keys: &[Key],

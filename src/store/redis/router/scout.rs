@@ -13,7 +13,7 @@ use crate::store::redis::acl::rights::Purpose;
 use crate::store::{StoreResult, policy};
 
 impl Router {
-    /// It knows the servers that this router knows, and asks the masters of `keys` in turn.
+    /// Creates a scout: a second client with a copy of this topology, which probes the masters of `keys` in turn.
     pub(super) fn scout_for(&self, keys: &[&Key]) -> Scout {
         let mut in_turn: Vec<Key> = Vec::new();
         for key in keys.iter().rev() {
@@ -44,7 +44,7 @@ impl Router {
         policy::scout(open, move |(router, keys), deadline| {
             let result = router.probe_master(&keys[0], deadline);
             keys.rotate_left(1);
-            // A server that refuses a new connection at once may still serve one that the client has kept.
+            // Count a quick refusal as success if the client has a spare connection, which the server may still serve.
             if may_have_spare && !deadline.left().is_zero() { Ok(()) } else { result }
         })
     }

@@ -27,7 +27,7 @@ impl Router {
                     }
                     return Ok(());
                 }
-                // Other programs use names that rlock cannot.
+                // Scan even though the name is not a valid rlock key, because another program may use it.
                 Err(_) if wanted == Scope::InUseOrOther => {}
                 Err(_) => return Ok(()),
             }
@@ -70,7 +70,7 @@ impl Router {
         Ok(logs.iter().any(|log| !log.entries.is_empty() || log.totals != Totals::default()).then_some(status))
     }
 
-    /// Adds to the warning that the caller takes next.
+    /// Appends `text` to the warning that `take_warning` returns next.
     pub(super) fn warn(&mut self, text: &str) {
         if let Some(node) = self.nodes.first_mut() {
             node.warning =
@@ -78,9 +78,9 @@ impl Router {
         }
     }
 
-    /// Returns false if `each` has ended the search.
+    /// Scans every master. Returns false if `each` has ended the search.
     fn scan_masters(&mut self, search: &mut Search<'_>, step: Duration, each: Visit<'_>) -> StoreResult<bool> {
-        // SCAN is never redirected, so nothing else would reveal another master.
+        // Check for a cluster explicitly: SCAN is never redirected, so nothing else would reveal other masters.
         if self.is_direct && self.is_named_node_in_cluster(step)? {
             let warning = self.join_cluster(step)?.err();
             let what = "only one node of the cluster is searched, so keys may be missing";

@@ -51,7 +51,7 @@ impl Locking for Router {
         let refusal = self.memory.refusal(request.op.id()).filter(|_| is_acquire);
         let pending = self.pending(request);
         let result = self.route_request(request.key, is_acquire, deadline, |node| {
-            // Only the connection that was refused can confirm that.
+            // Reuse an unconfirmed "busy" reply while its connection is up: only that connection can confirm it.
             if let Some((master, refusal)) = &refusal
                 && node.client.url().endpoint == *master
                 && node.connection().is_up
@@ -66,7 +66,7 @@ impl Locking for Router {
         });
         let is_answered = result.is_ok();
         let result = self.confirmed(pending, result, deadline);
-        // As in a failover, the time counts against `--store-timeout`, not `--wait`.
+        // Treat an unconfirmed acquire like a failover: its time counts against `--store-timeout`, not `--wait`.
         let is_failing_over = mem::take(&mut self.is_failing_over) || is_acquire && is_answered && result.is_err();
         let recovery = recovery.or(is_failing_over.then_some(Recovery::Grace));
         Outcome { detail, recovery, pace, ..Outcome::of(result, self) }
@@ -199,7 +199,7 @@ impl Backend for Router {
 impl Batches for Router {
     fn apply_all(&mut self, batch: &[OpRequest<'_>], deadline: BootInstant) -> StoreResult<Vec<Option<Outcome>>> {
         let Some(first) = batch.first() else { return Ok(Vec::new()) };
-        self.forget_doubts(batch);
+        self.forget_unconfirmed(batch);
         let pending: Vec<_> = batch.iter().map(|request| self.pending(*request)).collect();
         let outcomes = self.route(first.key, deadline, |node| node.operate_together(batch, deadline))?;
         let mut verdict = None;

@@ -23,7 +23,7 @@ pub(super) fn slot(key: &Key) -> u16 {
 /// One server's view of a deployment. Under Sentinel, one master has every slot.
 #[derive(Debug, Default)]
 pub(super) struct Topology {
-    /// The first range that contains a slot decides.
+    /// The master of each slot range. If ranges overlap, the first match wins.
     ranges: Vec<(RangeInclusive<u16>, Endpoint)>,
     /// A cluster's masters and replicas.
     pub(super) nodes: Vec<Endpoint>,
@@ -33,12 +33,12 @@ pub(super) struct Topology {
     pub(super) is_being_replaced: bool,
     /// How many sentinels there are, if a sentinel has said so.
     pub(super) sentinels: usize,
-    /// The other sentinels, if it was asked for them.
+    /// The other sentinels, if this sentinel was asked to list them.
     peers: Vec<Peer>,
     shards: Vec<Shard>,
-    /// With a sentinel's master, or with that of [`Topology::add_nodes`].
+    /// The server's last contact with the monitored master, or with the master passed to [`Topology::add_nodes`].
     contact: Contact,
-    /// See [`View::lost_replica_ago`].
+    /// The time since the sentinel last heard from any replica that it now considers down.
     lost_replica_ago: Option<Duration>,
 }
 
@@ -54,38 +54,38 @@ struct Peer {
 #[derive(Debug)]
 struct Shard {
     master: Endpoint,
-    /// Its name in a cluster.
+    /// The master's node id in a cluster.
     id: String,
     replicas: usize,
-    /// Their addresses, as far as the server has told them.
+    /// The replicas' addresses, as far as the server has reported them.
     replica_endpoints: Vec<Endpoint>,
 }
 
 /// What a sentinel, or a node of a cluster, knows of one master.
 #[derive(Debug)]
 pub(super) struct View {
-    /// It has not been replaced.
+    /// Whether the server still lists the master as a master.
     pub(super) is_master: bool,
     pub(super) contact: Contact,
-    /// How many replicas could take its place, and their addresses as far as those are known.
+    /// How many replicas could replace the master.
     pub(super) replicas: usize,
     pub(super) replica_endpoints: Vec<Endpoint>,
-    /// Since a sentinel last heard from any replica that it has lost.
+    /// The time since the sentinel last heard from any replica that it now considers down.
     pub(super) lost_replica_ago: Option<Duration>,
-    /// With the other sentinels, if it was asked for them.
+    /// The sentinel's contact with each other sentinel, if it was asked to list them.
     pub(super) peers: Vec<Contact>,
 }
 
-/// How well a server is in touch with another.
+/// One server's view of another server's liveness.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Contact {
     pub(super) is_suspect: bool,
-    /// Since the other last answered a ping, if the server tells.
+    /// The time since the other server last replied to a ping, if known.
     pub(super) ago: Option<Duration>,
 }
 
 impl Contact {
-    /// That of a sentinel with the server that `state` describes.
+    /// Parses a sentinel's contact with a server from that server's `state` in a SENTINEL reply.
     fn of(state: &HashMap<String, String>) -> Self {
         let flags = state.get("flags").map_or("", String::as_str);
         let ago = state.get("last-ok-ping-reply").and_then(|ms| ms.parse().ok()).map(Duration::from_millis);
@@ -99,7 +99,7 @@ impl Topology {
         Self { ranges: vec![(0..=SLOTS - 1, master)], ..Self::default() }
     }
 
-    /// A copy that tells no more than which master has each slot.
+    /// Returns a copy that has only the mapping of slots to masters.
     pub(super) fn only_masters(&self) -> Self {
         Self { ranges: self.ranges.clone(), ..Self::default() }
     }
@@ -112,7 +112,8 @@ impl Topology {
         let has_flag = |flag| state.get("flags").is_some_and(|flags| flags.contains(flag));
         let is_being_replaced = has_flag("failover_in_progress") && is_old_address;
         let contact = if has_flag("failover_in_progress") && !is_old_address {
-            // The state is still that of the old master, and the sentinel has just promoted this one.
+            // `state` still describes the old master. The sentinel has just promoted the new master, so contact is
+            // fresh.
             Contact { is_suspect: false, ago: Some(Duration::ZERO) }
         } else {
             Contact::of(state)
@@ -148,7 +149,7 @@ impl Topology {
         Self { nodes: distinct(&topology.nodes), ..topology }
     }
 
-    /// Adds what the reply to `CLUSTER NODES`, sent at `now_ms`, says of `master`, and counts only the replicas in reach.
+    /// Updates the contact with `master` and its live replicas from a `CLUSTER NODES` reply, sent at `now_ms`.
     pub(super) fn add_nodes(&mut self, reply: &str, master: &Endpoint, now_ms: u64) {
         let Some(shard) = self.shards.iter_mut().find(|shard| shard.master == *master) else { return };
         shard.replicas = 0;
@@ -172,7 +173,7 @@ impl Topology {
         }
     }
 
-    /// Counts only the replicas in reach, going by the reply to `SENTINEL REPLICAS`.
+    /// Updates the replicas from the reply to `SENTINEL REPLICAS`, keeping only those that the sentinel can reach.
     pub(super) fn add_replicas(&mut self, replicas: &[HashMap<String, String>]) {
         let (lost, in_reach): (Vec<_>, Vec<_>) = replicas.iter().partition(|state| Contact::of(state).is_suspect);
         self.lost_replica_ago = lost.into_iter().filter_map(|state| Contact::of(state).ago).min();
@@ -192,13 +193,14 @@ impl Topology {
         self.peers = states.iter().map(peer).collect();
     }
 
-    /// The further servers that can tell the topology: a cluster's nodes, or the sentinels that are up.
-    pub(super) fn informants(&self) -> impl Iterator<Item = &Endpoint> {
+    /// Returns further servers to query for the topology: a cluster's nodes, or the sentinels that are up.
+    pub(super) fn discovery_peers(&self) -> impl Iterator<Item = &Endpoint> {
         let sentinels = self.peers.iter().filter(|peer| !peer.contact.is_suspect);
         self.nodes.iter().chain(sentinels.filter_map(|peer| peer.endpoint.as_ref()))
     }
 
-    /// Whether one sentinel has given both views, under two addresses. Each lists all but itself.
+    /// Whether both views came from one sentinel under two addresses. A sentinel lists every peer but not itself, so
+    /// equal lists identify it.
     pub(super) fn has_same_source(&self, other: &Self) -> bool {
         let is_shared = |peer: &Peer| other.peers.iter().any(|theirs| theirs.id == peer.id);
         !self.peers.is_empty() && self.peers.len() == other.peers.len() && self.peers.iter().all(is_shared)
@@ -239,7 +241,7 @@ impl Topology {
         distinct(self.ranges.iter().map(|(_, master)| master))
     }
 
-    /// Records a `MOVED`.
+    /// Assigns `slot` to `master`, after a `MOVED` redirect.
     pub(super) fn assign(&mut self, slot: u16, master: Endpoint) {
         self.ranges.retain(|(slots, _)| *slots != (slot..=slot));
         self.ranges.insert(0, (slot..=slot, master));
@@ -254,11 +256,11 @@ fn address_in(state: &HashMap<String, String>) -> Option<Endpoint> {
 /// A cluster node's reason for not executing a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::store::redis) enum Redirect {
-    /// That node has the slot.
+    /// The slot belongs to the node at this address.
     Moved(Endpoint),
-    /// The slot is migrating to that node, and a key is not here.
+    /// The slot is migrating to this address, and the replying node lacks a key.
     Ask(Endpoint),
-    /// The slot is migrating, and only some of the keys are here.
+    /// The slot is migrating, and the replying node has only some of the keys.
     TryAgain,
 }
 
@@ -309,7 +311,7 @@ mod tests {
 
     #[test]
     fn a_slot_depends_only_on_the_hash_tag() {
-        // The algorithm's check value.
+        // 0x31C3 is the standard CRC-16/XMODEM check value for "123456789".
         for name in ["123456789", "a{123456789}b{c}"] {
             assert_eq!(slot(&Key::parse(name).unwrap()), 0x31C3);
         }
@@ -341,7 +343,7 @@ mod tests {
                 view
             };
             assert_eq!(view_of(first).has_same_source(&view_of(second)), first == second);
-            assert_eq!(view_of(first).informants().next().cloned(), port.parse().ok().and_then(|port| endpoint(&ip, port, None)));
+            assert_eq!(view_of(first).discovery_peers().next().cloned(), port.parse().ok().and_then(|port| endpoint(&ip, port, None)));
         }
     }
 

@@ -89,7 +89,7 @@ impl SentinelQuery {
     /// The sentinels' TLS settings, which default to the data servers'.
     fn tls(&self, data: Option<&TlsFiles>) -> Result<Option<TlsFiles>, String> {
         if self.is_tls.unwrap_or(data.is_some()) {
-            // Another certificate's key is no default.
+            // A sentinel certificate's key defaults to the certificate's own file, never to the data servers' key.
             let own = TlsFiles { key: self.files.key.clone().or(self.files.cert.clone()), ..self.files.clone() };
             Ok(Some(own.or(data.unwrap_or(&own))))
         } else if self.files == TlsFiles::default() && self.checks == TlsChecks::default() {
@@ -114,7 +114,7 @@ impl Deployment {
     pub(crate) fn parse_sentinel(rest: &str, is_tls: bool) -> Result<Self, String> {
         let parts = split(rest)?;
         let (service, db) = parts.path.split_once('/').unwrap_or((parts.path, ""));
-        // The name is shown in messages, and `&sentinel-password=` must not be.
+        // Reject `=`: the service name is printed in messages, and could contain a misplaced `&sentinel-password=`.
         if service.contains('=') {
             return Err("has a `=` in its service name; parameters begin with `?`".into());
         }
@@ -135,7 +135,7 @@ impl Deployment {
         Ok(Self { seeds, service: Some(service), data, sentinel_password_file: own.password_file })
     }
 
-    /// What is known of a cluster of which `url` names one node.
+    /// Creates a cluster deployment with `url` as its only seed.
     pub(super) fn of_node(url: RedisUrl) -> Self {
         Self { seeds: vec![url.clone()], service: None, data: url, sentinel_password_file: None }
     }
@@ -145,7 +145,7 @@ impl Deployment {
         self.announced(&self.data, endpoint)
     }
 
-    /// The same for a server like those that the URL names: a sentinel, or a node of a cluster.
+    /// Returns the URL of a discovered sentinel or cluster node at `endpoint`, with the seeds' settings.
     pub(super) fn peer(&self, endpoint: &Endpoint) -> RedisUrl {
         self.announced(&self.seeds[0], endpoint)
     }
@@ -218,7 +218,7 @@ impl BackendUrl for Deployment {
 
     fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
         let with = |url: &RedisUrl, defaults| RedisUrl { access: url.access.or(defaults), ..url.clone() };
-        // Sentinels have their own login.
+        // Sentinels have their own login, so they do not inherit the password command.
         let for_sentinels = Access { password_command: None, ..defaults.clone() };
         let for_seeds = if self.service.is_some() { &for_sentinels } else { defaults };
         let seeds = self.seeds.iter().map(|seed| with(seed, for_seeds)).collect();
@@ -240,7 +240,7 @@ impl BackendUrl for Deployment {
         };
         // The master may change before the command is typed, so the command asks for it. The last -h and -p win.
         let sentinel = self.seeds[0].redis_cli(&self.seed_options(options));
-        // A password prompt would be swallowed with the output.
+        // Suggest nothing if the sentinel needs a password: command substitution would hide the prompt.
         if sentinel.ends_with("--askpass") {
             return None;
         }

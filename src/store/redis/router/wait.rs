@@ -18,12 +18,12 @@ use crate::timing::HOLDER_CHECK;
 
 /// How often the other slots are polled: the most that the notice of a `force-release` is delayed.
 const POLL: Duration = Duration::from_millis(500);
-/// How long to rest when a migrating slot cannot be listened to.
+/// How long to sleep when BLPOP fails because its slot is migrating.
 const MIGRATING: Duration = Duration::from_millis(200);
 
 impl Router {
-    /// [`Locking::wait`](crate::store::Locking::wait). A master that has been replaced goes on answering for seconds,
-    /// so holders that follow it renew at once on its successor.
+    /// Implements [`Locking::wait`](crate::store::Locking::wait), and ends a holder's wait when the master changes. A
+    /// replaced master keeps replying for seconds, so the holder must renew on the successor at once.
     pub(super) fn listen_and_follow(
         &mut self,
         claims: &[(&Key, ClaimId)],
@@ -45,7 +45,7 @@ impl Router {
             }
             let was_unanswered = self.is_unanswered;
             self.locate(slot(claims[0].0), until.min(BootInstant::now() + HOLDER_CHECK))?;
-            // The master may have become slow too, and a read would then take the time that the renewal needs.
+            // Renew now if discovery has just failed: the master may be slow too, and a read would delay the renewal.
             if self.is_unanswered && !was_unanswered {
                 return Ok(Some(claims[0].1));
             }
@@ -55,14 +55,14 @@ impl Router {
         }
     }
 
-    /// When to ask for the master again. `None` for holders that poll: each of their renewals does that.
+    /// Returns when to look up the master again. `None` for holders that poll, since each renewal looks it up.
     fn next_check(&self) -> Option<BootInstant> {
         let node = self.nodes.first().filter(|node| !node.fallback.is_on(BootInstant::now()))?;
-        // A slow link needs time for its reads.
+        // Lengthen the interval on a slow link, so that the holder's reads can finish between lookups.
         Some(BootInstant::now() + HOLDER_CHECK.max(node.client.reply_margin() * 2))
     }
 
-    /// Waits for claims on any masters.
+    /// Waits for a wake-up of any of `claims`, which may be on different masters.
     fn listen(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         let holds = |id| self.nodes.iter().any(|node| node.claims.holds(id));
         let Some((key, _)) = claims.iter().min_by_key(|(_, id)| holds(*id)) else {
@@ -76,7 +76,7 @@ impl Router {
         }
         loop {
             let end = until.min(BootInstant::now() + POLL);
-            // A reply that comes too late would cost the connection.
+            // Skip the poll if little time is left, because a timeout would lose the connection.
             let has_time = self.nodes.first().is_none_or(|node| end.left() > node.client.reply_margin());
             if has_time && let Some(id) = self.poll(&polled, end)? {
                 return Ok(Some(id));
@@ -119,7 +119,7 @@ impl Router {
                 .request((Purpose::Watch, Some(key)), deadline, |connection| connection.pipeline(&probes))?;
             for ((key, id), reply) in here.into_iter().zip(replies) {
                 match reply {
-                    // A missing key is -2.
+                    // A wake-up is pending: PTTL returns -2 only if the wake list does not exist.
                     Value::Int(-1..) => {
                         let take = cmd("DEL").arg(wake_key(key, id)).clone();
                         return node

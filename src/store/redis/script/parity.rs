@@ -1,10 +1,8 @@
 //! On random histories `claim.rs` and `claim.lua` give the same replies and leave the same state.
 //!
 //! The script runs on a real server, on the test's clock. After each operation the test compares the reply and all
-//! stored state: holders, queue, token, tombstones, what options leave behind, log, wake lists and every key's expiry.
-//! It found each bug planted in the script within seconds, such as a holder's own limit ignored, stale holders not
-//! purged, an old wake list kept, and nine holders shown instead of eight. `RLOCK_SEED` repeats a history; `RLOCK_OPS`
-//! sets the number of operations.
+//! stored state: holders, queue, token, tombstones, slots, builds, displaced waiters, log, wake lists and every key's
+//! expiry. `RLOCK_SEED` repeats a history; `RLOCK_OPS` sets the number of operations.
 
 mod generator;
 mod interference;
@@ -24,7 +22,7 @@ use crate::store::redis::script::{self, Call};
 use generator::{KeyModel, Step};
 
 const FEW_OPERATIONS: u64 = 6_000;
-/// Enough for every kind of reply to occur.
+/// The number of operations in the long test, enough for every kind of reply to occur.
 const OPERATIONS: u64 = 100_000;
 /// The kinds of reply: 4 to an acquire request, 4 to a renewal (with "restored"), 3 to a release, 3 to a revocation,
 /// and the 2 details.
@@ -59,7 +57,7 @@ fn the_locking_rule_and_the_script_agree_at_length() {
     compare(kit::seed(), OPERATIONS);
 }
 
-/// `RLOCK_OPS` overrides the number of operations.
+/// Compares the script with the locking rule on random operations. `RLOCK_OPS` overrides the number of operations.
 fn compare(seed: u64, operations: u64) {
     let operations = kit::env_number("RLOCK_OPS").unwrap_or(operations);
     println!("RLOCK_SEED={seed}");
@@ -81,7 +79,7 @@ struct Sent {
     now_us: u64,
     step: Step,
     ids: Vec<ClaimId>,
-    /// The index of its reply in the batch; the inspection's reply is the next but one.
+    /// The index of the operation's reply in the batch. The reply to `READ_STATE` is at `at + 2`.
     at: usize,
 }
 
@@ -188,14 +186,14 @@ impl Comparison {
             commands.push(expire);
         }
         commands.extend(step.before.iter().cloned());
-        // The stream's ids follow the server's own clock, by which the test's is decades ahead.
+        // Disable trimming by age: stream ids can follow the server's real clock, which is decades behind the test's.
         let forever = Retention { age: Duration::from_micros(BEGINNING_US), ..Retention::default() };
         let timed = Call::of(&key, &step.op)
             .logging(forever, None)
             .with(&(self.now_us / 1_000_000))
             .with(&(self.now_us % 1_000_000));
         commands.push(timed.command("EVALSHA", &self.scripts[0]));
-        // The script prunes this set only when it adds to it.
+        // Prune expired members of `displaced` before comparing: the script does so only when it adds a member.
         commands.push(Cmd::zrembyscore(side("displaced"), "-inf", self.now_us / 1000));
         let mut ids = self.models[model].ids();
         ids.extend(step.fresh.iter().filter(|id| !ids.contains(id)).copied().collect::<Vec<_>>());

@@ -1,9 +1,10 @@
-//! The parameters that other clients have in their URLs. Those known to be tuning are ignored. Any other may bear on
-//! security or on which keys are meant, and is refused.
+//! URL parameters of other Redis clients. Known tuning parameters are ignored. All others are refused, because they may
+//! affect security or which keys are used.
 
 use crate::net::url::unknown;
 
-/// Of redis-py, go-redis, ioredis and Lettuce, in that order. Every name that ends in `timeout` is tuning too.
+/// The ignored tuning parameters of redis-py, go-redis, ioredis and Lettuce, in that order. Every name that ends in
+/// `timeout` is tuning too.
 const TUNING: &str = "\
     client_name decode_responses encoding encoding_errors health_check_interval lib_name lib_version max_connections
     retry_on_error socket_keepalive socket_keepalive_options socket_read_size
@@ -15,7 +16,7 @@ const TUNING: &str = "\
     enableReadyCheck family keepAlive lazyConnect maxLoadingRetryTime maxRetriesPerRequest noDelay stringNumbers
     libraryName libraryVersion";
 
-/// Names that matter, and how to say the same to rlock.
+/// Other clients' parameters that cannot be ignored, each with advice on rlock's equivalent.
 const REPLACEMENTS: [(&str, &str); 9] = [
     ("ssl tls", "write rediss:// for TLS"),
     ("ssl_ca_certs ssl_ca_path", "write tls-ca=FILE"),
@@ -30,11 +31,11 @@ const REPLACEMENTS: [(&str, &str); 9] = [
 
 /// Accepts a parameter that is only tuning. The error completes the sentence "the URL …".
 pub(super) fn check_ignorable(name: &str, value: &str) -> Result<(), String> {
-    let wanted = letters(name);
-    let is_in = |names: &str| names.split_whitespace().any(|known| letters(known) == wanted);
+    let wanted = normalized(name);
+    let is_in = |names: &str| names.split_whitespace().any(|known| normalized(known) == wanted);
     let is_timeout = wanted.ends_with("timeout") && wanted.bytes().all(|byte| byte.is_ascii_lowercase());
     if is_timeout || is_in(TUNING) {
-        // In `timeout=5;db=3`, the database would be ignored too.
+        // Reject `=` in the value, or `timeout=5;db=3` would silently drop the database.
         let why = "has a `=` in the value of a parameter; put `&` between parameters";
         return if value.contains('=') { Err(why.into()) } else { Ok(()) };
     }
@@ -44,8 +45,8 @@ pub(super) fn check_ignorable(name: &str, value: &str) -> Result<(), String> {
     })
 }
 
-/// Clients write one name as `pool_size`, `pool-size` or `poolSize`.
-fn letters(name: &str) -> String {
+/// Normalises a parameter's name, so that `pool_size`, `pool-size` and `poolSize` compare equal.
+fn normalized(name: &str) -> String {
     name.replace(['_', '-'], "").to_ascii_lowercase()
 }
 

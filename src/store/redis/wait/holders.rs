@@ -22,25 +22,26 @@ use crate::store::redis::script::entry;
 use crate::store::{StoreError, StoreResult};
 use crate::timing::HOLDER_CHECK;
 
-/// The rest after two reported changes within this time that left the claims in place: every shared holder is notified
-/// of the others' renewals.
+/// The pause after two notifications within this time that left the claims intact. Limits the load from shared holders,
+/// which are notified of each other's renewals.
 const AFTER_OTHERS_CHANGES: Duration = Duration::from_millis(500);
 
-/// A connection is read at every second check, so that it is not closed as idle.
+/// The idle time after which a check uses the main connection (every other check), so that the server keeps it open.
 const LONGEST_IDLE: Duration = Duration::from_millis(1500);
 
 /// A read that shows whether a claim is still stored.
 struct PresenceRead {
     id: ClaimId,
-    /// The end of the claim's lease. An earlier one was put back by a waiter, or by a rollback.
+    /// The expected end of the lease. An earlier stored end means that a waiter or a rollback restored an old lease.
     until_ms: u64,
     command: Cmd,
-    /// It should find the marker, not the claim's entry.
+    /// Whether the read expects the `MARKER` placeholder instead of the claim's entry.
     is_of_marker: bool,
 }
 
 impl PresenceRead {
-    /// An error other than WRONGTYPE says nothing about the claim.
+    /// Whether `reply` shows that the server has lost the claim. An error other than WRONGTYPE says nothing about the
+    /// claim.
     fn shows_loss(&self, reply: &Value) -> bool {
         match reply {
             Value::ServerError(err) => err.code() == "WRONGTYPE",
@@ -74,7 +75,7 @@ impl Redis {
         let mut is_tracked = false;
         let mut rests_until = BootInstant::now();
         while self.has_time(until) {
-            if let Some(id) = self.check_holders(claims, is_tracked, until)?.or_else(|| hurried(claims)) {
+            if let Some(id) = self.check_holders(claims, is_tracked, until)?.or_else(|| urgent_renewal(claims)) {
                 return Ok(Some(id));
             }
             if was_notified {
@@ -95,7 +96,8 @@ impl Redis {
         sleep(&self.cancel, until).map(|()| None)
     }
 
-    /// While the server tracks the keys, one read is enough, and the two connections take turns.
+    /// Returns a holder that was woken or is missing. While the server tracks the keys, one read is enough, and the two
+    /// connections take turns.
     fn check_holders(
         &mut self,
         claims: &[(&Key, ClaimId)],
@@ -108,7 +110,7 @@ impl Redis {
         if found.is_none() && is_first_idle { self.missing_holder(claims, until) } else { Ok(found) }
     }
 
-    /// The first of the holders among `claims` that is not stored any more, or is [`hurried`].
+    /// Returns the first holder among `claims` that is no longer stored, or that must renew now after a slow reply.
     pub(in crate::store::redis) fn missing_holder(
         &mut self,
         claims: &[(&Key, ClaimId)],
@@ -116,21 +118,21 @@ impl Redis {
     ) -> StoreResult<Option<ClaimId>> {
         let reads = self.presence_reads(claims);
         if reads.is_empty() || !self.has_time(until) || extended_wait::was_needed() {
-            return Ok(hurried(claims));
+            return Ok(urgent_renewal(claims));
         }
         let deadline = until.min(self.check_ends());
         let commands = reads.iter().map(|read| &read.command);
         let replies = self.client.request((Purpose::Watch, Some(claims[0].0)), deadline, |connection| {
             let replies = connection.pipeline(commands.clone())?;
-            // A connection that the server has refused must not pass for a usable one.
+            // Propagate errors that need a reconnect, so that a refused connection is not reused.
             let mut errors = replies.iter().filter_map(|reply| reply.clone().extract_error().err());
             errors.find(needs_reconnect).map_or(Ok(replies), Err)
         })?;
-        Ok(first_missing(&reads, &replies).or_else(|| hurried(claims)))
+        Ok(first_missing(&reads, &replies).or_else(|| urgent_renewal(claims)))
     }
 
-    /// Leaves out a claim whose renewal is failing: reporting its loss would only cut short the pause between the
-    /// tries.
+    /// Builds the reads that check whether `claims` are still stored. Skips a claim whose renewal is failing, because
+    /// reporting its loss would only cut its backoff short.
     fn presence_reads(&self, claims: &[(&Key, ClaimId)]) -> Vec<PresenceRead> {
         let mut reads = Vec::new();
         for &(key, id) in claims {
@@ -156,7 +158,7 @@ impl Redis {
         let deadline = until.min(self.check_ends());
         let reads = self.presence_reads(claims);
         let Some(connection) = self.client.tracker() else { return Ok(None) };
-        // Something must be read, to show that the server answers.
+        // Read the wake lists if there is nothing else to read, to check that the server still replies.
         let woken = if with_wakes || reads.is_empty() { claims } else { &[] };
         let wakes: Vec<_> = woken.iter().map(|(key, id)| cmd("PTTL").arg(wake_key(key, *id)).clone()).collect();
         let replies = connection.until(deadline).pipeline(reads.iter().map(|read| &read.command).chain(&wakes));
@@ -168,7 +170,7 @@ impl Redis {
         let (entries, wakes) = replies.split_at(reads.len());
         for (&(key, id), left) in claims.iter().zip(wakes) {
             match left {
-                // A missing key is -2.
+                // A wake-up is pending: PTTL returns -2 only if the wake list does not exist.
                 Value::Int(-1..) => {
                     self.client.request((Purpose::Watch, Some(key)), deadline, |connection| {
                         cmd("DEL").arg(wake_key(key, id)).exec(connection)
@@ -193,8 +195,8 @@ impl Redis {
     }
 }
 
-/// After a slow reply a holder renews at once, since another read would take the time that the renewal needs.
-fn hurried(claims: &[(&Key, ClaimId)]) -> Option<ClaimId> {
+/// Returns the first claim if a reply was slow, so that it renews at once. Another read would delay the renewal.
+fn urgent_renewal(claims: &[(&Key, ClaimId)]) -> Option<ClaimId> {
     claims.first().filter(|_| extended_wait::was_needed()).map(|(_, id)| *id)
 }
 

@@ -36,7 +36,7 @@ impl Redis {
         names.extend(claims.iter().map(|(key, id)| wake_key(key, *id)));
         let mut reads_wake_lists = true;
         loop {
-            // On a slow link, a read would still be in flight when the next acquire request is due.
+            // Skip the read if it might still be in flight when the next acquire request is due.
             if until.left() <= LEAST_WAIT + self.client.round_trip().unwrap_or_default() * 3 {
                 return sleep(&self.cancel, until).map(|()| None);
             }
@@ -48,7 +48,7 @@ impl Redis {
                 return Ok(Some(*woken));
             }
             let key_left = u64::try_from(key_left).ok().map(Duration::from_millis);
-            // A waiter is woken only by a grant, whose lease is a window at most.
+            // Only a grant wakes this waiter, and a new grant sets the key's TTL to at most the grant window.
             let may_be_granted = key_left.is_some_and(|left| left <= timing::WINDOW);
             let is_check_due = may_be_granted && !reads_wake_lists;
             reads_wake_lists = may_be_granted || claims.len() > 1 || matches!(self.watch, Watch::Tracking(..));
@@ -60,7 +60,8 @@ impl Redis {
         }
     }
 
-    /// The PTTL of each of `names`, which belong to `key`. The script uses it too, so it needs no further permission.
+    /// Returns the PTTL of each of `names`, which belong to `key`. The script calls PTTL too, so no extra permission is
+    /// needed.
     fn read_expiries(&mut self, key: &Key, names: &[String], until: BootInstant) -> StoreResult<Vec<i64>> {
         let mut reads = redis::pipe();
         for name in names {

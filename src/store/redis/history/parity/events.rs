@@ -15,18 +15,18 @@ use crate::once::period::Period;
 use crate::once::schedule::Schedule;
 use crate::report::Owner;
 
-/// The clock starts in 2100, so that nothing expires by the server's own.
+/// The clock starts in 2100, so that nothing expires by the server's real clock.
 const BEGINNING_MS: u64 = 4_102_444_800_000;
 const HOUR_MS: u64 = 3_600_000;
-/// Some need escapes, or mean something in a pattern of Lua.
+/// Host names, including some that need JSON escapes or contain Lua pattern characters.
 const HOSTS: [&str; 12] =
     ["web1", "web2", "web-3.example", "wéb \"4\"\\%d/", "h5", "h6", "h7", "h8", "h9", "h10", "h11", "h12"];
 const NAMES: [&str; 3] = ["dump", "4", "a \"b\", ü\\/"];
-/// It stands for more names than a key keeps.
+/// A sentinel value that generates more job names than a key keeps.
 const MANY: &str = "many";
-/// Every run has this name. Hosts and edits reach their bounds only within one job.
+/// A sentinel value that gives every run the same job name, to reach the per-job limits on hosts and edits.
 const ONLY: &str = "only";
-/// It would pass for members if it were not escaped.
+/// A label that would be read as further JSON members if it were not escaped.
 const LABEL: &str = r#"","host":"x","once_name":"y","expect_ms":7,"due_ms":7,"cmd":"rlock hold"#;
 
 #[derive(Clone, Debug)]
@@ -47,11 +47,11 @@ impl Event {
     }
 }
 
-/// Each event has its time.
+/// An endless iterator of random events, each with its time in milliseconds.
 pub(super) struct Events {
     random: Random,
     now_ms: u64,
-    /// What the runs of this seed are drawn from. A seed with few kinds repeats each often.
+    /// The limits that this seed's runs are drawn from. A small pool, here and below, makes each value recur often.
     limits: &'static [u32],
     programs: &'static [&'static str],
     hosts: &'static [&'static str],
@@ -98,7 +98,7 @@ impl Events {
             notes: Vec::new(),
             random,
         };
-        // These reach a first writer after readers, and the bounds on jobs and hosts.
+        // Steer some seeds to rare cases: a first writer after readers, and the limits on jobs and hosts.
         match seed % 10 {
             1 | 5 => Self { limits: &[0, 0, 0, 0, 0, 0, 0, 1], programs: &["dump"], failure_percent: 50, ..drawn },
             3 => Self { limits: &[1], programs: &["dump"], names: &[MANY], ..drawn },
@@ -119,7 +119,7 @@ impl Events {
         ClaimId::from_bits(u128::from(self.random.bits()) << 64 | u128::from(self.random.bits()))
     }
 
-    /// Often the bound of a bucket.
+    /// Returns a random duration within 1 ms of a histogram bucket's bound.
     fn duration_ms(&mut self) -> u64 {
         self.random.pick(&BUCKETS_MS) - 1 + self.random.below(3)
     }
@@ -142,7 +142,7 @@ impl Events {
         let has_once = is_run && random.percent(60);
         let expect_ms = random.percent(70).then(|| random.pick(&[1, 24, 168]) * HOUR_MS);
         let timetable = expect_ms.filter(|_| random.percent(80)).map(|_| random.below(timetables));
-        // Two zones give one schedule two checksums.
+        // Map some timetable checksums to the same schedule, as happens with one schedule in two time zones.
         let schedule = timetable.filter(|_| random.percent(90)).map(|number| format!("*/{} * * * *", number * 2 / 3));
         Owner {
             zone: schedule.as_ref().map(|_| random.pick(&["UTC0", "<+09>-9"]).into()),
@@ -166,7 +166,7 @@ impl Events {
         }
     }
 
-    /// What a run says of its timetable, which is edited now and then.
+    /// Returns the due times that a run logs, and occasionally changes the timetable first.
     fn due(&mut self, claim: &Entry) -> Option<Due> {
         if self.random.one_in(20) {
             self.timetable = timetable(&mut self.random);
@@ -182,7 +182,7 @@ impl Events {
             id: self.id(),
             limit: Limit::of(self.random.pick(self.limits)),
             process: true,
-            // It has more digits than cjson writes.
+            // Use a token with more digits than cjson preserves.
             number: self.now_ms * 1000 + 1,
             since_ms: self.now_ms,
             until_ms: self.now_ms + self.duration_ms(),
@@ -191,7 +191,7 @@ impl Events {
         }
     }
 
-    /// The end of a run that was not granted the key.
+    /// Returns the log entry of a run that ended without being granted the key.
     fn refusal(&mut self) -> LogEntry {
         let busy = LogEntry::finished(ExitKind::Busy, 75);
         let end = match self.random.below(8) {
@@ -205,7 +205,7 @@ impl Events {
         LogEntry { token: None, held_ms: None, ..self.note(&claim, end) }
     }
 
-    /// How a command ends.
+    /// Returns the log entry for a random outcome of a command.
     fn exit(&mut self) -> LogEntry {
         let success = LogEntry::finished(ExitKind::Ok, 0);
         if !self.random.percent(self.failure_percent) {
@@ -250,7 +250,7 @@ impl Events {
         }
     }
 
-    /// Ends some recent failures, and sometimes a job.
+    /// Returns a log entry that dismisses some recent failures, and sometimes retires a job.
     fn dismissal(&mut self) -> LogEntry {
         let jobs = Vec::from_iter(self.random.one_in(2).then(|| self.random.pick(&self.notes).line()));
         let recent = self.notes.iter().rev().take(self.random.pick(&[1, 3, 40]));
@@ -268,7 +268,7 @@ impl Events {
         let claim = self.claims[at].clone();
         let note = match self.random.below(100) {
             0..8 => return Event::Loss(claim),
-            // It is restored.
+            // A repeated grant simulates a restored claim.
             8..10 => return Event::Grant(claim.id),
             10..13 => self.revocation(&claim),
             13 => LogEntry::retirement(self.id(), self.owner().to_members()),
@@ -293,7 +293,7 @@ impl Iterator for Events {
     type Item = (u64, Event);
 
     fn next(&mut self) -> Option<Self::Item> {
-        // A failure in the millisecond of a retirement would count as one before it.
+        // Advance at least 1 ms after a retirement or dismissal, or the next failure would count as preceding it.
         let least_ms = self.notes.last().is_some_and(|note| note.is_retirement() || note.is_dismissal()).into();
         let longest_ms = self.random.pick(&[1, 1000, self.pace_ms, 4 * self.pace_ms, 12 * self.pace_ms]);
         self.now_ms += self.random.between(least_ms, longest_ms);

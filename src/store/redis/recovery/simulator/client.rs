@@ -1,5 +1,5 @@
-//! One rlock: the real claimant and witnesses, joined as in `store/redis/ops.rs` and `store/redis/wait/holders.rs`. Its
-//! command acts until the deadline, and dies the moment it is told to.
+//! A simulated rlock process: the real claimant and witnesses, wired as in `store/redis/ops.rs` and
+//! `store/redis/wait/holders.rs`. Its command may run until the deadline, and stops instantly when signalled.
 
 use std::time::Duration;
 
@@ -31,16 +31,16 @@ enum Command {
 
 #[derive(Default)]
 pub(super) struct Client {
-    /// Counts its waits, so that the end of an earlier one is ignored.
+    /// A generation counter for the client's waits, used to ignore events from an earlier wait.
     pub(super) turn: u64,
     pub(super) cut_until: Time,
     pub(super) listens_until: Option<BootInstant>,
     claimant: Option<Claimant>,
     witnesses: Witnesses,
-    /// The operation under way, and when the request was sent.
+    /// The operation in flight.
     op: Option<Op>,
     sent: Time,
-    /// The server that it is connected to; 0 for none.
+    /// The generation of the server that the client is connected to, or 0 if it is disconnected.
     epoch: u32,
     command: Command,
     deadline: Time,
@@ -81,7 +81,7 @@ impl World {
         ConnectionState { round_trip, is_up: self.clients[client].epoch != 0, now_ms, ..ConnectionState::default() }
     }
 
-    /// Acts on the claimant's events, and begins what is due.
+    /// Handles the claimant's events, and starts its next action.
     fn proceed(&mut self, client: usize) {
         for event in self.clients[client].claimant.as_mut().map(Claimant::take_events).unwrap_or_default() {
             self.handle_event(client, &event);
@@ -139,7 +139,7 @@ impl World {
             Ok(true)
         } else {
             let own = one.witnesses.of(claimant.id(), now).filter(|it| it.kind == WitnessKind::Own);
-            // A waiter may have put back an older lease.
+            // Compare the lease's end, not only its presence: a waiter may have restored an older lease.
             let stored_until = self.keys.holder(claimant.id()).map_or(0, |held| held.until_ms);
             Ok(own.is_some_and(|own| stored_until < own.holders[0].until_ms) && self.bug != Some(Bug::NoCheck))
         };

@@ -1,21 +1,21 @@
-//! The laws of a recovery:
+//! The invariants ("laws") of a recovery:
 //!
 //! - No command starts or resumes beyond a limit or in another's slot. Tokens grow. Two holders never go on reclaiming
 //!   in turn.
-//! - A holder whose lease lasts is never refused or put off, and one that reaches the server never runs out of time.
+//! - A holder whose lease lasts is never refused or deferred, and one that reaches the server never runs out of time.
 //! - No waiter takes a grant while a holder that it saw is missing.
-//! - A holder that another command ran beside is told so.
+//! - A holder whose command overlapped another gets a warning.
 //! - The server never has two holders with one slot.
 //! - Until something is lost, nothing looks like a loss.
 //! - A recovery ends, and no dead holder is put back for ever.
-//! - Once faults end and all holders have released, a waiter is served within the grace. `progress.rs` has that one.
+//! - Once faults end and all holders have released, a waiter is served within the grace. `progress.rs` checks this.
 //!
 //! The first two exempt a holder that was *passed over*: the server granted its place to another while it was missing.
 //! That must never happen during a grace, to a pinned holder, or after a witness has named the holder. Otherwise it
-//! needs one of the [`EXCUSES`], which are counted apart.
+//! needs one of the [`EXEMPTIONS`], which are counted apart.
 //!
 //! Two more limits are counted. A permit is refused if a waiter has put back a holder that had left, and the server
-//! then evicts `awaited`. A paused claim with token 0 is not told of a loss once another run has stored that token
+//! then evicts `awaited`. A paused claim with token 0 is not warned of a loss once another run has stored that token
 //! again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,21 +30,21 @@ use crate::store::redis::recovery::{Reclaim, Witness, WitnessKind};
 use crate::testing;
 use crate::testing::clock::{MS, S, Time, seconds};
 
-/// The server was flushed or evicted the holder, and a new run came before the holder's next check.
+/// A tolerated overlap: the holder was flushed or evicted, and a new run came before the holder's next check.
 const BEFORE_CHECK: &str = "unprotected overlaps: before the holder's check";
-/// The holder could not reach the server in time, and no waiter told of its latest lease.
+/// A tolerated overlap: the holder could not reach the server in time, and no waiter reported its latest lease.
 const CUT_OFF: &str = "unprotected overlaps: holder cut off";
-/// After `acquire` or `--hold-at-least` nobody reclaims, and no waiter told of the claim.
+/// A tolerated overlap: no process reclaims after `acquire` or `--hold-at-least`, and no waiter reported the claim.
 const NO_PROCESS: &str = "unprotected overlaps: no process";
-/// A request was overtaken by a later one of its claim, which the server then forgot.
+/// A tolerated overlap: a request was overtaken by a later request of its claim, whose effect the server then lost.
 const DELAYED: &str = "unprotected overlaps: request delayed across a loss";
-pub(super) const EXCUSES: [&str; 4] = [BEFORE_CHECK, CUT_OFF, NO_PROCESS, DELAYED];
+pub(super) const EXEMPTIONS: [&str; 4] = [BEFORE_CHECK, CUT_OFF, NO_PROCESS, DELAYED];
 
 /// How long a holder takes to reclaim: its check every second, a pause of 50 ms, and the messages.
 const RECLAIM: Time = 1200 * MS;
-/// How long a lost message or a cut holds a client up: the timeout of a try, and the pause after it.
+/// How long a lost message or a partition delays a client: one request timeout and the backoff after it.
 const SETBACK: Time = 3 * S;
-/// How long two holders may take turns: five reclaims, a check apart, and one to spare.
+/// How long two holders may keep reclaiming from each other: five reclaims, a check apart, and one to spare.
 const TURNS: Time = 6 * RECLAIM;
 
 pub(super) type Counts = BTreeMap<&'static str, u64>;
@@ -55,33 +55,33 @@ struct Claim {
     limit: u32,
     ttl: Time,
     has_process: bool,
-    /// The slot of its command or, before that starts, of its last lease.
+    /// The slot of the claim's command or, before the command starts, of its last lease.
     slot: Option<u32>,
     has_started: bool,
-    /// Its command acts until then, or the key is meant to stay held.
+    /// Until when the claim's command may run, or the key is meant to stay held.
     acts_until: Time,
-    /// When the server last answered with a lease, and the end of that.
+    /// When the server last replied with a lease for this claim.
     leased_at: Time,
     leased_until: Time,
-    /// When it was last granted, which it may not have heard.
+    /// When the server last granted the claim, even if the reply was lost.
     granted_at: Time,
     has_ended: bool,
-    /// When the server lost something since that answer.
+    /// The times at which the server has lost data since the claim's last lease.
     losses: Vec<Time>,
-    /// All of those were evictions under a volatile policy.
+    /// Whether all `losses` were evictions under a volatile policy, which pins protect against.
     is_pinned: bool,
-    /// Since the last loss, a witness has told the server that it may hold until then.
+    /// Until when the claim may hold, according to witnesses that have reached the server since the last loss.
     named_until: Time,
     disturbed_until: Time,
-    /// For whom it was passed over, and why that is excused.
+    /// The claims that were granted this claim's place while it was missing, each with the reason that is tolerated.
     passed_over: Vec<(usize, &'static str)>,
-    /// How many of those grants came before its last unproven reclaim, which has told it of them.
+    /// How many entries of `passed_over` precede the claim's last unproven reclaim, which warned the client of them.
     told_of: usize,
-    /// Another command has started beside it since that answer.
+    /// Whether a conflicting command has started since the claim's last lease.
     has_met_rival: bool,
-    /// When the latest of its requests that have arrived was sent, and when it arrived.
+    /// The send and arrival times of the claim's newest request that has reached the server.
     latest: (Time, Time),
-    /// How many of its reclaims were unproven.
+    /// How many of the claim's reclaims were unproven.
     unproven: u32,
 }
 
@@ -96,9 +96,9 @@ pub(super) struct Laws {
     last_loss: Option<Time>,
     /// When the server was flushed, if that was the last loss.
     flushed_at: Option<Time>,
-    /// When the last server to replace another came up.
+    /// When the server came up after the last restart or failover.
     up_at: Option<Time>,
-    /// Since then, a holder that was put back cannot be told from one that has renewed.
+    /// When the side key `awaited` was last evicted. From then on, a restored holder looks like a renewed holder.
     awaited_evicted_at: Option<Time>,
     last_token: u64,
     overlap_since: Option<Time>,
@@ -168,11 +168,11 @@ fn is_stored(keys: &Keys, at: usize) -> bool {
     keys.holder(testing::id(at)).is_some()
 }
 
-/// The server's side.
+/// Checks of what the server does.
 impl Laws {
-    /// `op` is about to run on `keys`.
+    /// Notes what the request and its witness reveal, just before `op` runs on `keys`.
     pub(super) fn on_request(&mut self, keys: &Keys, message: &Message, op: &Op) {
-        // A replica may have a holder that this request displaces.
+        // Note the holders first: a promoted replica may have a holder that this request displaces.
         self.progress.note_holders(CLOCK.wall_us(self.now) / 1000, &keys.state.holders);
         let by = testing::claim(op.id());
         let claim = &mut self.claims[by];
@@ -237,32 +237,32 @@ impl Laws {
         self.check_end(keys, is_recovering);
         let now_ms = CLOCK.wall_us(self.now) / 1000;
         let waited = self.progress.needless_wait_ms(now_ms, keys, op, message.witness.as_ref(), result) * MS;
-        // The uptime has whole seconds.
+        // Allow an extra second, because the server reports its uptime in whole seconds.
         self.require(waited <= self.grace + S, format_args!("{by} is not served within the grace"));
     }
 
-    /// The server has made this grant. Marks the holders that it passes over, if they have an excuse.
+    /// Notes a grant, and flags each missing holder whose place it takes, if an exemption covers that holder.
     fn note_grant(&mut self, keys: &Keys, granted: &Entry) {
         let by = testing::claim(granted.id);
         let slot = ClaimOptions::of(&granted.record).slot;
         self.claims[by].granted_at = self.now;
-        // A server that went back to when the holder still waited passes it over by serving it anew, with another
-        // token or slot.
+        // A server that rolled back to when a running holder still waited may grant it another token or slot. The
+        // holder then counts as passed over in favour of itself.
         if (self.claims[by].limit == 1 || self.claims[by].slot != slot) && self.now < self.claims[by].acts_until {
-            let excuse = self.excuse(keys, by);
-            self.claims[by].passed_over.extend(excuse.map(|excuse| (by, excuse)));
+            let exemption = self.exemption(keys, by);
+            self.claims[by].passed_over.extend(exemption.map(|exemption| (by, exemption)));
         }
         let all = self.those(|at, claim| is_stored(keys, at) || self.now < claim.leased_until && !claim.has_ended);
         let is_full = !self.fit(&all);
         let loses_place =
             |at: usize, claim: &Claim| all.contains(&at) && (is_full || slot.is_some() && claim.slot == slot);
         for at in self.those(|at, claim| loses_place(at, claim) && !is_stored(keys, at)) {
-            let excuse = self.excuse(keys, at);
-            self.claims[at].passed_over.extend(excuse.map(|excuse| (by, excuse)));
+            let exemption = self.exemption(keys, at);
+            self.claims[at].passed_over.extend(exemption.map(|exemption| (by, exemption)));
         }
     }
 
-    fn excuse(&self, keys: &Keys, at: usize) -> Option<&'static str> {
+    fn exemption(&self, keys: &Keys, at: usize) -> Option<&'static str> {
         let claim = &self.claims[at];
         let lost_at = *claim.losses.last()?;
         let is_in_grace = self.up_at.is_some_and(|up_at| self.now < up_at + self.grace);
@@ -300,7 +300,7 @@ impl Laws {
         if is_permit && self.awaited_evicted_at >= Some(self.claims[by].leased_at) && !self.those(has_left).is_empty() {
             return self.count("permits stopped after a second eviction");
         }
-        // Whoever was passed over may also take the place of a third.
+        // Tolerate the refusal if this claim or a stored holder lost its place: that holder may displace a third claim.
         let rivals = self.those(|at, claim| (at == by || is_stored(keys, at)) && !claim.passed_over.is_empty());
         self.require(!rivals.is_empty(), format_args!("the healthy holder {by} is refused"));
         self.count("holders stopped after one was passed over");
@@ -334,7 +334,8 @@ impl Laws {
         }
     }
 
-    /// A waiter notices a loss once it gets through, and may find a holder that another has put back expired again.
+    /// Checks that recovery ends, and that no holder stays stored long after its lease. The bounds allow for a waiter
+    /// that reconnects late, and finds that a holder restored by another waiter has expired again.
     fn check_end(&mut self, keys: &Keys, is_recovering: bool) {
         let longest = self.claims.iter().map(|claim| claim.ttl).max().unwrap_or_default().max(20 * S);
         let disturbed = self.claims.iter().map(|claim| claim.disturbed_until).max().unwrap_or_default();
@@ -353,9 +354,9 @@ impl Laws {
     }
 }
 
-/// The clients' side.
+/// Checks of what the clients do.
 impl Laws {
-    /// The client has turned the server's `result` into the one that it `reported`.
+    /// Checks that a client reports a successful renewal as lost only after five unproven reclaims.
     pub(super) fn on_result(&mut self, at: usize, result: &OpResult, reported: &OpResult) {
         let gone = OpResult::Renew(RenewResult::Gone);
         if *reported == gone && *result != gone {
@@ -394,8 +395,8 @@ impl Laws {
         }
         let covered = self.those(|at, claim| acting.contains(&at) && claim.passed_over.is_empty());
         self.require(self.may_coexist(&covered), format_args!("{by} overlaps: {covered:?}"));
-        let excuse = acting.iter().find_map(|at| self.claims[*at].passed_over.last());
-        self.count(excuse.map_or("overlaps", |(_, excuse)| excuse));
+        let exemption = acting.iter().find_map(|at| self.claims[*at].passed_over.last());
+        self.count(exemption.map_or("overlaps", |(_, exemption)| exemption));
         for at in acting {
             let claim = &mut self.claims[at];
             let is_untold = claim.passed_over[claim.told_of..].iter().any(|(other, _)| *other == by);
@@ -407,7 +408,7 @@ impl Laws {
         self.claims[at].acts_until = deadline;
         let now = self.now;
         let able = self.those(|_, claim| now < claim.acts_until && claim.has_process && claim.disturbed_until < now);
-        // In a grace, reclaims do not count as unproven.
+        // Ignore overlaps during a grace, where reclaims count as proven and so no holder gives up.
         let is_down = self.up_at.is_some_and(|up_at| now < up_at + self.grace + S);
         let since = self.overlap_since.unwrap_or(now);
         self.overlap_since = (!self.may_coexist(&able) && !is_down).then_some(since);

@@ -1,4 +1,4 @@
-//! The script of one seed: the clients, and what strikes them and the server.
+//! The scenario generated from one seed: the clients, and the faults of the clients and the server.
 
 use std::time::Duration;
 
@@ -7,19 +7,19 @@ use kit::Random;
 use crate::store::redis::recovery::model::Evicted;
 use crate::testing::clock::{MS, S, Time};
 
-/// The clients start, and the faults strike, within this time.
+/// The time span within which clients start and faults begin.
 const SPAN: Time = 25 * S;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Run,
-    /// `--on-lost pause`.
+    /// A run with `--on-lost pause`.
     Pauses,
     /// `--hold-at-least`: the key is kept for this long after the command.
     Keeps(Time),
     /// `acquire`, and `release` after the work, unless the lease has ended.
     Acquires,
-    /// A run inside the command of this client.
+    /// A nested run, which adopts the claim of the client with this index.
     Adopts(usize),
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Plan {
     pub(super) has_slots: bool,
     /// One-way latency.
     pub(super) latency: Time,
-    /// How many messages are lost, and how many delayed.
+    /// The probability that a message is lost, and also that it is delayed, in parts per million.
     pub(super) fault_ppm: u64,
 }
 
@@ -122,7 +122,7 @@ impl Plan {
         }
     }
 
-    /// So that `release` finds nothing, while a waiter still knows the claim.
+    /// Schedules a flush at the end of each `acquire`, so that `release` finds nothing while a waiter knows the claim.
     fn flush_before_releases(&mut self) {
         let acquirers = self.clients.iter().zip(&self.births).filter(|(spec, _)| spec.role == Role::Acquires);
         self.faults.extend(acquirers.map(|(spec, born)| (born + spec.work, Fault::Flush)));

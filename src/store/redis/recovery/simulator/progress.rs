@@ -1,11 +1,11 @@
-//! The law of progress: once faults end and all holders have released, the first waiter is served within the grace.
+//! The liveness invariant: once faults end and all holders have released, the first waiter is served within the grace.
 //!
-//! It holds for each place too. A waiter that fits beside the holders is served, unless the server lacks one of them.
+//! It also applies per permit: a waiter that fits beside the holders is served, unless the server has lost a holder.
 //!
-//! A claim has *released* if the server has got its release and has lost nothing since. After a loss, one that had
-//! released looks just like one that is cut off, so it counts as a holder for as long as anybody says that it may hold.
-//! Nor can the server tell that all have released under a marker whose list it has lost, or that no run has adopted a
-//! claim which is revoked while it lacks the entry.
+//! A claim counts as *released* if the server has received its release and lost nothing since. After a loss, a released
+//! claim looks like a partitioned holder, so it counts as a holder while any client reports that it may hold. Two more
+//! cases are exempt: a key whose hash of holders is lost, and a claim that is revoked while its entry is missing, since
+//! a run may have adopted it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +17,10 @@ use crate::store::redis::recovery::model::{Awaited, Keys};
 pub(super) struct Progress {
     /// The latest end that each claim's lease can have, by what the server has stored or been told.
     may_hold_until_ms: BTreeMap<ClaimId, u64>,
-    /// When the server last had each as a holder.
+    /// When each claim was last stored as a holder.
     stored_at_ms: BTreeMap<ClaimId, u64>,
     released: BTreeSet<ClaimId>,
-    /// The clients that have reached the server since the last loss. The first request of each may bring news of it.
+    /// The clients that have reached the server since the last data loss. A client's first request may reveal the loss.
     heard: BTreeSet<ClaimId>,
     /// Since when the first waiter has been refused with no holder in its way.
     refused_since_ms: Option<u64>,
@@ -32,7 +32,7 @@ impl Progress {
         self.heard.clear();
     }
 
-    /// The server has these holders, or has been told of them.
+    /// Extends the latest possible lease end of each of `holders`, which the server stores or a witness reports.
     pub(super) fn note_holders(&mut self, now_ms: u64, holders: &[Entry]) {
         for held in holders {
             let renewed_until_ms = if held.process { now_ms + held.ttl_ms } else { 0 };
@@ -41,7 +41,7 @@ impl Progress {
         }
     }
 
-    /// `op` has run, and left `keys`. Returns for how long the first waiter has been refused with nobody in its way.
+    /// Returns how long the first waiter has been refused although nobody blocks it. `keys` is the state after `op`.
     pub(super) fn needless_wait_ms(
         &mut self,
         now_ms: u64,
@@ -78,7 +78,7 @@ impl Progress {
         0
     }
 
-    /// A witness that gives only the number of some holders speaks for all that held at its time.
+    /// Extends the possible lease of every claim stored since `witness` was taken, as it only counts some holders.
     fn note_counted(&mut self, now_ms: u64, witness: &Witness) {
         let longest_ms = witness.holders.iter().map(|seen| seen.ttl_ms).max().unwrap_or_default();
         for (id, until_ms) in &mut self.may_hold_until_ms {

@@ -16,15 +16,15 @@ use crate::store::redis::recovery::model::{Conditions, Flaw, Keys, Outcome};
 use crate::testing;
 use crate::testing::clock::{Clock, MS, S, Time, seconds};
 
-/// Everybody's. The other worlds have drift.
+/// The clock shared by the server and all clients. Other simulators cover clock drift.
 pub(super) const CLOCK: Clock = Clock { ppm: 0, ahead: 1000 * S };
-/// Every run has ended by then.
+/// The simulated time by which every run must have ended.
 const END: Time = 1500 * S;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Bug {
     Server(Flaw),
-    /// A holder finds out only when it renews.
+    /// A holder never checks its key, and notices a loss only when it renews.
     NoCheck,
     /// A holder reclaims without proof as often as it can.
     NeverGivesUp,
@@ -34,29 +34,29 @@ pub(super) enum Bug {
 pub(super) struct Message {
     pub(super) client: usize,
     pub(super) turn: u64,
-    /// `None` for an inspection.
+    /// The operation to run, or `None` for an inspection.
     pub(super) op: Option<Op>,
     pub(super) witness: Option<Witness>,
     pub(super) sent: Time,
-    /// The server that it was sent to.
+    /// The generation of the server that the message was sent to.
     pub(super) epoch: u32,
 }
 
 #[derive(Debug)]
 pub(super) enum Response {
-    /// With the server's time in milliseconds.
+    /// The operation's outcome, and the server's time in milliseconds.
     Done(Box<Outcome>, u64),
     Status(Box<KeyStatus>),
     Failed,
 }
 
-/// The first field is the client; a `u64` is its turn.
+/// A scheduled event. A `usize` field is the client's index, and a `u64` is its `turn` counter.
 #[derive(Debug)]
 pub(super) enum SimEvent {
     Born(usize),
     Arrives(Message),
     Responded(usize, u64, Response),
-    /// A rest ends.
+    /// A client's sleep ends.
     Rested(usize, u64),
     /// A waiter is woken or its wait ends; a holder reads its key.
     Listened(usize, u64),
@@ -72,9 +72,9 @@ pub(super) struct World {
     pub(super) clients: Vec<Client>,
     pub(super) laws: Laws,
     pub(super) bug: Option<Bug>,
-    /// Counts the servers, whose connections end with them.
+    /// The server's generation. Each restart or failover increments it, which breaks all connections.
     pub(super) epoch: u32,
-    /// When the present server came up or will; 0 for the first.
+    /// When the current server came up or will come up; 0 for the first server.
     pub(super) up_at: Time,
     random: Random,
     replica: Keys,
@@ -92,7 +92,7 @@ pub(super) fn duration(time: Time) -> Duration {
     Duration::from_nanos(time)
 }
 
-/// Returns the counts and the first broken law.
+/// Simulates one seed. Returns the event counts and the first violated invariant.
 pub(super) fn play(seed: u64, bug: Option<Bug>, is_traced: bool) -> (Counts, Option<String>) {
     let mut random = Random::new(seed);
     let plan = Plan::of(&mut random);
@@ -233,7 +233,7 @@ impl World {
             flaw: if let Some(Bug::Server(flaw)) = self.bug { Some(flaw) } else { None },
         };
         self.laws.on_request(&self.keys, message, op);
-        let outcome = self.keys.obey(conditions, op, message.witness.as_ref());
+        let outcome = self.keys.execute(conditions, op, message.witness.as_ref());
         if self.is_traced {
             println!("    {:?} {:?}\n    {:?}", outcome.result, outcome.envelope, self.keys);
         }

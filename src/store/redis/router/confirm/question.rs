@@ -1,5 +1,5 @@
-//! Whether a voter vouches for a master that lacks some of its replicas. A voter is a sentinel, or another master of a
-//! cluster. No I/O.
+//! Decides whether a voter confirms a master that lacks some of its replicas. A voter is a sentinel, or another master
+//! of a cluster. No I/O.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,26 +8,26 @@ use crate::net::dial::Endpoint;
 use crate::store::redis::router::topology::{Contact, View};
 
 /// A cluster's master refuses writes once it has been cut off for this long: one and a half times the default
-/// `cluster-node-timeout`. It stands in for the last contact where that cannot be read.
+/// `cluster-node-timeout`. Used as the age of the last contact if the real age cannot be read.
 const LONGEST_ISOLATION: Duration = Duration::from_millis(22_500);
 /// The longest time between two pings of a sentinel: a second, and a tick of its timer.
 const SENTINEL_PING: Duration = Duration::from_millis(1200);
-/// Sentinels never forget each other. One that has been silent for this long counts as retired.
+/// The silence after which a sentinel counts as retired. Needed because sentinels never forget each other.
 const RETIRED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Why a voter does not vouch, the gravest first.
+/// Why a voter does not confirm the master, the most serious reason first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Objection {
+pub(super) enum Rejection {
     NamesAnother,
     NoContact,
-    /// It may be cut off together with the master.
+    /// The voter may be in a minority partition together with the master.
     InMinority,
     NoPingYet,
-    /// The login may not read when it last heard from the master.
+    /// The user is not permitted to read when the voter last heard from the master.
     CannotTell,
 }
 
-impl fmt::Display for Objection {
+impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NamesAnother => "names another",
@@ -41,41 +41,42 @@ impl fmt::Display for Objection {
 /// The state of a master whose answer is to be confirmed.
 #[derive(Debug)]
 pub(super) struct Question {
-    /// For how long at least each connected replica that lacks the answer has been silent, if there is one.
+    /// The minimum silence among connected replicas that lack the write, or `None` if no replica lacks it.
     pub(super) silence: Option<Duration>,
-    /// The replicas that are accounted for, if that has changed. Any other has been missing for at least `doubted_for`.
+    /// The replicas that are connected or were probed, or `None` if unchanged since the last confirmation. Any other
+    /// replica has been missing for at least `unconfirmed_for`.
     pub(super) accounted_for: Option<Vec<Endpoint>>,
-    pub(super) doubted_for: Duration,
+    pub(super) unconfirmed_for: Duration,
 }
 
 impl Question {
-    /// Succeeds if a voter's `view` speaks for the master. The URL has `named` voters.
-    pub(super) fn judge(&self, view: &View, named: usize) -> Result<(), Objection> {
-        // A replica that only the master has lost is not dead, so something has reset its connection.
+    /// Checks whether a voter's `view` confirms the master. `named` is the number of voters in the URL.
+    pub(super) fn judge(&self, view: &View, named: usize) -> Result<(), Rejection> {
+        // A replica that the voter sees but the master has lost is alive, so the master may be partitioned.
         let lacks_one =
             |all: &Vec<_>| all.len() < view.replicas || view.replica_endpoints.iter().any(|it| !all.contains(it));
         let is_one_cut_off = self.accounted_for.as_ref().is_some_and(lacks_one);
-        let silence = if is_one_cut_off { Some(self.doubted_for) } else { self.silence };
+        let silence = if is_one_cut_off { Some(self.unconfirmed_for) } else { self.silence };
         if !view.is_master {
-            Err(Objection::NamesAnother)
+            Err(Rejection::NamesAnother)
         } else if view.contact.is_suspect {
-            Err(Objection::NoContact)
+            Err(Rejection::NoContact)
         } else if !is_within(view.contact, silence) {
-            Err(if view.contact.ago.is_some() { Objection::NoPingYet } else { Objection::CannotTell })
+            Err(if view.contact.ago.is_some() { Rejection::NoPingYet } else { Rejection::CannotTell })
         } else if named * 2 <= view.peers.len() && is_in_minority(view, silence) {
-            Err(Objection::InMinority)
+            Err(Rejection::InMinority)
         } else {
             Ok(())
         }
     }
 }
 
-/// Whether there has been contact during `silence`, if there is any.
+/// Whether the last `contact` was at most `silence` ago. Always true if `silence` is `None`.
 fn is_within(contact: Contact, silence: Option<Duration>) -> bool {
     silence.is_none_or(|silence| contact.ago.unwrap_or(LONGEST_ISOLATION) <= silence)
 }
 
-/// Whether a sentinel has heard from less than half of all since it, or the master, has lost a replica.
+/// Whether a sentinel has heard from less than half of all sentinels since it, or the master, has lost a replica.
 fn is_in_minority(view: &View, silence: Option<Duration>) -> bool {
     let own_silence = view.lost_replica_ago.map(|ago| ago.saturating_sub(SENTINEL_PING));
     let silence = silence.into_iter().chain(own_silence).min();
@@ -84,13 +85,14 @@ fn is_in_minority(view: &View, silence: Option<Duration>) -> bool {
     (in_touch + 1) * 2 < peers.count() + 1
 }
 
-/// How many of `all` sentinels must vouch. Half is enough, since it leaves no majority for a failover. A URL may have
-/// `named` fewer, and the others be out of the client's reach. Each voter's own contact with them then stands in.
+/// Returns how many of `all` sentinels must confirm the master. Half is enough, since it leaves no majority for a
+/// failover. Capped at the `named` sentinels of the URL, as the client may reach no others; each voter's contact with
+/// its peers is then checked instead.
 pub(super) fn sentinels_needed(all: usize, named: usize) -> usize {
     all.max(named).div_ceil(2).min(named)
 }
 
-/// How many of the `others` among a cluster's masters must vouch. The master itself is one of that half.
+/// Returns how many of a cluster's other masters must confirm a master, to make half of all masters together with it.
 pub(super) fn masters_needed(others: usize) -> usize {
     others / 2
 }
@@ -107,39 +109,39 @@ mod tests {
         pairs.map(|(name, value)| (name.into(), value.into())).collect()
     }
 
-    fn judge(topology: &Topology, silence_ms: Option<u64>) -> Result<(), Objection> {
+    fn judge(topology: &Topology, silence_ms: Option<u64>) -> Result<(), Rejection> {
         let silence = silence_ms.map(Duration::from_millis);
         let accounted_for = Some(vec![Endpoint::Tcp { host: "db".into(), port: 3 }]);
-        let question = Question { silence, accounted_for, doubted_for: Duration::ZERO };
+        let question = Question { silence, accounted_for, unconfirmed_for: Duration::ZERO };
         question.judge(&topology.view_of(&Endpoint::Tcp { host: "db".into(), port: 1 }), 1)
     }
 
     #[test]
     fn a_sentinel_must_have_heard_from_the_master_since_a_replica_fell_silent() {
-        for (state, port, silence_ms, objection) in [
+        for (state, port, silence_ms, rejection) in [
             ("last-ok-ping-reply=300", 1, Some(400), None),
-            ("last-ok-ping-reply=500", 1, Some(400), Some(Objection::NoPingYet)),
+            ("last-ok-ping-reply=500", 1, Some(400), Some(Rejection::NoPingYet)),
             ("last-ok-ping-reply=500", 1, None, None),
-            ("last-ok-ping-reply=500 num-slaves=0", 1, Some(400), Some(Objection::NoPingYet)),
-            ("last-ok-ping-reply=500 num-slaves=2", 1, None, Some(Objection::NoPingYet)),
-            ("last-ok-ping-reply=0", 2, None, Some(Objection::NamesAnother)),
-            ("flags=s_down,master", 1, None, Some(Objection::NoContact)),
-            ("flags=master,disconnected", 1, None, Some(Objection::NoContact)),
-            ("flags=master", 1, Some(22_000), Some(Objection::CannotTell)),
+            ("last-ok-ping-reply=500 num-slaves=0", 1, Some(400), Some(Rejection::NoPingYet)),
+            ("last-ok-ping-reply=500 num-slaves=2", 1, None, Some(Rejection::NoPingYet)),
+            ("last-ok-ping-reply=0", 2, None, Some(Rejection::NamesAnother)),
+            ("flags=s_down,master", 1, None, Some(Rejection::NoContact)),
+            ("flags=master,disconnected", 1, None, Some(Rejection::NoContact)),
+            ("flags=master", 1, Some(22_000), Some(Rejection::CannotTell)),
             ("flags=master", 1, Some(23_000), None),
         ] {
             let topology = Topology::of_sentinel(&fields(state), ("db".into(), port)).unwrap();
-            assert_eq!(judge(&topology, silence_ms).err(), objection, "{state} {silence_ms:?}");
+            assert_eq!(judge(&topology, silence_ms).err(), rejection, "{state} {silence_ms:?}");
         }
     }
 
     #[test]
     fn the_replica_that_a_sentinel_has_lost_must_be_the_one_that_the_master_has_lost() {
-        for (alive, dead, vouches) in [(3, 4, true), (4, 3, false)] {
+        for (alive, dead, confirms) in [(3, 4, true), (4, 3, false)] {
             let mut topology = Topology::of_sentinel(&fields("last-ok-ping-reply=500"), ("db".into(), 1)).unwrap();
             let replicas = [format!("ip=db port={alive}"), format!("ip=db port={dead} flags=s_down")];
             topology.add_replicas(&replicas.map(|state| fields(&state)));
-            assert_eq!(judge(&topology, None).is_ok(), vouches);
+            assert_eq!(judge(&topology, None).is_ok(), confirms);
         }
     }
 
@@ -149,7 +151,7 @@ mod tests {
         const DOWN: &str = "last-ok-ping-reply=100 flags=s_down";
         const LATE: &str = "last-ok-ping-reply=900";
         const RETIRED: &str = "last-ok-ping-reply=90000000 flags=s_down";
-        for (peers, vouches) in [
+        for (peers, confirms) in [
             (&[HEARD, DOWN][..], true),
             (&[LATE, DOWN], false),
             (&[HEARD, DOWN, DOWN, DOWN], false),
@@ -157,7 +159,7 @@ mod tests {
         ] {
             let mut topology = Topology::of_sentinel(&fields(HEARD), ("db".into(), 1)).unwrap();
             topology.add_peers(&peers.iter().map(|state| fields(state)).collect::<Vec<_>>());
-            assert_eq!(judge(&topology, Some(400)).is_ok(), vouches, "{peers:?}");
+            assert_eq!(judge(&topology, Some(400)).is_ok(), confirms, "{peers:?}");
         }
     }
 }

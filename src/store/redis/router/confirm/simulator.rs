@@ -1,4 +1,4 @@
-//! One key under Sentinel or in a cluster, through a split, a promotion and a heal.
+//! Simulates one key under Sentinel or in a cluster, through a partition, a promotion and a heal.
 //!
 //! Real are the claimant with its decision on a reclaim, the witnesses, and the confirmation of a master. Each server
 //! runs `recovery/model.rs`. Replication, voters, elections and a client's search for the master are modelled.
@@ -19,9 +19,9 @@ use std::collections::BTreeSet;
 use self::laws::Law;
 use self::world::{Bug, play};
 
-/// The default for `RLOCK_SEEDS`. A tenth would not show every kind of event.
+/// The default for `RLOCK_SEEDS`. A tenth as many seeds would not show every kind of event.
 const SEEDS: u64 = 500;
-/// Each bug shows within this many.
+/// The number of seeds within which each planted bug must be caught.
 const MOST_SEEDS: u64 = 10_000;
 
 #[test]
@@ -41,7 +41,7 @@ fn the_laws_hold_through_a_promotion_and_a_heal() {
     });
     let broken: Vec<_> = worlds.iter().filter_map(|(seed, laws)| Some((seed, laws.broken.first()?))).collect();
     assert!(broken.is_empty(), "{} seeds broke a law: {:#?}", broken.len(), &broken[..broken.len().min(20)]);
-    // A world where nothing happens would break no law.
+    // Check that every kind of event occurred: an idle simulation would satisfy every invariant.
     let seen: BTreeSet<_> = worlds.iter().flat_map(|(_, laws)| laws.seen.iter().copied()).collect();
     let all = ["a deadline", "a holder outlived a promotion", "a reclaim", "a vouched answer", "an unconfirmed grant"];
     assert_eq!(Vec::from_iter(seen), all);
@@ -57,7 +57,7 @@ fn the_laws_hold_with_the_seeds_that_once_failed() {
 #[test]
 #[ignore = "slow: takes 40 s"]
 fn a_planted_bug_against_each_rule_is_caught() {
-    // The search for each begins where it has succeeded before.
+    // To save time, the search for each bug starts at a seed that is known to catch it.
     for (bug, law, first) in [
         (Bug::UnconfirmedGrantIsReclaimed, Law::NoOverlap, 255),
         (Bug::UnconfirmedGrantIsReclaimed, Law::NoneDisplaced, 255),

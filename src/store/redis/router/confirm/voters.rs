@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 
 use redis::cmd;
 
-use super::question::{Objection, Question, masters_needed, sentinels_needed};
+use super::question::{Question, Rejection, masters_needed, sentinels_needed};
 use crate::clock::BootInstant;
 use crate::net::dial::Endpoint;
 use crate::store::redis::acl::rights::Purpose;
@@ -16,11 +16,11 @@ use crate::store::redis::router::discovery::{Discovery, query_topology, sentinel
 use crate::store::redis::router::topology::Topology;
 use crate::store::{StoreError, StoreResult};
 
-/// How many replicas the voters take to be alive; or else the gravest objection, and whose it is.
-type Vote = Result<usize, (Objection, String)>;
+/// The voters' count of live replicas, or the most serious rejection and the name of its voter.
+type Vote = Result<usize, (Rejection, String)>;
 
 impl Router {
-    /// Fails if too few voters answer, and none objects.
+    /// Asks the voters to confirm `master`. The outer error means a cancel, or too few replies and no rejection.
     pub(super) fn ask_voters(
         &mut self,
         master: &Endpoint,
@@ -29,37 +29,37 @@ impl Router {
     ) -> StoreResult<Vote> {
         let deployment = self.deployment.clone();
         let cancel = self.cancel.clone();
-        let objections = Mutex::new(Vec::new());
+        let rejections = Mutex::new(Vec::new());
         let accounted_for = self.discovery()?.sentinels_accounted_for();
         let ask = |peer: &mut Client| {
             let mut topology = query_topology(peer, &deployment, accounted_for, deadline)?;
             add_contacts(&mut topology, peer, deployment.service.as_deref(), master, deadline)?;
-            let Err(objection) = question.judge(&topology.view_of(master), deployment.seeds.len()) else {
+            let Err(rejection) = question.judge(&topology.view_of(master), deployment.seeds.len()) else {
                 return Ok(topology);
             };
-            objections.lock().unwrap_or_else(PoisonError::into_inner).push((objection, peer.name()));
-            Err(StoreError::Unavailable(format!("{} {objection}", peer.name())))
+            rejections.lock().unwrap_or_else(PoisonError::into_inner).push((rejection, peer.name()));
+            Err(StoreError::Unavailable(format!("{} {rejection}", peer.name())))
         };
-        let has_objected = || !objections.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
-        let vouching = if self.is_cluster() {
+        let has_rejected = || !rejections.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+        let approvals = if self.is_cluster() {
             let others = self.other_masters(master, deadline)?;
             let seeds = others.iter().map(|other| deployment.node(other)).collect();
             let mut voters = Discovery::of(seeds, &deployment, &self.options)?;
-            voters.poll(masters_needed(others.len()), &ask, &has_objected, &cancel, deadline)
+            voters.poll(masters_needed(others.len()), &ask, &has_rejected, &cancel, deadline)
         } else {
             let needed = sentinels_needed(self.topology.sentinels, deployment.seeds.len());
-            self.discovery()?.poll(needed, &ask, &has_objected, &cancel, deadline)
+            self.discovery()?.poll(needed, &ask, &has_rejected, &cancel, deadline)
         };
-        let gravest = objections.into_inner().unwrap_or_else(PoisonError::into_inner).into_iter().min();
-        match (vouching, gravest) {
+        let worst = rejections.into_inner().unwrap_or_else(PoisonError::into_inner).into_iter().min();
+        match (approvals, worst) {
             (Ok(views), _) => Ok(Ok(views.iter().map(|view| view.replicas_of(master)).max().unwrap_or(0))),
-            (Err(error), Some(objection)) if error != StoreError::Cancelled => Ok(Err(objection)),
+            (Err(error), Some(rejection)) if error != StoreError::Cancelled => Ok(Err(rejection)),
             (Err(error), _) => Err(error),
         }
     }
 
     fn other_masters(&mut self, master: &Endpoint, deadline: BootInstant) -> StoreResult<Vec<Endpoint>> {
-        // A redirect from the one node of the URL has named only one master.
+        // Fetch the full topology if only redirects have built it so far, since each names just one master.
         if self.topology.nodes.is_empty() {
             self.refresh(0, deadline)?;
         }
@@ -69,8 +69,8 @@ impl Router {
     }
 }
 
-/// Leaves the replicas that are down out of a voter's `topology`, and adds its last contact with `master`, as far as the
-/// login may read those.
+/// Leaves the replicas that are down out of a voter's `topology`, and adds its last contact with `master`, as far as
+/// the user is permitted to read them.
 fn add_contacts(
     topology: &mut Topology,
     peer: &mut Client,

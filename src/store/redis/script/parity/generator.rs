@@ -94,7 +94,7 @@ impl KeyModel {
         ids
     }
 
-    /// A woken client takes its wake list.
+    /// Clears the claim's expected wake list, as a woken client would.
     pub(crate) fn take_wake(&mut self, id: ClaimId) {
         self.wakes.remove(&id);
     }
@@ -107,7 +107,7 @@ impl KeyModel {
         let mut before = vec![];
         if (expire || interference.is_some()) && self.state.holders.iter().all(|held| held.until_ms <= now) {
             self.state.holders.clear();
-            // On a real clock, another client would find the expired key gone.
+            // Delete the expired key first: on a real clock, the interfering client would find it gone.
             before.extend(interference.map(|_| Cmd::del(self.key.as_str())));
         }
         if let Some(interference) = interference {
@@ -129,7 +129,7 @@ impl KeyModel {
         self.state.holders.iter().find(|held| held.id == FOREIGN)
     }
 
-    /// Any client, or more often one that holds or waits.
+    /// Picks a random client's index, favouring clients that hold or wait.
     fn choose(&self, rng: &mut Random) -> usize {
         let known = self.state.holders.iter().chain(&self.state.queue).map(|entry| entry.id);
         let known: Vec<_> = known.filter_map(|id| self.clients.iter().position(|client| client.id == id)).collect();
@@ -168,7 +168,7 @@ impl KeyModel {
             applied.result,
             OpResult::Ask(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Drop(_)
         );
-        // Either a new claim replaces this one, ended or not, or it stays and sends late messages.
+        // Sometimes replace the claim, mostly after it has ended. An ended claim that stays sends late requests.
         if rng.percent(if over { 50 } else { 2 }) {
             self.clients[at] = Client::random(self.limits, self.has_options, rng);
         }
@@ -178,7 +178,7 @@ impl KeyModel {
     /// Updates the expected wake lists after `op`, and returns the claims that it woke.
     fn wake(&mut self, previous: &State, op: &Op, events: &[Event], displaced: Vec<ClaimId>, now: u64) -> Vec<ClaimId> {
         let id = op.id();
-        // Joining the queue deletes the claim's wake list. One that displaces another may be served at once.
+        // Joining the queue deletes the claim's wake list. A claim that displaces another may be served at once.
         let is_new = |waiter: &Entry| waiter.id == id && waiter.since_ms == now;
         let served = events.iter().filter(|event| event.what == EventKind::Served).map(|event| &event.entry);
         if self.state.queue.iter().chain(served).any(is_new) && !previous.queue.iter().any(is_new) {
@@ -189,7 +189,7 @@ impl KeyModel {
         for id in &fresh {
             *self.wakes.entry(*id).or_default() += 1;
         }
-        // A release deletes it too, unless it announces a revocation.
+        // A release deletes the wake list, unless the claim was revoked and still needs that wake-up.
         let is_revoked = previous.traces.iter().any(|it| it.id == id && it.condemned && it.until_ms > now);
         if matches!(op, Op::Drop { .. }) && !is_revoked {
             self.wakes.remove(&id);
@@ -198,8 +198,8 @@ impl KeyModel {
         fresh
     }
 
-    /// If a lease is `finished`, the first waiter is woken. Then, or if a claim is served, so are those of the first
-    /// three that have waited for long.
+    /// Models the script's `alert_waiters`, and returns the claims woken. A `finished` lease wakes the first waiter. A
+    /// finish or a hand-over also wakes any of the first three waiters that has waited for 30 s.
     fn alert(&mut self, sender: ClaimId, events: &[Event], now: u64, finished: bool) -> Vec<ClaimId> {
         let has_changed = finished || events.iter().any(|event| event.what == EventKind::Served);
         let mut woken = Vec::new();

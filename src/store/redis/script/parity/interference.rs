@@ -70,7 +70,7 @@ impl Interference {
             Self::Tombstones(until_ms) => {
                 *tombstones = other_claims().map(|id| Tombstone { id, until_ms, condemned: false }).collect();
             }
-            // An exclusive holder is stored in the key itself; others leave only a marker there, which is now foreign.
+            // An exclusive holder is stored in the key itself. Other holders leave only `MARKER`, which is now foreign.
             Self::Evict("holders") if holders.iter().any(|held| held.limit.is_exclusive()) => {}
             Self::Evict("holders") => {
                 *holders = Vec::from_iter(holders.iter().map(|it| it.until_ms).max().map(foreign));

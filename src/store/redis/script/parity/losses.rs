@@ -21,12 +21,12 @@ use crate::store::redis::recovery::model::{Awaited, Conditions, Evicted, Keys, O
 use crate::store::redis::recovery::{Envelope, Reclaim, Witness, Witnesses};
 use crate::store::redis::script::{self, Call};
 
-/// `RLOCK_OPS` overrides it.
+/// The default number of operations. `RLOCK_OPS` overrides it.
 const OPERATIONS: u64 = 15_000;
 /// The operations on one key, in one pipeline.
 const ROUND_LENGTH: u64 = 150;
 const CLIENTS: usize = 14;
-/// The side keys that [`readback::READ_STATE`] takes, then the others of the rule.
+/// The names of the side keys. The first seven are the side keys that [`readback::READ_STATE`] takes.
 const SIDES: [&str; 14] = [
     "queue",
     "waiters",
@@ -44,7 +44,7 @@ const SIDES: [&str; 14] = [
     "cleared",
 ];
 
-/// Copies the keys after the first into that one if ARGV[1] is `save`, and back otherwise.
+/// A script that saves the other keys into the first key if its argument is `save`, and otherwise restores them.
 const SNAPSHOT: &str = r"
 for at = 2, #KEYS do
   if ARGV[1] == 'save' then
@@ -59,7 +59,7 @@ end";
 #[test]
 #[ignore = "needs Redis"]
 fn the_model_of_recovery_and_the_script_agree() {
-    // Some cases are too rare to come with every seed.
+    // Default to a fixed seed, because not every seed produces all the rare cases that this test requires.
     let seed = kit::env_number("RLOCK_SEED").unwrap_or(1);
     let operations = kit::env_number("RLOCK_OPS").unwrap_or(OPERATIONS);
     let server = Server::start();
@@ -199,7 +199,7 @@ impl<'a> Round<'a> {
         self.conditions.least_grace_left_ms = if self.random.one_in(60) { 700 } else { 0 };
         let is_late = !self.sent.is_empty() && self.random.one_in(8);
         let (op, witness) = if is_late { self.earlier_request() } else { self.request() };
-        let outcome = self.keys.obey(self.conditions, &op, witness.as_ref());
+        let outcome = self.keys.execute(self.conditions, &op, witness.as_ref());
         if !is_late && outcome.envelope.put_off_ms == 0 {
             self.apply_outcome(&op, &outcome);
         }
@@ -208,7 +208,7 @@ impl<'a> Round<'a> {
         Turn { conditions: self.conditions, loss, op, witness, outcome, keys: self.keys.clone() }
     }
 
-    /// Now and then the server loses something. Returns what.
+    /// Occasionally injects a data loss into both the model and the server. Returns a label for the failure message.
     fn lose(&mut self) -> String {
         let names = self.names();
         let mut snapshot = redis::cmd("EVALSHA");
@@ -273,10 +273,10 @@ impl<'a> Round<'a> {
             93..98 => Op::Finish { id, left_ms: self.random.pick(&[0, 500, 40_000]), ttl_ms: reach_ms },
             _ => Op::Condemn { id, ttl_ms: reach_ms },
         };
-        // Another process has no witness.
+        // Sometimes omit the witness, as in a request from another process.
         let is_known = self.random.percent(92);
         let mut witness = if is_known { self.witnesses.of(id, self.boot()).cloned() } else { None };
-        // As if the others were too many to be shown.
+        // Sometimes truncate the witness, as if there were too many holders to list.
         if let Some(witness) = witness.as_mut().filter(|_| self.random.one_in(10)) {
             witness.holders.truncate(1);
         }
@@ -342,7 +342,7 @@ impl Turn {
             memory,
             has_token: readback.listed,
             token_created_ms: redis::from_redis_value(replies[6].clone()).unwrap(),
-            // The script only reads it.
+            // Copy `cleared` from the model, because the script never writes it.
             cleared_ms: self.keys.cleared_ms,
             marker_until_ms: foreign.then(|| self.keys.marker_until_ms.unwrap_or_default()),
             awaited: awaited(&replies[2]),

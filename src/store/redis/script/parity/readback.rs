@@ -137,7 +137,7 @@ fn memory((slots, build, displaced, slots_end, displaced_end): MemoryReply) -> R
     }))
 }
 
-/// The memory in the order of the script's, and without the time that the script keeps as a TTL.
+/// Normalises `memory` for comparison: sorts it, and clears the timestamp that the script keeps as a TTL.
 pub(crate) fn canonical(mut memory: Memory) -> Memory {
     memory.highest.iter_mut().for_each(|highest| highest.at_ms = 0);
     memory.displaced.sort_by_key(|it| (it.claim, it.successor.clone()));
@@ -158,7 +158,7 @@ fn event(fields: &BTreeMap<String, String>) -> Option<(String, ClaimId, u64, u64
     Some((crate::history::word(entry.event), entry.id?, entry.token?, entry.held_ms.or(entry.waited_ms)?))
 }
 
-/// Every key has an expiry that matches its contents.
+/// Checks that every key has an expiry that matches its contents.
 fn check_ends(
     ends: &[i64],
     foreign: bool,

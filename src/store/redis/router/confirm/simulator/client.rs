@@ -1,14 +1,14 @@
-//! One rlock: the real claimant, witnesses and confirmation, joined as in `store/redis/router`.
+//! A simulated rlock process: the real claimant, witnesses and confirmation, wired as in `store/redis/router`.
 
 mod command;
 
 use std::time::Duration;
 
 use self::command::Command;
-use super::super::inquiry::{Case, Inquiry, Reply, Step};
+use super::super::confirmation::{Case, Confirmation, Step, StepResult};
+use super::super::kind::ReplyKind;
 use super::super::memory::Memory;
 use super::super::question::{Question, masters_needed, sentinels_needed};
-use super::super::stake::Stake;
 use super::laws::claim;
 use super::servers::{Access, ORIGIN_MS, endpoint, server_at};
 use super::world::{Bug, Event, World, boot, time_of};
@@ -27,16 +27,16 @@ use crate::timing;
 #[expect(clippy::large_enum_variant, reason = "a few are queued at a time")]
 pub(super) enum Resume {
     Rested,
-    /// A waiter's rest is over, or a holder checks its key.
+    /// A waiter's sleep is over, or a holder checks its key.
     Listened(BootInstant),
     Answered(StoreResult<Response>),
-    Replied(StoreResult<Reply>),
+    Replied(StoreResult<StepResult>),
 }
 
 /// An answer that is being confirmed.
 struct Confirming {
-    inquiry: Inquiry,
-    stake: Stake,
+    confirmation: Confirmation,
+    kind: ReplyKind,
     answer: OpResult,
     before: Snapshot,
 }
@@ -50,9 +50,9 @@ pub(super) struct Client {
     /// The master and its replicas, as a voter has last named them.
     topology: Option<(usize, Vec<usize>)>,
     is_suspicious: bool,
-    /// Counts its waits, so that the end of an earlier one is ignored.
+    /// A generation counter for the client's waits, used to ignore events from an earlier wait.
     turn: u64,
-    /// The request under way: when it was sent, and what its answer has shown of a recovery.
+    /// When the request in flight was sent.
     sent: u64,
     recovery: Option<Recovery>,
     confirming: Option<Confirming>,
@@ -64,7 +64,7 @@ impl Client {
         self.command.is_running()
     }
 
-    /// Whether it has asked them while all were well.
+    /// Whether the client has probed the replicas successfully while all were healthy.
     pub(super) fn has_reached_replicas(&self) -> bool {
         self.has_reached_replicas
     }
@@ -125,7 +125,7 @@ impl World {
         self.resume_at(self.servers.now + self.servers.plan.round_trip, run, resume);
     }
 
-    /// Acts on the claimant's events, and begins what is due.
+    /// Handles the claimant's events, and starts its next action.
     fn proceed(&mut self, run: usize) {
         self.clients[run].turn += 1;
         for event in self.clients[run].claimant.as_mut().map(Claimant::take_events).unwrap_or_default() {
@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// Asks for the master if that is due. Sentinels give the newest view, and a cluster any.
+    /// Refreshes the client's topology if needed, using the newest view among the reachable voters.
     fn locate(&mut self, run: usize) {
         let is_unreplicated =
             self.clients[run].memory.has_unreplicated_lease() && !self.has(Bug::RenewalNeedsNoContact);
@@ -156,7 +156,7 @@ impl World {
         if !follows && !client.is_suspicious && client.topology.is_some() {
             return;
         }
-        // The sentinels in the URL name the others.
+        // After the first lookup the client knows all sentinels, because the sentinels in the URL list the others.
         let known = if client.topology.is_some() { servers.plan.voters.len() } else { servers.plan.named };
         let in_reach = (0..known).filter(|voter| servers.reaches_voter(servers.plan.runs[run].side, *voter));
         let newest = in_reach.map(|voter| servers.topology(voter)).max_by_key(|(master, _)| *master);
@@ -223,24 +223,24 @@ impl World {
         client.recovery = unproven.or(is_unseen.then_some(Recovery::UnseenReclaim));
         let before = client.witnesses.snapshot(op.id());
         let answer = client.witnesses.on_reply(op, boot(now), ORIGIN_MS + now, &envelope, result);
-        let Some(stake) = Stake::of(op, &answer, client.witnesses.has_new_holders(&before)) else {
-            client.memory.forget_doubt(Some(op.id()));
+        let Some(kind) = ReplyKind::of(op, &answer, client.witnesses.has_new_holders(&before)) else {
+            client.memory.forget_unconfirmed(Some(op.id()));
             return self.after_round_trip(run, Resume::Answered(Ok(Response::Said(answer))));
         };
-        let case = self.case(run, stake.clone(), deadline);
+        let case = self.case(run, kind.clone(), deadline);
         let client = &mut self.clients[run];
-        let inquiry = Inquiry::new(case, &mut client.memory, boot(now));
-        client.confirming = Some(Confirming { inquiry, stake, answer, before });
+        let confirmation = Confirmation::new(case, &mut client.memory, boot(now));
+        client.confirming = Some(Confirming { confirmation, kind, answer, before });
         self.perform(run, Step::ListReplicas);
     }
 
-    fn case(&self, run: usize, stake: Stake, deadline: BootInstant) -> Case {
+    fn case(&self, run: usize, kind: ReplyKind, deadline: BootInstant) -> Case {
         let plan = &self.servers.plan;
         let (master, replicas) = self.clients[run].topology.clone().expect("a topology");
         let round_trip = Duration::from_millis(plan.round_trip);
         Case {
             subject: Some(claim(run)),
-            stake,
+            kind,
             sent: boot(self.clients[run].sent),
             deadline,
             master: endpoint(master),
@@ -259,21 +259,21 @@ impl World {
         let side = self.servers.plan.runs[run].side;
         let is_up = self.servers.access(side, master) == Access::Answers;
         let round_trip = self.servers.plan.round_trip;
-        let deadline = time_of(self.clients[run].confirming.as_ref().expect("an inquiry").inquiry.deadline());
+        let deadline = time_of(self.clients[run].confirming.as_ref().expect("an inquiry").confirmation.deadline());
         let (reply, takes) = match step {
             Step::Done(verdict) => return self.settle(run, verdict.map_err(|_| no_answer())),
             Step::ListReplicas | Step::CountReplicas | Step::AwaitReplicas { .. } if !is_up => (None, 0),
-            Step::CountReplicas => (Some(Reply::Counted(self.servers.own_count(master))), round_trip),
-            Step::ListReplicas => (Some(Reply::Replication(Some(self.servers.replication(master)))), round_trip),
+            Step::CountReplicas => (Some(StepResult::Counted(self.servers.own_count(master))), round_trip),
+            Step::ListReplicas => (Some(StepResult::Replication(Some(self.servers.replication(master)))), round_trip),
             Step::AwaitReplicas { .. } if !self.servers.plan.may_wait => {
-                (Some(Reply::Acknowledged(Err(Obstacle::Denied))), round_trip)
+                (Some(StepResult::Acknowledged(Err(Obstacle::Denied))), round_trip)
             }
-            Step::AwaitReplicas { count, patience } => {
+            Step::AwaitReplicas { count, timeout } => {
                 let copies = self.servers.acknowledge(master);
-                (Some(Reply::Acknowledged(Ok(copies))), round_trip + if copies < count { ms(patience) } else { 0 })
+                (Some(StepResult::Acknowledged(Ok(copies))), round_trip + if copies < count { ms(timeout) } else { 0 })
             }
-            Step::ProbeReplicas { endpoints, history, patience } => {
-                let probe = |at| self.probe(run, server_at(at), &history);
+            Step::ProbeReplicas { endpoints, replid, timeout } => {
+                let probe = |at| self.probe(run, server_at(at), &replid);
                 let probes: Vec<_> = endpoints.iter().map(probe).collect();
                 self.clients[run].has_reached_replicas |= self.servers.plan.are_replicas_in_reach
                     && self
@@ -282,11 +282,11 @@ impl World {
                         .replica_fault
                         .as_ref()
                         .is_none_or(|(_, time)| self.servers.now + 100 < time.start);
-                let takes = if probes.contains(&Probe::Silent) { ms(patience) } else { 3 * round_trip };
-                (Some(Reply::Probed(probes)), takes)
+                let takes = if probes.contains(&Probe::Silent) { ms(timeout) } else { 3 * round_trip };
+                (Some(StepResult::Probed(probes)), takes)
             }
             Step::AskVoters(question) => self.ask_voters(run, question, deadline),
-            Step::Pause(time) => (Some(Reply::Paused), ms(time)),
+            Step::Pause(time) => (Some(StepResult::Paused), ms(time)),
         };
         match reply.filter(|_| self.servers.now + takes <= deadline) {
             Some(reply) => self.resume_at(self.servers.now + takes, run, Resume::Replied(Ok(reply))),
@@ -294,19 +294,19 @@ impl World {
         }
     }
 
-    fn probe(&self, run: usize, replica: usize, history: &str) -> Probe {
-        match self.servers.probe(self.servers.plan.runs[run].side, replica, history) {
+    fn probe(&self, run: usize, replica: usize, replid: &str) -> Probe {
+        match self.servers.probe(self.servers.plan.runs[run].side, replica, replid) {
             Probe::Silent if self.has(Bug::AnySilenceIsDeath) => Probe::Closed,
             Probe::Silent | Probe::Closed if self.has(Bug::ReplicasAreNotProbed) => Probe::Unknown,
             probe => probe,
         }
     }
 
-    /// The reply, unless the voters that are needed stay silent, and how long it takes.
-    fn ask_voters(&mut self, run: usize, mut question: Question, deadline: u64) -> (Option<Reply>, u64) {
+    /// Simulates a vote. Returns its result (`None` if too few voters reply and none rejects) and its duration in ms.
+    fn ask_voters(&mut self, run: usize, mut question: Question, deadline: u64) -> (Option<StepResult>, u64) {
         let plan = &self.servers.plan;
         let client = &self.clients[run];
-        let is_renewal = client.confirming.as_ref().is_some_and(|it| it.stake == Stake::Renewal);
+        let is_renewal = client.confirming.as_ref().is_some_and(|it| it.kind == ReplyKind::Renewal);
         if self.has(Bug::RenewalNeedsNoContact) && plan.is_cluster && is_renewal {
             question = Question { silence: None, accounted_for: None, ..question };
         }
@@ -323,19 +323,19 @@ impl World {
         let takes = 3 * plan.round_trip;
         if votes.iter().flatten().count() >= needed {
             self.laws.seen.insert("a vouched answer");
-            return (votes.into_iter().flatten().max().map(|alive| Reply::Voted(Ok(alive))), takes);
+            return (votes.into_iter().flatten().max().map(|alive| StepResult::Voted(Ok(alive))), takes);
         }
-        let gravest = votes.iter().filter_map(|vote| vote.err()).min();
+        let worst = votes.iter().filter_map(|vote| vote.err()).min();
         let stragglers = if votes.len() < all { deadline.saturating_sub(self.servers.now) / 2 } else { 0 };
-        (gravest.map(|objection| Reply::Voted(Err(objection))), takes + stragglers)
+        (worst.map(|rejection| StepResult::Voted(Err(rejection))), takes + stragglers)
     }
 
-    fn replied(&mut self, run: usize, reply: StoreResult<Reply>) {
+    fn replied(&mut self, run: usize, reply: StoreResult<StepResult>) {
         let Client { confirming, memory, .. } = &mut self.clients[run];
-        let inquiry = &mut confirming.as_mut().expect("an inquiry").inquiry;
+        let confirmation = &mut confirming.as_mut().expect("an inquiry").confirmation;
         match reply {
             Ok(reply) => {
-                let step = inquiry.next(reply, memory, boot(self.servers.now));
+                let step = confirmation.next(reply, memory, boot(self.servers.now));
                 self.perform(run, step);
             }
             Err(error) => self.settle(run, Err(error)),
@@ -348,19 +348,19 @@ impl World {
     }
 
     fn settled(&mut self, run: usize, mut verdict: StoreResult<Duration>) -> StoreResult<OpResult> {
-        let Confirming { stake, answer, mut before, .. } = self.clients[run].confirming.take().expect("an inquiry");
-        self.laws.seen.extend((stake == Stake::Grant && verdict.is_err()).then_some("an unconfirmed grant"));
+        let Confirming { kind, answer, mut before, .. } = self.clients[run].confirming.take().expect("an inquiry");
+        self.laws.seen.extend((kind == ReplyKind::Grant && verdict.is_err()).then_some("an unconfirmed grant"));
         if self.has(Bug::EarlierEvidenceCounts) {
             verdict = verdict.map(|_| Duration::ZERO);
         }
         let keeps =
-            if stake == Stake::Holders { Bug::UnconfirmedHolderIsPutBack } else { Bug::UnconfirmedGrantIsReclaimed };
+            if kind == ReplyKind::Holders { Bug::UnconfirmedHolderIsPutBack } else { Bug::UnconfirmedGrantIsReclaimed };
         if self.has(keeps) {
             before = self.clients[run].witnesses.snapshot(claim(run));
         }
         let client = &mut self.clients[run];
         client.is_suspicious |= verdict.is_err();
-        stake.settle(answer, verdict, &mut client.witnesses, before)
+        kind.settle(answer, verdict, &mut client.witnesses, before)
     }
 
     /// Gives the claimant the result of its request.

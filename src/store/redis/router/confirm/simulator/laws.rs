@@ -1,4 +1,4 @@
-//! The laws, which see what no client can.
+//! The simulation's invariants, checked against global state that no client can see.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,12 +16,12 @@ pub(super) enum Law {
     NoOverlap,
     /// Exclusive commands start with growing tokens.
     TokensGrow,
-    /// Rule 1: no deadline is later than the lease on a server that may be promoted. A replica that has had a fault of
-    /// its own is exempt, and its lack is left to recovery.
+    /// No run's deadline is later than its lease on a server that may be promoted. A replica with a fault of its own is
+    /// exempt: recovery handles the writes that it missed.
     DeadlineIsHonoured,
-    /// Rule 2: the request of a run that has not started removes no claim of one that has.
+    /// A request from a run whose command has not started never removes the claim of a running command.
     NoneDisplaced,
-    /// Rule 3: a holder that reaches the majority, with a ttl that covers the failover, is not stopped.
+    /// A holder that reaches the majority, with a ttl that covers the failover, is not stopped.
     NoneStopped,
     AllEnd,
 }
@@ -29,7 +29,7 @@ pub(super) enum Law {
 #[derive(Debug, Default)]
 pub(super) struct Laws {
     pub(super) broken: Vec<(Law, String)>,
-    /// What has happened in the world.
+    /// The kinds of event that have occurred in this simulation.
     pub(super) seen: BTreeSet<&'static str>,
     last_token: u64,
 }
@@ -49,7 +49,7 @@ impl World {
         (0..self.clients.len()).filter(|run| self.clients[*run].is_running())
     }
 
-    /// Call it before the command counts as running.
+    /// Checks mutual exclusion and token order when a command starts. Call before the command counts as running.
     pub(super) fn check_start(&mut self, run: usize, token: u64) {
         let is_shared = |run: usize| self.servers.plan.runs[run].is_shared;
         let is_alone = self.running().all(|other| is_shared(run) && is_shared(other));
@@ -68,7 +68,7 @@ impl World {
         self.require(Law::DeadlineIsHonoured, is_honoured || self.servers.plan.may_lose_writes(), run);
     }
 
-    /// The running commands whose leases the majority's master has.
+    /// Returns the running commands that have a valid lease on the majority's master.
     pub(super) fn honoured(&self) -> Vec<usize> {
         let keys = self.servers.keys(self.servers.master());
         let holds =
@@ -76,14 +76,16 @@ impl World {
         self.running().filter(holds).collect()
     }
 
-    /// `before` is what [`Self::honoured`] gave before a request of `run`.
+    /// Checks that a request of `run` displaced no running holder, unless `run` is running too. `before` is the result
+    /// of [`Self::honoured`] before the request.
     pub(super) fn check_request(&mut self, run: usize, before: &[usize]) {
         let after = self.honoured();
         let are_all_kept = before.iter().all(|holder| after.contains(holder));
         self.require(Law::NoneDisplaced, self.clients[run].is_running() || are_all_kept, run);
     }
 
-    /// The command of `run` is told to stop.
+    /// Checks that stopping the command of `run` is justified: it is partitioned, or its ttl is too short for the
+    /// fault.
     pub(super) fn check_stop(&mut self, run: usize) {
         let plan = &self.servers.plan;
         let spec = plan.runs[run];
@@ -95,11 +97,11 @@ impl World {
             !plan.may_read_contact
                 && (*fault == ReplicaFault::Disconnected || !self.clients[run].has_reached_replicas())
         });
-        let doubt = if is_ambiguous { 22_500 } else { 0 };
+        let extra_wait = if is_ambiguous { 22_500 } else { 0 };
         let is_covered = match plan.master_fault {
-            MasterFault::None => spec.ttl >= 30_000 && survived > doubt,
-            // What `doctor` advises.
-            _ => survived >= 2 * (plan.timeout + 2000) + doubt,
+            MasterFault::None => spec.ttl >= 30_000 && survived > extra_wait,
+            // The ttl must survive twice the failover time, as `doctor` advises.
+            _ => survived >= 2 * (plan.timeout + 2000) + extra_wait,
         };
         let has_majority = spec.side != Side::Minority || plan.master_fault == MasterFault::None;
         self.require(Law::NoneStopped, !(is_covered && has_majority), run);

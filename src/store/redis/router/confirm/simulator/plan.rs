@@ -1,4 +1,4 @@
-//! What a seed stands for: a deployment, its faults, and its runs. Times are in milliseconds.
+//! The scenario generated from one seed: a deployment, its faults, and its runs. Times are in milliseconds.
 
 use std::ops::Range;
 
@@ -28,7 +28,7 @@ pub(super) enum MasterFault {
 pub(super) enum ReplicaFault {
     Frozen,
     Killed,
-    /// It has lost only its connection to the master.
+    /// The replica is alive, but has lost its connection to the master.
     Disconnected,
 }
 
@@ -47,10 +47,10 @@ pub(super) struct Run {
 #[expect(clippy::struct_excessive_bools, reason = "independent choices")]
 pub(super) struct Plan {
     pub(super) is_cluster: bool,
-    /// `down-after-milliseconds`, or `cluster-node-timeout`.
+    /// The failure detection timeout: `down-after-milliseconds`, or `cluster-node-timeout`.
     pub(super) timeout: u64,
     pub(super) round_trip: u64,
-    /// The sides of the servers, the master first, and those of the voters.
+    /// Each server's side of the partition, the master first.
     pub(super) servers: Vec<Side>,
     pub(super) voters: Vec<Side>,
     /// How many of the voters the URL names.
@@ -99,7 +99,8 @@ impl Plan {
         };
         if master_fault == MasterFault::None || random.one_in(3) {
             let fault = random.pick(&[ReplicaFault::Frozen, ReplicaFault::Killed, ReplicaFault::Disconnected]);
-            // It is over by the outage, or there might be no replica to promote. One that was killed needs a new copy first.
+            // End the replica's fault before the master's outage, so that a replica can be promoted. A killed replica
+            // also needs time to resync.
             let until = match (master_fault, fault) {
                 (MasterFault::None, _) => cut_at + 30_000,
                 (_, ReplicaFault::Killed) => cut_at - 2000,
@@ -117,7 +118,7 @@ impl Plan {
     }
 
     fn run(&self, random: &mut Random) -> Run {
-        // Recovery protects only the holders that reach the successor.
+        // If writes may be lost, the client must reach both sides: recovery needs holders to reach the new master.
         let side = if self.may_lose_writes() {
             Side::Both
         } else {

@@ -22,9 +22,9 @@ const SECOND: u64 = 1000;
 struct Server {
     keys: Keys,
     offset: u64,
-    /// The master that it follows, or itself.
+    /// The index of this server's master, or its own index if it is a master.
     master: usize,
-    /// As a replica: what its master last heard from it, and whether that takes it for connected.
+    /// For a replica: the last offset that it reported to its master.
     reported: u64,
     reported_at: u64,
     is_connected: bool,
@@ -65,7 +65,7 @@ struct Voter {
     to_voters: Vec<Pings>,
 }
 
-/// How a server meets a client.
+/// How a server responds to a client's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Answers,
@@ -80,12 +80,12 @@ pub(super) struct Servers {
     voters: Vec<Voter>,
     /// The first master's own pings to a cluster's majority.
     to_majority: Pings,
-    /// The first master's replicas as it last knew them, once they have left without its hearing of that.
+    /// The first master's stale view of replicas that left it during the partition.
     departed: Vec<(usize, Server)>,
     election_ends: Option<u64>,
     /// The successor, and when it was promoted.
     promoted: Option<(usize, u64)>,
-    /// How long the others take to follow the successor once they reach it.
+    /// How long other servers take to start replicating from the new master once they can reach it.
     follow_after: u64,
     random: Random,
 }
@@ -135,7 +135,8 @@ impl Servers {
         }
     }
 
-    /// To be slow to connect again, once the master is back for all others, is a fault too.
+    /// Whether the replica has had a fault of its own, which includes being slow to reconnect after the master's
+    /// outage.
     fn has_fault(&self, server: usize) -> bool {
         let is_slow_to_return = !self.is_out() && !self.all[server].is_connected;
         is_slow_to_return
@@ -172,7 +173,8 @@ impl Servers {
         }
     }
 
-    /// The same for a holder's read of its key. That a cluster is down says nothing about the claim.
+    /// Returns how `server` responds to a holder's read of its key. A replica refuses. An isolated cluster master
+    /// counts as answering, because CLUSTERDOWN says nothing about the claim.
     pub(super) fn access_for_check(&self, from: Side, server: usize) -> Access {
         match self.access(from, server) {
             Access::Answers if self.all[server].master != server => Access::Refuses,
@@ -180,7 +182,7 @@ impl Servers {
         }
     }
 
-    /// The same for a request that only a master takes.
+    /// Returns how `server` responds to a write. Replicas and an isolated cluster master refuse it.
     pub(super) fn access_to_master(&self, from: Side, server: usize) -> Access {
         let is_isolated = self.to_majority.contact(self.plan.timeout, self.now).is_suspect;
         match self.access_for_check(from, server) {
@@ -203,7 +205,7 @@ impl Servers {
         self.all[replica].is_connected && is_linked && self.fault(replica).is_none()
     }
 
-    /// Lets the servers do what is due at `now`.
+    /// Advances the time to `now`, and runs the servers' pings, elections and replication.
     pub(super) fn advance(&mut self, now: u64) {
         self.now = now;
         self.ping();
@@ -304,7 +306,7 @@ impl Servers {
         let began_ms = if master == 0 { 0 } else { *server.first_request.get_or_insert(now_ms) };
         let grace_ms = ms(timing::RECOVERY_GRACE);
         let conditions = Conditions { now_us: now_ms * 1000, began_ms, grace_ms, ..Conditions::default() };
-        let outcome = server.keys.obey(conditions, op, witness);
+        let outcome = server.keys.execute(conditions, op, witness);
         server.offset += 1;
         for replica in self.fed_by(master) {
             self.copy(replica);
@@ -312,7 +314,7 @@ impl Servers {
         outcome
     }
 
-    /// `INFO replication`.
+    /// Simulates `INFO replication` on `master`.
     pub(super) fn replication(&self, master: usize) -> Replication {
         let departed = self.departed.iter().filter(|_| master == 0 && self.is_out()).map(|(at, it)| (*at, it));
         let all = self.replicas_of(master).map(|at| (at, &self.all[at])).chain(departed);
@@ -322,15 +324,15 @@ impl Servers {
         let (endpoints, replicas): (Vec<_>, _) = all.filter(|(_, replica)| replica.is_connected).map(describe).unzip();
         let offset = self.all[master].offset;
         let connected = endpoints.len();
-        Replication { history: master.to_string(), offset, has_backlog: true, connected, endpoints, replicas }
+        Replication { replid: master.to_string(), offset, has_backlog: true, connected, endpoints, replicas }
     }
 
-    /// How many replicas a master's own view of its cluster has. One that is cut off hears of no failure.
+    /// Returns the replica count in the master's own view of the cluster. A partitioned master learns of no failures.
     pub(super) fn own_count(&self, master: usize) -> usize {
         if master == 0 && self.is_out() { self.all.len() - 1 } else { self.topology(1).1.len() }
     }
 
-    /// WAIT.
+    /// Simulates WAIT: syncs the reachable replicas, and returns their number.
     pub(super) fn acknowledge(&mut self, master: usize) -> usize {
         let replicas = self.fed_by(master);
         for replica in &replicas {
@@ -340,12 +342,12 @@ impl Servers {
         replicas.len()
     }
 
-    pub(super) fn probe(&self, from: Side, replica: usize, history: &str) -> Probe {
+    pub(super) fn probe(&self, from: Side, replica: usize, replid: &str) -> Probe {
         match self.access(from, replica) {
             _ if !self.plan.are_replicas_in_reach => Probe::Silent,
             Access::Silent => Probe::Silent,
             Access::Refuses => Probe::Closed,
-            Access::Answers if self.all[replica].master.to_string() == history => Probe::Has(self.all[replica].offset),
+            Access::Answers if self.all[replica].master.to_string() == replid => Probe::Has(self.all[replica].offset),
             Access::Answers => Probe::Unknown,
         }
     }

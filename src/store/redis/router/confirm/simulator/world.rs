@@ -1,4 +1,4 @@
-//! The queue of events, and the commands.
+//! The simulation's state and event loop.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,25 +13,26 @@ use crate::clock::{BootInstant, ms};
 
 /// How often the servers' timers run.
 const TICK: u64 = 200;
-/// Every run has ended by then.
+/// The simulated time, in milliseconds, by which every run must have ended.
 const END: u64 = 1_200_000;
 /// The clients' clocks at the beginning.
 const BOOTED_FOR: Duration = Duration::from_secs(1000);
 
-/// Each is planted where the real code gets its input.
+/// A planted bug that the invariants must catch. Each is injected by altering the input of the real code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Bug {
     /// A claim keeps the witness of a grant that was not confirmed.
     UnconfirmedGrantIsReclaimed,
-    /// A waiter keeps that of holders which were not confirmed.
+    /// A waiter remembers holders from an unconfirmed reply, and later restores them.
     UnconfirmedHolderIsPutBack,
-    /// In a cluster, voters vouch for a renewal until they suspect the master, and its holder looks for no other.
+    /// In a cluster, voters confirm a renewal until they suspect the master, and the holder never looks for a new
+    /// master.
     RenewalNeedsNoContact,
     /// The evidence for an earlier try confirms the whole lease of a later one.
     EarlierEvidenceCounts,
     /// A replica that the client cannot reach counts as dead.
     AnySilenceIsDeath,
-    /// A sentinel vouches without the others, though the URL leaves them out.
+    /// A sentinel confirms the master without contact with its peers, even if the URL omits those peers.
     LoneSentinelVouches,
     /// A command may start after a reclaim without proof.
     AnyReclaimStarts,
@@ -42,11 +43,11 @@ pub(super) enum Bug {
 #[expect(clippy::large_enum_variant, reason = "a few are queued at a time")]
 pub(super) enum Event {
     Born,
-    /// Unless the client has begun something else since that turn.
+    /// Resumes the client. Ignored if the client's `turn` counter no longer has this value.
     Resume(u64, Resume),
     StallEnds,
     WorkDone,
-    /// The first signal may be due.
+    /// The lease may be so near its end that the command must get its first stop signal.
     Late,
     Dies,
 }
@@ -65,7 +66,7 @@ pub(super) fn boot(at: u64) -> BootInstant {
     BootInstant::at(BOOTED_FOR + Duration::from_millis(at))
 }
 
-/// The time at which `instant` has come.
+/// Converts `instant` to simulated milliseconds, rounding up.
 pub(super) fn time_of(instant: BootInstant) -> u64 {
     ms(instant.since(boot(0)) + Duration::from_nanos(999_999))
 }

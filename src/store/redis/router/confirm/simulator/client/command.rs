@@ -1,4 +1,4 @@
-//! The main thread and the command, which runs until it is killed.
+//! Simulates rlock's main thread and the command, which ignores the first signal and stops only on KILL.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::timing;
 enum Stage {
     #[default]
     Acquiring,
-    /// rlock is stopped, after its grant.
+    /// rlock is suspended between its grant and the start of the command.
     Stalled,
-    /// It has a token, and starts the command once its lease is good.
+    /// The run has a token, and starts the command once enough of its lease is left.
     Granted,
     Runs,
     /// The command has had its first signal.
@@ -64,7 +64,7 @@ impl World {
         Duration::from_millis(self.servers.plan.runs[run].ttl)
     }
 
-    /// When the first signal is due.
+    /// Returns when the command must get its first stop signal unless the lease is renewed.
     fn late_at(&self, run: usize) -> u64 {
         let ttl = self.ttl(run);
         self.clients[run].command.deadline.saturating_sub(ms(timing::grace(ttl) + timing::slack(ttl, 0)))
@@ -122,7 +122,7 @@ impl World {
         }
     }
 
-    /// The command is dead, or never starts. That interrupts a request which is under way.
+    /// Releases the claim once the command is dead or will never start. Interrupts any request in flight.
     pub(super) fn release(&mut self, run: usize) {
         if self.clients[run].confirming.is_some() {
             let _ = self.settled(run, Err(StoreError::Cancelled));

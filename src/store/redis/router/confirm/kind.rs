@@ -1,7 +1,7 @@
-//! What rests on a master's answer, and what is left of the answer once it has been confirmed or not. No I/O.
+//! Classifies the replies that need confirming, and applies the verdict to them. No I/O.
 //!
-//! An answer that is not confirmed counts as one that never came. It gives no right to start, to reclaim, to put back
-//! another holder, or to move a deadline.
+//! An unconfirmed reply is treated as lost. It does not allow a run to start, to reclaim, to restore another holder, or
+//! to move a deadline.
 
 use std::time::Duration;
 
@@ -11,25 +11,25 @@ use crate::store::redis::recovery::{Snapshot, Witnesses};
 use crate::store::{StoreError, StoreResult};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::store::redis::router) enum Stake {
+pub(in crate::store::redis::router) enum ReplyKind {
     /// A lease that no command runs under yet.
     Grant,
-    /// The lease of a command that runs, and is stopped if this takes too long.
+    /// The lease of a running command, which is stopped if the confirmation takes too long.
     Renewal,
     /// A waiter has been shown holders that it would put back after a failover.
     Holders,
-    /// The master has logged this refusal, so it stands for as long as the master does.
+    /// A "busy" refusal. The master has logged it, so it is final unless the master is replaced.
     Busy(OpResult),
     /// The claim was superseded or removed.
     Gone,
-    /// Even the release of a claim that never held carries its run's log entry.
+    /// A release. It needs confirming even if the claim never held, because it carries the run's log entry.
     Release,
-    /// A record of `--once`.
+    /// A read or write of a record, such as a `--once` ID.
     Record,
 }
 
-impl Stake {
-    /// `None` if nothing rests on `answer`: to wait, or to stop a command, is safe on the word of any server.
+impl ReplyKind {
+    /// Classifies `answer`. Returns `None` if it needs no confirming: it is always safe to wait or to stop a command.
     pub(super) fn of(op: &Op, answer: &OpResult, shows_new_holders: bool) -> Option<Self> {
         let is_running = matches!(op, Op::Renew(request) if request.process && !request.is_announcement());
         match answer {
@@ -45,7 +45,8 @@ impl Stake {
         }
     }
 
-    /// The result for the caller. `verdict` says by how much a lease in the confirmed `answer` may be too long.
+    /// Applies `verdict` to `answer`. On success, shortens any lease by the verdict's duration. On failure, rolls back
+    /// the witness and returns the error, except that a waiter keeps waiting.
     pub(super) fn settle(
         &self,
         mut answer: OpResult,
