@@ -1,8 +1,9 @@
 //! One log from the logs of several servers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Quorum;
+use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::history::jobs::Jobs;
 use crate::history::{History, LogEntry, LogEvent, RunResult, Totals, keep_newest};
@@ -85,25 +86,45 @@ fn shift(then_ms: u64, log: &History, now_ms: u64) -> u64 {
     then_ms.saturating_add(now_ms).saturating_sub(log.now_ms)
 }
 
-/// The copies of each event, at most one from each server; oldest first.
+/// Identifies an event across servers: its claim, kind and token, and how many equal entries precede it.
+type EventId<'a> = (Option<ClaimId>, &'a LogEvent, Option<u64>, usize);
+
+fn event_ids(log: &History) -> Vec<EventId<'_>> {
+    let mut repeats = BTreeMap::new();
+    let ids = log.entries.iter().map(|entry| {
+        let repeat = repeats.entry((entry.id, &entry.event, entry.token)).and_modify(|count| *count += 1).or_insert(0);
+        (entry.id, &entry.event, entry.token, *repeat)
+    });
+    ids.collect()
+}
+
+/// Groups the copies of each event, at most one from each server, with the oldest event first.
+///
+/// Clocks agree only to within a round trip. So a new event stays between its neighbours in its own log, and its time
+/// only orders it among the events that this log lacks.
 fn collate(logs: &[&History], now_ms: u64) -> Vec<Vec<LogEntry>> {
-    let mut events = BTreeMap::<_, (_, Vec<_>)>::new();
+    let mut copies = BTreeMap::<_, Vec<LogEntry>>::new();
+    let mut order = Vec::new();
     for log in logs {
-        let mut repeats = BTreeMap::new();
-        let mut before = (0, 0);
-        for entry in &log.entries {
-            let name = (entry.id, &entry.event, entry.token);
-            let repeat = *repeats.entry(name).and_modify(|count| *count += 1).or_insert(0_usize);
+        let ids = event_ids(log);
+        let in_this_log: BTreeSet<_> = ids.iter().collect();
+        // The position in `order` after the previous entry of this log.
+        let mut next = 0;
+        for (id, entry) in ids.iter().zip(&log.entries) {
             let at_ms = shift(entry.at_ms, log, now_ms);
-            // Clocks are compared only to within a round trip, so an entry also stays behind the one before it.
-            let (place, copies) = events.entry((name, repeat)).or_insert(((at_ms.max(before.0), before.1 + 1), vec![]));
-            copies.push(LogEntry { at_ms, ..entry.clone() });
-            before = *place;
+            if copies.contains_key(id) {
+                next += order[next..].iter().position(|known| known == id).map_or(0, |at| at + 1);
+            } else {
+                let is_earlier =
+                    |known: &&EventId<'_>| !in_this_log.contains(known) && copies[*known][0].at_ms <= at_ms;
+                next += order[next..].iter().take_while(is_earlier).count();
+                order.insert(next, *id);
+                next += 1;
+            }
+            copies.entry(*id).or_default().push(LogEntry { at_ms, ..entry.clone() });
         }
     }
-    let mut events: Vec<_> = events.into_values().collect();
-    events.sort_by_key(|(place, _)| *place);
-    events.into_iter().map(|(_, copies)| copies).collect()
+    order.iter().filter_map(|id| copies.remove(id)).collect()
 }
 
 /// Counters cannot be matched run by run. A server can miss runs, so the greatest count is the best; but one that
@@ -162,7 +183,6 @@ fn confirmed(logs: &[&History], failures: fn(&Totals) -> Vec<LogEntry>, needed: 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::claim::ClaimId;
 
     fn log(events: &[(u128, LogEvent)]) -> History {
         let mut log = History::default();
@@ -188,5 +208,20 @@ mod tests {
         }
         let late = merge(&[&missed, &whole, &missed], 3, 9);
         assert_eq!((late.totals.count(), late.cut_off()), (2, 0), "a loss on a majority, and the command's end");
+    }
+
+    #[test]
+    fn an_event_that_one_server_missed_keeps_its_place_whatever_the_clocks() {
+        let events = [LogEvent::Acquired, LogEvent::Condemned, LogEvent::Finished];
+        let whole = log(&events.clone().map(|event| (1, event)));
+        for skew_ms in [0, 5, 10] {
+            let mut missed = History { now_ms: 5, ..whole.clone() };
+            missed.entries.remove(1);
+            let other = History { now_ms: skew_ms, ..whole.clone() };
+            for logs in [[&missed, &other, &other], [&other, &missed, &other]] {
+                let merged: Vec<_> = merge(&logs, 3, 9).entries.into_iter().map(|entry| entry.event).collect();
+                assert_eq!(merged, events, "{skew_ms}");
+            }
+        }
     }
 }
