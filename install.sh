@@ -6,7 +6,8 @@ usage() {
     cat <<'END'
 usage: [PREFIX=DIR] ./install.sh [--static | --binary FILE] [--uninstall]
 
-Installs the binary, man pages, completions and examples under PREFIX (default: /usr/local for root, otherwise ~/.local).
+Installs the binary, man pages, completions, examples and changelog under PREFIX.
+The default is /usr/local for root, otherwise ~/.local.
 In a checkout, it builds rlock first. Files are replaced atomically, so a running rlock is not disturbed.
 
   --static       build a binary that needs no libraries, to copy to any Linux host with the same kind of processor
@@ -33,6 +34,7 @@ files() {
     for example in examples/*; do
         printf '%s %s\n' "$example" "share/doc/rlock/$example"
     done
+    printf '%s %s\n' CHANGELOG.md share/doc/rlock/CHANGELOG.md
     printf '%s %s\n' completions/rlock.bash share/bash-completion/completions/rlock
     printf '%s %s\n' completions/_rlock share/zsh/site-functions/_rlock
     printf '%s %s\n' completions/rlock.fish share/fish/vendor_completions.d/rlock.fish

@@ -47,6 +47,7 @@ fn it_installs_replaces_and_removes() {
         "share/man/man7/rlock-redis.7",
         "share/man/man7/rlock-steps.7",
         "share/bash-completion/completions/rlock",
+        "share/doc/rlock/CHANGELOG.md",
         "share/doc/rlock/examples/crontab",
         "share/zsh/site-functions/_rlock",
         "share/fish/vendor_completions.d/rlock.fish",
@@ -88,8 +89,10 @@ fn a_clean_clone_has_all_it_installs_and_man_shows_it() {
     {
         let mut man = Command::new("man");
         let shown = man.arg("-M").arg(prefix.join("share/man")).arg(page).env("MANPAGER", "cat").output().unwrap();
+        let source = crate::docs::read(&format!("man/{page}.{section}"));
+        let title = source.strip_prefix(".so man7/").map_or(page, |target| target.trim_end_matches(".7\n"));
         assert!(
-            shown.status.success() && printed(&shown).contains(&format!("{page}({section})")),
+            shown.status.success() && printed(&shown).contains(&format!("{title}({section})")),
             "{page}: {}",
             printed(&shown)
         );
