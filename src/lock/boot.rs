@@ -1,4 +1,4 @@
-//! Tells whether the host that acquired a claim has been rebooted since.
+//! Detects whether the host that acquired a claim has been rebooted since.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
@@ -13,10 +13,10 @@ use crate::sys::{self, proc};
 const MACHINE_ID: &str = "/etc/machine-id";
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Digests of this host's identity and of its boot id. `None` without a machine id or a network card, as in a container.
+/// Digests of this host's identity and boot id. `None` without a machine id or a network card, as in a container.
 pub(crate) fn present() -> Option<(u64, u64)> {
     let machine_id = read_within(READ_TIMEOUT, || fs::read(MACHINE_ID).ok())??;
-    // Clones of one image may have the same name and machine id.
+    // Include the hardware addresses: clones of one image may have the same host name and machine id.
     let addresses = sys::socket::hardware_addresses().concat();
     if machine_id.trim_ascii().is_empty() || addresses.is_empty() {
         return None;
@@ -30,7 +30,7 @@ pub(crate) fn is_over((machine, boot): (u64, u64)) -> bool {
     present().is_some_and(|(own_machine, own_boot)| own_machine == machine && own_boot != boot)
 }
 
-/// A digest of 46 bits, which Redis's scripts keep exactly.
+/// Hashes `parts` to 46 bits, a number small enough for the Lua scripts on Redis to keep exactly.
 fn digest_of(parts: &[&[u8]]) -> u64 {
     u64::from_be_bytes(digest(parts.iter().copied())) >> 18
 }

@@ -7,14 +7,14 @@
 //!
 //! `release` needs the claim info until the store has answered, so it closes the claim file in two steps: it replaces
 //! the first byte with `!` before it releases, and empties the file afterwards. Earlier versions cannot parse such a
-//! file, and take the claim file for closed.
+//! file, and treat it as closed.
 //!
 //! These are open file description locks: a keeper shares them across the fork, and unlike `flock`, a failed upgrade
 //! keeps the shared lock.
 //!
 //! When a user logs out, logind deletes their files in memory. A run's claim file is then reached through the keeper
-//! that has it open. No process outlasts `acquire`, so its claim file has a spare in the second folder. Whoever finds
-//! both locks and changes both.
+//! that has it open. No process outlasts `acquire`, so its claim file has a spare copy in `/tmp`. A process that finds
+//! both files locks and updates both.
 
 use std::fs::{self, DirEntry, File, Metadata, OpenOptions, Permissions};
 use std::os::fd::{AsRawFd, RawFd};
@@ -35,8 +35,8 @@ use crate::timing;
 #[doc(hidden)]
 pub use crate::compat::in_claim_file::*;
 
-/// Where claim files live. The first is in memory, so it never blocks, and it needs no home directory. Both are open to
-/// all users, but a claim file is created before its random name is published, and only the user's own files count.
+/// The folders for claim files. The first is in memory, so it never blocks, and it needs no home directory. Both are
+/// world-writable, but a claim file is created before its random name is published, and other users' files are ignored.
 const FOLDERS: [&str; 2] = [sys::fs::MEMORY_DIR, "/tmp"];
 const PREFIX: &str = "rlock-";
 /// One new claim file in this many, chosen by its random claim id, also removes abandoned claim files.
@@ -47,30 +47,31 @@ const ABANDONED: Duration = timing::GREATEST_TTL.saturating_mul(2);
 /// How long an adopter waits for an owner that is trying to close its claim files, which takes microseconds.
 const ENTER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The first byte of an open claim file, and of one whose claim `rlock release` may have ended.
+/// The first byte of an open claim file. `CLOSING` replaces it once `rlock release` may have ended the claim.
 const OPEN: u8 = b'{';
 const CLOSING: u8 = b'!';
 
-/// The terms of a claim that holds, for its adopters.
+/// The content of an open claim file: what a nested run needs to adopt the claim.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClaimInfo {
     /// The store's name.
     pub store: String,
     /// The claim's key.
     pub key: String,
-    /// Its limit.
+    /// The most holders that the claim allows, itself included.
     pub limit: Limit,
-    /// The length of its lease.
+    /// The length of the claim's lease.
     pub ttl_ms: u64,
-    /// The fencing token of its grant.
+    /// The fencing token of the claim's grant.
     pub number: u64,
-    /// `rlock acquire` made the claim, so no process owns it.
+    /// Whether `rlock acquire` made the claim, in which case no process owns it.
     pub acquired: bool,
-    /// Describes the owner, if it may pause.
+    /// The claim's metadata, present only if the owner may pause.
     pub record: Option<String>,
 }
 
-/// A claim file. It is *open* while it admits adopters, whatever descriptors exist.
+/// The lock file that a claim's owner shares with its adopters. *Open* means that it admits adopters, not that a
+/// descriptor exists.
 #[derive(Debug)]
 pub struct ClaimFile {
     file: File,
@@ -96,24 +97,24 @@ impl ClaimFile {
         Some(claim_file)
     }
 
-    /// The claim's file, unlocked, if this user made one on this host.
+    /// Finds the claim's file without locking it, if this user created it on this host.
     pub fn find(id: ClaimId) -> Option<Self> {
         let [in_memory, on_disk] = FOLDERS.map(|folder| Path::new(folder).join(file_name(id)));
         let first = Self::open_at(in_memory.clone(), &mut OpenOptions::new()).or_else(|| Self::deleted(&in_memory));
         let second = || Self::open_at(on_disk, &mut OpenOptions::new());
         match first {
-            // A run's claim has no spare, and its adopters need not wait for a disk.
+            // Only claims of `acquire` have a spare copy, so skip the disk lookup for a run's claim.
             Some(first) if first.info().is_some_and(|info| !info.acquired) => Some(first),
             Some(first) => Some(Self { spare: second().map(Box::new), ..first }),
             None => second(),
         }
     }
 
-    /// The file that was at `path`, if a keeper still has it open.
+    /// Reopens the deleted file that was at `path`, if a keeper still has it open.
     fn deleted(path: &Path) -> Option<Self> {
         proc::keepers_links_to(path).find_map(|link| {
             let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(link).ok()?;
-            // The keeper's pid may have been reused meanwhile.
+            // Check that the right file was opened: the keeper's pid may have been reused.
             let is_same = proc::was_at(file.as_raw_fd(), path);
             Self::if_own(file, path.to_owned()).filter(|_| is_same)
         })
@@ -134,31 +135,32 @@ impl ClaimFile {
         iter::once(&self.file).chain(self.spare.as_ref().map(|spare| &spare.file))
     }
 
-    /// The descriptors that carry its locks.
+    /// The descriptors that carry the locks on this file and its spare copy.
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = RawFd> {
         self.files().map(AsRawFd::as_raw_fd)
     }
 
-    /// Gives the open file of an acquired claim its spare. Best effort. logind leaves root's files alone.
+    /// Creates the spare copy in `/tmp` for an open claim of `acquire`. Best effort. Root needs no copy, because logind
+    /// does not delete root's files.
     pub(crate) fn add_spare(&mut self, id: ClaimId) {
         let Some(info) = self.info().filter(|info| info.acquired && !geteuid().is_root()) else { return };
         self.spare = Self::create_in(FOLDERS[1], id).inspect(|spare| spare.open(&info)).map(Box::new);
     }
 
-    /// The claims that have a file on this host, whoever made it.
+    /// Lists the claim files of all users on this host.
     pub(super) fn list() -> impl Iterator<Item = (ClaimId, DirEntry)> {
-        // Listing /tmp could take long, and it is used only on hosts without the folder in memory.
+        // Skip /tmp: listing it could be slow, and runs use it only on hosts without the folder in memory.
         fs::read_dir(FOLDERS[0]).into_iter().flatten().flatten().filter_map(|entry| Some((claim_of(&entry)?, entry)))
     }
 
-    /// This user's claim files that are not empty, unlocked and without their spares.
+    /// Returns this user's non-empty claim files, unlocked and without their spare copies.
     pub(super) fn all_written() -> impl Iterator<Item = (ClaimId, Self)> {
         let written = Self::list().filter(|(_, entry)| entry.metadata().is_ok_and(|stat| stat.len() > 0));
         written.filter_map(|(id, entry)| Some((id, Self::open_at(entry.path(), &mut OpenOptions::new())?)))
     }
 
-    /// Admits adopters. A claim file that cannot be written is removed, so that nested runs are refused instead of
-    /// waiting.
+    /// Writes `info` to admit adopters. If the write fails, removes the file, so that nested runs are refused instead
+    /// of waiting.
     pub fn open(&self, info: &ClaimInfo) {
         let written = self.write(info);
         if written.is_err() {
@@ -188,7 +190,7 @@ impl ClaimFile {
 
     pub(super) fn text(&self) -> Option<Vec<u8>> {
         let length = usize::try_from(self.file.metadata().ok()?.len()).ok().filter(|length| *length > 0)?;
-        // Room for a store whose name is a path of the greatest length, escaped.
+        // 16 KiB is enough even if the store's name is an escaped path of the maximum length.
         let mut text = vec![0; length.min(16 * 1024)];
         let length = self.file.read_at(&mut text, 0).ok()?;
         text.truncate(length);
@@ -200,11 +202,11 @@ impl ClaimFile {
         if self.info().is_none() {
             return Ok(());
         }
-        // `ulimit -f 0` forbids the write.
+        // Truncate the file instead if the write fails, as it does under `ulimit -f 0`.
         self.files().try_for_each(|file| file.write_all_at(&[CLOSING], 0).or_else(|_| file.set_len(0)))
     }
 
-    /// Undoes [`Self::begin_closing`]; no release may be on its way. Best effort: a closing claim file only prevents
+    /// Undoes [`Self::begin_closing`]. No release may be in flight. Best effort: a file left closing only prevents
     /// adoption.
     pub(crate) fn reopen(&self) {
         if self.kept_info().is_some() {
@@ -213,7 +215,8 @@ impl ClaimFile {
         self.spare.iter().for_each(|spare| spare.reopen());
     }
 
-    /// Records that the store has answered. Best effort: the next `release` would only repeat the request.
+    /// Empties the file and removes its spare copy, once the store has confirmed the release. Best effort: the next
+    /// `release` would only repeat the request.
     pub(crate) fn finish_closing(&self) {
         let _ = self.empty();
         self.spare.iter().for_each(|spare| spare.remove());
@@ -240,7 +243,7 @@ impl ClaimFile {
         self.lock(libc::F_UNLCK);
     }
 
-    /// Whether no process is inside at this instant.
+    /// Whether no other process has the file locked at this instant.
     pub fn is_vacant(self) -> bool {
         self.lock(libc::F_WRLCK)
     }
@@ -261,7 +264,7 @@ impl ClaimFile {
             if !is_locked {
                 claim_files[..locked].iter().for_each(|earlier| earlier.downgrade());
                 if claim_file.spare.is_some() {
-                    // Its first file may be locked.
+                    // The main file may have been locked before the lock on its spare copy failed.
                     claim_file.downgrade();
                 }
                 return false;
@@ -270,7 +273,8 @@ impl ClaimFile {
         true
     }
 
-    /// Gives up the exclusive lock. An owner stays inside; `release` must not keep a second `release` out.
+    /// Gives up the exclusive lock. A run keeps a shared lock; `release` unlocks, so as not to block a second
+    /// `release`.
     fn downgrade(&self) {
         let is_owner = self.info().is_some_and(|info| !info.acquired);
         self.lock(if is_owner { libc::F_RDLCK } else { libc::F_UNLCK });
@@ -282,7 +286,7 @@ impl ClaimFile {
         self.keep_for(Duration::ZERO);
     }
 
-    /// Likewise, for a lease of which this much is left.
+    /// Updates the modification time so that the sweep keeps the file for the remaining `lease`.
     pub(crate) fn keep_for(&self, lease: Duration) {
         let date = SystemTime::now() + lease.min(timing::GREATEST_ACQUIRED_TTL).saturating_sub(timing::GREATEST_TTL);
         let former = self.file.metadata().and_then(|stat| stat.modified());
@@ -290,13 +294,13 @@ impl ClaimFile {
         self.spare.iter().for_each(|spare| spare.keep_for(lease));
     }
 
-    /// Deletes the file. Best effort: the sweep gets the rest.
+    /// Deletes the file and its spare copy. Best effort: a later sweep removes leftovers.
     pub fn remove(&self) {
         let _ = fs::remove_file(&self.path);
         self.spare.iter().for_each(|spare| spare.remove());
     }
 
-    /// Whether the process `pid` has the claim's file open. Goes by name, so that it also works across `sudo`.
+    /// Whether the process `pid` has the claim's file open. Compares file names, so that it also works across `sudo`.
     pub fn is_used_by(id: ClaimId, pid: Pid) -> bool {
         Self::all_used_by(pid).any(|used| used == id)
     }
@@ -331,8 +335,7 @@ fn claim_named(name: &str) -> Option<ClaimId> {
     ClaimId::parse(name.strip_prefix(PREFIX)?.rsplit('-').next()?)
 }
 
-/// Removes this user's old claim files: those of runs that could not release, and those of `acquire`, which outlive
-/// theirs.
+/// Removes this user's abandoned claim files, which `acquire` and runs that could not release leave behind.
 fn sweep(folder: &Path) {
     let is_old = |stat: Metadata| stat.modified().is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ABANDONED));
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
@@ -397,7 +400,7 @@ mod tests {
         closing.begin_closing().unwrap();
         assert!(closed(folder.path(), "a").enter().is_none());
         assert_eq!(closing.kept_info().unwrap().number, 7);
-        // This is how every version decides whether a claim file is open.
+        // Every version treats a claim file as open only if it parses as `ClaimInfo`.
         assert!(serde_json::from_slice::<ClaimInfo>(&fs::read(&closing.path).unwrap()).is_err());
         closing.reopen();
         assert_eq!(fs::read(&closing.path).unwrap(), before);

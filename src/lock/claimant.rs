@@ -1,7 +1,7 @@
 //! One claim, from its first acquire request to its release, as a pure state machine.
 //!
-//! [`Claimant::next`] says what is due, [`Claimant::on_response`] and [`Claimant::listened`] take the result, and
-//! [`Claimant::interrupted`] takes the main thread's commands. The worker drives the machine, and so does the
+//! [`Claimant::next`] returns the next action, [`Claimant::on_response`] and [`Claimant::listened`] take the result,
+//! and [`Claimant::interrupted`] takes the main thread's commands. The worker drives the machine, and so does the
 //! simulator.
 
 mod acquire;
@@ -48,7 +48,7 @@ pub struct ClaimConfig {
     pub ask: AcquireRequest,
     /// How long to wait for the key; `None` for no limit. Zero if `ask.wait` is false.
     pub wait: Option<Duration>,
-    /// How long the store may be silent.
+    /// How long to retry without a reply from the store (`--store-timeout`).
     pub store_timeout: Duration,
     /// The store's name.
     pub store: String,
@@ -73,7 +73,7 @@ pub enum Response {
     Look(KeyStatus),
 }
 
-/// What is due.
+/// The next thing that a worker must do for a claim.
 #[derive(Debug)]
 pub enum ClaimAction {
     /// Sleep until this instant.
@@ -107,7 +107,7 @@ enum Phase {
         deadline: BootInstant,
         keep_until: Option<BootInstant>,
         may_be_done: bool,
-        /// The end of the lease, if that was sound when the release began.
+        /// When the lease ends, if it was still valid when the release began.
         lease_ends: Option<BootInstant>,
     },
     Over,
@@ -119,18 +119,18 @@ pub struct Claimant {
     config: ClaimConfig,
     adoption: Option<Adoption>,
     phase: Phase,
-    /// See [`Self::held_back`].
+    /// Whether acquire requests are suspended until the precheck ends. See [`Self::held_back`].
     is_held_back: bool,
-    /// See [`Self::provisional`].
+    /// The ttl to extend the lease to, while the claim has only a short provisional lease.
     full_ttl: Option<Duration>,
-    /// For the log: the exit code if the key is busy, and the grant's token.
+    /// The exit code to log if the key is busy.
     busy_code: u8,
     token: Option<u64>,
-    /// What the store has added to the result of the last acquire request.
+    /// The slot or successor that the store reported for the last acquire request.
     detail: Option<Detail>,
-    /// Nothing is due before this instant.
+    /// The claimant sleeps until this instant before its next action.
     not_before: BootInstant,
-    /// What the store reported of a recovery, along with the response that is passed next.
+    /// The recovery state that the store reported, kept for the next call of [`Self::on_response`].
     recovery: Option<Recovery>,
     tries: AcquireSchedule,
     requests: Requests,
@@ -141,7 +141,7 @@ pub struct Claimant {
 }
 
 impl Claimant {
-    /// A claim that is first requested at `began`.
+    /// Creates a claimant that starts acquiring at `began`.
     pub fn new(config: ClaimConfig, began: BootInstant) -> Self {
         Self {
             tries: AcquireSchedule::new(&config, began),
@@ -163,7 +163,8 @@ impl Claimant {
         }
     }
 
-    /// A claim that waits for [`ClaimCommand::Ask`] before its first request. Its `--wait` still counts from `began`.
+    /// Creates a claimant that waits for [`ClaimCommand::Ask`] before its first request. Its `--wait` still counts from
+    /// `began`.
     pub fn ahead(config: ClaimConfig, began: BootInstant) -> Self {
         Self { phase: Phase::Pending, ..Self::new(config, began) }
     }
@@ -182,7 +183,7 @@ impl Claimant {
         mem::take(&mut self.events)
     }
 
-    /// What is due at `now`.
+    /// Returns the action that is due at `now`.
     pub fn next(&mut self, now: BootInstant, connection: &ConnectionState) -> ClaimAction {
         if now < self.not_before {
             return ClaimAction::Rest(self.not_before);
@@ -202,16 +203,16 @@ impl Claimant {
         }
     }
 
-    /// Takes an outcome's recovery. Call it just before [`Claimant::on_response`].
+    /// Sets the recovery state that came with a response. Call it just before [`Claimant::on_response`].
     #[doc(hidden)]
     pub fn recovering(&mut self, recovery: Option<Recovery>) {
         self.recovery = recovery;
     }
 
-    /// Takes an outcome's detail. Call it just before [`Claimant::on_response`].
+    /// Sets the slot or successor that came with a response. Call it just before [`Claimant::on_response`].
     #[doc(hidden)]
     pub fn note_detail(&mut self, detail: Option<Detail>) {
-        // A command keeps the slot that it was started with.
+        // Ignore details after the grant: a command keeps the slot that it was started with.
         if matches!(self.phase, Phase::Acquiring) {
             self.detail = detail;
         }
@@ -223,15 +224,15 @@ impl Claimant {
         self.detail.as_ref()
     }
 
-    /// The claim's record, with its slot.
-    fn record(&self) -> String {
+    /// The claim's metadata, including its assigned slot.
+    fn metadata(&self) -> String {
         match self.detail {
             Some(Detail::Slot(slot)) => with_slot(&self.config.ask.record, slot),
             _ => self.config.ask.record.clone(),
         }
     }
 
-    /// Takes the response to the request sent at `sent`. `rest` is the store's refresh interval.
+    /// Handles the response to the request sent at `sent`. `rest` is the store's refresh interval.
     pub fn on_response(
         &mut self,
         (sent, now): (BootInstant, BootInstant),
@@ -271,7 +272,8 @@ impl Claimant {
         }
     }
 
-    /// Takes the result of listening, which was to last `until`: whether this claim was woken.
+    /// Handles the end of a wait for a wake-up that was to time out at `until`. `woken` is whether this claim was
+    /// woken.
     pub fn listened(&mut self, now: BootInstant, until: BootInstant, woken: StoreResult<bool>) {
         let is_acquiring = matches!(self.phase, Phase::Acquiring);
         let listened_to = self.tries.listen_until().unwrap_or(until);
@@ -283,9 +285,10 @@ impl Claimant {
             Ok(_) | Err(StoreError::Cancelled) => {}
             Err(error) if is_acquiring && !error.is_transient() => self.leave(AcquireFailure::Failed(error), now),
             Err(_) if is_acquiring => self.not_before = listened_to.min(now + timing::LONGEST_REFRESH),
-            // A wake-up is only a hint; the next renewal brings the same information.
+            // If the store cannot deliver wake-ups, sleep until the next renewal, which also reveals a revocation.
             Err(error) if !error.is_transient() => self.not_before = self.schedule.due(),
-            // The server may have restarted without its data, and a wake-up may be lost.
+            // Renew soon after losing the listener: a wake-up may be lost, or the server may have restarted without its
+            // data.
             Err(_) => {
                 self.schedule.listener_lost(now);
                 self.not_before = self.schedule.due();
@@ -293,7 +296,8 @@ impl Claimant {
         }
     }
 
-    /// The current request or wait was interrupted, by this command or by none for this claim.
+    /// Handles an interruption of the current request or wait. `command` is `None` if no command is meant for this
+    /// claim.
     pub fn interrupted(&mut self, command: Option<ClaimCommand>, now: BootInstant) {
         let is_delayed = matches!(self.phase, Phase::Acquiring) && !self.requests.has_requested();
         let Some(command) = command else {

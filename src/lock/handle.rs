@@ -20,12 +20,12 @@ use crate::net::cancel::Cancel;
 use crate::store::{Backend, StoreError, StoreResult};
 use crate::timing;
 
-/// What one worker is started with.
+/// The store and claims that one worker thread is started with.
 pub(crate) struct WorkerSpec {
     pub(crate) store: Box<dyn Backend>,
-    /// The cancel that the store was opened with.
+    /// The cancellation handle that the store was opened with.
     pub(crate) cancel: Cancel,
-    /// The claims to make in that store.
+    /// The claims to acquire in `store`.
     pub(crate) claims: Vec<WorkerClaim>,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct LockHandle {
     workers: Vec<WorkerHandle>,
     inbox: Receiver<WorkerMessage>,
     notifier: Cancel,
-    /// What the messages that were read have said besides their events.
+    /// The reply to the last query, until it is taken.
     answer: Option<StoreResult<Answer>>,
     overdue: Option<StoreError>,
     slowness: Slowness,
@@ -52,13 +52,13 @@ pub(crate) struct LockHandle {
 struct WorkerHandle {
     members: Vec<MemberId>,
     commands: Sender<WorkerCommand>,
-    /// Makes the worker read its commands.
+    /// Interrupts the worker, so that it reads its commands.
     cancel: Cancel,
 }
 
 impl WorkerHandle {
     fn send(&self, command: WorkerCommand) {
-        // A worker that is gone has finished, or has reported its panic.
+        // Ignore a closed channel: the worker has finished, or has already reported its panic.
         let _ = self.commands.send(command);
     }
 }
@@ -73,7 +73,7 @@ impl LockHandle {
         let (messages, inbox) = channel();
         let awaits_logout = specs.iter().any(|spec| spec.store.features().logs_out);
         let mut workers = Vec::new();
-        // The first level starts last, so that a thread that fails does so before its first request.
+        // Start the worker that acquires first last, so that a failure to spawn a thread comes before any request.
         for WorkerSpec { store, cancel, claims } in specs.into_iter().rev() {
             let members = claims.iter().map(|claim| claim.member).collect();
             let outbox = Outbox { messages: messages.clone(), notifier: notifier.clone() };
@@ -98,7 +98,7 @@ impl LockHandle {
         })
     }
 
-    /// Sets the log entry that the members' final requests carry. The first one stands.
+    /// Sets the log entry that the members' final requests carry. Only the first call has an effect.
     pub(crate) fn set_log_entry(&self, log_entry: &LogEntry) {
         self.workers.iter().for_each(|worker| worker.send(WorkerCommand::Ended(Box::new(log_entry.clone()))));
     }
@@ -118,7 +118,7 @@ impl LockHandle {
         self.details.get(&member).cloned()
     }
 
-    /// Has these members renewed now, for the longer `ttl`.
+    /// Asks the workers to renew `members` now, with the longer `ttl`.
     pub(crate) fn extend(&mut self, members: impl Iterator<Item = MemberId>, ttl: Duration) {
         for member in members {
             self.lock_set.expect_extension(member.index(), ttl);
@@ -129,14 +129,15 @@ impl LockHandle {
         self.wake_all();
     }
 
-    /// Whether the store has confirmed all of [`Self::extend`].
+    /// Whether the store has confirmed every extension that [`Self::extend`] requested.
     pub(crate) fn is_extended(&self) -> bool {
         self.lock_set.is_extended()
     }
 
-    /// Ends the wait of members that are held back. [`PrecheckResult::OnlyLog`] takes effect with their final command.
+    /// Passes the precheck's result to the members that wait for it. [`PrecheckResult::OnlyLog`] takes effect only with
+    /// their final command.
     pub(crate) fn finish_precheck(&self, precheck: PrecheckResult) {
-        self.send_to_each(|| MemberCommand::Clear(precheck));
+        self.send_to_each(|| MemberCommand::FinishPrecheck(precheck));
         if precheck != PrecheckResult::OnlyLog {
             self.wake_all();
         }
@@ -159,12 +160,13 @@ impl LockHandle {
         self.lock_set.ttl()
     }
 
-    /// Notes that the command starts. From then on, an expired lease is worth reclaiming even without proof.
+    /// Notifies the workers that the command is starting. From then on they reclaim an expired lease even without proof
+    /// that nobody else held the key.
     pub(crate) fn mark_in_use(&self) {
         self.workers.iter().for_each(|worker| worker.send(WorkerCommand::InUse));
     }
 
-    /// At the grant, each member's fencing token, in the order of their ids.
+    /// The members' fencing tokens, in the order of their ids. Complete once the set is granted.
     pub(crate) fn tokens(&self) -> Vec<u64> {
         self.lock_set.tokens()
     }
@@ -185,7 +187,7 @@ impl LockHandle {
         self.perform(members.into_iter().map(|member| LockSetAction::Order(member.index(), command)).collect());
     }
 
-    /// Has `query` sent for the key of `member`.
+    /// Asks the worker of `member` to send `query` for that member's key.
     pub(crate) fn query(&self, member: MemberId, query: Query) {
         if let Some(worker) = self.workers.iter().find(|worker| worker.members.contains(&member)) {
             worker.send(WorkerCommand::Member(member, MemberCommand::Query(Box::new(query))));
@@ -193,12 +195,12 @@ impl LockHandle {
         }
     }
 
-    /// The answer to the query, if [`Self::next`] has read it.
+    /// Takes the reply to the last query, if [`Self::next`] has received it.
     pub(crate) fn take_answer(&mut self) -> Option<StoreResult<Answer>> {
         self.answer.take()
     }
 
-    /// Why the query has no answer yet, if [`Self::next`] has read that. The query is still under way.
+    /// Takes the error that explains an overdue query, if [`Self::next`] has received it. The query is still in flight.
     pub(crate) fn take_overdue(&mut self) -> Option<StoreError> {
         self.overdue.take()
     }
@@ -262,7 +264,8 @@ impl LockHandle {
         self.slowness.is_slow()
     }
 
-    /// Interrupts a worker only once all its commands are sent, so that it sees them together.
+    /// Carries out the lock set's `actions`. Wakes a worker only after sending all its commands, so that it sees them
+    /// together.
     fn perform(&mut self, actions: Vec<LockSetAction>) {
         let mut to_wake = Vec::new();
         for action in actions {
@@ -285,7 +288,7 @@ impl LockHandle {
         }
     }
 
-    /// Resets the descriptor. Call it before reading the events.
+    /// Resets the readiness of [`Self::fd`]. Call it before reading the events.
     pub(crate) fn clear(&self) {
         self.notifier.clear();
     }
@@ -297,7 +300,7 @@ impl LockHandle {
 }
 
 impl Drop for LockHandle {
-    /// Lets the workers end before the process does. A claim that is still held stays in the store.
+    /// Waits briefly for the workers to log out of their stores. A claim that is still held stays in the store.
     fn drop(&mut self) {
         if !self.awaits_logout {
             return;

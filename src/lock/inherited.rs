@@ -1,4 +1,4 @@
-//! An rlock inside an rlock: `RLOCK_CLAIM` names the claims held around a command, outermost first.
+//! Nested runs: `RLOCK_CLAIM` lists the claims that enclosing runs hold, outermost first.
 
 use std::{fmt, iter};
 
@@ -12,9 +12,9 @@ use crate::text;
 
 /// The environment variable that names the claims.
 pub const CLAIM: &str = "RLOCK_CLAIM";
-/// The one that has the ID of `--once`.
+/// The environment variable that holds the ID of `--once`.
 pub(crate) const ONCE: &str = "RLOCK_ONCE";
-/// The one that is set if `--again` has forgotten that ID.
+/// The environment variable that is set if `--again` has reset the ID of `--once`.
 pub(crate) const AGAIN: &str = "RLOCK_AGAIN";
 
 /// Everything in a key but `A-Za-z0-9._:/-` is percent-encoded.
@@ -25,7 +25,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'
 pub struct ClaimList(pub Vec<(ClaimId, Key)>);
 
 impl ClaimList {
-    /// The claims held around this process. A part of the variable that is not a claim is skipped.
+    /// Reads the claims of enclosing runs from `RLOCK_CLAIM`, skipping malformed parts.
     pub fn inherited() -> Self {
         Self::default().with(std::env::var(CLAIM).unwrap_or_default().split(',').filter_map(parse_reference))
     }
@@ -42,7 +42,7 @@ impl ClaimList {
         self.0.iter().rev().filter(move |(_, other)| other == key).map(|(id, _)| *id)
     }
 
-    /// Appends those of `claims` that are new.
+    /// Appends `claims`, skipping duplicates.
     #[must_use]
     pub fn with(mut self, claims: impl IntoIterator<Item = (ClaimId, Key)>) -> Self {
         for claim in claims {

@@ -3,8 +3,11 @@
 //! [`Lease`] knows the deadline and says what to do to the command. It lives on the main thread, which never blocks
 //! without a timeout.
 //!
-//! The one formula: **deadline = send time of the answered request + min(left, ttl) − margin**. A request without an
-//! answer moves nothing.
+//! The one formula: **deadline = send time of the answered request + min(left, ttl) − margin**. A request without a
+//! reply does not move the deadline.
+//!
+//! KILL is due ttl/100 (at least 100 ms) before the deadline. A large or busy tree is killed earlier: by up to a sixth
+//! of the ttl, or a third with `--on-lost kill`.
 
 use std::time::Duration;
 
@@ -19,10 +22,10 @@ pub use crate::compat::in_lease::*;
 /// What to do when the lease is about to be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnLost {
-    /// The signal first, then, after the grace, KILL.
+    /// Send the first signal, and KILL after the kill delay.
     Terminate,
-    /// The keeper stops the tree until the lease is renewed, for at most this long. A certain loss kills a paused tree,
-    /// and terminates a running one.
+    /// The keeper stops the tree until the lease is renewed, for at most this long. A confirmed loss kills a paused
+    /// tree, and terminates a running one.
     Pause(Duration),
     /// KILL at once.
     Kill,
@@ -42,7 +45,7 @@ impl OnLost {
 pub struct LeaseConfig {
     /// How long a renewal lasts.
     pub ttl: Duration,
-    /// The time between the first signal and KILL.
+    /// The kill delay: the time between the first signal and KILL.
     pub grace: Duration,
     /// What to do when the lease is about to be lost.
     pub on_lost: OnLost,
@@ -69,11 +72,11 @@ pub enum LeaseAction {
         /// When the `--on-lost` action is due.
         ends: BootInstant,
     },
-    /// The whole tree gets the signal.
+    /// Send the first signal to the whole process tree.
     Signal(Loss),
     /// The tree must be killed unless the keeper has paused it by now.
     CheckPause,
-    /// The whole tree gets KILL.
+    /// Send KILL to the whole process tree.
     Kill(Loss),
     /// The command runs on; report that the lease is lost.
     Warn(Loss),
@@ -89,7 +92,7 @@ enum LeaseState {
         loss: Loss,
         kill_at: BootInstant,
     },
-    /// Nothing is left to do.
+    /// The loss has been handled, and no further action is due.
     Over,
 }
 
@@ -120,12 +123,12 @@ impl Lease {
         }
     }
 
-    /// The instant after which nobody may act as holder.
+    /// The instant after which this run must not act as the holder.
     pub fn deadline(&self) -> BootInstant {
         self.deadline
     }
 
-    /// The instant at which the key may pass to another.
+    /// When the lease expires in the store, and the key may pass to another claim.
     pub fn ends_at(&self) -> BootInstant {
         self.deadline + timing::margin(self.config.ttl)
     }
@@ -135,7 +138,8 @@ impl Lease {
         self.state == LeaseState::Held && now < self.first_due()
     }
 
-    /// A renewal that was sent at `sent` was answered. It never shortens the lease and never takes back a signal.
+    /// Applies a successful renewal that was sent at `sent`. It never shortens the lease or cancels a shutdown in
+    /// progress.
     pub fn renewed(&mut self, sent: BootInstant, left: Duration) {
         self.deadline = self.deadline.max(self.config.deadline(sent, left));
         if sent > self.sent {
@@ -144,7 +148,7 @@ impl Lease {
         }
     }
 
-    /// Call it before the renewal that has changed the ttl.
+    /// Replaces the config. Call it before applying the renewal that changed the ttl.
     pub(crate) fn set_config(&mut self, config: LeaseConfig) {
         self.config = config;
     }
@@ -180,7 +184,7 @@ impl Lease {
         }
     }
 
-    /// The store confirmed that the lease is lost.
+    /// Handles a loss that the store has confirmed, and returns what to do to the command.
     pub fn lost(&mut self, loss: Loss, now: BootInstant) -> Option<LeaseAction> {
         if self.is_paused(now) {
             return Some(self.finish_with(LeaseAction::Kill(loss)));
@@ -195,7 +199,7 @@ impl Lease {
         }
     }
 
-    /// What is due at `now`. Call this first after every wait.
+    /// Returns the action that is due at `now`. Call this first after every wait.
     pub fn due(&mut self, now: BootInstant) -> Option<LeaseAction> {
         match self.state {
             LeaseState::Held if now < self.first_due() => self.at_risk(now),
@@ -204,7 +208,7 @@ impl Lease {
                 OnLost::Terminate if now < self.kill_by_deadline() => Some(self.signal(Loss::Late, now)),
                 OnLost::Terminate | OnLost::Kill => Some(self.finish_with(LeaseAction::Kill(Loss::Late))),
                 OnLost::Pause(at_most) => {
-                    // After a suspend the keeper has only just woken up too.
+                    // Give the keeper time to pause the tree: after a suspend it has only just woken up too.
                     let check_at = self.kill_by_deadline().max(now + timing::slack(timing::LEAST_TTL, self.tasks));
                     self.state = LeaseState::Paused(Pause::new(check_at, self.first_due() + at_most));
                     self.due(now)
@@ -247,7 +251,8 @@ impl Lease {
     fn first_due(&self) -> BootInstant {
         match self.config.on_lost {
             OnLost::Terminate => self.kill_by_deadline().before(self.config.grace),
-            // A process stops only when its write to a disk returns, and one that never does must still die in time.
+            // Pause well before KILL is due: a process in a disk write stops late or never, and must still be killed in
+            // time.
             OnLost::Pause(_) => {
                 self.kill_by_deadline().before(self.config.grace.max(timing::slack(self.config.ttl, self.tasks)))
             }
@@ -256,8 +261,8 @@ impl Lease {
         }
     }
 
-    /// The warning comes a sixth before the first signal, counted from the last renewal: at 20 s of a 30 s ttl, with 4
-    /// s left. By then renewals have been failing since ttl/3.
+    /// When to warn that the lease is at risk: five sixths of the way from the last renewal to the first signal. With a
+    /// 30 s ttl that is at 20 s, when renewals have been failing for 10 s and 4 s are left.
     fn risk_at(&self) -> BootInstant {
         let first_due = self.first_due();
         first_due.before(first_due.since(self.sent) / 6)
@@ -274,12 +279,13 @@ impl Lease {
     fn kill_by_deadline(&self) -> BootInstant {
         let LeaseConfig { ttl, on_lost, .. } = self.config;
         let slack = timing::slack(ttl, self.tasks);
-        // A tree that needs more time takes it from the grace. Without a first signal, that time is free.
+        // `--on-lost kill` has no kill delay, so a large tree can use that time to be killed earlier.
         let spare = if on_lost == OnLost::Kill { timing::grace(ttl) } else { Duration::ZERO };
         self.deadline.before(timing::time_to_die(self.tasks).clamp(slack, slack + spare))
     }
 
-    /// KILL follows after the grace, whatever later renewals say, and never later than the deadline allows.
+    /// Returns the first signal, and schedules KILL after the kill delay, or sooner if the deadline requires. Later
+    /// renewals do not cancel it.
     fn signal(&mut self, loss: Loss, now: BootInstant) -> LeaseAction {
         let kill_at = (now + self.config.grace).min(self.kill_by_deadline().max(now));
         self.state = LeaseState::Signalled { loss, kill_at };
@@ -293,8 +299,8 @@ impl Lease {
 }
 
 impl LeaseConfig {
-    /// The config for an adopted claim of another `ttl`. It takes a grace that equals the default for one that nobody
-    /// chose.
+    /// Adapts the config to an adopted claim's `ttl`. A kill delay that equals the default is assumed not to be the
+    /// user's choice, and follows the new ttl.
     #[must_use]
     pub fn with_ttl(self, ttl: Duration) -> Self {
         let chosen = Some(self.grace).filter(|grace| *grace != timing::grace(self.ttl));
@@ -311,20 +317,20 @@ mod tests {
     use super::*;
 
     const TTL: Duration = Duration::from_secs(30);
-    const GRACE: Duration = Duration::from_secs(5);
+    const KILL_DELAY: Duration = Duration::from_secs(5);
 
     fn at(ms: u64) -> BootInstant {
         BootInstant::at(Duration::from_millis(1_000_000 + ms))
     }
 
     fn lease(on_lost: OnLost) -> Lease {
-        Lease::granted(LeaseConfig { ttl: TTL, grace: GRACE, on_lost }, at(0), TTL)
+        Lease::granted(LeaseConfig { ttl: TTL, grace: KILL_DELAY, on_lost }, at(0), TTL)
     }
 
     #[test]
     fn the_deadline_counts_from_the_request_and_never_exceeds_the_ttl() {
         assert_eq!(lease(OnLost::Terminate).deadline(), at(30_000 - 302));
-        let config = LeaseConfig { ttl: TTL, grace: GRACE, on_lost: OnLost::Kill };
+        let config = LeaseConfig { ttl: TTL, grace: KILL_DELAY, on_lost: OnLost::Kill };
         assert_eq!(Lease::granted(config, at(0), Duration::from_secs(3)).deadline(), at(3_000 - 302));
         assert_eq!(Lease::granted(config, at(0), Duration::from_secs(3600)).deadline(), at(30_000 - 302));
     }
@@ -348,7 +354,7 @@ mod tests {
     #[test]
     fn a_lease_at_risk_is_reported_once_until_it_is_renewed() {
         let mut lease = lease(OnLost::Terminate);
-        // 24,398 − 24,398/6 = 20,331.67.
+        // The warning is due at 24,398 − 24,398/6 = 20,331.67 ms.
         assert!(lease.next_at() > Some(at(20_331)) && lease.next_at() < Some(at(20_332)));
         assert_eq!(lease.due(at(20_331)), None);
         let action = LeaseAction::AtRisk { since: at(0), ends: at(24_398) };

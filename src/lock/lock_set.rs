@@ -16,7 +16,7 @@ use crate::timing;
 #[doc(hidden)]
 pub use crate::compat::in_lock_set::*;
 
-/// What a lock set needs done.
+/// An action that the caller must carry out for a lock set.
 #[derive(Debug)]
 pub enum LockSetAction {
     /// Send this member a command.
@@ -35,7 +35,7 @@ enum MemberState {
     Over,
 }
 
-/// A member's lease: the last answered request was `sent` then and had `left`.
+/// A member's lease: when its last answered request was `sent`, and how much of the lease was `left`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Grant {
     token: u64,
@@ -45,7 +45,7 @@ struct Grant {
 }
 
 impl Grant {
-    /// The same deadline as a lease of the shorter `ttl`. Members differ in ttl if some are adopted.
+    /// Converts the grant to a lease of the shorter `ttl` with the same deadline. Adopted members may have other ttls.
     fn as_lease_of(self, ttl: Duration) -> Self {
         let extra_margin = timing::margin(self.ttl).saturating_sub(timing::margin(ttl));
         let end = (self.sent + self.left.min(self.ttl)).before(extra_margin);
@@ -60,24 +60,24 @@ pub struct LockSet {
     members: Vec<MemberState>,
     /// The members in the order of acquiring.
     acquire_order: Vec<usize>,
-    /// This many members, from the first, are released only once all others are over.
+    /// The number of leading members (the local claims of `--local-first`) that are released only after all others.
     first_level: usize,
-    /// Since when every member holds, if an overdue renewal delayed the start.
+    /// When an overdue renewal first delayed the start although every member held.
     delayed_since: Option<BootInstant>,
     /// How long a held member's store may be silent while later members wait.
     store_timeout: Duration,
     /// Why the lock set gave up, and because of which member.
     failure: Option<(usize, AcquireFailure)>,
-    /// The rest of the run was told of the grant.
+    /// Whether the grant has been reported to the rest of the run.
     is_granted: bool,
     is_lost: bool,
-    /// The members were told to give up or release.
+    /// Whether the members have been ordered to give up or release.
     is_ending: bool,
-    /// The worst release so far, and whose it was.
+    /// The worst result of a release so far, with the index of its member.
     release: (usize, Release),
-    /// Warnings that wait for the grant.
+    /// Warnings that are reported only once the set is granted.
     deferred: Vec<LockSetAction>,
-    /// The members whose provisional lease is yet to get this ttl.
+    /// The full ttl of each member whose provisional lease is still being extended.
     extensions: HashMap<usize, Duration>,
 }
 
@@ -103,15 +103,15 @@ impl LockSet {
         }
     }
 
-    /// Marks the first `count` members as those of `--local-first`. They are released last, or the host's next waiter
-    /// would find this run in its way on the server, and `--hold-at-least` does not keep them.
+    /// Declares the first `count` members to be the local claims of `--local-first`. They are released last, or the
+    /// host's next waiter would find this run in its way on the server, and `--hold-at-least` does not keep them.
     #[must_use]
     pub fn with_first_level(self, count: usize) -> Self {
         Self { first_level: count, ..self }
     }
 
-    /// Acquires the members by `key`, and those of one key by level. Acquiring a whole level first would deadlock with
-    /// a run that holds `a` and then nests a `--local-first` run on `b`.
+    /// Orders the members by `key`, with a key's local claim before its remote claim. Acquiring all local claims first
+    /// would deadlock with a run that holds `a` and then nests a `--local-first` run on `b`.
     #[must_use]
     pub fn sorted_by<K: Ord>(mut self, key: impl Fn(usize) -> K) -> Self {
         self.acquire_order.sort_by_key(|index| key(*index));
@@ -130,7 +130,7 @@ impl LockSet {
             && !matches!(self.release.1, Release::Unanswered(_))
     }
 
-    /// At the grant, each member's fencing token.
+    /// The members' fencing tokens. Complete once the set is granted.
     pub fn tokens(&self) -> Vec<u64> {
         self.grants().map(|grant| grant.token).collect()
     }
@@ -140,7 +140,7 @@ impl LockSet {
         self.lease().map(|lease| lease.ttl)
     }
 
-    /// The member at `index` has been told to renew for the longer `ttl`.
+    /// Notes that the member at `index` has been ordered to renew with the longer `ttl`.
     pub(super) fn expect_extension(&mut self, index: usize, ttl: Duration) {
         self.extensions.insert(index, ttl);
     }
@@ -149,7 +149,7 @@ impl LockSet {
         self.extensions.is_empty()
     }
 
-    /// Takes a member's event.
+    /// Handles an event of the member at `index`, and returns the resulting actions.
     pub fn on_event(&mut self, index: usize, event: ClaimEvent, now: BootInstant) -> Vec<LockSetAction> {
         match (event, self.members[index]) {
             (ClaimEvent::Granted { number: token, sent, left, ttl }, _) => {
@@ -172,7 +172,7 @@ impl LockSet {
                 }
             }
             (ClaimEvent::NotRenewed(error), MemberState::Held(grant)) if !self.is_granted => {
-                // The store has been silent only since the renewal was due.
+                // Count the store's silence from when the renewal was due, not from the last reply.
                 let after = now.since(grant.sent + timing::renew_every(grant.ttl));
                 let failure = AcquireFailure::Silent { after, last: StoreError::Indeterminate(error) };
                 if after >= self.store_timeout { self.give_up(index, failure, now) } else { Vec::new() }
@@ -212,7 +212,7 @@ impl LockSet {
     pub fn on_command(&mut self, command: ClaimCommand) -> Vec<LockSetAction> {
         self.is_ending = true;
         for member in &mut self.members {
-            // A member that has begun to acquire reports its own end.
+            // End the members that will send no final event. A member that is acquiring reports its own end.
             if *member == MemberState::Pending || command == ClaimCommand::Leave && *member != MemberState::Acquiring {
                 *member = MemberState::Over;
             }
@@ -243,8 +243,8 @@ impl LockSet {
         mem::take(&mut self.deferred)
     }
 
-    /// Where keys are renewed one by one, one may always be overdue on a slow connection. That must not block them for
-    /// ever.
+    /// Delays the start for an overdue renewal, and gives up after `--store-timeout`. If a slow store renews keys one
+    /// by one, some renewal may always be overdue.
     fn delay(&mut self, index: usize, now: BootInstant) -> Vec<LockSetAction> {
         let after = now.since(*self.delayed_since.get_or_insert(now));
         if after < self.store_timeout {
@@ -278,7 +278,8 @@ impl LockSet {
         self.members[first..].iter().all(|member| *member == MemberState::Over)
     }
 
-    /// After a member's final event: releases the first level if its turn has come, or announces the end.
+    /// Called after a member's final event. Releases the local claims once all others have ended, and then reports the
+    /// end of the set.
     fn finish_if_over(&mut self, now: BootInstant) -> Vec<LockSetAction> {
         if !self.is_over_from(self.first_level) {
             return Vec::new();

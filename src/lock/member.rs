@@ -1,4 +1,4 @@
-//! Names one claim of a lock set.
+//! The identifier of one claim in a lock set.
 
 /// A member's position in the run's list of members, which is also its index in the
 /// [`LockSet`](super::lock_set::LockSet).

@@ -19,7 +19,7 @@ const LATE_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClaimCommand {
     /// Leave the queue or release, retrying until the deadline `by`. If `keep_until` is in the future, the lease ends
-    /// then instead. A release that is under way only takes an earlier `by` from it.
+    /// then instead. A release that is under way only has its deadline shortened to `by`.
     Release { by: BootInstant, keep_until: Option<BootInstant> },
     /// Stop and leave the key as it is.
     Leave,
@@ -27,18 +27,18 @@ pub enum ClaimCommand {
     Ask,
     /// Report every holder once: the result of an acquire request may list only the first few.
     ListHolders,
-    /// Renew now.
+    /// Renew the lease now, ahead of schedule.
     Renew,
 }
 
 impl ClaimCommand {
-    /// Leave the queue, or release a grant that arrived meanwhile.
+    /// Returns the command to leave the queue, or to release a grant that arrived meanwhile.
     pub fn give_up(now: BootInstant) -> Self {
         Self::Release { by: now + timing::BRIEF_RELEASE, keep_until: None }
     }
 
-    /// Release. Retries end at the deadline, but there is always one try: after a stop the claim may have been
-    /// restored.
+    /// Returns the command to release. Retries end at `deadline`, but there is always time for one try: the claim may
+    /// have been restored after rlock was stopped.
     pub fn release(deadline: BootInstant, now: BootInstant, keep_until: Option<BootInstant>) -> Self {
         Self::Release { by: deadline.max(now + LATE_RELEASE_TIMEOUT), keep_until }
     }
@@ -49,7 +49,7 @@ impl ClaimCommand {
 pub enum ClaimEvent {
     /// The claim is queued at `position`, counted from 1, behind the holders in `held`.
     Waiting { position: usize, held: Box<KeyStatus> },
-    /// The store has given no usable answer `since`; the claimant retries `until`.
+    /// The store has given no usable reply since the instant `since`. The claimant retries up to `until`.
     Silent { error: String, since: BootInstant, until: BootInstant },
     /// The request sent at `sent` was granted with the fencing token `number` and `left` of a lease of `ttl`.
     Granted { number: u64, sent: BootInstant, left: Duration, ttl: Duration },
@@ -59,7 +59,8 @@ pub enum ClaimEvent {
     ShortTtl(Duration),
     /// The wait ended without the key.
     NotObtained(AcquireFailure),
-    /// The renewal sent at `sent` has `left` of the lease; `restored` if the store had forgotten the claim.
+    /// The renewal sent at `sent` succeeded, with `left` of the lease remaining. `restored` is set if the store had
+    /// lost the claim.
     Renewed { sent: BootInstant, left: Duration, restored: bool },
     /// A warning from the store.
     Warning(String),
@@ -67,9 +68,9 @@ pub enum ClaimEvent {
     ClockJumped(i64),
     /// A renewal failed; the lease runs on to its deadline.
     NotRenewed(String),
-    /// The lease is certainly lost; with the state of the key, if that could be read.
+    /// The store has confirmed the loss of the lease. Includes the key's status, if it could be read.
     Lost(Loss, Option<Box<KeyStatus>>),
-    /// The release is over.
+    /// The release has ended with this result.
     Released(Release),
 }
 
@@ -88,7 +89,7 @@ pub enum AcquireFailure {
     HeldAround,
     /// There was no usable answer `after` this long; `last` is the last error.
     Silent { after: Duration, last: StoreError },
-    /// An error that no retry can cure.
+    /// The store returned a permanent error.
     Failed(StoreError),
     /// The main thread told the claimant to give up.
     GivenUp,
@@ -97,7 +98,7 @@ pub enum AcquireFailure {
 /// How a release ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Release {
-    /// The key is free, or the next waiter's.
+    /// The claim was released: the key is free, or has passed to the next waiter.
     Done,
     /// The key stays held until `until_ms` of the store's clock, in milliseconds since 1970.
     Kept { until_ms: u64 },

@@ -17,11 +17,11 @@ pub(super) struct Pause {
     kill_at: BootInstant,
 }
 
-/// What a pause requires now.
+/// The action that is due for a paused lease.
 pub(super) enum PauseAction {
     /// Check that the keeper has stopped the tree.
     Check,
-    /// The pause has lasted too long.
+    /// Kill the tree, because the pause has lasted too long.
     Kill,
 }
 
@@ -30,7 +30,7 @@ impl Pause {
         Self { check_at: Some(check_at), kill_at }
     }
 
-    /// What is due at `now`. The check is due only once.
+    /// Returns the action that is due at `now`. The check is returned only once.
     pub(super) fn due(&mut self, now: BootInstant) -> Option<PauseAction> {
         if now >= self.kill_at {
             return Some(PauseAction::Kill);
@@ -53,19 +53,19 @@ impl Pause {
 }
 
 impl ClaimFile {
-    /// This user's claims whose commands are paused, with the times since the grant and since the keeper marked the
-    /// claim file.
+    /// Lists this user's claims whose commands are paused, each with the time since its grant and the time since the
+    /// pause began.
     pub fn paused() -> impl Iterator<Item = (ClaimId, ClaimInfo, [Duration; 2])> {
         Self::list().filter_map(|(id, entry)| {
             let stat = entry.metadata().ok().filter(|stat| stat.mode() & 0o777 == PAUSED_MODE)?;
-            let marked = Duration::new(stat.ctime().try_into().ok()?, stat.ctime_nsec().try_into().ok()?);
+            let paused_at = Duration::new(stat.ctime().try_into().ok()?, stat.ctime_nsec().try_into().ok()?);
             let claim_file = Self::find(id)?;
             let held = stat.modified().ok()?.elapsed().unwrap_or_default();
             let info = claim_file.info()?;
             if claim_file.is_vacant() {
                 return None;
             }
-            Some((id, info, [held, clock::wall().saturating_sub(marked)]))
+            Some((id, info, [held, clock::wall().saturating_sub(paused_at)]))
         })
     }
 }

@@ -11,7 +11,7 @@ use crate::store::{Backend, StoreError, StoreResult};
 #[expect(clippy::large_enum_variant, reason = "a run has one at a time")]
 pub(crate) enum Query {
     Once(Request),
-    /// The build in this record is about to start.
+    /// Announces that the build named in this claim metadata is about to start.
     Announce(String),
 }
 
@@ -21,7 +21,7 @@ pub(crate) enum Answer {
     Record(Option<JobRecord>),
     Records(Vec<JobRecord>),
     Presence(Presence),
-    /// The record of a higher build, if there is one.
+    /// The metadata of a claim with a higher build number, if there is such a claim.
     Successor(Option<String>),
 }
 
@@ -37,7 +37,7 @@ impl Answer {
             Request::Read(id) => Self::Record(store.read_once(key, id, deadline)?),
             Request::Offer(record) => Self::Record(Some(store.offer_once(key, record, deadline)?)),
             Request::List => Self::Records(match store.list_once(key, deadline) {
-                // Earlier releases have run the job without this right.
+                // Treat a denied listing as empty: earlier releases ran the job without this permission.
                 Err(StoreError::Refused(_) | StoreError::Config(_)) => Vec::new(),
                 records => records?,
             }),
@@ -57,7 +57,7 @@ impl Answer {
 
     /// Reads the `result` of an announcement; `None` if the claim does not hold.
     pub(crate) fn of_announcement(result: &OpResult, detail: Option<Detail>) -> Option<Self> {
-        let successor = if let Some(Detail::Superseded(record)) = detail { Some(record) } else { None };
+        let successor = if let Some(Detail::Superseded(metadata)) = detail { Some(metadata) } else { None };
         matches!(result, OpResult::Renew(RenewResult::Renewed { .. })).then_some(Self::Successor(successor))
     }
 }

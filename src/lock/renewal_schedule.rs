@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::clock::BootInstant;
 use crate::timing;
 
-/// The schedule of one claim.
+/// Decides when one claim next tries to renew or release.
 #[derive(Clone, Debug)]
 pub(super) struct RenewalSchedule {
     ttl: Duration,
@@ -29,18 +29,18 @@ impl RenewalSchedule {
         }
     }
 
-    /// Begins again, as [`Self::new`] does.
+    /// Resets the schedule for a lease of `ttl` that was requested at `sent`.
     pub(super) fn restart(&mut self, ttl: Duration, sent: BootInstant) {
         *self = Self { try_timeout: self.try_timeout, ..Self::new(ttl, sent) };
     }
 
-    /// A try to renew or release begins at `now`. Returns when it times out.
+    /// Starts a try to renew or release at `now`, and returns when it times out.
     pub(super) fn begin_try(&mut self, now: BootInstant, timeout: Duration) -> BootInstant {
         self.try_timeout = timeout;
         now + timeout
     }
 
-    /// The length of the lease that the last answered try has got.
+    /// The ttl of the last lease that the store confirmed.
     pub(super) fn ttl(&self) -> Duration {
         self.ttl
     }
@@ -55,7 +55,7 @@ impl RenewalSchedule {
         self.sent
     }
 
-    /// The next try begins at `now`: something may have changed.
+    /// Makes the next try due by `now` at the latest.
     pub(super) fn renew_now(&mut self, now: BootInstant) {
         self.due = self.due.min(now);
     }
@@ -69,23 +69,23 @@ impl RenewalSchedule {
         }
     }
 
-    /// A try that was sent at `sent` was answered.
+    /// Schedules the next renewal after a successful try that was sent at `sent`.
     pub(super) fn succeeded(&mut self, sent: BootInstant) {
         self.restart(self.ttl, sent);
     }
 
-    /// [`Self::failed`], with a backoff of at most the try's timeout.
+    /// Schedules a retry, with a backoff of at most the try's timeout.
     pub(super) fn try_failed(&mut self, began: BootInstant, now: BootInstant) {
         self.failed(began, now, self.try_timeout);
     }
 
-    /// The same for a renewal that got an error, whose backoff has a bound of its own.
+    /// Schedules the retry of a renewal, with a backoff that is also capped at [`timing::LONGEST_RENEWAL_BACKOFF`].
     pub(super) fn renewal_failed(&mut self, began: BootInstant, now: BootInstant) {
         self.failed(began, now, self.try_timeout.min(timing::LONGEST_RENEWAL_BACKOFF));
     }
 
-    /// The try started at `began` failed. After a timeout the next follows at once; after a quick failure there is a
-    /// backoff that doubles up to `limit`.
+    /// Schedules the retry of a try that started at `began`: at once after a timeout, or after a backoff that doubles
+    /// up to `limit`.
     fn failed(&mut self, began: BootInstant, now: BootInstant, limit: Duration) {
         self.due = now.max(began + self.backoff);
         self.backoff = timing::backoff(self.backoff, limit);

@@ -16,7 +16,8 @@ use crate::timing;
 
 const FORMAT: u8 = 1;
 
-/// The content of the step's own claim file. It is no claim info, so every version takes the file for closed.
+/// The content of the step's own claim file. It does not parse as claim info, so every version treats the file as
+/// closed.
 #[derive(Serialize, Deserialize)]
 struct RunningStep {
     /// The version of the format.
@@ -32,12 +33,13 @@ impl RunningStep {
     }
 }
 
-/// Leaves the `entry` that is to be logged if this process is killed. Best effort.
+/// Saves in `own_file` the `entry` to log if this process is killed. Best effort.
 pub(crate) fn begin(own_file: &ClaimFile, entry: LogEntry) {
     let _ = own_file.write(&RunningStep { step: FORMAT, started_ms: now_ms(), entry });
 }
 
-/// Logs the killed step that has `own_file` for its unused claim `own_id`, if the file is that of a step. Best effort.
+/// Logs the entry that a killed step saved in `own_file`, if any, by releasing the step's unused claim `own_id`. Best
+/// effort.
 pub(crate) fn log(store: &mut dyn Backend, key: &Key, own_id: ClaimId, own_file: &ClaimFile) {
     let Some(RunningStep { started_ms, entry, .. }) = RunningStep::read(own_file) else { return };
     let entry = LogEntry { held_ms: Some(now_ms().saturating_sub(started_ms)), ..entry };

@@ -1,4 +1,4 @@
-//! Tells a store that answers late from one that is quick or silent. No clock, no I/O.
+//! Distinguishes a store that replies late from a fast or unresponsive store. No clock, no I/O.
 
 use crate::clock::BootInstant;
 use crate::timing;
@@ -10,7 +10,7 @@ pub(super) struct Slowness {
 }
 
 impl Slowness {
-    /// A request has had no answer in time. Without that, a delay may be this host's own.
+    /// Notes that a reply is overdue. Only then is a delay blamed on the store rather than on this host.
     pub(super) fn note_overdue(&mut self) {
         self.is_overdue = true;
     }

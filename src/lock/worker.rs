@@ -21,7 +21,7 @@ use crate::net::poll::{self, Woken};
 use crate::store::{Backend, KeyStatus, OpRequest, Outcome, StoreError, StoreResult};
 use crate::{suggestion, timing};
 
-/// How many of the latest log entries are searched for who revoked a claim.
+/// How many recent log entries are searched to find out who revoked a claim.
 const RECENT_ENTRIES: usize = 64;
 
 /// A member of the lock set, as its worker knows it.
@@ -31,75 +31,75 @@ pub(crate) struct WorkerClaim {
     pub(crate) claimant: Claimant,
 }
 
-/// All that the main thread tells a worker.
+/// A message from the main thread to a worker.
 pub(super) enum WorkerCommand {
-    /// The worker acts on it when its cancel fires.
+    /// A command for one member. The worker acts on it when it is next interrupted.
     Member(MemberId, MemberCommand),
-    /// The command starts.
+    /// The user's command is starting.
     InUse,
-    /// How the run ended, for the members' final requests. The first one stands.
+    /// The run's final log entry, to send with the members' last requests. Only the first such message counts.
     Ended(Box<LogEntry>),
 }
 
-/// What the main thread wants of a member.
+/// A command from the main thread to one member of the lock set.
 pub(super) enum MemberCommand {
     Claim(ClaimCommand),
-    /// Send this for its key, in one try.
+    /// Send this query for the member's key, without retries.
     Query(Box<Query>),
-    Clear(PrecheckResult),
-    /// Renew its claim now, for this longer ttl.
+    FinishPrecheck(PrecheckResult),
+    /// Renew the member's claim now, with this longer ttl.
     Extend(Duration),
 }
 
 /// What a worker has to do next.
 enum WorkerAction {
-    /// Send this for the key of the claim at this index.
+    /// Send the query for the key of the claim at this index.
     Query(usize, Box<Query>),
-    /// Send the request of the claim at this index, and time out then.
+    /// Send the request of the claim at this index, with this deadline.
     Send(usize, Request, BootInstant),
-    /// Send these operations of the claims at these indices in one round trip, and time out then.
+    /// Send the operations of the claims at these indices in one round trip, with this deadline.
     SendTogether(Vec<(usize, Op)>, BootInstant),
-    /// Listen for the claims at these indices until then.
+    /// Listen for a wake-up for the claims at these indices, until this instant.
     Listen(Vec<usize>, BootInstant),
-    /// Sleep until then, or until a command arrives.
+    /// Sleep until this instant, or until a command arrives.
     Rest(BootInstant),
 }
 
-/// A store and its claimants.
+/// The worker that drives all of a run's claimants on one store.
 pub(super) struct StoreWorker {
     store: Box<dyn Backend>,
     claims: Vec<WorkerClaim>,
     /// The index of the claim that sent last.
     last: usize,
-    /// The last request worked. After a failure, claims send alone, so that each learns its own error.
+    /// Whether requests may be batched. After a failure, claims send separately, so that each gets its own error.
     may_batch: bool,
     cancel: Cancel,
     commands: Receiver<WorkerCommand>,
-    /// Those that were read before the cancel fired.
+    /// Commands that were read from the channel, and are delivered at the next interruption.
     undelivered: Vec<(MemberId, MemberCommand)>,
     is_in_use: bool,
     summary: Option<Box<LogEntry>>,
     /// The query to send next, and the index of its claim.
     query: Option<(usize, Box<Query>)>,
-    /// Dropped after `store`, so the end of its channel shows that the store has logged out.
+    /// The channel to the main thread. Dropped after `store`, so its closing shows that the store has logged out.
     outbox: Outbox,
 }
 
-/// All that a worker tells the main thread.
+/// A message from a worker to the main thread.
 pub(super) enum WorkerMessage {
     Event {
         member: MemberId,
         event: ClaimEvent,
-        /// With the event that ends the member's wait: its slot or its successor.
+        /// The member's slot or successor. Set only on the event that ends its wait.
         detail: Option<Detail>,
     },
-    /// The entry that says who removed a member from its queue.
+    /// The log entry that says who removed a member from its queue.
     Removed(Box<LogEntry>),
     /// A claim was reclaimed although somebody else may have held its key meanwhile.
     UnprovenReclaim,
     /// The response to [`MemberCommand::Query`].
     Answered(StoreResult<Answer>),
-    /// Why there is none yet.
+    /// The reply to a query is overdue, for this reason.
     Overdue(StoreError),
     Panicked,
 }
@@ -119,7 +119,7 @@ impl Outbox {
     }
 
     fn send(&self, message: WorkerMessage) {
-        // A main thread that no longer listens is about to end.
+        // Ignore a closed channel: the main thread is about to exit.
         let _ = self.messages.send(message);
         self.notifier.fire();
     }
@@ -134,7 +134,7 @@ impl Drop for Outbox {
 }
 
 impl StoreWorker {
-    /// Also returns the channel for its commands, which it reads when the store's `cancel` fires.
+    /// Creates a worker and the sender for its commands, which it reads when the store's `cancel` fires.
     pub(super) fn new(
         store: Box<dyn Backend>,
         claims: Vec<WorkerClaim>,
@@ -233,7 +233,8 @@ impl StoreWorker {
             WorkerAction::SendTogether(ops, deadline) => self.send_together(&ops, deadline),
             WorkerAction::Listen(listeners, until) => self.listen(&listeners, until),
             WorkerAction::Rest(until) => {
-                // Without a time, the main thread's next command is about to come.
+                // Let the store go idle only for a long, timed sleep. An untimed sleep soon ends with the main thread's
+                // next command.
                 if until != BootInstant::at(Duration::MAX) && until.left() > timing::LISTEN_AFTER {
                     self.store.go_idle();
                 }
@@ -245,7 +246,8 @@ impl StoreWorker {
         }
     }
 
-    /// Sends one claim's request. A silent store is silent for all, so the others' due requests fail with it.
+    /// Sends one claim's request. If it gets no reply, the other claims' due acquires and renewals fail with the same
+    /// error.
     fn send(&mut self, at: usize, request: &Request, deadline: BootInstant) {
         self.last = at;
         let WorkerClaim { key, claimant, .. } = &self.claims[at];
@@ -292,7 +294,7 @@ impl StoreWorker {
     fn deliver_outcome(&mut self, at: usize, times: (BootInstant, BootInstant), mut outcome: Outcome<Response>) {
         self.outbox.warn(self.claims[at].member, outcome.warning.take());
         if outcome.recovery.is_some() {
-            // The command may have started since they were last read.
+            // Refresh `is_in_use`: the user's command may have started since the channel was last read.
             self.read_commands();
         }
         let rest = |position, expiry| self.store.refresh_interval(position, expiry);
@@ -306,7 +308,7 @@ impl StoreWorker {
         let deadline = BootInstant::now() + self.claims[at].claimant.begin_query(&self.store.connection());
         let answer = match query {
             Query::Once(request) => Answer::fetch(self.store.as_mut(), &self.claims[at].key, &request, deadline),
-            Query::Announce(record) => self.announce(at, record, deadline).unwrap_or_else(|| {
+            Query::Announce(metadata) => self.announce(at, metadata, deadline).unwrap_or_else(|| {
                 Err(StoreError::Unavailable(format!("{} no longer has the lock", self.store.name())))
             }),
         };
@@ -318,9 +320,10 @@ impl StoreWorker {
         }
     }
 
-    /// To the claimant this is a renewal like any other. `None` if the claim does not hold.
-    fn announce(&mut self, at: usize, record: String, deadline: BootInstant) -> Option<StoreResult<Answer>> {
-        let op = self.claims[at].claimant.announcement(record)?;
+    /// Announces the build in `metadata`, which the claimant sees as an ordinary renewal. `None` if the claim does not
+    /// hold.
+    fn announce(&mut self, at: usize, metadata: String, deadline: BootInstant) -> Option<StoreResult<Answer>> {
+        let op = self.claims[at].claimant.announcement(metadata)?;
         let sent = BootInstant::now();
         let outcome = self.store.apply(OpRequest::new(&self.claims[at].key, &op), deadline);
         self.deliver_outcome(at, (sent, BootInstant::now()), outcome.clone().map(Response::Said));
@@ -365,7 +368,7 @@ impl StoreWorker {
         }
     }
 
-    /// Clears the cancel and delivers the pending commands. If the main thread is gone, all claims stop.
+    /// Resets `cancel` and delivers the pending commands. If the main thread is gone, all claims stop.
     fn interrupted(&mut self) {
         self.cancel.clear();
         let now = BootInstant::now();
@@ -388,10 +391,10 @@ impl StoreWorker {
     fn deliver(&mut self, at: usize, command: MemberCommand, now: BootInstant) {
         match command {
             MemberCommand::Query(query) => self.query = Some((at, query)),
-            MemberCommand::Clear(precheck) => self.claims[at].claimant.clear(precheck, now),
+            MemberCommand::FinishPrecheck(precheck) => self.claims[at].claimant.finish_precheck(precheck, now),
             MemberCommand::Extend(ttl) => self.claims[at].claimant.extend(ttl, now),
             MemberCommand::Claim(command) => {
-                // A run that is ending must not use up an attempt.
+                // Drop the pending query, so that a run that is ending does not use up one of its `--attempts`.
                 if matches!(command, ClaimCommand::Release { .. } | ClaimCommand::Leave) {
                     self.query = None;
                 }
@@ -411,7 +414,7 @@ impl StoreWorker {
     }
 }
 
-/// The entry that says who revoked claim `id`, if the log can be read in the time that the last request has left.
+/// Returns the log entry that says who revoked claim `id`, if the log can be read by `deadline`.
 fn revocation(store: &mut dyn Backend, key: &Key, id: ClaimId, deadline: BootInstant) -> Option<Box<LogEntry>> {
     let log = without(|| store.history(std::slice::from_ref(key), RECENT_ENTRIES, deadline)).ok()?.pop()?;
     log.revocation(id).cloned().map(Box::new)

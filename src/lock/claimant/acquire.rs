@@ -57,7 +57,7 @@ impl Claimant {
                 self.tries.reset_store_timeout(now);
                 self.note_holders(now, connection, count, holders, AfterInspect::Leave);
             }
-            // The claim may have been revoked after a grant whose reply was lost.
+            // Send a release even now: the claim may have been revoked after a grant whose reply was lost.
             AcquireResult::Gone => {
                 self.requests.note_queued();
                 self.leave(AcquireFailure::Removed, now);
@@ -65,7 +65,7 @@ impl Claimant {
         }
     }
 
-    /// Warns a claim that goes by its arrival, if the store may have forgotten that.
+    /// Warns if `--supersede` orders this claim by arrival, and the store may have forgotten when it arrived.
     fn check_arrival(&mut self, now: BootInstant, result: &AcquireResult) {
         if self.tries.may_be_forgotten(now)
             && *result != AcquireResult::Gone
@@ -76,7 +76,7 @@ impl Claimant {
         }
     }
 
-    /// Works with the lease that the server grants, where that differs from `--ttl`.
+    /// Switches to the ttl that the server grants, with a warning, if it differs from `--ttl`.
     fn accept_ttl(&mut self, connection: &ConnectionState) {
         let Some(granted) = connection.ttl.filter(|granted| ms(*granted) != self.config.ask.ttl_ms) else { return };
         let requested = self.ttl().as_secs_f64();
@@ -95,7 +95,7 @@ impl Claimant {
         token: u64,
         left_ms: u64,
     ) {
-        // A lease that began while the claim waited is renewed that much sooner.
+        // Work out when the lease began. If it began while the claim waited, the first renewal is due sooner.
         let leased = sent.before(self.ttl().saturating_sub(Duration::from_millis(left_ms)));
         // The reply took so long that the first renewal is due: request a fresh lease.
         if now.since(leased) >= timing::renew_every(self.ttl()) {
@@ -124,7 +124,8 @@ impl Claimant {
         self.not_before = self.schedule.due().min(now + timing::LISTEN_AFTER);
     }
 
-    /// A long `--ttl` is the cure for a slow store, so after a late grant its provisional one has to grow.
+    /// Doubles the provisional ttl after a grant that arrived too late. Otherwise raising `--ttl` would not help with a
+    /// slow store.
     fn lengthen_provisional_ttl(&mut self, now: BootInstant) {
         let Some(full) = self.full_ttl.filter(|full| self.is_provisional() && self.ttl() < *full) else { return };
         let doubled = self.ttl() * 2;
@@ -132,7 +133,7 @@ impl Claimant {
         self.tries.reset_store_timeout(now);
     }
 
-    /// Records the holders, and inspects them if the result does not say enough.
+    /// Stores the holders from an acquire reply, and starts an inspection of the key if the reply lacks details.
     fn note_holders(
         &mut self,
         now: BootInstant,
@@ -141,7 +142,7 @@ impl Claimant {
         holders: Vec<Entry>,
         then: AfterInspect,
     ) {
-        // The owner has restored the claim that could not be adopted, and is waiting for this run.
+        // Give up instead of deadlocking: the enclosing claim has been restored, and its owner waits for this run.
         if self.holders.is_missed_claim_among(&holders) {
             return self.leave(AcquireFailure::Lost(Loss::Gone, None), now);
         }

@@ -1,4 +1,7 @@
 //! The schedule of acquire requests and their retries, within `--wait` and `--store-timeout`.
+//!
+//! Each try gets twice the time that the previous try took, from 0.6 to 3 s. A waiter that was queued and then finds
+//! the server at its connection limit keeps trying for its `--wait`, though it may lose its place.
 
 use std::time::Duration;
 
@@ -8,41 +11,42 @@ use crate::lock::message::{AcquireFailure, ClaimEvent};
 use crate::store::{ConnectionState, Pace, Recovery, StoreError};
 use crate::timing;
 
-/// How many grants in a row may arrive too late. A stall of this host explains one or two; more mean a slow network.
+/// The number of late grants in a row after which the claim gives up. A stall of this host explains one or two; more
+/// mean a slow network.
 const MOST_LATE_GRANTS: u32 = 5;
 
-/// The schedule of one claim.
+/// Decides when one claim sends its next acquire request, and when it times out.
 #[derive(Debug)]
 pub(super) struct AcquireSchedule {
-    /// Whether the claim queues. This and the two timeouts are those of its [`ClaimConfig`].
+    /// Whether the claim queues for a busy key. Copied from [`ClaimConfig`], like the two timeouts below.
     may_wait: bool,
     wait: Option<Duration>,
     store_timeout: Duration,
     began: BootInstant,
-    /// When the store last responded to an acquire request; the beginning if it never did.
+    /// When the store last responded to an acquire request; the start of the wait if it never did.
     responded_at: BootInstant,
     /// When listening ends and the next acquire request is due.
     listen_until: Option<BootInstant>,
     backoff: Duration,
-    /// The timeout that the last try suggests for the next: twice the time that it took, answered or not. A store
-    /// still has to work through the requests that their senders gave up, so a crowd that repeats them sooner than the
-    /// store answers gets no answer at all.
+    /// The timeout for the next try: twice the duration of the last try, answered or not. A store still processes
+    /// abandoned requests, so many waiters that retry faster than it replies would get no reply at all.
     next_limit: Duration,
-    /// The timeout of the next query. It doubles, so that a slow store gets through.
+    /// The timeout of the next precheck query. It doubles with each query, so that a slow store can reply in time.
     query_limit: Duration,
-    /// The store has reported that the key is held.
+    /// Whether the store has ever reported that the key is held.
     was_busy: bool,
-    /// The last acquire request was put off for a grace, during which `--wait` does not run out.
+    /// Whether the store deferred the last request for its recovery grace, during which `--wait` does not expire.
     is_in_grace: bool,
-    /// When the acquire requests began to fail because servers of a quorum sit out.
+    /// When acquire requests began to fail because restarted servers of a quorum may not vote yet.
     sit_out_since: Option<BootInstant>,
-    /// When the store last put the claim off for a reason that is no outage, and what its last outcome has said.
-    put_off_at: BootInstant,
+    /// When the store last deferred the claim because it was full or in a long recovery grace. Neither counts as an
+    /// outage.
+    deferred_at: BootInstant,
     pace: Option<Pace>,
     /// How many grants arrived too late to be used.
     late_grants: u32,
     last_error: StoreError,
-    /// Why the last answer was of no use. That says more than the timeout of a later try.
+    /// The error for the last grant that came too late. It is reported in preference to a later try's timeout.
     too_slow: Option<StoreError>,
 }
 
@@ -61,7 +65,7 @@ impl AcquireSchedule {
             was_busy: false,
             is_in_grace: false,
             sit_out_since: None,
-            put_off_at: began,
+            deferred_at: began,
             pace: None,
             late_grants: 0,
             last_error: StoreError::Indeterminate(format!("{} did not answer", config.store)),
@@ -74,19 +78,19 @@ impl AcquireSchedule {
         self.wait_ends_at().map_or(instant, |wait_end| instant.min(wait_end))
     }
 
-    /// When the wait ends.
+    /// When `--wait` expires; `None` without a limit or during a recovery grace.
     fn wait_ends_at(&self) -> Option<BootInstant> {
         if self.is_in_grace { None } else { self.wait.map(|wait| self.began + wait) }
     }
 
-    /// Since when the acquire requests have failed, for messages.
+    /// When acquire requests began to fail, as shown in messages.
     fn failing_since(&self) -> BootInstant {
         self.sit_out_since.unwrap_or(self.responded_at)
     }
 
     /// When `--store-timeout` expires.
     pub(super) fn store_timeout_at(&self) -> BootInstant {
-        self.responded_at.max(self.put_off_at) + self.store_timeout
+        self.responded_at.max(self.deferred_at) + self.store_timeout
     }
 
     /// When the claim stops waiting for a store that is silent.
@@ -103,7 +107,7 @@ impl AcquireSchedule {
         self.responded_at
     }
 
-    /// `--store-timeout` counts from `now`: the store has responded, or has not been asked before.
+    /// Restarts `--store-timeout` at `now`, after a reply or before the first request.
     pub(super) fn reset_store_timeout(&mut self, now: BootInstant) {
         self.responded_at = now;
     }
@@ -120,7 +124,8 @@ impl AcquireSchedule {
         self.listen_until = None;
     }
 
-    /// Decides which of the two timeouts the time of a recovery counts against.
+    /// Suspends `--wait` during a recovery grace, and a waiter's `--store-timeout` while restarted servers may not
+    /// vote.
     pub(super) fn note_recovery(&mut self, recovery: Option<Recovery>, now: BootInstant) {
         self.is_in_grace = recovery == Some(Recovery::Grace);
         if recovery == Some(Recovery::SitOut) && self.may_wait {
@@ -129,11 +134,12 @@ impl AcquireSchedule {
         }
     }
 
-    /// A store that puts the claim off has responded, as far as `--store-timeout` is concerned.
+    /// Stores the pacing hint of a reply. Restarts `--store-timeout` if the store is only full or in a long recovery
+    /// grace.
     pub(super) fn note_pace(&mut self, pace: Option<Pace>, now: BootInstant) {
         self.pace = pace;
         if self.waits_for_room() || pace == Some(Pace::LongGrace) {
-            self.put_off_at = now;
+            self.deferred_at = now;
         }
     }
 
@@ -145,7 +151,8 @@ impl AcquireSchedule {
         self.sit_out_since = None;
     }
 
-    /// Checks both timeouts. Only `--store-timeout` applies to a claim that does not wait.
+    /// Returns the failure if `--wait` or `--store-timeout` has expired. A claim that does not wait has only the
+    /// latter.
     pub(super) fn timed_out(
         &self,
         now: BootInstant,
@@ -161,7 +168,7 @@ impl AcquireSchedule {
         if !self.may_wait || !has_requested || now < self.wait_ends_at()? {
             return None;
         }
-        // Report busy only if the store did.
+        // Report the key as busy only if the store has said so.
         Some(if self.was_busy { busy(self.wait) } else { silent() })
     }
 
@@ -172,7 +179,7 @@ impl AcquireSchedule {
         may_be_queued: bool,
     ) -> BootInstant {
         let least = timing::waiter_try_limit(connection.round_trip, connection.is_up);
-        // In case this try is lost, the next must begin before the claim's place expires.
+        // Leave time for a retry before the claim's place in the queue expires, in case this try is lost.
         let last_try = (self.responded_at + timing::HEARTBEAT).before(least);
         let longer = if now < last_try { self.next_limit.min(last_try.since(now)) } else { self.next_limit };
         let deadline = (now + least.max(longer)).min(self.store_timeout_at());
@@ -180,19 +187,19 @@ impl AcquireSchedule {
         if self.may_wait && may_be_queued { self.within_wait(deadline) } else { deadline }
     }
 
-    /// The timeout for a request that comes before the first try.
+    /// Returns the timeout for a precheck query, and doubles it for the next query.
     pub(super) fn begin_query(&mut self) -> Duration {
         let limit = self.query_limit;
         self.query_limit = timing::backoff(limit, timing::LONGEST_WAITERS_TRY);
         limit
     }
 
-    /// A try has ended, with or without an answer.
+    /// Derives the next try's timeout from how long the last try `took`, answered or not.
     pub(super) fn note_try(&mut self, took: Duration) {
         self.next_limit = timing::backoff(took, timing::LONGEST_WAITERS_TRY);
     }
 
-    /// The store has queued the claim, and suggests this `rest`. Returns when to repeat the request.
+    /// Notes that the claim is queued, and returns when to repeat the request. `rest` is the store's refresh interval.
     pub(super) fn queued(&mut self, now: BootInstant, rest: Duration) -> BootInstant {
         self.responded_at = now;
         self.was_busy = true;
@@ -200,11 +207,12 @@ impl AcquireSchedule {
         self.backoff = timing::FIRST_PAUSE;
         // Repeat the request early enough for the store to answer within `--store-timeout`.
         let rest = rest.min(self.store_timeout_at().since(now) / 2);
-        // The store counts whole milliseconds; without one more, the request would come just before the expiry.
+        // Add 1 ms because the store counts whole milliseconds. Otherwise the request could arrive just before the
+        // holder's lease expires.
         self.within_wait(now + rest + Duration::from_millis(1))
     }
 
-    /// A store need not remember for longer than a tombstone that a claim has arrived.
+    /// Whether the claim has had no reply for so long that the store may have forgotten its arrival.
     pub(super) fn may_be_forgotten(&self, now: BootInstant) -> bool {
         self.was_busy && now.since(self.responded_at) > timing::TOMBSTONE
     }
@@ -216,7 +224,7 @@ impl AcquireSchedule {
         self.late_grants == MOST_LATE_GRANTS
     }
 
-    /// Takes a transient error. Returns the event that reports it, and when the next try is due.
+    /// Handles a transient error. Returns the event that reports it, and when the next try is due.
     pub(super) fn back_off(
         &mut self,
         sent: BootInstant,
@@ -225,12 +233,12 @@ impl AcquireSchedule {
     ) -> (ClaimEvent, BootInstant) {
         let since = self.failing_since();
         let until = self.store_timeout_at();
-        // These end only with the wait, which may have no end to show.
+        // Waiting for restarted or full servers is limited only by `--wait`, which may have no deadline to show.
         let is_wait = self.sit_out_since.is_some() || self.waits_for_room();
         let shown = if is_wait { self.wait_ends_at().unwrap_or(now) } else { until };
         let silent = ClaimEvent::Silent { error: error.to_string(), since, until: shown };
         self.last_error = error;
-        // A full server is asked no more often than in the queue.
+        // Retry a server at its connection limit no more often than a queued waiter refreshes.
         let pause = if self.waits_for_room() { timing::REFRESH.min(self.store_timeout / 2) } else { self.backoff };
         let next = (sent + pause).min(until);
         let not_before = if self.may_wait { self.within_wait(next) } else { next };
@@ -246,7 +254,7 @@ mod tests {
 
     const MS: fn(u64) -> Duration = Duration::from_millis;
 
-    /// A waiter that was queued at `now` by a store that was quick then.
+    /// Returns the schedule of a waiter that was queued at `now` and has seen no slow reply.
     fn waiter(now: BootInstant) -> AcquireSchedule {
         let id = ClaimId::from_bits(1);
         let ask = AcquireRequest {

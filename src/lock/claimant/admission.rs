@@ -1,4 +1,5 @@
-//! A claimant's part in the checks that come before its first request, and before the command.
+//! A claimant's part in the `--once` and `--supersede` checks, which run before it acquires and before the command
+//! starts.
 
 use std::time::Duration;
 
@@ -7,23 +8,23 @@ use crate::claim::{Op, RenewRequest, without_supersede};
 use crate::clock::BootInstant;
 use crate::store::ConnectionState;
 
-/// What the check before the first request has found.
+/// How a claim proceeds after the `--once` check that precedes its first acquire request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PrecheckResult {
     Acquire,
     /// The run may turn out to have nothing to do, so it waits without superseding.
     WaitInTurn,
-    /// The run ends. Its release is to be sent all the same, for the log.
+    /// The run ends without acquiring. It still sends a release, which carries its log entry.
     OnlyLog,
 }
 
 impl Claimant {
-    /// Makes the claimant send nothing before [`Self::clear`], if it `is_held_back`.
+    /// If `is_held_back`, makes the claimant send nothing until [`Self::finish_precheck`] is called.
     pub(crate) fn held_back(self, is_held_back: bool) -> Self {
         Self { is_held_back, ..self }
     }
 
-    pub(in crate::lock) fn clear(&mut self, precheck: PrecheckResult, now: BootInstant) {
+    pub(in crate::lock) fn finish_precheck(&mut self, precheck: PrecheckResult, now: BootInstant) {
         match precheck {
             PrecheckResult::Acquire => {}
             PrecheckResult::WaitInTurn => self.config.ask.record = without_supersede(&self.config.ask.record),
@@ -33,7 +34,7 @@ impl Claimant {
         self.tries.reset_store_timeout(now);
     }
 
-    /// The timeout for a request of a check. Under the lock it is that of a renewal, which the request may delay.
+    /// Returns the timeout for a query. Under the lock it is a renewal's timeout, since the query may delay a renewal.
     pub(in crate::lock) fn begin_query(&mut self, connection: &ConnectionState) -> Duration {
         if !self.is_held_back {
             return self.try_limit(connection);
@@ -41,9 +42,9 @@ impl Claimant {
         self.tries.begin_query()
     }
 
-    /// The renewal that announces the build in `record`, if the claim holds.
-    pub(in crate::lock) fn announcement(&self, record: String) -> Option<Op> {
+    /// Builds the renewal that announces the build number in `metadata`; `None` unless the claim holds.
+    pub(in crate::lock) fn announcement(&self, metadata: String) -> Option<Op> {
         let Phase::Holding { token } = self.phase else { return None };
-        Some(Op::Renew(RenewRequest { number: None, record, ..self.renew_request(token) }))
+        Some(Op::Renew(RenewRequest { number: None, record: metadata, ..self.renew_request(token) }))
     }
 }

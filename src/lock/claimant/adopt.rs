@@ -1,4 +1,5 @@
-//! The adoption of an enclosing claim: one renewal without a token, so that it restores nothing, decides.
+//! Adopts an enclosing claim. One renewal decides whether the claim still holds. It has no token, so it cannot restore
+//! a lost claim.
 
 use super::{Claimant, Phase};
 use crate::claim::{ClaimId, RenewResult};
@@ -6,23 +7,25 @@ use crate::clock::{BootInstant, ms};
 use crate::lock::message::{AcquireFailure, ClaimEvent};
 use crate::store::{ConnectionState, KeyStatus};
 
-/// An enclosing claim whose claim file the run has entered.
+/// An enclosing claim that this run tries to adopt. The run already has a shared lock on its claim file.
 #[derive(Clone, Copy, Debug)]
 pub struct Adoption {
-    /// The claim.
+    /// The id of the enclosing claim.
     pub id: ClaimId,
-    /// The fencing token of its grant.
+    /// The fencing token of the enclosing claim.
     pub number: u64,
-    /// The length of its lease, which becomes the adopter's.
+    /// The ttl of the enclosing claim, which the adopter uses instead of its own.
     pub ttl_ms: u64,
-    /// A running owner listens for the claim's wake-up; an adopter must not take that away from it.
+    /// Whether a running process owns the claim. If so, the adopter must not listen, or it could consume the owner's
+    /// wake-up.
     pub has_owner: bool,
-    /// If false and the claim still holds, the run is refused: it requests more than the claim has.
+    /// Whether the enclosing claim covers what this run requests. If it does not and still holds, the run is refused.
     pub is_enough: bool,
 }
 
 impl Adoption {
-    /// Only an owner can restore a claim after the store has lost its data, and only while the key is untouched.
+    /// Whether the owner has restored the claim after the store lost its data, or still can because the key is
+    /// untouched.
     pub(super) fn may_be_restored(&self, status: &KeyStatus) -> bool {
         let is_untouched = status.is_unknown() && status.number == 0;
         let is_restored = status.holders.iter().any(|holder| holder.id == self.id && holder.process);
@@ -37,7 +40,7 @@ impl Claimant {
         Self { adoption, ..self }
     }
 
-    /// Treats `gone` as a failed renewal; the deadline still applies.
+    /// Treats a missing claim as a failed renewal, to give its owner time to restore it. The deadline still applies.
     pub(super) fn await_restore(&mut self, adoption: Adoption, sent: BootInstant, now: BootInstant) {
         self.phase = Phase::Holding { token: adoption.number };
         self.schedule.try_failed(sent, now);
@@ -45,7 +48,7 @@ impl Claimant {
         self.events.push(ClaimEvent::NotRenewed(error.into()));
     }
 
-    /// Takes the response to the first renewal.
+    /// Handles the reply to an adopter's first renewal, which decides whether the adoption succeeds.
     pub(super) fn on_adopt_result(
         &mut self,
         (sent, now): (BootInstant, BootInstant),
@@ -57,7 +60,7 @@ impl Claimant {
                 self.fail(AcquireFailure::HeldAround);
             }
             (Some(adoption), RenewResult::Renewed { left_ms, .. }) => {
-                // The server may grant less than the owner requested. The owner has warned of that.
+                // Accept a shorter ttl from the server silently: the owner has already warned about it.
                 let ttl_ms = connection.ttl.map_or(adoption.ttl_ms, |granted| ms(granted).min(adoption.ttl_ms));
                 self.adoption = Some(Adoption { ttl_ms, ..adoption });
                 self.granted((sent, now), connection, adoption.number, left_ms);

@@ -1,4 +1,7 @@
-//! Decides for how long the answer to a request is worth waiting for, once its try has timed out.
+//! Decides how long to keep waiting for a reply after its try has timed out.
+//!
+//! A holder waits for as long as its lease lasts. Before the grant and during a release, `--store-timeout` is the
+//! limit.
 
 use super::{Claimant, Phase};
 use crate::clock::BootInstant;
@@ -7,7 +10,7 @@ use crate::net::extended_wait::WaitLimits;
 use crate::store::ConnectionState;
 use crate::timing;
 
-/// What a claim waits for.
+/// The kind of store call that a claim is waiting on.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::lock) enum RequestKind {
     Request,
@@ -32,7 +35,8 @@ impl Overdue {
 }
 
 impl Claimant {
-    /// `None` if a try's timeout is final: rlock is giving up, or has no use for a late answer.
+    /// Returns how long to keep waiting for an overdue reply, and how to report the delay. `None` if the try's timeout
+    /// is final: rlock is giving up, or has no use for a late reply.
     pub(in crate::lock) fn extended_wait(
         &self,
         request_kind: RequestKind,
@@ -49,12 +53,12 @@ impl Claimant {
             (WaitLimits { until, first_try, longest_try: timing::LONGEST_WAITERS_TRY }, silent)
         };
         match (&self.phase, request_kind) {
-            // A success is worth recording even after the lease.
+            // A query may outlast the lease, because a `--once` success is still worth storing then.
             (Phase::Holding { .. }, RequestKind::Query) => {
-                Some((holder(self.lease_of_use_until().max(now + self.config.store_timeout)), Overdue::NotRenewed))
+                Some((holder(self.kill_due_at().max(now + self.config.store_timeout)), Overdue::NotRenewed))
             }
-            (Phase::Holding { .. }, _) => Some((holder(self.lease_of_use_until()), Overdue::NotRenewed)),
-            // The main thread owns the deadline of its queries.
+            (Phase::Holding { .. }, _) => Some((holder(self.kill_due_at()), Overdue::NotRenewed)),
+            // Ignore `--wait` here: the main thread enforces the deadline of its own queries.
             (Phase::Acquiring | Phase::Pending, RequestKind::Query) => Some(waiter(now + self.config.store_timeout)),
             (Phase::Acquiring | Phase::InspectingHolders { .. }, RequestKind::Request) => {
                 Some(waiter(self.tries.gives_up_at()))
@@ -66,16 +70,16 @@ impl Claimant {
         }
     }
 
-    /// Until when this claim lets the worker wait for an answer to another. Claims that hold are lost together,
-    /// but a wait must not delay a renewal.
+    /// Until when the worker may neglect this claim while it waits for a reply to `other`; `None` unless this claim
+    /// holds. Held claims are lost together anyway, but a waiting claim must not delay a renewal.
     pub(in crate::lock) fn yields_until(&self, other: &Self) -> Option<BootInstant> {
         let is_equal = matches!(other.phase, Phase::Holding { .. } | Phase::Releasing { .. });
-        let until = if is_equal { self.lease_of_use_until() } else { self.schedule.due() };
+        let until = if is_equal { self.kill_due_at() } else { self.schedule.due() };
         matches!(self.phase, Phase::Holding { .. }).then_some(until)
     }
 
     /// When the command gets KILL, unless the lease is renewed.
-    fn lease_of_use_until(&self) -> BootInstant {
+    fn kill_due_at(&self) -> BootInstant {
         let ttl = self.schedule.ttl();
         (self.schedule.sent() + ttl).before(timing::margin(ttl) + timing::slack(ttl, 0))
     }

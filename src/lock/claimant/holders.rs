@@ -1,4 +1,4 @@
-//! What a claim knows of those in its way, and when that needs an inspection of the key.
+//! Tracks the holders that block a claim, and decides when the key must be inspected to learn more.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::timing;
 
 /// How often a foreign holder is inspected again, since it may have changed.
 const INSPECT_EVERY: Duration = Duration::from_secs(10);
-/// The same after [`timing::LONG_WAIT`]. On Redis an inspection takes a dozen commands.
+/// How often a foreign holder is inspected after [`timing::LONG_WAIT`]. On Redis an inspection takes a dozen commands.
 const INSPECT_IN_LONG_WAIT: Duration = Duration::from_secs(60);
 
 /// The step after inspecting the holders.
@@ -18,27 +18,27 @@ const INSPECT_IN_LONG_WAIT: Duration = Duration::from_secs(60);
 pub(super) enum AfterInspect {
     /// Keep waiting at this position, and repeat the request at `until`.
     Wait { position: usize, until: BootInstant },
-    /// Give up.
+    /// Stop acquiring, and report the key as busy.
     Leave,
 }
 
-/// The holders and waiters before a claim.
+/// What a claim knows about the holders and waiters ahead of it.
 #[derive(Debug, Default)]
 pub(super) struct Holders {
     /// The current holders.
     held: KeyStatus,
     /// When a foreign holder was last inspected.
     inspected_at: Option<BootInstant>,
-    /// See [`ClaimCommand::ListHolders`](crate::lock::message::ClaimCommand::ListHolders).
+    /// Whether the main thread has asked for the full list of holders.
     lists_all: bool,
-    /// The most waiters to queue behind, until the claim has queued.
+    /// The value of `--max-queue`. Cleared once the claim has joined the queue.
     max_queue: Option<usize>,
-    /// The enclosing claim, if the store did not know it.
+    /// The enclosing claim, if its adoption failed because the store did not know it.
     missed_claim: Option<ClaimId>,
 }
 
 impl Holders {
-    /// Makes the next result that names only some of the holders need an inspection.
+    /// Requests an inspection of the key the next time that a reply lists only some of the holders.
     pub(super) fn list_all(&mut self) {
         self.lists_all = true;
     }
@@ -82,8 +82,8 @@ impl Holders {
         !is_fresh
     }
 
-    /// Takes the `status` from the inspection that claim `id` `began`, and returns the step with the position in it. A
-    /// failed inspection only makes the message less specific.
+    /// Stores the `status` from an inspection that started at `began`, and returns `then` with the corrected queue
+    /// position of claim `id`. A failed inspection only makes the message less specific.
     pub(super) fn inspected(
         &mut self,
         id: ClaimId,
@@ -94,7 +94,7 @@ impl Holders {
         let is_recount = self.exceeds_max_queue(&then);
         if let Some(status) = status {
             if is_recount && let AfterInspect::Wait { position, .. } = &mut then {
-                // A claim that is missing has been granted meanwhile.
+                // A claim that is missing from the queue has been granted meanwhile.
                 let ahead = status.queue.iter().position(|waiter| waiter.id == id);
                 *position = ahead.map_or(1, |ahead| ahead + status.foreign_queue.len() + 1).min(*position);
             }

@@ -1,4 +1,4 @@
-//! Finds what puts a lease at risk: a store that is too slow for the ttl, and a step of its clock.
+//! Detects risks to a lease: a store that is too slow for the ttl, and a jump of the store's clock.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::timing;
 /// How many round trips are sampled.
 const ROUND_TRIP_SAMPLES: usize = 3;
 
-/// What the replies to one holder have shown.
+/// The round-trip times and clock readings from the replies to one holder.
 #[derive(Debug, Default)]
 pub(super) struct LeaseChecks {
     /// The first round trips, for the warning about a short ttl.
@@ -19,7 +19,7 @@ pub(super) struct LeaseChecks {
 }
 
 impl LeaseChecks {
-    /// The grant is the first sample.
+    /// Starts sampling round-trip times, with the grant as the first sample.
     pub(super) fn granted(&mut self, connection: &ConnectionState) {
         self.round_trips = vec![connection.round_trip];
     }
@@ -40,14 +40,14 @@ impl LeaseChecks {
         None
     }
 
-    /// Warns if the store's clock has jumped since the last reply. The last answered try was `sent` then.
+    /// Warns if the store's clock has jumped since the last reply. `sent` is when the last answered try was sent.
     pub(super) fn clock(
         &mut self,
         connection: &ConnectionState,
         sent: BootInstant,
         ttl: Duration,
     ) -> Option<ClaimEvent> {
-        // After a failed try the reading is stale.
+        // Ignore a clock reading from before that try was sent: a failed try leaves a stale reading.
         let (now_ms, received) = connection.clock.filter(|(_, received)| *received >= sent)?;
         let jump = self.clock.observe(sent, received, now_ms, timing::margin(ttl));
         jump.map(ClaimEvent::ClockJumped)
@@ -71,8 +71,8 @@ struct StoreClock {
 }
 
 impl StoreClock {
-    /// Takes the store's `now_ms` from a request that was `sent` then, and whose response was `received` then. Returns
-    /// the jump since the last reply in milliseconds, if it exceeds `tolerated`, which the margin covers.
+    /// Notes the store's time `now_ms`, read between `sent` and `received`. Returns the jump since the last reply in
+    /// milliseconds, if it exceeds `tolerated`, which the lease's margin covers.
     fn observe(&mut self, sent: BootInstant, received: BootInstant, now_ms: u64, tolerated: Duration) -> Option<i64> {
         let ahead_of = |here: BootInstant| signed(u128::from(now_ms)) - signed(here.since_boot().as_millis());
         // Both clocks have a resolution of one millisecond.
@@ -97,7 +97,7 @@ mod tests {
         BootInstant::at(Duration::from_millis(ms))
     }
 
-    /// Responses as (sent, received, the store's clock); the first only sets the bounds.
+    /// Returns the jump detected at each response, given as (sent, received, the store's clock).
     fn jumps(responses: &[(u64, u64, u64)]) -> Vec<Option<i64>> {
         let mut clock = StoreClock::default();
         responses

@@ -12,10 +12,10 @@ use crate::timing;
 #[derive(Debug)]
 pub(super) struct Leaving {
     failure: AcquireFailure,
-    /// When the present try times out.
+    /// When the current try to release times out.
     deadline: BootInstant,
-    /// A master that may have been replaced has taken the release. It is then repeated until `retry_until`.
-    is_in_doubt: bool,
+    /// Whether the release went to a master that may have been replaced. If so, it is retried until `retry_until`.
+    is_unconfirmed: bool,
     retry_until: BootInstant,
     pause: Duration,
     was_interrupted: bool,
@@ -41,8 +41,8 @@ impl Claimant {
         self.leave_by(failure, now, if has_store_failed { now } else { now + self.config.store_timeout });
     }
 
-    /// The end of a wait sends a release: a frozen store must not run the acquire request later and leave a claim that
-    /// nobody owns.
+    /// Ends the wait with `failure`, and sends a release if the store may know the claim. Otherwise a frozen store
+    /// could run the acquire request later and leave a claim that nobody owns.
     pub(super) fn leave_by(&mut self, failure: AcquireFailure, now: BootInstant, retry_until: BootInstant) {
         if !self.requests.may_be_queued() || self.adoption.is_some() {
             return self.fail(failure);
@@ -59,7 +59,7 @@ impl Claimant {
         self.phase = Phase::Leaving(Leaving {
             failure,
             deadline,
-            is_in_doubt: false,
+            is_unconfirmed: false,
             retry_until,
             pause: timing::FIRST_PAUSE,
             was_interrupted: false,
@@ -68,12 +68,12 @@ impl Claimant {
 
     pub(super) fn on_leave_response(&mut self, now: BootInstant, error: Option<StoreError>) {
         let Phase::Leaving(leaving) = &mut self.phase else { return };
-        leaving.is_in_doubt |= error.as_ref().is_some_and(StoreError::is_unconfirmed);
+        leaving.is_unconfirmed |= error.as_ref().is_some_and(StoreError::is_unconfirmed);
         let next = now + leaving.pause;
         match error {
             // If a command interrupts the release, send it once more.
             Some(StoreError::Cancelled) if !leaving.was_interrupted => leaving.was_interrupted = true,
-            Some(error) if error.is_transient() && leaving.is_in_doubt && next < leaving.retry_until => {
+            Some(error) if error.is_transient() && leaving.is_unconfirmed && next < leaving.retry_until => {
                 let until = leaving.retry_until;
                 leaving.deadline = until.min(next + timing::SIGNALLED_RELEASE_TIMEOUT);
                 leaving.pause = timing::backoff(leaving.pause, timing::REFRESH);
@@ -85,7 +85,8 @@ impl Claimant {
         }
     }
 
-    /// If the release after `--wait` goes unanswered, the result is not *busy*: the key may be free by now.
+    /// Reports why the claim was not obtained. If the release after `--wait` got no reply, that is a store error rather
+    /// than *busy*, since the key may be free by now.
     fn end_leaving(&mut self, now: BootInstant, error: Option<StoreError>) {
         let Phase::Leaving(leaving) = mem::replace(&mut self.phase, Phase::Over) else { return };
         let silence = now.since(self.tries.responded_at());

@@ -1,4 +1,4 @@
-//! The `finished` entry that travels with a claim's last request.
+//! Builds the `finished` log entry that is sent with a claim's last request.
 
 use super::{Claimant, Phase};
 use crate::claim::Detail;
@@ -15,8 +15,8 @@ impl Claimant {
         Self { busy_code, ..self }
     }
 
-    /// The log entry for the operation that is due. `summary` is the run's own, once the main thread has ended it.
-    /// Without one, a key that is released because another of its set is busy gets no entry here.
+    /// Returns the log entry to send with the next operation. `summary` is the run's final entry, once the main thread
+    /// has set it. Without it, a key that is released because another key of its set is busy gets no entry here.
     pub fn note(&self, summary: Option<&LogEntry>, now: BootInstant) -> Option<LogEntry> {
         let not_obtained = |outcome: ExitKind| {
             let code = if outcome == ExitKind::Busy { self.busy_code } else { outcome.number() };
@@ -48,12 +48,12 @@ impl Claimant {
             id: Some(request.id),
             limit: Some(request.limit),
             token: self.token,
-            record: self.record(),
+            record: self.metadata(),
             ..entry
         })
     }
 
-    /// Whether the inspection that is due is to explain a loss.
+    /// Whether the lease is lost, and the next inspection is meant to find out why.
     pub fn is_lost(&self) -> bool {
         matches!(self.phase, Phase::InspectingLoss(_))
     }

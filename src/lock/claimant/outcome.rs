@@ -1,4 +1,5 @@
-//! Takes all that a store has said about a request, and decides what a reclaim without proof is worth.
+//! Handles the full outcome of a request, and decides whether to accept a lock that was reclaimed without proof that
+//! nobody else held it.
 
 use std::time::Duration;
 
@@ -8,8 +9,8 @@ use crate::clock::BootInstant;
 use crate::store::{Outcome, Pace, Recovery};
 
 impl Claimant {
-    /// [`Claimant::on_response`] for a whole outcome. `is_in_use`: the command has started. Returns whether the claim
-    /// holds again, although somebody else may have held its key meanwhile.
+    /// Like [`Claimant::on_response`], but for a whole outcome. `is_in_use` is whether the command has started. Returns
+    /// whether the claim was reclaimed although somebody else may have held its key meanwhile.
     pub(crate) fn on_outcome(
         &mut self,
         (sent, now): (BootInstant, BootInstant),
@@ -19,7 +20,7 @@ impl Claimant {
     ) -> bool {
         let Outcome { mut result, connection, detail, recovery, pace, .. } = outcome;
         let lacks_proof = matches!(recovery, Some(Recovery::UnprovenReclaim | Recovery::UnseenReclaim));
-        // A later grant may have been forgotten. No command must start with a token that could be the older one.
+        // Never start a command on an unproven reclaim of an expired lease: the store may have forgotten a newer token.
         let is_refused = lacks_proof && self.has_expired(sent) && !is_in_use;
         if is_refused {
             result = Ok(Response::Said(OpResult::Renew(RenewResult::Gone)));

@@ -9,20 +9,20 @@ use crate::lock::message::{ClaimEvent, Release};
 use crate::store::{ConnectionState, StoreError, StoreResult};
 
 impl Claimant {
-    /// An adopter leaves the release to the claim's owner.
+    /// Starts the release. An adopter finishes at once, since only the claim's owner releases.
     pub(super) fn begin_release(&mut self, deadline: BootInstant, keep_until: Option<BootInstant>, now: BootInstant) {
         if self.adoption.is_some() {
             self.phase = Phase::Over;
             self.events.push(ClaimEvent::Released(Release::Done));
             return;
         }
-        let is_sound = |ends: &BootInstant| matches!(self.phase, Phase::Holding { .. }) && now < *ends;
-        let lease_ends = Some(self.schedule.sent() + self.schedule.ttl()).filter(is_sound);
+        let is_valid = |ends: &BootInstant| matches!(self.phase, Phase::Holding { .. }) && now < *ends;
+        let lease_ends = Some(self.schedule.sent() + self.schedule.ttl()).filter(is_valid);
         self.schedule.restart(self.ttl(), now);
         self.phase = Phase::Releasing { deadline, keep_until, may_be_done: false, lease_ends };
     }
 
-    /// The next try to release.
+    /// Returns the action that sends or retries the release.
     pub(super) fn next_release(
         &mut self,
         deadline: BootInstant,
@@ -45,7 +45,7 @@ impl Claimant {
         }
     }
 
-    /// Takes the response to a release, which is retried until `deadline`.
+    /// Handles the response to a release, and schedules a retry after an error if the deadline allows.
     pub(super) fn on_release_response(
         &mut self,
         sent: BootInstant,
@@ -54,7 +54,7 @@ impl Claimant {
         response: StoreResult<Response>,
     ) {
         let Phase::Releasing { deadline, may_be_done, keep_until, lease_ends } = &mut self.phase else { return };
-        // A repeated finish succeeds until the lease ends; a release finds the claim only once.
+        // A retried finish succeeds until the lease ends, but a retried release no longer finds the claim.
         let release = match response {
             Ok(Response::Said(OpResult::Renew(RenewResult::Renewed { left_ms, .. }))) => {
                 Release::Kept { until_ms: connection.now_ms + left_ms }
@@ -64,7 +64,7 @@ impl Claimant {
             }
             // An earlier try may have succeeded and lost only its reply.
             Ok(_) if *may_be_done => Release::Done,
-            // The lease has expired only after the command's end.
+            // A lease that expired only during the release does no harm: the command had already ended.
             Ok(_) if keep_until.is_none() && lease_ends.is_some_and(|ends| now >= ends) => Release::Done,
             Ok(_) => Release::NotOurs,
             Err(error) => {

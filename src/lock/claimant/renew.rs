@@ -1,4 +1,7 @@
 //! Renews the lease of a claim that holds.
+//!
+//! A claim with a long ttl starts on a short *provisional* lease, so that a grant whose reply is lost blocks the key
+//! only briefly. If the extension gets no reply, the next successful renewal extends the lease.
 
 use std::time::Duration;
 
@@ -17,8 +20,9 @@ impl Claimant {
             let try_ends = self.schedule.begin_try(now, self.try_limit(connection));
             return ClaimAction::Send(Request::Op(Op::Renew(self.renew_request(token))), try_ends);
         }
-        // A wake-up reaches only one of a claim's processes, and a claim without a process gets none. If the
-        // connection is down it may be lost, and a restarted server may have forgotten the claim.
+        // Renew more often where wake-ups are unreliable: they reach only one of a claim's processes, and never a claim
+        // without a process. While the connection is down they may be lost, and a restarted server may have lost the
+        // claim.
         if self.adoption.is_some() || !self.config.ask.process || !connection.is_up {
             self.schedule.listener_lost(now);
         }
@@ -33,7 +37,7 @@ impl Claimant {
         matches!(self.phase, Phase::Holding { .. }) && now >= self.schedule.due()
     }
 
-    /// Makes a renewal due if it is in the second half of its interval, so that it travels with another claim's.
+    /// Makes a renewal due if it is in the second half of its interval, so that it can be batched with another claim's.
     pub(in crate::lock) fn renew_early(&mut self, now: BootInstant) {
         if self.is_renewal_due(now + timing::renew_every(self.ttl()) / 2) {
             self.schedule.renew_now(now);
@@ -41,7 +45,7 @@ impl Claimant {
         }
     }
 
-    /// Says that the ttl stands in for a `full_ttl`, so that [`Self::extend`] is to follow.
+    /// Makes the configured ttl provisional if `full_ttl` is given. [`Self::extend`] later switches to the full ttl.
     pub(crate) fn provisional(self, full_ttl: Option<Duration>) -> Self {
         Self { full_ttl, ..self }
     }
@@ -50,7 +54,7 @@ impl Claimant {
         self.full_ttl.is_some() && self.adoption.is_none()
     }
 
-    /// Renews at once, and from now on for `ttl`.
+    /// Replaces the provisional ttl with `ttl`, and renews at once.
     pub(in crate::lock) fn extend(&mut self, ttl: Duration, now: BootInstant) {
         self.full_ttl = None;
         self.config.ask.ttl_ms = ms(ttl);
@@ -66,8 +70,8 @@ impl Claimant {
         let AcquireRequest { limit, process, .. } = self.config.ask;
         let process = process && self.adoption.is_none_or(|adoption| adoption.is_enough);
         let token = self.adoption.is_none().then_some(token);
-        // An adopter's renewal must not read as an announcement.
-        let record = if token.is_some() { self.record() } else { without_supersede(&self.record()) };
+        // Strip `--supersede` from an adopter's renewal, or the store would treat it as the announcement of a build.
+        let record = if token.is_some() { self.metadata() } else { without_supersede(&self.metadata()) };
         RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, number: token, record }
     }
 
@@ -89,7 +93,8 @@ impl Claimant {
         self.phase = Phase::InspectingLoss(loss);
     }
 
-    /// An error is not a loss: even a refused login may be a password rotation. The deadline decides.
+    /// Schedules a retry of a failed renewal. No error ends the lease before its deadline: even a refused login may be
+    /// only a password rotation.
     pub(super) fn on_renew_error(
         &mut self,
         sent: BootInstant,

@@ -2,7 +2,7 @@
 
 use crate::store::{Recovery, StoreError, StoreResult};
 
-/// What is known of the requests so far.
+/// Tracks whether a claim's requests may have reached the store, or still may.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     has_requested: bool,
@@ -21,12 +21,13 @@ impl Requests {
         self.may_be_queued
     }
 
-    /// A request that failed may yet reach the store, and the tombstone must outlast it.
+    /// The ttl to send with a release: `ttl_ms` if the tombstone must outlast a failed request that may still arrive,
+    /// otherwise 0.
     pub(super) fn tombstone_ms(&self, ttl_ms: u64) -> u64 {
         if self.has_failed { ttl_ms } else { 0 }
     }
 
-    /// Takes the response to any request.
+    /// Notes whether a request of any kind has failed.
     pub(super) fn note_response<T>(&mut self, response: &StoreResult<T>) {
         self.has_failed |= response.is_err();
     }
@@ -39,23 +40,24 @@ impl Requests {
         self.may_be_queued = true;
     }
 
-    /// Takes what the store has reported along with the response to an acquire request.
+    /// Notes that the store may know the claim if it deferred the acquire request for a recovery grace.
     pub(super) fn note_recovery(&mut self, recovery: Option<Recovery>) {
         self.may_be_queued |= recovery == Some(Recovery::Grace);
     }
 
     pub(super) fn note_acquire_error(&mut self, error: &StoreError) {
-        // A cancelled request may have reached the store, and the command behind the cancel may be for another claim.
+        // A cancelled request may have reached the store too, even if it was cancelled for another claim's command.
         self.may_be_queued |=
             matches!(error, StoreError::Cancelled | StoreError::NotReplicated(_) | StoreError::Indeterminate(_));
     }
 
-    /// The interrupted request may have reached the store.
+    /// Notes that an interrupted request may have reached the store.
     pub(super) fn note_interruption(&mut self) {
         self.may_be_queued = self.has_requested;
     }
 
-    /// The requests so far were about an enclosing claim, and the next is the first for the claimant's own.
+    /// Resets the state after a failed adoption: the requests so far concerned the enclosing claim, not the claimant's
+    /// own.
     pub(super) fn start_over(&mut self) {
         self.has_requested = false;
         self.may_be_queued = false;

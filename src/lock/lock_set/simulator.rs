@@ -1,8 +1,8 @@
-//! Runs that claim several keys, each on its own store, using the real lock set, claimants and rule. Runs are
+//! Simulates runs that claim several keys, each on its own store, using the real lock set, claimants and rule. Runs are
 //! exclusive, shared or permits; some take their host's local level first; some adopt the claims of a run with another
 //! ttl, whose claim file is modelled. Messages are lost, stores freeze, runs are killed and claims are revoked.
 //!
-//! The laws: a running command holds every key of its set; no start exceeds a limit; tokens grow on every key; a
+//! The invariants: a running command holds every key of its set; no start exceeds a limit; tokens grow on every key; a
 //! command starts with over half its lease left; a set that loses a member before the start ends promptly; every set
 //! ends. Without faults, a run is at the server only while it holds its local level, and nothing is left behind.
 
@@ -21,7 +21,7 @@ use crate::timing;
 
 const KEYS: usize = 4;
 const HOSTS: usize = 2;
-/// The server's keys come first, then each host's local ones.
+/// The number of simulated stores, one per key: first the server's keys, then each host's local keys.
 const STORES: usize = KEYS * (1 + HOSTS);
 /// The limits that a world's runs pick from; 0 is shared.
 const MIXTURES: [&[u32]; 5] = [&[1], &[1, 1, 2, 3, 0, 0], &[2, 3], &[1, 0, 0], &[1, 2]];
@@ -64,7 +64,7 @@ enum Bug {
 /// The commands started, by kind.
 type Counts = BTreeMap<&'static str, u64>;
 
-/// One run.
+/// One simulated call of `rlock run`.
 struct Run {
     /// Each member's store and claimant; the first `first_level` are local.
     members: Vec<(usize, Claimant)>,
@@ -77,15 +77,15 @@ struct Run {
     granted_ttl: Duration,
     tokens: Vec<u64>,
     lock_set: LockSet,
-    /// Run by the grant.
+    /// The deadline of the run's lease; `None` until the set is granted.
     deadline: Option<BootInstant>,
     work_until: BootInstant,
-    /// Each member's own deadline; only the bugs use these.
+    /// Each member's own deadline; only the planted bugs use these.
     deadlines: Vec<BootInstant>,
     lost_at: Option<u64>,
     is_lost: bool,
     is_released: bool,
-    /// Ended or killed.
+    /// Whether the run has ended or was killed.
     is_over: bool,
 }
 
@@ -105,7 +105,7 @@ impl Run {
 }
 
 struct World {
-    /// Half of the worlds have faults.
+    /// Whether faults are injected, as they are for half of the seeds.
     has_faults: bool,
     random: Random,
     now_ms: u64,
@@ -127,7 +127,7 @@ fn deadline(sent: BootInstant, left: Duration, ttl: Duration) -> BootInstant {
     (sent + left.min(ttl)).before(timing::margin(ttl))
 }
 
-/// Returns the commands started, or the broken law.
+/// Simulates the world of `seed`. Returns the counts of started commands, or the violated invariant.
 fn play(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
     let mut random = Random::new(seed);
     let states = vec![State::default(); STORES];
@@ -146,7 +146,7 @@ fn play(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
     };
     for _ in 0..MAX_TURNS {
         if world.runs.len() >= RUNS && world.runs.iter().all(|run| run.is_over) {
-            // If messages are lost, a claim that could not be released expires with its lease.
+            // Leftover claims are an error only without faults: a claim whose release was lost just expires.
             let left = world.states.iter().find(|state| !state.holders.is_empty() || !state.queue.is_empty());
             return match left {
                 Some(state) if !has_faults => Err(format!("{state:?} remains")),
@@ -190,7 +190,7 @@ impl World {
         Ok(())
     }
 
-    /// A run's keys. A nested run takes no new key out of order, which could deadlock.
+    /// Picks a run's keys. A nested run takes no new key out of order, which could deadlock.
     fn keys(&mut self, outer: Option<usize>) -> Vec<usize> {
         let held = |key: &usize| outer.is_some_and(|outer| self.runs[outer].claim(*key).is_some());
         let allowed: Vec<_> = (0..KEYS).filter(|key| held(key) || Some(*key) > (0..KEYS).rfind(held)).collect();
@@ -384,7 +384,8 @@ impl World {
         Ok(())
     }
 
-    /// Checks limits and tokens by the commands alone, and counts the start.
+    /// Checks a starting command against the limits and tokens of the other commands, not the stores, and counts the
+    /// start.
     fn check_start(&mut self, one: usize) -> Result<(), String> {
         let now = at(self.now_ms);
         let run = &self.runs[one];

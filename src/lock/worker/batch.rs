@@ -22,7 +22,8 @@ pub(super) fn of(sends: &[(usize, Request, BootInstant)], now: BootInstant) -> O
 }
 
 impl StoreWorker {
-    /// Returns whether the next requests may go together. If so, renewals that are nearly due join one that is.
+    /// Returns whether the next requests may be batched. If so and a renewal is due, brings nearly due renewals
+    /// forward.
     pub(super) fn prepare_batch(&mut self, now: BootInstant, connection: &ConnectionState) -> bool {
         let is_batching = self.claims.len() > 1 && self.may_batch && connection.is_up && self.store.batches().is_some();
         if is_batching && self.claims.iter().any(|claim| claim.claimant.is_renewal_due(now)) {

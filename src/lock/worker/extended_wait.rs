@@ -1,4 +1,4 @@
-//! Lets the worker's requests outlast their tries, and tells the main thread meanwhile.
+//! Keeps the worker waiting for a reply after its try has timed out, and reports the delay to the main thread.
 
 use super::{StoreWorker, WorkerMessage};
 use crate::clock::BootInstant;
@@ -7,20 +7,20 @@ use crate::net::extended_wait::{ExtendedWait, WaitLimits};
 use crate::store::StoreError;
 
 impl StoreWorker {
-    /// The patience for an `request_kind` of the claims at these indices. Each of them must have some.
+    /// Builds the extended wait for a request of the claims at `indices`; `None` unless each of these claims allows it.
     pub(super) fn extended_wait(&self, request_kind: RequestKind, indices: &[usize]) -> Option<ExtendedWait> {
         let now = BootInstant::now();
         let connection = self.store.connection();
         let each = indices
             .iter()
             .map(|at| Some((*at, self.claims[*at].claimant.extended_wait(request_kind, now, &connection)?)));
-        let (at, (terms, overdue)) =
-            each.collect::<Option<Vec<_>>>()?.into_iter().min_by_key(|(_, (terms, _))| terms.until)?;
+        let (at, (limits, overdue)) =
+            each.collect::<Option<Vec<_>>>()?.into_iter().min_by_key(|(_, (limits, _))| limits.until)?;
         let own = &self.claims[at];
         let others = self.claims.iter().filter(|claim| claim.member != own.member);
         let holders: Vec<_> =
             others.filter_map(|claim| Some((&claim.key, claim.claimant.yields_until(&own.claimant)?))).collect();
-        let until = holders.iter().map(|(_, until)| *until).fold(terms.until, BootInstant::min);
+        let until = holders.iter().map(|(_, until)| *until).fold(limits.until, BootInstant::min);
         let keys: Vec<_> = holders.iter().map(|(key, _)| *key).chain([&own.key]).collect();
         let scout = self.store.scout(&keys)?;
 
@@ -32,6 +32,6 @@ impl StoreWorker {
                 _ => WorkerMessage::Event { member, event: overdue.event(error), detail: None },
             });
         };
-        Some(ExtendedWait::new(self.store.name(), WaitLimits { until, ..terms }, scout, Box::new(report)))
+        Some(ExtendedWait::new(self.store.name(), WaitLimits { until, ..limits }, scout, Box::new(report)))
     }
 }
