@@ -1,6 +1,6 @@
 //! What a store remembers for `--once`: a record for each key and ID. No clock, no I/O.
 //!
-//! A store reads a record, or is *offered* a new one. It then keeps whichever ranks higher, and returns that. A repeated
+//! A store reads a record, or is *offered* a new one. It keeps whichever ranks higher, and returns that. A repeated
 //! or delayed offer therefore undoes nothing, and the servers of a quorum converge.
 //! `once/attempt.rs` decides what to offer, and `store/redis/lua/once.lua` does on Redis what this file does locally.
 
@@ -30,21 +30,21 @@ pub(crate) const LONGEST_ID: usize = 256;
 pub(crate) const KEPT_FOR: Duration = Duration::from_secs(400 * 24 * 3600);
 /// How many of a key's latest records are kept.
 pub(crate) const KEPT_RECORDS: usize = 1000;
-/// How many more may pile up, so that only one write in this many has to sort them.
+/// How many records may accumulate beyond [`KEPT_RECORDS`], so that only one write in this many has to trim them.
 pub(crate) const SPARE_RECORDS: usize = 100;
 /// The version of a record's format.
 const FORMAT: u8 = 1;
 
-/// What a run is to do only once.
+/// The settings of a run with `--once` or `--once-per`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Once {
-    /// Names the work.
+    /// The ID of the work that is to be done only once.
     pub id: String,
-    /// The least time for which the record is kept, however many others follow it.
+    /// The minimum time to keep the ID's record, however many newer records there are.
     pub keep: Duration,
-    /// The most starts; `None` for no limit.
+    /// The maximum number of starts (`--attempts`); `None` for no limit.
     pub attempts: Option<u32>,
-    /// Whether to disregard what is on record.
+    /// Whether to ignore earlier attempts and successes (`--again`).
     pub again: bool,
 }
 
@@ -53,25 +53,27 @@ pub struct Once {
 pub struct OnceRecord {
     /// The version of the format.
     pub rlock: u8,
-    /// The ID.
+    /// The ID of the work, followed by the job's name and keys where they are needed.
     pub id: String,
-    /// How often `--again` has started the ID afresh.
+    /// How many times `--again` has reset the ID.
     pub round: u32,
     /// Whether the latest attempt has succeeded.
     pub done: bool,
-    /// The number of starts in this round.
+    /// The number of starts since the last `--again`.
     pub attempts: u32,
     /// The claim of the latest attempt.
     pub claim: ClaimId,
-    /// The name of its host.
+    /// The host of the latest attempt.
     pub host: String,
-    /// When the record was written, in milliseconds since 1970 on the store's clock. The store fills in a 0.
+    /// When the record was written, in milliseconds since 1970 on the store's clock. The store replaces 0 with its
+    /// current time.
     pub at_ms: u64,
-    /// As [`Once::keep`].
+    /// The minimum time to keep the record, from [`Once::keep`].
     pub keep_ms: u64,
 }
 
-/// A record, and what this release adds to it. 0.2.0 reads past that, and drops it where it rewrites a record.
+/// A [`OnceRecord`] with a note that identifies its job. 0.2.0 ignores the note, and drops it when it rewrites a
+/// record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JobRecord {
     #[serde(flatten)]
@@ -100,37 +102,38 @@ impl JobRecord {
         serde_json::from_str(text).ok().filter(|record: &Self| record.rlock == FORMAT)
     }
 
-    /// One line of JSON.
+    /// Serializes the record as one line of JSON.
     pub(crate) fn to_json(&self) -> String {
-        // Only a map whose keys are not strings could fail.
+        // Serialization cannot fail, because all map keys are strings.
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// Every change raises the rank. A success that arrives after another attempt has begun comes too late: that one may
-    /// have spoilt its work.
+    /// The sort key that decides which of two records a store keeps. Every change raises it. A late success ranks below
+    /// a newer attempt, which may have spoilt its work.
     pub(crate) fn rank(&self) -> (u32, u32, bool) {
         (self.round, self.attempts, self.done)
     }
 
-    /// Whether a store that has `stored` takes this offer. It takes a repeated one, so that it is flushed again.
+    /// Whether this offered record replaces the `stored` record. A repeated offer does, so that it is flushed again.
     pub(crate) fn replaces(&self, stored: &Self) -> bool {
         let is_repeated = self.rank() == stored.rank() && self.claim == stored.claim;
-        // A copy has its time, and must replace the starts that it has overtaken elsewhere.
+        // Reject a start that is based on a stale read. The exception is a copy (`at_ms` is set), which must replace
+        // the unfinished starts that it has overtaken elsewhere.
         let is_outdated = self.has_missed(stored) && (stored.done || self.at_ms == 0);
         is_repeated || self.rank() > stored.rank() && !is_outdated
     }
 
-    /// Whether this is a start that was decided on without knowing of `other`.
+    /// Whether this record is a start that was based on an older record than `other`.
     pub(crate) fn has_missed(&self, other: &Self) -> bool {
         !self.done && self.job.as_ref().is_some_and(|job| other.rank() > job.after)
     }
 
-    /// The claim that its attempt has adopted.
+    /// The enclosing claim that the record's attempt adopted, if any.
     pub(crate) fn adopted(&self) -> Option<ClaimId> {
         self.job.as_ref()?.under
     }
 
-    /// When its period ends, if `--once-per` has made it. Up to 0.3.0 only the ID has the length.
+    /// When the record's `--once-per` period ends. Up to 0.3.0 the end is not stored, so it is derived from the ID.
     pub(crate) fn period_ends_ms(&self) -> Option<u64> {
         let job = self.job.as_ref()?;
         job.ends_ms.or_else(|| {
@@ -139,7 +142,7 @@ impl JobRecord {
         })
     }
 
-    /// The offer as a store keeps it at `now_ms`.
+    /// Returns a copy whose timestamp is `now_ms`, unless the record already has a timestamp.
     pub(crate) fn dated(&self, now_ms: u64) -> Self {
         let mut dated = self.clone();
         if dated.at_ms == 0 {
@@ -149,7 +152,8 @@ impl JobRecord {
     }
 }
 
-/// The record of each job and ID, oldest first. A job that has taken back the common record has an old one apart.
+/// Returns the highest-ranking record of each job and ID, oldest first, without warning records. A job can have both
+/// the common record and an outdated separate record.
 pub(crate) fn current(mut records: Vec<JobRecord>) -> Vec<JobRecord> {
     let identity = |record: &JobRecord| {
         let stored = StoredId::parse(&record.id);
@@ -163,14 +167,14 @@ pub(crate) fn current(mut records: Vec<JobRecord>) -> Vec<JobRecord> {
     current
 }
 
-/// Bounds the `records` of a key, which are in the order of their writing.
+/// Drops the oldest of a key's `records` if there are too many. They must be sorted oldest first.
 pub(crate) fn trim(records: &mut Vec<JobRecord>, now_ms: u64) {
     if records.len() > KEPT_RECORDS + SPARE_RECORDS {
         keep_latest(records, KEPT_RECORDS, now_ms);
     }
 }
 
-/// Keeps the last `count` records, and those whose time to be kept is not over.
+/// Keeps the last `count` records, and older records whose `keep_ms` has not yet passed.
 pub(crate) fn keep_latest(records: &mut Vec<JobRecord>, count: usize, now_ms: u64) {
     let latest = records.split_off(records.len().saturating_sub(count));
     records.retain(|record| record.at_ms.saturating_add(record.keep_ms) > now_ms);

@@ -1,8 +1,11 @@
 //! Decides whether a run with `--once` may start, and what it records.
 //!
 //! A job has a record on each of its keys. Jobs with other keys may share a key and an ID, and 0.2.0 knows only one
-//! record for them all. That *common* record belongs to the first of them that succeeds, and until then to the last that
-//! has started. The others' are kept *apart*, under an ID that names their keys.
+//! record for them all. That *common* record belongs to the first of them that succeeds, and until then to the last
+//! that has started. Each other job has a *separate* record, under an ID that names its keys.
+//!
+//! While the last of the `--attempts` is still running, a run waits for its result. It also waits if it cannot find out
+//! whether that attempt is running, for example without permission to inspect the key.
 
 mod ambiguities;
 mod edits;
@@ -10,7 +13,7 @@ mod edits;
 use std::collections::BTreeMap;
 
 use super::ambiguity::is_warning_record;
-use super::edit::Precedent;
+use super::edit::PriorRecord;
 use super::invocation::Invocation;
 use super::job::{JobNote, StoredId};
 use super::{FORMAT, JobRecord, Once, OnceRecord};
@@ -20,20 +23,20 @@ use crate::clock::ms;
 /// One run's attempt at an ID.
 #[derive(Debug)]
 pub(crate) struct Attempt {
-    /// Its ID is that of the common record.
+    /// The `--once` settings, with the stored ID of the common record as `id`.
     once: Once,
     note: JobNote,
     host: String,
     keys: Vec<KeyState>,
-    /// What is known of other attempts, by their claims.
+    /// Whether other attempts are still running, by their claim ids.
     others: BTreeMap<ClaimId, Presence>,
     invocation: Option<Invocation>,
-    /// Whether a scheduler has started the run, so that it says only new doubts.
+    /// Whether a scheduler started the run, in which case only new warnings are printed.
     is_tick: bool,
-    /// The marks that other runs had left when this one looked.
-    marks_found: BTreeMap<String, JobRecord>,
+    /// The warning records that existed when this run first read them, by stored ID.
+    warnings_found: BTreeMap<String, JobRecord>,
     has_listed: bool,
-    precedent: Option<Precedent>,
+    prior_record: Option<PriorRecord>,
 }
 
 #[derive(Debug)]
@@ -41,7 +44,7 @@ struct KeyState {
     /// The run's own claim, which names the attempt even if the run has adopted another.
     claim: ClaimId,
     adopted: Option<ClaimId>,
-    /// See [`JobNote::spelling`].
+    /// How the job spells this key. See [`JobNote::spelling`].
     spelling: Option<String>,
     /// The store's last answer for each stored ID.
     answers: BTreeMap<String, Option<JobRecord>>,
@@ -53,25 +56,25 @@ impl KeyState {
     }
 }
 
-/// Whether an attempt without a success still runs.
+/// Whether another attempt, which has stored no success, is still running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Presence {
     Over,
     Running,
-    /// This run is nested in it.
+    /// This run is nested inside the other attempt.
     Enclosing,
-    /// The login may not see the holders.
+    /// This login has no permission to list the key's holders.
     Unknown,
 }
 
-/// What has to be found out or stored, about one key.
+/// A read or write that an attempt needs on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
     Read(String),
     Offer(JobRecord),
-    /// All records.
+    /// List all records of the key.
     List,
-    /// The [`Presence`] of this record's attempt.
+    /// Find out whether this record's attempt is still running.
     Probe(JobRecord),
 }
 
@@ -85,20 +88,20 @@ impl Request {
     }
 }
 
-/// The next step. A number is the index of a key.
+/// The next step of an attempt. Each `usize` is the index of a key.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Ask(usize, Request),
     /// Request the lock or, under the lock, start the command.
     Proceed,
-    /// All depends on this attempt, which still runs.
+    /// Wait for the result of this record's attempt, which is still running.
     Await(usize, JobRecord),
-    /// The ID is done, or else has no attempts left.
+    /// Skip the command: the ID is done, or has no attempts left.
     Refuse(usize, JobRecord),
 }
 
 impl Attempt {
-    /// `claims` has, for each key, the run's own claim and the one that it has adopted.
+    /// Creates an attempt. For each key, `claims` yields the run's own claim and any claim that it has adopted.
     pub(crate) fn new(
         once: &Once,
         name: Option<&str>,
@@ -118,18 +121,18 @@ impl Attempt {
             others: BTreeMap::new(),
             invocation: None,
             is_tick: false,
-            marks_found: BTreeMap::new(),
+            warnings_found: BTreeMap::new(),
             has_listed: false,
-            precedent: None,
+            prior_record: None,
         }
     }
 
-    /// Has the attempt heed other schedules and the doubts of the `invocation`. If it `is_tick`, nobody watches it.
+    /// Adds the schedule and warnings of `invocation`. `is_tick` is whether a scheduler, not a person, started the run.
     pub(crate) fn on(self, invocation: Invocation, is_tick: bool) -> Self {
         Self { invocation: Some(invocation), is_tick, ..self }
     }
 
-    /// Has the record on each key say how the job writes that key.
+    /// Sets how the job spells each key, to be stored in that key's record.
     pub(crate) fn spelled(mut self, spellings: impl Iterator<Item = Option<String>>) -> Self {
         for (key, spelling) in self.keys.iter_mut().zip(spellings) {
             key.spelling = spelling;
@@ -137,24 +140,24 @@ impl Attempt {
         self
     }
 
-    /// Takes the store's answer to a read or an offer.
+    /// Handles the store's reply to a read or an offer on the key at `index`.
     pub(crate) fn on_record(&mut self, index: usize, id: String, record: Option<JobRecord>) {
         let answers = &mut self.keys[index].answers;
         if is_warning_record(&id) && !answers.contains_key(&id) {
-            self.marks_found.extend(record.clone().map(|found| (id.clone(), found)));
+            self.warnings_found.extend(record.clone().map(|found| (id.clone(), found)));
         }
         answers.insert(id, record);
     }
 
     pub(crate) fn on_presence(&mut self, claim: ClaimId, presence: Presence) {
         self.others.insert(claim, presence);
-        // It may have succeeded since its record was read.
+        // Read the records again: an attempt that has ended may have succeeded since the last read.
         if presence == Presence::Over {
             self.keys.iter_mut().for_each(|key| key.answers.clear());
         }
     }
 
-    /// After [`Step::Await`]: has the attempt probed again.
+    /// Forgets which attempts were running, so that they are probed again after [`Step::Await`].
     pub(crate) fn resume(&mut self) {
         self.others.retain(|_, presence| *presence == Presence::Over);
     }
@@ -175,12 +178,16 @@ impl Attempt {
                 Some(_) => return Step::Await(index, record.clone()),
             }
         }
-        refusal.map(|step| self.after_marks(step)).or_else(|| self.inherit_before_lock()).unwrap_or(Step::Proceed)
+        refusal
+            .map(|step| self.after_warning_records(step))
+            .or_else(|| self.inherit_before_lock())
+            .unwrap_or(Step::Proceed)
     }
 
-    /// Decides, and counts the start on each key that lacks a success.
+    /// Returns the next step once the lock is held: decides whether to run, and counts the start on each key that lacks
+    /// a success.
     pub(crate) fn under_lock(&self) -> Step {
-        let decided = self.next_read().or_else(|| self.beside_adopters()).or_else(|| self.refusal());
+        let decided = self.next_read().or_else(|| self.check_other_adopters()).or_else(|| self.refusal());
         let step = decided.or_else(|| self.inherit()).unwrap_or_else(|| {
             let is_settled = |key: &KeyState| {
                 self.record_on(key).is_some_and(|record| record.claim == key.claim || record.done && !self.once.again)
@@ -190,14 +197,15 @@ impl Attempt {
                 None => Step::Proceed,
             }
         });
-        self.after_marks(step)
+        self.after_warning_records(step)
     }
 
-    fn apart_id(&self, job: &JobNote) -> String {
+    fn separate_id(&self, job: &JobNote) -> String {
         StoredId { keys: Some(&job.keys), ..StoredId::parse(&self.once.id) }.to_string()
     }
 
-    /// `None` for a record of 0.2.0, which counts for every job.
+    /// Whether `record` belongs to a job with this run's keys. `None` for a record of 0.2.0, which counts for every
+    /// job.
     fn is_own(&self, record: &JobRecord) -> Option<bool> {
         Some(record.job.as_ref()?.keys == self.note.keys)
     }
@@ -207,28 +215,28 @@ impl Attempt {
             let id = match key.answers.get(&self.once.id) {
                 None => self.once.id.clone(),
                 Some(Some(common)) if self.is_own(common) == Some(true) => return None,
-                Some(_) => self.apart_id(&self.note),
+                Some(_) => self.separate_id(&self.note),
             };
             (!key.answers.contains_key(&id)).then_some(Step::Ask(index, Request::Read(id)))
         })
     }
 
-    /// This job's record.
+    /// This job's record on `key`: the common or the separate record, whichever ranks higher.
     fn record_on<'a>(&self, key: &'a KeyState) -> Option<&'a JobRecord> {
         let common = key.record(&self.once.id).filter(|common| self.is_own(common) != Some(false));
-        key.record(&self.apart_id(&self.note)).into_iter().chain(common).max_by_key(|record| record.rank())
+        key.record(&self.separate_id(&self.note)).into_iter().chain(common).max_by_key(|record| record.rank())
     }
 
     fn records(&self) -> impl Iterator<Item = (usize, &JobRecord)> {
         self.keys.iter().enumerate().filter_map(|(index, key)| Some((index, self.record_on(key)?)))
     }
 
-    /// The records of this very attempt.
+    /// The records that this attempt has written, with the indices of their keys.
     fn started(&self) -> impl Iterator<Item = (usize, &JobRecord)> {
         self.records().filter(|(index, record)| record.claim == self.keys[*index].claim)
     }
 
-    /// The ID is done if every key says so, and out of attempts if every other key says so.
+    /// Returns [`Step::Refuse`] if, on every key, the ID is done or has no attempts left.
     fn refusal(&self) -> Option<Step> {
         if self.once.again || self.records().count() < self.keys.len() || self.started().next().is_some() {
             return None;
@@ -238,9 +246,9 @@ impl Attempt {
         (record.done || is_used_up).then(|| Step::Refuse(index, record.clone()))
     }
 
-    /// The lock does not exclude other users of an adopted claim. The run is part of an attempt around it, and waits
-    /// for one beside it.
-    fn beside_adopters(&self) -> Option<Step> {
+    /// Checks for other attempts under the same adopted claim, which the lock does not exclude. The run joins an
+    /// enclosing attempt, and waits for a concurrent attempt.
+    fn check_other_adopters(&self) -> Option<Step> {
         for (index, key) in self.keys.iter().enumerate().filter(|(_, key)| key.adopted.is_some()) {
             let own = self.record_on(key);
             let is_done = own.is_some_and(|record| record.done) && !self.once.again;
@@ -257,7 +265,7 @@ impl Attempt {
         None
     }
 
-    /// The next offer towards a start on `key`.
+    /// The next record to offer in order to count a start on `key`.
     fn start(&self, key: &KeyState) -> JobRecord {
         let earlier = self.record_on(key);
         let (round, attempts) = match earlier {
@@ -277,10 +285,10 @@ impl Attempt {
             keep_ms: ms(self.once.keep),
         };
         if let Some(others) = key.record(&self.once.id).filter(|common| Some(*common) != earlier) {
-            // Outranking it also tells the two apart once 0.2.0 has dropped their notes.
+            // Outrank the other job's record. The round also distinguishes the two if 0.2.0 drops their job notes.
             record.round = round.max(others.round.saturating_add(1));
             if others.done {
-                record.id = self.apart_id(&self.note);
+                record.id = self.separate_id(&self.note);
             } else if let Some(copy) = self.missing_copy(key, others) {
                 return copy;
             }
@@ -292,29 +300,33 @@ impl Attempt {
         }
     }
 
-    /// Another job's attempts must be kept apart before this one takes the `common` record.
+    /// Returns the separate copy of another job's `common` record, if it must still be saved before this job overwrites
+    /// the original.
     fn missing_copy(&self, key: &KeyState, common: &JobRecord) -> Option<JobRecord> {
         let mut copy = common.clone();
-        copy.record.id = self.apart_id(common.job.as_ref()?);
-        // It replaces whatever that job had there before.
+        copy.record.id = self.separate_id(common.job.as_ref()?);
+        // Let the copy replace any older separate record of the other job.
         copy.job.as_mut()?.after = common.rank();
         let is_kept = key.record(&copy.id).is_some_and(|kept| kept.rank() >= copy.rank());
         (!is_kept).then_some(copy)
     }
 
-    /// Which start this is, from 1. `None` if the run is part of an enclosing run's attempt, or was not admitted.
+    /// The number of this attempt, from 1. `None` if the run is part of an enclosing run's attempt, or was not
+    /// admitted.
     pub(crate) fn number(&self) -> Option<u32> {
         self.started().map(|(_, record)| record.attempts).min()
     }
 
-    /// The next offer after the command has succeeded; `None` once all are made.
+    /// The next success record to offer after the command has succeeded, with its key's index; `None` once all are
+    /// written.
     pub(crate) fn success(&self) -> Option<(usize, JobRecord)> {
         let (index, started) = self.started().find(|(_, record)| !record.done)?;
         let record = OnceRecord { done: true, at_ms: 0, ..started.record.clone() };
         Some((index, JobRecord { record, job: started.job.clone() }))
     }
 
-    /// Once those offers are made: whether another attempt has begun meanwhile, and has not succeeded.
+    /// Whether a newer attempt that has not succeeded kept this success from being stored. Call it after offering the
+    /// successes.
     pub(crate) fn is_overtaken(&self) -> bool {
         self.records().filter(|(_, record)| record.done).count() < self.keys.len()
     }

@@ -1,4 +1,4 @@
-//! What the records of a job under another schedule mean for the present period. No clock, no I/O.
+//! Decides whether a job's records under another schedule count for the current period. No clock, no I/O.
 //!
 //! At its first run, an edited line of a crontab looks the same as a second line. So the run starts, whatever another
 //! schedule has done. The one exception: a new cron expression does not catch up a time before it was installed.
@@ -8,11 +8,11 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::JobRecord;
 use super::ambiguity::Ambiguity;
-use super::job::{JobNote, Likeness, StoredId};
+use super::job::{JobMatch, JobNote, StoredId};
 use super::period::{Interval, Period};
 use super::schedule::ON_TIME;
 
-/// A run's schedule, and its place in it.
+/// A run's `--once-per` schedule, with the current time and period.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Cadence {
     period: Period,
@@ -23,15 +23,15 @@ pub(crate) struct Cadence {
 
 /// The job's record under another schedule, for a period that is not over.
 #[derive(Clone, Debug)]
-pub(super) struct Precedent {
+pub(super) struct PriorRecord {
     pub(super) record: JobRecord,
-    /// Whether it stands for the present period. If not, the run may be a repeat.
+    /// Whether the record counts for the current period. If not, the run starts and may repeat the work.
     pub(super) counts: bool,
     pub(super) ambiguity: Ambiguity,
 }
 
 impl Cadence {
-    /// `None` beyond the calendar's range.
+    /// Finds the period that contains `now`; `None` beyond the calendar's range.
     pub(crate) fn new(period: Period, zone: TimeZone, now: Timestamp) -> Option<Self> {
         Some(Self { present: period.at(now, &zone)?, period, zone, now })
     }
@@ -55,43 +55,43 @@ impl Cadence {
         (checksum.is_none() || checksum == self.checksum()) && self.period.has_id(period_id(record))
     }
 
-    /// Searches a key's `records`, and finds nothing unless this schedule is new to the job. `note` and `name` describe
-    /// the job, and `most_attempts` is the run's `--attempts`.
-    pub(super) fn precedent(
+    /// Finds the job's record under another schedule among a key's `records`; `None` unless this schedule is new to the
+    /// job. `note` and `name` identify the job, and `most_attempts` is the run's `--attempts`.
+    pub(super) fn prior_record(
         &self,
         records: &[JobRecord],
         (note, name): (&JobNote, Option<&str>),
         most_attempts: Option<u32>,
-    ) -> Option<Precedent> {
+    ) -> Option<PriorRecord> {
         let has_keys = |record: &&JobRecord| record.job.as_ref().is_none_or(|job| job.keys == note.keys);
         let of_job = records.iter().filter(|record| StoredId::parse(&record.id).name == name).filter(has_keys);
         if of_job.clone().any(|record| self.has_written(record)) {
             return None;
         }
-        // A success without an attempt is a copy from another schedule.
+        // Ignore successes with zero attempts, which are copies from another schedule.
         let has_succeeded = |record: &JobRecord| record.done && record.attempts > 0;
         let is_used_up = |record: &JobRecord| most_attempts.is_some_and(|most| record.attempts >= most);
         let record = of_job
-            .filter(|record| note.likeness(record) == Likeness::Same && self.is_current(record))
+            .filter(|record| note.match_record(record) == JobMatch::Same && self.is_current(record))
             .filter(|record| has_succeeded(record) || is_used_up(record))
             .max_by_key(|record| record.done)?;
         let other_id = period_id(record).to_owned();
         if self.is_late_for_cron() {
             let next = self.zone.to_datetime(self.present.end);
-            return Some(Precedent {
+            return Some(PriorRecord {
                 record: record.clone(),
                 counts: true,
                 ambiguity: Ambiguity::Counted { other_id, next },
             });
         }
-        record.done.then(|| Precedent {
+        record.done.then(|| PriorRecord {
             record: record.clone(),
             counts: false,
             ambiguity: Ambiguity::NotCounted(other_id),
         })
     }
 
-    /// Whether the record's period is not over.
+    /// Whether the record's period contains the current time.
     fn is_current(&self, record: &JobRecord) -> bool {
         Interval::named(period_id(record), &self.zone).is_some_and(|it| (it.start..it.end).contains(&self.now))
     }

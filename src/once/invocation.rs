@@ -1,4 +1,4 @@
-//! The circumstances of a run with `--once`: its time, its schedule, and the doubts that its options raise.
+//! The context of a run with `--once`: its start time, its schedule, and the warnings about its options.
 
 use std::cell::LazyCell;
 
@@ -10,7 +10,8 @@ use super::edit::Cadence;
 use super::job::{JobNote, checksum};
 use super::period::Interval;
 
-/// How `date` commonly writes the time into a command line. A form comes before those that are part of it.
+/// Common `date` formats for timestamps in a command line. Each format is listed before any format that is a part of
+/// it.
 const CLOCK_FORMS: [&str; 9] = ["%s", "%F", "%Y%m%d", "%T", "%H-%M-%S", "%H%M%S", "%R", "%H-%M", "%H%M"];
 /// How many seconds before rlock's start the shell may have read the clock.
 const LONGEST_LAUNCH_SECS: i64 = 2;
@@ -20,13 +21,13 @@ pub(crate) struct Invocation {
     /// The wall clock at rlock's start.
     pub(crate) now: Timestamp,
     pub(crate) zone: TimeZone,
-    /// With `--once-per`.
+    /// The schedule of `--once-per`; `None` with `--once`.
     pub(crate) cadence: Option<Cadence>,
     pub(crate) ambiguities: Vec<Ambiguity>,
 }
 
 impl JobNote {
-    /// Adds the time of the run, whose command line is `args`.
+    /// Adds the run's times and schedule, and the checksum of its command line `args` without timestamps.
     pub(crate) fn on(self, invocation: &Invocation, args: &[&[u8]]) -> Self {
         Self {
             timeless: invocation.timeless(args),
@@ -57,7 +58,8 @@ impl Invocation {
         self.now.as_millisecond().try_into().unwrap_or_default()
     }
 
-    /// The words of a command line, with a NUL for each reading of the clock; `None` if they have none.
+    /// Returns `args` with each occurrence of the current date or time replaced by NUL; `None` if there is no
+    /// occurrence.
     fn without_clock(&self, args: &[&[u8]]) -> Option<Vec<String>> {
         let given: Vec<String> = args.iter().map(|arg| String::from_utf8_lossy(arg).into()).collect();
         let instants =

@@ -1,4 +1,4 @@
-//! What tells one job from another: its keys, its name, and as a hint its command.
+//! The identity of a job: its keys, its name and, as a hint, its command.
 
 use std::fmt;
 
@@ -12,9 +12,9 @@ use crate::text::{cut, shown};
 
 /// The longest `--name`, and the most that is kept of a program's name, in bytes.
 pub(crate) const LONGEST_NAME: usize = 64;
-/// The version of a note. A later one may only add members.
+/// The format version of a [`JobNote`]. Later versions may only add fields.
 const FORMAT: u8 = 1;
-/// Each begins with a tab, which no ID or name has.
+/// The separators in a stored ID. Each begins with a tab, which no ID or name can contain.
 const BEFORE_NAME: &str = "\tname=";
 const BEFORE_KEYS: &str = "\tkeys=";
 
@@ -23,19 +23,21 @@ const BEFORE_KEYS: &str = "\tkeys=";
 pub(crate) struct StoredId<'a> {
     pub(crate) id: &'a str,
     pub(crate) name: Option<&'a str>,
-    /// [`JobNote::keys`], if the record is kept apart from that of a job with other keys.
+    /// The digest of the job's keys, if the record is stored separately from that of a job with other keys.
     pub(crate) keys: Option<&'a str>,
 }
 
 impl<'a> StoredId<'a> {
     pub(crate) fn parse(text: &'a str) -> Self {
-        let split = |text: &'a str, mark| text.split_once(mark).map_or((text, None), |(rest, part)| (rest, Some(part)));
+        let split = |text: &'a str, separator| {
+            text.split_once(separator).map_or((text, None), |(rest, part)| (rest, Some(part)))
+        };
         let (rest, keys) = split(text, BEFORE_KEYS);
         let (id, name) = split(rest, BEFORE_NAME);
         Self { id, name, keys }
     }
 
-    /// For people: `v7`, or `v7 of prune`.
+    /// Formats the ID for messages: `v7`, or `v7 of prune`.
     pub(crate) fn shown(self) -> String {
         let name = self.name.map(|name| format!(" of {}", shown(name, LONGEST_NAME)));
         shown(self.id, LONGEST_ID) + &name.unwrap_or_default()
@@ -50,7 +52,7 @@ impl fmt::Display for StoredId<'_> {
     }
 }
 
-/// What a record says of the job and the attempt that made it.
+/// The part of a record that describes the job and the attempt that wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JobNote {
     pub(super) v: u8,
@@ -59,26 +61,27 @@ pub(crate) struct JobNote {
     pub(crate) key_count: usize,
     /// The program's name.
     pub(crate) cmd: String,
-    /// A checksum of its path and arguments, short because they may be secret.
+    /// A checksum of the program's path and arguments, short because they may be secret.
     pub(super) args: u16,
-    /// The rank of the record that the attempt has found in this place.
+    /// The rank of the record that the attempt read under this ID before writing. It lets the store reject a stale
+    /// start.
     pub(crate) after: (u32, u32, bool),
-    /// The claim that it has adopted.
+    /// The enclosing claim that the attempt adopted, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) under: Option<ClaimId>,
-    /// When its period begins, in milliseconds since 1970.
+    /// When the `--once-per` period begins, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) begins_ms: Option<u64>,
-    /// When that ends.
+    /// When the `--once-per` period ends, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ends_ms: Option<u64>,
-    /// When the run began in it, by the clock that chose the period. Only 0.4.0 reads it.
+    /// When the run began, by the clock that chose the period. Only 0.4.0 reads it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) began_ms: Option<u64>,
-    /// Like `args` without the date and the time, if the command line has them.
+    /// The checksum of the command line without the current date and time, if it contains them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) timeless: Option<u16>,
-    /// A checksum of its cron expression.
+    /// A checksum of the job's cron expression.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) schedule: Option<u16>,
     /// How the job writes this record's key, on a store that accepts several spellings.
@@ -86,17 +89,17 @@ pub(crate) struct JobNote {
     pub(crate) spelling: Option<String>,
 }
 
-/// Whether a record is that of the same job.
+/// Whether a record belongs to the same job as a run.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Likeness {
+pub(super) enum JobMatch {
     Same,
-    /// It has other arguments, or 0.2.0 has written it.
+    /// The record has the same program but other arguments, or 0.2.0 wrote it.
     Unsure,
     Other,
 }
 
 impl JobNote {
-    /// `keys` are sorted.
+    /// Creates the note of a job. `keys` must be sorted.
     pub(crate) fn new(keys: &[Key], cmd: &str, args: &[&[u8]], begins_ms: Option<u64>) -> Self {
         Self {
             v: FORMAT,
@@ -115,22 +118,22 @@ impl JobNote {
         }
     }
 
-    /// A name says which job it is, whatever the command.
-    pub(super) fn likeness(&self, record: &JobRecord) -> Likeness {
-        let Some(other) = &record.job else { return Likeness::Unsure };
+    /// Compares this job with the job that wrote `record`. For a job with a `--name`, the command is ignored.
+    pub(super) fn match_record(&self, record: &JobRecord) -> JobMatch {
+        let Some(other) = &record.job else { return JobMatch::Unsure };
         let is_named = StoredId::parse(&record.id).name.is_some();
         let has_same_args = other.args == self.args || other.timeless.is_some() && other.timeless == self.timeless;
         if other.keys != self.keys || !is_named && other.cmd != self.cmd {
-            Likeness::Other
+            JobMatch::Other
         } else if is_named || has_same_args {
-            Likeness::Same
+            JobMatch::Same
         } else {
-            Likeness::Unsure
+            JobMatch::Unsure
         }
     }
 }
 
-/// [`JobNote::keys`] for these sorted keys.
+/// The hexadecimal digest of the sorted `keys`, as stored in [`JobNote::keys`].
 pub(crate) fn keys_digest<'a>(keys: impl IntoIterator<Item = &'a Key>) -> String {
     format!("{:016x}", u64::from_be_bytes(digest(keys.into_iter().map(|key| key.as_str().as_bytes()))))
 }
@@ -140,7 +143,7 @@ pub(super) fn checksum<'a>(words: impl Iterator<Item = &'a [u8]>) -> u16 {
     u16::from_be_bytes([high, low])
 }
 
-/// A NUL ends each word.
+/// The first 8 bytes of the SHA-256 of `words`, each terminated by a NUL.
 pub(crate) fn digest<'a>(words: impl Iterator<Item = &'a [u8]>) -> [u8; 8] {
     let mut context = Context::new(&SHA256);
     for word in words {

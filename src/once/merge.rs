@@ -1,17 +1,18 @@
-//! Adds the records of another store to those of a key. No clock, no I/O.
+//! Merges imported `--once` records into a key's records. No clock, no I/O.
 //!
-//! Two stores count rounds and attempts apart, so the rank alone would let three failures undo a success.
+//! Two stores count rounds and attempts independently, so the rank alone would let three failures undo a success.
 
 use std::collections::BTreeMap;
 
 use super::JobRecord;
 use super::job::StoredId;
 
-/// All records, oldest first. None that is `stored` falls in rank or changes its ID.
+/// Merges `imported` into `stored`, and returns all records, oldest first. No stored record falls in rank or changes
+/// its ID.
 pub(crate) fn merged(stored: &[JobRecord], imported: &[JobRecord]) -> Vec<JobRecord> {
     let mut by_id: BTreeMap<_, _> = stored.iter().map(|record| (record.id.clone(), record.clone())).collect();
     let mut imported = imported.to_vec();
-    // A common record comes before those that are kept apart from it.
+    // Sort by ID, so that a common record is merged before the separate records of the same ID.
     imported.sort_by(|a, b| a.id.cmp(&b.id));
     for mut new in imported {
         new.record.id = place_of(&new, &by_id);
@@ -22,7 +23,7 @@ pub(crate) fn merged(stored: &[JobRecord], imported: &[JobRecord]) -> Vec<JobRec
     all
 }
 
-/// The ID under which the record's job looks for it, as `attempt.rs` describes.
+/// The stored ID, common or separate, under which the record's job will look for it. See `attempt.rs`.
 fn place_of(record: &JobRecord, by_id: &BTreeMap<String, JobRecord>) -> String {
     let id = StoredId::parse(&record.id);
     let common = StoredId { keys: None, ..id }.to_string();
@@ -44,7 +45,7 @@ fn winner(old: &JobRecord, new: &JobRecord) -> JobRecord {
         (false, false) => new.rank() > old.rank(),
     };
     let mut winner = if is_new_better { new.clone() } else { old.clone() };
-    // On a quorum, a server that has missed the import must not outrank it.
+    // Never lower the rank: on a quorum, a server that missed the import must not outrank the merged record.
     (winner.record.round, winner.record.attempts, _) = winner.rank().max(old.rank());
     winner
 }

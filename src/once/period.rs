@@ -10,10 +10,10 @@ use super::KEPT_FOR;
 use super::schedule::Schedule;
 
 const DAY_SECS: u64 = 24 * 3600;
-/// By how much a scheduler may fire early, if it goes by another host's clock. In a short period, that is a sixtieth.
+/// How early a scheduler may fire if it follows another host's clock. Callers cap it at a sixtieth of the period.
 const EARLY: SignedDuration = SignedDuration::from_secs(5);
 
-/// A way to divide time.
+/// The value of `--once-per`: a rule that divides time into periods.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Period {
     /// A day of the local calendar.
@@ -28,7 +28,7 @@ pub(crate) enum Period {
     Cron(Box<Schedule>),
 }
 
-/// One period.
+/// One concrete period, with its ID and bounds.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Interval {
     pub(crate) id: String,
@@ -37,7 +37,7 @@ pub(crate) struct Interval {
 }
 
 impl Period {
-    /// The form in which a job's record has it: `day`, `10m` or `30 2 * * *`.
+    /// The period's stored form: `day`, `10m` or `30 2 * * *`.
     pub(crate) fn text(&self) -> String {
         match self {
             Self::Day => "day".into(),
@@ -48,7 +48,7 @@ impl Period {
         }
     }
 
-    /// Reads what [`Self::text`] has written.
+    /// Parses the output of [`Self::text`].
     pub(crate) fn from_text(text: &str) -> Option<Self> {
         if let Ok(length) = humantime::parse_duration(text) {
             return (Duration::from_secs(1)..=KEPT_FOR).contains(&length).then_some(Self::Fixed(length.as_secs()));
@@ -79,7 +79,7 @@ impl Period {
         }
     }
 
-    /// Whether one of its periods has this ID in some zone.
+    /// Whether this schedule can produce the period ID `id` in some time zone.
     pub(super) fn has_id(&self, id: &str) -> bool {
         let utc = TimeZone::UTC;
         Interval::named(id, &utc).is_some_and(|named| self.at(named.start, &utc).is_some_and(|own| own.id == named.id))
@@ -97,7 +97,7 @@ impl Period {
 }
 
 impl Interval {
-    /// The period that `id` names in `zone`. A local time that comes twice counts as the first.
+    /// The period that `id` names in `zone`. An ambiguous local time means its first occurrence.
     pub(super) fn named(id: &str, zone: &TimeZone) -> Option<Self> {
         let local = |id: String, start: DateTime, end: DateTime| {
             Some(Self { id, start: zone.to_timestamp(start).ok()?, end: zone.to_timestamp(end).ok()? })
@@ -131,17 +131,17 @@ impl Interval {
         self.length().as_mins() > 0 && self.end.duration_since(now) <= EARLY.min(self.length() / 60)
     }
 
-    /// Whether a whole period has passed by `now` on the clock of a `scheduler`, which has gone forward against that of
-    /// the period's `zone`. It then fires a second time in this period.
+    /// Whether the period is over at `now` by the clock of the `scheduler` zone, which has jumped forward relative to
+    /// the period's `zone`. The scheduler then fires a second time within this period.
     pub(crate) fn is_over_for(&self, scheduler: &TimeZone, zone: &TimeZone, now: Timestamp) -> bool {
         let ahead = |at| scheduler.to_offset(at).duration_since(zone.to_offset(at));
-        // A time that the change skips is fired just after it.
+        // Compare with the offset just before the period: cron fires a skipped time right after the clock change.
         let shift = ahead(now) - ahead(self.start - SignedDuration::from_secs(1));
         shift < self.length() && self.end.duration_since(now) <= shift
     }
 }
 
-/// The length in its largest whole unit, so that `60m` and `1h` give the same ID.
+/// Formats a duration in its largest whole unit, so that `60m` and `1h` give the same ID.
 fn length(secs: u64) -> String {
     let units = [(DAY_SECS, 'd'), (3600, 'h'), (60, 'm')];
     let (size, unit) = units.into_iter().find(|(size, _)| secs.is_multiple_of(*size)).unwrap_or((1, 's'));

@@ -1,7 +1,7 @@
-//! A cron expression as the bounds of periods.
+//! Divides time into periods by a cron expression.
 //!
-//! When the clocks change, its times are those of cronie and Debian's cron. A fixed time comes once, if need be just
-//! after the gap. If the minute or the hour begins with `*`, a time comes whenever the clock shows it.
+//! Clock changes are handled as in cronie and Debian's cron. A fixed time fires once, just after the gap if it was
+//! skipped. If the minute or the hour begins with `*`, a time fires whenever the clock shows it.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ const NICKNAMES: [(&str, &str); 7] = [
 pub(crate) struct Schedule(Cron);
 
 impl Schedule {
-    /// The error follows the expression, and has the way out.
+    /// Parses a cron expression. The error text is meant to follow the expression in a message, and suggests a fix.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let form = "give the minute, hour, day, month and weekday, as in '30 2 * * 1-5'";
         let text =
@@ -41,7 +41,7 @@ impl Schedule {
         let [minute, hour, day, _, weekday] = fields[..] else {
             return Err(format!("has {} fields; {form}", fields.len()));
         };
-        // Cron looks only at the first character of a field.
+        // Cron treats a field as a wildcard if its first character is `*`.
         let has_star = |fields: [&str; 2]| fields.iter().any(|field| field.starts_with('*'));
         let rule = if has_star([minute, hour]) { FixedTimeRule::NoWildcard } else { FixedTimeRule::All };
         let parser = CronParser::builder().fixed_time_rule(rule).dom_and_dow(has_star([day, weekday])).build();
@@ -52,17 +52,18 @@ impl Schedule {
         schedule.check_gaps().map(|()| schedule).map_err(Into::into)
     }
 
-    /// The five fields, with one blank between them.
+    /// The expression's five fields, separated by single spaces.
     pub(super) fn text(&self) -> String {
         self.0.as_str().split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
-    /// A checksum of its text, which is the same in every zone.
+    /// A checksum of the expression's text, which is the same in every time zone.
     pub(super) fn checksum(&self) -> u16 {
         checksum(self.0.as_str().split_whitespace().map(str::as_bytes))
     }
 
-    /// A record must outlast its period. Dates and weekdays repeat after 28 years.
+    /// Rejects an expression that never fires, or has a period longer than records are kept. It checks 28 years, after
+    /// which dates and weekdays repeat.
     fn check_gaps(&self) -> Result<(), &'static str> {
         let mut last = self.next(date(2001, 1, 1).into()).ok_or("never fires; give a day that its month has")?;
         while last.year() <= 2029 {

@@ -1,5 +1,5 @@
-//! Which doubts an attempt says. A scheduler's tick leaves a mark for each on the first key, and keeps silent if
-//! another has left it before.
+//! Decides which warnings an attempt prints. A scheduled run stores a warning record for each on its first key, and
+//! omits a warning that another run has already stored.
 
 use super::{Attempt, Request, Step};
 use crate::once::ambiguity::{Ambiguity, WarningRecord};
@@ -7,31 +7,31 @@ use crate::once::job::StoredId;
 use crate::once::{JobRecord, OnceRecord};
 
 impl Attempt {
-    /// What the run has to say if this record has `refused` it, or else when it starts.
+    /// The warnings to print. `refused` is the record that skips the run, or `None` if the command starts.
     pub(crate) fn ambiguities(&self, refused: Option<&JobRecord>) -> Vec<Ambiguity> {
         let is_new = |ambiguity: &Ambiguity| {
-            self.mark(ambiguity).is_none_or(|mark| {
-                let OnceRecord { id, claim, .. } = &mark.record.record;
-                let was_known = self.marks_found.get(id).is_some_and(|found| mark.is_known_from(found));
+            self.warning_record(ambiguity).is_none_or(|warning_record| {
+                let OnceRecord { id, claim, .. } = &warning_record.record.record;
+                let was_known = self.warnings_found.get(id).is_some_and(|found| warning_record.is_known_from(found));
                 !was_known && self.keys[0].record(id).is_none_or(|stored| stored.claim == *claim)
             })
         };
         self.all_ambiguities(refused).filter(is_new).collect()
     }
 
-    /// The store has failed to keep a mark. That is no reason to fail, or to keep silent.
+    /// Stops using warning records after the store has failed on one. The run continues, and prints all its warnings.
     pub(crate) fn forgo_marks(&mut self) {
         self.is_tick = false;
     }
 
-    /// The `last` step of a decision, once its doubts have their marks.
-    pub(super) fn after_marks(&self, last: Step) -> Step {
+    /// Returns the next read or write of a warning record, or the decision's `last` step once all are stored.
+    pub(super) fn after_warning_records(&self, last: Step) -> Step {
         let refused = match &last {
             Step::Refuse(_, record) => Some(record),
             Step::Proceed => None,
             Step::Ask(..) | Step::Await(..) => return last,
         };
-        let request = self.all_ambiguities(refused).filter_map(|ambiguity| self.mark(&ambiguity)).find_map(
+        let request = self.all_ambiguities(refused).filter_map(|ambiguity| self.warning_record(&ambiguity)).find_map(
             |WarningRecord { record, .. }| match self.keys[0].answers.get(&record.id) {
                 None => Some(Request::Read(record.record.id)),
                 Some(stored) if stored.as_ref().is_some_and(|stored| stored.rank() >= record.rank()) => None,
@@ -43,16 +43,17 @@ impl Attempt {
 
     fn all_ambiguities(&self, refused: Option<&JobRecord>) -> impl Iterator<Item = Ambiguity> {
         let is_refused = refused.is_some();
-        let precedent = self.precedent.as_ref().filter(|precedent| precedent.counts == is_refused);
+        let prior_record = self.prior_record.as_ref().filter(|prior_record| prior_record.counts == is_refused);
         let of_records =
-            [refused.and_then(|record| self.note.ambiguity(record)), precedent.map(|it| it.ambiguity.clone())];
+            [refused.and_then(|record| self.note.ambiguity(record)), prior_record.map(|it| it.ambiguity.clone())];
         let given = self.invocation.iter().flat_map(|invocation| &invocation.ambiguities);
         let given = given.filter(move |ambiguity| is_refused || matches!(ambiguity, Ambiguity::Setting(_)));
         of_records.into_iter().flatten().chain(given.cloned())
     }
 
-    /// `None` for a doubt that is said every time. `--again` is given by hand, and each ID of `--once` is new work.
-    fn mark(&self, ambiguity: &Ambiguity) -> Option<WarningRecord> {
+    /// The record that suppresses repeats of `ambiguity`; `None` if it is always printed, as for the manual `--again`.
+    /// All periods of `--once-per` share a record, but each ID of `--once` has its own.
+    fn warning_record(&self, ambiguity: &Ambiguity) -> Option<WarningRecord> {
         let invocation = self.invocation.as_ref().filter(|_| self.is_tick && *ambiguity != Ambiguity::OuterAgain)?;
         let StoredId { id, name, .. } = StoredId::parse(&self.once.id);
         let id = if invocation.cadence.is_some() { "" } else { id };

@@ -1,8 +1,8 @@
-//! An attempt's look at the job's other schedules.
+//! Looks for records that the job wrote under another schedule.
 //!
 //! A schedule without a record of this period or the previous one may be new, so it lists the records of the first key.
-//! A record that counts is copied to the ID of this period, so that later ticks, and earlier releases, find it with
-//! one read.
+//! A record that counts is copied to the ID of this period, so that later runs, and earlier releases, find it with one
+//! read.
 
 use super::{Attempt, KeyState, Request, Step};
 use crate::clock::ms;
@@ -15,29 +15,33 @@ impl Attempt {
         self.invocation.as_ref()?.cadence.as_ref().filter(|_| !self.once.again)
     }
 
-    /// Takes the store's answer to [`Request::List`].
+    /// Handles the store's reply to [`Request::List`].
     pub(crate) fn on_list(&mut self, records: Vec<JobRecord>) {
         let job = (&self.note, StoredId::parse(&self.once.id).name);
-        self.precedent = self.cadence().and_then(|it| it.precedent(&once::current(records), job, self.once.attempts));
+        self.prior_record =
+            self.cadence().and_then(|it| it.prior_record(&once::current(records), job, self.once.attempts));
         self.has_listed = true;
     }
 
-    /// Without the lock only a success is copied, because the last attempt of another schedule may still run.
+    /// Like [`Self::inherit`], but copies only a success: without the lock, another schedule's last attempt may still
+    /// be running.
     pub(super) fn inherit_before_lock(&self) -> Option<Step> {
-        self.inherit().filter(|_| self.precedent.as_ref().is_none_or(|precedent| precedent.record.done))
+        self.inherit().filter(|_| self.prior_record.as_ref().is_none_or(|prior_record| prior_record.record.done))
     }
 
-    /// The next step towards a copy of the record that counts, on each key that has no record.
+    /// The next request needed to copy another schedule's record, if it counts for this period, to each key without a
+    /// record.
     pub(super) fn inherit(&self) -> Option<Step> {
         if !self.has_listed {
             return self.list_if_new().map(|request| Step::Ask(0, request));
         }
-        let original = &self.precedent.as_ref().filter(|precedent| precedent.counts)?.record;
+        let original = &self.prior_record.as_ref().filter(|prior_record| prior_record.counts)?.record;
         let index = self.keys.iter().position(|key| self.record_on(key).is_none())?;
         Some(Step::Ask(index, Request::Offer(self.copy(original, &self.keys[index]))))
     }
 
-    /// A list may have 1,100 records, so one read first rules out the usual case.
+    /// Requests the key's records if the schedule may be new. A list may have 1,100 records, so the previous period's
+    /// record is read first.
     fn list_if_new(&self) -> Option<Request> {
         let cadence = self.cadence().filter(|_| self.records().next().is_none())?;
         let id = StoredId { id: &cadence.previous()?.id, ..StoredId::parse(&self.once.id) }.to_string();
@@ -52,7 +56,7 @@ impl Attempt {
     fn copy(&self, original: &JobRecord, key: &KeyState) -> JobRecord {
         let is_taken = key.record(&self.once.id).is_some();
         let record = OnceRecord {
-            id: if is_taken { self.apart_id(&self.note) } else { self.once.id.clone() },
+            id: if is_taken { self.separate_id(&self.note) } else { self.once.id.clone() },
             round: 0,
             attempts: if original.done { 0 } else { original.attempts },
             keep_ms: ms(self.once.keep),

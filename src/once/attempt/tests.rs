@@ -6,11 +6,11 @@ use proptest::prelude::*;
 use super::*;
 use crate::key::Key;
 
-/// The record of each key and stored ID.
+/// An in-memory store: the records by key and stored ID.
 #[derive(Default)]
 struct Store(BTreeMap<(char, String), JobRecord>);
 
-/// A run on the keys that its letters name.
+/// A run: its keys, one letter each, and its attempt.
 struct Run(Vec<char>, Attempt);
 
 fn run(keys: &str, claim: u128, attempts: Option<u32>) -> Run {
@@ -110,7 +110,7 @@ fn a_success_comes_too_late_once_another_attempt_has_begun() {
 }
 
 proptest! {
-    /// 0.2.0 skips a job if the common record of each key is done.
+    /// Also checks that a success reaches the common record of each key, which is all that 0.2.0 reads.
     #[test]
     fn each_job_has_its_own_attempts_and_the_last_release_sees_its_success(turns: [(u8, bool); 12]) {
         let mut store = Store::default();

@@ -38,8 +38,8 @@ fn a_week_at_the_turn_of_the_year_belongs_to_its_thursday() {
     }
 }
 
-/// The rules of London, Berlin, New York, Santiago and Havana (changes at midnight), Lord Howe (by half an hour),
-/// Chatham (at 02:45), Troll (by two hours) and Kathmandu.
+/// The time zone rules of London, Berlin, New York, Santiago and Havana (changes at midnight), Lord Howe (by half an
+/// hour), Chatham (at 02:45), Troll (by two hours) and Kathmandu.
 const ZONES: [&str; 9] = [
     "GMT0BST,M3.5.0/1,M10.5.0",
     "CET-1CEST,M3.5.0,M10.5.0/3",
@@ -106,7 +106,7 @@ fn for_two_years_a_new_id_begins_exactly_when_cron_fires() {
             let mut last: Option<Interval> = None;
             let is_near_change = |now| zone.to_offset(now - TICK * 200) != zone.to_offset(now + TICK * 200);
             for (now, fires) in ticks(&zone, *line).filter(|(now, fires)| *fires || is_near_change(*now)) {
-                // cron is a second or two late.
+                // Simulate cron starting the job a second or two late.
                 let interval = period.at(now + SignedDuration::from_millis(1500), &zone).unwrap();
                 let is_right = if fires {
                     let is_new = seen.insert(interval.id.clone());
@@ -137,18 +137,18 @@ fn for_two_years_no_run_of_a_scheduler_in_another_zone_is_lost_without_doubt() {
         for rule in ZONES {
             let scheduler = TimeZone::posix(rule).unwrap();
             let mut seen = BTreeSet::new();
-            let mut doubted = 0;
-            // A local time that comes twice is one time of the schedule.
+            let mut warned = 0;
+            // Count a local time that occurs twice only on its first occurrence.
             let is_first_pass = |now| scheduler.to_timestamp(scheduler.to_datetime(now)).unwrap() == now;
             for (now, _) in ticks(&scheduler, line).filter(|(now, fires)| *fires && is_first_pass(*now)) {
                 let interval = period.at(now, &TimeZone::UTC).unwrap();
-                let is_doubted = interval.is_over_for(&scheduler, &TimeZone::UTC, now);
+                let is_warned = interval.is_over_for(&scheduler, &TimeZone::UTC, now);
                 let is_new = seen.insert(interval.id);
-                assert!(is_new || is_doubted, "{rule} at {now}, {period:?}");
+                assert!(is_new || is_warned, "{rule} at {now}, {period:?}");
                 lost += u32::from(!is_new);
-                doubted += u32::from(is_doubted);
+                warned += u32::from(is_warned);
             }
-            assert!(doubted <= 2, "{rule}, {period:?}");
+            assert!(warned <= 2, "{rule}, {period:?}");
         }
         assert!(lost > 0, "{period:?} shows nothing");
     }

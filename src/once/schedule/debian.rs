@@ -15,7 +15,8 @@ const MONTHS: [&str; 12] = ["jan", "Feb", "MAR", "apr", "may", "jun", "jul", "au
 const WEEKDAYS: [&str; 7] = ["sun", "Mon", "TUE", "wed", "thu", "fri", "sat"];
 /// The lowest and the highest number of each field, and its names.
 const FIELDS: [(i8, i8, &[&str]); 5] = [(0, 59, &[]), (0, 23, &[]), (1, 31, &[]), (1, 12, &MONTHS), (0, 7, &WEEKDAYS)];
-/// Berlin, New York, Santiago (changes at midnight), Lord Howe (by half an hour) and Troll (by two hours).
+/// The time zone rules of Berlin, New York, Santiago (changes at midnight), Lord Howe (by half an hour) and Troll (by
+/// two hours).
 const ZONES: [&str; 5] = [
     "CET-1CEST,M3.5.0,M10.5.0/3",
     "EST5EDT,M3.2.0,M11.1.0",
@@ -65,7 +66,7 @@ fn fired(text: &str, zone: &TimeZone, first: Timestamp, minutes: i32) -> Vec<Tim
     (1..=minutes).map(|count| first + MINUTE * count).filter(fires).collect()
 }
 
-/// Each start of cron's must begin a period with a new ID, and no other period may begin.
+/// Asserts that a period with a new ID begins exactly when cron fires `text`.
 fn compare(text: &str, zone: &TimeZone, first: Timestamp, minutes: i32) {
     let schedule = Schedule::parse(text).unwrap();
     let (id, _, mut next) = schedule.around(first, zone).unwrap();
@@ -87,7 +88,7 @@ fn compare_when_clocks_change(text: &str, rule: &str) {
     }
 }
 
-/// Whatever Debian's cron takes for a field, except a range that runs backwards and so matches nothing.
+/// Generates any field that Debian's cron accepts, except a backwards range, which matches nothing.
 fn any_field((low, high, names): (i8, i8, &'static [&'static str])) -> impl Strategy<Value = String> {
     let part = (0..5_usize, low..=high, low..=high, select(&[1, 2, 3, 4, 7, 15, 90][..]), any::<bool>());
     let part = part.prop_map(move |(form, one, other, step, is_named)| {
