@@ -1,14 +1,16 @@
 //! The log of a key: its latest entries, and totals that outlast them. No clock, no I/O.
 //!
 //! A store writes an entry for each event of the locking rule. A client adds *notes*, `finished` and `condemned`, which
-//! travel with one of its operations. Several entries may tell of the end of one run, such as `lost` by the next holder
-//! and `finished` by the loser. Only the first keeps its `result`, unless a later one says that the command ended by
-//! itself.
+//! are sent with one of its operations. Several entries may report the end of one run, such as `lost` by the next
+//! holder and `finished` by the loser. Only the first keeps its `result`, unless a later one says that the command
+//! ended by itself.
 //!
-//! A *skip* is a run that neither started its command nor waited in vain. A frequent schedule makes far more skips than
-//! other runs, so their entries are *minor*, and have a bound of their own. The last failures are kept with the totals.
+//! A *skip* is a run that neither started its command nor timed out waiting. A frequent schedule makes far more skips
+//! than other runs, so their entries are *minor*, and have a bound of their own. The last failures are kept with the
+//! totals.
 //!
-//! A *step* is a run that has adopted the claim of an `acquire`. Its entry has no result: the claim counts, once.
+//! A *step* is a run that has adopted the claim of an `acquire`. Its entry has no result, since the whole claim counts
+//! as one run.
 
 mod dismissal;
 pub(crate) mod due;
@@ -37,17 +39,17 @@ use crate::exit::ExitKind;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The most entries that a log can be set to keep. At 1.5 KiB each, they fit in one reply of 16 MiB.
 pub const MOST_ENTRIES: usize = 10_000;
-/// The most minor entries that a log keeps.
+/// The most minor entries (those of skipped runs) that a log keeps.
 pub(crate) const MOST_MINOR_ENTRIES: usize = 500;
 /// How many of its last failures a log keeps, however many entries follow them.
 pub(crate) const KEPT_FAILURES: usize = 20;
-/// Of how many runs the totals keep the result, however old they are.
+/// The number of recent runs whose results the totals keep, regardless of age.
 pub(crate) const RECENT_RUNS: usize = 10;
-/// How long the totals outlive the last run, at least, if a success is expected or a failure awaits one.
+/// The minimum time that the totals are kept after the last run, if a success is expected or a failure is unresolved.
 pub(crate) const FAILURE_KEPT_FOR: Duration = DAY.saturating_mul(400);
 /// The outcome of a run that found its ID done.
 pub(crate) const ALREADY_DONE: &str = "already_done";
-/// The event of a step.
+/// The event name of a step: a run that has adopted the claim of an `acquire`.
 const STEP: &str = "step";
 /// The names of rlock's own fields in [`LogEntry::unknown`].
 const CAUSE: &str = "cause";
@@ -82,7 +84,7 @@ impl Retention {
     }
 }
 
-/// What an entry records.
+/// The kind of event in a log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogEvent {
@@ -104,7 +106,7 @@ pub enum LogEvent {
     Other(String),
 }
 
-/// What a run counts as.
+/// The result under which a run is counted in the totals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunResult {
@@ -130,13 +132,13 @@ pub enum RunResult {
 pub enum RunVerdict {
     /// `--once` found its ID done.
     AlreadyDone,
-    /// Any other run.
+    /// The stored result of a run that was not already done.
     #[serde(untagged)]
     Result(RunResult),
 }
 
 impl RunVerdict {
-    /// In the order in which the metrics list them.
+    /// All verdicts, in the order in which the metrics list them.
     pub(crate) const ALL: [Self; 7] = [
         Self::Result(RunResult::Succeeded),
         Self::Result(RunResult::Failed),
@@ -148,7 +150,7 @@ impl RunVerdict {
     ];
 }
 
-/// What the outcome and the exit code of a run leave unsaid.
+/// Why a run ended as it did, where its outcome and exit code do not show that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
@@ -165,54 +167,55 @@ pub enum Cause {
     Other,
 }
 
-/// A number of skips.
+/// Counts of skipped runs, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Skips {
-    /// Those that ended as busy.
+    /// Runs that were skipped because the key was busy.
     pub(crate) busy: u64,
-    /// Those that found their ID done.
+    /// Runs that were skipped because their `--once` ID was done.
     pub(crate) already_done: u64,
 }
 
-/// What came before a run. It tells a reader what has been cut off, and how many skips have followed.
+/// A snapshot of the totals just before a run. Readers use it to work out what was trimmed from the log, and how many
+/// skips followed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Earlier {
-    /// All skips until then.
+    /// The number of skips before this run.
     #[serde(flatten)]
     skips: Skips,
     /// When the previous run other than a skip ended; 0 if none is known.
     run_ms: u64,
 }
 
-/// One entry, in its stored form. Durations and times are milliseconds.
+/// One log entry, in its stored form. Durations and times are milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LogEntry {
-    /// When it was written, since 1970 on the store's clock. The store sets it.
+    /// When the entry was written, since 1970 on the store's clock. The store sets it.
     #[serde(skip_serializing_if = "is_default")]
     pub at_ms: u64,
-    /// What happened.
+    /// The kind of event.
     pub event: LogEvent,
-    /// The claim.
+    /// The claim that the entry is about.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<ClaimId>,
-    /// Its limit.
+    /// The most holders that the claim allows, itself included.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<Limit>,
-    /// The token of its grant.
+    /// The token of the claim's grant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
-    /// How long it held the key; `None` in a note means that it never did.
+    /// How long the claim held the key. In a client's note, `None` means that it never did.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held_ms: Option<u64>,
-    /// How long it waited.
+    /// How long the claim waited for the key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waited_ms: Option<u64>,
-    /// The record of its owner.
+    /// The claim's metadata, which describes its owner.
     pub record: String,
-    /// What the run counts as. The store removes it from a note if the run has been counted.
+    /// The result under which the run is counted. The store clears it if an earlier entry has counted the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<RunResult>,
     /// The outcome, as in the run's report.
@@ -224,10 +227,10 @@ pub struct LogEntry {
     /// How often the lease was renewed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub renewals: Option<u64>,
-    /// The record of whoever revoked the claim.
+    /// The metadata of the user who revoked the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// The reason that they gave.
+    /// The reason given for the revocation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The fields that were added after this type was released, and those of a newer rlock.
@@ -247,7 +250,7 @@ impl LogEntry {
         Self { event, id, limit, token, record: claim.record.clone(), ..Self::default() }
     }
 
-    /// The note of a run that ends with this outcome and exit code.
+    /// Creates the `finished` entry of a run that ends with this outcome and exit code.
     pub fn finished(outcome: ExitKind, code: u8) -> Self {
         let result = match outcome {
             ExitKind::Ok if code == 0 => RunResult::Succeeded,
@@ -267,7 +270,7 @@ impl LogEntry {
         self
     }
 
-    /// What the outcome and the code leave unsaid.
+    /// Why the run ended as it did, where its outcome and exit code do not show that.
     pub(crate) fn cause(&self) -> Option<Cause> {
         self.field(CAUSE)
     }
@@ -306,7 +309,7 @@ impl LogEntry {
         self.with_field(KILLED_LATE_MS, late_ms)
     }
 
-    /// The record of a `release` on another host than that of the `acquire`.
+    /// The metadata of the `release` call, if it ran on another host than the `acquire`.
     pub(crate) fn released_by(&self) -> Option<&str> {
         self.field(RELEASED_BY)
     }
@@ -324,7 +327,7 @@ impl LogEntry {
         self.with_field(STDERR, text)
     }
 
-    /// Where the run leaves its job in its timetable.
+    /// The job's position in its timetable after this run.
     fn due(&self) -> Option<Due> {
         self.field(DUE)
     }
@@ -333,7 +336,7 @@ impl LogEntry {
         self.with_field(DUE, due)
     }
 
-    /// What came before. The store sets it when it counts a run that was no skip.
+    /// The snapshot of the totals before this run. The store sets it on every counted run except skips.
     fn earlier(&self) -> Option<Earlier> {
         self.field(EARLIER)
     }
@@ -352,7 +355,7 @@ impl LogEntry {
             .collect()
     }
 
-    /// The note of a run, as that of a step.
+    /// Converts a run's entry into a step's entry, which has no result.
     pub(crate) fn into_step(self) -> Self {
         Self { event: LogEvent::Other(STEP.into()), result: None, ..self }
     }
@@ -361,28 +364,28 @@ impl LogEntry {
         matches!(&self.event, LogEvent::Other(name) if name == STEP)
     }
 
-    /// Whether it is about an `acquire` or a `hold`.
+    /// Whether the entry is about an `acquire` or a `hold`, which can be released but never succeed.
     fn cannot_succeed(&self) -> bool {
         metadata::is_acquire_or_hold(&self.record)
     }
 
-    /// Whether it tells of a command that ran to its end and exited with 0.
+    /// Whether the command ran to its end and exited with 0.
     pub(crate) fn has_run_well(&self) -> bool {
         self.outcome == Some(word(ExitKind::Ok)) && self.code == Some(0) && self.cause().is_none()
     }
 
-    /// Whether a stop signal has ended its command or its wait.
+    /// Whether a stop signal ended the run's command or its wait.
     pub(crate) fn was_told_to_stop(&self) -> bool {
         self.cause() == Some(Cause::Stopped) || self.outcome == Some(word(ExitKind::Interrupted))
     }
 
-    /// Whether both tell of the same end of a run. Two servers may have logged it at different times.
+    /// Whether both entries report the same end of a run. Ignores timestamps, which may differ between servers.
     pub(crate) fn is_same_end(&self, other: &Self) -> bool {
         (self.id, &self.event, self.result, &self.record) == (other.id, &other.event, other.result, &other.record)
             && (!self.is_step() || self.held_ms == other.held_ms)
     }
 
-    /// What the run counts as, if this entry counts it.
+    /// The run's result as users see it; `None` if this entry has no result.
     pub(crate) fn verdict(&self) -> Option<RunVerdict> {
         let result = self.result?;
         Some(if self.outcome.as_deref() == Some(ALREADY_DONE) {
@@ -392,12 +395,12 @@ impl LogEntry {
         })
     }
 
-    /// Whether it counts a skip.
+    /// Whether the entry is a skip: a busy run, unless its `--wait` timed out.
     pub(crate) fn is_skip(&self) -> bool {
         self.result == Some(RunResult::Busy) && self.cause() != Some(Cause::TimedOut)
     }
 
-    /// Whether it tells of a run or a step that should have done its work, and has not.
+    /// Whether the entry reports a run or step that failed, was lost or revoked, or timed out waiting.
     pub(crate) fn is_failure(&self) -> bool {
         match self.result {
             None => self.is_step() && !self.has_run_well(),
@@ -406,7 +409,7 @@ impl LogEntry {
         }
     }
 
-    /// Whether it is a skip, or may belong to one.
+    /// Whether the entry is a skip, or a grant or release that may belong to a skipped run.
     pub(crate) fn is_minor(&self) -> bool {
         let is_grant_or_release =
             matches!(self.event, LogEvent::Acquired | LogEvent::Released) && self.result.is_none();
@@ -420,7 +423,7 @@ impl LogEntry {
 
     /// Compact JSON, without the fields that are not set.
     pub fn to_json(&self) -> String {
-        // Only a map whose keys are not strings could fail.
+        // Serialization cannot fail, because all map keys are strings.
         serde_json::to_string(self).unwrap_or_default()
     }
 }
@@ -434,7 +437,7 @@ pub fn word(value: impl Serialize) -> String {
     json!(value).as_str().unwrap_or_default().to_owned()
 }
 
-/// Keeps the newest entries: so many of those that are *minor*, and so many of the others.
+/// Trims `entries` to the newest `most_minor` minor entries (those of skips) and the newest `most_major` others.
 pub(crate) fn keep_newest(entries: &mut Vec<LogEntry>, mut most_major: usize, mut most_minor: usize) {
     let mut kept = Vec::new();
     for entry in entries.drain(..).rev() {
@@ -452,7 +455,7 @@ pub(crate) fn keep_newest(entries: &mut Vec<LogEntry>, mut most_major: usize, mu
 pub struct History {
     /// The entries, oldest first.
     pub entries: Vec<LogEntry>,
-    /// The totals.
+    /// The totals of all runs, including runs whose entries were trimmed.
     pub totals: Totals,
     /// The store's clock, in milliseconds since 1970.
     pub now_ms: u64,
@@ -465,7 +468,7 @@ impl History {
         self.totals.count().saturating_sub(kept as u64)
     }
 
-    /// Adds the `losses` that no operation has logged yet, as the next one will.
+    /// Adds the expired leases in `losses` that are not logged yet, as the store's next operation will.
     pub(crate) fn add_losses(&mut self, mut losses: Vec<LogEntry>) {
         losses.sort_by_key(|loss| loss.at_ms);
         for loss in losses {

@@ -1,4 +1,4 @@
-//! The notes of `rlock retire`. A *retirement* ends all that a key expects, and all its failures. A *dismissal* ends
+//! The log entries of `rlock retire`. A *retirement* ends all of a key's expectations and failures. A *dismissal* ends
 //! only the jobs and failures that it lists; it is an event of its own, which earlier releases ignore.
 
 use serde::{Deserialize, Serialize};
@@ -10,21 +10,22 @@ use crate::claim::ClaimId;
 const RETIRED: &str = "retired";
 const DISMISSED: &str = "dismissed";
 
-/// What a note of `rlock retire` ends.
+/// The jobs and failures that a log entry of `rlock retire` clears.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Ends {
     pub(crate) jobs: Vec<Line>,
     /// The claims of the failed runs.
     pub(crate) failures: Vec<ClaimId>,
-    /// The runs that the user has seen as lost. A store that has yet to log such a loss does so before this note.
+    /// The runs that the user was shown as lost. The store logs any of these losses that it has not yet, before this
+    /// entry.
     pub(crate) lost: Vec<ClaimId>,
-    /// The value of `--host`, for `history`.
+    /// The value of `retire --host`, which `rlock history` shows.
     pub(crate) host: Option<String>,
 }
 
 impl LogEntry {
-    /// The note by which the owner of `record` retires a whole key. `id` is an unused claim.
+    /// Creates the entry that retires a whole key. `record` is the caller's metadata, and `id` an unused claim id.
     pub(crate) fn retirement(id: ClaimId, record: String) -> Self {
         Self { event: LogEvent::Other(RETIRED.into()), id: Some(id), record, ..Self::default() }
     }
@@ -50,7 +51,7 @@ impl LogEntry {
         self.with_field(ENDS, (!is_empty).then_some(ends))
     }
 
-    /// The losses that this note has seen, and that the `totals` have not counted.
+    /// The lost runs that this `retire` entry lists, but `totals` has not counted yet.
     pub(crate) fn uncounted_losses(&self, totals: &Totals) -> Vec<ClaimId> {
         self.ends().lost.into_iter().filter(|id| !totals.has_lost(*id)).collect()
     }

@@ -1,4 +1,4 @@
-//! Where a job stands in its timetable. Each scheduled run works that out.
+//! Tracks when a scheduled job is next due. Each scheduled run computes this and logs it.
 //!
 //! `store/redis/lua/jobs.lua` has the same rule.
 
@@ -6,50 +6,52 @@ use serde::{Deserialize, Serialize};
 
 use super::is_default;
 
-/// As a run notes it at its end, and as the totals keep it. Times are milliseconds since 1970.
+/// A job's position in its timetable, which a run logs at its end and the totals keep. Times are milliseconds since
+/// 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Due {
-    /// A checksum of the timetable, to tell an edit.
+    /// A checksum of the timetable, to detect edits.
     pub(super) timetable: u32,
     /// The scheduled time of the latest run.
     pub(super) period_ms: u64,
     /// The first scheduled time that has no success.
     pub(super) next_ms: u64,
-    /// The end of its period, if the last success has lasted beyond its own.
+    /// The end of the period that begins at `next_ms`. Set if the last success ran past the end of its own period.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) next_end_ms: Option<u64>,
     /// How long after `next_ms` the job is overdue, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) after_ms: Option<u64>,
-    /// Whether `--overdue-after` says so. The limit then also holds for a job that is running.
+    /// Whether `after_ms` comes from `--overdue-after`. If so, it also applies while the job is running.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) chosen: bool,
 }
 
 impl Due {
-    /// After the first run under this timetable. `is_done`: its period has a success.
+    /// Returns the state after the first run under this timetable. `is_done` is whether that run's period has a
+    /// success.
     pub(super) fn first(self, is_done: bool) -> Self {
         if is_done { self } else { Self { next_ms: self.period_ms, next_end_ms: None, ..self } }
     }
 
-    /// After a later run that has noted `new`.
+    /// Returns the state after a later run that logged `new`. `is_done` is whether that run's period has a success.
     pub(super) fn followed_by(self, new: Self, is_done: bool) -> Self {
         if self.timetable != new.timetable {
             return new.first(is_done);
         }
-        // A retry or a skip does not take back that the period has had a start on time.
+        // Keep the limit from a punctual start in the same period: a late retry or a skip must not clear it.
         let earlier_limit = self.after_ms.filter(|_| self.period_ms == new.period_ms);
         let Self { next_ms, next_end_ms, .. } = if is_done { new } else { self };
         Self { next_ms, next_end_ms, after_ms: new.after_ms.or(earlier_limit), ..new }
     }
 
-    /// With the same limit, once every period before `next_ms..end_ms` is done.
+    /// Advances to the period `next_ms..end_ms`, treating all earlier periods as done. The overdue limit stays.
     pub(super) fn moved_to(self, (next_ms, end_ms): (u64, u64)) -> Self {
         Self { next_ms, next_end_ms: Some(end_ms), ..self }
     }
 
-    /// The first scheduled time that a `success` has left without one.
+    /// The first scheduled time that was missed before `success`, if any.
     pub(super) fn missed_before(self, success: Self) -> Option<u64> {
         (self.timetable == success.timetable && self.next_ms < success.period_ms).then_some(self.next_ms)
     }

@@ -1,4 +1,4 @@
-//! How often a job should succeed. Its runs say so in their records, and the totals keep the latest word.
+//! How often a job should succeed. Runs state this in their metadata, and the totals keep the latest value.
 //!
 //! `store/redis/lua/jobs.lua` has the same rule.
 
@@ -10,9 +10,9 @@ use crate::claim::metadata;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Expectation {
-    /// When it was last set, so that a quorum can tell the latest.
+    /// When the expectation was last set, so that a quorum can pick the latest.
     pub(crate) at_ms: u64,
-    /// 0 if nothing is expected.
+    /// The longest allowed time between successes; 0 if nothing is expected.
     pub(crate) every_ms: u64,
     /// The job is not overdue before this, however old its last success is.
     pub(crate) due_ms: u64,
@@ -26,7 +26,8 @@ impl Expectation {
         Self { at_ms, retired: true, ..Self::default() }
     }
 
-    /// After a run that counts. One that says nothing, such as a run by hand, leaves the job as it is.
+    /// Returns the expectation after `run`. A run that states no interval, such as a manual run, changes nothing except
+    /// to end a retirement.
     pub(super) fn after(self, run: &LogEntry) -> Self {
         let at_ms = run.at_ms;
         let Some(every_ms) = metadata::expect_ms(&run.record) else {

@@ -1,8 +1,8 @@
 //! Decides which of a key's jobs a run belongs to. `store/redis/lua/jobs.lua` has the same rules.
 //!
-//! Each [`Line`] has an entry. Two lines are of *the same job* if they have the same name, or else no name and the same
-//! command. A new line replaces the only line of the same job. A run without a schedule, or with a replaced one, counts
-//! as a run by hand.
+//! Each [`Line`] (a job's name and schedule) has an entry. Two lines are of *the same job* if they have the same name,
+//! or else no name and the same command. A new line replaces the only line of the same job. A run without a schedule,
+//! or with a replaced one, counts as a manual run.
 
 mod edits;
 mod job;
@@ -20,18 +20,19 @@ use self::line::SHARED;
 use self::run::Run;
 use super::LogEntry;
 
-/// How many entries a key keeps, and how many hosts an entry keeps.
+/// The most jobs that a key's totals keep. `MOST_HOSTS` is the most hosts kept per job.
 pub(crate) const MOST_JOBS: usize = 32;
 const MOST_HOSTS: usize = 8;
 
-/// The jobs by their entries. An entry is the job's name, and then a tab and a number if that is taken.
+/// A key's jobs. Each map key, called an *entry*, is the job's name, plus a tab and a number if the name is already in
+/// use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Jobs(BTreeMap<String, Job>);
 
 impl Jobs {
-    /// Takes a run that has ended, or a holder's grant. `has_result`: it has ended, was no skip, and no later run has
-    /// overtaken it. Returns the lines that it counts for.
+    /// Applies a finished run or a holder's grant, and returns the lines of the jobs that it counts for. `has_result`
+    /// is whether the run has ended, was not skipped, and was not overtaken by a later run.
     pub(crate) fn add(&mut self, entry: &LogEntry, has_result: bool) -> Vec<Line> {
         let Some(run) = Run::of(entry).filter(|_| !entry.cannot_succeed()) else { return Vec::new() };
         let (own, by_hand) = match self.place(&run) {
@@ -59,7 +60,7 @@ impl Jobs {
         if !run.line.is_scheduled() {
             let entries = self.of_same_job(run);
             if entries.iter().any(|entry| self.line(entry).is_scheduled()) || run.line.name() == SHARED {
-                // The work for a past period says nothing about the present one.
+                // A backfill counts for no job: work for a past period says nothing about the current period.
                 return Place::ByHand(if run.owner.backfill { Vec::new() } else { entries });
             }
         }
@@ -91,7 +92,7 @@ impl Jobs {
         Place::Own(self.insert(run.line.name(), job.unwrap_or_default()))
     }
 
-    /// The judged entries with the run's name, or else those from before it had a name.
+    /// The entries of the monitored jobs with the run's name, or else of the same job from before it had a `--name`.
     fn of_same_job(&self, run: &Run<'_>) -> Vec<String> {
         let named = self.judged(run, run.line.name());
         if named.is_empty() { self.before_name(run) } else { named }
@@ -101,15 +102,16 @@ impl Jobs {
         run.name_before().map(|name| self.judged(run, name)).unwrap_or_default()
     }
 
-    /// The judged entries with this `name`. Unless the user gave the name, they also have the run's command.
+    /// The entries of the monitored jobs called `name`. Unless the user gave that name, the command must match the
+    /// run's too.
     fn judged(&self, run: &Run<'_>, name: &str) -> Vec<String> {
         let is_same = |job: &Job| run.owner.once_name.as_deref() == Some(name) || job.is_command_of(run);
         let found = self.0.iter().filter(|(entry, job)| name_in(entry) == name && job.is_judged() && is_same(job));
         found.map(|(entry, _)| entry.clone()).collect()
     }
 
-    /// The entry that the run's line replaces. Only a line that `is_new` replaces another schedule. Of several
-    /// schedules nobody knows which one was edited, so they all stay.
+    /// The entry of the job whose line the run's line replaces. Only a line that `is_new` replaces another schedule. If
+    /// the job has several schedules, the edited one is unknown, so all stay.
     fn predecessor(&self, run: &Run<'_>, is_new: bool) -> Option<String> {
         let renamed = self.before_name(run).into_iter().find(|entry| self.line(entry).has_schedule_of(&run.line));
         let (mut scheduled, mut others): (Vec<_>, Vec<_>) =
@@ -117,7 +119,7 @@ impl Jobs {
         renamed.or(if is_new && scheduled.len() == 1 { scheduled.pop() } else { others.pop() })
     }
 
-    /// Takes the job out of its `entry`, to go on under the run's line.
+    /// Removes the job from `entry`, and returns it moved to the run's name and schedule.
     fn take_over(&mut self, entry: &str, run: &Run<'_>) -> Job {
         let mut job = self.0.remove(entry).unwrap_or_default();
         let old = line_of(entry, &job);
@@ -128,7 +130,7 @@ impl Jobs {
         job
     }
 
-    /// Adds a job, and returns its entry.
+    /// Adds a job, evicting the least important job if the map is full, and returns its map key.
     fn insert(&mut self, name: &str, job: Job) -> String {
         make_room(&mut self.0, MOST_JOBS, Job::importance);
         let mut entry = name.to_owned();
@@ -150,7 +152,7 @@ impl Jobs {
         self.0.iter().find(|(entry, job)| is_wanted(entry, job)).map(|(entry, _)| entry.clone())
     }
 
-    /// The entry of `line`. If 0.4.0 has left several, a judged one comes first.
+    /// The map key of the job with `line`. If 0.4.0 has left several, a monitored job is preferred.
     fn entry_of(&self, line: &Line) -> Option<String> {
         let matches = |entry: &str, job: &Job| line_of(entry, job).matches(line);
         self.find(|entry, job| job.is_judged() && matches(entry, job)).or_else(|| self.find(matches))
@@ -176,9 +178,9 @@ impl Jobs {
     }
 }
 
-/// The entries that a run counts for.
+/// The jobs that a run counts for, by their map keys.
 enum Place {
-    /// The entry of the run's own line.
+    /// The job with the run's own name and schedule.
     Own(String),
     ByHand(Vec<String>),
 }
@@ -191,7 +193,7 @@ fn line_of(entry: &str, job: &Job) -> Line {
     job.line(name_in(entry))
 }
 
-/// Removes the item of the least `rank` if there is no room for another.
+/// Removes the item with the lowest `rank` if `all` has `most` items or more.
 pub(super) fn make_room<K: Clone + Ord, T, R: Ord>(all: &mut BTreeMap<K, T>, most: usize, rank: impl Fn(&T) -> R) {
     let least = all.iter().min_by_key(|(_, item)| rank(item)).map(|(name, _)| name.clone());
     if let Some(name) = least.filter(|_| all.len() >= most) {

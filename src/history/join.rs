@@ -1,4 +1,4 @@
-//! One log from two that hold different runs of the same key.
+//! Joins two logs that hold different runs of the same key.
 
 use super::{Earlier, History, LogEntry};
 
@@ -11,7 +11,7 @@ impl History {
         let mut entries = Vec::new();
         let mut unread = logs.each_ref().map(|log| log.entries.as_slice());
         let mut so_far = [Earlier::default(); 2];
-        // Each log keeps its own order.
+        // Interleave the logs by time, preserving the order within each log.
         while let Some(side) = (0..2).filter(|side| !unread[*side].is_empty()).min_by_key(|side| unread[*side][0].at_ms)
         {
             let mut entry = unread[side][0].clone();
@@ -32,7 +32,7 @@ impl History {
 }
 
 impl Earlier {
-    /// What comes before the entry that follows `entry`.
+    /// Advances the snapshot past `entry`.
     fn after(self, entry: &LogEntry) -> Self {
         match entry.earlier() {
             Some(before) => Self { skips: before.skips, run_ms: entry.at_ms },
@@ -51,7 +51,7 @@ mod tests {
     use crate::exit::ExitKind;
 
     proptest! {
-        /// Each run has a side, and succeeds (0), fails (1) or is skipped (2).
+        /// Each run goes to one of the two logs, and succeeds (0), fails (1) or is skipped (2).
         #[test]
         fn two_logs_tell_what_one_would(runs in vec((0..2_usize, 0..3_u8), 0..30)) {
             let mut whole = History::default();

@@ -1,11 +1,12 @@
-//! What ends a failure in another log of the same key, and leaves no trace in the totals as a success does.
+//! Tracks the events that resolve a failure in another log of the same key but, unlike a success, leave no trace in the
+//! totals.
 
 use serde::{Deserialize, Serialize};
 
 use super::{LogEntry, RunResult, Totals};
 use crate::claim::Limit;
 
-/// When each of these last happened, in milliseconds since 1970; 0 if it has not.
+/// The times of the last shared release, other release and retirement, in milliseconds since 1970; 0 for never.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Mended {
@@ -15,7 +16,7 @@ pub(crate) struct Mended {
 }
 
 impl Mended {
-    /// Takes an entry as it was logged.
+    /// Notes the time of `entry` if it is a release or a retirement.
     pub(crate) fn add(&mut self, entry: &LogEntry) {
         let latest_ms = match entry.result {
             Some(RunResult::Released) if entry.limit == Some(Limit::SHARED) => &mut self.reader_release,
@@ -26,7 +27,7 @@ impl Mended {
         *latest_ms = entry.at_ms.max(*latest_ms);
     }
 
-    /// Removes the failures that have ended from the totals of the `other` log.
+    /// Removes the resolved failures from the totals of the `other` log.
     pub(crate) fn apply_to(self, other: &mut Totals) {
         let mut failures = other.failures();
         failures.retain(|failure| !self.ends(failure));

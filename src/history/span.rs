@@ -1,4 +1,4 @@
-//! What a log says about the time since some instant, and how much of that it no longer has.
+//! Extracts the part of a log since a given time, and counts how much of it has been trimmed.
 
 use std::mem;
 
@@ -7,23 +7,23 @@ use super::{History, LogEntry, RunVerdict, Skips};
 /// The part of a log since some instant.
 #[derive(Debug)]
 pub(crate) struct Span {
-    /// The entries, oldest first. They include the last failures, even if they were cut off.
+    /// The entries, oldest first. They include the last failures, even if they were trimmed from the log.
     pub(crate) entries: Vec<LogEntry>,
-    /// The skips, including those that are counted although their entries were cut off.
+    /// The counts of skips, including skips whose entries were trimmed.
     pub(crate) skips: Skips,
-    /// How many runs other than skips were cut off, unless all of them ended before the span.
+    /// How many runs other than skips were trimmed from the log; 0 if all of them ended before the span.
     pub(crate) cut_runs: u64,
     /// How many skips may belong to the span, but are not among `skips`.
     pub(crate) cut_skips: u64,
 }
 
 impl History {
-    /// The span from `since_ms` on.
+    /// Returns the part of the log from `since_ms` on.
     pub(crate) fn span(&self, since_ms: u64) -> Span {
         let listed = self.entries.iter().filter(|entry| is_run(entry)).count() as u64;
         let cut = self.totals.count().saturating_sub(self.totals.skips().total()).saturating_sub(listed);
         let last_cut_ms = if cut == 0 { None } else { Some(self.last_cut_ms()) };
-        // Skips from among the runs that were cut off would make that time look free of failures.
+        // Omit skips older than the last trimmed run: on their own they would make that time look free of failures.
         let from_ms = since_ms.max(last_cut_ms.unwrap_or(0));
         let is_within = |entry: &&LogEntry| entry.at_ms >= if entry.is_minor() { from_ms } else { since_ms };
         let mut kept: Vec<_> = self.entries.iter().filter(is_within).cloned().collect();
@@ -49,7 +49,7 @@ impl History {
         Span { entries, skips, cut_runs, cut_skips }
     }
 
-    /// When the last run that was cut off ended, or a later time if version 0.1 wrote the log.
+    /// When the last trimmed run ended, or a later time if version 0.1 wrote the log.
     fn last_cut_ms(&self) -> u64 {
         let known = match self.entries.iter().find(|entry| is_run(entry)) {
             Some(oldest) => oldest.earlier().map(|earlier| earlier.run_ms),
@@ -59,7 +59,7 @@ impl History {
         known.filter(|at_ms| *at_ms > 0).unwrap_or(oldest_ms)
     }
 
-    /// The skips in the time that `entries` cover. From their first run on, the totals tell the exact number.
+    /// Counts the skips in the time that `entries` cover. From their first run on, the totals give the exact number.
     fn skips_among(&self, entries: &[LogEntry]) -> Skips {
         let first_run = entries.iter().enumerate().find_map(|(at, entry)| Some((at, entry.earlier()?)));
         let Some((at, earlier)) = first_run else { return count_skips(entries) };
@@ -85,7 +85,7 @@ impl Span {
     }
 }
 
-/// Whether the entry counts a run that was no skip.
+/// Whether the entry holds the result of a run that was not skipped.
 fn is_run(entry: &LogEntry) -> bool {
     entry.result.is_some() && !entry.is_skip()
 }

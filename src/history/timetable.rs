@@ -14,7 +14,7 @@ use crate::once::schedule::ON_TIME;
 /// Without `--overdue-after`, a job that starts within `ON_TIME` is overdue after this time. A job that starts later
 /// is probably not started by its own expression.
 const USUAL_LIMIT: Duration = Duration::from_secs(3600);
-/// By how much a scheduler may fire early, if it goes by another host's clock.
+/// How early a scheduler may fire if it follows another host's clock.
 const EARLY_MS: u64 = 5000;
 
 #[derive(Clone, Debug)]
@@ -23,8 +23,8 @@ pub(crate) struct Timetable {
     zone: TimeZone,
     /// The zone as a POSIX rule, which other hosts can read.
     posix_zone: Option<String>,
-    /// Whether a run is for the period in which it has started, as with `--once-per`. Otherwise a success also stands for
-    /// the times that have passed while it ran.
+    /// Whether a run counts only for the period in which it started, as with `--once-per`. Otherwise a success also
+    /// satisfies the scheduled times that passed while it ran.
     is_once: bool,
     overdue_after: Option<Duration>,
     jitter: Duration,
@@ -90,12 +90,13 @@ impl Timetable {
         Some(Duration::from_millis(end_ms - previous_ms))
     }
 
-    /// By `--overdue-after`, when a job is overdue whose first run is launched at `launched_ms`.
+    /// When `--overdue-after` makes a job overdue whose first run was launched at `launched_ms`.
     pub(crate) fn first_limit_ms(&self, launched_ms: u64) -> Option<u64> {
         Some(launched_ms.saturating_add(ms(self.overdue_after?)))
     }
 
-    /// The note of a run that was launched and has ended at these times. `granted_ms` is `None` if it has not started.
+    /// Computes the job's position in the timetable after a run with these times. `granted_ms` is `None` if the command
+    /// did not start.
     pub(crate) fn due(&self, launched_ms: u64, granted_ms: Option<u64>, ended_ms: u64) -> Option<Due> {
         let (period_ms, end_ms) = self.around(launched_ms)?;
         let next_ms = if self.is_once { end_ms } else { self.around(ended_ms)?.1.max(end_ms) };
@@ -107,7 +108,8 @@ impl Timetable {
         Some(Due { timetable: self.checksum(), period_ms, next_ms, next_end_ms, after_ms, chosen })
     }
 
-    /// Of its times in a sample, so that neither the spelling of an expression nor the name of a zone counts.
+    /// A checksum of a sample of the scheduled times and of `--overdue-after`. Neither the expression's spelling nor
+    /// the zone's name affects it.
     pub(crate) fn checksum(&self) -> u32 {
         const FROM_MS: u64 = 1_767_225_600_000;
         const STEP_MS: u64 = 37 * 3_600_000 + 17 * 60_000;

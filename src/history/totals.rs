@@ -1,4 +1,8 @@
-//! What is known of all runs of a key. `store/redis/lua/log.lua` keeps the same totals on Redis.
+//! The totals of all runs of a key. `store/redis/lua/log.lua` keeps the same totals on Redis.
+//!
+//! A run counts twice only if it was counted as lost, and its command then turns out to have ended by itself: after a
+//! pause, or because the release came late. Such a success hides no failure of a later run. A step's failure is
+//! resolved by a successful run, or by a successful step of a later `acquire`.
 
 mod merge;
 
@@ -18,7 +22,7 @@ use crate::claim::{ClaimId, Limit, metadata};
 
 /// The upper bounds of a [`Histogram`]'s buckets: 0.1 s, 1 s, 10 s, 1, 5 and 15 minutes, 1, 4 and 24 hours.
 pub const BUCKETS_MS: [u64; 9] = [100, 1000, 10_000, 60_000, 300_000, 900_000, 3_600_000, 14_400_000, 86_400_000];
-/// The length of a list of claims in [`Totals`]: the last 32, each as 12 digits and a blank.
+/// The maximum length in bytes of a claim list in [`Totals`]: 32 claims, each as 12 digits and a space.
 const REMEMBERED: usize = 32 * 13;
 /// How many dismissed failures the totals remember.
 const MOST_DISMISSED: usize = 32;
@@ -27,11 +31,11 @@ const MOST_DISMISSED: usize = 32;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Histogram {
-    /// For each of [`BUCKETS_MS`], how many were no longer than that.
+    /// For each bound in [`BUCKETS_MS`], the number of durations up to that bound.
     pub buckets: [u64; BUCKETS_MS.len()],
-    /// How many there were.
+    /// The number of durations.
     pub count: u64,
-    /// Their sum.
+    /// The sum of the durations.
     pub sum_ms: u64,
 }
 
@@ -58,7 +62,7 @@ impl Histogram {
     }
 }
 
-/// What is known of all runs of a key, including those whose entries were cut off.
+/// The counters and job state for all runs of a key, including runs whose log entries were trimmed.
 ///
 /// A *reader* is a run with a shared lock, and a *writer* any other. Once a key has had a writer, the successes of
 /// readers no longer count as the key's, since they would hide a writer that fails.
@@ -71,28 +75,29 @@ pub struct Totals {
     pub kept_ms: Option<u64>,
     /// The number of runs by result, without those that were already done.
     pub runs: BTreeMap<RunResult, u64>,
-    /// How long they held the key.
+    /// How long the runs held the key.
     pub held: Histogram,
-    /// How long they waited.
+    /// How long the runs waited for the key.
     pub waited: Histogram,
     /// How often a claim was restored although somebody else may have held the key meanwhile.
     #[serde(skip_serializing_if = "is_default")]
     pub unproven_reclaims: u64,
     /// How many runs found their ID done.
     pub(crate) already_done: u64,
-    /// How many of the busy runs had waited in vain.
+    /// How many of the busy runs waited until `--wait` expired.
     pub(crate) timeouts: u64,
-    /// When the last run that was no skip ended.
+    /// When the last run other than a skip ended.
     pub(crate) last_run_ms: Option<u64>,
     pub(crate) has_writer: bool,
     pub(crate) reader_success_ms: Option<u64>,
-    /// The entry of the last reader that failed, until a run succeeds. It is text, because Lua would round its token.
+    /// The log entry of the last failed shared run, until any run succeeds. It is JSON text, because Lua would round
+    /// its token.
     reader_failure: Option<String>,
-    /// The same for writers, until a writer succeeds.
+    /// The log entry of the last failed writer (a run without a shared lock), until a writer succeeds.
     writer_failure: Option<String>,
-    /// The latest claims that finished, to recognise a repeated note.
+    /// The tags of the latest claims that finished, to detect duplicate `finished` entries.
     finished: String,
-    /// The latest claims that expired or were revoked, and have not finished since.
+    /// The tags of the latest claims that expired or were revoked, and have not finished since.
     lost: String,
     /// The last failures, oldest first. Redis has them in a stream of their own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -108,19 +113,20 @@ pub struct Totals {
     /// The results of the last runs, oldest first and without skips.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) recent: Vec<RunResult>,
-    /// When the last `hold` that was released began and ended.
+    /// The start and end times of the last `hold` that was released.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) last_hold_ms: Option<[u64; 2]>,
     #[serde(skip_serializing_if = "is_default")]
     jobs: Jobs,
-    /// The last success that `jobs` knows of. An earlier release counts its runs without updating either.
+    /// The value of `last_success_ms` when `jobs` was last updated. A mismatch shows that an earlier release has left
+    /// `jobs` stale.
     #[serde(skip_serializing_if = "Option::is_none")]
     jobs_success_ms: Option<u64>,
 }
 
 impl Totals {
-    /// Takes an entry that has a result, a step or a note of `retire`. `is_open`: the claim was granted, and this is the
-    /// first report of its end. Returns the entry as it is to be logged, or `None` for a repeated note.
+    /// Counts a run's result, a step or an entry of `retire`. `is_open` is whether the claim was granted and this is
+    /// the first report of its end. Returns the entry to log, or `None` for a duplicate.
     pub fn add(&mut self, mut entry: LogEntry, is_open: bool) -> Option<LogEntry> {
         if entry.is_retirement() {
             self.expected = Expectation::retired_at(entry.at_ms);
@@ -168,15 +174,16 @@ impl Totals {
         failure.id.and_then(|id| self.dismissed.get(&id)) >= Some(&failure.at_ms)
     }
 
-    /// A step may be only a part of its job, so its success ends nothing but the failure of an earlier job's step.
+    /// Applies a step's entry. A step may be only part of its job, so its success resolves only a failed step of an
+    /// earlier claim.
     fn add_step(&mut self, step: LogEntry) -> LogEntry {
         if step.is_failure() {
             self.keep_failure(&step);
         } else {
-            let is_mended = |text: &mut String| {
+            let is_resolved = |text: &mut String| {
                 serde_json::from_str(text).is_ok_and(|failure: LogEntry| failure.is_step() && failure.id != step.id)
             };
-            self.failure_like(&step).take_if(is_mended);
+            self.failure_slot(&step).take_if(is_resolved);
         }
         step
     }
@@ -187,7 +194,7 @@ impl Totals {
         let tag = tag(id);
         let is_finished = entry.event == LogEvent::Finished;
         let was_lost = self.lost.contains(&tag);
-        // A claim that was counted as lost is open again once it is restored.
+        // A restored claim looks open again, but it has already been counted as lost.
         let is_open = is_open && !was_lost;
         let remember = |list: &mut String| *list = tag.chars().chain(list.chars()).take(REMEMBERED).collect();
         if is_finished && self.finished.contains(&tag) {
@@ -198,13 +205,13 @@ impl Totals {
         } else if is_open {
             remember(&mut self.lost);
         }
-        // The end of a command counts even after a loss of its lease. So does a loss that only the run itself reports.
+        // Count a command's own exit even after its lease was lost. Also count a loss that only the run itself reports.
         let has_ended_itself = matches!(result, RunResult::Succeeded | RunResult::Failed);
-        let is_news = entry.held_ms.is_none() || has_ended_itself || entry.renewals.is_some() && !was_lost;
-        if is_open || is_finished && is_news {
+        let is_uncounted = entry.held_ms.is_none() || has_ended_itself || entry.renewals.is_some() && !was_lost;
+        if is_open || is_finished && is_uncounted {
             let mut jobs = self.take_jobs();
             self.count_run(&mut entry, result);
-            // The work of a run that lost its lease came before that of the runs that followed.
+            // A late success of a run that lost its lease must not hide the failure of a run that followed it.
             let is_overtaken = was_lost && self.failures().iter().any(|failure| failure.id != entry.id);
             let is_latest = !(is_overtaken && result == RunResult::Succeeded);
             if is_latest {
@@ -221,12 +228,12 @@ impl Totals {
     }
 
     fn count_run(&mut self, entry: &mut LogEntry, result: RunResult) {
-        let is_heard = if self.expected.retired {
+        let sets_expectation = if self.expected.retired {
             !entry.is_skip()
         } else {
             entry.limit != Some(Limit::SHARED) || !self.has_writer
         };
-        if is_heard {
+        if sets_expectation {
             self.expected = self.expected.after(entry);
         }
         if !entry.is_skip() {
@@ -243,7 +250,7 @@ impl Totals {
         self.waited.add(entry.waited_ms);
     }
 
-    /// Takes back a `loss` that was counted by mistake.
+    /// Undoes a `loss` that was counted by mistake.
     pub(crate) fn retract_loss(&mut self, loss: &LogEntry) {
         self.runs.entry(RunResult::Lost).and_modify(|count| *count = count.saturating_sub(1));
         self.held.change(loss.held_ms, u64::saturating_sub);
@@ -264,7 +271,7 @@ impl Totals {
         if self.are_jobs_current() { mem::take(&mut self.jobs) } else { Jobs::default() }
     }
 
-    /// The jobs, unless an earlier release has counted a success or a retirement since.
+    /// The jobs; `None` if they are stale because an earlier release has since counted a success or a retirement.
     pub(crate) fn current_jobs(&self) -> Option<&Jobs> {
         self.are_jobs_current().then_some(&self.jobs)
     }
@@ -278,7 +285,7 @@ impl Totals {
         self.jobs_success_ms = self.last_success_ms;
     }
 
-    /// What comes before the next run.
+    /// The snapshot of the totals to store in the next run's entry.
     pub(super) fn earlier(&self) -> Earlier {
         Earlier { skips: self.skips(), run_ms: self.last_run_ms.unwrap_or(0) }
     }
@@ -293,10 +300,10 @@ impl Totals {
             self.keep_failure(entry);
         }
         if result == RunResult::Released {
-            // Nothing better can follow the loss of such a lock.
-            let is_mended =
+            // A clean release resolves a failed `acquire` or `hold`, since neither can ever succeed.
+            let is_resolved =
                 |text: &mut String| serde_json::from_str(text).is_ok_and(|it: LogEntry| it.cannot_succeed());
-            self.failure_like(entry).take_if(is_mended);
+            self.failure_slot(entry).take_if(is_resolved);
             if metadata::is_hold(&entry.record) {
                 self.last_hold_ms = Some([entry.at_ms.saturating_sub(entry.held_ms.unwrap_or(0)), entry.at_ms]);
             }
@@ -315,20 +322,20 @@ impl Totals {
         }
     }
 
-    fn failure_like(&mut self, entry: &LogEntry) -> &mut Option<String> {
+    fn failure_slot(&mut self, entry: &LogEntry) -> &mut Option<String> {
         if entry.limit == Some(Limit::SHARED) { &mut self.reader_failure } else { &mut self.writer_failure }
     }
 
     fn keep_failure(&mut self, entry: &LogEntry) {
-        *self.failure_like(entry) = Some(entry.to_json());
+        *self.failure_slot(entry) = Some(entry.to_json());
     }
 
-    /// The last failures, whatever has followed them, oldest first.
+    /// The most recent failures, resolved or not, oldest first.
     pub(crate) fn kept_failures(&self) -> &[LogEntry] {
         &self.failed
     }
 
-    /// Adds the failures among `entries` to those, unless they are known.
+    /// Adds the failures among `entries` to the kept failures, skipping duplicates.
     pub(crate) fn keep_failures(&mut self, entries: &[LogEntry]) {
         for failure in entries.iter().rev().filter(|entry| entry.is_failure()).take(KEPT_FAILURES) {
             if !self.failed.iter().any(|known| known.is_same_end(failure)) {
@@ -343,7 +350,7 @@ impl Totals {
         self.failed.retain(|failure| failure.at_ms >= oldest_ms);
     }
 
-    /// The totals of these runs and of the `other` ones.
+    /// Adds up these totals and `other`, which must cover different runs.
     pub(super) fn joined(mut self, other: Self) -> Self {
         let mut failures = [self.failures(), other.failures()].concat();
         self.merge_times(&other);
@@ -370,17 +377,18 @@ impl Totals {
     pub(crate) fn failures(&self) -> Vec<LogEntry> {
         let texts = [&self.reader_failure, &self.writer_failure].into_iter().flatten();
         let mut failures: Vec<LogEntry> = texts.filter_map(|text| serde_json::from_str(text).ok()).collect();
-        // A success under version 0.1 leaves them in place. The run before a failure tells if the clock was set back.
+        // Drop failures older than the last success, which version 0.1 leaves in place. Also use the time of the
+        // preceding run, in case the clock was set back.
         let latest_ms = |failure: &LogEntry| failure.at_ms.max(failure.earlier().unwrap_or_default().run_ms);
         failures.retain(|failure| Some(latest_ms(failure)) >= self.last_success_ms);
-        // Those of an earlier release, which a retirement has not reached.
+        // Drop failures that an earlier release has kept from before the retirement.
         failures.retain(|failure| !self.expected.retired || failure.at_ms > self.expected.at_ms);
         failures.retain(|failure| !self.is_dismissed(failure));
         failures.sort_by_key(|failure| failure.at_ms);
         failures
     }
 
-    /// Takes the failures among `entries` that version 0.1 has counted, and so has not kept.
+    /// Recovers from `entries` the unresolved failures that version 0.1 counted but did not store in the totals.
     pub(crate) fn adopt_failures(&mut self, entries: &[LogEntry]) {
         let mut failures = self.failures();
         let is_new = |entry: &&LogEntry| Some(entry.at_ms) > self.last_success_ms.max(self.reader_success_ms);
@@ -395,7 +403,7 @@ impl Totals {
         self.set_failures(&failures);
     }
 
-    /// Replaces the failures. Of several of a kind, the last stays.
+    /// Replaces the unresolved failures with the last reader's and the last writer's entry in `failures`.
     pub(crate) fn set_failures(&mut self, failures: &[LogEntry]) {
         self.reader_failure = None;
         self.writer_failure = None;
@@ -414,7 +422,8 @@ impl Totals {
         self.expected.overdue_at_ms(self.last_success_ms)
     }
 
-    /// How long they outlive the last run, given the `usual` time.
+    /// How long to keep the totals after the last run: `usual`, or longer if a run is open, a success is expected or a
+    /// failure is unresolved.
     pub(crate) fn kept_for(&self, usual: Duration, has_open_run: bool) -> Duration {
         let every = Duration::from_millis(self.expected.every_ms);
         let is_awaited = has_open_run || !every.is_zero() || self.last_failure_ms().is_some();
@@ -450,7 +459,7 @@ impl Totals {
     }
 }
 
-/// The last 48 bits of an id, which tell it from 32 others.
+/// Formats the last 48 bits of `id`, which are enough to distinguish it in a list of 32 claims.
 fn tag(id: ClaimId) -> String {
     format!("{:012x} ", id.bits() & 0xffff_ffff_ffff)
 }

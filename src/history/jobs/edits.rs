@@ -1,7 +1,7 @@
-//! The lines that a job has had before, and the evidence that tells an edit from a second line.
+//! Tracks a job's former crontab lines, to distinguish an edited line from an additional line.
 //!
-//! While an edit spreads, some hosts run the old line after others have run the new one. But if a single host does
-//! both in that order, its crontab has both lines.
+//! While an edit spreads, some hosts run the old line after others have run the new one. But if a single host does both
+//! in that order, its crontab has both lines.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,12 @@ const MOST_LINES: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Edits {
-    /// The replaced lines, oldest first.
+    /// The job's former names and schedules, oldest first.
     lines: Vec<Line>,
-    /// When each host first ran the present line.
+    /// When each host first ran the job's current line.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     hosts: BTreeMap<String, u64>,
-    /// The last host that has run a replaced line but not the present one, and when.
+    /// The last host that ran a replaced line and has not run the current line, with the time of that run.
     #[serde(skip_serializing_if = "Option::is_none")]
     behind: Option<(String, u64)>,
 }
@@ -36,7 +36,7 @@ impl Edits {
         self.lines.iter().any(|replaced| replaced.matches(line))
     }
 
-    /// Takes a run of the present line.
+    /// Notes that the run's host uses the job's current line.
     pub(super) fn on_present(&mut self, run: &Run<'_>) {
         let host = run.host();
         self.behind.take_if(|(behind, _)| *behind == host);
@@ -46,7 +46,8 @@ impl Edits {
         }
     }
 
-    /// Takes a run of a replaced line. Returns whether that proves to be a second line, and then forgets it.
+    /// Handles a run of a replaced line. Returns true, and stops treating the line as replaced, if the host ran the
+    /// current line first and so has both.
     pub(super) fn on_replaced(&mut self, run: &Run<'_>) -> bool {
         let Some(since_ms) = self.hosts.get(&run.host()) else {
             self.behind = Some((run.host(), run.entry.at_ms));

@@ -14,16 +14,17 @@ use crate::history::expectation::Expectation;
 use crate::history::timetable::Timetable;
 use crate::history::{LogEntry, RunResult, RunVerdict, is_default};
 
-/// How long a missed period or the failure of one host is remembered, besides two of the job's intervals.
+/// How long a missed period or a host's failure is remembered, in addition to twice the job's interval.
 const REMEMBERED_MS: u64 = 7 * 24 * 3_600_000;
 
-/// Times are milliseconds since 1970. A failure is kept as text, because Lua would round its token.
+/// The stored state of one job under one schedule. Times are milliseconds since 1970. Failures are kept as JSON text,
+/// because Lua would round their tokens.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Job {
-    /// When its last run or skip ended, or when it was retired.
+    /// When the job's last run or skip ended, or when the job was retired.
     at_ms: u64,
-    /// This member and the next six come from the record of the latest run of its line.
+    /// The timetable's checksum. This field and the next six come from the metadata of the line's latest run.
     #[serde(skip_serializing_if = "Option::is_none")]
     timetable: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -38,33 +39,33 @@ pub(crate) struct Job {
     cmd: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     args: Option<u64>,
-    /// The job is not judged, because it is retired or 0.4.0 took another job for its successor.
+    /// Whether the job is no longer monitored, because it is retired or 0.4.0 treated another job as its successor.
     #[serde(skip_serializing_if = "is_default")]
     replaced: bool,
     #[serde(skip_serializing_if = "is_default")]
     edits: Edits,
-    /// The host of its last run.
+    /// The host of the job's last run.
     #[serde(skip_serializing_if = "Option::is_none")]
     host: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     success_ms: Option<u64>,
-    /// The last success of a run that did not have its schedule.
+    /// When a manual run, one without the job's schedule, last succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     by_hand_ms: Option<u64>,
-    /// Its last failure, until it succeeds.
+    /// The log entry of the job's last failure, as JSON. A success clears it.
     #[serde(skip_serializing_if = "Option::is_none")]
     failure: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     expected: Expectation,
     #[serde(skip_serializing_if = "Option::is_none")]
     due: Option<Due>,
-    /// While it has only found the key busy: when it is overdue by `--overdue-after`.
+    /// When `--overdue-after` makes the job overdue, as long as all its runs have found the key busy.
     #[serde(skip_serializing_if = "Option::is_none")]
     first_limit_ms: Option<u64>,
-    /// The first scheduled time of its last series of periods without a success.
+    /// The first scheduled time in the job's latest series of missed periods.
     #[serde(skip_serializing_if = "Option::is_none")]
     missed_ms: Option<u64>,
-    /// When the success ended that followed it.
+    /// When the first success after `missed_ms` ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     resumed_ms: Option<u64>,
     /// The hosts whose last run has failed.
@@ -77,13 +78,13 @@ pub(crate) struct Job {
 struct FailedHost {
     at_ms: u64,
     failure: String,
-    /// It has failed both before and after a success elsewhere, so the cause is on this host.
+    /// Whether the host failed both before and after a success elsewhere, which points to a cause on this host.
     #[serde(skip_serializing_if = "is_default")]
     repeated: bool,
 }
 
 impl Job {
-    /// What remains of a retired job. If it were deleted, an import or a skip would bring it back.
+    /// Creates the placeholder for a retired job. If the job were deleted, an import or a skip would bring it back.
     pub(super) fn retired(line: &Line, at_ms: u64) -> Self {
         Self {
             at_ms,
@@ -107,7 +108,8 @@ impl Job {
         self.has_command(other.cmd.as_ref(), other.args)
     }
 
-    /// Compares only the programs if an earlier release has stored no checksum of the command line.
+    /// Whether the job has this command. Compares only the programs if an earlier release stored no checksum of the
+    /// command line.
     fn has_command(&self, cmd: Option<&String>, args: Option<u64>) -> bool {
         self.args.zip(args).map_or(self.cmd.as_ref() == cmd, |(own, other)| own == other)
     }
@@ -116,16 +118,15 @@ impl Job {
         self.edits.has(line)
     }
 
-    /// Whether this job, which has this `name`, has replaced the run's line. A run that has neither its name nor its
-    /// schedule must not stand in for it.
+    /// Whether this job, called `name`, has replaced the run's line. The run must share the job's name or its schedule.
     pub(super) fn is_successor_of(&self, name: &str, run: &Run<'_>) -> bool {
         let is_same = run.owner.once_name.is_some() || self.is_command_of(run);
         let is_close = name == run.line.name() || self.line(name).has_schedule_of(&run.line);
         self.is_judged() && self.has_replaced(&run.line) && is_same && is_close
     }
 
-    /// 0.4.0 took a new job with the same period for an edit of this one. Most stores count their latest runs anew at
-    /// each reading, so the `run` of such a job must keep that effect after an upgrade.
+    /// Flags this job as replaced if `run` comes from 0.4.0, which treated a new job with the same period as an edit.
+    /// Most stores replay their latest runs on every read, so such a run must keep that effect after an upgrade.
     pub(super) fn keep_replaced_for_0_4(&mut self, name: &str, run: &Run<'_>) {
         let is_of_0_4 = run.owner.timetable.is_some() && run.owner.schedule.is_none();
         let are_unnamed = name.is_empty() && run.line.name().is_empty();
@@ -134,14 +135,15 @@ impl Job {
             is_of_0_4 && run.owner.expect_ms == Some(self.expected.every_ms) && (are_unnamed || is_renamed);
     }
 
-    /// See [`Edits::on_replaced`].
+    /// Handles a run of a replaced line, and returns whether both lines are in use. See [`Edits::on_replaced`].
     pub(super) fn on_replaced_line(&mut self, run: &Run<'_>) -> bool {
         self.edits.on_replaced(run)
     }
 
     /// Moves the job from its `old` line to a `new` one. Its successes and failures stay.
     pub(super) fn edit(&mut self, old: Line, new: &Line) {
-        // Every success of a job counts for its interval, so a job has only one interval.
+        // Keep the deadline if only the `--expect` interval changes: every success counts for it, so a job has just one
+        // interval.
         let keeps_deadline = old.has_schedule_of(new) || old.is_interval() && new.is_interval();
         if !keeps_deadline {
             self.schedule = None;
@@ -154,7 +156,7 @@ impl Job {
         }
     }
 
-    /// Takes a run of the job's own line.
+    /// Applies a run that has the job's own name and schedule.
     pub(super) fn add_own(&mut self, run: &Run<'_>) {
         let Run { entry, owner, line } = run;
         self.at_ms = entry.at_ms;
@@ -174,7 +176,7 @@ impl Job {
         }
     }
 
-    /// Takes a run that can satisfy the job's expectation, but never changes it.
+    /// Applies a manual run, which can satisfy the job's expectation but never changes it.
     pub(super) fn add_by_hand(&mut self, run: &LogEntry) {
         self.at_ms = run.at_ms;
         if run.result == Some(RunResult::Succeeded) {
@@ -198,7 +200,7 @@ impl Job {
         self.first_limit_ms = first_limit_ms.filter(|_| self.due.is_none() && !is_done);
     }
 
-    /// Takes the result of a run that was no skip.
+    /// Updates the job's successes and failures with the result of a run that was not skipped.
     pub(super) fn add_result(&mut self, run: &Run<'_>) {
         let Run { entry, owner, .. } = run;
         let host = run.host();
@@ -206,14 +208,15 @@ impl Job {
             let is_since_success = |failed: &FailedHost| Some(failed.at_ms) > self.success_ms;
             let own_failure = self.hosts.remove(&host);
             if own_failure.as_ref().is_some_and(is_since_success) {
-                // The hosts that failed together with this one have met an outage, which is over.
+                // This host has recovered, so assume a shared outage and clear the hosts that failed along with it.
                 self.hosts.retain(|_, failed| failed.repeated || !is_since_success(failed));
             }
             self.success_ms = Some(entry.at_ms);
             self.failure = None;
         } else if entry.is_failure() && (owner.once.is_some() || owner.once_name.is_some() || owner.expect_ms.is_some())
         {
-            // Any other run may be one by hand, whose failure no success of its own need follow.
+            // Keep only failures of runs with `--once`, a name or an expectation. Other runs may be manual and never
+            // repeated.
             self.failure = Some(entry.to_json());
         }
         if matches!(entry.result, Some(RunResult::Failed | RunResult::Lost)) && !entry.was_told_to_stop() {
@@ -231,7 +234,8 @@ impl Job {
         self.hosts.retain(|_, host| is_kept(&host.failure));
     }
 
-    /// A key with too many jobs forgets the one with the least of this: last an expectation, and before it a failure.
+    /// The job's eviction rank on a key with too many jobs, lowest first. Jobs with an expectation stay longest, then
+    /// failed jobs.
     pub(super) fn importance(&self) -> (bool, bool, u64) {
         (self.is_judged() && self.expected.every_ms > 0, self.failure.is_some(), self.at_ms)
     }
@@ -264,8 +268,8 @@ impl Job {
         self.expected
     }
 
-    /// Where the job stands in its timetable, and its first limit if that still holds. A success by hand, or a `hold`
-    /// that has ended at `hold_ms`, stands for every scheduled time until then.
+    /// Returns the job's position in its timetable, and `first_limit_ms` if it still applies. A manual success, or a
+    /// `hold` that ended at `hold_ms`, satisfies every scheduled time before it.
     pub(crate) fn due(&self, hold_ms: Option<u64>) -> (Option<Due>, Option<u64>) {
         let since_ms = self.due.map_or(self.expected.at_ms, Due::next_ms);
         let Some(done_ms) = self.by_hand_ms.max(hold_ms).filter(|at_ms| *at_ms >= since_ms) else {
@@ -276,17 +280,17 @@ impl Job {
         (next_period().map(|period| self.due.unwrap_or(chosen).moved_to(period)), None)
     }
 
-    /// When its last series of missed periods began, and when it succeeded again.
+    /// When the job's last series of missed periods began, and when it succeeded again.
     pub(crate) fn missed_ms(&self) -> Option<(u64, u64)> {
         self.missed_ms.zip(self.resumed_ms)
     }
 
-    /// A host that has lately run only a line that the job has replaced.
+    /// A host that recently ran an outdated line of the job, and has not run the current line.
     pub(crate) fn host_behind(&self, now_ms: u64) -> Option<&str> {
         self.edits.behind().filter(|(_, at_ms)| self.remembers(*at_ms, now_ms)).map(|(host, _)| host.as_str())
     }
 
-    /// Whether an event at `at_ms` still matters. Its host may be gone for good.
+    /// Whether an event at `at_ms` is recent enough to report. Events expire because their host may never run again.
     pub(crate) fn remembers(&self, at_ms: u64, now_ms: u64) -> bool {
         now_ms.saturating_sub(at_ms) <= REMEMBERED_MS.saturating_add(self.expected.every_ms.saturating_mul(2))
     }
@@ -295,7 +299,7 @@ impl Job {
         parsed(self.failure.as_ref()?)
     }
 
-    /// The last run of each host on which that has failed, and whether the cause is on that host.
+    /// The last run of each failing host, and whether the failure is specific to that host.
     pub(crate) fn failed_hosts(&self) -> impl Iterator<Item = (LogEntry, bool)> {
         self.hosts.values().filter_map(|host| Some((parsed(&host.failure)?, host.repeated)))
     }

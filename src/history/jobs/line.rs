@@ -5,14 +5,14 @@ use serde::{Deserialize, Serialize};
 use crate::history::timetable::Timetable;
 use crate::once::period::Period;
 
-/// The name of the shared runs that have none, so that a reader never stands in for a writer.
+/// The job name for unnamed runs with a shared lock, so that a reader's success never counts for a writer.
 pub(super) const SHARED: &str = "shared runs";
 
-/// A schedule is a timetable, or else the interval of `--expect`. A line may have neither.
+/// A job's name and optional schedule, as on a crontab line. The schedule is a timetable or the interval of `--expect`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Line {
-    /// Empty for a job without a name.
+    /// The job's name; empty for an unnamed job.
     name: String,
     /// The checksum of the scheduled times.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -29,7 +29,7 @@ impl Line {
         Self { name, timetable, schedule, every_ms: every_ms.filter(|ms| *ms > 0 && timetable.is_none()) }
     }
 
-    /// The line that a table of the config file gives its runs.
+    /// Creates the line for a job that a table in the config file describes.
     pub(crate) fn of_table(name: String, timetable: Option<&Timetable>, every_ms: u64) -> Self {
         Self::new(name, timetable.map(|it| it.checksum().into()), timetable.map(Timetable::schedule), Some(every_ms))
     }
@@ -63,7 +63,8 @@ impl Line {
         self.schedule.as_deref()
     }
 
-    /// The checksum is the same for every spelling of a schedule, and the text in every zone.
+    /// Whether both lines have the same schedule, by checksum (which ignores spelling) or by text (which ignores the
+    /// time zone).
     pub(super) fn has_schedule_of(&self, other: &Self) -> bool {
         (self.timetable, self.every_ms) == (other.timetable, other.every_ms)
             || self.schedule.is_some() && self.schedule == other.schedule

@@ -1,5 +1,5 @@
-//! Pairs the jobs that two stores, or the servers of a quorum, know on one key. Their entries may differ, since those
-//! depend on the order in which a store has met the jobs.
+//! Matches up a key's jobs across two stores or the servers of a quorum. Their map keys may differ, since those depend
+//! on the order in which a store first saw the jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,8 @@ impl Jobs {
         self
     }
 
-    /// The latest word on each job that `needed` servers know. One server may have missed the key's retirement.
+    /// Returns the newest state of each job that at least `needed` servers know. A single server may have missed the
+    /// key's retirement.
     pub(crate) fn of_quorum<'a>(servers: impl Iterator<Item = &'a Self>, needed: usize) -> Self {
         let mut all = Self::default();
         let mut votes = BTreeMap::<_, usize>::new();
@@ -29,7 +30,8 @@ impl Jobs {
         all
     }
 
-    /// Returns the entries that have received a job of `other`.
+    /// Merges in the jobs of `other`, using `combine` for jobs that match. Returns the map keys that were added or
+    /// updated.
     fn merge(&mut self, other: &Self, combine: fn(&Job, &Job) -> Job) -> BTreeSet<String> {
         let mut paired = BTreeSet::new();
         let mut theirs: Vec<_> = other.iter().collect();

@@ -12,7 +12,7 @@ pub(super) struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    /// `None` if the entry's record cannot be read.
+    /// Extracts the run's owner and line from `entry`; `None` if its metadata cannot be parsed.
     pub(super) fn of(entry: &'a LogEntry) -> Option<Self> {
         let owner = OwnerMembers::of(&entry.record)?;
         let name = owner.once_name.clone().unwrap_or_else(|| default_name(entry).into());

@@ -1,5 +1,5 @@
-//! Merges the totals that two stores have of one key. They may have counted the same runs, so nothing is added up:
-//! of each counter the greater stays, and of each fact the later.
+//! Merges the totals that two stores have of one key. They may have counted the same runs, so nothing is added up: the
+//! higher counter and the newer value win.
 
 use std::cmp::max_by_key;
 
@@ -10,12 +10,12 @@ use crate::history::expectation::Expectation;
 use crate::history::jobs::Jobs;
 
 impl Totals {
-    /// Without what means something only in their own store.
+    /// Clears the fields that are meaningful only in the store that wrote them.
     pub(crate) fn for_export(self) -> Self {
         Self { kept_ms: None, finished: String::new(), lost: String::new(), ..self }
     }
 
-    /// Returns whether anything has changed.
+    /// Merges `other` into these totals, and returns whether anything changed.
     pub(crate) fn merge(&mut self, other: &Self) -> bool {
         let own = self.clone();
         self.merge_counters(other);
@@ -47,12 +47,12 @@ impl Totals {
         }
     }
 
-    /// The last success, if it counts on a key that `has_writer`.
+    /// The time of the last success. Ignores a reader's success if the other store `has_writer`.
     fn success_ms(&self, has_writer: bool) -> Option<u64> {
         self.last_success_ms.filter(|_| self.has_writer || !has_writer)
     }
 
-    /// Keeps the later of each time.
+    /// Keeps the later value of each timestamp.
     pub(super) fn merge_times(&mut self, other: &Self) {
         self.last_success_ms = self.success_ms(other.has_writer).max(other.success_ms(self.has_writer));
         self.has_writer |= other.has_writer;
@@ -65,19 +65,20 @@ impl Totals {
         }
     }
 
-    /// Release 0.3.0 has a retirement only in the expectation.
+    /// When the key was last retired. Also checks the expectation, the only place where 0.3.0 stores a retirement.
     pub(crate) fn last_retirement_ms(&self) -> Option<u64> {
         self.retired_ms.max(self.expected.retired.then_some(self.expected.at_ms))
     }
 
-    /// Whether `failure` was dismissed here, or a later one that had taken its place among the `open` failures.
+    /// Whether these totals have dismissed `failure`, or a later failure that had replaced it among the `open`
+    /// failures.
     fn has_dismissed(&self, failure: &LogEntry, open: &[LogEntry]) -> bool {
         let is_among = |all: &[LogEntry]| all.iter().any(|it| it.is_same_end(failure));
         let has_later = self.dismissed.values().any(|at_ms| *at_ms > failure.at_ms);
         self.is_dismissed(failure) || has_later && is_among(&self.failed) && !is_among(open)
     }
 
-    /// The failures that nothing in the `other` totals has ended.
+    /// The failures that nothing in the `other` totals has resolved.
     fn failures_beside(&self, other: &Self) -> Vec<LogEntry> {
         let theirs = other.failures();
         let has_ended = |failure: &LogEntry| {
@@ -85,7 +86,7 @@ impl Totals {
                 other.success_ms(self.has_writer),
                 other.last_retirement_ms(),
                 other.reader_success_ms.filter(|_| failure.limit == Some(Limit::SHARED)),
-                // What mends these leaves no other trace.
+                // Any later run may have resolved a failed step, `acquire` or `hold`, which leaves no other trace.
                 other.last_run_ms.filter(|_| failure.is_step() || failure.cannot_succeed()),
             ];
             ends.iter().any(|end_ms| *end_ms > Some(failure.at_ms)) && !theirs.iter().any(|it| it.is_same_end(failure))
@@ -96,7 +97,8 @@ impl Totals {
             .collect()
     }
 
-    /// The jobs that the `other` totals do not outdate, by a retirement or by a success under an earlier release.
+    /// The jobs that are still current given `other`, where a retirement or an earlier release's success may have made
+    /// them stale.
     fn jobs_beside(&self, other: &Self) -> Jobs {
         let unknown_success_ms = other.success_ms(true).filter(|_| other.jobs().next().is_none());
         let mut jobs = self.current_jobs().cloned().unwrap_or_default();

@@ -6,14 +6,14 @@ use super::{FailedHost, Job};
 use crate::history::jobs::{MOST_HOSTS, make_room};
 
 impl Job {
-    /// The latest word of two servers that may each have missed some runs.
+    /// Returns the newer state from two servers, each of which may have missed some runs.
     pub(in crate::history::jobs) fn latest(&self, other: &Self) -> Self {
-        // A server that has lost its data may have seen only a run by hand.
+        // Prefer a job with a schedule: a server that lost its data may have seen only a manual run.
         let later = max_by_key(other, self, |job| (job.line("").is_scheduled(), job.at_ms));
         Self { success_ms: self.success_ms.max(other.success_ms), ..later.clone() }
     }
 
-    /// The later of each fact, from two stores that may have had different runs.
+    /// Merges the job's state from two stores that may have seen different runs, keeping the newer value of each field.
     pub(in crate::history::jobs) fn merged_with(&self, other: &Self) -> Self {
         let later = max_by_key(other, self, |job| (job.at_ms, job.replaced));
         if self.is_retired() || other.is_retired() {
@@ -48,13 +48,14 @@ impl Job {
         self.failure().map(|failure| failure.at_ms)
     }
 
-    /// The failed hosts. One may have had any later success of the `other` store, so that ends its alarm.
+    /// The failed hosts that remain after a merge with `other`. A later success there may have been on any host, so it
+    /// clears `repeated`.
     fn hosts_beside(&self, other: &Self) -> impl Iterator<Item = (String, FailedHost)> {
         self.hosts.iter().filter_map(|(name, host)| {
-            let may_be_mended = other.success_ms > self.success_ms.max(Some(host.at_ms));
-            let is_mended = may_be_mended && other.host.as_ref() == Some(name);
-            (!is_mended)
-                .then(|| (name.clone(), FailedHost { repeated: host.repeated && !may_be_mended, ..host.clone() }))
+            let may_be_resolved = other.success_ms > self.success_ms.max(Some(host.at_ms));
+            let is_resolved = may_be_resolved && other.host.as_ref() == Some(name);
+            (!is_resolved)
+                .then(|| (name.clone(), FailedHost { repeated: host.repeated && !may_be_resolved, ..host.clone() }))
         })
     }
 }
