@@ -1,4 +1,5 @@
-//! Judges the jobs of a key, from its log, its holders and this host's config file. No clock, no I/O, no wording.
+//! Decides the health of a key's jobs from its log, its holders and this host's config file. No clock, no I/O, no
+//! wording.
 
 mod deadlines;
 mod failures;
@@ -16,10 +17,10 @@ use crate::history::jobs::{Job, Jobs, Line, MOST_JOBS};
 use crate::history::{History, LogEntry};
 use crate::settings::Configured;
 
-/// How far ahead of the store's clock a success may be dated: the servers of a quorum, or of a failover, differ a little.
+/// How far in the future a success may be dated, since clocks differ a little across a quorum or a failover.
 pub(crate) const MOST_AHEAD_MS: u64 = 60_000;
 
-/// The worst first.
+/// The state of a job, ordered worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum JobState {
@@ -45,14 +46,14 @@ pub(crate) enum JobState {
     Retired,
 }
 
-/// Something that needs a person.
+/// A problem with a job that needs an operator's attention.
 pub(crate) enum Problem<'a> {
     Misconfigured(&'a Error),
     Failing(Failure),
-    /// The holder's grant, and its `--warn-held` in milliseconds.
+    /// A run has held the key too long. Contains its grant, and its `--warn-held` in milliseconds.
     Stuck(&'a LogEntry, u64),
     Overdue(Deadline),
-    /// The last success is so many milliseconds in the future, so no deadline would pass.
+    /// The last success is dated this many milliseconds in the future, which would hide an overdue job.
     DatedAhead(u64),
     Missing,
 }
@@ -69,7 +70,7 @@ impl Problem<'_> {
     }
 }
 
-/// The facts about one key.
+/// The log, holders and configuration of one key, from which its health is decided.
 pub(crate) struct Health<'a> {
     log: &'a History,
     configured: &'a Configured,
@@ -77,14 +78,15 @@ pub(crate) struct Health<'a> {
     runs: Vec<LogEntry>,
     /// Whether an `acquire` or another program has the key.
     is_held: bool,
-    /// The stored jobs, with what the holders have stated since.
+    /// The stored jobs, updated with the metadata of the current holders.
     jobs: Jobs,
-    /// The lines that the holders count for.
+    /// The names and schedules of the jobs that are running now.
     running: Vec<Line>,
 }
 
 impl<'a> Health<'a> {
-    /// `grants` are those of the holders whose run has not ended. `is_foreign`: another program has the key.
+    /// Collects the state of a key. `grants` are the log entries of the holders whose runs have not ended. `is_foreign`
+    /// is whether another program holds the key.
     pub(crate) fn new(
         log: &'a History,
         mut grants: Vec<LogEntry>,
@@ -107,19 +109,19 @@ impl<'a> Health<'a> {
         self.jobs.iter().filter(|(_, job)| job.is_judged())
     }
 
-    /// Whether one more job would push an expectation out of the key's totals.
+    /// Whether one more job would evict a scheduled job from the key's totals.
     pub(crate) fn is_full(&self) -> bool {
         self.jobs().filter(|(line, _)| line.is_scheduled()).count() >= MOST_JOBS
     }
 
-    /// Whether the last success was a run without a name or a schedule that has counted for none of the other jobs.
+    /// Whether the last success came from an unnamed, unscheduled run that counted for none of the key's other jobs.
     pub(crate) fn has_stray_success(&self) -> bool {
         let last_ms = self.jobs().filter_map(|(_, job)| job.success_ms()).max();
         let mut credited = self.jobs().filter(|(_, job)| job.success_ms() == last_ms);
         last_ms.is_some() && self.jobs().count() > 1 && credited.all(|(line, _)| line == Line::default())
     }
 
-    /// The worst first.
+    /// Returns the key's problems, worst first.
     pub(crate) fn problems(&self) -> Vec<Problem<'_>> {
         let History { totals, now_ms, .. } = self.log;
         let mut problems: Vec<_> = self.failures().into_iter().map(Problem::Failing).collect();
@@ -152,7 +154,8 @@ impl<'a> Health<'a> {
         }
     }
 
-    /// Why no run can start. A ttl that suits only `acquire` counts if a run or a `hold` depends on it.
+    /// The error that keeps every run from starting. A ttl that is valid only for `acquire` counts if a run or a `hold`
+    /// would use it.
     fn refusal(&self) -> Option<&Error> {
         let totals = &self.log.totals;
         let needs_ttl = if self.jobs().next().is_some() {
@@ -175,7 +178,7 @@ impl<'a> Health<'a> {
     }
 }
 
-/// The host of a run, if its record has one.
+/// The host of a run, if its metadata names it.
 pub(crate) fn host_of(run: &LogEntry) -> Option<String> {
     OwnerMembers::of(&run.record)?.host
 }

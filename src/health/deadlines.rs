@@ -7,12 +7,12 @@ use crate::history::due::Due;
 use crate::history::expectation::Expectation;
 use crate::history::jobs::{Job, Line};
 
-/// What is expected of one job. Times are milliseconds since 1970.
+/// When one job must next succeed. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deadline {
-    /// `None` if only the config file or an earlier release expects the job.
+    /// The job's name and schedule; `None` if the expectation comes only from the config file or an earlier release.
     pub(crate) line: Option<Line>,
-    /// The host of its last run.
+    /// The host of the job's last run.
     pub(crate) host: Option<String>,
     pub(crate) every_ms: u64,
     pub(crate) overdue_at_ms: u64,
@@ -33,12 +33,12 @@ impl Deadline {
 }
 
 impl Health<'_> {
-    /// The deadlines of all jobs, the earliest first. The config file's counts if no run has stated one.
+    /// The deadlines of all jobs, earliest first. Falls back to the config file if no run has stated an expectation.
     pub(crate) fn deadlines(&self) -> Vec<Deadline> {
         let totals = &self.log.totals;
         let mut all: Vec<_> = self.jobs().filter_map(|(line, job)| self.deadline_of(line, job)).collect();
         if !totals.jobs().any(|(line, _)| line.is_scheduled()) {
-            // 0.3.0 keeps one expectation for the whole key.
+            // Fall back to the single expectation that 0.3.0 keeps for the whole key.
             all.extend(Deadline::new(totals.expected, totals.last_success_ms, None, false));
         }
         if all.is_empty() {
@@ -64,7 +64,7 @@ impl Health<'_> {
         })
     }
 
-    /// What the config file expects of a holder that states nothing itself.
+    /// The deadline that the config file sets for a holder that states no expectation itself.
     fn deadline_of_holder(&self) -> Option<Deadline> {
         let grant = self.runs.first()?;
         let every_ms = ms(self.configured.every?);
@@ -74,7 +74,7 @@ impl Health<'_> {
         Some(Deadline { host: host_of(grant), every_ms, overdue_at_ms, ..Deadline::default() })
     }
 
-    /// What the config file expects of a free key. A `hold` cannot succeed, so it is only expected to run.
+    /// The deadline that the config file sets for a free key. A `hold` cannot succeed, so it is only expected to run.
     fn deadline_of_table(&self) -> Option<Deadline> {
         let Self { log, configured, .. } = self;
         let expected = Expectation { every_ms: ms(configured.every?), ..Expectation::default() };

@@ -1,4 +1,4 @@
-//! Which failures on a key need a person.
+//! Decides which failures on a key need an operator's attention.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -10,19 +10,19 @@ use crate::history::jobs::{Job, Line};
 pub(crate) struct Failure {
     pub(crate) run: Box<LogEntry>,
     pub(crate) line: Line,
-    /// The job has succeeded on another host since.
+    /// Whether the failure is specific to its host: the job has since succeeded on another host.
     pub(crate) is_of_host: bool,
 }
 
 impl Health<'_> {
-    /// The failures that are problems, the latest first.
+    /// The unresolved failures and the repeated failures of single hosts, latest first.
     pub(crate) fn failures(&self) -> Vec<Failure> {
         let of_jobs = self.jobs().filter_map(|(_, job)| job.failure());
-        let unmended = self.log.totals.failures().into_iter().rev().chain(of_jobs).map(|run| (run, false));
+        let unresolved = self.log.totals.failures().into_iter().rev().chain(of_jobs).map(|run| (run, false));
         let repeated = self.jobs().flat_map(|(_, job)| self.failed_hosts(job)).filter(|(_, is_repeated)| *is_repeated);
         let mut seen = BTreeSet::new();
         let mut all = Vec::new();
-        for (run, is_of_host) in unmended.chain(repeated) {
+        for (run, is_of_host) in unresolved.chain(repeated) {
             let line = self.line_of(&run);
             let has_handed_over = run.was_told_to_stop() && self.runs.iter().any(|it| it.line().name() == line.name());
             let is_new = seen.insert(run.id);
@@ -34,7 +34,7 @@ impl Health<'_> {
         all
     }
 
-    /// The job's last failure on a host that has not failed repeatedly, and that only other hosts have mended.
+    /// The job's latest one-off failure on a host, after which only other hosts have succeeded.
     pub(crate) fn mended_failure(&self, job: &Job) -> Option<LogEntry> {
         let single = self.failed_hosts(job).filter(|(_, is_repeated)| !is_repeated).map(|(run, _)| run);
         single.filter(|run| Some(run.at_ms) < job.success_ms()).max_by_key(|run| run.at_ms)
@@ -45,7 +45,7 @@ impl Health<'_> {
         [self.log.totals.failures(), self.jobs.failures()].concat()
     }
 
-    /// The line of the job that keeps this `failure`, or else the line that its run has stated.
+    /// The name and schedule of the job that stores `failure`, or else those in the failed run's own metadata.
     pub(super) fn line_of(&self, failure: &LogEntry) -> Line {
         let keeper = self.jobs().find(|(_, job)| job.failures().any(|kept| kept.id == failure.id));
         keeper.map_or_else(|| failure.line(), |(line, _)| line)

@@ -1,4 +1,4 @@
-//! What ends one problem and no other, and what the options of `rlock retire` end.
+//! Finds the narrowest remedy for each problem, and the jobs and failures that the options of `rlock retire` select.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ use crate::settings::RetireTarget;
 pub(crate) enum Remedy {
     Retire(RetireTarget),
     ForceRelease(ClaimId),
-    /// An `acquire` or another program keeps the job from running.
+    /// Free the key: an `acquire` or another program keeps the job from running.
     FreeKey,
-    /// The expectation comes from the key's table.
+    /// Edit the config file: the expectation comes from the key's table there.
     EditConfig,
 }
 
 impl Health<'_> {
-    /// `None` if the problem's own message has the way out.
+    /// Returns the remedy to suggest for `problem`; `None` if the problem's own message already suggests a fix.
     pub(crate) fn remedy(&self, problem: &Problem<'_>) -> Option<Remedy> {
         match problem {
             Problem::Misconfigured(_) | Problem::DatedAhead(_) => None,
@@ -53,7 +53,7 @@ impl Health<'_> {
         self.is_configured(line) && self.jobs().all(|(other, _)| !other.is_scheduled() || other.matches(line))
     }
 
-    /// The lines of the key's jobs, and of the failures that belong to none of them.
+    /// The names and schedules of the key's jobs, and of the failures that belong to no job.
     fn lines(&self) -> Vec<Line> {
         let of_failures = self.log.totals.failures().into_iter().map(|failure| self.line_of(&failure));
         self.jobs().map(|(line, _)| line).chain(of_failures).collect()
@@ -74,7 +74,7 @@ impl Health<'_> {
         self.lines().iter().map(|line| self.label(line)).collect()
     }
 
-    /// The jobs and failures that `retire` ends with these options. It lists neither for a whole key.
+    /// The jobs and failures that `retire` clears for `target`. Both lists are empty if the whole key is retired.
     pub(crate) fn ends(&self, target: &RetireTarget) -> Ends {
         let RetireTarget { job, host } = target;
         let stored = self.stored_failures();
