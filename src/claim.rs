@@ -44,19 +44,19 @@ const HEARTBEAT_MS: u64 = timing::HEARTBEAT.as_secs() * 1000;
 const TOMBSTONE_MS: u64 = timing::TOMBSTONE.as_secs() * 1000;
 const WINDOW_MS: u64 = timing::WINDOW.as_secs() * 1000;
 
-/// From this many tombstones on, a key keeps an owner's own tombstone for just a minute. A key therefore has at most
-/// this many, those of the last minute, and those of claims that were forced out or had a request go unanswered.
-/// Otherwise ten runs a second with a ttl of a day would leave 10 × 86,460 = 864,600.
+/// Once a key has this many tombstones, a claim that its owner released cleanly keeps its tombstone for just a minute.
+/// A key therefore has at most this many, those of the last minute, and those of claims that were forced out or had a
+/// request go unanswered. Otherwise ten runs a second with a ttl of a day would leave 10 × 86,460 = 864,600.
 pub const MANY_TRACES: usize = 64;
 
-/// A tombstone or revocation mark, which keeps a delayed request from reviving a claim.
+/// What remains of a released or revoked claim, to keep a delayed request from reviving it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tombstone {
-    /// The claim.
+    /// The claim that was released or revoked.
     pub id: ClaimId,
-    /// When it expires.
+    /// When the tombstone expires.
     pub until_ms: u64,
-    /// A revoked claim can no longer renew; a released one (a tombstone) is gone for good.
+    /// True if the claim was revoked and can no longer renew; false if it was released and is gone for good.
     pub condemned: bool,
 }
 
@@ -65,18 +65,18 @@ pub struct Tombstone {
 pub struct State {
     /// The last token issued. It only grows.
     pub number: u64,
-    /// The holders.
+    /// The claims that hold the key.
     pub holders: Vec<Entry>,
     /// The waiters, oldest first.
     pub queue: Vec<Entry>,
-    /// Tombstones and revocation marks.
+    /// The tombstones of released and revoked claims.
     pub traces: Vec<Tombstone>,
 }
 
 /// An effect of an operation, for the log and for wake-ups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// What happened.
+    /// The kind of event.
     pub what: EventKind,
     /// The claim affected.
     pub entry: Entry,
@@ -85,23 +85,23 @@ pub struct Event {
 /// The kinds of [`Event`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
-    /// Granted by its own acquire request.
+    /// The claim was granted by its own acquire request.
     Acquired,
-    /// Granted during another claim's operation; needs a wake-up.
+    /// The claim was granted during another claim's operation, and needs a wake-up.
     Served,
-    /// Released or finished. After a finish, the entry carries the new expiry.
+    /// The claim was released, or finished for `--hold-at-least`. After a finish, the entry carries the new expiry.
     Released,
-    /// Reacquired by a renewal.
+    /// A renewal restored a claim that the store had lost.
     Restored,
     /// The lease expired.
     Lost,
-    /// Revoked; needs a wake-up.
+    /// The claim was revoked, and needs a wake-up.
     Condemned,
 }
 
 impl State {
-    /// Starts an operation at `now_us`, in microseconds of the store's clock. It remembers no past claims; a store
-    /// uses [`Memory::apply`].
+    /// Starts an operation at `now_us`, in microseconds of the store's clock. The transaction has an empty [`Memory`],
+    /// so stores use [`Memory::apply`] instead.
     pub fn at(&mut self, now_us: u64) -> Transaction<'_> {
         let memory = Memory::default();
         Transaction { state: self, memory, now_us, events: Vec::new(), detail: None, displaced: Vec::new() }
@@ -113,9 +113,9 @@ pub struct Transaction<'a> {
     state: &'a mut State,
     memory: Memory,
     now_us: u64,
-    /// What happened, in order.
+    /// The events that the operation caused, in order.
     pub events: Vec<Event>,
-    /// As in [`Applied`].
+    /// The claim's slot or successor, to be returned in [`Applied`].
     detail: Option<Detail>,
     displaced: Vec<ClaimId>,
 }
@@ -136,7 +136,8 @@ impl Transaction<'_> {
         }
     }
 
-    /// Acquires the key: the first acquire request, the retry, the refresh and the confirmation of a grant.
+    /// Grants the key or queues the claim. The same request also retries, refreshes a place in the queue, and confirms
+    /// a grant.
     pub fn acquire(&mut self, request: &AcquireRequest) -> AcquireResult {
         self.serve();
         if self.tombstone(request.id).is_some() {
@@ -153,7 +154,7 @@ impl Transaction<'_> {
         self.note_arrival(request);
         let now = self.now_ms();
         if let Some(at) = self.holder_index(request.id) {
-            // An earlier release may have served the claim, and knows no slots.
+            // Assign a missing slot: an older version of rlock, which has no slots, may have made the grant.
             self.assign_slot(at);
             self.memory.forget_replaced_build(&self.state.holders[at]);
             let left_ms = self.extend(at, request.ttl_ms);
@@ -187,7 +188,7 @@ impl Transaction<'_> {
         let since_ms = self.now_ms();
         let entry =
             Entry { id, limit, process, number: 0, since_ms, until_ms: since_ms + HEARTBEAT_MS, ttl_ms, record };
-        // One that returns with `--again` after a newer one came displaces nobody.
+        // A superseded claim that rejoins the queue with `--again` displaces nobody.
         if options.supersede && self.successor_of(id).is_none() {
             self.displace(id, &entry.record);
         }
@@ -196,7 +197,7 @@ impl Transaction<'_> {
         } else {
             self.state.queue.insert(self.waiters_before(options), entry);
         }
-        // A displaced waiter may have kept others out.
+        // Serve the queue again: a displaced waiter may have blocked the waiters behind it.
         self.serve();
     }
 
@@ -212,8 +213,8 @@ impl Transaction<'_> {
     }
 
     /// Extends the lease and raises the claim's token; neither ever decreases. An unknown claim is restored with its
-    /// token if it may hold at once, nobody waits, no later token was issued, and no other claim has had its slot. One
-    /// that has a later token or another slot is gone.
+    /// token if it may hold at once, nobody waits, no later token was issued, and no other claim has had its slot. A
+    /// claim that now holds with a later token or another slot is reported as gone.
     pub fn renew(&mut self, request: &RenewRequest) -> RenewResult {
         self.serve();
         match self.tombstone(request.id) {
@@ -225,7 +226,8 @@ impl Transaction<'_> {
         let slot = ClaimOptions::of(&request.record).slot;
         if let Some(at) = self.holder_index(request.id) {
             let held = &mut self.state.holders[at];
-            // The lease lapsed, and a delayed acquire request got a new one. Others may have held the key in between.
+            // A newer token or another slot means that the lease expired and a delayed acquire request got a new lease.
+            // Others may have held the key in between.
             let has_other_slot = slot.is_some() && slot != ClaimOptions::of(&held.record).slot;
             if has_other_slot || request.number.is_some_and(|token| token < held.number) {
                 return RenewResult::Gone;
@@ -254,7 +256,7 @@ impl Transaction<'_> {
     }
 
     /// Releases a claim: removes the holder or waiter. `ttl_ms` is the lease that a delayed request of this claim could
-    /// still obtain. An owner that has none under way and will send no more passes 0, here, to a finish and to a
+    /// still obtain. An owner with no request in flight that will send no more passes 0, as it does for a finish or a
     /// revocation.
     pub fn release(&mut self, id: ClaimId, ttl_ms: u64) -> ReleaseResult {
         self.serve();
@@ -266,7 +268,7 @@ impl Transaction<'_> {
     /// Makes a holder's lease expire in `left_ms` and forbids renewal. A revoked claim is released instead.
     pub fn finish(&mut self, id: ClaimId, left_ms: u64, ttl_ms: u64) -> RenewResult {
         self.serve();
-        let revoked = self.tombstone(id).map(|mark| mark.condemned);
+        let revoked = self.tombstone(id).map(|tombstone| tombstone.condemned);
         let is_revoked = revoked == Some(true);
         let position = if is_revoked { None } else { self.holder_index(id) };
         let Some(at) = position else {
@@ -293,8 +295,8 @@ impl Transaction<'_> {
         RenewResult::Renewed { left_ms: end - self.now_ms(), restored: false }
     }
 
-    /// Revokes a claim: marks it so that it can no longer renew. `ttl_ms` is its lease as the caller saw it, plus the
-    /// time that it may pause, which the mark must outlast.
+    /// Revokes a claim, so that it can no longer renew. The revocation must outlast `ttl_ms`: the claim's lease as the
+    /// caller saw it, plus the time that it may pause.
     pub fn revoke(&mut self, id: ClaimId, ttl_ms: u64) -> RevokeResult {
         self.serve();
         let now = self.now_ms();
@@ -302,12 +304,12 @@ impl Transaction<'_> {
             Some(at) if self.state.holders[at].process => {
                 let held = self.state.holders[at].clone();
                 let left_ms = held.until_ms - now;
-                self.mark(id, held.until_ms + ttl_ms.saturating_sub(held.ttl_ms) + TOMBSTONE_MS, true);
+                self.upsert_tombstone(id, held.until_ms + ttl_ms.saturating_sub(held.ttl_ms) + TOMBSTONE_MS, true);
                 self.emit(EventKind::Condemned, held);
                 RevokeResult::Marked { left_ms }
             }
             None if self.waiter_index(id).is_none() => {
-                self.mark(id, now + ttl_ms + TOMBSTONE_MS, true);
+                self.upsert_tombstone(id, now + ttl_ms + TOMBSTONE_MS, true);
                 RevokeResult::Unknown
             }
             _ => {
@@ -319,8 +321,8 @@ impl Transaction<'_> {
         result
     }
 
-    /// After the clock is set back, expiries lie further ahead than their owners expect. A holder with a process relies
-    /// on at most its ttl from now, and a waiter on one heartbeat. A claim without a process keeps its expiry.
+    /// Caps expiries in case the clock was set back: at one ttl from now for a holder with a process, and one heartbeat
+    /// for a waiter. No owner relies on more. A holder without a process keeps its expiry.
     fn shorten(&mut self) {
         let now = self.now_ms();
         for held in self.state.holders.iter_mut().filter(|held| held.process) {
@@ -335,7 +337,7 @@ impl Transaction<'_> {
     pub fn serve(&mut self) {
         self.shorten();
         let now = self.now_ms();
-        self.state.traces.retain(|mark| mark.until_ms > now);
+        self.state.traces.retain(|tombstone| tombstone.until_ms > now);
         self.memory.displaced.retain(|displaced| displaced.until_ms > now);
         while let Some(at) = self.state.holders.iter().position(|held| held.until_ms <= now) {
             let held = self.state.holders.remove(at);
@@ -364,8 +366,8 @@ impl Transaction<'_> {
         limit.allows(count) && holders.iter().all(|held| held.limit.allows(count))
     }
 
-    /// An exclusive grant raises the key's last token; others carry the current one. Using the store's clock in
-    /// microseconds as a floor keeps tokens growing even if the counter is lost.
+    /// Makes `entry` a holder for `lease_ms`. An exclusive grant raises the key's last token; others carry the current
+    /// one. Using the store's clock in microseconds as a floor keeps tokens growing even if the counter is lost.
     fn grant(&mut self, mut entry: Entry, lease_ms: u64, kind: EventKind) {
         if entry.limit.is_exclusive() {
             self.state.number = (self.state.number + 1).max(self.now_us);
@@ -398,16 +400,17 @@ impl Transaction<'_> {
         result
     }
 
-    /// Leaves the tombstone of a claim that ends at `end_ms` and could have held until `reach_ms`. A holder that was
-    /// forced out may renew until then; the tombstone of one that left by itself only tells a repeated `release` so.
+    /// Adds the tombstone of a claim that ends at `end_ms` and could have held until `reach_ms`. A holder that was
+    /// forced out may try to renew until then. After a clean release, the tombstone only serves to recognise a repeated
+    /// `release`.
     fn add_tombstone(&mut self, id: ClaimId, ttl_ms: u64, end_ms: u64, reach_ms: u64) {
         let is_brief = ttl_ms == 0 && self.state.traces.len() >= MANY_TRACES;
-        self.mark(id, if is_brief { end_ms } else { end_ms.max(reach_ms) } + TOMBSTONE_MS, false);
+        self.upsert_tombstone(id, if is_brief { end_ms } else { end_ms.max(reach_ms) } + TOMBSTONE_MS, false);
     }
 
-    /// A tombstone replaces a revocation mark, never the reverse.
-    fn mark(&mut self, id: ClaimId, until_ms: u64, revoked: bool) {
-        if let Some(tombstone) = self.state.traces.iter_mut().find(|mark| mark.id == id) {
+    /// Adds or extends the tombstone of claim `id`. A release overrides a revocation, never the reverse.
+    fn upsert_tombstone(&mut self, id: ClaimId, until_ms: u64, revoked: bool) {
+        if let Some(tombstone) = self.state.traces.iter_mut().find(|tombstone| tombstone.id == id) {
             tombstone.until_ms = tombstone.until_ms.max(until_ms);
             tombstone.condemned &= revoked;
         } else {
@@ -416,7 +419,7 @@ impl Transaction<'_> {
     }
 
     fn tombstone(&self, id: ClaimId) -> Option<&Tombstone> {
-        self.state.traces.iter().find(|mark| mark.id == id)
+        self.state.traces.iter().find(|tombstone| tombstone.id == id)
     }
 
     fn holder_index(&self, id: ClaimId) -> Option<usize> {

@@ -102,9 +102,9 @@ impl From<Limit> for u32 {
 /// One claim as the store keeps it, waiting or holding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The claim.
+    /// The claim's id.
     pub id: ClaimId,
-    /// Its limit.
+    /// The most holders that the claim allows, itself included.
     pub limit: Limit,
     /// Whether a process backs the claim and will stop its command if the claim is revoked.
     pub process: bool,
@@ -116,8 +116,8 @@ pub struct Entry {
     pub until_ms: u64,
     /// The requested lease.
     pub ttl_ms: u64,
-    /// The claim's options, if any, and then a description of its owner for people, which every store preserves
-    /// verbatim. A field that older versions must not ignore needs a new layout number.
+    /// The claim's metadata: its options, if any, and a description of its owner. Every store preserves it verbatim. A
+    /// field that older versions must not ignore needs a new layout number.
     pub record: String,
 }
 

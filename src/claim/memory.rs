@@ -1,4 +1,4 @@
-//! What a store remembers of a key's past claims, for the sake of slots and of superseding.
+//! What a store remembers about a key's past claims, for slots and `--supersede`.
 
 use std::collections::BTreeMap;
 
@@ -14,49 +14,50 @@ pub struct Memory {
     pub slots: BTreeMap<u32, ClaimId>,
     /// The highest build that has held the key.
     pub highest: Option<HighestBuild>,
-    /// The waiters that were displaced, for as long as their tombstones last, and the recent claims that go by arrival.
+    /// The displaced waiters, kept as long as their tombstones, and the recent claims that supersede by order of
+    /// arrival.
     pub displaced: Vec<Displaced>,
 }
 
 /// The claim with the highest build number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HighestBuild {
-    /// Its record, which has the number.
+    /// The claim's metadata, which contains the build number.
     pub record: String,
-    /// When it last got a lease.
+    /// When this build last got a lease.
     pub at_ms: u64,
 }
 
-/// A waiter that another has displaced.
+/// A waiter that a newer claim with `--supersede` has displaced, or may displace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Displaced {
-    /// The waiter.
+    /// The waiter's claim id.
     pub claim: ClaimId,
-    /// When this is forgotten.
+    /// When this entry expires.
     pub until_ms: u64,
-    /// The record of the other; empty while none has come.
+    /// The metadata of the claim that displaced the waiter; empty if no claim has yet.
     pub successor: String,
 }
 
-/// What the result of an operation leaves unsaid.
+/// Extra information that accompanies an operation's result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Detail {
-    /// The claim has a lease, and this slot.
+    /// The claim holds the key with this slot number.
     Slot(u32),
-    /// The claim is gone, or its announcement refused, because of the one with this record.
+    /// The claim was removed, or its build announcement refused, in favour of the claim with this metadata.
     Superseded(String),
 }
 
 /// An operation's result and effects.
 #[derive(Clone, Debug)]
 pub struct Applied {
-    /// The result.
+    /// The operation's result.
     pub result: OpResult,
-    /// What that leaves unsaid.
+    /// The claim's slot or successor, if any.
     pub detail: Option<Detail>,
-    /// What happened, in order.
+    /// The events that the operation caused, in order.
     pub events: Vec<Event>,
-    /// The waiters that it displaced. Each needs a wake-up.
+    /// The waiters that the operation displaced. Each needs a wake-up.
     pub displaced: Vec<ClaimId>,
 }
 
@@ -84,8 +85,8 @@ impl Memory {
         }
     }
 
-    /// Forgets the highest build if this holder replaces it. Only its grant does: by the time of a renewal, a higher
-    /// build may have held beside it.
+    /// Forgets the highest build if this holder replaces it with `--again`. Call it only at the grant: by the time of a
+    /// renewal, a higher build may have held the key concurrently.
     pub(super) fn forget_replaced_build(&mut self, held: &Entry) {
         let options = ClaimOptions::of(&held.record);
         if options.build.is_some() && !options.earlier_builds.count() {
@@ -93,7 +94,7 @@ impl Memory {
         }
     }
 
-    /// The record of the highest build, if a claim with these options must give way to it.
+    /// The metadata of the highest build, if that build supersedes a claim with `options`.
     pub(super) fn higher_than(&self, options: ClaimOptions) -> Option<&str> {
         let highest = self.highest.as_ref().filter(|_| options.earlier_builds.count())?;
         options.is_below(&highest.record).then_some(&highest.record)

@@ -1,12 +1,12 @@
-//! The record of a claim: the members of a JSON object, without its braces, that describe its options and its owner.
+//! The metadata of a claim: the members of a JSON object, without its braces, that describe its options and its owner.
 //!
-//! The options come first, in a fixed order. Every store and every earlier release passes a record on as it is, so
-//! those ignore the options, and still exclude the claim. Changing the options leaves all other members as they are,
+//! The options come first, in a fixed order. Every store and every earlier release passes the metadata on unchanged, so
+//! code that ignores the options still respects the lock. Changing the options leaves all other members as they are,
 //! whether they are known or not.
 //!
-//! The order of the owner's members is part of the format too. The scripts in `store/redis/lua` search for a
-//! member together with the comma before it, so `host` or `pid` must come first. The readers that they repeat search
-//! in the same way, so that all stores decide alike on any text.
+//! The order of the owner's members is part of the format too. The scripts in `store/redis/lua` search for a member
+//! together with the comma before it, so `host` or `pid` must come first. The matching functions here search in the
+//! same way, so that all stores decide alike on any text.
 
 use serde::Deserialize as _;
 use serde_json::{Map, Value};
@@ -14,19 +14,20 @@ use serde_json::{Map, Value};
 use super::options::{ClaimOptions, EarlierBuilds};
 use crate::text::cut_marked;
 
-/// The maximum length of a claim's record, in bytes.
+/// The maximum length of a claim's metadata, in bytes.
 pub const LONGEST_RECORD: usize = 1024;
 
-/// The member of a record that says how long its owner may pause. A store must keep the key's last token for that long.
+/// The metadata field that says how long a claim's owner may pause. A store must keep the key's last token for that
+/// long.
 pub const PAUSE_MEMBER: &str = "pause_at_most_ms";
 
-/// The most bytes that a claim's options add to its record.
+/// The most bytes that a claim's options add to its metadata.
 const LONGEST_OPTIONS: usize = 96;
 
-/// The slot of a claim that wants one and has none yet.
+/// The sentinel slot number of a claim that wants a slot and has not been given one yet.
 const UNASSIGNED: u32 = 0;
 
-/// The programs of the runs that can only be released, and never succeed.
+/// The program names stored for `acquire` and `hold`, whose runs can only be released and never succeed.
 pub(crate) const ACQUIRE: &str = "rlock acquire";
 pub(crate) const HOLD: &str = "rlock hold";
 
@@ -54,7 +55,7 @@ const ONCE_NAME: &str = "once_name";
 const SET: &str = "set";
 const SET_SIZE: &str = "set_size";
 
-/// The members that describe the owner, in their stored order. `report::Owner` says what each means.
+/// The metadata fields that describe a claim's owner, in their stored order. `report::Owner` says what each means.
 #[derive(Debug)]
 pub(crate) struct OwnerMembers {
     pub(crate) host: Option<String>,
@@ -83,9 +84,9 @@ pub(crate) struct OwnerMembers {
 }
 
 impl OwnerMembers {
-    /// Ignores unknown and malformed members. `None` if the record is not JSON.
-    pub(crate) fn of(record: &str) -> Option<Self> {
-        let members = parse(record)?;
+    /// Parses the owner's fields, ignoring unknown and malformed fields. `None` if `metadata` is not JSON.
+    pub(crate) fn of(metadata: &str) -> Option<Self> {
+        let members = parse(metadata)?;
         let text = |name: &str| members.get(name).and_then(Value::as_str).map(str::to_owned);
         let number = |name: &str| members.get(name).and_then(Value::as_u64);
         Some(Self {
@@ -115,12 +116,12 @@ impl OwnerMembers {
         })
     }
 
-    /// A record without options.
+    /// Encodes the owner as metadata without options.
     pub(crate) fn to_members(&self) -> String {
         self.members_within(LONGEST_RECORD)
     }
 
-    /// The record of a claim of this owner with these options.
+    /// Encodes `options` and the owner as a claim's metadata.
     pub(crate) fn to_record(&self, options: ClaimOptions) -> String {
         let reserved = if options == ClaimOptions::default() { 0 } else { LONGEST_OPTIONS };
         options.applied_to(&self.members_within(LONGEST_RECORD - reserved))
@@ -177,14 +178,14 @@ impl OwnerMembers {
 }
 
 impl ClaimOptions {
-    /// The options at the start of `record`.
-    pub fn of(record: &str) -> Self {
-        Self::split(record).0
+    /// Parses the options at the start of a claim's metadata.
+    pub fn of(metadata: &str) -> Self {
+        Self::split(metadata).0
     }
 
-    /// `record` with these options in place of its own.
-    pub fn applied_to(self, record: &str) -> String {
-        let rest = Self::split(record).1;
+    /// Returns the given metadata with its options replaced by these options.
+    pub fn applied_to(self, metadata: &str) -> String {
+        let rest = Self::split(metadata).1;
         let members = [
             self.wants_slot.then(|| format!(r#""slot":{}"#, self.slot.unwrap_or(UNASSIGNED))),
             self.supersede.then(|| r#""supersede":true"#.into()),
@@ -196,9 +197,9 @@ impl ClaimOptions {
         members.into_iter().flatten().collect::<Vec<_>>().join(",")
     }
 
-    /// The options, and the members that follow them.
-    fn split(record: &str) -> (Self, &str) {
-        let mut rest = record;
+    /// Splits `metadata` into its options and the remaining fields.
+    fn split(metadata: &str) -> (Self, &str) {
+        let mut rest = metadata;
         let mut take = |name: &str| {
             let after_name = rest.strip_prefix(name)?;
             let (value, after) = after_name.split_once(',').unwrap_or((after_name, ""));
@@ -218,82 +219,83 @@ impl ClaimOptions {
     }
 }
 
-/// `record` with this slot.
-pub(crate) fn with_slot(record: &str, slot: u32) -> String {
-    ClaimOptions { wants_slot: true, slot: Some(slot), ..ClaimOptions::of(record) }.applied_to(record)
+/// Returns `metadata` with its slot set to `slot`.
+pub(crate) fn with_slot(metadata: &str, slot: u32) -> String {
+    ClaimOptions { wants_slot: true, slot: Some(slot), ..ClaimOptions::of(metadata) }.applied_to(metadata)
 }
 
-/// `record` without `--supersede`.
-pub(crate) fn without_supersede(record: &str) -> String {
-    let ClaimOptions { wants_slot, slot, next, .. } = ClaimOptions::of(record);
-    ClaimOptions { wants_slot, slot, next, ..ClaimOptions::default() }.applied_to(record)
+/// Returns `metadata` without the options of `--supersede`.
+pub(crate) fn without_supersede(metadata: &str) -> String {
+    let ClaimOptions { wants_slot, slot, next, .. } = ClaimOptions::of(metadata);
+    ClaimOptions { wants_slot, slot, next, ..ClaimOptions::default() }.applied_to(metadata)
 }
 
-/// Whether the claim with this record has a build that counts as soon as it holds. With `--once` it may yet find nothing
-/// to do, so it counts only when it is announced.
-pub(crate) fn counts_at_grant(record: &str) -> bool {
-    let options = ClaimOptions::of(record);
-    options.build.is_some() && !(options.earlier_builds.count() && has(record, ONCE))
+/// Whether the claim has a build number that takes effect at the grant. A run with `--once` may still be skipped, so
+/// its build takes effect only when it is announced.
+pub(crate) fn counts_at_grant(metadata: &str) -> bool {
+    let options = ClaimOptions::of(metadata);
+    options.build.is_some() && !(options.earlier_builds.count() && has(metadata, ONCE))
 }
 
-/// Whether it is that of an `acquire` or a `hold`.
-pub(crate) fn is_acquire_or_hold(record: &str) -> bool {
-    has_program(record, ACQUIRE) || is_hold(record)
+/// Whether `metadata` belongs to an `acquire` or a `hold`.
+pub(crate) fn is_acquire_or_hold(metadata: &str) -> bool {
+    has_program(metadata, ACQUIRE) || is_hold(metadata)
 }
 
-pub(crate) fn is_hold(record: &str) -> bool {
-    has_program(record, HOLD)
+pub(crate) fn is_hold(metadata: &str) -> bool {
+    has_program(metadata, HOLD)
 }
 
-fn has_program(record: &str, program: &str) -> bool {
-    record.contains(&format!(r#","{CMD}":"{program}""#))
+fn has_program(metadata: &str, program: &str) -> bool {
+    metadata.contains(&format!(r#","{CMD}":"{program}""#))
 }
 
-/// Whether it is that of a run with `--once` or several keys, which can be skipped after a grant.
-pub(crate) fn may_skip_after_grant(record: &str) -> bool {
-    has(record, ONCE) || has(record, SET_SIZE) && !has(record, ACQUIRED)
+/// Whether `metadata` belongs to a run with `--once` or several keys, which can be skipped after a grant.
+pub(crate) fn may_skip_after_grant(metadata: &str) -> bool {
+    has(metadata, ONCE) || has(metadata, SET_SIZE) && !has(metadata, ACQUIRED)
 }
 
-/// The longest time between two successes of the job.
-pub(crate) fn expect_ms(record: &str) -> Option<u64> {
-    number_in(record, EXPECT_MS)
+/// The longest time that the job allows between two successes.
+pub(crate) fn expect_ms(metadata: &str) -> Option<u64> {
+    number_in(metadata, EXPECT_MS)
 }
 
-/// With a timetable, the end of the next period.
-pub(crate) fn due_ms(record: &str) -> Option<u64> {
-    number_in(record, DUE_MS)
+/// The end of the job's next period, if it has a timetable.
+pub(crate) fn due_ms(metadata: &str) -> Option<u64> {
+    number_in(metadata, DUE_MS)
 }
 
 /// Whether `rlock acquire` made the claim.
-pub(crate) fn is_acquired(record: &str) -> bool {
-    member(record, ACQUIRED).is_some()
+pub(crate) fn is_acquired(metadata: &str) -> bool {
+    member(metadata, ACQUIRED).is_some()
 }
 
-/// Whether the owner of the claim with this record may pause, and so may come back after its lease has expired.
-pub(crate) fn may_pause(record: &str) -> bool {
-    member(record, PAUSE_MEMBER).is_some()
+/// Whether the claim's owner may pause, and so may come back after its lease has expired.
+pub(crate) fn may_pause(metadata: &str) -> bool {
+    member(metadata, PAUSE_MEMBER).is_some()
 }
 
 /// How long the owner may pause.
-pub(crate) fn pause_at_most_ms(record: &str) -> Option<u64> {
-    member(record, PAUSE_MEMBER)?.as_u64()
+pub(crate) fn pause_at_most_ms(metadata: &str) -> Option<u64> {
+    member(metadata, PAUSE_MEMBER)?.as_u64()
 }
 
-fn parse(record: &str) -> Option<Map<String, Value>> {
-    serde_json::from_str(&format!("{{{record}}}")).ok()
+fn parse(metadata: &str) -> Option<Map<String, Value>> {
+    serde_json::from_str(&format!("{{{metadata}}}")).ok()
 }
 
-fn member(record: &str, name: &str) -> Option<Value> {
-    parse(record)?.remove(name)
+fn member(metadata: &str, name: &str) -> Option<Value> {
+    parse(metadata)?.remove(name)
 }
 
-/// Inside a text the quotes would be escaped, so only a member matches.
-fn has(record: &str, member: &str) -> bool {
-    record.contains(&format!(r#","{member}":"#))
+/// Whether `metadata` has the field `member`. A substring search is safe, since quotes inside a string value are
+/// escaped.
+fn has(metadata: &str, member: &str) -> bool {
+    metadata.contains(&format!(r#","{member}":"#))
 }
 
-fn number_in(record: &str, member: &str) -> Option<u64> {
-    record.split_once(&format!(r#","{member}":"#))?.1.split(',').next()?.parse().ok()
+fn number_in(metadata: &str, member: &str) -> Option<u64> {
+    metadata.split_once(&format!(r#","{member}":"#))?.1.split(',').next()?.parse().ok()
 }
 
 #[cfg(test)]

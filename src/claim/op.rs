@@ -6,9 +6,9 @@ use super::options::ClaimOptions;
 /// The arguments of an acquire request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct AcquireRequest {
-    /// The claim.
+    /// The claim's id.
     pub id: ClaimId,
-    /// Its limit.
+    /// The most holders that the claim allows, itself included.
     pub limit: Limit,
     /// The requested lease.
     pub ttl_ms: u64,
@@ -16,7 +16,7 @@ pub struct AcquireRequest {
     pub process: bool,
     /// Whether to queue if the key cannot be granted at once.
     pub wait: bool,
-    /// Describes the owner to people.
+    /// The claim's metadata: its options and a description of its owner.
     pub record: String,
 }
 
@@ -32,7 +32,7 @@ pub enum AcquireResult {
     },
     /// The claim is queued.
     Waiting {
-        /// 1 for the head of the queue; 0 in a store that keeps no order.
+        /// The position in the queue, from 1; 0 in a store that keeps no order.
         position: usize,
         /// Time until the first holder's lease expires unless renewed; `None` if the key never expires.
         lapse_ms: Option<u64>,
@@ -55,9 +55,9 @@ pub enum AcquireResult {
 /// The arguments of a renewal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RenewRequest {
-    /// The claim.
+    /// The claim to renew.
     pub id: ClaimId,
-    /// Its limit, in case it must be restored.
+    /// The claim's limit on holders, in case the claim must be restored.
     pub limit: Limit,
     /// The requested lease.
     pub ttl_ms: u64,
@@ -65,12 +65,12 @@ pub struct RenewRequest {
     pub process: bool,
     /// The token to restore the claim with; an adopter passes `None`.
     pub number: Option<u64>,
-    /// Describes the owner, in case the claim must be restored.
+    /// The claim's metadata, in case the claim must be restored.
     pub record: String,
 }
 
 impl RenewRequest {
-    /// A renewal that has a build number and no token announces that this build is about to start under the claim.
+    /// Whether this renewal announces that a build is about to start. Such a renewal has a build number and no token.
     pub(crate) fn is_announcement(&self) -> bool {
         self.number.is_none() && ClaimOptions::of(&self.record).build.is_some()
     }
@@ -106,14 +106,14 @@ pub enum ReleaseResult {
 /// The result of a revocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RevokeResult {
-    /// The claim holds the key for at most `left_ms` more.
+    /// The claim was revoked, and holds the key for at most `left_ms` more.
     Marked {
         /// The remaining lease.
         left_ms: u64,
     },
     /// The claim was a waiter or had no process, so it was released at once.
     Dropped,
-    /// The store does not currently know the claim; the mark is set anyway.
+    /// The store does not currently know the claim; the revocation is stored anyway.
     Unknown,
 }
 
@@ -126,25 +126,25 @@ pub enum Op {
     Renew(RenewRequest),
     /// Release. See [`crate::claim::Transaction::release`].
     Drop {
-        /// The claim.
+        /// The claim to release.
         id: ClaimId,
-        /// The lease that a delayed request could still obtain; 0 from an owner that has none under way.
+        /// The lease that a delayed request could still obtain; 0 from an owner with no request in flight.
         ttl_ms: u64,
     },
     /// Release after a delay. See [`crate::claim::Transaction::finish`].
     Finish {
-        /// The claim.
+        /// The claim to finish.
         id: ClaimId,
         /// Time until the lease should expire.
         left_ms: u64,
-        /// The lease that a delayed request could still obtain; 0 from an owner that has none under way.
+        /// The lease that a delayed request could still obtain; 0 from an owner with no request in flight.
         ttl_ms: u64,
     },
     /// Revoke. See [`crate::claim::Transaction::revoke`].
     Condemn {
-        /// The claim.
+        /// The claim to revoke.
         id: ClaimId,
-        /// Its lease as the caller saw it, plus the time that it may pause; 0 from its owner.
+        /// The claim's lease as the caller saw it, plus the time that it may pause; 0 from its owner.
         ttl_ms: u64,
     },
 }
@@ -165,12 +165,12 @@ impl Op {
 /// The result of an [`Op`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpResult {
-    /// Of an acquire request.
+    /// The result of an acquire request.
     Ask(AcquireResult),
-    /// Of a renewal, and of a finish.
+    /// The result of a renewal or a finish.
     Renew(RenewResult),
-    /// Of a release.
+    /// The result of a release.
     Drop(ReleaseResult),
-    /// Of a revocation.
+    /// The result of a revocation.
     Condemn(RevokeResult),
 }

@@ -1,11 +1,12 @@
-//! The locking rule for stores that keep a key's entries as one list, oldest first, and leave it to the clients who
+//! The locking rule for stores that keep a key's entries as one list, oldest first, and let the clients work out who
 //! holds.
 //!
 //! Entries are only ever appended or removed. Neither makes a holder a waiter again, so a grant needs no write.
 
 use super::Limit;
 
-/// How many of the entries with these limits hold: the longest prefix whose length is within each of its limits.
+/// Counts the holders in a list of entries with these limits: the longest prefix whose length is within each of its
+/// limits.
 pub fn holding(limits: impl IntoIterator<Item = Limit>) -> usize {
     let mut strictest = Limit::SHARED;
     let mut count = 0;
@@ -19,8 +20,8 @@ pub fn holding(limits: impl IntoIterator<Item = Limit>) -> usize {
     count
 }
 
-/// The entries that the last one has to watch, by index: the fewest of which one must leave before it can hold. None if
-/// it holds. They are the nearest ones, so that a release wakes few waiters.
+/// The indices of the entries that the last entry must watch: a minimal set, one of which must leave before it can
+/// hold. Empty if it holds. The nearest entries are chosen, so that a release wakes few waiters.
 pub fn blockers(limits: &[Limit]) -> Vec<usize> {
     let strictest = limits.iter().copied().fold(Limit::SHARED, Limit::stricter);
     if strictest.allows(limits.len()) {

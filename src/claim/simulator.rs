@@ -1,4 +1,4 @@
-//! The locking rule on its own: every small history, many random ones, and those that once went wrong.
+//! Tests the locking rule on its own: every small history, many random histories, and regression cases.
 
 mod displaced;
 mod explore;

@@ -1,6 +1,7 @@
-//! Slots: each holder that wants one has a number from 1 that no other holder has.
+//! Slots: numbers from 1 that are unique among a key's holders.
 //!
-//! A grant takes the lowest that is free. Fewer than its limit hold beside it, so that number is within the limit.
+//! A grant takes the lowest free slot. The other holders are fewer than the claim's limit, so the slot is within that
+//! limit.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ impl Transaction<'_> {
         held.record = with_slot(&held.record, lowest);
     }
 
-    /// Whether the expired claim `id` may have `slot` again: no other has had it since.
+    /// Whether the expired claim `id` may have `slot` again, because no other claim has had it since.
     pub(super) fn may_take_back(&self, id: ClaimId, slot: u32) -> bool {
         self.memory.slots.get(&slot).is_none_or(|last| *last == id) && !self.taken_slots().contains(&slot)
     }

@@ -27,7 +27,7 @@ fn only_a_member_of_the_record_allows_a_pause() {
     }
 }
 
-/// The encoder of 0.3.0, which shares no name or limit with the present one.
+/// A copy of the metadata encoder of 0.3.0, which shares no constants with the current encoder.
 fn released_record(owner: &Owner, options: ClaimOptions) -> String {
     let longest = if options == ClaimOptions::default() { 1024 } else { 928 };
     let mut most = 1024;
@@ -71,9 +71,9 @@ fn released_members(owner: &Owner, most: usize) -> String {
     parts.into_iter().filter_map(member).collect::<Vec<_>>().join(",")
 }
 
-/// Texts that are cut, that need escapes, or that look like members.
+/// A pattern for strings that get truncated, need escaping, or look like JSON fields.
 const ANY_TEXT: &str = r#"[a-zü\x00"\\,]{0,9}|[a-zü\x00"]{0,700}|,"(once|due_ms|set_size)":7,"#;
-/// Texts so short that a record has room for all of them.
+/// A pattern for strings so short that the metadata is never truncated.
 const SHORT_TEXT: &str = r#"[a-zü"\\,]{0,9}|rlock (acquire|hold)|,"(once|acquired|expect_ms|due_ms|set_size)":7,"#;
 
 prop_compose! {

@@ -1,6 +1,6 @@
 //! Explores every history of a few claims at message level: late, repeated and lost requests, lost replies, clients
-//! that stop at any point, revocations and forced releases. Each operation must obey the laws and must not remove a
-//! holder whose own deadline has not passed.
+//! that stop at any point, revocations and forced releases. Each operation must keep the invariants in `laws.rs` and
+//! must not remove a holder whose own deadline has not passed.
 //!
 //! `RLOCK_EXPLORE=n` adds `n` to every nonzero budget; even 1 takes very long.
 
@@ -14,7 +14,7 @@ use crate::testing::{claim, id};
 const TTL_MS: u64 = 6_000;
 const START_MS: u64 = 1_000_000_000;
 
-/// How many more times each thing may happen.
+/// How many more times each kind of event may occur in a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Budget {
     acquires: u8,
@@ -24,7 +24,7 @@ struct Budget {
     revocations: u8,
     /// Releases by an operator (`force-release --now`).
     forces: u8,
-    /// The store loses its holders.
+    /// Events in which the store loses all its holders.
     evictions: u8,
     /// Requests that are delayed, perhaps for ever.
     late: u8,
@@ -39,7 +39,7 @@ enum Phase {
     New,
     Acquiring,
     Holding,
-    /// Has learned of its loss; the command may run until the deadline.
+    /// The client knows that its lease is lost. The command may run until the deadline.
     Lost,
     /// The command has ended and the finish is sent; it may be retried.
     Finished,
@@ -53,10 +53,10 @@ struct Client {
     wait: bool,
     process: bool,
     phase: Phase,
-    /// Its deadline: send time + min(left, ttl).
+    /// The client's deadline: send time + min(left, ttl).
     until_ms: u64,
     token: u64,
-    /// Forced out or evicted, so the promise no longer applies.
+    /// Whether the claim was forced out or evicted, so that its lease is no longer guaranteed.
     forced: bool,
 }
 
@@ -91,7 +91,7 @@ impl World {
         Some(Self { budget: left, ..self.clone() })
     }
 
-    /// Equal for indistinguishable worlds.
+    /// A hash that is equal for equivalent worlds, to avoid exploring a world twice.
     fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.now_ms, &self.clients, &self.in_flight, &self.budget, self.store.number).hash(&mut hasher);
@@ -107,7 +107,7 @@ impl World {
         hasher.finish()
     }
 
-    /// Every possible next world with a label, or the broken law.
+    /// Every possible next world with a label, or the violated invariant.
     fn next(&self) -> Result<Vec<(String, Self)>, String> {
         let mut all = vec![];
         for client in 0..self.clients.len() {
@@ -120,7 +120,7 @@ impl World {
                 }
                 if let Some(mut world) = sending.spend(|budget| &mut budget.late) {
                     world.in_flight.push(request.clone());
-                    // The order of sending does not matter.
+                    // Sort the requests, so that worlds that differ only in the order of sending are equal.
                     world.in_flight.sort_by_cached_key(|request| format!("{request:?}"));
                     all.push((format!("{request:?} is late"), world));
                 }
@@ -198,7 +198,7 @@ impl World {
         Ok(())
     }
 
-    /// The request arrives; its reply reaches the client only if `is_received`.
+    /// Applies `request` to the store, and checks the invariants. The reply reaches the client only if `is_received`.
     fn deliver(mut self, request: &Request, is_received: bool) -> Result<Self, String> {
         let before = self.store.clone();
         let result = self.store.at(self.now_ms * 1000).apply(&request.op);
@@ -226,7 +226,8 @@ impl World {
         self.promises().map(|()| self)
     }
 
-    /// Clients that act as holders do hold, at least until their deadlines, and stay within their limits.
+    /// Checks that every client acting as a holder holds in the store until its deadline, and that no limit is
+    /// exceeded.
     fn promises(&self) -> Result<(), String> {
         let acts = |client: &Client| client.until_ms > self.now_ms && !client.has_ended() && !client.forced;
         let acting: Vec<_> = self.clients.iter().enumerate().filter(|(_, client)| acts(client)).collect();

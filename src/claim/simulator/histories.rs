@@ -103,7 +103,7 @@ fn a_renewal_in_flight_does_not_restore_a_revoked_and_evicted_claim() {
     assert_eq!(store.revoked(A), RevokeResult::Marked { left_ms: TTL });
     store.evicted();
     assert_eq!(store.renews(A, token), RenewResult::Condemned);
-    // The mark also applies to a claim that the store does not currently know.
+    // The revocation also applies to a claim that the store does not currently know.
     let mut store = Store::exclusive();
     let token = store.granted(A);
     store.evicted();

@@ -2,7 +2,7 @@
 
 use crate::claim::{AcquireRequest, ClaimId, Entry, Op, State, Tombstone};
 
-/// The law that `op` broke at `now_ms`, if any.
+/// The invariant that `op` violated at `now_ms`, if any.
 pub(crate) fn broken(old: &State, new: &State, op: &Op, now_ms: u64) -> Option<&'static str> {
     let laws = [
         ("the holders exceed a limit", new.holders.iter().all(|held| new.holders.len() <= capacity(held))),
@@ -75,8 +75,8 @@ fn waiters_stay(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
     })
 }
 
-/// Waiters keep their order, with a newcomer at the tail. A served waiter was ahead of all remaining ones, and a claim
-/// is granted without queueing only if the queue is empty.
+/// Checks that waiters keep their order, with a newcomer at the tail. A served waiter was ahead of all remaining ones,
+/// and a claim is granted without queueing only if the queue is empty.
 fn order_is_kept(old: &State, new: &State, by: ClaimId) -> bool {
     // A waiter that lost its place and queued again is a newcomer.
     let old_place =
@@ -117,7 +117,7 @@ fn tokens_grow(old: &State, new: &State, op: &Op) -> bool {
         find(&new.holders, before.id)
             .is_none_or(|after| after.number == raised(before) || after.since_ms > before.since_ms)
     });
-    // One operation may both grant a claim and remove it.
+    // The token may rise without a new holder: one operation can both grant a claim and remove it.
     let own = matches!(op, Op::Renew(_)) || find(&old.queue, by).is_some_and(|waiter| waiter.limit.is_exclusive());
     let exclusive = |held: &Entry| held.limit.is_exclusive() && held.number == new.number;
     let due = new.number == old.number || own || new.holders.iter().any(exclusive);
@@ -129,7 +129,8 @@ fn tokens_grow(old: &State, new: &State, op: &Op) -> bool {
     new.number >= old.number && kept && given && due
 }
 
-/// A tombstone lasts until it expires and keeps its claim out; that of a release never reverts to a revocation.
+/// Checks that tombstones last until they expire and keep their claims out, and that a release never reverts to a
+/// revocation.
 fn tombstones_persist(old: &State, new: &State, now_ms: u64) -> bool {
     let persist = old.traces.iter().filter(|before| before.until_ms > now_ms).all(|before| {
         tombstone(new, before.id)
@@ -141,7 +142,7 @@ fn tombstones_persist(old: &State, new: &State, now_ms: u64) -> bool {
     persist && out && held
 }
 
-/// Removing or ending a claim leaves a tombstone that outlives the known lease by a minute.
+/// Checks that removing or ending a claim leaves a tombstone that outlives the known lease by a minute.
 fn tombstones_are_left(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
     let by = op.id();
     let lease = find(&old.holders, by).map_or(0, |held| held.until_ms).max(now_ms);

@@ -16,7 +16,7 @@ const CLAIMS: usize = 6;
 /// In a renewal, a placeholder for the claim's latest token.
 const GRANTED: u64 = u64::MAX;
 
-/// Operations, each with the pause before it in milliseconds. [`complete`] fills in limits and tokens.
+/// Generates operations, each with the pause before it in milliseconds. [`complete`] fills in limits and tokens.
 fn moves() -> impl Strategy<Value = Vec<(u64, Op)>> {
     let pause = prop_oneof![5 => Just(0), 3 => 1..1500_u64, 2 => 2000..4000_u64, 1 => 9000..12_000_u64, 1 => 60_000..100_000_u64];
     let id = (0..CLAIMS).prop_map(id);
