@@ -9,7 +9,7 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::compat::in_timing::*;
 
-/// The minimum `--ttl`. Pauses of rlock itself caused 368 late kills at 1 s, 58 at 2 s and none at 5 s.
+/// The minimum `--ttl`. In simulation, pauses of rlock itself caused 368 late kills at 1 s, 58 at 2 s and none at 5 s.
 pub const LEAST_TTL: Duration = Duration::from_secs(2);
 
 /// The maximum `--ttl` of `run`: a day. A longer lease is in effect a lock that never expires.
@@ -19,16 +19,16 @@ pub const GREATEST_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 pub(crate) const GREATEST_ACQUIRED_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// The lease that a run takes until it starts its command, and `acquire` until it has printed its claim, if `--ttl` is
-/// more than twice as long. That is how long one that gets no further can block the key.
+/// more than twice as long. A run that dies before then blocks the key only this long.
 pub(crate) const PROVISIONAL_TTL: Duration = Duration::from_secs(30);
 
-/// Whether a renewal that has `left` was for `ttl`, and not for the provisional one before it.
+/// Whether a renewal with `left` remaining got the full `ttl`, rather than the shorter provisional ttl.
 pub(crate) fn is_full_lease(left: Duration, ttl: Duration) -> bool {
     left > ttl / 2
 }
 
 /// How long a store remembers the highest build number after that build last held: over a year, so that the retry of an
-/// old pipeline gives way.
+/// old pipeline is still superseded.
 pub(crate) const BUILD_KEPT_FOR: Duration = Duration::from_secs(400 * 24 * 60 * 60);
 
 /// How long a waiter has to confirm a grant made by another claim's operation, capped at its ttl. A dead waiter delays
@@ -36,25 +36,26 @@ pub(crate) const BUILD_KEPT_FOR: Duration = Duration::from_secs(400 * 24 * 60 * 
 /// 19 did at 2 s, 12 at 3 s and 2 at 5 s).
 pub const WINDOW: Duration = Duration::from_secs(3);
 
-/// The timeout of the release that ends a wait, over all connections: a time limit must not seem ignored.
+/// The total timeout of the release that ends a wait. It is short, so that rlock does not seem to ignore `--wait`.
 pub const FINAL_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The same after a signal. If the server refuses new connections, the waiter's BLPOP has to end first.
+/// The timeout of the release that ends a wait after a signal. If the server refuses new connections, the waiter's
+/// BLPOP has to end first.
 pub const SIGNALLED_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a run waits for its workers to log out. That needs no reply, only their turn on a processor.
+/// How long a run waits for its workers to log out. They await no reply, and only need to be scheduled.
 pub(crate) const LOGOUT_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// How long a release is retried if rlock was asked to stop, or has no lease.
 pub(crate) const BRIEF_RELEASE: Duration = Duration::from_secs(3);
 
-/// How often a waiter repeats its acquire request. Shorter than the window, or a lost wake-up would cost the waiter its
-/// place (at 10 % message loss, 8,807 of 614,956 grants were missed with a longer refresh, and none with a shorter
-/// one).
+/// How often a waiter repeats its acquire request. Shorter than the grant window, or a lost wake-up would cost the
+/// waiter its place (at 10 % message loss, 8,807 of 614,956 grants were missed with a longer refresh, and none with a
+/// shorter one).
 pub const REFRESH: Duration = Duration::from_secs(1);
 
 /// The refresh interval far back in the queue. With an overdue wake-up reply and a retry on a new connection, 600 ms
-/// each, it still fits in the window: 1.7 + 1.2 < 3 s.
+/// each, it still fits in the grant window: 1.7 + 1.2 < 3 s.
 pub const LONGEST_REFRESH: Duration = Duration::from_millis(1700);
 
 /// How long the waiter at `position` (1 is the head) sleeps before it repeats its request. Waiters further back poll
@@ -68,15 +69,15 @@ pub fn rest(position: usize, expiry: Option<Duration>) -> Duration {
     expiry.map_or(refresh, |expiry| refresh.min(expiry + each(1)))
 }
 
-/// The last position whose waiter refreshes within the window.
+/// The last queue position whose waiter refreshes within the grant window.
 pub const NEAR: usize = 100;
 
-/// The refresh interval at the back of a crowd: half a heartbeat.
+/// The refresh interval at the back of a very long queue: half of [`HEARTBEAT`].
 pub const CROWD_REFRESH: Duration = Duration::from_secs(5);
 
-/// [`rest`] for a waiter that gets wake-ups: [`LONGEST_REFRESH`], or 75 commands a minute with one BLPOP for each. Each
-/// position behind [`NEAR`] adds 10 ms, so only a queue that moves faster than that reaches a waiter during a rest
-/// longer than the window, where a lost wake-up costs it its place.
+/// The refresh interval of a waiter that gets wake-ups: [`LONGEST_REFRESH`], or 75 commands a minute including the
+/// BLPOPs. Each position behind [`NEAR`] adds 10 ms. So a lost wake-up costs a waiter its place only if the queue
+/// advances faster than one position per 10 ms.
 pub fn rest_in_crowd(position: usize, expiry: Option<Duration>) -> Duration {
     let behind = u32::try_from(position.saturating_sub(NEAR)).unwrap_or(u32::MAX);
     let refresh = LONGEST_REFRESH.saturating_add(Duration::from_millis(10).saturating_mul(behind));
@@ -86,16 +87,17 @@ pub fn rest_in_crowd(position: usize, expiry: Option<Duration>) -> Duration {
 /// After this long, a waiter on Redis asks less often. Servers are shared, and some bill by the command.
 pub(crate) const LONG_WAIT: Duration = Duration::from_secs(30);
 
-/// The refresh interval then: 19 commands a minute. Of the heartbeat, it leaves 3.5 s for an outage.
+/// The refresh interval after [`LONG_WAIT`]: 19 commands a minute. It leaves 3.5 s of [`HEARTBEAT`] for an outage.
 const LONG_WAIT_REFRESH: Duration = Duration::from_millis(6500);
 
-/// [`rest_in_crowd`] after [`LONG_WAIT`]. That is longer than the window, so the store must wake the next waiters when
-/// it grants the key to another, who may be dead.
+/// The refresh interval of a waiter after [`LONG_WAIT`]. It exceeds the grant window, so the store must also wake the
+/// next waiters at each grant, in case the granted waiter is dead.
 pub(crate) fn rest_in_long_wait(position: usize, expiry: Option<Duration>) -> Duration {
     until_expiry(LONG_WAIT_REFRESH, position, expiry)
 }
 
-/// The requests after an `expiry` are spread over one [`REFRESH`], which keeps the bound of [`HEARTBEAT`].
+/// Shortens `refresh` to end just after the next lease `expiry`. Waiters are staggered by `position` over one
+/// [`REFRESH`], which keeps the bound stated at [`HEARTBEAT`].
 fn until_expiry(refresh: Duration, position: usize, expiry: Option<Duration>) -> Duration {
     let delay = Duration::from_millis(position.saturating_sub(1) as u64 % 1000);
     expiry.map_or(refresh, |expiry| refresh.min(expiry + delay))
@@ -113,7 +115,7 @@ pub fn poll_interval(random: u8) -> Duration {
     Duration::from_millis(20 + 80 * u64::from(random) / 255)
 }
 
-/// After [`LONG_WAIT`], those polls are this many times as far apart: twice a second.
+/// The factor by which [`poll_interval`] grows after [`LONG_WAIT`], giving two polls a second.
 pub(crate) const SLOWER_POLLS: u32 = 8;
 
 /// A holder's longest single wait for a wake-up. A connection that died silently is detected after this long, rather
@@ -133,12 +135,12 @@ pub const HEARTBEAT: Duration = Duration::from_secs(10);
 /// of waiting, never safety.
 pub const TOMBSTONE: Duration = Duration::from_secs(60);
 
-/// The maximum timeout of one try, whatever the ttl. A reply may still count after it: see `net/patience.rs`.
+/// The maximum timeout of one try, whatever the ttl. A reply may still count after it: see `net/extended_wait.rs`.
 pub const LONGEST_TRY: Duration = Duration::from_secs(2);
 
-/// A waiter's maximum timeout: a try longer than the window could not confirm a grant. Without this cap, one 4.5 s
-/// reply led to a 36 s timeout, and a message lost just as the store came back cost 48 s. A waiter keeps its place
-/// through an outage of heartbeat − rest − try − backoff = 10 − 1.7 − 3 − 0.6 = 4.7 s, or 7.1 s on a fast network.
+/// The maximum timeout of a waiter's try: a try longer than the grant window could not confirm a grant. Without the
+/// cap, one slow reply would make the next timeout up to eight times as long. A waiter keeps its place through an
+/// outage of heartbeat − rest − try − backoff = 10 − 1.7 − 3 − 0.6 = 4.7 s, or 7.1 s on a fast network.
 pub const LONGEST_WAITERS_TRY: Duration = WINDOW;
 
 /// The backoff after a failed try. It doubles up to the timeout of a try.
@@ -152,11 +154,12 @@ pub(crate) const LONGEST_RENEWAL_BACKOFF: Duration = Duration::from_millis(500);
 /// How often a holder on Redis reads its keys, and asks the sentinels for the master.
 pub(crate) const HOLDER_CHECK: Duration = Duration::from_secs(1);
 
-/// The default `--recovery-grace`: a holder notices a new master within 1 s and renews within another, which leaves 1
-/// s.
+/// The default `--recovery-grace`: a holder notices a new master within 1 s and renews within another, which leaves
+/// 1 s to spare.
 pub(crate) const RECOVERY_GRACE: Duration = Duration::from_secs(3);
 
-/// How often an owner checks whether its adopters have ended: one system call per key, and at most this much idle time.
+/// How often an owner checks whether its adopters have ended. A check costs one system call per key, and delays the
+/// release by at most this long.
 pub const LINGER: Duration = Duration::from_millis(25);
 
 /// The backoff or timeout to use after `last`: twice as long, at most `longest`.
@@ -182,9 +185,9 @@ pub(crate) fn time_to_die(tasks: usize) -> Duration {
     DYING.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX))
 }
 
-/// How long after one count of the tree the next is due, with this much `left` of the lease. A fork takes longer than
-/// [`DYING`], so what grows in a quarter of the time can die in the rest. On a lease that is renewed in time, that
-/// makes two counts for each renewal.
+/// The interval between counts of the process tree, with `left` of the lease remaining. A fork takes longer than
+/// [`DYING`], so processes created in a quarter of that time can be killed in the rest. A lease that is renewed on time
+/// gets two counts per renewal.
 pub(crate) fn count_every(left: Duration) -> Duration {
     (left / 4).max(COUNTING * 2)
 }
@@ -192,17 +195,18 @@ pub(crate) fn count_every(left: Duration) -> Duration {
 /// The time to kill one process or thread of a large tree and confirm that it is dead.
 pub const DYING: Duration = Duration::from_micros(50);
 
-/// How many idle processes a busy one counts for. Whoever kills it may first wait out its time slice of some 5 ms.
+/// How many idle processes a busy process counts as in the time to kill a tree. The killer may have to wait out its
+/// time slice of about 5 ms.
 pub(crate) const BUSY_WEIGHT: usize = 100;
 
-/// The slack is at most the ttl divided by this, which leaves time to renew: grace + renewal interval + one try +
+/// [`slack`] is at most the ttl divided by this, which leaves time to renew: kill delay + renewal interval + one try +
 /// margin + slack = 1/3 + 1/3 + 1/15 + 1/100 + 1/6 < 1.
 pub const MOST_SLACK: u32 = 6;
 
 /// Counting the tree's processes and threads stops here: 100,000 × [`DYING`] = 5 s of slack.
 pub const MOST_TASKS: usize = 100_000;
 
-/// The time limit for that count: 3 % of the shortest renewal interval.
+/// The time limit for counting a process tree: 3 % of the shortest renewal interval.
 pub const COUNTING: Duration = Duration::from_millis(20);
 
 /// How much later than rlock the keeper acts, so that it acts only if rlock fails to. This leaves a killed tree 75 ms
@@ -214,14 +218,14 @@ pub fn grace(ttl: Duration) -> Duration {
     (ttl / 6).min(Duration::from_secs(5))
 }
 
-/// The most of `--kill-after` that applies when the lease is being lost: above ttl/3, a single late renewal would
-/// trigger the first signal.
+/// The longest kill delay when the lease is being lost. Above ttl/3, a single late renewal would trigger the first
+/// signal.
 pub fn greatest_grace(ttl: Duration) -> Duration {
     ttl / 3
 }
 
-/// The grace in force on a lease of `ttl`, which may be an adopted claim's: the `chosen` one, as far as that ttl
-/// allows.
+/// The kill delay for a lease of `ttl`, which may be an adopted claim's: `chosen` capped for that ttl, or else the
+/// default.
 pub(crate) fn grace_within(ttl: Duration, chosen: Option<Duration>) -> Duration {
     chosen.map_or(grace(ttl), |chosen| chosen.min(greatest_grace(ttl)))
 }
@@ -231,13 +235,13 @@ pub(crate) fn grace_within(ttl: Duration, chosen: Option<Duration>) -> Duration 
 pub const LONGEST_PAUSE: Duration = GREATEST_TTL;
 
 /// The renewal interval: ttl/3, as in other lock libraries (ttl/2 needlessly loses ten times as many leases). An outage
-/// shorter than 2/3 ttl − grace − slack − margin − one try goes unnoticed (12.4 s at 30 s).
+/// shorter than 2/3 ttl − kill delay − slack − margin − one try goes unnoticed (12.4 s at 30 s).
 pub fn renew_every(ttl: Duration) -> Duration {
     ttl / 3
 }
 
-/// The longest outage that never stops a command of few processes. At worst it begins as a renewal is sent, and ends
-/// just after a try was lost.
+/// The longest outage of the store that a command with few processes always survives. At worst the outage begins as a
+/// renewal is sent, and ends just after a try was lost.
 pub fn survived_outage(ttl: Duration, grace: Duration, round_trip: Option<Duration>) -> Duration {
     ttl.saturating_sub(renew_every(ttl) + try_limit(ttl, round_trip, false) + grace + slack(ttl, 0) + margin(ttl))
 }
@@ -263,7 +267,7 @@ fn by_round_trips(round_trip: Option<Duration>, connected: bool) -> Duration {
     round_trip.map_or(Duration::ZERO, |one| one.saturating_mul(count))
 }
 
-/// Whether to warn about the ttl: under a hundred round trips, it leaves no room for retries.
+/// Whether `ttl` deserves a warning: under a hundred round trips, it leaves no room for retries.
 pub fn is_short_for(ttl: Duration, round_trip: Duration) -> bool {
     ttl < round_trip.saturating_mul(100)
 }

@@ -1,10 +1,10 @@
-//! A server's wall clock, as its replies show it.
+//! Estimates a server's wall clock from its replies.
 
 use std::time::Duration;
 
 use super::{BootInstant, ms, wall_ms};
 
-/// The range that the server's time lay in at one instant.
+/// Lower and upper bounds on the server's time at the local instant `at`.
 #[derive(Clone, Copy)]
 struct Reading {
     at: BootInstant,
@@ -23,22 +23,22 @@ impl Reading {
 pub(crate) struct ServerClock(Option<Reading>);
 
 impl ServerClock {
-    /// A reply that arrived `now` has shown `server_ms`, which may be behind by up to `lag`.
+    /// Notes the time `server_ms` from a reply that arrived at `now`. That time may be behind by up to `lag`.
     pub(crate) fn note(&mut self, server_ms: u64, lag: Duration, now: BootInstant) {
         let new = Reading { at: now, earliest_ms: server_ms, latest_ms: server_ms.saturating_add(ms(lag) + 1) };
-        // A reading that agrees changes nothing, so that the time never steps back by its rounding.
+        // Keep the old reading if the new reading agrees with it, so that rounding never makes the time go back.
         let agrees = |(earliest_ms, latest_ms)| earliest_ms <= new.latest_ms && new.earliest_ms <= latest_ms;
         if !self.0.is_some_and(|old| agrees(old.range_at(now))) {
             self.0 = Some(new);
         }
     }
 
-    /// Milliseconds since 1970; `None` before the first reading.
+    /// The server's estimated time in milliseconds since 1970; `None` before the first reading.
     pub(crate) fn now_ms(self) -> Option<u64> {
         self.nearest_to(wall_ms(), BootInstant::now())
     }
 
-    /// A host whose clock is right knows the time more exactly than the replies show it.
+    /// Clamps `host_ms` to the bounds on the server's time. A correct host clock is more precise than the replies.
     fn nearest_to(self, host_ms: u64, now: BootInstant) -> Option<u64> {
         let (earliest_ms, latest_ms) = self.0?.range_at(now);
         Some(host_ms.clamp(earliest_ms, latest_ms))
