@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "5f8547653c27149fcb0a32fc9cc084e84f71bdbf";
+pub const SHA1: &str = "5be4584251444dac91e1bb7ffa76311628e6b717";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

@@ -24,7 +24,7 @@ local function grant(e, lease)
   put_holder(e)
 end
 
--- After the clock is set back, expiries lie further ahead than their owners expect.
+-- Caps leases and queue places that end too far ahead because the server's clock was set back.
 local function shorten()
   local held = nth(BY_RENEWAL, count)
   while held and held.process and held.ends > now + held.ttl do
@@ -134,14 +134,14 @@ local function enqueue(e, is_next)
   refresh_waiter(e)
 end
 
--- The first waiter and its successor witness many holders. The cost of that does not grow with the queue.
+-- Builds a waiter's reply. Only the first two waiters get the long list of holders, which bounds the cost.
 local function waiting()
   local position = redis.call('ZRANK', QUEUE, id) + 1
   return with_holders({ 'waiting', now, position, lapse() }, AWAITED and position <= 2 and MOST_WITNESSED)
 end
 
 local function confirm(held)
-  -- An earlier release may have served the claim, and knows no slots.
+  -- Assign the slot now if the grant came from an older rlock, which has no slots.
   options.assign_slot(held)
   held.ends = math.max(held.ends, now + ttl)
   held.ttl = math.max(held.ttl, ttl)
@@ -156,7 +156,7 @@ end
 
 -- Grants the key to a new claim, or queues it if it waits.
 local function admit(e, waits)
-  -- A refusal that is logged stands, even if its reply was lost: the log takes no second result for a run.
+  -- A logged refusal is final, even if its reply was lost: the log accepts only one result per run.
   if not waits and log.has_note() then
     return with_holders({ 'busy', now })
   end
@@ -177,7 +177,7 @@ local function admit(e, waits)
   else
     enqueue(e, own.next)
   end
-  -- A displaced waiter may have kept others out.
+  -- Serve the queue, because a displaced waiter may have blocked others.
   if has_displaced then
     serve()
   end
@@ -227,7 +227,7 @@ function operations.renew()
   local entry = new_entry()
   local slot = options.of(entry.tail).slot
   if held and (given and given < held.token or slot and slot ~= options.of(held.tail).slot) then
-    -- The lease lapsed, and a delayed acquire request got a new one.
+    -- The renewed lease has expired: the stored entry is a new grant to a delayed acquire request.
     return { 'gone', now }
   elseif held then
     held.ends = math.max(held.ends, now + ttl)
@@ -311,9 +311,9 @@ function operations.condemn()
   return reply
 end
 
--- A waiter must learn of a lease that ends before its next request: one that was cut short, or the window of a claim
--- that may be dead. Only in a long wait does it rest for longer than a window. The next waiters may be dead too, so
--- three are woken: after three windows, their places have all but expired.
+-- Wakes waiters if a lease may end before their next poll: a shortened lease, or the grant window of a claim that may
+-- be dead. Only long waits poll less often than the window. Wakes three, since they may be dead too; after three
+-- windows, dead waiters have nearly expired.
 local function alert_waiters(is_cut_short)
   if not (has_queue and (has_served or is_cut_short)) then
     return
@@ -351,7 +351,7 @@ local function apply(name, operation)
     log.note(now)
   end
   if name == 'ask' and (reply[1] == 'busy' or reply[1] == 'gone') then
-    -- Since Redis 7.2, WAIT confirms only a call that has written something.
+    -- Make a dummy write: since Redis 7.2, WAIT confirms only a call that has written something.
     redis.pcall('HSET', WAITERS, '', '')
     redis.pcall('HDEL', WAITERS, '')
   end

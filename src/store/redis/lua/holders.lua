@@ -31,7 +31,7 @@ local function index(e)
   redis.call('ZADD', INDEX, 0, e.indexed[1], 0, e.indexed[2], 0, e.indexed[3], 0, e.indexed[4])
 end
 
--- The hash is the truth: an index that was evicted, or disagrees with it, is rebuilt.
+-- Rebuilds the index from the hash of holders, after the index was evicted or found inconsistent.
 local function reindex()
   redis.call('DEL', INDEX)
   for _, one in ipairs(redis.call('HVALS', HOLDERS)) do
@@ -85,7 +85,7 @@ local function put_holder(e)
     count = 1
     return
   elseif count == 0 then
-    -- Side keys that outlived their marker are stale.
+    -- Delete stale side keys that have outlived the lock's key.
     redis.call('DEL', HOLDERS, INDEX)
   elseif e.indexed then
     redis.call('ZREM', INDEX, unpack(e.indexed))
@@ -108,7 +108,7 @@ end
 
 local function load()
   count = sole and 1 or value == MARKER and redis.call('HLEN', HOLDERS) or 0
-  -- A marker whose hash is lost is foreign too: it blocks the key until it expires.
+  -- MARKER without its hash of holders counts as foreign too, and blocks the key until it expires.
   foreign = kind ~= 'none' and count == 0
   if value == MARKER and redis.call('ZCARD', INDEX) ~= ORDERS * count then
     reindex()
@@ -119,7 +119,7 @@ local function save()
   local last = changed and nth(BY_END, count)
   if last then
     local value = sole and sole.text or MARKER
-    -- The value never stands without an expiry, even if the script fails here.
+    -- Set the value and a TTL together, so that the lock expires even if the script fails here.
     redis.call('SET', KEY, value, 'PX', int(math.max(last.ends - now, 1)))
     if redis.call('PEXPIREAT', KEY, int(last.ends)) == 0 then
       -- The clock was set back just now. Before 7.2, PX counts from the new time but is judged by the script's start.
@@ -134,7 +134,8 @@ local function save()
   end
 end
 
--- The last token outlives the lock by a week. `list` scans for this key, so it must exist while any claim does.
+-- Stores or refreshes the last token. The last token outlives the lock by a week. `list` scans for this key, so it must
+-- exist while any claim does.
 local function keep_token(given)
   if given or redis.call('PEXPIRE', TOKEN, WEEK) == 0 then
     last_token = given or last_token
@@ -142,7 +143,7 @@ local function keep_token(given)
   end
 end
 
--- A claim of `acquire` may hold for longer than that.
+-- Extends the token's TTL to a week after the last lease, since a claim of `acquire` may hold for very long.
 local function keep_token_beyond_lease()
   local last = nth(BY_END, count)
   if last and last.ends > now + DAY then

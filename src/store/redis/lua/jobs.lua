@@ -1,6 +1,6 @@
 -- The jobs of a key, as history/jobs.rs and its modules describe them. The script starts here.
 
--- Most requests log no run, so these functions are defined only on demand.
+-- Defines the job functions on demand, since most requests log no run.
 local function load_jobs()
   local jobs = {}
   local MOST_JOBS = 32
@@ -34,7 +34,7 @@ local function load_jobs()
     return found
   end
 
-  -- Expectation::after.
+  -- Returns the expectation (when the next success is due) after this run. Mirrors Expectation::after.
   function jobs.expected_after(old, entry, now)
     local every = tonumber(string.match(entry.record, ',"expect_ms":(%d+)') or '')
     if not every then
@@ -48,7 +48,7 @@ local function load_jobs()
     return { at_ms = now, every_ms = every, due_ms = due or math.min(now + every, old_due or math.huge) }
   end
 
-  -- Line::new.
+  -- Builds a job's identity: its name and schedule. Mirrors Line::new.
   local function new_line(name, stated, every_ms)
     every_ms = not stated.timetable and every_ms ~= 0 and every_ms or nil
     return { name = name, timetable = stated.timetable, schedule = text(stated.schedule), every_ms = every_ms }
@@ -71,7 +71,7 @@ local function load_jobs()
     return line.name == other.name and has_schedule_of(line, other)
   end
 
-  -- Job::retired.
+  -- Returns the placeholder for a retired job. Mirrors Job::retired.
   local function retired(line, now)
     local expected = { at_ms = now, every_ms = line.every_ms, retired = true }
     return { at_ms = now, timetable = line.timetable, schedule = line.schedule, replaced = true, expected = expected }
@@ -84,7 +84,7 @@ local function load_jobs()
     return job.cmd == text(run.owner.cmd)
   end
 
-  -- Edits::on_present.
+  -- Notes that the run's host uses the job's current name and schedule. Mirrors Edits::on_present.
   local function on_present(edits, run)
     edits.behind = edits.behind and edits.behind[1] ~= run.host and edits.behind or nil
     edits.hosts = edits.hosts or {}
@@ -94,7 +94,7 @@ local function load_jobs()
     end
   end
 
-  -- Edits::on_replaced.
+  -- Handles a run with a replaced name or schedule. Returns true for a separate job. Mirrors Edits::on_replaced.
   local function on_replaced(job, run)
     local edits = job.edits
     local since_ms = edits.hosts and edits.hosts[run.host]
@@ -109,7 +109,7 @@ local function load_jobs()
     return true
   end
 
-  -- Job::edit.
+  -- Applies a change of the job's name or schedule, and remembers the old pair. Mirrors Job::edit.
   local function edit(job, old, new)
     local keeps_deadline = has_schedule_of(old, new) or old.every_ms and new.every_ms
     if not keeps_deadline then
@@ -128,7 +128,7 @@ local function load_jobs()
     end
   end
 
-  -- Job::follow_schedule.
+  -- Updates the job's due and missed times after a scheduled run. Mirrors Job::follow_schedule.
   local function follow_schedule(job, run)
     local has_succeeded = run.entry.result == 'succeeded'
     local is_done = has_succeeded or run.entry.outcome == 'already_done'
@@ -153,7 +153,7 @@ local function load_jobs()
     job.first_limit_ms = not job.due and not is_done and limit_ms < math.huge and limit_ms or nil
   end
 
-  -- Job::add_own.
+  -- Updates the job's settings from a run with the same name and schedule. Mirrors Job::add_own.
   local function add_own(job, run)
     local owner = run.owner
     job.replaced = nil
@@ -174,7 +174,7 @@ local function load_jobs()
     end
   end
 
-  -- Job::add_result.
+  -- Updates the job's last success and its failures per host. Mirrors Job::add_result.
   local function add_result(job, run, json)
     local entry, owner, now = run.entry, run.owner, run.at_ms
     local hosts = job.hosts or {}
@@ -205,12 +205,12 @@ local function load_jobs()
     job.host = text(owner.host)
   end
 
-  -- Job::importance.
+  -- Ranks a job for eviction: monitored, then failing, then recent jobs stay longest. Mirrors Job::importance.
   local function importance(job)
     return (not job.replaced and every_ms_of(job) > 0 and 2e14 or 0) + (job.failure and 1e14 or 0) + job.at_ms
   end
 
-  -- Each job with its entry and its line, in the order of the entries.
+  -- Lists the jobs, sorted by table key, each with its name and schedule.
   local function listed(all)
     local list = {}
     for entry, job in pairs(all) do
@@ -221,7 +221,7 @@ local function load_jobs()
     return list
   end
 
-  -- Jobs::insert.
+  -- Adds a job under a unique table key, evicting a job if the table is full. Mirrors Jobs::insert.
   local function insert(all, name, job)
     jobs.make_room(all, MOST_JOBS, importance)
     local entry, number = name, 0
@@ -232,21 +232,21 @@ local function load_jobs()
     all[entry] = job
   end
 
-  -- Jobs::judged.
+  -- Selects the jobs with `name` and, unless the run gave that name, the run's command. Mirrors Jobs::judged.
   local function with_name(judged, run, name)
     return filter(judged, function(it)
       return it.line.name == name and (name == run.given_name or is_command_of(it.job, run))
     end)
   end
 
-  -- Jobs::take_over.
+  -- Removes the job `old`, and returns it edited to the run's name and schedule. Mirrors Jobs::take_over.
   local function take_over(all, old, run)
     all[old.entry] = old.line.name ~= run.line.name and retired(old.line, run.at_ms) or nil
     edit(old.job, old.line, run.line)
     return old.job
   end
 
-  -- Job::keep_replaced_for_0_4.
+  -- Flags the jobs that a run of rlock 0.4 replaces. Mirrors Job::keep_replaced_for_0_4.
   local function keep_replaced_for_0_4(judged, run)
     local is_of_0_4 = run.line.timetable and not run.line.schedule
     for _, it in ipairs(judged) do
@@ -256,7 +256,7 @@ local function load_jobs()
     end
   end
 
-  -- Jobs::place. Returns the items that the run counts for, and whether it has their line.
+  -- Returns the jobs that the run counts for, and whether it has their name and schedule. Mirrors Jobs::place.
   local function place(all, run)
     local function is_own(line) return matches(line, run.line) end
     local function has_own(it) return is_own(it.line) end
@@ -273,7 +273,7 @@ local function load_jobs()
     if known and not known.job.replaced then
       return { known }, true
     end
-    -- Job::is_successor_of.
+    -- Find a job that used to have the run's name and schedule. Mirrors Job::is_successor_of.
     local successor = filter(judged, function(it)
       local is_same = run.given_name or is_command_of(it.job, run)
       local is_close = it.line.name == run.line.name or has_schedule_of(it.line, run.line)
@@ -292,7 +292,7 @@ local function load_jobs()
     if known then
       all[known.entry] = nil
     end
-    -- Jobs::predecessor.
+    -- Find the job that this run renames or reschedules. Mirrors Jobs::predecessor.
     local renamed = filter(before_name, function(it) return has_schedule_of(it.line, run.line) end)[1]
     local others = filter(same_job, function(it) return not is_scheduled(it.line) end)
     local old = renamed or not (successor or known) and #scheduled == 1 and scheduled[1] or others[#others]
@@ -304,7 +304,7 @@ local function load_jobs()
     return { { job = job } }, true
   end
 
-  -- Jobs::add. `is_latest`: no later run has overtaken this one.
+  -- Adds a run to its job. `is_latest`: no later run has overtaken it. Mirrors Jobs::add.
   function jobs.add(all, entry, json, now, is_skip, is_latest)
     local is_json, owner = pcall(cjson.decode, '{' .. entry.record .. '}')
     if not is_json then
@@ -337,7 +337,7 @@ local function load_jobs()
     end
   end
 
-  -- Jobs::retire.
+  -- Retires the job with the name and schedule in `line`. Mirrors Jobs::retire.
   function jobs.retire(all, line, now)
     for _, it in ipairs(listed(all)) do
       all[it.entry] = not matches(it.line, line) and it.job or nil
@@ -345,7 +345,7 @@ local function load_jobs()
     insert(all, line.name, retired(line, now))
   end
 
-  -- Jobs::retain_failures. `if_kept` returns the text of a failure, or nil.
+  -- Removes every failure for which `if_kept` returns nil. Mirrors Jobs::retain_failures.
   function jobs.retain_failures(all, if_kept)
     for _, job in pairs(all) do
       local hosts = job.hosts or {}

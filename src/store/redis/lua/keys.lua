@@ -54,8 +54,8 @@ local function int(n)
   return string.format('%.0f', n)
 end
 
--- `tail` is the record with its leading comma, or empty. Only options.lua reads it. `text` is the entry as it is
--- stored; whatever stores a changed entry encodes it anew.
+-- Parses an entry. `tail` is the claim's metadata with its leading comma, or empty. Only options.lua reads it. `text`
+-- is the entry as it is stored; whatever stores a changed entry encodes it anew.
 local function parse(text)
   local claim_id, limit, process, token, since, ends, lease, tail = string.match(text, ENTRY)
   local is_id = claim_id and #claim_id == 32 and claim_id == string.lower(claim_id)
@@ -105,12 +105,12 @@ end
 -- The claims that could not be woken. Another claim's list is not among KEYS, which some servers forbid.
 local unwoken = {}
 
--- Wake-ups are best effort: a failure neither undoes nor blocks the operation.
+-- Pushes a wake-up to a claim's list. Wake-ups are best effort: a failure neither undoes nor blocks the operation.
 -- Builds the same name as wake_key in layout.rs. A valid key with a brace has a hash tag already.
 local function wake(claim_id, why)
   local tag = string.find(KEY, '{', 1, true) and '' or ':{' .. KEY .. '}'
   local list = KEY .. ':rlock1:wake:' .. claim_id .. tag
-  -- On Kvrocks, not even redis.pcall survives an undeclared key.
+  -- Use Lua's pcall: on Kvrocks, even redis.pcall raises an error for an undeclared key.
   if pcall(function() redis.call('RPUSH', list, why) end) then
     redis.pcall('PEXPIRE', list, WINDOW)
   else
@@ -118,10 +118,10 @@ local function wake(claim_id, why)
   end
 end
 
--- A script that fails is not undone. So before a new claim is stored, this fails if a command is missing or denied that
--- the claim will need. Where the server cannot tell, the calls are made, on a key that nobody reads yet.
+-- Fails before a new claim is stored if a command that it needs is missing or denied, since a failed script is not
+-- rolled back. Without redis.acl_check_cmd, tries each command on the unused wake list.
 local function check_commands()
-  -- A claim with a wake-up has been stored before.
+  -- Skip the check if the claim has a pending wake-up, and so was stored before.
   if redis.call('PTTL', WAKE) ~= -2 then
     return
   end
@@ -153,13 +153,13 @@ local function waiter(claim_id)
   return e and e.id == claim_id and e or nil
 end
 
--- True after the clock was set back. The hash expires with its last waiter, so its TTL speaks for all.
+-- Whether a waiter expires too far ahead because the clock was set back. The hash expires with its last waiter.
 local function waiters_outlast_heartbeat()
   return has_queue and redis.call('PTTL', WAITERS) > HEARTBEAT + SECOND
 end
 
 redis.call('ZREMRANGEBYSCORE', GONE, '-inf', int(now))
--- When the claim's tombstone and its revocation mark expire, as they were before this operation.
+-- When the claim's tombstone and its revocation expire, as they were before this operation.
 local released_until = redis.call('ZSCORE', GONE, id)
 local revoked_until = redis.call('ZSCORE', GONE, 'c:' .. id)
 local own_mark = released_until and 'dropped' or revoked_until and 'condemned'
@@ -170,7 +170,8 @@ local function expire_with_last(key)
   redis.call('PEXPIREAT', key, int(math.min(tonumber(last), GREATEST)))
 end
 
--- A tombstone replaces a revocation mark, never the reverse; neither is ever shortened.
+-- Stores the claim's tombstone or revocation. A tombstone replaces a revocation, never the reverse; neither is ever
+-- shortened.
 local function mark(ends, is_revoked)
   ends = math.max(ends, tonumber(released_until or 0), tonumber(revoked_until or 0))
   if revoked_until then

@@ -39,7 +39,7 @@ do
     local most = stream == MINOR and math.min(tonumber(MOST), MOST_MINOR) or stream == FAILED and KEPT_FAILURES or MOST
     sequence = sequence + 1
     local added = redis.pcall('XADD', stream, 'MAXLEN', most, string.format('%.0f-%.0f', id_ms, sequence), 'entry', json)
-    -- The clock was set back.
+    -- XADD rejects the id if the clock was set back, so let the server choose the id.
     if type(added) ~= 'string' then
       redis.call('XADD', stream, 'MAXLEN', most, '*', 'entry', json)
     end
@@ -64,7 +64,7 @@ do
   end
 
   local function write_totals(totals)
-    -- Totals::kept_for.
+    -- Keep the totals longer if the job is monitored or failing. Mirrors Totals::kept_for.
     local every = totals.expected and totals.expected.every_ms or 0
     local is_awaited = every > 0 or totals.reader_failure or totals.writer_failure
     local age = is_awaited and string.format('%.0f', LONGEST_AGE + every) or TOTALS_AGE
@@ -83,7 +83,7 @@ do
     return string.find(entry.record, ',"cmd":"rlock hold"', 1, true)
   end
 
-  -- LogEntry::cannot_succeed.
+  -- Whether the entry is from `acquire` or `hold`, which run no command. Mirrors LogEntry::cannot_succeed.
   local function cannot_succeed(entry)
     return string.find(entry.record, ',"cmd":"rlock acquire"', 1, true) or is_hold(entry)
   end
@@ -92,18 +92,18 @@ do
     return totals.expected and totals.expected.retired
   end
 
-  -- Totals::take_jobs.
+  -- Returns the per-job state, or an empty table if it is stale or the key is retired. Mirrors Totals::take_jobs.
   local function take_jobs(totals)
     return totals.jobs_success_ms == totals.last_success_ms and not is_retired(totals) and totals.jobs or {}
   end
 
-  -- Totals::set_jobs.
+  -- Stores the per-job state in the totals. Mirrors Totals::set_jobs.
   local function set_jobs(totals, all)
     totals.jobs = next(all) and all
     totals.jobs_success_ms = totals.last_success_ms
   end
 
-  -- Totals::count_run. Returns the entry as it is to be logged.
+  -- Adds a run to the counters and histograms, and returns the entry to log. Mirrors Totals::count_run.
   local function add_to_counts(totals, entry, json, now)
     local is_heard = entry.limit ~= 0 or not totals.has_writer
     if is_retired(totals) then
@@ -136,7 +136,7 @@ do
     return json
   end
 
-  -- Totals::track_health.
+  -- Updates the key's last success and unresolved failures. Mirrors Totals::track_health.
   local function track_health(totals, entry, json, now)
     local is_reader = entry.limit == 0
     local slot = is_reader and 'reader_failure' or 'writer_failure'
@@ -179,7 +179,7 @@ do
     return false
   end
 
-  -- Totals::add_step. Returns whether the step has failed.
+  -- Adds the result of a step under `acquire`, and returns whether it failed. Mirrors Totals::add_step.
   local function add_step(totals, entry, json, now)
     local slot = entry.limit == 0 and 'reader_failure' or 'writer_failure'
     local has_failed = entry.outcome ~= 'ran' or entry.code ~= 0 or entry.cause ~= nil
@@ -196,7 +196,7 @@ do
     return (string.gsub(json, '^{"result":"[%a_]*",', '{'))
   end
 
-  -- Totals::add_run. Returns the entry as it is to be logged, and whether it counts a failure.
+  -- Counts a run unless it is a duplicate. Returns the entry to log, and whether it failed. Mirrors Totals::add_run.
   local function add_run(totals, entry, json, now)
     local tag = string.sub(entry.id, -12) .. ' '
     local is_finished = entry.event == 'finished'
@@ -228,7 +228,7 @@ do
     return json, not is_skip(entry) and entry.result ~= 'succeeded' and entry.result ~= 'released'
   end
 
-  -- Totals::dismiss.
+  -- Retires the jobs and clears the failures listed in `ends`. Mirrors Totals::dismiss.
   local function dismiss(totals, ends, now)
     local all = take_jobs(totals)
     local is_ended = {}
@@ -250,12 +250,12 @@ do
     totals.writer_failure = if_kept(totals.writer_failure)
   end
 
-  -- Totals::add. The entry is logged as the text that it came as: cjson would round its token.
+  -- Adds an entry to the totals and the log, as text because cjson would round its token. Mirrors Totals::add.
   local function count_run(json, now)
     jobs = jobs or load_jobs()
     local entry = cjson.decode(json)
     local totals = read_totals()
-    -- It is the last member.
+    -- Split off `stderr`, the last member. Only the stream of failures keeps it.
     local stderr_at = entry.stderr and string.find(json, ',"stderr":"', 1, true)
     local stderr = stderr_at and string.sub(json, stderr_at) or '}'
     local has_failed
@@ -292,7 +292,7 @@ do
     end
   end
 
-  -- LogEntry::is_minor, for an event of the holder `e`.
+  -- Chooses the main or the minor stream for an event of the holder `e`. Mirrors LogEntry::is_minor.
   local function stream_of(event, e)
     local function has(member)
       return string.find(e.tail, ',"' .. member .. '":', 1, true)
@@ -306,7 +306,7 @@ do
       event, e.id, e.limit, e.token, field, math.max(ms, 0)) .. cjson.encode(string.sub(e.tail, 2)) .. '}'
   end
 
-  -- An event of the locking rule about the holder `e`.
+  -- Logs an event of the locking rule about the holder `e`.
   function log.event(now, event, e, field, ms)
     local members = members_of(event, e, field, ms)
     if event == 'lost' and e.id ~= RENEWING then
@@ -314,13 +314,13 @@ do
     elseif event == 'released' and NOTE == '' then
       redis.call('HDEL', OPEN, e.id)
     end
-    -- The note of a revocation says the same, and by whom.
+    -- Skip a revocation if the request has its own log entry, which also says who revoked.
     if event ~= 'condemned' or NOTE == '' then
       append(stream_of(event, e), '{' .. members)
     end
   end
 
-  -- The holder `e` has reclaimed its lock, and somebody else may have held it meanwhile.
+  -- Logs that the holder `e` has reclaimed its lock, and somebody else may have held it meanwhile.
   function log.unproven(e)
     local totals = read_totals()
     totals.unproven_reclaims = (totals.unproven_reclaims or 0) + 1
@@ -339,12 +339,12 @@ do
     redis.call('PEXPIRE', OPEN, LONGEST_AGE)
   end
 
-  -- For a holder that turns out never to have been granted.
+  -- Forgets the open run of a holder whose grant was undone.
   function log.forget(id)
     redis.call('HDEL', OPEN, id)
   end
 
-  -- For a key without holders: logs those that expired with it.
+  -- Logs as lost the holders that expired together with the key. Call only if the key has no holders.
   function log.expired(now, parse)
     for _, text in ipairs(redis.call('HVALS', OPEN)) do
       local e = parse(text)
@@ -354,14 +354,14 @@ do
     end
   end
 
-  -- Best effort: a failure neither undoes nor blocks the operation.
+  -- Make every log function best effort: a failure neither undoes nor blocks the operation.
   for name, write in pairs(log) do
     log[name] = function(...)
       return MOST ~= '0' and pcall(write, ...)
     end
   end
 
-  -- Whether the note of this request is in the log already.
+  -- Whether this request's log entry was already added by an earlier try.
   function log.has_note()
     if MOST == '0' or NOTE == '' then
       return false

@@ -40,7 +40,7 @@ local function outranks(record, round, attempts, done)
   return record.done and not done
 end
 
--- JobRecord::replaces.
+-- Whether the offered record replaces the `stored` record. Mirrors JobRecord::replaces.
 local function replaces(stored)
   if not outranks(offer, stored.round, stored.attempts, stored.done) then
     return offer.claim == stored.claim and not outranks(stored, offer.round, offer.attempts, offer.done)
@@ -67,13 +67,14 @@ local function trim(now)
   end
 end
 
--- A volatile-* policy evicts only keys that have a TTL.
+-- Whether the server has a volatile-* policy, which evicts only keys that have a TTL.
 local function may_be_evicted_for_ttl()
   local info = redis.pcall('INFO', 'memory')
   return type(info) == 'string' and string.find(info, '\nmaxmemory_policy:volatile', 1, true)
 end
 
--- Writes the hash anew, since the advised permissions lack PERSIST. The field of a damaged record is not known.
+-- Removes the TTL by rewriting the hash, since the suggested ACL lacks PERSIST. Tries PERSIST if a record is damaged,
+-- because its field name is then unknown.
 local function remove_ttl()
   local texts = {}
   for _, text in ipairs(redis.call('HVALS', RECORDS)) do
@@ -83,7 +84,7 @@ local function remove_ttl()
     end
     texts[record.id] = text
   end
-  -- A script that fails is not undone, so a missing permission must show first.
+  -- Try HSET before DEL: a script that fails for a missing permission is not rolled back.
   redis.call('HSET', RECORDS, next(texts))
   redis.call('DEL', RECORDS)
   for field, text in pairs(texts) do
@@ -100,7 +101,7 @@ local text = redis.call('HGET', RECORDS, id)
 local stored = text and parse(text)
 if not offer or text and not (stored and replaces(stored)) then
   if text then
-    -- Since Redis 7.2, WAIT confirms only a call that has written something.
+    -- Make a dummy write: since Redis 7.2, WAIT confirms only a call that has written something.
     redis.pcall('HSET', RECORDS, id, text)
   end
   return text

@@ -1,9 +1,11 @@
 
--- The options at the start of a record, and what claim/slots.rs, claim/queue.rs and claim/memory.rs do with them.
+-- The options at the start of a claim's metadata, and what claim/slots.rs, claim/queue.rs and claim/memory.rs do with
+-- them.
 --
--- SLOTS is a hash from each slot to the last claim that had it. BUILD has the record of the highest build that has held.
--- DISPLACED is a sorted set, scored by expiry, of a displaced waiter's id followed by the record of its successor. A
--- claim that goes by arrival is there without one until that comes. Each record has its leading comma.
+-- SLOTS is a hash from each slot to the last claim that had it. BUILD has the metadata of the highest build that has
+-- held. DISPLACED is a sorted set, scored by expiry, of a displaced waiter's id followed by the metadata of its
+-- successor. A claim ordered by arrival is listed by id alone until it has a successor. Metadata keeps its leading
+-- comma.
 
 local options = {}
 do
@@ -14,9 +16,9 @@ do
   local taken = nil
   local taken_at = nil
 
-  -- A `slot` is nil until it is assigned.
+  -- Parses the options at the start of a claim's metadata. `slot` is nil until it is assigned.
   function options.of(tail)
-    -- Most claims have none.
+    -- Fast path: most claims have no options.
     if not NAMES[string.match(tail, '^,"(%l+)":')] then
       return {}
     end
@@ -78,14 +80,14 @@ do
     return not slot or (redis.call('HGET', SLOTS, slot) or id) == id and not options.slot_holder(slot)
   end
 
-  -- The record of the highest build, if that is above `build`.
+  -- The metadata of the highest build, if that is above `build`.
   local function remembered_above(build)
     local tail = redis.call('GET', BUILD)
     return tail and (options.of(tail).build or 0) > build and tail
   end
 
   local function remember_build(tail)
-    -- As for the pins, a TTL would let the server evict it.
+    -- Omit the TTL under a volatile-* policy, where it would let the server evict the build number.
     redis.call('SET', BUILD, tail, unpack(pins.exist() and {} or { 'PX', int(BUILD_AGE) }))
   end
 
@@ -116,7 +118,7 @@ do
     return superseding(has_queue and redis.call('HVALS', WAITERS) or {})
   end
 
-  -- The record of a claim to which one that has no place gives way.
+  -- Returns the metadata of a newer claim that supersedes a new claim with the options `own`, if any.
   function options.newer_than(own)
     if not own.supersede or own.again then
       return nil
@@ -149,12 +151,13 @@ do
     end
   end
 
-  -- ClaimOptions::displaces, for a waiter that supersedes.
+  -- Whether a claim with the options `own` supersedes a waiter with `other`. Mirrors ClaimOptions::displaces.
   local function displaces(own, other)
     return not other.again and (other.by_arrival and own.by_arrival or other.build and other.build < (own.build or 0))
   end
 
-  -- Removes the older waiters in favour of the client's claim, with this record. Returns whether there were any.
+  -- Removes the older waiters in favour of the client's claim, whose metadata is `tail`. Returns whether there were
+  -- any.
   function options.displace(tail)
     local own = options.of(tail)
     local arrivals = own.by_arrival and redis.call('ZRANGE', DISPLACED, '0', '-1', 'WITHSCORES') or {}
@@ -180,7 +183,7 @@ do
     return has_displaced
   end
 
-  -- Makes the build of an announcement the highest, or returns the record of a higher one.
+  -- Stores the claim's build number as the highest, or returns the metadata of a higher build.
   function options.announce(tail)
     local own = options.of(tail)
     local higher = not own.again and remembered_above(own.build)
@@ -191,7 +194,7 @@ do
     options.displace(tail)
   end
 
-  -- The record of the claim that has displaced the client's.
+  -- The metadata of the claim that has displaced the client's.
   function options.successor()
     local all = redis.call('ZREVRANGE', DISPLACED, '0', '-1', 'WITHSCORES')
     for at = 1, #all, 2 do

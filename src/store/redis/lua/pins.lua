@@ -10,7 +10,7 @@ do
     return since ~= nil
   end
 
-  -- Whether they were there at `time` already, so that no flush has happened since.
+  -- Whether the pins existed at `time` already, so that no flush has happened since.
   function pins.date_from(time)
     return since ~= nil and since <= time
   end

@@ -17,7 +17,7 @@ do
   local NONE = 0
   local PROVEN = 1
   local UNPROVEN = 2
-  -- The witness.
+  -- The witness arguments: the holders that the client last saw, and when.
   local KIND = ARGV[10]
   local SEEN = tonumber(ARGV[11] or 0)
   local TOTAL = tonumber(ARGV[12] or 0)
@@ -30,8 +30,8 @@ do
     return redis.call('ZSCORE', GONE, claim_id)
   end
 
-  -- Whether an exclusive grant came after that of `e`. The last token is at least the time of that grant, which tells
-  -- for a shared claim that got its token while the last token was lost.
+  -- Whether an exclusive grant came after the grant of `e`. A shared claim may have got its token while the last token
+  -- was lost, so its start is compared too: a token is at least the time of its grant.
   local function is_overtaken(e)
     return e.token < last_token and (e.limit == 1 or e.since * 1000 <= last_token)
   end
@@ -50,7 +50,7 @@ do
     return now + math.max(GRACE, WINDOW)
   end
 
-  -- Lets a witness put holders back under a marker that has none.
+  -- Lets holders be restored if their hash is lost, and blocks new grants for up to a grace.
   local function replace_lost_hash()
     if has_lost_hash() then
       foreign = false
@@ -58,7 +58,7 @@ do
     end
   end
 
-  -- Removes those that are no longer awaited. Returns how much longer the others are, and those without an entry.
+  -- Prunes AWAITED. Returns the longest remaining wait for any holder, and for any holder without an entry.
   local function awaited_left()
     local all = may_await and redis.call('ZRANGE', AWAITED, '0', '-1', 'WITHSCORES') or {}
     local left = 0
@@ -85,13 +85,13 @@ do
     return select(2, awaited_left())
   end
 
-  -- Whether nothing new is granted.
+  -- Whether a grace or a missing holder blocks new grants.
   function recovery.is_on()
     return AWAITED and (server.grace_left() > 0 or recovery.blocked_left() > 0)
   end
 
-  -- Only the key's last token can show it, and not if it dates from before this server, which may have missed a later
-  -- one.
+  -- Whether the stored token proves that no grant followed `token`. An exclusive token from before this server became
+  -- master proves nothing, as a later token may have been lost.
   function recovery.shows_no_grant_after(token, limit)
     if not AWAITED then
       return true
@@ -109,8 +109,8 @@ do
     log.event(now, 'restored', e, 'held_ms', 0)
   end
 
-  -- A holder that may have left before the loss, and so made room for a permit that is now reclaimed. One with a
-  -- process goes first: if it still holds, it reclaims in its turn.
+  -- Picks a holder to displace for a reclaimed permit, among holders that may have left before the data loss. Prefers a
+  -- holder with a process, which can reclaim if it still runs.
   local function unconfirmed()
     local last_choice
     for at = 1, count do
@@ -126,8 +126,8 @@ do
     return last_choice
   end
 
-  -- Two claims that exclude each other, or have one slot, never held together, so the one granted earlier has ended. But
-  -- a server that has kept its data has no such holder unless a witness put it back: its clock was set back instead.
+  -- Whether `other`, which conflicts with `e`, was granted earlier and so must have ended. On a server that kept its
+  -- data, only a restored holder qualifies; otherwise the clock was set back.
   local function has_ended(other, e, may_be_behind)
     return other.since <= e.since and (may_be_behind or redis.call('ZSCORE', AWAITED, other.id))
   end
@@ -157,7 +157,7 @@ do
   end
 
   local function put_back(e)
-    -- The server may have gone back to a time when the claim still waited.
+    -- Remove the claim from the queue: the server may have rolled back to when it still waited.
     unqueue(e.id)
     keep_token(math.max(last_token, e.token))
     put_holder(e)
@@ -205,7 +205,7 @@ do
   local function is_accounted_for(e)
     local held = find(e.id)
     if held then
-      -- A lease is also shortened when the clock is set back.
+      -- A shorter lease is no sign of data loss if the clock was set back.
       return held.ends >= e.ends or now < SEEN
     end
     local queued = waiter(e.id)
@@ -215,7 +215,7 @@ do
   -- Takes back a grant that was served to the client while `e` was missing. Returns false if another claim overtook
   -- `e`.
   local function withdraw_grant(e)
-    -- A claim that has ended sends no such request, so this one was delayed.
+    -- Withdraw nothing if the claim has a tombstone, since this request was then delayed.
     local served = not released_until and find(id)
     if served and served.limit == 1 and served.token == last_token and is_overtaken(e) then
       keep_token(e.token)
@@ -224,7 +224,7 @@ do
     end
     if served then
       remove_holder(served)
-      -- If this request was delayed, the client is using the grant.
+      -- Await the client too: if this request was delayed, it is already using the grant.
       await(id, served.ends)
     end
     return true
@@ -277,13 +277,13 @@ do
       put_holder(held)
     elseif is_running and make_room(e, false, may_be_behind) then
       put_back(e)
-      -- The holder's own check would find nothing amiss.
+      -- Wake the restored holder, whose own check would not notice the loss.
       wake(e.id, 'restored')
     elseif is_running and options.slot_holder(options.of(e.tail).slot) then
-      -- A later grant has its slot, so it has no place left to keep.
+      -- Do not await a holder whose slot has gone to a later grant.
       return true
     end
-    -- Without a process nobody will answer. The entry is enough, once the other holders have had time to displace it.
+    -- A restored claim without a process never reclaims. Await it only for a grace, in which others may displace it.
     if is_running and not e.process and find(e.id) then
       ends = math.min(ends, end_of_grace())
     end
@@ -299,7 +299,7 @@ do
     if lacked_token and last_token < now_us and redis.call('GET', TOKEN) then
       redis.call('SET', CREATED, int(now), 'PX', TOMBSTONE)
     elseif is_waiting and token_created_at() > now then
-      -- The clock was set back. The waiter would take the creation for later than this reply.
+      -- Delete a creation time in the future (the clock was set back), which would look like a new data loss.
       redis.call('DEL', CREATED)
     end
   end
@@ -309,15 +309,15 @@ do
     local has_gone_back = last_token < oldest.token and last_token > 0
     local has_forgotten = last_token < oldest.token or not redis.call('GET', TOKEN)
       or now - SEEN < TOMBSTONE and token_created_at() > SEEN
-    -- Or else the expiry of that holder would look like a loss.
+    -- Restore the last token, or the oldest holder's expiry would later look like a data loss.
     if last_token < oldest.token and find(oldest.id) then
       keep_token(oldest.token)
     end
-    -- With pins, a missing key was evicted and tells nothing.
+    -- Ignore the witness if the pins predate it and nothing was rolled back: the pins cover evictions.
     if pins.date_from(SEEN) and not has_gone_back and server.began() <= SEEN then
       return
     end
-    -- Any later, the client may have lost its place by missing a grant.
+    -- A missing queue place shows data loss only within the grant window. Later, the client may have missed a grant.
     local is_loss = now - SEEN < math.min(ttl, WINDOW) and not (own_mark or find(id) or redis.call('ZSCORE', QUEUE, id))
     local longest = 0
     for _, e in ipairs(holders) do
@@ -325,13 +325,13 @@ do
       longest = math.max(longest, e.ttl)
     end
     if is_loss and TOTAL > #holders and KIND ~= 'recovering' and not was_cleared() then
-      -- Other claims leave tombstones too, so the count may end too soon.
+      -- Also wait a whole grace: unrelated tombstones can satisfy the count too soon.
       await('hash', end_of_grace())
       await('count:' .. TOTAL, now + longest)
     end
   end
 
-  -- Runs before every operation.
+  -- Restores lost holders from the pins and the witness. Runs before every operation.
   function recovery.restore(name)
     if not AWAITED then
       return
@@ -343,7 +343,7 @@ do
       restore_pinned()
     end
     local holders = {}
-    -- Usually the key has just what its holder remembers.
+    -- Fast path: skip the witness if the key holds exactly the entry that its holder remembers.
     local is_intact = KIND == 'own' and sole and sole.text == ARGV[14]
     for at = 1, is_intact and 0 or SHOWN do
       holders[#holders + 1] = parse(ARGV[13 + at])
@@ -362,7 +362,7 @@ do
       if is_holder then
         recovery.reclaimed(held)
       elseif held.limit == 1 then
-        -- Its command has not started, and a later token may have been used while the grant was missing.
+        -- Issue a new token: the command has not started, and a later token may have been used meanwhile.
         keep_token(math.max(last_token + 1, now_us))
         held.token = last_token
         put_holder(held)
@@ -370,7 +370,7 @@ do
     end
   end
 
-  -- How long the operation must be put off: it was refused, and may succeed once the holders have had their time.
+  -- Returns how long a refused operation is deferred by recovery, or 0 if recovery is not the cause.
   function recovery.delay(name, status)
     if not AWAITED then
       return 0
@@ -399,7 +399,7 @@ do
     end
     local left = awaited_left()
     local awaited = (reply[1] == 'waiting' or reply[1] == 'busy') and left or 0
-    -- A client must know of a cluster before it relies on a node. One that renews with a token has been told.
+    -- Report the server's mode in the first reply that a client may act on, so that it detects a cluster.
     local may_be_first = ARGV[1] == 'ask' and reply[1] ~= 'waiting' or ARGV[1] == 'renew' and ARGV[7] == ''
     -- With the nested reply first, Redis 6.2 sends all of it in one write. A second write fails if the client has left,
     -- and the server then discards the release that the client sent last.

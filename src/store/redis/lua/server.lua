@@ -18,14 +18,15 @@ do
     return colon and string.match(text, '^[^\r]*', colon + 1)
   end
 
-  -- The uptime is a difference of whole seconds, so this may be up to one second too late.
+  -- Returns when the server started. The uptime has whole seconds, so the result may be up to 1 s too late.
   local function started()
     local uptime = tonumber(info('server', 'uptime_in_seconds') or -1)
     return uptime >= 0 and (math.floor(now / SECOND) - uptime + 1) * SECOND or 0
   end
 
-  -- A server does not tell when it was promoted, only how much was written since. Unless that rules out a recent
-  -- promotion, it counts from this key's first request. promotion.rs tells the other keys when that grace is over.
+  -- Estimates when the server was promoted. A server does not tell when it was promoted, only how much was written
+  -- since. Unless that rules out a recent promotion, it counts from this key's first request. promotion.rs tells the
+  -- other keys when that grace is over.
   local function promoted()
     local offset = tonumber(info('replication', 'second_repl_offset') or -1)
     if offset < 0 then
@@ -47,7 +48,7 @@ do
     return at
   end
 
-  -- While another key would get a grace for the promotion: its replication id, and what is left of this key's grace.
+  -- Returns the replication id and the key's remaining grace, if the promotion may be recent.
   function server.recent_promotion()
     return unpack(recent_promotion)
   end

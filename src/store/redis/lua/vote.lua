@@ -11,14 +11,14 @@ sit_out = tonumber(sit_out)
 local STEP = KEYS[#KEYS]
 local step = tonumber(redis.call('GET', STEP) or 0) or 0
 
--- INFO's uptime follows every step of the wall clock. jemalloc's does not, but takes milliseconds to read.
+-- Returns jemalloc's uptime. Unlike INFO's, it ignores steps of the wall clock, but takes milliseconds to read.
 local function steady_age()
   local stats = redis.pcall('MEMORY', 'MALLOC-STATS')
   local ns = type(stats) == 'string' and string.match(stats, '\nuptime: (%d+)')
   return ns and math.floor(tonumber(ns) / 1000000)
 end
 
--- How long the server has been up. The wall clock only says when to look again, and never makes it younger.
+-- Returns the server's uptime, cached in a side key. The wall clock decides when to reread it, and never lowers it.
 local function age_of(run, uptime)
   local AGE = KEYS[#KEYS - 1]
   local seen, age, at = string.match(redis.call('GET', AGE) or '', '^(%x+) (%d+) (%d+)$')
@@ -47,7 +47,8 @@ if sit_out > 0 then
   end
 end
 
--- A vote is a holder without a ttl. It only keeps other tries away: nobody relies on it, and the log omits it.
+-- Whether `e` is a vote: a brief reservation, stored as a holder with ttl 0. It only blocks other tries, and is not
+-- logged.
 local function is_vote(e)
   return e.ttl == 0
 end
@@ -59,7 +60,7 @@ function log.event(at, event, e, ...)
   end
 end
 
--- The winner also takes the servers that voted for others, or it would hold on a bare majority.
+-- Removes other claims' votes to make room for the winner, which would otherwise hold only a bare majority.
 local function evict_votes(limit)
   for at = may_hold(limit) and 0 or count, 1, -1 do
     local e = nth(BY_END, at)
@@ -94,7 +95,7 @@ function of_try.ask(held)
   return { 'granted', now, int(e.limit == 1 and math.max(last_token + 1, now_us) or last_token), ttl }
 end
 
--- The write-back. Exclusion and the order of tokens rest on this alone, whatever has become of the vote.
+-- Stores the winning try's token and full lease. Exclusion and token order depend only on this step, not on the vote.
 function of_try.renew(held)
   local e = held or new_entry()
   local given = tonumber(ARGV[7])
@@ -120,7 +121,7 @@ function of_try.renew(held)
   return { 'renewed', now, e.ends - now, 0 }
 end
 
--- The undo. It leaves no tombstone, since the claim tries again. A holder without a step is beyond its reach.
+-- Undoes a failed try. Leaves no tombstone, since the claim retries. Never removes a holder that has no STEP key.
 function of_try.drop(held)
   if step <= 2 * try and (step > 0 or not held) and not own_mark then
     redis.call('SET', STEP, int(2 * try + 1), 'PX', TOMBSTONE)
@@ -141,7 +142,7 @@ return apply(name, function()
   if try > 0 then
     return of_try[name](held)
   end
-  -- The tries are over. A renewal may count on what a failed one left here, so its undo must no longer work.
+  -- Disable any late undo once the tries are over: a renewal may rely on an entry that a failed try left.
   redis.call('DEL', STEP)
   if name == 'renew' and not held and ARGV[7] ~= '' then
     evict_votes(tonumber(ARGV[4]))
