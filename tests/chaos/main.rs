@@ -53,19 +53,7 @@
 //! * The first process is never killed without its child: rlock does not wait for the children of a finished run.
 //! * The server's clock steps forward by less than the margin. One test steps it further, and one lets commands run on
 //!   without their lease: both must be detected.
-//!
-//! # Planted bugs, and how they showed
-//!
-//! | bug | seen as |
-//! |---|---|
-//! | the keeper does nothing | overlaps: 74 in 286 grants |
-//! | only the first process is signalled and killed | overlaps: 204 in 287 grants |
-//! | the deadline from the time of the reply | an overlap of 254 ms in 42 grants, in the test of late answers |
-//! | one permit too many | overlaps: 7 in 169 grants |
-//! | the later keys of a set are taken shared | token regressions: 5 in 45 grants |
-//! | `--local-first` does nothing | too many of one host at the server: once in 170 grants |
-//! | an owner does not wait for its adopters | an overlap, and a command without its claim, in 162 grants |
-//! | no release after a wait that got no answer | not here for certain; `tests/faults/late_requests.rs`: an acquire request that arrives late enqueues its dead run |
+//! * A request that arrives after its run has ended is too rare here. `tests/faults/late_requests.rs` covers it.
 
 #![allow(clippy::unwrap_used, reason = "a test ends where something is not as it must be")]
 #![allow(clippy::print_stdout, reason = "figures, and what was left out")]

@@ -48,6 +48,7 @@ const NOT_RUN: &[(&str, &[&str])] = &[
             "Jenkins",
         ],
     ),
+    ("README.md", &["A CI job"]),
     ("docs/stores/redis.md", &["Commands by subcommand"]),
     // scripts/archive.sh, scripts/deb.sh and tests/store do the same with commands of their own.
     ("docs/install.md", &["Static binary", "Debian package"]),
@@ -149,6 +150,12 @@ fn ci_runs_the_test_command_of_the_readme() {
     assert!(blocks(&read("README.md")).iter().any(|block| block.text.trim() == TEST_COMMAND));
     let script = read(".ci/run");
     assert!(script.contains(&format!(" {TEST_COMMAND} >")) && script.contains("\ncheck quick_tier\n"));
+}
+
+#[test]
+fn the_ci_job_of_the_readme_is_the_one_that_is_tested() {
+    let first = |path, heading| blocks(&read(path)).into_iter().find(|block| block.heading == heading).unwrap().text;
+    assert_eq!(first("README.md", "A CI job"), first("docs/jobs/ci.md", "GitHub Actions"));
 }
 
 #[test]

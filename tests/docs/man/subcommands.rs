@@ -114,14 +114,14 @@ fn related(command: &clap::Command) -> Vec<(String, u8)> {
         return subcommands.chain(topics).chain([("flock".to_owned(), 1)]).collect();
     }
     let topics: &[&str] = match command.get_name() {
-        "run" => &["locks", "hosts", "pausing", "guarantees", "fencing", "cron", "once", "ci", "queues", "remote"],
-        "hold" => &["scripts", "locks", "guarantees", "migrating"],
-        "acquire" | "renew" | "release" => &["steps", "ci", "queues"],
+        "run" => &["locks", "configuration", "guarantees", "fencing", "cron", "once", "ci"],
+        "hold" => &["scripts", "locks", "guarantees"],
+        "acquire" | "renew" | "release" => &["ci", "locks"],
         "inspect" | "list" | "ttl" | "force-release" => &["troubleshooting"],
         "status" | "retire" | "history" | "stats" | "check" | "metrics" => &["monitoring"],
         "doctor" => &["stores", "redis"],
-        "export" | "import" => &["changing-stores"],
-        "fence" => &["fencing", "remote"],
+        "export" | "import" => &["stores"],
+        "fence" => &["fencing"],
         _ => &["install"],
     };
     let topics = topics.iter().map(|topic| (format!("rlock-{topic}"), 7));
