@@ -1,8 +1,8 @@
-//! PostgreSQL, with a row for each key and for each claim.
+//! The PostgreSQL store, with a row for each key and for each claim.
 //!
-//! An operation takes two requests. The first reads an excerpt of the key's rows, and the locking rule runs on that in
-//! the client. The second writes the difference, provided that nothing which it rests on has changed. No transaction or
-//! session state is needed between them, so a frozen client blocks nobody, and a pooler may stand in between.
+//! An operation takes two requests. The first reads a snapshot of some of the key's rows, and the client applies the
+//! locking rule to it. The second writes the difference, provided that the rows it depends on have not changed. No
+//! transaction or session state is needed between them, so a frozen client blocks nobody, and poolers work.
 
 mod acl;
 mod builds;
@@ -27,7 +27,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use self::client::Client;
-use self::recovery::Witness;
+use self::recovery::KnownLease;
 pub(crate) use self::url::PostgresUrl;
 use self::wait::Place;
 use super::doctor::{DoctorReport, DoctorRequest};
@@ -42,9 +42,9 @@ use crate::net::extended_wait::Scout;
 
 /// What this process remembers of a claim that holds or waits.
 struct ClaimState {
-    /// The version of its row.
+    /// The last seen version of the claim's row.
     version: u64,
-    witness: Option<Witness>,
+    known_lease: Option<KnownLease>,
     place: Option<Place>,
 }
 
@@ -132,10 +132,10 @@ impl Recovers for Postgres {
         self.grace = grace;
     }
 
-    /// The server's synchronous standbys confirm it.
+    /// Does nothing: the server's synchronous standbys already confirm that the primary is current.
     fn set_confirms(&mut self, _: bool) {}
 
-    /// Only a holder puts back its own claim.
+    /// Does nothing: on PostgreSQL, waiters never restore lost holders. Each holder reclaims its own lock.
     fn forget_lost(&mut self, _: &Key, _: BootInstant) -> StoreResult<()> {
         Ok(())
     }

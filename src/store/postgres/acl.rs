@@ -1,4 +1,4 @@
-//! The least rights that a role needs.
+//! The minimal privileges that a role needs, as SQL for `doctor --acl`.
 
 use postgres_protocol::escape::escape_identifier;
 
@@ -7,7 +7,7 @@ use crate::exit::Error;
 use crate::store::policy;
 use crate::text::escape;
 
-/// What a role that locks needs on each table. One that only reads needs SELECT.
+/// The privileges that a role needs on each table to take locks. A read-only role needs only SELECT.
 pub(super) const RIGHTS: [(&str, &str); 5] = [
     ("rlock_format", "SELECT"),
     ("rlock_epoch", "SELECT, INSERT, UPDATE"),
@@ -19,7 +19,7 @@ const WRITERS: [&str; 8] = ["run", "hold", "acquire", "renew", "release", "force
 const READERS: [&str; 10] =
     ["inspect", "ttl", "list", "status", "history", "stats", "check", "metrics", "export", "doctor"];
 
-/// The SQL that creates the tables and lets the URL's user run `subcommands`, or all if there are none.
+/// Returns SQL that creates the tables and lets the URL's user run `subcommands`. An empty list means all subcommands.
 pub(super) fn statements(url: &PostgresUrl, pattern: &str, subcommands: &[String]) -> Result<String, Error> {
     policy::check_subcommands(subcommands, &[&WRITERS[..], &READERS].concat())?;
     let writes = subcommands.is_empty() || subcommands.iter().any(|name| WRITERS.contains(&name.as_str()));

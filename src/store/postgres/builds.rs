@@ -1,4 +1,4 @@
-//! Exports and imports the highest builds, which are in the rows of their keys.
+//! Exports and imports each key's highest `--supersede` build, which is stored in the key's row.
 
 use super::ops::new_version;
 use super::plan::Plan;
@@ -21,13 +21,14 @@ impl OwnBuilds for Postgres {
 
     fn merge_build(&mut self, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()> {
         loop {
-            let excerpt = self.prepared_excerpt(key, None, 0, deadline)?;
-            let mut header = excerpt.header.clone();
-            let stored = header.memory.highest.replace(HighestBuild { record: record.into(), at_ms: excerpt.now_ms() });
+            let snapshot = self.prepared_snapshot(key, None, 0, deadline)?;
+            let mut header = snapshot.header.clone();
+            let stored =
+                header.memory.highest.replace(HighestBuild { record: record.into(), at_ms: snapshot.now_ms() });
             if !is_higher(record, stored.map(|stored| stored.record).as_deref()) {
                 return Ok(());
             }
-            let plan = Plan::of_header(&excerpt, header, new_version()?);
+            let plan = Plan::of_header(&snapshot, header, new_version()?);
             let commit = sql::commit(self.schema(), key, &plan, ClaimId::from_bits(0), &[], layout::NUMBER_LIMIT);
             let is_stored = self.client.write(&commit, deadline)?.len() == 2;
             if is_stored {

@@ -1,7 +1,7 @@
 //! Reads the rows of many keys in one request.
 
 use super::inspect::{add, status_of};
-use super::layout::Excerpt;
+use super::layout::Snapshot;
 use super::records::{LAST, record};
 use super::{Postgres, sql};
 use crate::clock::BootInstant;
@@ -13,20 +13,20 @@ use crate::store::{KeyStatus, StoreResult};
 impl Postgres {
     pub(super) fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
         let statements: Vec<_> =
-            keys.iter().map(|key| sql::excerpt(self.schema(), key, None, sql::ALL, false)).collect();
+            keys.iter().map(|key| sql::snapshot(self.schema(), key, None, sql::ALL, false)).collect();
         let rows = self.client.read(&statements.join("; "), deadline)?.unwrap_or_default();
         let decode = |rows: &[_]| {
-            let mut excerpt = Excerpt::default();
-            rows.iter().try_for_each(|row| add(&mut excerpt, row))?;
-            Some(status_of(excerpt))
+            let mut snapshot = Snapshot::default();
+            rows.iter().try_for_each(|row| add(&mut snapshot, row))?;
+            Some(status_of(snapshot))
         };
         let statuses: Option<Vec<_>> = rows.chunk_by(|_, row| row.text(0) != "clock").map(decode).collect();
-        // A damaged row may come before its key's clock, so it casts doubt on all.
+        // One damaged row discards every status: it may sort before its key's clock row, so its key is unknown.
         let mut statuses = statuses.into_iter().flatten();
         Ok(keys.iter().map(|_| statuses.next()).collect())
     }
 
-    pub(super) fn records_like(
+    pub(super) fn records_by_prefix(
         &mut self,
         starts: &[RecordName],
         deadline: BootInstant,

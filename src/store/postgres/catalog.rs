@@ -1,4 +1,4 @@
-//! What the catalog says of the tables and of the database's other users, and what follows from that. No I/O.
+//! Interprets what the system catalog shows about rlock's tables and the database's other sessions. No I/O.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::layout::Schema;
 use crate::store::StoreError::{self, Config, Unavailable};
 use crate::text::shown;
 
-/// How long tables that were there must be gone before they are made anew: a restore may be about to begin.
+/// How long dropped tables must be missing before rlock recreates them, since a restore may be about to begin.
 const LEAST_ABSENCE: Duration = Duration::from_secs(2);
 
 /// A session that runs have to wait for, and what an operator can do about it.
@@ -47,7 +47,7 @@ struct Session {
 }
 
 impl Catalog {
-    /// It needs no rights, and waits for no lock.
+    /// Returns the query that reads a `Catalog` as JSON. The query needs no privileges, and waits for no lock.
     pub(super) fn statement(schema: &Schema) -> String {
         let existing = creation::existing(schema);
         let names = creation::table_names();
@@ -89,13 +89,14 @@ impl Catalog {
         (!self.publications.is_empty()).then(|| format!("`{}`", shown(&self.publications.join(", "), 200)))
     }
 
-    /// For tables that exist, but are not whole.
+    /// Returns the error for tables that exist but are incomplete. It is transient if a restore may be running.
     pub(super) fn incomplete(&self, name: &impl Display) -> StoreError {
         let text = format!("{name}: rlock's tables are incomplete; let their restore finish, or drop all five");
         if self.restorers.is_empty() { Config(text) } else { Unavailable(text) }
     }
 
-    /// Names a session that may hold a lock, and could not reclaim it in new tables. A restore gives the rights back last.
+    /// Finds a session that may hold a lock, but lacks the privileges to reclaim it in the new tables.
+    /// This happens because a restore grants privileges last.
     pub(super) fn locked_out_session(&self) -> Option<Blocker> {
         let Session { role, pid, .. } = self.locked_out.first()?;
         let role = shown(role.as_deref().unwrap_or_default(), 64);
@@ -105,9 +106,9 @@ impl Catalog {
         })
     }
 
-    /// Names a session that may be about to bring the missing tables.
+    /// Finds a psql or `pg_restore` session that may be about to restore the missing tables.
     pub(super) fn possible_restore(&self, has_seen_tables: bool) -> Option<Blocker> {
-        // Without the schema, psql beside a run that has never seen the tables looks like any first run.
+        // Ignore psql if the schema is missing and this run has never seen the tables: that is a normal first run.
         let is_suspect = |session: &&Session| session.program == "pg_restore" || self.has_schema || has_seen_tables;
         let Session { program, pid, .. } = self.restorers.iter().find(is_suspect).filter(|_| !self.has_tables())?;
         Some(Blocker {
@@ -116,8 +117,9 @@ impl Catalog {
         })
     }
 
-    /// Why the missing tables must not be created now. `absence`: for how long, if this process has seen them before.
-    pub(super) fn objection(&self, name: &impl Display, absence: Option<Duration>) -> Option<StoreError> {
+    /// Returns an error if the missing tables must not be created now.
+    /// `absence` is how long they have been missing, if this process has seen them before.
+    pub(super) fn creation_error(&self, name: &impl Display, absence: Option<Duration>) -> Option<StoreError> {
         if let Some(blocker) = self.possible_restore(absence.is_some()) {
             return Some(blocker.error(name));
         }

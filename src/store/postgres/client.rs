@@ -25,12 +25,13 @@ use crate::net::extended_wait;
 use crate::net::stream::ready;
 use crate::store::{ConnectionState, Options, StoreError, StoreResult};
 
-/// A role's own settings could hide a row, fail a race or lose a commit. A pooler would leak any that are not local.
+/// Session settings sent with each request, since a role's defaults could hide a row, fail a race or lose a commit.
+/// They are local to the transaction, because a pooler would otherwise leak them to other clients.
 const SETTINGS: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; \
     SET LOCAL row_security = off; SET LOCAL search_path = pg_catalog; SET LOCAL client_min_messages = warning";
-/// The server gives up a request this long after its client, which keeps most timeouts out of its log.
-const SERVER_PATIENCE: Duration = Duration::from_millis(500);
-/// The most that timeouts alone make a round trip seem to take.
+/// How much `statement_timeout` exceeds the client's timeout. This keeps most timeouts out of the server's log.
+const SERVER_TIMEOUT_MARGIN: Duration = Duration::from_millis(500);
+/// The upper limit for a round-trip estimate that is based only on timeouts.
 const LONGEST_GUESS: Duration = Duration::from_millis(500);
 
 pub(super) struct Client {
@@ -40,14 +41,14 @@ pub(super) struct Client {
     connector: Connector,
     connection: Option<Connection>,
     pooling: Pooling,
-    /// How long the last read and the last write took, which may wait for a disk and a standby.
+    /// How long the last read took. Writes are timed separately, since they may wait for a disk and a standby.
     read_time: Option<Duration>,
     write_time: Duration,
-    /// What timeouts suggest for a round trip, until a write succeeds.
+    /// The round-trip time estimated from timeouts. A successful write resets it.
     guess: Duration,
     pub(super) clock: ServerClock,
     pub(super) tables: Tables,
-    /// See [`ConnectionState::clock`].
+    /// The server's time in the last reply, and when that reply arrived. See [`ConnectionState::clock`].
     last_reading: Option<(u64, BootInstant)>,
 }
 
@@ -93,7 +94,7 @@ impl Client {
         self.connection = None;
     }
 
-    /// Says once that a host has had no room for a login.
+    /// Returns whether a host has refused a login because of its connection limit, and clears that flag.
     pub(super) fn take_was_full(&mut self) -> bool {
         std::mem::take(&mut self.connector.was_full)
     }
@@ -102,12 +103,13 @@ impl Client {
         ready(&[], &self.cancel, until).map(drop).map_err(|_| StoreError::Cancelled)
     }
 
-    /// The rows of `statements`; `None` if there are no tables yet.
+    /// Runs read-only `statements` and returns their rows, or `None` if the tables do not exist yet.
     pub(super) fn read(&mut self, statements: &str, deadline: BootInstant) -> StoreResult<Option<Vec<Row>>> {
         self.on_tables(statements, false, deadline)
     }
 
-    /// The rows of `statements`, once they are committed; none if another writer was faster to insert a row.
+    /// Commits `statements` and returns their rows, creating the tables if needed.
+    /// Returns no rows if a concurrent insert caused a unique violation.
     pub(super) fn write(&mut self, statements: &str, deadline: BootInstant) -> StoreResult<Vec<Row>> {
         loop {
             match self.on_tables(statements, true, deadline)? {
@@ -117,7 +119,7 @@ impl Client {
         }
     }
 
-    /// The rows of `statements`, which need no tables, even from a standby.
+    /// Runs `statements` on the current host, even if it is a standby, without checking rlock's tables.
     pub(super) fn survey(&mut self, statements: &str, deadline: BootInstant) -> StoreResult<Vec<Row>> {
         self.connect(deadline)?;
         let reply = self.exchange(statements, false, deadline)?;
@@ -135,7 +137,8 @@ impl Client {
         self.rows_after_check(reply, deadline)
     }
 
-    /// Passes over the hosts that decline at once. After a timeout, the next request begins with the next host.
+    /// Runs `statements` on the primary, skipping hosts that are unreachable or read-only.
+    /// After a timeout, the next request begins with the next host.
     fn on_primary(&mut self, statements: &str, writes: bool, deadline: BootInstant) -> StoreResult<Reply> {
         let mut errors = Vec::new();
         loop {
@@ -170,9 +173,10 @@ impl Client {
         if self.cancel.is_fired() {
             return Err(StoreError::Cancelled);
         }
-        self.connection.take_if(|connection| connection.take_in(deadline).is_err());
-        // Without patience, nothing would find out in time that such a connection is dead.
-        self.connection.take_if(|connection| connection.is_owed() && extended_wait::latest(deadline) == deadline);
+        self.connection.take_if(|connection| connection.drain(deadline).is_err());
+        // Keep a connection with a pending reply only in an extended wait, whose scout would notice that it is dead.
+        self.connection
+            .take_if(|connection| connection.has_pending_reply() && extended_wait::latest(deadline) == deadline);
         if self.connection.is_none() {
             let began = BootInstant::now();
             let connection = self.connector.connect(deadline);
@@ -184,14 +188,15 @@ impl Client {
         Ok(())
     }
 
-    /// A try on a new connection gets 8 round trips, so this doubles its time.
+    /// Raises the round-trip estimate after a timeout.
+    /// An attempt on a new connection is allowed 8 round trips, so the next attempt gets twice the time.
     fn note_timeout(&mut self, began: BootInstant) {
         let assumed = self.state().round_trip.unwrap_or_default();
         self.guess = (BootInstant::now().since(began) / 4).max(assumed * 2).min(LONGEST_GUESS);
     }
 
     fn exchange(&mut self, statements: &str, writes: bool, deadline: BootInstant) -> StoreResult<Reply> {
-        let timeout_ms = ms(extended_wait::latest(deadline).left() + SERVER_PATIENCE).min(i32::MAX as u64);
+        let timeout_ms = ms(extended_wait::latest(deadline).left() + SERVER_TIMEOUT_MARGIN).min(i32::MAX as u64);
         let settings = format!("{SETTINGS}; {}", sql::set_local("statement_timeout", timeout_ms));
         let sent = BootInstant::now();
         let reply = self.with_connection(writes, |connection| connection.request(&settings, statements, deadline));
@@ -221,8 +226,8 @@ impl Client {
         self.connection.as_mut().ok_or_else(Failure::closed).and_then(action).map_err(|failure| {
             let error = failure.of_request(&self.connector.name(), writes);
             if error == StoreError::Cancelled {
-                // On a slow server, the reply comes sooner than a new login.
-                self.connection.take_if(|connection| !connection.is_owed());
+                // Keep a connection with a pending reply: on a slow server, the reply comes sooner than a new login.
+                self.connection.take_if(|connection| !connection.has_pending_reply());
             } else {
                 self.leave_host();
             }
@@ -231,12 +236,13 @@ impl Client {
     }
 
     /// Whether notifications for all these claims will arrive.
-    pub(super) fn hears(&self, ids: &[ClaimId]) -> bool {
-        let connection = self.connection().filter(|connection| !connection.is_deaf);
+    pub(super) fn is_listening(&self, ids: &[ClaimId]) -> bool {
+        let connection = self.connection().filter(|connection| !connection.is_listen_declined);
         connection.is_some_and(|connection| ids.iter().all(|id| connection.listens_for.contains(id)))
     }
 
-    /// Does nothing through a pooler, where another client would get the notifications.
+    /// Sends LISTEN for the claims `ids`.
+    /// Does nothing behind a pooler, where another client would get the notifications.
     pub(super) fn listen(&mut self, ids: impl Iterator<Item = ClaimId>, deadline: BootInstant) -> StoreResult<()> {
         let Some(connection) = self.connection.as_mut().filter(|connection| connection.is_direct) else {
             return Ok(());
@@ -245,7 +251,7 @@ impl Client {
         if !new.is_empty() {
             let reply = self.exchange(&sql::listen(&new), false, deadline)?;
             if let Some(connection) = &mut self.connection {
-                connection.is_deaf |= reply.rows.is_empty();
+                connection.is_listen_declined |= reply.rows.is_empty();
             }
         }
         Ok(())

@@ -1,19 +1,19 @@
-//! The statements that create the tables, and those that tell whether they are whole and still the same. No I/O.
+//! The statements that create the tables, and check that they are complete and have not been replaced. No I/O.
 //!
-//! A restore changes the [`Origin`] of the tables. Records keep it, and are dumped with the rest. If they name another
-//! origin, the tables have been put back to an earlier state.
+//! A restore changes the [`Origin`] of the tables. Two rows store the origin, and are dumped with the rest.
+//! If they differ from the actual origin, the tables have been restored to an earlier state.
 
 use super::layout::{CONSTRAINT_ORIGIN, FORMAT, INDEX_ORIGIN, Origin, Schema};
 use super::sql::{NOW_US, list};
 
 pub(super) const TABLES: [&str; 5] = ["rlock_format", "rlock_epoch", "rlock_keys", "rlock_claims", "rlock_records"];
-/// `pg_dump` reads it too.
+/// The sequence behind `rlock_records.created`. `pg_dump` needs permission to read it, as well as the tables.
 pub(super) const SEQUENCE: &str = "rlock_records_created_seq";
 pub(super) const DATABASE_OWNER: &str = "(SELECT datdba FROM pg_database WHERE datname = current_database())";
 pub(super) const OTHER_SESSIONS: &str =
     "pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()";
 
-/// The schema's oid, or NULL.
+/// Returns an SQL expression for the schema's oid, which is NULL if the schema is missing.
 pub(super) fn namespace(schema: &Schema) -> String {
     format!("(SELECT oid FROM pg_namespace WHERE nspname = '{}')", schema.name())
 }
@@ -23,13 +23,14 @@ pub(super) fn table_names() -> String {
     list(TABLES.map(|table| format!("'{table}'")))
 }
 
-/// The oids of those tables that exist.
+/// Returns a query for the oids of rlock's existing tables.
 pub(super) fn existing(schema: &Schema) -> String {
     let names = table_names();
     format!("SELECT oid FROM pg_class WHERE relnamespace = {} AND relname IN ({names})", namespace(schema))
 }
 
-/// The names of the publications that have the tables, or would get them. Version 14 has no `pg_publication_namespace`.
+/// Returns an SQL array of the publications that include the tables, or would once they are created.
+/// It goes through `pg_depend`, since PostgreSQL 14 has no `pg_publication_namespace`.
 pub(super) fn publications(schema: &Schema) -> String {
     format!(
         "ARRAY(SELECT pubname::text FROM pg_publication WHERE puballtables
@@ -43,10 +44,11 @@ pub(super) fn publications(schema: &Schema) -> String {
     )
 }
 
-/// Begins each request. Returns a row with the format and one with the origin. In another format the division fails, so
-/// nothing is written. It also does while a restore has yet to add a primary key, which our rows could prevent.
+/// Returns the SQL that begins each request. It selects a row with the format version and a row with the origin.
 ///
-/// Aurora keeps unlogged tables through a failover, so there another server process is another origin.
+/// It aborts the request by a division by zero if the format differs, or while a restore has yet to add a primary key,
+/// which new rows could make fail. Aurora keeps unlogged tables through a failover, so there the origin includes the
+/// server's start time.
 pub(super) fn check(schema: &Schema) -> String {
     let format = format!("SELECT coalesce(max(version), {FORMAT}) FROM {schema}.rlock_format");
     format!(
@@ -60,10 +62,10 @@ pub(super) fn check(schema: &Schema) -> String {
     )
 }
 
-/// Records the `origin`, and begins an epoch if there is none or if the new origin `is_loss`. An epoch that lies ahead
-/// begins again, since the clock was set back.
+/// Returns SQL that stores the `origin`, and begins an epoch if none exists or if the origin changed and `is_loss`.
+/// An epoch dated in the future is restarted, since the clock was set back.
 ///
-/// A copy of only the schema gets its format, without which 0.3.0 would refuse it.
+/// It also adds the format row to a schema-only copy, which 0.3.0 would otherwise refuse.
 pub(super) fn begin_epoch(schema: &Schema, origin: Origin, is_loss: bool) -> String {
     let [indexes, constraints] = [origin.indexes, origin.constraints].map(Option::unwrap_or_default);
     format!(
@@ -83,15 +85,17 @@ fn format_row(schema: &Schema) -> String {
     format!("INSERT INTO {schema}.rlock_format SELECT {FORMAT} WHERE NOT EXISTS (TABLE {schema}.rlock_format)")
 }
 
-/// What a run sends. Tables that `need_grace` get no epoch, so the first request begins one.
+/// Returns the SQL with which a run creates the tables.
+/// With `need_grace` it inserts no epoch, so the first request begins an epoch and its grace.
 pub(super) fn by_run(schema: &Schema, need_grace: bool) -> String {
     let epoch = if need_grace { String::new() } else { first_epoch(schema) };
-    unless_there(schema, "", &format!("{epoch}\n    {};\n    {}", format_row(schema), owners_rights(schema)))
+    create_if_missing(schema, "", &format!("{epoch}\n    {};\n    {}", format_row(schema), owners_rights(schema)))
 }
 
-/// What an administrator runs. The tables go to the database's owner where possible, who can then restore them too.
+/// Returns the SQL with which an administrator creates the tables.
+/// Where possible the database's owner owns them, and so can restore them.
 ///
-/// A subscriber gets no row, since its copy of the publisher's would fail on that.
+/// A replication subscriber gets no format row, which would conflict with the row copied from the publisher.
 pub(super) fn by_administrator(schema: &Schema) -> String {
     let before = format!(
         "
@@ -122,14 +126,14 @@ DO $$ BEGIN
   END IF;
   {}
 END $$;",
-        unless_there(schema, &before, &after),
+        create_if_missing(schema, &before, &after),
         format_row(schema),
         owners_rights(schema).replace("\n  ", "\n")
     )
 }
 
-/// Spares new tables the grace if the database has no other client. Any other session may be a holder of tables that
-/// were dropped, or that holder's pooler.
+/// Returns SQL that skips the grace for new tables if the database has no other client.
+/// Any other session may hold a lock from dropped tables, or be that holder's pooler.
 fn first_epoch(schema: &Schema) -> String {
     format!(
         "INSERT INTO {schema}.rlock_epoch SELECT 1, 0 WHERE NOT EXISTS (
@@ -138,7 +142,7 @@ fn first_epoch(schema: &Schema) -> String {
     )
 }
 
-/// Lets the database's owner dump tables that belong to another role.
+/// Returns SQL that lets the database's owner dump the tables even if another role owns them.
 fn owners_rights(schema: &Schema) -> String {
     let relations = TABLES.iter().chain([&SEQUENCE]).map(|name| format!("{schema}.{name}"));
     format!(
@@ -154,8 +158,9 @@ fn owners_rights(schema: &Schema) -> String {
     )
 }
 
-/// Creates what is missing. `IF NOT EXISTS` would fail in a race, and without the right to create.
-fn unless_there(schema: &Schema, before: &str, after: &str) -> String {
+/// Returns SQL that creates the schema and tables if they are missing.
+/// `CREATE … IF NOT EXISTS` would fail in a race, and without the CREATE privilege.
+fn create_if_missing(schema: &Schema, before: &str, after: &str) -> String {
     format!(
         "DO $$ BEGIN
   PERFORM pg_advisory_xact_lock(x'726c6f636b'::bigint);

@@ -20,30 +20,30 @@ use crate::store::{StoreError, StoreResult};
 use crate::text::short;
 use crate::timing;
 
-/// What one long queue takes, and a few other jobs.
+/// The lowest connection limit that `doctor` accepts without a note: enough for one long queue and a few other jobs.
 const LEAST_CONNECTIONS: u32 = 20;
 /// The longest that a failover typically takes on RDS, by its manual.
 const RDS_FAILOVER: Duration = Duration::from_secs(120);
 
-/// What a server says of itself and of the role.
+/// The server's settings and the role's privileges, as `doctor` reads them.
 #[derive(Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct Survey {
     version: String,
-    /// Tells two servers from two poolers of one.
+    /// The server's start time, which distinguishes two servers from two poolers in front of the same server.
     started: String,
     is_standby: bool,
     is_read_only: bool,
     fsync: bool,
     autovacuum: bool,
     synchronous_names: String,
-    /// The names of all that are connected and not known to lag.
+    /// The names of the connected replication clients that are not known to lag.
     receivers: Vec<String>,
-    /// Those that could be promoted.
+    /// The number of physical standbys, which could be promoted.
     standbys: u32,
     connection_limit: Option<u32>,
     may_lock: bool,
-    /// A commit that this role can see has waited for 10 s.
+    /// Whether a commit that this role can see has waited over 10 s for a standby.
     has_hung_commit: bool,
     owner_may_dump: bool,
     is_on_rds: bool,
@@ -84,7 +84,7 @@ pub(super) fn diagnose(
     request_timeout: Duration,
 ) -> StoreResult<DoctorReport> {
     match store.client.read("", BootInstant::now() + request_timeout) {
-        // The login has worked, and the survey finds what else is missing.
+        // Ignore a refusal after a successful login: the survey below reports the missing privileges.
         Err(StoreError::Refused(_)) if store.client.connection().is_some() => {}
         result => drop(result?),
     }
@@ -156,7 +156,8 @@ fn verification(client: &Client) -> Option<Finding> {
     (!is_verified).then(|| Finding { is_problem: !address.is_loopback(), ..finding })
 }
 
-/// Only its administrator can read a pooler's settings.
+/// Notes PgBouncer's default retry delay whenever there is a pooler, since only its administrator
+/// can read its settings.
 fn pooler(client: &Client) -> Option<Finding> {
     let what = "after a restart or a failover, PgBouncer by default refuses all clients for 15s";
     let why = "a holder with a ttl under 30s can lose its lease in that time, and the grace lasts at least 18s";
@@ -180,22 +181,22 @@ fn publication(catalog: &Catalog) -> Option<Finding> {
 /// Finds a session that keeps runs from creating the tables, or from beginning their grace.
 fn restore(store: &mut Postgres, catalog: &Catalog, key: &Key, deadline: BootInstant) -> Option<Finding> {
     let Blocker { what, fix } = catalog.possible_restore(false).or_else(|| {
-        let excerpt = store.excerpt(key, None, 0, deadline).ok()??;
-        store.client.blocker_of_epoch(&excerpt, deadline).ok()?
+        let snapshot = store.snapshot(key, None, 0, deadline).ok()??;
+        store.client.blocker_of_epoch(&snapshot, deadline).ok()?
     })?;
     Some(Finding::problem("writes", what, "runs wait for that session, and then exit 69", fix))
 }
 
 fn shared_database(schema: &Schema) -> Finding {
     let why = "a run that starts during a restore by psql may create rlock's tables first, which fails that restore";
-    // Another schema may have the application's tables too.
+    // Exclude only rlock's tables from a custom schema, which may hold the application's tables too.
     let option =
         if *schema == Schema::default() { "-N rlock".into() } else { format!("-T '{}.rlock_*'", schema.name()) };
     let fix = format!("leave them out of dumps with pg_dump {option}, or give rlock a database of its own");
     Finding::note("backup", "rlock shares this database with other tables", why, fix)
 }
 
-/// A standby of RDS loses no commit, so a longer lease is all that it takes.
+/// Notes a ttl that is too short to survive a failover on RDS. Its standby loses no commit, so a longer ttl is enough.
 fn hosted(survey: &Survey, request: &DoctorRequest) -> Option<Finding> {
     let survived = timing::survived_outage(request.ttl, request.grace, None);
     let [takes, ttl, outage] = [RDS_FAILOVER, request.ttl, survived].map(short);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::client::Row;
-use super::layout::{CONSTRAINT_ORIGIN, Claim, ClaimRow, Excerpt, Header, INDEX_ORIGIN, NUMBER_LIMIT};
+use super::layout::{CONSTRAINT_ORIGIN, Claim, ClaimRow, Header, INDEX_ORIGIN, NUMBER_LIMIT, Snapshot};
 use super::{Postgres, recovery, sql};
 use crate::claim::{ClaimId, Op, State};
 use crate::clock::BootInstant;
@@ -11,66 +11,66 @@ use crate::key::Key;
 use crate::store::{Foreign, Found, KeyStatus, Obstacle, Query, StoreError, StoreResult, Visit, bulk, glob};
 use crate::timing;
 
-/// Adds a row of [`sql::excerpt`], where the clock comes first. `None` if it is damaged.
-pub(super) fn add(excerpt: &mut Excerpt, row: &Row) -> Option<()> {
+/// Adds a row of [`sql::snapshot`] to `snapshot`. The clock row must come first. Returns `None` if the row is damaged.
+pub(super) fn add(snapshot: &mut Snapshot, row: &Row) -> Option<()> {
     let number = row.parse(2).ok()?;
     let value = row.bytes(5).ok()?;
     match row.text(0) {
-        "clock" => excerpt.now_us = number,
-        "epoch" => excerpt.epoch = Some(number).filter(|began_ms| *began_ms <= excerpt.now_ms()),
-        INDEX_ORIGIN => excerpt.origin.indexes = Some(number),
-        CONSTRAINT_ORIGIN => excerpt.origin.constraints = Some(number),
+        "clock" => snapshot.now_us = number,
+        "epoch" => snapshot.epoch = Some(number).filter(|began_ms| *began_ms <= snapshot.now_ms()),
+        INDEX_ORIGIN => snapshot.origin.indexes = Some(number),
+        CONSTRAINT_ORIGIN => snapshot.origin.constraints = Some(number),
         "key" => {
-            excerpt.version = number;
-            excerpt.header = serde_json::from_slice(&value).ok().filter(|it: &Header| it.token < NUMBER_LIMIT)?;
+            snapshot.version = number;
+            snapshot.header = serde_json::from_slice(&value).ok().filter(|it: &Header| it.token < NUMBER_LIMIT)?;
         }
         "newer" => {
             let until_ms: u64 = row.parse(4).ok()?;
-            let newer = until_ms.checked_sub(excerpt.now_ms()).map(|left_ms| Foreign {
+            let newer = until_ms.checked_sub(snapshot.now_ms()).map(|left_ms| Foreign {
                 kind: "row".into(),
                 what: "a newer rlock's lock".into(),
                 value: Vec::new(),
                 left: (until_ms < NUMBER_LIMIT).then(|| Duration::from_millis(left_ms)),
                 seen: vec![row.text(2).into()],
             });
-            excerpt.newer = newer.or(excerpt.newer.take());
+            snapshot.newer = newer.or(snapshot.newer.take());
         }
         role => {
             let id = ClaimId::parse(row.text(1))?;
             let claim =
                 serde_json::from_slice(&value).ok().filter(|it: &Claim| it.is_valid(id) && it.role() == role)?;
-            excerpt.rows.push(ClaimRow { id, version: number, arrival: row.parse(3).ok()?, claim });
+            snapshot.rows.push(ClaimRow { id, version: number, arrival: row.parse(3).ok()?, claim });
         }
     }
     Some(())
 }
 
-pub(super) fn status_of(excerpt: Excerpt) -> KeyStatus {
-    let now_ms = excerpt.now_ms();
-    let State { number, mut holders, mut queue, traces: marks } = excerpt.state();
+pub(super) fn status_of(snapshot: Snapshot) -> KeyStatus {
+    let now_ms = snapshot.now_ms();
+    let State { number, mut holders, mut queue, traces: tombstones } = snapshot.state();
     holders.retain(|held| held.until_ms > now_ms);
     queue.retain(|waiter| waiter.until_ms > now_ms);
-    let revoked = marks.iter().filter(|mark| mark.condemned).map(|mark| mark.id);
+    let revoked = tombstones.iter().filter(|it| it.condemned).map(|it| it.id);
     let condemned = revoked.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
-    KeyStatus { holders, queue, condemned, number, foreign: excerpt.newer, now_ms, ..KeyStatus::default() }
+    KeyStatus { holders, queue, condemned, number, foreign: snapshot.newer, now_ms, ..KeyStatus::default() }
 }
 
 impl Postgres {
-    /// The rows that `op` needs, with `reach` waiters. `None` if there are no tables.
-    pub(super) fn excerpt(
+    /// Reads the rows that `op` needs, with up to `waiter_limit` waiters. Returns `None` if there are no tables.
+    pub(super) fn snapshot(
         &mut self,
         key: &Key,
         op: Option<&Op>,
-        reach: usize,
+        waiter_limit: usize,
         deadline: BootInstant,
-    ) -> StoreResult<Option<Excerpt>> {
-        // Whoever adds a tombstone removes some that have expired.
+    ) -> StoreResult<Option<Snapshot>> {
+        // An operation that adds a tombstone also reads the oldest tombstones, to delete any that have expired.
         let with_ended = matches!(op, Some(Op::Drop { .. } | Op::Finish { .. } | Op::Condemn { .. }));
-        let statement = sql::excerpt(self.schema(), key, op.map(Op::id), reach, with_ended);
+        let statement = sql::snapshot(self.schema(), key, op.map(Op::id), waiter_limit, with_ended);
         let Some(rows) = self.client.read(&statement, deadline)? else { return Ok(None) };
-        let mut excerpt = Excerpt::default();
+        let mut snapshot = Snapshot::default();
         for row in rows {
-            add(&mut excerpt, &row).ok_or_else(|| {
+            add(&mut snapshot, &row).ok_or_else(|| {
                 let removal = sql::remove_damaged(self.schema(), key, row.text(1));
                 let name = &self.client.url;
                 StoreError::Config(format!(
@@ -78,30 +78,30 @@ impl Postgres {
                 ))
             })?;
         }
-        excerpt.epoch.take_if(|_| self.client.tables.are_restored(excerpt.origin));
-        Ok(Some(excerpt))
+        snapshot.epoch.take_if(|_| self.client.tables.are_restored(snapshot.origin));
+        Ok(Some(snapshot))
     }
 
     pub(super) fn key_status(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
-        let Some(excerpt) = self.excerpt(key, None, sql::ALL, deadline)? else {
+        let Some(snapshot) = self.snapshot(key, None, sql::ALL, deadline)? else {
             return Ok(KeyStatus { now_ms: self.client.state().now_ms, ..KeyStatus::default() });
         };
-        Ok(status_of(excerpt))
+        Ok(status_of(snapshot))
     }
 
-    /// The keys that `statement` selects, in base64.
+    /// Runs `statement`, which selects keys in base64, and returns the decoded keys.
     pub(super) fn read_keys(&mut self, statement: &str, deadline: BootInstant) -> StoreResult<Vec<Key>> {
         let rows = self.client.read(statement, deadline)?.unwrap_or_default();
         Ok(rows.iter().filter_map(|row| Key::parse(&String::from_utf8(row.bytes(0).ok()?).ok()?).ok()).collect())
     }
 
     pub(super) fn key_obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
-        let Some(excerpt) = self.excerpt(key, None, 0, deadline)? else { return Ok(Vec::new()) };
-        let now_ms = excerpt.now_ms();
-        let grace = self.grace_for(&excerpt, deadline)?;
-        let left = Some(recovery::grace_left(&excerpt, grace)).filter(|left| !left.is_zero());
-        let grace = left.map(if excerpt.epoch.is_some() { Obstacle::Grace } else { Obstacle::PendingGrace });
-        let build = excerpt.header.memory.highest.map(|highest| {
+        let Some(snapshot) = self.snapshot(key, None, 0, deadline)? else { return Ok(Vec::new()) };
+        let now_ms = snapshot.now_ms();
+        let grace = self.grace_for(&snapshot, deadline)?;
+        let left = Some(recovery::grace_left(&snapshot, grace)).filter(|left| !left.is_zero());
+        let grace = left.map(if snapshot.epoch.is_some() { Obstacle::Grace } else { Obstacle::PendingGrace });
+        let build = snapshot.header.memory.highest.map(|highest| {
             let age = Duration::from_millis(now_ms.saturating_sub(highest.at_ms));
             Obstacle::Build(highest.record, Some(timing::BUILD_KEPT_FOR.saturating_sub(age)))
         });

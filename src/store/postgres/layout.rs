@@ -6,7 +6,7 @@
 //! | `rlock_keys` | each key, with its [`Header`]; every write to the key locks it |
 //! | `rlock_claims` | each holder, waiter and tombstone, with its [`Claim`] |
 //! | `rlock_records` | each record of the log and of `--once`, and the origin of the tables |
-//! | `rlock_epoch` | the time since which the server has lost nothing; a crash or a promotion empties an unlogged table |
+//! | `rlock_epoch` | the time since which the server has lost nothing; a crash or promotion empties an unlogged table |
 //!
 //! Versions are random, since a counter would repeat itself after a promotion.
 
@@ -18,7 +18,8 @@ use crate::claim::{ClaimId, ClaimOptions, Entry, Memory, State, Tombstone};
 use crate::store::Foreign;
 
 pub(super) const FORMAT: u32 = 1;
-/// The names of the two records whose versions are the [`Origin`]. They lie in no folder, so no listing finds them.
+/// The names of the two rows in `rlock_records` whose versions store the [`Origin`].
+/// They are in no folder, so no listing finds them.
 pub(super) const INDEX_ORIGIN: &str = "origin";
 pub(super) const CONSTRAINT_ORIGIN: &str = "origin2";
 /// Stored numbers and versions are below this, so that their sums fit in a `bigint`.
@@ -41,7 +42,7 @@ impl fmt::Display for Schema {
 }
 
 impl Schema {
-    /// Each connection would have its own `pg_temp`.
+    /// Validates a schema name. The prefix `pg_` is refused, since each connection would have its own `pg_temp`.
     pub(super) fn parse(name: &str) -> Option<Self> {
         let is_plain = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
         (is_plain && (1..64).contains(&name.len()) && !name.starts_with("pg_")).then(|| Self(name.into()))
@@ -55,9 +56,10 @@ impl Schema {
 /// Identifies one incarnation of the tables by the oids of their primary keys. A restore changes both numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Origin {
-    /// The sum for the indexes, which `REINDEX CONCURRENTLY` changes too. 0.4.0 records only this, and 0.3.0 neither.
+    /// The sum of the indexes' oids, which `REINDEX CONCURRENTLY` changes too.
+    /// 0.4.0 stores only this sum, and 0.3.0 no origin at all.
     pub(super) indexes: Option<u64>,
-    /// The sum for the constraints.
+    /// The sum of the primary key constraints' oids.
     pub(super) constraints: Option<u64>,
 }
 
@@ -66,13 +68,13 @@ impl Origin {
         self != Self::default()
     }
 
-    /// Whether the tables of this origin have been replaced by those of the `present` one.
+    /// Whether the tables have been replaced since they had this origin, given their `present` origin.
     pub(super) fn is_replaced_by(self, present: Self) -> bool {
         self.is_known() && self.indexes != present.indexes && self.constraints != present.constraints
     }
 }
 
-/// What a key has besides its claims.
+/// A key's state apart from its claims, as stored in `rlock_keys`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Header {
@@ -80,13 +82,13 @@ pub(super) struct Header {
     pub(super) memory: Memory,
 }
 
-/// All that the locking rule knows of one claim.
+/// A claim's state as stored in `rlock_claims`. The field `mark` is its tombstone or revocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Claim {
     pub(super) holds: Option<Entry>,
     pub(super) waits: Option<Entry>,
     pub(super) mark: Option<Tombstone>,
-    /// The epoch in which it last got a lease.
+    /// The epoch in which the claim last got a lease.
     pub(super) epoch: u64,
 }
 
@@ -95,7 +97,8 @@ impl Claim {
         self.holds.as_ref().or(self.waits.as_ref())
     }
 
-    /// The queue is in the order of these words, and then of arrival. A later rlock may block a key with `newer`.
+    /// Returns the value of the `role` column.
+    /// The queue is sorted by role, and then by arrival. A later rlock may block a key with the role `newer`.
     pub(super) fn role(&self) -> &'static str {
         match (&self.holds, &self.waits) {
             (Some(_), _) => "holder",
@@ -106,14 +109,14 @@ impl Claim {
     }
 
     pub(super) fn until_ms(&self) -> u64 {
-        self.entry().map(|entry| entry.until_ms).or(self.mark.as_ref().map(|mark| mark.until_ms)).unwrap_or(0)
+        self.entry().map(|entry| entry.until_ms).or(self.mark.as_ref().map(|it| it.until_ms)).unwrap_or(0)
     }
 
-    /// Whether the rule can work with it as claim `id`.
+    /// Whether all parts of the stored claim belong to `id`, and have numbers in range.
     pub(super) fn is_valid(&self, id: ClaimId) -> bool {
         let is_valid = |it: &Entry| it.id == id && it.number.max(it.until_ms).max(it.ttl_ms) < NUMBER_LIMIT;
         self.holds.iter().chain(&self.waits).all(is_valid)
-            && self.mark.iter().all(|mark| mark.id == id && mark.until_ms < NUMBER_LIMIT)
+            && self.mark.iter().all(|it| it.id == id && it.until_ms < NUMBER_LIMIT)
     }
 }
 
@@ -125,13 +128,14 @@ pub(super) struct ClaimRow {
     pub(super) claim: Claim,
 }
 
-/// Some rows of a key at one instant: all holders, the first waiters and tombstones, and one claim's own.
+/// Some of a key's rows at one instant: all holders, the first waiters and tombstones, and the requesting claim.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Excerpt {
+pub(super) struct Snapshot {
     pub(super) now_us: u64,
-    /// `None` after a crash, a promotion or a restore, until somebody has begun a new one.
+    /// When the current epoch began, in ms.
+    /// `None` after a crash, a promotion or a restore, until a run begins an epoch.
     pub(super) epoch: Option<u64>,
-    /// The origin that is on record.
+    /// The origin stored in the tables, which differs from their actual origin after a restore.
     pub(super) origin: Origin,
     pub(super) version: u64,
     pub(super) header: Header,
@@ -139,7 +143,7 @@ pub(super) struct Excerpt {
     pub(super) newer: Option<Foreign>,
 }
 
-impl Excerpt {
+impl Snapshot {
     pub(super) fn now_ms(&self) -> u64 {
         self.now_us / 1000
     }

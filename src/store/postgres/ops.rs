@@ -1,10 +1,10 @@
-//! Acquire, renew, release and revoke: reads a key, applies the rule, and commits, until nobody has come in between.
+//! Acquire, renew, release and revoke: reads a key, applies the locking rule and commits, retrying on a conflict.
 
 use std::time::Duration;
 
-use super::layout::{Excerpt, NUMBER_LIMIT};
+use super::layout::{NUMBER_LIMIT, Snapshot};
 use super::plan::{self, Plan};
-use super::recovery::{self, Decision, Witness};
+use super::recovery::{self, Decision, KnownLease};
 use super::wait::Place;
 use super::{ClaimState, Postgres, sql};
 use crate::claim::{AcquireResult, ClaimId, Entry, EventKind, Op, OpResult, RenewResult};
@@ -14,14 +14,16 @@ use crate::net::extended_wait;
 use crate::store::records::ABSENT;
 use crate::store::{Outcome, Pace, Recovery, StoreError, StoreResult, policy};
 
-/// The waiters in a first excerpt: in a hand-over one is served and one stays. A wider one has this many times more.
-const FIRST_REACH: usize = 4;
-const WIDER: usize = 8;
+/// How many waiters an operation reads at first. A hand-over needs two: the new holder and the waiter behind it.
+/// If the limit is too low, it is multiplied by `WAITER_LIMIT_FACTOR`.
+const FIRST_WAITER_LIMIT: usize = 4;
+const WAITER_LIMIT_FACTOR: usize = 8;
 /// One claim in this many, chosen by its random id, deletes keys that are out of use.
 const SWEEP_EVERY: u128 = 32;
-/// In bytes. Without it, a run could get its lock and then be unable to release it.
+/// The free memory in bytes that an acquire requires. With less, a run could get its lock and be unable to release it.
 const WORKING_MEMORY: usize = 512 << 10;
-/// No row has an even version, so the first poll that finds the tables wakes the claim.
+/// A sentinel version for a lease renewed without tables.
+/// Real versions are odd, so the first poll that finds the tables sees a change and wakes the claim.
 const UNSTORED: u64 = 2;
 
 pub(super) fn new_version() -> StoreResult<u64> {
@@ -29,10 +31,11 @@ pub(super) fn new_version() -> StoreResult<u64> {
     Ok((random? % NUMBER_LIMIT) | 1)
 }
 
-/// One that is paused, or whose renewal a promotion has lost, may yet come back.
-fn losses(excerpt: &Excerpt, op: &Op, decision: &Decision) -> Vec<Entry> {
+/// Returns the other holders that `decision` found expired for good.
+/// Omits a holder that may still return, because it is paused or a promotion lost its renewal.
+fn losses(snapshot: &Snapshot, op: &Op, decision: &Decision) -> Vec<Entry> {
     let expired = decision.applied.events.iter().filter(|it| it.what == EventKind::Lost).map(|it| &it.entry);
-    let is_final = |held: &&Entry| policy::is_lost(held, excerpt.now_ms()) && !excerpt.is_old(held.id);
+    let is_final = |held: &&Entry| policy::is_lost(held, snapshot.now_ms()) && !snapshot.is_old(held.id);
     expired.filter(|held| held.id != op.id()).filter(is_final).cloned().collect()
 }
 
@@ -46,42 +49,44 @@ impl Postgres {
     }
 
     fn operate_on_tables(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<Outcome> {
-        let witness = self.claims.get(&(key.clone(), op.id())).and_then(|claim| claim.witness.clone());
-        let mut reach = FIRST_REACH;
+        let known_lease = self.claims.get(&(key.clone(), op.id())).and_then(|claim| claim.known_lease.clone());
+        let mut waiter_limit = FIRST_WAITER_LIMIT;
         let mut conflicts = 0;
         loop {
             let sent = BootInstant::now();
-            let excerpt = self.prepared_excerpt(key, Some(op), reach, deadline)?;
-            // Only now, since a login may start threads, whose stacks stay mapped.
+            let snapshot = self.prepared_snapshot(key, Some(op), waiter_limit, deadline)?;
+            // Check the memory after the first request, since a login may start threads whose stacks stay mapped.
             if matches!(op, Op::Ask(_)) && !policy::has_memory(WORKING_MEMORY) {
                 return Err(StoreError::ProcessLimit("out of memory for the store's requests (see ulimit -v)".into()));
             }
-            if let Some(newer) = &excerpt.newer {
+            if let Some(newer) = &snapshot.newer {
                 return Ok(Outcome::of(Ok(policy::result_beside(newer, op)), self));
             }
-            let grace = self.grace_for(&excerpt, deadline)?;
-            let Some(mut decision) = recovery::decide(&excerpt, op, witness.as_ref(), grace, BootInstant::now()) else {
-                return Ok(self.put_off(&excerpt, grace));
+            let grace = self.grace_for(&snapshot, deadline)?;
+            let Some(mut decision) = recovery::decide(&snapshot, op, known_lease.as_ref(), grace, BootInstant::now())
+            else {
+                return Ok(self.defer(&snapshot, grace));
             };
-            if !plan::is_wide_enough(&excerpt, op, reach, &decision.state) {
-                reach = reach.saturating_mul(WIDER).min(sql::ALL);
+            if !plan::has_enough_waiters(&snapshot, op, waiter_limit, &decision.state) {
+                waiter_limit = waiter_limit.saturating_mul(WAITER_LIMIT_FACTOR).min(sql::ALL);
                 continue;
             }
-            let plan = Plan::of(&excerpt, op, &decision, new_version()?);
-            // A frozen server must not grant what its client has given up. A release may come at any time.
+            let plan = Plan::of(&snapshot, op, &decision, new_version()?);
+            // Give an acquire a server-side deadline, so that a frozen server cannot grant it after the client has
+            // given up. Other operations may apply late.
             let left_us = ms(extended_wait::latest(deadline).left()) * 1000;
-            let by_us = if matches!(op, Op::Ask(_)) { excerpt.now_us + left_us } else { NUMBER_LIMIT };
-            let woken = self.to_wake(key, op, &excerpt, &decision);
+            let by_us = if matches!(op, Op::Ask(_)) { snapshot.now_us + left_us } else { NUMBER_LIMIT };
+            let woken = self.to_wake(key, op, &snapshot, &decision);
             let mut commit = sql::commit(self.schema(), key, &plan, op.id(), &woken, by_us);
-            let pace = self.protect_lease(&mut commit, op, &decision.applied.result, excerpt.now_ms());
+            let pace = self.protect_lease(&mut commit, op, &decision.applied.result, snapshot.now_ms());
             let rows = self.client.write(&commit, deadline)?;
             if let [_, counted] = &rows[..] {
                 if let OpResult::Ask(AcquireResult::Waiting { position, .. }) = &mut decision.applied.result {
                     *position = counted.parse::<usize>(0)?.max(1);
                 }
-                self.remember((key, op), &excerpt, &plan, &decision.applied.result, sent);
-                self.losses = losses(&excerpt, op, &decision);
-                self.sweep_if_due(op, &excerpt, deadline);
+                self.remember((key, op), &snapshot, &plan, &decision.applied.result, sent);
+                self.losses = losses(&snapshot, op, &decision);
+                self.sweep_if_due(op, &snapshot, deadline);
                 let Decision { applied, recovery, .. } = decision;
                 return Ok(Outcome { detail: applied.detail, recovery, pace, ..Outcome::of(Ok(applied.result), self) });
             }
@@ -90,50 +95,51 @@ impl Postgres {
         }
     }
 
-    /// While a restore has the tables, nothing is granted, and a grace follows. So a lease that still lasts is renewed
-    /// without them, or else rlock would stop a restore that runs under it half-way.
+    /// Renews an unexpired lease without a write while a restore replaces the tables. This is safe, since nothing is
+    /// granted until a grace has followed. Otherwise rlock would stop a restore that runs under its own lock.
     fn renew_without_tables(&mut self, key: &Key, op: &Op, sent: BootInstant) -> Option<OpResult> {
         let Op::Renew(request) = op else { return None };
         let claim = self.claims.get_mut(&(key.clone(), request.id))?;
-        let witness = claim.witness.as_mut().filter(|witness| BootInstant::now() < witness.ends)?;
-        if !self.client.tables.are_away() || request.is_announcement() {
+        let known_lease = claim.known_lease.as_mut().filter(|known_lease| BootInstant::now() < known_lease.ends)?;
+        if !self.client.tables.are_unusable() || request.is_announcement() {
             return None;
         }
-        witness.ends = witness.ends.max(sent + Duration::from_millis(request.ttl_ms));
+        known_lease.ends = known_lease.ends.max(sent + Duration::from_millis(request.ttl_ms));
         claim.version = UNSTORED;
         Some(OpResult::Renew(RenewResult::Renewed { left_ms: request.ttl_ms, restored: false }))
     }
 
     /// The outcome of an operation that has to wait for the end of the `grace`.
-    fn put_off(&mut self, excerpt: &Excerpt, grace: Duration) -> Outcome {
-        // The holders need a connection to reclaim their locks.
+    fn defer(&mut self, snapshot: &Snapshot, grace: Duration) -> Outcome {
+        // Free the pooler's connection, since holders need connections to reclaim their locks.
         self.client.make_room();
         let error =
-            policy::in_grace(&format!("{} has new tables, or", self.client.url), recovery::grace_left(excerpt, grace));
+            policy::in_grace(&format!("{} has new tables, or", self.client.url), recovery::grace_left(snapshot, grace));
         let pace = (grace > self.grace).then_some(Pace::LongGrace);
         Outcome { recovery: Some(Recovery::Grace), pace, ..Outcome::of(Err(error), self) }
     }
 
-    /// First creates the tables, or begins an epoch, if that is needed.
-    pub(super) fn prepared_excerpt(
+    /// Reads a snapshot of `key`, first creating the tables or beginning an epoch if needed.
+    pub(super) fn prepared_snapshot(
         &mut self,
         key: &Key,
         op: Option<&Op>,
-        reach: usize,
+        waiter_limit: usize,
         deadline: BootInstant,
-    ) -> StoreResult<Excerpt> {
+    ) -> StoreResult<Snapshot> {
         loop {
-            match self.excerpt(key, op, reach, deadline)? {
-                Some(excerpt) if excerpt.epoch.is_some() && self.client.tables.have_origin(excerpt.origin) => {
-                    return Ok(excerpt);
+            match self.snapshot(key, op, waiter_limit, deadline)? {
+                Some(snapshot) if snapshot.epoch.is_some() && self.client.tables.have_origin(snapshot.origin) => {
+                    return Ok(snapshot);
                 }
-                Some(excerpt) => self.client.begin_epoch(&excerpt, deadline)?,
+                Some(snapshot) => self.client.begin_epoch(&snapshot, deadline)?,
                 None => self.client.create_tables(deadline)?,
             }
         }
     }
 
-    /// Pauses after a try that `took` so long. One that the deadline cut short would cost the connection.
+    /// Sleeps before retrying after a conflict.
+    /// Fails if another attempt as long as `took` would pass the deadline, since a timeout closes the connection.
     fn back_off(&self, key: &Key, took: Duration, conflicts: u32, deadline: BootInstant) -> StoreResult<()> {
         let pause = policy::jittered(took * conflicts);
         if deadline.left() < pause + took {
@@ -146,20 +152,21 @@ impl Postgres {
         self.client.sleep(BootInstant::now() + pause)
     }
 
-    /// Best effort. It falls to those who add a key, since some claims are never released.
-    fn sweep_if_due(&mut self, op: &Op, excerpt: &Excerpt, deadline: BootInstant) {
-        if excerpt.version == ABSENT && excerpt.rows.is_empty() && op.id().bits().is_multiple_of(SWEEP_EVERY) {
-            let _ = self.client.write(&sql::sweep(self.schema(), excerpt.now_ms()), deadline);
+    /// Occasionally deletes unused keys, as a best effort.
+    /// Runs when a key is added, since some claims are never released.
+    fn sweep_if_due(&mut self, op: &Op, snapshot: &Snapshot, deadline: BootInstant) {
+        if snapshot.version == ABSENT && snapshot.rows.is_empty() && op.id().bits().is_multiple_of(SWEEP_EVERY) {
+            let _ = self.client.write(&sql::sweep(self.schema(), snapshot.now_ms()), deadline);
         }
     }
 
-    /// A notification takes a lock on the whole server, so only those get one who must act.
-    fn to_wake(&self, key: &Key, op: &Op, excerpt: &Excerpt, Decision { applied, .. }: &Decision) -> Vec<ClaimId> {
+    /// Returns the claims to notify. NOTIFY takes a server-wide lock, so only claims that must act are included.
+    fn to_wake(&self, key: &Key, op: &Op, snapshot: &Snapshot, Decision { applied, .. }: &Decision) -> Vec<ClaimId> {
         let id = op.id();
         let served = applied.events.iter().filter(|event| event.what == EventKind::Served).map(|event| event.entry.id);
         let is_forced_out = matches!(op, Op::Drop { .. } | Op::Condemn { .. })
             && !self.claims.contains_key(&(key.clone(), id))
-            && excerpt.row(id).is_some_and(|row| row.claim.entry().is_some());
+            && snapshot.row(id).is_some_and(|row| row.claim.entry().is_some());
         let others = served.chain(applied.displaced.iter().copied()).filter(|other| *other != id);
         others.chain(is_forced_out.then_some(id)).collect()
     }
@@ -167,7 +174,7 @@ impl Postgres {
     fn remember(
         &mut self,
         (key, op): (&Key, &Op),
-        excerpt: &Excerpt,
+        snapshot: &Snapshot,
         plan: &Plan,
         result: &OpResult,
         sent: BootInstant,
@@ -175,18 +182,18 @@ impl Postgres {
         let id = op.id();
         let before = self.claims.remove(&(key.clone(), id));
         let put = plan.puts.iter().find(|put| put.id == id).map(|put| (put.version, &put.claim));
-        let kept = excerpt.row(id).filter(|row| !plan.deletions.contains(&(id, row.version)));
+        let kept = snapshot.row(id).filter(|row| !plan.deletions.contains(&(id, row.version)));
         let Some((version, claim)) = put.or(kept.map(|row| (row.version, &row.claim))) else { return };
         if claim.entry().is_none() || !matches!(op, Op::Ask(_) | Op::Renew(_)) {
             return;
         }
-        let witness = claim.holds.clone().map(|entry| Witness::of(entry, excerpt, sent));
+        let known_lease = claim.holds.clone().map(|entry| KnownLease::of(entry, snapshot, sent));
         let place = match result {
             OpResult::Ask(AcquireResult::Waiting { position, .. }) => {
                 Some(Place::after(before.and_then(|claim| claim.place), *position, sent))
             }
             _ => None,
         };
-        self.claims.insert((key.clone(), id), ClaimState { version, witness, place });
+        self.claims.insert((key.clone(), id), ClaimState { version, known_lease, place });
     }
 }

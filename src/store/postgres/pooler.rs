@@ -1,12 +1,12 @@
 //! Lets leases and the grace outlast the time in which a pooler refuses its clients.
 //!
-//! Once PgBouncer has found the server away, it refuses a pool's clients for `server_login_retry`, which users of a
-//! hosted one cannot change. Other pools and direct clients may get through earlier. So a mark in the database tells
+//! Once PgBouncer has found the server down, it refuses a pool's clients for `server_login_retry`, which users of a
+//! hosted pooler cannot change. Other pools and direct clients may get through earlier. So a flag in the database shows
 //! every run that a holder may be behind a pooler.
 
 use std::time::Duration;
 
-use super::layout::{Excerpt, Schema};
+use super::layout::{Schema, Snapshot};
 use super::{Postgres, recovery};
 use crate::claim::{AcquireResult, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
@@ -16,14 +16,15 @@ use crate::timing;
 /// PgBouncer's default `server_login_retry`.
 const REFUSES_FOR: Duration = Duration::from_secs(15);
 const LEAST_GRACE: Duration = REFUSES_FOR.saturating_add(timing::RECOVERY_GRACE);
-/// A lease is renewed when this much is left: the refusal, 5 s to notice its beginning and its end, and the 6 s that
-/// stopping the command takes at the default ttl.
+/// Behind a pooler, a lease is renewed when this much is left: the time for which the pooler refuses clients, 5 s to
+/// notice its beginning and its end, and the 6 s that stopping the command takes at the default ttl.
 const RESERVE: Duration = REFUSES_FOR.saturating_add(Duration::from_secs(11));
-/// The mark is a row of `rlock_keys` with the empty key. It is written once a day, and outlasts a monthly job's pause.
-const MARK_KEPT_FOR: Duration = Duration::from_secs(45 * 86_400);
-const MARK_RENEWED_AFTER: Duration = Duration::from_secs(86_400);
+/// The lifetime of the flag that says a pooler is in use, long enough for a monthly job.
+/// The flag is a row of `rlock_keys` with the empty key, and is rewritten once a day.
+const FLAG_KEPT_FOR: Duration = Duration::from_secs(45 * 86_400);
+const FLAG_RENEWED_AFTER: Duration = Duration::from_secs(86_400);
 
-/// The ttl of the lease that `op` has got.
+/// Returns the ttl of `op` if it was granted or renewed a lease.
 fn leased_ttl(op: &Op, result: &OpResult) -> Option<Duration> {
     match (op, result) {
         (Op::Ask(request), OpResult::Ask(AcquireResult::Granted { .. })) => Some(request.ttl_ms),
@@ -33,19 +34,19 @@ fn leased_ttl(op: &Op, result: &OpResult) -> Option<Duration> {
     .map(Duration::from_millis)
 }
 
-/// `None` for a ttl that no renewal could make outlast the refusal.
+/// Returns how soon to renew a lease so that it outlasts a pooler's refusal, or `None` if `ttl` is too short for that.
 fn renew_after(ttl: Duration) -> Option<Duration> {
     ttl.checked_sub(RESERVE).map(|spare| spare.max(timing::REFRESH))
 }
 
-fn read_mark(schema: &Schema, until_ms: u64) -> String {
+fn read_flag(schema: &Schema, until_ms: u64) -> String {
     format!("SELECT 1 FROM {schema}.rlock_keys WHERE key = '' AND kept_until_ms > {until_ms}")
 }
 
-/// It locks the row only if that is due for a change.
-fn write_mark(schema: &Schema, now_ms: u64) -> String {
-    let until_ms = now_ms + ms(MARK_KEPT_FOR);
-    let fresh = read_mark(schema, until_ms - ms(MARK_RENEWED_AFTER));
+/// Returns SQL that sets the pooler flag. It locks the flag's row only if the flag is due for renewal.
+fn write_flag(schema: &Schema, now_ms: u64) -> String {
+    let until_ms = now_ms + ms(FLAG_KEPT_FOR);
+    let fresh = read_flag(schema, until_ms - ms(FLAG_RENEWED_AFTER));
     format!(
         "INSERT INTO {schema}.rlock_keys SELECT '', 0, {until_ms}, '{{}}' WHERE NOT EXISTS ({fresh}) \
          ON CONFLICT (key) DO UPDATE SET kept_until_ms = excluded.kept_until_ms"
@@ -53,22 +54,22 @@ fn write_mark(schema: &Schema, now_ms: u64) -> String {
 }
 
 impl Postgres {
-    /// The grace that applies to `excerpt`. One of zero stays off.
-    pub(super) fn grace_for(&mut self, excerpt: &Excerpt, deadline: BootInstant) -> StoreResult<Duration> {
-        if self.grace.is_zero() || self.grace >= LEAST_GRACE || recovery::grace_left(excerpt, LEAST_GRACE).is_zero() {
+    /// Returns the recovery grace, lengthened if a holder may be behind a pooler. A grace of zero stays zero.
+    pub(super) fn grace_for(&mut self, snapshot: &Snapshot, deadline: BootInstant) -> StoreResult<Duration> {
+        if self.grace.is_zero() || self.grace >= LEAST_GRACE || recovery::grace_left(snapshot, LEAST_GRACE).is_zero() {
             return Ok(self.grace);
         }
-        let statement = read_mark(self.schema(), excerpt.now_ms());
+        let statement = read_flag(self.schema(), snapshot.now_ms());
         let is_pooled =
             self.client.is_pooled() || self.client.read(&statement, deadline)?.is_some_and(|rows| !rows.is_empty());
         Ok(if is_pooled { LEAST_GRACE } else { self.grace })
     }
 
-    /// For a lease that is taken through a pooler: adds the mark to its `commit`, and says when to renew it.
+    /// If `op` got a lease through a pooler, appends the pooler flag to `commit`, and returns when to renew the lease.
     pub(super) fn protect_lease(&self, commit: &mut String, op: &Op, result: &OpResult, now_ms: u64) -> Option<Pace> {
         let ttl = leased_ttl(op, result).filter(|_| self.client.is_pooled())?;
         commit.push_str("; ");
-        commit.push_str(&write_mark(self.schema(), now_ms));
+        commit.push_str(&write_flag(self.schema(), now_ms));
         renew_after(ttl).map(Pace::RenewAfter)
     }
 }

@@ -1,4 +1,4 @@
-//! Records on PostgreSQL: the rows of one table, by their names.
+//! Records on PostgreSQL: rows of `rlock_records`, keyed by name.
 
 use postgres_protocol::escape::escape_literal;
 
@@ -14,7 +14,7 @@ use crate::store::{ClaimOutcome, Obstacle, PastClaim, Query, Recovers, StoreResu
 
 /// How many names one request of a sweep reads.
 const PAGE: usize = 10_000;
-/// Sorts behind every character of a name.
+/// A character that sorts after every character of a record name, and so ends a prefix range.
 pub(super) const LAST: char = '~';
 
 pub(super) fn record(row: &Row) -> StoreResult<Record> {
@@ -22,7 +22,7 @@ pub(super) fn record(row: &Row) -> StoreResult<Record> {
 }
 
 impl Postgres {
-    /// The leaves in `folder` of the first `most` names between two, and how many names there were.
+    /// Scans up to `most` names of `folder` in the range `between`. Returns their distinct leaves, and the name count.
     fn leaves(
         &mut self,
         folder: &str,
@@ -61,7 +61,8 @@ impl RecordStore for Postgres {
         (rows.len() == names.len()).then(|| rows.iter().map(record).collect()).transpose()
     }
 
-    /// A row that does not exist cannot be locked. Of two who insert it, one fails on the primary key.
+    /// Applies all `changes` or none.
+    /// A missing row cannot be locked, so the primary key decides between racing inserts.
     fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool> {
         if changes.is_empty() {
             return Ok(true);
@@ -93,7 +94,7 @@ impl RecordStore for Postgres {
     }
 
     fn read_in_bulk(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<BulkValues<Leaves>> {
-        self.records_like(starts, deadline)
+        self.records_by_prefix(starts, deadline)
     }
 
     fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>> {
@@ -110,12 +111,12 @@ impl RecordStore for Postgres {
         Ok((leaves, names == PAGE))
     }
 
-    /// `doctor` reads the role's rights instead, which creates no tables.
+    /// Does nothing, since a test write would create the tables. `doctor` reads the role's privileges instead.
     fn check_record(&mut self, _: &RecordName, _: BootInstant) -> StoreResult<()> {
         Ok(())
     }
 
-    /// Only a commit that has written something waits for the synchronous standbys.
+    /// Confirms the primary by inserting and deleting a row: only a commit that writes waits for synchronous standbys.
     fn confirm(&mut self, deadline: BootInstant) -> StoreResult<()> {
         let records = format!("{}.rlock_records", self.schema());
         let name = format!("'probe/{}'", new_version()?);

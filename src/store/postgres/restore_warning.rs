@@ -12,7 +12,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use super::PostgresUrl;
 use crate::file::read_within;
 
-/// A dump lists what it drops before its data. In bytes, this is enough for thousands of tables.
+/// How many bytes of a dump to search. DROP statements precede the data, so this is enough for thousands of tables.
 const DUMP_HEAD: u64 = 4 << 20;
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -45,7 +45,7 @@ impl Line {
         self.words.iter().any(|word| word.rsplit('/').next() == Some(program))
     }
 
-    /// Letters may be joined, as in `-cC`.
+    /// Whether the command line has the flag `-letter` or `long`. Short flags may be combined, as in `-cC`.
     fn has(&self, letter: char, long: &str) -> bool {
         let is_flag = |c: &char| "1acCeOsvwWx".contains(*c);
         let has_letter = |letters: &str| {
@@ -61,7 +61,7 @@ impl Line {
         joined.or(self.words.get(at + 1).map(String::as_str))
     }
 
-    /// Where the command connects.
+    /// Returns the server and database that the command connects to.
     fn target(&self) -> Option<PostgresUrl> {
         let is_url = |word: &&String| word.starts_with("postgres://") || word.starts_with("postgresql://");
         if let Some(url) = self.words.iter().find(is_url) {
@@ -103,7 +103,7 @@ impl Line {
         })
     }
 
-    /// The arguments, and the heads of the files that they name. No pipe is opened.
+    /// Returns the texts to search for DROP: the arguments, and the start of each regular file that they name.
     fn texts(&self) -> Vec<String> {
         let head = |name: &String| {
             let path = [Path::new(name).join("toc.dat"), name.into()].into_iter().find(|path| path.is_file())?;

@@ -1,6 +1,6 @@
 //! One key on PostgreSQL, through promotions that lose commits.
 //!
-//! Real are the rule, the recovery and the plan. The tables, the standby and the runs are modelled.
+//! The locking rule, the recovery and the plan are the real code. The tables, the standby and the runs are modelled.
 //!
 //! ```sh
 //! RLOCK_SEEDS=100000 cargo test --lib postgres::simulator
@@ -18,14 +18,14 @@ use self::runs::{Run, TTL_MS};
 use self::server::Server;
 use crate::claim::{ClaimId, ClaimOptions, Entry, Op, OpResult, RevokeResult, order};
 
-/// How many seeds the full tier plays.
+/// How many seeds the full test tier simulates.
 const SEEDS: u64 = 500;
 const STEPS: usize = 300;
 const MOST_RUNS: u64 = 6;
-/// The limits that the runs of a world draw from. 0 is shared.
+/// The sets of holder limits from which a simulation's runs choose. 0 means shared.
 const LIMITS: [&[u32]; 5] = [&[1], &[2], &[3], &[0, 0, 1], &[1, 2, 3]];
 
-/// The law that was broken.
+/// A result whose error names the violated invariant.
 type Verdict<T = ()> = Result<T, &'static str>;
 
 fn require(holds: bool, law: &'static str) -> Verdict {
@@ -43,7 +43,8 @@ struct World {
     server: Server,
     runs: Vec<Run>,
     limits: &'static [u32],
-    /// Every holder reaches a new primary within the grace. Otherwise only those who have reached it are protected.
+    /// Whether every holder reaches a new primary within the grace.
+    /// If not, exclusion is checked only for those that have.
     is_prompt: bool,
     /// The usual time before the next run starts.
     rest_ms: u64,
@@ -77,7 +78,7 @@ impl World {
         Ok(())
     }
 
-    /// An operator revokes a claim, or releases one whose command has ended.
+    /// Simulates an operator who revokes a random claim, or ends its command and releases it.
     fn interfere(&mut self) -> Verdict {
         let at = self.random.index(self.runs.len());
         let run = &mut self.runs[at];
@@ -97,7 +98,7 @@ impl World {
     }
 }
 
-/// Returns what has happened.
+/// Simulates one seed, and returns the kinds of event that occurred.
 fn play(seed: u64, is_traced: bool) -> Verdict<BTreeSet<&'static str>> {
     let mut random = Random::new(seed);
     let mut world = World {
@@ -123,7 +124,7 @@ fn the_laws_hold_through_promotions_that_lose_commits() {
     for seed in seeds {
         seen.extend(play(seed, false).unwrap_or_else(|law| panic!("RLOCK_SEED={seed} breaks the law that {law}")));
     }
-    // A world where nothing happens would break no law.
+    // Require every kind of event, since an idle simulation would violate no invariant.
     let all = ["a grant put off", "a holder displaced", "a reclaim", "an unproven reclaim"];
     assert_eq!(Vec::from_iter(seen), all);
 }

@@ -1,7 +1,7 @@
-//! The statements about keys and claims. No I/O. Whatever a user has written travels as base64.
+//! The SQL statements for keys and claims. No I/O. All user input is sent as base64.
 //!
-//! `pg_stat_statements` keeps an entry for each shape of a query, and for each text of another statement. So a list is
-//! one array, and what varies is never a part of SET or LISTEN.
+//! `pg_stat_statements` keeps an entry for each shape of a query, and for each text of any other statement.
+//! So a list is sent as one array, and SET and LISTEN never contain variable text.
 
 use std::fmt::Display;
 
@@ -35,18 +35,18 @@ fn json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
 }
 
-/// One constant of the type `kind[]`. No item may contain a double quote or a backslash.
+/// Formats `items` as an SQL constant of type `kind[]`. No item may contain a double quote or a backslash.
 pub(super) fn array(kind: &str, items: impl IntoIterator<Item = impl Display>) -> String {
     let items = list(items.into_iter().map(|item| format!("\"{item}\"")));
     format!("{}::{kind}[]", escape_literal(&format!("{{{items}}}")))
 }
 
-/// An array of texts, which the statement has to decode from base64.
+/// Formats `values` as a `text[]` constant of base64 strings, which the statement must decode.
 pub(super) fn encoded(values: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
     array("text", values.into_iter().map(|value| STANDARD.encode(value)))
 }
 
-/// Returns no row.
+/// Returns a query that acts as `SET LOCAL name = value`, and yields no row.
 pub(super) fn set_local(name: &str, value: impl Display) -> String {
     format!("SELECT WHERE set_config('{name}', '{value}', true) IS NULL")
 }
@@ -59,7 +59,8 @@ pub(super) fn channel(id: ClaimId) -> String {
     format!("rlock_{id}")
 }
 
-/// Returns a row if it listens. It does not where `pg_stat_statements` also counts the statements inside of a block.
+/// Returns SQL that listens on the channels of `ids`, and yields a row if it did.
+/// It skips LISTEN if `pg_stat_statements` tracks nested statements, where each channel would add an entry.
 pub(super) fn listen(ids: &[ClaimId]) -> String {
     let is_unseen = "current_setting('pg_stat_statements.track', true) IS DISTINCT FROM 'all'";
     format!(
@@ -72,8 +73,15 @@ pub(super) fn listen(ids: &[ClaimId]) -> String {
     )
 }
 
-/// Reads an excerpt with `reach` waiters. It is one statement, and so one snapshot.
-pub(super) fn excerpt(schema: &Schema, key: &Key, own: Option<ClaimId>, reach: usize, with_ended: bool) -> String {
+/// Returns the query for a key's snapshot, with up to `waiter_limit` waiters.
+/// As a single statement it reads atomically.
+pub(super) fn snapshot(
+    schema: &Schema,
+    key: &Key,
+    own: Option<ClaimId>,
+    waiter_limit: usize,
+    with_ended: bool,
+) -> String {
     let key = key_of(key);
     let own = own.map(|id| id.to_string()).unwrap_or_default();
     let ended = if with_ended { MANY_TRACES } else { 0 };
@@ -82,7 +90,7 @@ pub(super) fn excerpt(schema: &Schema, key: &Key, own: Option<ClaimId>, reach: u
            FROM {schema}.rlock_claims WHERE key = {key}) \
          SELECT role, claim, version, arrival, until_ms, encode(value, 'base64') FROM ( \
            SELECT * FROM claims WHERE role IN ('holder', 'newer') OR claim = '{own}' \
-           UNION (SELECT * FROM claims WHERE {WAITS} ORDER BY role, arrival LIMIT {reach}) \
+           UNION (SELECT * FROM claims WHERE {WAITS} ORDER BY role, arrival LIMIT {waiter_limit}) \
            UNION (SELECT * FROM claims WHERE role = 'ended' ORDER BY until_ms LIMIT {ended}) \
            UNION ALL SELECT 'key', '', version, 0, kept_until_ms, value FROM {schema}.rlock_keys WHERE key = {key} \
            UNION ALL SELECT 'epoch', '', began_ms, 0, 0, '' FROM {schema}.rlock_epoch \
@@ -93,10 +101,11 @@ pub(super) fn excerpt(schema: &Schema, key: &Key, own: Option<ClaimId>, reach: u
     )
 }
 
-/// Carries out `plan` unless it is too late. Returns a row if it has, and then one with the position of claim `own`.
+/// Returns SQL that commits `plan` unless the server's time is past `by_us`.
+/// It yields a row on success, and then a row with the queue position of claim `own`.
 ///
-/// The first statement locks the key, so the second sees all that came before. A conflict raises no error, which the
-/// server would log.
+/// The first statement locks the key, so the second sees all earlier commits.
+/// A conflict raises no error, since the server would log it.
 pub(super) fn commit(schema: &Schema, key: &Key, plan: &Plan, own: ClaimId, woken: &[ClaimId], by_us: u64) -> String {
     let key = key_of(key);
     let claims = format!("{schema}.rlock_claims WHERE key = {key}");
@@ -181,7 +190,7 @@ fn conditions(schema: &Schema, key: &str, conditions: &Conditions) -> String {
     all.into_iter().flatten().collect::<Vec<_>>().join(" AND ")
 }
 
-/// Reads the id and the version of those claims that have a row.
+/// Returns a query for the id and version of each of `claims` that has a row.
 pub(super) fn row_versions(schema: &Schema, claims: &[(&Key, ClaimId)]) -> String {
     format!(
         "SELECT claim, version FROM {schema}.rlock_claims WHERE (key, claim) IN ( \
@@ -206,7 +215,7 @@ pub(super) fn remove_newer(schema: &Schema, key: &Key, version: &str) -> String 
     )
 }
 
-/// For an operator: deletes a row that cannot be read, which is the key's own or else that of `claim`.
+/// Returns SQL with which an operator deletes a damaged row: the row of `claim`, or the key's if `claim` is empty.
 pub(super) fn remove_damaged(schema: &Schema, key: &Key, claim: &str) -> String {
     let key = key_of(key);
     if claim.is_empty() {

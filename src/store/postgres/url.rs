@@ -33,9 +33,9 @@ use crate::text::short;
 
 const PORT: u16 = 5432;
 const MOST_HOSTS: usize = 32;
-/// In bytes, the limit of DNS.
+/// The maximum length of a host name in bytes, as in DNS.
 const LONGEST_HOST: usize = 255;
-/// For the files and the user name that complete a URL. Either may come over a network.
+/// The timeout for reading the files and the user name that complete a URL. Either may come over a network.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
@@ -43,7 +43,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 pub(super) struct Host {
     /// A name, an address, or the directory of a socket.
     pub(super) name: String,
-    /// Where to connect instead.
+    /// The `hostaddr` parameter: an address to connect to instead of resolving the name.
     address: Option<IpAddr>,
     port: u16,
 }
@@ -70,7 +70,7 @@ impl Host {
 pub(crate) struct PostgresUrl {
     pub(super) hosts: Vec<Host>,
     pub(super) database: String,
-    /// The host, the port or the database depend on who runs rlock.
+    /// Whether the host, port or database comes from the environment or the user name, and so may differ between runs.
     pub(super) is_partial: bool,
     pub(super) schema: Schema,
     pub(super) user: String,
@@ -132,7 +132,7 @@ impl PostgresUrl {
         always.into_iter().chain(self.server_options.as_deref().map(|options| ("options", options)))
     }
 
-    /// What a line of the password file must match, for the host at this index.
+    /// Returns the host, port, database and user that a `.pgpass` line must match, for the host at index `at`.
     pub(super) fn passfile_fields(&self, at: usize) -> [String; 4] {
         let Host { name, port, .. } = &self.hosts[at];
         let name = if name == socket_directory() { "localhost" } else { name };
@@ -150,7 +150,7 @@ impl PostgresUrl {
         if self.schema == Schema::default() { name } else { format!("{name}?rlock-schema={}", self.schema.name()) }
     }
 
-    /// As far as the names show.
+    /// Whether the two URLs have a host and port in common. Names are compared without resolving them.
     pub(super) fn shares_a_server_with(&self, other: &Self) -> bool {
         let is_same = |a: &Host, b: &Host| a.port == b.port && (a.name == b.name || a.is_local() && b.is_local());
         self.hosts.iter().any(|own| other.hosts.iter().any(|host| is_same(own, host)))
@@ -162,7 +162,7 @@ impl PostgresUrl {
     }
 }
 
-/// Distributions build libpq with the first, and its makers with the second.
+/// Returns libpq's default socket directory: `/var/run/postgresql` in distributions' builds, and `/tmp` upstream.
 fn socket_directory() -> &'static str {
     Some("/var/run/postgresql").filter(|path| Path::new(path).is_dir()).unwrap_or("/tmp")
 }

@@ -1,7 +1,7 @@
-//! Waits for a change of a claim's row: by a notification, or by polling where a pooler would lose that.
+//! Waits for a change of a claim's row: by LISTEN, or by polling where a pooler would lose notifications.
 //!
-//! A database has few connections, so a waiter that is not near the head gives up its own between refreshes. So does
-//! every claim behind a pooler in session mode.
+//! A database has few connections, so a waiter far back in the queue disconnects between refreshes.
+//! So does every claim behind a pooler in session mode.
 
 use std::time::Duration;
 
@@ -13,17 +13,17 @@ use crate::net::extended_wait;
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
-/// The last position that keeps its connection.
+/// The last queue position at which a waiter keeps its connection open.
 const NEAR: usize = 8;
-/// What each position adds to the time between polls, and further back to that between refreshes.
+/// How much each queue position adds to the poll interval, or beyond `NEAR` to the refresh interval.
 const PER_POSITION: Duration = Duration::from_millis(20);
-/// Leaves 4 s of a heartbeat for the login.
+/// The longest time between a waiter's refreshes. It leaves 4 s to log in before the waiter's place expires.
 const LONGEST_REST: Duration = Duration::from_secs(6);
-/// In a queue that stands still, polls are this share of that time apart.
+/// In a stalled queue, the poll interval per position is the length of the stall divided by this.
 const POLL_SHARE: u32 = 50;
-/// The time between polls that each need a login. A holder still notices a failover within the grace.
+/// The poll interval if each poll needs a new login. A holder still notices a failover within the grace.
 const POLL_WITH_LOGIN: Duration = Duration::from_secs(2);
-/// How long a poll may delay a renewal, beyond its round trips.
+/// The minimum timeout of a poll, in addition to its round trips. A poll may delay a renewal by this much.
 const LEAST_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A waiter's position, and how it has changed.
@@ -31,7 +31,7 @@ const LEAST_TIMEOUT: Duration = Duration::from_millis(250);
 pub(super) struct Place {
     position: usize,
     since: BootInstant,
-    /// When it will be halfway to the head, at the pace at which it came here.
+    /// When the waiter will be halfway to the front, if the queue keeps its recent speed.
     halfway_at: Option<BootInstant>,
     seen_at: BootInstant,
 }
@@ -52,7 +52,8 @@ fn count(positions: usize) -> u32 {
     u32::try_from(positions).unwrap_or(u32::MAX)
 }
 
-/// Far back, a rest is longer than the grant window. That is safe, since those ahead take nearly as long to wake.
+/// Returns the time between a waiter's refreshes. Far back in the queue it exceeds the grant window, which is safe
+/// because the waiters ahead take nearly as long to wake.
 pub(super) fn rest(position: usize, next_expiry: Option<Duration>) -> Duration {
     if position <= NEAR {
         timing::rest(position, next_expiry)
@@ -77,23 +78,24 @@ impl Postgres {
             return Ok(early.map(|_| *id));
         }
         let ids: Vec<_> = claims.iter().map(|(_, id)| *id).collect();
-        // There is no row to poll, and only a request can bring the tables back.
-        if self.client.tables.are_away() {
+        // Without tables there is no row to poll. Wake a claim periodically, since only its request can recreate them.
+        if self.client.tables.are_unusable() {
             self.client.pause();
             let next = until.min(BootInstant::now() + timing::REFRESH);
             self.client.sleep(next)?;
             return Ok(ids.first().copied().filter(|_| next < until));
         }
-        // What came before the first LISTEN shows only in a poll.
-        let mut is_due = !self.client.hears(&ids);
+        // Poll at once unless already listening, since changes before the first LISTEN send no notification.
+        let mut is_due = !self.client.is_listening(&ids);
         loop {
             match if is_due { self.poll(claims, until) } else { Ok(None) } {
-                // Another slow poll would take the time that the renewal needs.
+                // After a slow poll, wake the claim: another slow poll would use up the time that the renewal needs.
                 Ok(None) if extended_wait::was_needed() => return Ok(ids.first().copied()),
                 Ok(None) => {}
-                // The request that is due now finds out more.
+                // Ignore a transient error at the end of the wait: the claim's next request is due anyway.
                 Err(error) if error.is_transient() && until.left().is_zero() => return Ok(None),
-                // A restore takes the rights away for a time. A holder must keep asking, or it would miss the grace.
+                // Treat a refusal as transient: a restore briefly removes privileges, and a holder that stopped asking
+                // would miss the grace.
                 Err(StoreError::Refused(why) | StoreError::Config(why)) => return Err(StoreError::Unavailable(why)),
                 woken => return woken,
             }
@@ -106,10 +108,11 @@ impl Postgres {
                 }
                 continue;
             }
-            // A holder polls in any case, to notice a failover within the grace. A waiter's refresh does that.
+            // A holder polls even while it listens, to notice a failover within the grace.
+            // A waiter's refresh is enough.
             let now = BootInstant::now();
             let next_poll = |(key, id): &(&Key, ClaimId)| match self.place(key, *id) {
-                Some(_) if self.client.hears(&ids) => until,
+                Some(_) if self.client.is_listening(&ids) => until,
                 Some(place) => now + place.poll_interval(now),
                 None => now + timing::REFRESH,
             };
@@ -125,7 +128,7 @@ impl Postgres {
         self.claims.get(&(key.clone(), id))?.place
     }
 
-    /// Returns a claim whose row somebody else has changed, and each change only once.
+    /// Returns a claim whose row another client has changed. Each change is reported once.
     fn poll(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         let round_trips = self.client.state().round_trip.unwrap_or_default().min(timing::REFRESH) * 3;
         let deadline = BootInstant::now() + until.left().clamp(LEAST_TIMEOUT, timing::REFRESH) + round_trips;

@@ -15,9 +15,10 @@ use crate::clock::BootInstant;
 use crate::net::dial::Endpoint;
 use crate::net::stream::Stream;
 
-/// With this many abandoned logins, a server gets no further one.
+/// The number of abandoned logins at which rlock stops starting new logins on a server.
 const MOST_ABANDONED: usize = 2;
-/// The server's default `authentication_timeout`. A server that has died in silence never closes the connection.
+/// How long an abandoned login counts at most, since a dead server never closes the connection.
+/// This is the server's default `authentication_timeout`.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 
 struct Login {
@@ -38,8 +39,8 @@ impl Login {
 pub(super) struct AbandonedLogins(Arc<Mutex<Vec<Login>>>);
 
 impl AbandonedLogins {
-    /// Counts the failed login on `stream`, if rlock has given it up. Over TCP, only an answer shows that it has reached
-    /// a server, so an outage of the network never keeps a holder from logging in again.
+    /// Counts the failed login on `stream`, if rlock aborted it. Over TCP, the login counts only if the server has sent
+    /// something, so that a network outage never keeps a holder from logging in again.
     pub(super) fn add(&self, stream: &Stream) {
         let has_arrived = stream.has_answered() || stream.peer().is_none();
         if has_arrived
@@ -52,7 +53,7 @@ impl AbandonedLogins {
         }
     }
 
-    /// Fails if the server at the end of the new `stream` has too many.
+    /// Fails if the server behind the new `stream` already has too many abandoned logins.
     pub(super) fn check_room(&self, stream: &Stream) -> io::Result<()> {
         let mut logins = self.logins();
         logins.retain(Login::is_under_way);

@@ -1,4 +1,4 @@
-//! One connection: messages, and the rows of a reply.
+//! A connection to PostgreSQL: sends protocol messages, and collects the rows of each reply.
 
 use std::collections::HashSet;
 use std::io::{self, Read as _, Write as _};
@@ -24,11 +24,11 @@ use crate::store::postgres::sql::{NOW_US, channel};
 use crate::store::{StoreError, StoreResult, policy};
 use crate::timing;
 
-/// In bytes: enough for 100,000 waiters.
+/// The maximum size of a reply in bytes, which is enough for 100,000 waiters.
 const LARGEST_REPLY: usize = 128 << 20;
-/// A message of this size is read only if there is memory for a few copies.
+/// A message larger than this many bytes is read only if there is memory for a few copies.
 const LARGE_MESSAGE: usize = 64 << 10;
-/// A request is cancelled only after this long. The same time and two round trips are spent on cancelling it.
+/// The minimum age at which a request is cancelled. Cancelling may take this long again, plus two round trips.
 const CANCEL_AFTER: Duration = Duration::from_millis(100);
 
 /// The values of a row as text. NULL is empty.
@@ -63,7 +63,7 @@ fn unexpected() -> StoreError {
 pub(super) struct Reply {
     pub(super) is_from_standby: bool,
     pub(super) now_ms: Option<u64>,
-    /// Those of all statements, up to an error.
+    /// The rows of all statements before the first error.
     pub(super) rows: Vec<Row>,
     pub(super) error: Option<ServerError>,
 }
@@ -71,23 +71,23 @@ pub(super) struct Reply {
 pub(in crate::store::postgres) struct Connection {
     pub(in crate::store::postgres) stream: Stream,
     unread: BytesMut,
-    /// How many bytes the present reply has had.
+    /// How many bytes of the current reply have been received.
     received: usize,
-    /// The process that the login has named. A pooler makes one up.
+    /// The server process ID reported at login. A pooler reports a fake ID.
     pub(super) pid: Option<i32>,
-    /// What the server wants to see before it cancels a request of that process.
+    /// The secret key that a cancel request must include.
     pub(super) secret: i32,
-    /// When the request was sent whose reply has not ended.
+    /// When the current request was sent, or `None` once its reply is complete.
     pending: Option<BootInstant>,
     /// How long the quickest request has taken, up to [`LONGEST_GUESS`].
     round_trip: Duration,
     pub(in crate::store::postgres) is_direct: bool,
-    /// The process that has answered last, and whether another has done so before.
+    /// The ID of the server process that replied last. `has_moved` is set if that ID has ever changed.
     pub(super) backend: Option<i32>,
     pub(super) has_moved: bool,
     pub(super) listens_for: HashSet<ClaimId>,
-    /// The server has declined a LISTEN, so its waiters poll.
-    pub(super) is_deaf: bool,
+    /// Whether the server has declined a LISTEN, so that waiters must poll.
+    pub(super) is_listen_declined: bool,
     notified: HashSet<ClaimId>,
 }
 
@@ -105,7 +105,7 @@ impl Connection {
             backend: None,
             has_moved: false,
             listens_for: HashSet::new(),
-            is_deaf: false,
+            is_listen_declined: false,
             notified: HashSet::new(),
         }
     }
@@ -136,7 +136,7 @@ impl Connection {
         Ok(message)
     }
 
-    /// Notes that the server has just answered what was `sent` then.
+    /// Updates the shortest round-trip time, given a reply that has just arrived for a request made at `sent`.
     pub(super) fn note_round_trip(&mut self, sent: BootInstant) {
         self.round_trip = self.round_trip.min(BootInstant::now().since(sent));
     }
@@ -153,11 +153,11 @@ impl Connection {
     }
 
     /// Whether the reply to an interrupted request is still to come. The next request waits for it.
-    pub(super) fn is_owed(&self) -> bool {
+    pub(super) fn has_pending_reply(&self) -> bool {
         self.pending.is_some()
     }
 
-    /// Every request asks who answers it, since a pooler may change that.
+    /// Sends `statements` and reads the reply. Also asks which server process replies, since a pooler may switch it.
     pub(super) fn request(
         &mut self,
         settings: &str,
@@ -166,7 +166,7 @@ impl Connection {
     ) -> Result<Reply, Failure> {
         let text = format!("{settings}; SELECT pg_is_in_recovery(), pg_backend_pid(), {NOW_US} / 1000; {statements}");
         self.stream.set_deadline(deadline);
-        while self.is_owed() {
+        while self.has_pending_reply() {
             self.receive()?;
         }
         self.send(|message| frontend::query(&text, message))?;
@@ -197,12 +197,12 @@ impl Connection {
         }
     }
 
-    /// Cancels the request that rlock gives up. A server process that waits for a lock or a standby does not notice that
-    /// its connection is closed. Best effort.
+    /// Cancels the pending request, as a best effort.
+    /// Closing the connection is not enough: a server process that waits for a lock or a standby does not notice.
     fn cancel_request(&self) -> Option<()> {
         let sent = self.pending?;
         let cancel = Cancel::new().ok()?;
-        // If the request ends meanwhile, a pooler may cancel that of its next client.
+        // Never cancel a request that is about to finish: a pooler might cancel its next client's request instead.
         let is_answered = ready(&[(&self.stream, PollFlags::POLLIN)], &cancel, sent + CANCEL_AFTER) == Ok(true);
         if is_answered || self.stream.is_stale() || self.received > 0 {
             return None;
@@ -212,13 +212,13 @@ impl Connection {
         let mut message = BytesMut::new();
         frontend::cancel_request(self.pid?, self.secret, &mut message);
         stream.write_all(&message).ok()?;
-        // A pooler passes it on only while both connections are open.
+        // Wait for a pooler to hang up: it forwards the cancel request only while both connections are open.
         stream.listen_until(if self.is_direct { BootInstant::now() } else { deadline });
         stream.read(&mut [0]).ok().map(drop)
     }
 
-    /// Reads what the server has sent unasked. Fails if it has closed the connection.
-    pub(super) fn take_in(&mut self, deadline: BootInstant) -> Result<(), Failure> {
+    /// Reads the messages that have already arrived, such as notifications. Fails if the server closed the connection.
+    pub(super) fn drain(&mut self, deadline: BootInstant) -> Result<(), Failure> {
         self.stream.set_deadline(deadline);
         while !self.unread.is_empty() || self.stream.is_stale() {
             if let Message::ErrorResponse(body) = self.receive()? {
@@ -228,7 +228,8 @@ impl Connection {
         Ok(())
     }
 
-    /// `None` at `until` and after a cancel, which leave the connection usable.
+    /// Waits for a notification for any of `ids`.
+    /// Returns `None` at `until` or on a cancel; the connection stays usable.
     pub(super) fn await_notification(
         &mut self,
         ids: &[ClaimId],
@@ -236,7 +237,7 @@ impl Connection {
         until: BootInstant,
     ) -> Result<Option<ClaimId>, Failure> {
         loop {
-            self.take_in(until + timing::FIRST_PAUSE)?;
+            self.drain(until + timing::FIRST_PAUSE)?;
             let woken = ids.iter().find_map(|id| self.notified.take(id));
             if woken.is_some() || ready(&[(&self.stream, PollFlags::POLLIN)], cancel, until) != Ok(true) {
                 return Ok(woken);
@@ -246,7 +247,7 @@ impl Connection {
 }
 
 impl Drop for Connection {
-    /// Servers and poolers log a connection that just ends. But never send Terminate after a half-written request.
+    /// Sends Terminate, since servers and poolers log an abrupt close. Never sends it after a half-written request.
     fn drop(&mut self) {
         self.cancel_request();
         if self.pid.is_some() && self.stream.aborted.is_none() {

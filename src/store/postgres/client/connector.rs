@@ -24,9 +24,9 @@ use crate::store::postgres::url::passfile::{self, Passfile};
 use crate::store::postgres::url::security::{Binding, SslMode};
 use crate::store::{Options, StoreError, StoreResult, policy};
 
-/// A waiter logs in every few seconds, which is too often for a password command.
+/// How long a password command's output is cached. A waiter logs in every few seconds, too often to rerun the command.
 const PASSWORD_KEPT_FOR: Duration = Duration::from_secs(60);
-/// How long a silent host keeps the others from being tried.
+/// The connect timeout for each host if the URL has several, so that a silent host cannot block the others.
 const DIAL_AMONG_SEVERAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Connector {
@@ -41,9 +41,9 @@ pub(super) struct Connector {
     login_hint: String,
     has_logged_in: bool,
     pub(super) abandoned: AbandonedLogins,
-    /// The last try got as far as a socket.
+    /// Whether the last attempt to connect established a socket.
     pub(super) has_reached: bool,
-    /// A host has had no room for a login, since this was last taken.
+    /// Whether a host has refused a login because of its connection limit, since this flag was last cleared.
     pub(super) was_full: bool,
 }
 
@@ -74,7 +74,7 @@ impl Connector {
         self.current = (self.current + 1) % self.dialers.len();
     }
 
-    /// After a failure, the next call tries the next host.
+    /// Connects and logs in to the current host. After a failure, the next call tries the next host.
     pub(super) fn connect(&mut self, deadline: BootInstant) -> StoreResult<Connection> {
         self.has_reached = false;
         let (password, advice) = self.password(deadline)?;
@@ -83,7 +83,7 @@ impl Connector {
         let mut result = self.open(mode >= SslMode::Prefer, password.as_deref(), deadline);
         let may_suit_otherwise = match &result {
             Err(Failure::Server(error)) => error.code == NOT_ADMITTED || mode == SslMode::Allow,
-            // What only rlock lacks is no reason to go unencrypted: psql would not.
+            // Never fall back to plain text over a TLS feature that only rlock lacks: psql would have encrypted.
             Err(Failure::Io(error)) => !matches!(TlsFailure::of(error), None | Some(TlsFailure::Unsupported(_))),
             _ => false,
         };
@@ -106,7 +106,7 @@ impl Connector {
         })
     }
 
-    /// The password, and what to do if the server refuses that.
+    /// Returns the password, and the advice to print if the server rejects the login.
     fn password(&mut self, deadline: BootInstant) -> StoreResult<(Option<String>, String)> {
         self.kept_password.take_if(|(_, until)| until.left().is_zero());
         if self.kept_password.is_none() || !matches!(self.passwords, PasswordSource::Command(_)) {
@@ -168,10 +168,10 @@ impl Connector {
         let mut request = BytesMut::new();
         frontend::ssl_request(&mut request);
         stream.write_all(&request)?;
-        // Only one byte, so that nothing unencrypted passes for a part of the session.
+        // Read exactly one byte, so that no unencrypted data is mistaken for part of the TLS session.
         let mut answer = [0];
         match (stream.read(&mut answer)?, &answer) {
-            // An error here means that the server could not start a process.
+            // An error reply to the TLS request means that the server could not start a process.
             (0, _) | (_, b"E") => Err(Failure::closed()),
             (_, b"S") => {
                 let session = self.tls.session(&self.url.hosts[self.current].name, deadline);

@@ -1,4 +1,4 @@
-//! What the failures of a server, a pooler and a connection mean for a run.
+//! Converts the failures of a server, a pooler or a connection into store errors.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -16,26 +16,26 @@ use crate::text::{shown, shown_bytes};
 pub(super) const NO_TABLE: &str = "42P01";
 pub(super) const DUPLICATE: &str = "23505";
 pub(super) const READ_ONLY: &str = "25006";
-/// `pg_hba.conf` has no line for this connection, or there is no such role.
+/// The SQLSTATE for a connection that `pg_hba.conf` does not allow, or whose role does not exist.
 pub(super) const NOT_ADMITTED: &str = "28000";
 pub(super) const DENIED: &str = "42501";
 const TOO_MANY_CONNECTIONS: &str = "53300";
 
-/// Poolers have one code for all errors. These words are in their lasting ones.
+/// Phrases that identify a pooler's permanent login errors. Poolers use the same SQLSTATE for all errors.
 const POOLER_REFUSALS: [&str; 5] =
     ["authentication failed", "no such user", "login rejected", "SSL required", "user not found"];
 const POOLER_MISTAKES: [&str; 3] = ["no such database", "unsupported startup parameter", "does not exist"];
-/// These are in those about a limit on clients: its own, or the server's that it passes on.
+/// Phrases in a pooler's errors about a connection limit, either its own or the server's.
 const POOLER_LIMITS: [&str; 4] =
     ["no more connections allowed", "client connections", "too many c", "remaining connection slots"];
 
-/// An error or a notice.
+/// An error or a notice sent by the server.
 #[derive(Default)]
 pub(super) struct ServerError {
     pub(super) code: String,
     message: String,
     pub(super) is_fatal: bool,
-    /// Somebody has ended a commit's wait for its standby. The server then reports a success.
+    /// Whether this warns that a commit's wait for its standby was cancelled. The server still reports success.
     pub(super) is_about_standby: bool,
 }
 
@@ -63,7 +63,7 @@ impl ServerError {
         phrases.iter().any(|phrase| self.message.contains(phrase))
     }
 
-    /// The request was rolled back.
+    /// Converts the error of a request that was rolled back into a `StoreError`.
     pub(super) fn of_request(&self, name: &impl Display) -> StoreError {
         let text = format!("{name}: {}", self.message);
         if self.code == DENIED && self.says(&["row-level security"]) {
@@ -98,10 +98,10 @@ pub(super) enum Failure {
     Io(io::Error),
     Server(ServerError),
     NotReplicated,
-    /// The server does not meet the URL's demands. The text follows its name.
+    /// The server does not meet the URL's requirements. The text is printed after the server's name.
     Unfit(String),
     NoPassword,
-    /// A file or a command of this host has failed.
+    /// A local failure, such as a TLS file that cannot be read.
     Own(StoreError),
 }
 
@@ -120,7 +120,7 @@ impl Failure {
         Self::Unfit("does not answer as PostgreSQL does; check the port".into())
     }
 
-    /// Whether the server or its pooler takes no further client.
+    /// Whether the server or its pooler has reached its connection limit.
     pub(super) fn is_full(&self) -> bool {
         matches!(self, Self::Server(error) if error.code == TOO_MANY_CONNECTIONS || error.says(&POOLER_LIMITS))
     }
@@ -142,7 +142,7 @@ impl Failure {
         }
     }
 
-    /// `advice` is for a password that is wrong or missing.
+    /// Converts a failed login into a `StoreError`. `advice` is appended if the password is wrong or missing.
     pub(super) fn of_login(self, name: &str, advice: &str) -> StoreError {
         match self {
             Self::Io(error) => match (Abort::of(&error), TlsFailure::of(&error)) {

@@ -1,4 +1,5 @@
-//! Logs in: by SCRAM with or without channel binding, by MD5, or by a plain password as the tokens of clouds need.
+//! Logs in by SCRAM with or without channel binding, by MD5, or by a cleartext password, which
+//! cloud access tokens need.
 
 use fallible_iterator::FallibleIterator as _;
 use postgres_protocol::authentication::md5_hash;
@@ -14,7 +15,7 @@ use crate::store::postgres::url::security::Binding;
 
 type Hash = fn(&[u8]) -> Vec<u8>;
 
-/// The object identifiers that call for another hash than SHA-256: of RSA, of ECDSA, and in the parameters of RSA-PSS.
+/// The signature OIDs that need a hash other than SHA-256: those of RSA, of ECDSA, and in the parameters of RSA-PSS.
 const HASHES: [(&[u8], Hash); 9] = [
     (b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0e", digest::<Sha224>),
     (b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0c", digest::<Sha384>),
@@ -26,7 +27,7 @@ const HASHES: [(&[u8], Hash); 9] = [
     (b"\x60\x86\x48\x01\x65\x03\x04\x02\x03", digest::<Sha512>),
     (b"\x60\x86\x48\x01\x65\x03\x04\x02\x04", digest::<Sha224>),
 ];
-/// A certificate names its signature within so many bytes, right after its serial number.
+/// How many leading bytes of a certificate to search for its signature OID, which follows the serial number.
 const SIGNATURE_WITHIN: usize = 80;
 
 pub(super) fn log_in(connection: &mut Connection, url: &PostgresUrl, password: Option<&str>) -> Result<(), Failure> {
@@ -90,7 +91,7 @@ fn send_password(connection: &mut Connection, password: &[u8]) -> Result<(), Fai
     Ok(connection.send(|message| frontend::password_message(password, message))?)
 }
 
-/// Both sides prove that they know the password. A server that skips its part is refused.
+/// Runs the SCRAM exchange, in which both sides prove that they know the password. Fails if the server does not.
 fn prove(connection: &mut Connection, mechanism: &str, mut scram: ScramSha256) -> Result<(), Failure> {
     let unproven = || Failure::Unfit("has not proven that it knows the password; check who answers there".into());
     connection.send(|message| frontend::sasl_initial_response(mechanism, scram.message(), message))?;
@@ -101,7 +102,7 @@ fn prove(connection: &mut Connection, mechanism: &str, mut scram: ScramSha256) -
     scram.finish(proof.data()).map_err(|_| unproven())
 }
 
-/// Channel binding hashes the certificate as its signature does (RFC 5929).
+/// Hashes a certificate for channel binding, with the hash function of its signature (RFC 5929).
 fn hash(certificate: &[u8]) -> Vec<u8> {
     let names = |id: &[u8]| certificate.windows(id.len()).take(SIGNATURE_WITHIN).any(|bytes| bytes == id);
     HASHES.iter().find(|(id, _)| names(id)).map_or_else(|| digest::<Sha256>(certificate), |(_, hash)| hash(certificate))

@@ -1,7 +1,9 @@
-//! Finds out whether an idle connection takes one of a pooler's few connections to the server.
+//! Detects whether an idle connection occupies one of a pooler's few server connections.
 //!
-//! In session mode it does, and the holders' own commands could wait for ever for what the holders keep. A pooler does
-//! not name its mode. But only in transaction mode do clients change their server process, or share one.
+//! In session mode it does, and the holders' own commands could wait for ever for the connections that the holders
+//! keep. A pooler does not report its mode, but only in transaction mode do clients switch or share server processes.
+//! So a claim briefly opens a second connection to probe for that. Until a probe shows transaction mode, the claim then
+//! closes its connection between requests.
 
 use std::time::Duration;
 
@@ -11,15 +13,15 @@ use crate::clock::BootInstant;
 use crate::net::extended_wait;
 use crate::timing;
 
-/// A run that is shorter than this needs no second login.
+/// The delay before the first probe of the pooler, which spares short runs a second login.
 const FIRST_PROBE_AFTER: Duration = timing::REFRESH;
-/// A busy pool may have failed the last probe.
+/// The time between probes of the pooler. They are repeated because a busy pool can make a probe fail.
 const PROBE_EVERY: Duration = Duration::from_secs(30);
-/// A probe's time, beyond its round trips. In a full pool it gets no answer.
+/// The timeout of a probe, in addition to its round trips. A full pool never replies to a probe.
 const LEAST_TIMEOUT: Duration = Duration::from_millis(500);
 const PROBE_ROUND_TRIPS: u32 = 10;
 
-/// What is known of the pooler.
+/// What is known about the pooler's mode, and when to probe it next.
 #[derive(Default)]
 pub(super) struct Pooling {
     is_by_transaction: bool,
@@ -46,7 +48,8 @@ impl Client {
         }
     }
 
-    /// Like [`Self::make_room`], for a claim that pauses again and again. It first finds out whether that is needed.
+    /// Closes the idle connection if it may block the pooler's other clients, once a probe has failed to rule that out.
+    /// For a claim that idles repeatedly; [`Self::make_room`] closes without probing.
     pub(in crate::store::postgres) fn pause(&mut self) {
         if !self.may_block_others() {
             return;
@@ -62,7 +65,7 @@ impl Client {
         }
     }
 
-    /// Probes the pooler, if there is one. `None` if it does not answer, as when its pool is full.
+    /// Returns whether there is a pooler in session mode, or `None` if the probe gets no reply, as in a full pool.
     pub(in crate::store::postgres) fn pools_sessions(&mut self) -> Option<bool> {
         if !self.may_block_others() {
             return Some(false);
@@ -77,7 +80,7 @@ impl Client {
         extended_wait::without(|| self.shares_backend(deadline))
     }
 
-    /// Lets a second connection take turns with the first.
+    /// Alternates requests between two connections, and returns whether they share or switch server processes.
     fn shares_backend(&mut self, deadline: BootInstant) -> Option<bool> {
         let backend = |connection: &mut Connection| connection.request("", "", deadline).ok().and(connection.backend);
         let mut first = self.connection.take()?;

@@ -8,13 +8,13 @@ use crate::net::extended_wait::Scout;
 use crate::net::stream::Abort;
 use crate::store::{StoreResult, policy};
 
-/// Whether one of rlock's commits has been waiting for a standby or a disk. Any other would wait too.
+/// A query for any commit of rlock's that is stuck on a standby or a disk. A retried commit would be stuck too.
 const HELD_UP: &str = "SELECT 1 FROM pg_stat_activity WHERE application_name = current_setting('application_name') \
     AND lower(wait_event) IN ('syncrep', 'walsync', 'walwrite') \
     AND query_start < clock_timestamp() - interval '50 ms' LIMIT 1";
 
 impl Client {
-    /// It begins with the next host.
+    /// Returns a scout, which probes the store on its own connection, starting at the URL's next host.
     pub(in crate::store::postgres) fn scout(&self) -> Scout {
         let mut url = self.url.clone();
         url.hosts.rotate_left(self.connector.current + 1);
@@ -30,7 +30,7 @@ impl Client {
 
     fn probe(&mut self, was_held_up: &mut bool, deadline: BootInstant) -> StoreResult<()> {
         if std::mem::take(was_held_up) {
-            // Each of these tries costs the server a login.
+            // Pause after a probe that found a stuck commit, since each new probe costs the server a login.
             self.sleep(BootInstant::now() + deadline.left() / 2)?;
         }
         if self.on_primary(HELD_UP, false, deadline)?.rows.is_empty() {
@@ -38,7 +38,7 @@ impl Client {
         }
         *was_held_up = true;
         let error = Failure::Io(Abort::Late.into()).of_request(&self.connector.name(), true);
-        // The standby may be promoted.
+        // Try the next host, since the standby may have been promoted.
         self.leave_host();
         Err(error)
     }

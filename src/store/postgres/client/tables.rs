@@ -5,10 +5,10 @@ use super::{Client, Row, errors};
 use crate::clock::BootInstant;
 use crate::store::postgres::catalog::{Blocker, Catalog};
 use crate::store::postgres::creation;
-use crate::store::postgres::layout::{Excerpt, FORMAT, Origin};
+use crate::store::postgres::layout::{FORMAT, Origin, Snapshot};
 use crate::store::{StoreError, StoreResult};
 
-/// A missing table, a failed check, and a missing primary key.
+/// The SQLSTATEs that mean the tables are being changed: a missing table, a failed check, and a missing primary key.
 const OF_CHANGED_TABLES: [&str; 3] = [errors::NO_TABLE, "22012", "42P10"];
 
 /// What this process has seen of the tables.
@@ -16,28 +16,28 @@ const OF_CHANGED_TABLES: [&str; 3] = [errors::NO_TABLE, "22012", "42P10"];
 pub(in crate::store::postgres) struct Tables {
     origin: Origin,
     were_replaced: bool,
-    are_away: bool,
+    are_unusable: bool,
     missing_since: Option<BootInstant>,
 }
 
 impl Tables {
-    /// Whether the last request has found them missing or incomplete.
-    pub(in crate::store::postgres) fn are_away(&self) -> bool {
-        self.are_away
+    /// Whether the last request found the tables missing or incomplete.
+    pub(in crate::store::postgres) fn are_unusable(&self) -> bool {
+        self.are_unusable
     }
 
-    /// Whether they may lack grants, given the origin that they have on record.
+    /// Whether the tables were restored, and so may lack granted locks. `recorded` is the origin stored in them.
     pub(in crate::store::postgres) fn are_restored(&self, recorded: Origin) -> bool {
         if recorded.is_known() { recorded.is_replaced_by(self.origin) } else { self.were_replaced }
     }
 
-    /// Whether the origin on record is up to date.
+    /// Whether `recorded`, the origin stored in the tables, matches their actual origin.
     pub(in crate::store::postgres) fn have_origin(&self, recorded: Origin) -> bool {
         recorded == self.origin
     }
 
     pub(super) fn begin_request(&mut self) {
-        self.are_away = false;
+        self.are_unusable = false;
     }
 
     fn note_origin(&mut self, origin: Origin) {
@@ -55,11 +55,11 @@ impl Client {
         })
     }
 
-    /// Fails if the tables are incomplete.
+    /// Reads the catalog, and fails if the tables exist but are incomplete.
     fn examine_tables(&mut self, deadline: BootInstant) -> StoreResult<Catalog> {
         let catalog = self.catalog(deadline)?;
-        self.tables.are_away = !catalog.is_whole();
-        if self.tables.are_away && catalog.has_tables() {
+        self.tables.are_unusable = !catalog.is_whole();
+        if self.tables.are_unusable && catalog.has_tables() {
             self.tables.were_replaced = true;
             return Err(catalog.incomplete(&self.url));
         }
@@ -74,41 +74,41 @@ impl Client {
         let now = BootInstant::now();
         let has_seen_tables = self.tables.origin.is_known() || self.tables.were_replaced;
         let absence = has_seen_tables.then(|| now.since(*self.tables.missing_since.get_or_insert(now)));
-        if let Some(objection) = catalog.objection(&self.url, absence) {
-            return Err(objection);
+        if let Some(creation_error) = catalog.creation_error(&self.url, absence) {
+            return Err(creation_error);
         }
-        // Behind a pooler, a holder may have no session of its own that would show it.
+        // Always require a grace behind a pooler, where a holder may have no server session that would reveal it.
         let statement = creation::by_run(&self.url.schema, has_seen_tables || self.is_pooled());
         let reply = self.on_primary(&statement, true, deadline)?;
         self.rows_of(reply).map(drop)
     }
 
-    /// The session that the first epoch of new tables has to wait for, given the `excerpt` of the last request.
+    /// If `snapshot` shows new tables, finds a session that must regain its privileges before their first epoch begins.
     pub(in crate::store::postgres) fn blocker_of_epoch(
         &mut self,
-        excerpt: &Excerpt,
+        snapshot: &Snapshot,
         deadline: BootInstant,
     ) -> StoreResult<Option<Blocker>> {
-        let are_new = excerpt.epoch.is_none() && !self.tables.have_origin(excerpt.origin);
+        let are_new = snapshot.epoch.is_none() && !self.tables.have_origin(snapshot.origin);
         Ok(if are_new { self.catalog(deadline)?.locked_out_session() } else { None })
     }
 
-    /// Records the origin, and begins an epoch if the `excerpt` of the last request has none.
+    /// Stores the tables' origin, and begins an epoch if the last request's `snapshot` has no epoch.
     pub(in crate::store::postgres) fn begin_epoch(
         &mut self,
-        excerpt: &Excerpt,
+        snapshot: &Snapshot,
         deadline: BootInstant,
     ) -> StoreResult<()> {
-        let is_loss = self.tables.are_restored(excerpt.origin);
-        if let Some(blocker) = self.blocker_of_epoch(excerpt, deadline)? {
-            self.tables.are_away = true;
+        let is_loss = self.tables.are_restored(snapshot.origin);
+        if let Some(blocker) = self.blocker_of_epoch(snapshot, deadline)? {
+            self.tables.are_unusable = true;
             return Err(blocker.error(&self.url));
         }
         let statements = creation::begin_epoch(&self.url.schema, self.tables.origin, is_loss);
         self.write(&statements, deadline).map(drop)
     }
 
-    /// The rows behind those of [`creation::check`]; `None` if there are no tables.
+    /// Validates the rows of [`creation::check`] and returns the remaining rows, or `None` if there are no tables.
     pub(super) fn rows_after_check(&mut self, reply: Reply, deadline: BootInstant) -> StoreResult<Option<Vec<Row>>> {
         if let Some(format) = reply.rows.first().filter(|format| format.parse(0) != Ok(FORMAT)) {
             return Err(errors::other_format(&self.url, format.text(0)));
@@ -119,7 +119,7 @@ impl Client {
         match reply.error.as_ref().map(|error| error.code.as_str()) {
             Some(errors::NO_TABLE) if reply.rows.is_empty() => return Ok(None),
             Some(errors::DUPLICATE) => return Ok(Some(Vec::new())),
-            // A restore gives the rights back last.
+            // A permission error can also mean a restore in progress, since a restore grants privileges last.
             Some(code) if code == errors::DENIED || OF_CHANGED_TABLES.contains(&code) => {
                 if !self.examine_tables(deadline)?.has_tables() {
                     return Ok(None);

@@ -1,13 +1,13 @@
 //! Reads `synchronous_standby_names`, since only a privileged role sees which standby is synchronous. No I/O.
 
-/// Whether the `connected` receivers are as many of the named ones as a commit waits for.
+/// Whether enough of the standbys named in `setting` are `connected` for a commit to complete.
 pub(super) fn suffice(setting: &str, connected: &[String]) -> bool {
     let (needed, names) = parse(setting);
     let is_named = |receiver: &&String| names.iter().any(|name| name == "*" || name.eq_ignore_ascii_case(receiver));
     names.is_empty() || connected.iter().filter(is_named).count() >= needed
 }
 
-/// The server has checked that it is `[FIRST|ANY] N (NAME, …)` or `NAME, …`.
+/// Parses `[FIRST|ANY] N (NAME, …)` or `NAME, …` into a count and names. The server has already validated the syntax.
 fn parse(setting: &str) -> (usize, Vec<String>) {
     let mut needed = 1;
     let mut names = Vec::new();

@@ -1,4 +1,4 @@
-//! Plans on tables in memory, against the rule on the whole state.
+//! Applies plans to in-memory tables, and compares the result with the locking rule applied to the whole state.
 
 use std::time::Duration;
 
@@ -31,23 +31,24 @@ fn op(kind: u8, claim: u8) -> Op {
     }
 }
 
-/// Reads as little as it may, and plans.
-fn plan(tables: &Excerpt, op: &Op, version: u64) -> Plan {
-    let planned = |reach| {
-        let mut excerpt = tables.clone();
+/// Plans `op` from the smallest snapshot that has enough waiters.
+fn plan(tables: &Snapshot, op: &Op, version: u64) -> Plan {
+    let planned = |waiter_limit| {
+        let mut snapshot = tables.clone();
         let mut waiters = 0;
-        excerpt.rows.retain(|row| {
+        snapshot.rows.retain(|row| {
             waiters += usize::from(row.claim.waits.is_some());
-            row.id == op.id() || row.claim.holds.is_some() || row.claim.waits.is_some() && waiters <= reach
+            row.id == op.id() || row.claim.holds.is_some() || row.claim.waits.is_some() && waiters <= waiter_limit
         });
-        let decision = decide(&excerpt, op, None, Duration::ZERO, BootInstant::now()).unwrap();
-        is_wide_enough(&excerpt, op, reach, &decision.state).then(|| Plan::of(&excerpt, op, &decision, version))
+        let decision = decide(&snapshot, op, None, Duration::ZERO, BootInstant::now()).unwrap();
+        has_enough_waiters(&snapshot, op, waiter_limit, &decision.state)
+            .then(|| Plan::of(&snapshot, op, &decision, version))
     };
     (1..100).find_map(planned).unwrap()
 }
 
 pub(in crate::store::postgres) fn commit(
-    tables: &mut Excerpt,
+    tables: &mut Snapshot,
     Plan { conditions, header, puts, deletions, .. }: Plan,
 ) -> bool {
     let state = tables.state();
@@ -80,7 +81,7 @@ proptest! {
 
     #[test]
     fn an_excerpt_has_the_effect_of_the_whole_state(steps in steps()) {
-        let mut tables = Excerpt { epoch: Some(0), ..Excerpt::default() };
+        let mut tables = Snapshot { epoch: Some(0), ..Snapshot::default() };
         let mut whole = State::default();
         let mut memory = Memory::default();
         for ((kind, claim, passed_ms, _), version) in steps.into_iter().zip(1..) {
@@ -96,7 +97,7 @@ proptest! {
 
     #[test]
     fn stale_plans_exceed_no_limit_and_cut_no_lease_short(steps in steps()) {
-        let mut tables = Excerpt { epoch: Some(0), ..Excerpt::default() };
+        let mut tables = Snapshot { epoch: Some(0), ..Snapshot::default() };
         let mut clients = HashMap::new();
         for ((kind, claim, passed_ms, client), version) in steps.into_iter().zip(1..) {
             tables.now_us += passed_ms * 1000;

@@ -1,4 +1,4 @@
-//! A run: it waits, holds, polls its row, renews and releases. Now and then it is paused or killed.
+//! A simulated run, which waits, holds, polls its row, renews and releases. It is occasionally paused or killed.
 
 use kit::Random;
 
@@ -7,7 +7,7 @@ use super::{Verdict, require};
 use crate::claim::{
     AcquireRequest, AcquireResult, ClaimId, ClaimOptions, Entry, Limit, Op, OpResult, RenewRequest, RenewResult,
 };
-use crate::store::postgres::recovery::Witness;
+use crate::store::postgres::recovery::KnownLease;
 
 pub(super) const TTL_MS: u64 = 9000;
 const POLL_MS: u64 = 1000;
@@ -16,9 +16,9 @@ const POLL_MS: u64 = 1000;
 enum Phase {
     Waiting,
     Running,
-    /// Its command is stopped until the next renewal.
+    /// The run's command is stopped until the next renewal.
     Paused,
-    /// Its command has ended, but it still renews.
+    /// The command has ended, but the run still renews.
     Idle,
     Over,
 }
@@ -27,7 +27,7 @@ pub(super) struct Run {
     id: ClaimId,
     limit: Limit,
     phase: Phase,
-    witness: Option<Witness>,
+    known_lease: Option<KnownLease>,
     version: Option<u64>,
     acts_at_ms: u64,
     renews_at_ms: u64,
@@ -36,7 +36,7 @@ pub(super) struct Run {
 impl Run {
     pub(super) fn new(id: ClaimId, limit: u32) -> Self {
         let limit = Limit::of(limit);
-        Self { id, limit, phase: Phase::Waiting, witness: None, version: None, acts_at_ms: 0, renews_at_ms: 0 }
+        Self { id, limit, phase: Phase::Waiting, known_lease: None, version: None, acts_at_ms: 0, renews_at_ms: 0 }
     }
 
     pub(super) fn over() -> Self {
@@ -51,21 +51,21 @@ impl Run {
         self.phase == Phase::Over
     }
 
-    /// Its entry, if its command runs and can count on the lock.
+    /// Returns the run's holder entry if its command is running and may rely on the lock.
     pub(super) fn protected(&self, server: &Server, is_prompt: bool) -> Option<Entry> {
-        let counts = |it: &&Witness| server.now() < it.ends && (is_prompt || Some(it.epoch) == server.epoch());
-        self.witness.as_ref().filter(counts).filter(|_| self.phase == Phase::Running).map(|it| it.entry.clone())
+        let counts = |it: &&KnownLease| server.now() < it.ends && (is_prompt || Some(it.epoch) == server.epoch());
+        self.known_lease.as_ref().filter(counts).filter(|_| self.phase == Phase::Running).map(|it| it.entry.clone())
     }
 
     pub(super) fn end_command(&mut self) {
-        self.phase = if self.witness.is_some() { Phase::Idle } else { Phase::Over };
+        self.phase = if self.known_lease.is_some() { Phase::Idle } else { Phase::Over };
     }
 
-    /// A holder that has lost its connection renews as soon as it has another.
+    /// Makes the run connect at `at_ms`. A holder renews as soon as it has reconnected.
     pub(super) fn connect_at(&mut self, at_ms: u64) {
         self.acts_at_ms = if self.phase == Phase::Paused { self.acts_at_ms.max(at_ms) } else { at_ms };
         self.renews_at_ms = 0;
-        // If its forced release were lost, it and its successor would have the same right to the place.
+        // End a force-released run: if the promotion lost that release, the run and its successor could both reclaim.
         if self.phase == Phase::Idle {
             self.phase = Phase::Over;
         }
@@ -76,19 +76,21 @@ impl Run {
             return Ok(());
         }
         self.acts_at_ms = server.now_ms() + random.below(POLL_MS);
-        match (random.below(100), self.witness.clone()) {
+        match (random.below(100), self.known_lease.clone()) {
             (0, _) => self.phase = Phase::Over,
             (1..9, Some(_)) if self.phase == Phase::Running => {
                 self.phase = Phase::Paused;
                 self.acts_at_ms += TTL_MS;
             }
-            (roll, witness) if roll < 12 || roll < 25 && witness.is_some() => {
-                server.apply(&Op::Drop { id: self.id, ttl_ms: TTL_MS }, witness.as_ref())?;
+            (roll, known_lease) if roll < 12 || roll < 25 && known_lease.is_some() => {
+                server.apply(&Op::Drop { id: self.id, ttl_ms: TTL_MS }, known_lease.as_ref())?;
                 self.phase = Phase::Over;
             }
             (_, None) => return self.ask(server),
-            (_, Some(witness)) if server.now_ms() >= self.renews_at_ms || server.version(self.id) != self.version => {
-                return self.renew(server, &witness, is_prompt);
+            (_, Some(known_lease))
+                if server.now_ms() >= self.renews_at_ms || server.version(self.id) != self.version =>
+            {
+                return self.renew(server, &known_lease, is_prompt);
             }
             _ => {}
         }
@@ -100,21 +102,21 @@ impl Run {
         let record = ClaimOptions { wants_slot: u32::from(limit) == 3, ..ClaimOptions::default() }.applied_to("");
         let request = AcquireRequest { id, limit, ttl_ms: TTL_MS, process: true, wait: true, record };
         match server.apply(&Op::Ask(request), None)? {
-            Some((OpResult::Ask(AcquireResult::Granted { .. }), witness)) => self.hold(server, witness),
+            Some((OpResult::Ask(AcquireResult::Granted { .. }), known_lease)) => self.hold(server, known_lease),
             Some((OpResult::Ask(AcquireResult::Gone), _)) => self.phase = Phase::Over,
             _ => {}
         }
         Ok(())
     }
 
-    fn renew(&mut self, server: &mut Server, witness: &Witness, is_prompt: bool) -> Verdict {
+    fn renew(&mut self, server: &mut Server, known_lease: &KnownLease, is_prompt: bool) -> Verdict {
         let Self { id, limit, .. } = *self;
-        let (number, record) = (Some(witness.entry.number), witness.entry.record.clone());
+        let (number, record) = (Some(known_lease.entry.number), known_lease.entry.record.clone());
         let request = RenewRequest { id, limit, ttl_ms: TTL_MS, process: true, number, record };
         let is_protected = self.protected(server, is_prompt).is_some();
-        match server.apply(&Op::Renew(request), Some(witness))? {
-            Some((OpResult::Renew(RenewResult::Renewed { .. }), witness)) => self.hold(server, witness),
-            // Its command may go on until the lease ends.
+        match server.apply(&Op::Renew(request), Some(known_lease))? {
+            Some((OpResult::Renew(RenewResult::Renewed { .. }), known_lease)) => self.hold(server, known_lease),
+            // A revoked holder's command may keep running until the lease ends.
             Some((OpResult::Renew(RenewResult::Condemned), _)) => {}
             refusal => {
                 require(!is_protected, "a holder keeps its lock")?;
@@ -124,11 +126,11 @@ impl Run {
         Ok(())
     }
 
-    fn hold(&mut self, server: &Server, witness: Option<Witness>) {
+    fn hold(&mut self, server: &Server, known_lease: Option<KnownLease>) {
         if self.phase != Phase::Idle {
             self.phase = Phase::Running;
         }
-        self.witness = witness;
+        self.known_lease = known_lease;
         self.version = server.version(self.id);
         self.renews_at_ms = server.now_ms() + TTL_MS / 3;
     }

@@ -1,4 +1,4 @@
-//! The primary, with the states that its standby may have. It checks the laws about a single request.
+//! The simulated primary, with the past states that its standby may have. It checks the invariants of each request.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,16 +7,16 @@ use super::{Verdict, require, require_room};
 use crate::claim::{AcquireResult, ClaimId, Entry, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::store::Recovery;
-use crate::store::postgres::layout::Excerpt;
+use crate::store::postgres::layout::Snapshot;
 use crate::store::postgres::plan::Plan;
 use crate::store::postgres::plan::tests::commit;
-use crate::store::postgres::recovery::{Decision, Witness, decide};
+use crate::store::postgres::recovery::{Decision, KnownLease, decide};
 use crate::timing::RECOVERY_GRACE;
 
 pub(super) struct Server {
-    tables: Excerpt,
+    tables: Snapshot,
     /// The tables after each commit of this primary.
-    commits: Vec<Excerpt>,
+    commits: Vec<Snapshot>,
     versions: u64,
     is_traced: bool,
     pub(super) seen: BTreeSet<&'static str>,
@@ -24,7 +24,7 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn new(is_traced: bool) -> Self {
-        let tables = Excerpt { now_us: 1_000_000_000, epoch: Some(0), ..Excerpt::default() };
+        let tables = Snapshot { now_us: 1_000_000_000, epoch: Some(0), ..Snapshot::default() };
         Self { commits: vec![tables.clone()], tables, versions: 0, is_traced, seen: BTreeSet::new() }
     }
 
@@ -32,7 +32,7 @@ impl Server {
         self.tables.now_ms()
     }
 
-    /// The same time on a run's clock.
+    /// Returns the simulated time as a run's clock shows it.
     pub(super) fn now(&self) -> BootInstant {
         BootInstant::at(Duration::from_millis(self.now_ms()))
     }
@@ -51,16 +51,20 @@ impl Server {
 
     pub(super) fn promote(&mut self, lag_ms: u64, outage_ms: u64) {
         let last = self.commits.iter().rposition(|tables| tables.now_ms() + lag_ms <= self.now_ms()).unwrap_or(0);
-        self.tables = Excerpt { now_us: self.tables.now_us, epoch: None, ..self.commits.swap_remove(last) };
+        self.tables = Snapshot { now_us: self.tables.now_us, epoch: None, ..self.commits.swap_remove(last) };
         self.commits = vec![self.tables.clone()];
         self.pass(outage_ms);
     }
 
-    /// The result, and the claim's witness if it holds. `None` if it is put off.
-    pub(super) fn apply(&mut self, op: &Op, witness: Option<&Witness>) -> Verdict<Option<(OpResult, Option<Witness>)>> {
+    /// Applies `op`. Returns the result and the claim's lease if it holds, or `None` if the grace defers `op`.
+    pub(super) fn apply(
+        &mut self,
+        op: &Op,
+        known: Option<&KnownLease>,
+    ) -> Verdict<Option<(OpResult, Option<KnownLease>)>> {
         let began_ms = *self.tables.epoch.get_or_insert(self.tables.now_us / 1000);
         let is_in_grace = self.now_ms() < began_ms + ms(RECOVERY_GRACE);
-        let Some(decision) = decide(&self.tables, op, witness, RECOVERY_GRACE, self.now()) else {
+        let Some(decision) = decide(&self.tables, op, known, RECOVERY_GRACE, self.now()) else {
             self.seen.insert("a grant put off");
             require(!matches!(op, Op::Drop { .. } | Op::Condemn { .. }), "a claim can always be ended")?;
             return require(is_in_grace, "only the grace puts a request off").map(|()| None);
@@ -68,13 +72,13 @@ impl Server {
         if self.is_traced {
             println!("{} in epoch {began_ms}: {op:?}\n  {:?}", self.now_ms(), decision.state);
         }
-        let lease = witness.filter(|witness| self.now() < witness.ends);
+        let lease = known.filter(|known| self.now() < known.ends);
         let own = decision.state.holders.iter().find(|held| held.id == op.id()).zip(lease);
         let own = own.filter(|(held, lease)| held.since_ms == lease.entry.since_ms);
-        let lasts = |(held, lease): (&Entry, &Witness)| held.until_ms >= ms(lease.ends.since_boot());
+        let lasts = |(held, lease): (&Entry, &KnownLease)| held.until_ms >= ms(lease.ends.since_boot());
         require(own.is_none_or(lasts), "a lease is put back in full")?;
         self.check_holders(op, lease.is_some(), &decision, is_in_grace)?;
-        if witness.is_some_and(|witness| witness.epoch != began_ms) {
+        if known.is_some_and(|known| known.epoch != began_ms) {
             self.check_proof(op, &decision, is_in_grace)?;
         }
         self.versions += 1;
@@ -82,7 +86,7 @@ impl Server {
         require(commit(&mut self.tables, plan), "a plan stands if nobody comes in between")?;
         self.commits.push(self.tables.clone());
         let held = self.tables.row(op.id()).and_then(|row| row.claim.holds.clone());
-        Ok(Some((decision.applied.result, held.map(|entry| Witness::of(entry, &self.tables, self.now())))))
+        Ok(Some((decision.applied.result, held.map(|entry| KnownLease::of(entry, &self.tables, self.now())))))
     }
 
     fn holders(&self) -> Vec<Entry> {
@@ -95,10 +99,10 @@ impl Server {
         require(!(is_in_grace && is_granted), "nothing is granted in the grace")?;
         require(decision.header.token >= self.tables.header.token, "the token never falls")?;
         require_room(after)?;
-        let marks = self.tables.state().traces;
+        let tombstones = self.tables.state().traces;
         for new in after.iter().filter(|new| before.iter().all(|old| old.id != new.id)) {
             require(!is_in_grace || new.id == op.id() && has_lease, "only a lease that lasts enters in the grace")?;
-            require(marks.iter().all(|mark| mark.id != new.id || mark.condemned), "a released claim stays away")?;
+            require(tombstones.iter().all(|it| it.id != new.id || it.condemned), "a released claim stays away")?;
             require(decision.header.token >= new.number, "the key's token is at least a holder's")?;
         }
         for old in before.iter().filter(|old| old.id != op.id() && after.iter().all(|new| new.id != old.id)) {
@@ -108,7 +112,7 @@ impl Server {
         Ok(())
     }
 
-    /// For the first renewal that a claim gets from this primary.
+    /// Checks that a claim's first renewal on a new primary reports any reclaim, as unproven if the grace is over.
     fn check_proof(&mut self, op: &Op, decision: &Decision, is_in_grace: bool) -> Verdict {
         let OpResult::Renew(RenewResult::Renewed { restored, .. }) = decision.applied.result else { return Ok(()) };
         if self.holders().iter().any(|held| held.id == op.id()) {

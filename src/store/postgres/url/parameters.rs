@@ -1,4 +1,4 @@
-//! libpq's parameters: from the URL, or else a service file, or else a variable. No error repeats a value.
+//! libpq's parameters, from the URL, a service file or the environment, in that order. Errors never include a value.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,7 +8,7 @@ use crate::net::url::{pairs, unknown};
 use crate::store::own_client;
 use crate::text::decode;
 
-/// The parameters that rlock acts on, with their variables.
+/// The parameters that rlock uses, with their environment variables.
 const VARIABLES: [(&str, &str); 26] = [
     ("application_name", "PGAPPNAME"),
     ("channel_binding", "PGCHANNELBINDING"),
@@ -38,18 +38,19 @@ const VARIABLES: [(&str, &str); 26] = [
     ("user", "PGUSER"),
 ];
 const WITHOUT_VARIABLE: &str = "replication rlock-schema sslaccept";
-/// Those that change neither the database nor its protection: libpq's, and then those of Prisma and Supabase. Prisma's
-/// `schema` is the application's; if it moved the locks, two URLs of one database would not exclude each other.
+/// Parameters of libpq, Prisma and Supabase that are ignored, since they affect neither the database nor security.
+/// Prisma's `schema` is the application's; if it moved the locks, two URLs of one database would not exclude each
+/// other.
 const IGNORED: &str = "client_encoding connect_timeout fallback_application_name gssdelegation gsslib keepalives \
     keepalives_count keepalives_idle keepalives_interval krbsrvname load_balance_hosts max_protocol_version \
     min_protocol_version sslcompression sslkeylogfile sslnegotiation sslpassword tcp_user_timeout \
     connection_limit max_connection_lifetime max_idle_connection_lifetime pgbouncer pool pool_timeout schema \
     socket_timeout statement_cache_size supa uselibpqcompat workaround";
 const SERVICE_FILE: &str = "the service file";
-/// In bytes.
+/// The maximum size of a service file, in bytes.
 const LARGEST_SERVICE_FILE: u64 = 1 << 20;
 
-/// Each value, with its source unless that is the URL.
+/// Connection parameters by name. Each has its value, and its source unless that is the URL.
 #[derive(Clone, Default)]
 pub(super) struct Parameters(BTreeMap<String, (String, Option<&'static str>)>);
 
@@ -68,7 +69,7 @@ impl Parameters {
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
-        // Messages show the host and the database, which would then be parts of a password.
+        // Refuse a stray `@`: the host and database, which messages show, could be parts of an unescaped password.
         if rest.contains('@') {
             return Err("has an `@` after its login; in a password or a name, write `@` as %40 and `/` as %2F".into());
         }
@@ -128,7 +129,7 @@ impl Parameters {
         Err(format!("or PGSERVICE names a service, but {} {why}; define it there", own.display()))
     }
 
-    /// An empty value stands for the default.
+    /// Returns a parameter's value. An empty value counts as unset.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(|(value, _)| value.as_str()).filter(|value| !value.is_empty())
     }
@@ -138,14 +139,14 @@ impl Parameters {
         self.0.get(name)?.1
     }
 
-    /// Completes the sentence "the URL …".
+    /// Describes a bad value of the parameter `name`, in words that complete the sentence "the URL …".
     pub(super) fn error(&self, name: &str, what: &str) -> String {
         let source = self.outside_source(name).map(|source| format!(" (from {source})")).unwrap_or_default();
         format!("has a value for {name}{source} that {what}")
     }
 
     pub(super) fn choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, String> {
-        // As in libpq. An empty sslmode would hide what a variable demands.
+        // As in libpq, only these parameters may be empty. An empty sslmode would override what PGSSLMODE requires.
         let may_be_empty = name.ends_with("_protocol_version") || name == "replication";
         let Some((value, _)) = self.0.get(name).filter(|(value, _)| !(may_be_empty && value.is_empty())) else {
             return Ok(None);
@@ -163,7 +164,7 @@ fn host_and_port(text: &str) -> Result<(&str, &str), &'static str> {
     parts.filter(|(host, _)| !host.is_empty()).ok_or("has a malformed IPv6 address; write it as [::1]:5432")
 }
 
-/// The numbered lines under `[name]`.
+/// Returns the lines of the section `[name]` in a service file, with their line numbers.
 fn section<'a>(text: &'a str, name: &str) -> Option<impl Iterator<Item = (usize, &'a str)>> {
     let mut lines =
         (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));

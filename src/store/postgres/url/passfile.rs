@@ -5,14 +5,14 @@ use std::path::Path;
 
 use crate::file::read_text;
 
-/// In bytes.
+/// The maximum size of a password file, in bytes.
 const LARGEST: u64 = 1 << 20;
 
 #[derive(Clone)]
 pub(in crate::store::postgres) enum Passfile {
-    /// Empty if it cannot be read.
+    /// The password file's content, which is empty if the file cannot be read.
     Text(String),
-    /// Its group or others have access to it.
+    /// The password file is ignored, because its group or others have access to it.
     Exposed,
 }
 

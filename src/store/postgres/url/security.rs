@@ -39,10 +39,10 @@ const LOGINS: [&str; 7] = ["none", "password", "md5", "scram-sha-256", "gss", "s
 pub(in crate::store::postgres) struct Security {
     pub(in crate::store::postgres) mode: SslMode,
     pub(in crate::store::postgres) binding: Binding,
-    /// The user that must serve a unix socket.
+    /// The `requirepeer` parameter: the user that the server behind a Unix socket must run as.
     pub(in crate::store::postgres) peer: Option<String>,
     pub(super) in_url: TlsFiles,
-    /// Those that psql would use. They serve where rlock's own options name none.
+    /// The TLS files that psql would use. They are the fallback for rlock's own TLS options.
     of_libpq: TlsFiles,
     needs_tls13: bool,
     omits_sni: bool,
@@ -50,7 +50,7 @@ pub(in crate::store::postgres) struct Security {
 }
 
 impl Security {
-    /// The default files are in `directory`.
+    /// Reads the security settings from `given`. `directory` holds libpq's default certificate files.
     pub(super) fn of(given: &Parameters, directory: &Path) -> Result<Self, String> {
         let trusts_system = given.get("sslrootcert") == Some("system");
         let default = if given.get("requiressl") == Some("1") { SslMode::Require } else { SslMode::Prefer };
@@ -61,7 +61,7 @@ impl Security {
         };
         let sends_certificate = given.choice("sslcertmode", &[("allow", true), ("disable", false)])? != Some(false);
         let path = |name, default| given.get(name).map_or_else(|| directory.join(default), PathBuf::from);
-        // libpq does without a file that is missing, unless it has to verify.
+        // Like libpq, ignore a missing CA file unless verification needs it.
         let needs_ca = mode >= SslMode::VerifyCa && given.get("sslrootcert").is_some();
         let ca = Some(path("sslrootcert", "root.crt")).filter(|ca| !trusts_system && (needs_ca || ca.exists()));
         let cert = Some(path("sslcert", "postgresql.crt")).filter(|cert| sends_certificate && cert.exists());
@@ -90,12 +90,12 @@ impl Security {
         })
     }
 
-    /// Whoever gives rlock's own options for TLS expects what they do on other stores.
+    /// Returns these settings with `sslmode` raised so that rlock's own TLS options act as they do on other stores.
     pub(super) fn raised_by(&self, files: &TlsFiles, checks: &TlsChecks) -> Self {
         let wants_checks = (files.ca.is_some() || checks.server_name.is_some()) && checks.is_insecure != Some(true);
         let mode = match self.mode {
             SslMode::Disable => SslMode::Disable,
-            // Anybody can get a certificate from the host's authorities.
+            // Without a private CA, check the name too: anybody can get a certificate from the system's CAs.
             SslMode::VerifyCa if self.files(files).ca.is_none() => SslMode::VerifyFull,
             mode if mode < SslMode::VerifyCa && wants_checks => SslMode::VerifyFull,
             mode if files.cert.is_some() || checks.is_insecure.is_some() => mode.max(SslMode::Require),
@@ -105,7 +105,7 @@ impl Security {
     }
 
     pub(in crate::store::postgres) fn files(&self, options: &TlsFiles) -> TlsFiles {
-        // A key belongs to its certificate.
+        // Never pair libpq's private key with a certificate from rlock's own options.
         let key = self.of_libpq.key.clone().filter(|_| self.in_url.cert.is_some() || options.cert.is_none());
         self.in_url.or(options).or(&TlsFiles { key, ..self.of_libpq.clone() })
     }
@@ -125,7 +125,8 @@ impl Security {
         }
     }
 
-    /// Call it before a password is sent. The error follows the server's name.
+    /// Checks that the URL allows the login `method`.
+    /// Call it before sending a password. The error is printed after the server's name.
     pub(in crate::store::postgres) fn check_login(&self, method: &str, binds: bool) -> Result<(), String> {
         if self.binding == Binding::Require && !binds {
             Err("offers no channel binding, which needs TLS and SCRAM; enable those, or remove channel_binding".into())
@@ -137,7 +138,7 @@ impl Security {
     }
 }
 
-/// Those that `require_auth` allows. It lists them, or else the others with a `!` each.
+/// Returns the login methods that `require_auth` allows. It lists either allowed methods, or forbidden ones with `!`.
 fn logins(given: &Parameters) -> Result<Vec<&'static str>, String> {
     let Some(list) = given.get("require_auth") else { return Ok(LOGINS.into()) };
     let prefix = if list.starts_with('!') { "!" } else { "" };
