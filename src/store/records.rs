@@ -1,7 +1,10 @@
 //! The log, `--once` and `--supersede` for stores that run no logic of rlock's: PostgreSQL, etcd, ZooKeeper and Consul.
 //!
-//! Such a store only reads, writes and lists *records*: small values with a version. They lie under a root of their own,
+//! These stores only read, write and list *records*: small values with a version. They lie under a root of their own,
 //! where no other client takes them for a lock or for its data. [`Recorded`] wraps the store, and does the rest.
+//!
+//! A run appends two records to its key's log and a skip appends one, whatever the log's length. A holder logs its end
+//! before it releases, so a hand-over takes one more write. `--log-entries 0` saves those requests.
 
 mod bulk;
 mod compact;
@@ -31,23 +34,24 @@ pub(super) const ABSENT: u64 = 0;
 const NO_VERSION: u64 = i64::MAX as u64;
 /// The most records that one request reads or changes, which is Consul's limit for a transaction.
 const MOST_AT_ONCE: usize = 64;
-/// A log with this many records is read alone. Compaction leaves one in 3,000 so long.
+/// A log with this many records is left out of a bulk read, and read alone.
+/// About one log in 3,000 gets this long between compactions.
 pub(super) const MOST_TOGETHER: usize = 512;
 
-/// Records of one folder, each with its leaf.
+/// The records of one folder, each with its leaf: the last component of its name.
 pub(crate) type Leaves = Vec<(String, Record)>;
 
-/// A record as it was read.
+/// A stored value with its version.
 #[derive(Default)]
 pub(crate) struct Record {
-    /// Changes with every write.
+    /// The record's version, which changes with every write.
     pub(crate) version: u64,
-    /// Is higher for a record that was created later.
+    /// The creation order: higher for a record that was created later.
     pub(crate) created: u64,
     pub(crate) value: Vec<u8>,
 }
 
-/// Stores `value`, or else deletes the record, provided that it is still at `version`.
+/// A conditional write: stores `value`, or deletes the record if it is `None`, if the record is still at `version`.
 pub(crate) struct Change {
     pub(crate) name: RecordName,
     pub(crate) version: u64,
@@ -64,15 +68,16 @@ impl Change {
     }
 }
 
-/// A store that has records.
+/// A store that can read, list and conditionally write records, which are small versioned values.
 pub(crate) trait RecordStore: Locking {
-    /// Reads the latest version, which may be [`ABSENT`].
+    /// Reads the latest version of a record. A missing record has the version [`ABSENT`].
     fn read_record(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<Record>;
 
-    /// Reads up to [`MOST_AT_ONCE`] neighbours of a listing, none before the first. `None` if any is gone.
+    /// Reads up to [`MOST_AT_ONCE`] records that are adjacent in a listing.
+    /// No record is read earlier than the first. Returns `None` if any is missing.
     fn read_records(&mut self, names: &[RecordName], deadline: BootInstant) -> StoreResult<Option<Vec<Record>>>;
 
-    /// Those of the neighbours `names` that exist. They all begin like `start`.
+    /// Returns the `names` that exist. They must be adjacent in a listing, and have the prefix `start`.
     fn existing(
         &mut self,
         start: &RecordName,
@@ -83,19 +88,19 @@ pub(crate) trait RecordStore: Locking {
         Ok(names.into_iter().filter(|name| leaves.contains(&name.leaf)).collect())
     }
 
-    /// For each of `starts`, the records that begin like it, as they were at one instant.
+    /// Reads the records under each prefix in `starts`. Each prefix is read atomically.
     fn read_in_bulk(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<BulkValues<Leaves>>;
 
     /// For each of `keys`, the claims that hold it.
     fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>>;
 
-    /// Makes all of up to [`MOST_AT_ONCE`] changes. Returns false, and makes none, if another writer was faster.
+    /// Applies up to [`MOST_AT_ONCE`] changes atomically. Returns false, and changes nothing, on a version conflict.
     fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool>;
 
-    /// The leaves in the folder of `start` that begin like its leaf, in order. That of a folder may end in a slash.
+    /// Lists the leaf names that have the prefix `start`, in order. The name of a subfolder may end in a slash.
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>>;
 
-    /// The leaves that follow that of `after` in its folder, and whether there are more than these.
+    /// Lists a page of the leaf names that sort after `after` in its folder, and returns whether more follow.
     fn list_after(&mut self, after: &RecordName, deadline: BootInstant) -> StoreResult<(Vec<String>, bool)> {
         let mut leaves = self.list_records(&after.sibling(String::new()), deadline)?;
         leaves.retain(|leaf| *leaf > after.leaf);
@@ -108,7 +113,7 @@ pub(crate) trait RecordStore: Locking {
         self.commit(&[Change::put(name.clone(), NO_VERSION, Vec::new())], deadline).map(drop)
     }
 
-    /// Fails unless the server is still in charge, in a store whose reads do not show that.
+    /// Fails unless the server is still the primary. Needed only by stores whose reads do not prove that.
     fn confirm(&mut self, _deadline: BootInstant) -> StoreResult<()> {
         Ok(())
     }
@@ -116,34 +121,35 @@ pub(crate) trait RecordStore: Locking {
     /// The clock of the server that has answered.
     fn clock(&self) -> ServerClock;
 
-    /// Whether that server may be an agent on this host, and so have the host's clock.
+    /// Whether the server may be an agent on this host, and so share the host's clock.
     fn may_share_clock(&self) -> bool;
 
     /// [`Backend::search`](super::Backend::search) for the keys that are in use.
     fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()>;
 
-    /// See [`Records::trace`](super::Records::trace).
+    /// Looks up what became of a past claim. See [`Records::trace`](super::Records::trace).
     fn trace(&mut self, claim: PastClaim<'_>, deadline: BootInstant) -> StoreResult<Option<ClaimOutcome>>;
 
     /// The record's name in the store, for messages.
     fn record_path(&self, name: &RecordName) -> String;
 
-    /// Those of a store that supersedes by itself, or recovers.
+    /// Returns what blocks a key besides its claims, in a store that has its own build numbers or a recovery grace.
     fn obstacles(&mut self, _key: &Key, _deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
         Ok(Vec::new())
     }
 
-    /// The builds of a store that supersedes by itself.
+    /// Returns access to the highest builds, if the store implements `--supersede` itself.
     fn own_builds(&mut self) -> Option<&mut dyn OwnBuilds> {
         None
     }
 
+    /// Whether tokens follow the clock.
     /// See [`Transfers::has_clock_tokens`](super::transfer::Transfers::has_clock_tokens).
     fn has_clock_tokens(&self) -> bool {
         false
     }
 
-    /// The holders that the last operation has found expired, in a store that tells.
+    /// Takes the holders that the last operation found expired. Empty if the store does not report expiries.
     fn take_losses(&mut self) -> Vec<Entry> {
         Vec::new()
     }
@@ -152,21 +158,22 @@ pub(crate) trait RecordStore: Locking {
         None
     }
 
-    /// As [`BackendUrl::canonical`](super::BackendUrl::canonical).
+    /// Returns the canonical spelling of a key, as [`BackendUrl::canonical`](super::BackendUrl::canonical) does.
     fn canonical(&self, _key: &Key) -> Option<Key> {
         None
     }
 
-    /// The same for a glob.
+    /// Returns the canonical spelling of a glob over keys.
     fn canonical_pattern<'a>(&self, pattern: &'a str) -> &'a str {
         pattern
     }
 }
 
-/// Keeps each key's highest build with its locks, and not in a record.
+/// A store that keeps each key's highest `--supersede` build with the key's locks, instead of in a separate record.
 pub(crate) trait OwnBuilds {
     fn keys_with_builds(&mut self, deadline: BootInstant) -> StoreResult<Vec<Key>>;
 
+    /// Imports a build if it is higher than the stored build.
     /// See [`Transfers::merge_build`](super::transfer::Transfers::merge_build).
     fn merge_build(&mut self, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()>;
 }

@@ -1,4 +1,4 @@
-//! Reads the logs of many keys in a few requests. Each step is that of [`super::history`], for all keys at once.
+//! Reads the logs of many keys in a few requests, by the same steps as [`super::history`] takes for one key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,10 @@ use crate::key::Key;
 use crate::store::StoreResult;
 use crate::store::bulk::BulkValues;
 
-/// The logs that have been read, by the spelling of their keys.
+/// Each key's log head and version 1 log, by the key's canonical spelling.
 type Logs = BTreeMap<String, (Head, OldLog)>;
 
-/// See [`Records::history`](crate::store::Records::history).
+/// Reads the histories of `keys` in bulk. See [`Records::history`](crate::store::Records::history).
 pub(super) fn histories(
     store: &mut impl RecordStore,
     keys: &[Key],
@@ -28,7 +28,7 @@ pub(super) fn histories(
     let names: Vec<_> = keys.iter().map(|key| spelling(store, key)).collect();
     let mut logs = read_logs(store, &names, deadline)?;
     let missing = missing_runs(store, keys, &mut logs, deadline)?;
-    // A run may have ended between the two reads.
+    // Reread the logs with missing runs: a run may have ended between reading its log and reading the holders.
     logs.retain(|name, _| !missing.contains_key(name));
     logs.extend(read_logs(store, &missing.keys().cloned().collect::<Vec<_>>(), deadline)?);
     let mut parts = read_parts(store, &mut logs, newest, deadline)?;
@@ -62,7 +62,8 @@ fn read_logs(store: &mut impl RecordStore, names: &[String], deadline: BootInsta
     Ok(logs)
 }
 
-/// The open runs that do not hold, for each log that has some. Removes the logs whose holders remain unknown.
+/// Returns, by key, the runs that are open in the log but no longer hold.
+/// Removes a key from `logs` if its holders could not be read.
 fn missing_runs(
     store: &mut impl RecordStore,
     keys: &[Key],
@@ -91,7 +92,7 @@ fn missing_runs(
     Ok(missing)
 }
 
-/// The parts that have any of the `newest` entries. Removes the logs whose parts remain unread.
+/// Reads the log parts that contain each key's `newest` entries. Removes a key from `logs` if its parts were not read.
 fn read_parts(
     store: &mut impl RecordStore,
     logs: &mut Logs,
@@ -121,12 +122,12 @@ fn read_parts(
     Ok(parts)
 }
 
-/// The `wanted` records among those that were `found` beside `start`.
+/// Keeps the `found` records whose leaf is `wanted`, and gives them their full names in the folder of `start`.
 fn named(start: &RecordName, found: Vec<(String, Record)>, wanted: impl Fn(&str) -> bool) -> Vec<(RecordName, Record)> {
     found.into_iter().filter(|(leaf, _)| wanted(leaf)).map(|(leaf, record)| (start.sibling(leaf), record)).collect()
 }
 
-/// What all `leaves` begin with; `None` if there are none.
+/// Returns the longest common prefix of `leaves`, or `None` if the set is empty.
 fn common_start(leaves: &BTreeSet<String>) -> Option<String> {
     let pairs = leaves.first()?.chars().zip(leaves.last()?.chars());
     Some(pairs.map_while(|(first, last)| (first == last).then_some(first)).collect())

@@ -1,5 +1,7 @@
-//! Replaces the items of a log by a new head, and applies its bounds. Each round is one transaction, and keeps only
-//! its own items in memory, so that a run under a tight `ulimit -v` can work off any backlog.
+//! Compacts a log: folds its appended items into a new head, and applies the retention limits.
+//!
+//! Each round is one transaction of at most 45 items, and takes under 2 MiB, so that a run under a tight `ulimit -v`
+//! can work off any backlog.
 
 use super::history::{StoredLog, read_old};
 use super::log::{Head, OldLog, Part};
@@ -12,9 +14,10 @@ use crate::history::{Retention, Totals};
 use crate::key::Key;
 use crate::store::{StoreError, StoreResult};
 
-/// Fewer items are not worth a new version of the head.
+/// The fewest appended items for which compacting a log is worth rewriting its head.
 const LEAST_ITEMS: usize = 16;
-/// The most that a round does: items, and for each stream the parts that it writes and those that it deletes.
+/// The most items compacted in one transaction. The rest of the transaction is reserved for the head, and for the parts
+/// that each of the two streams writes and deletes.
 const MOST_ITEMS: usize = MOST_AT_ONCE - 1 - 2 * (MOST_WRITTEN + MOST_DELETED);
 const MOST_WRITTEN: usize = 4;
 const MOST_DELETED: usize = 5;
@@ -32,7 +35,7 @@ fn compact_read(store: &mut impl RecordStore, key: &Key, mut log: StoredLog, dea
     let name = &spelling(store, key);
     let now = Now::of(store, deadline)?;
     let old = match read_old(store, name, deadline) {
-        // It is needed only for a claim that both versions have handled.
+        // Ignore an unreadable version 1 log: it matters only for a claim that appears in both logs.
         Err(StoreError::Config(_) | StoreError::ProcessLimit(_)) => OldLog::default(),
         old => old?,
     };
@@ -44,7 +47,7 @@ fn compact_read(store: &mut impl RecordStore, key: &Key, mut log: StoredLog, dea
         changes.extend(move_parts(store, name, &mut log.head, now, deadline)?);
         changes.push(Change::put(RecordName::in_log(name, HEAD), log.version, envelope::encode(&log.head, None)));
         let is_stored = store.commit(&changes, deadline)?;
-        // After a conflict, the run that was faster goes on.
+        // Stop after a conflict: the run that won continues the compaction.
         if !is_stored || log.unread < LEAST_ITEMS {
             break;
         }
@@ -53,7 +56,8 @@ fn compact_read(store: &mut impl RecordStore, key: &Key, mut log: StoredLog, dea
     Ok(())
 }
 
-/// Merges `totals` into the head. All items are counted first, since an older run would move them back.
+/// Merges imported `totals` into the log's head.
+/// Compacts all items first, since an older run that was counted afterwards would set the totals back.
 pub(super) fn merge(
     store: &mut impl RecordStore,
     key: &Key,
@@ -82,7 +86,7 @@ pub(super) fn merge(
     }
 }
 
-/// The changes that delete the parts beyond the bounds, and write the new ones.
+/// Returns the changes that delete the log parts beyond the retention limits, and write newly filled parts.
 fn move_parts(
     store: &mut impl RecordStore,
     key: &str,
@@ -104,7 +108,7 @@ fn move_parts(
         }
         for (leaf, part) in std::iter::from_fn(|| stream.seal(at, most)).take(MOST_WRITTEN) {
             let name = RecordName::in_parts(key, &leaf);
-            // A head that was deleted by hand has left its parts behind.
+            // The part may already exist if the log's head was deleted by hand, so read its version.
             let version = store.read_record(&name, deadline)?.version;
             changes.push(Change::put(name, version, envelope::encode(&part, None)));
         }
@@ -123,7 +127,7 @@ pub(super) fn sweep(store: &mut impl RecordStore, key: &Key, now: Now, deadline:
     if log.head.expires_ms() > now.earliest_ms {
         return Ok(false);
     }
-    // Without the log that has ended it, a failure in the old one would show again.
+    // If the version 1 log has a failure, delete both logs together. Otherwise a resolved failure would reappear.
     let old_name = RecordName::of_key(OLD_LOG, name);
     let old = store.read_record(&old_name, deadline)?;
     if envelope::decode(&old.value).is_ok_and(|old: OldLog| old.has_failure()) {

@@ -13,27 +13,27 @@ use serde::{Deserialize, Serialize};
 use crate::store::policy::has_memory;
 use crate::store::{StoreError, StoreResult};
 
-/// The most bytes in a record's content: twice what the longest log of version 1 can have.
+/// The maximum size of a record's decompressed content: twice the size of the longest version 1 log.
 const MOST_BYTES: usize = 32 << 20;
-/// The most objects and lists in it, and the most commas between their members. Such a log has half as many.
+/// The most JSON objects and lists in a record. This and `MOST_COMMAS` are twice what the longest version 1 log has.
 const MOST_OBJECTS: usize = 50_000;
 const MOST_COMMAS: usize = 500_000;
-/// The bytes of memory that each of those may take once parsed.
+/// The bytes of memory that a JSON object or list may take once parsed. `PER_COMMA` is the same for each member.
 const PER_OBJECT: usize = 1024;
 const PER_COMMA: usize = 64;
-/// The fastest that finds long repetitions, such as an owner's description.
+/// The fastest compression level that still finds long repetitions, such as an owner's description.
 const LEVEL: u8 = 2;
-/// What the compressor and a few dozen entries take, with as much to spare.
+/// Twice the memory, in bytes, that the compressor and a few dozen log entries need.
 pub(super) const WORKING_MEMORY: usize = 1 << 20;
 
-/// What a record holds.
+/// A type that is stored as a record's content, with its format version.
 pub(super) trait Content: Serialize + DeserializeOwned {
     const VERSION: u32;
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Unreadable {
-    /// Or in a later format.
+    /// The record is corrupt, or in a later format.
     Damaged,
     TooLarge,
     NoMemory,
@@ -68,14 +68,14 @@ fn parse(value: &[u8], version: u32) -> Option<Envelope> {
     serde_json::from_slice(value).ok().filter(|envelope: &Envelope| envelope.rlock == version)
 }
 
-/// Call it before work that takes this much.
+/// Fails unless `bytes` of memory can be allocated. Call it before work that needs that much.
 pub(super) fn check_memory(bytes: usize) -> StoreResult<()> {
     let why = "out of memory for the store's records (see ulimit -v)";
     if has_memory(bytes) { Ok(()) } else { Err(StoreError::HostExhausted(why.into())) }
 }
 
 pub(super) fn encode<T: Content>(content: &T, expires_ms: Option<u64>) -> Vec<u8> {
-    // Only a map whose keys are not strings could fail.
+    // Serialisation cannot fail, since all map keys are strings.
     let json = serde_json::to_vec(content).unwrap_or_default();
     let deflated = BASE64_STANDARD.encode(compress_to_vec(&json, LEVEL));
     serde_json::to_vec(&Envelope { rlock: T::VERSION, expires_ms, deflated }).unwrap_or_default()
@@ -112,7 +112,7 @@ fn inflated(mut deflated: &[u8]) -> Result<Vec<u8>, Unreadable> {
     }
 }
 
-/// The number of objects and lists, and that of the commas outside strings. Unlike parsing, this takes no memory.
+/// Counts the objects and lists in `json`, and the commas outside strings. Unlike parsing, this allocates nothing.
 fn count_structure(json: &[u8]) -> (usize, usize) {
     let mut objects = 0;
     let mut commas = 0;
@@ -130,7 +130,7 @@ fn count_structure(json: &[u8]) -> (usize, usize) {
     (objects, commas)
 }
 
-/// `None` for anything that is not a record of version 1.
+/// Returns the expiry time of an encoded record, or `None` unless it is a version 1 record that expires.
 pub(super) fn expires_ms(value: &[u8]) -> Option<u64> {
     parse(value, 1)?.expires_ms
 }

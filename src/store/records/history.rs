@@ -18,15 +18,14 @@ use crate::store::{Found, Inspection, Query, Scope, StoreResult, Visit, glob};
 pub(super) struct StoredLog {
     pub(super) head: Head,
     pub(super) version: u64,
-    /// Oldest first, each with the change that deletes it.
+    /// The appended items, oldest first, each with the change that deletes it.
     pub(super) items: Vec<(Item, Change)>,
-    /// How many later items there are.
+    /// How many newer items were left out of `items`.
     pub(super) unread: usize,
 }
 
 impl StoredLog {
-    /// The head and the `most` oldest items. A compaction in between would delete an item, and so make the reading start
-    /// over.
+    /// Reads a log's head and its `most` oldest items. Starts over if a concurrent compaction deletes an item.
     pub(super) fn read(
         store: &mut impl RecordStore,
         key: &str,
@@ -37,7 +36,7 @@ impl StoredLog {
         Ok(Self { unread, ..Self::decode(store, records)? })
     }
 
-    /// From the head and the items, oldest first.
+    /// Decodes a log from `records`: its head, and its items from oldest to newest.
     pub(super) fn decode(store: &impl RecordStore, records: Vec<(RecordName, Record)>) -> StoreResult<Self> {
         let mut log = Self::default();
         for (name, record) in records {
@@ -79,7 +78,7 @@ fn read_both(store: &mut impl RecordStore, key: &str, deadline: BootInstant) -> 
     Ok((log.head, old))
 }
 
-/// See [`Records::history`](crate::store::Records::history).
+/// Reads the history of one key. See [`Records::history`](crate::store::Records::history).
 pub(super) fn history(
     store: &mut impl RecordStore,
     key: &Key,
@@ -94,7 +93,7 @@ pub(super) fn history(
         missing.retain(|id| status.holders.iter().all(|held| held.id != *id));
     }
     if !missing.is_empty() {
-        // A run may have ended between the two reads.
+        // Reread the log: a run may have ended between reading the log and reading the holders.
         (head, old) = read_both(store, name, deadline)?;
     }
     let needed: BTreeSet<_> = head.parts_with(newest).flatten().collect();
@@ -108,7 +107,7 @@ pub(super) fn history(
     Ok(join(store, (head, old), parts, &missing, newest))
 }
 
-/// The `newest` entries of both logs, with a loss for each of the runs `missing` that is still open.
+/// Merges the current and version 1 logs, and keeps the `newest` entries. Open runs in `missing` count as lost.
 pub(super) fn join(
     store: &impl RecordStore,
     (head, old): (Head, OldLog),
@@ -121,7 +120,7 @@ pub(super) fn join(
     history
 }
 
-/// Finds the keys that have a log, or else all that are [`Scope::Recorded`].
+/// Finds the keys that have a log. [`Scope::Recorded`] adds the keys with `--once` IDs or build numbers.
 pub(super) fn search(store: &mut impl RecordStore, query: Query<'_>, on_event: Visit<'_>) -> StoreResult<()> {
     let pattern = query.pattern.map(|pattern| store.canonical_pattern(pattern));
     let deadline = || BootInstant::now() + query.request_timeout;
@@ -136,7 +135,7 @@ pub(super) fn search(store: &mut impl RecordStore, query: Query<'_>, on_event: V
     }
     for folder in folders {
         let leaves = store.list_records(&RecordName::of_key(folder, glob::literal_prefix(pattern)), deadline())?;
-        // A dot comes before the number of a part.
+        // Strip the `.PART` suffix from the name of a `--once` record.
         keys.extend(leaves.iter().filter_map(|leaf| name::key_of(leaf.split('.').next()?)));
     }
     for key in keys.into_iter().filter(|key| glob::selects(pattern, key.as_str())) {

@@ -1,10 +1,12 @@
 //! The content of a key's log. No clock, no I/O.
 //!
-//! A run only appends [`Item`]s, each a record of its own, so it neither reads the log nor meets other writers. Readers
-//! add the items to the [`Head`], in the order of their creation. Now and then a run stores that result in their place.
+//! A run only appends [`Item`]s, each a record of its own, so it neither reads the log nor conflicts with other
+//! writers. Readers add the items to the [`Head`], in the order of their creation. Occasionally a run stores that
+//! result in their place.
 //!
-//! A store need not report an expiry. A run logs its end before it releases the key, so one that is still open
-//! in the log but no longer holds was lost.
+//! A store need not report an expiry. A run logs its end before it releases the key, so a run that is still open in the
+//! log but no longer holds counts as lost, even if it is paused and may yet resume. Its time held is the least that it
+//! can have been, usually its ttl. On PostgreSQL the next run corrects that time.
 
 mod item;
 mod old;
@@ -23,12 +25,12 @@ use crate::claim::{ClaimId, Entry};
 use crate::clock::ms;
 use crate::history::{History, LogEntry, LogEvent, Mended, Totals, keep_newest};
 
-/// A log with its runs counted, and its latest entries.
+/// The compacted state of a log: its totals, its open runs and its latest entries.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Head {
-    /// Those of the last writer.
+    /// The retention limits of the last writer.
     pub(super) bounds: Bounds,
-    /// So that what has expired stays so when a writer allows a greater age.
+    /// An earlier, shorter age limit, so that expired entries stay expired when a writer raises the limit.
     former_age: FormerAge,
     /// The latest time of any item.
     last_ms: u64,
@@ -36,14 +38,14 @@ pub(super) struct Head {
     open: BTreeMap<ClaimId, OpenRun>,
     /// The open runs that did not hold when the head was stored.
     missing: BTreeSet<ClaimId>,
-    /// The runs that began in the old log, and have ended in this one.
+    /// The runs that began in the version 1 log, and ended in this log.
     ended: BTreeSet<ClaimId>,
-    /// What has ended the failures of the old log.
+    /// The events in this log that resolve failures in the version 1 log.
     #[serde(default)]
     mended: Mended,
-    /// How many entries there have been.
+    /// How many entries have ever been added, which is also the next entry's sequence number.
     count: u64,
-    /// The major entries, and the minor ones.
+    /// The log's entries in two streams with separate limits: major entries, and minor entries such as skips.
     pub(super) streams: [Stream; 2],
 }
 
@@ -51,7 +53,7 @@ impl Content for Head {
     const VERSION: u32 = 2;
 }
 
-/// The greatest age of entries until `until_ms`.
+/// An age limit for log entries that applied until `until_ms`.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 struct FormerAge {
     age_ms: u64,
@@ -59,14 +61,16 @@ struct FormerAge {
 }
 
 impl FormerAge {
-    /// The time of the oldest entry that it has left. `until_ms` may be from a wrong clock.
+    /// Returns the time before which this limit has expired all entries.
+    /// Caps `until_ms`, which may be from a wrong clock.
     fn oldest_ms(self, now_ms: u64) -> u64 {
         self.until_ms.min(now_ms).saturating_sub(self.age_ms)
     }
 }
 
 impl Head {
-    /// Adding an item twice changes nothing. A claim may begin in the `old` log and end in this one, or the reverse.
+    /// Folds `item` into the head, idempotently.
+    /// A claim may begin in the `old` log and end in this log, or the reverse.
     pub(super) fn add(&mut self, item: &Item, old: &OldLog) {
         if self.last_ms > 0 && self.bounds.age_ms < item.bounds.age_ms {
             let latest = FormerAge { age_ms: self.bounds.age_ms, until_ms: item.at_ms() };
@@ -83,7 +87,7 @@ impl Head {
         let id =
             item.release.map(|release| release.id).or(note.filter(|note| !note.is_step()).and_then(|note| note.id));
         let run = id.and_then(|id| self.take_open(id, item.at_ms(), old));
-        // A reported loss may have been inferred already, or be that of a claim whose command never began.
+        // Skip a reported loss unless its run is open: it was already inferred, or the claim's command never began.
         if let Some(note) = note.filter(|note| note.event != LogEvent::Lost || run.is_some()) {
             self.count_run(note.clone(), run.is_some());
         }
@@ -93,7 +97,7 @@ impl Head {
         }
     }
 
-    /// Takes the `totals` of another store, and returns whether they had anything new. A new log gets these `bounds`.
+    /// Merges imported `totals`, and returns whether anything changed. A new log gets the retention limits `bounds`.
     pub(super) fn merge(&mut self, totals: &Totals, bounds: Bounds, now_ms: u64) -> bool {
         if self.last_ms == 0 {
             self.bounds = bounds;
@@ -136,7 +140,8 @@ impl Head {
         if is_repeated || self.totals.has_finished(id) || self.recent().any(|entry| *entry == run.grant) {
             return;
         }
-        // A grant may be logged after its lease has passed on, so only older runs can have vanished.
+        // Close the open runs that conflict with this grant.
+        // A grant may be logged late, so spare runs with a higher token.
         let is_in_the_way = |other: &OpenRun| other.is_exclusive() || run.is_exclusive();
         let has_vanished = |other: &OpenRun| other.grant.token <= run.grant.token && is_in_the_way(other);
         let vanished = self.open.iter().filter(|(other, open)| **other != id && has_vanished(open));
@@ -149,7 +154,7 @@ impl Head {
         self.push(run.grant.clone());
     }
 
-    /// Counts a run that is open although it no longer holds, as noticed at `at_ms`.
+    /// Ends an open run that was found at `at_ms` to hold no longer. It counts as lost unless `old` has its result.
     fn close(&mut self, id: ClaimId, at_ms: u64, old: &OldLog) {
         let Some(run) = self.take_open(id, at_ms, old) else { return };
         let loss = run.loss(at_ms);
@@ -160,7 +165,7 @@ impl Head {
         self.count_run(end, true);
     }
 
-    /// The runs of both logs whose end is in neither.
+    /// Returns the runs that began in this log or in `old`, and have ended in neither.
     pub(super) fn open_runs<'a>(&'a self, old: &'a OldLog) -> impl Iterator<Item = ClaimId> {
         self.open.keys().copied().chain(old.open_runs().filter(|id| !self.ended.contains(id)))
     }
@@ -169,8 +174,8 @@ impl Head {
         !self.open.is_empty()
     }
 
-    /// Takes the key's `holders`, which were read after all items. A run that they lack may have appended its end since,
-    /// so it counts as lost only if it is still open the next time.
+    /// Compares the open runs with the key's `holders`, which must be read after all items. A run that is not a holder
+    /// may have just appended its end, so it counts as lost only if it is still open at the next call.
     pub(super) fn settle(&mut self, holders: &[Entry], now_ms: u64, old: &OldLog) {
         let mut missing: BTreeSet<_> = self.open.keys().copied().collect();
         for held in holders {
@@ -191,19 +196,19 @@ impl Head {
         }
     }
 
-    /// For each stream, the leaves of the parts that have any of its `newest` entries.
+    /// Returns, for each stream, the names of the parts that contain its `newest` entries.
     pub(super) fn parts_with(&self, newest: usize) -> impl Iterator<Item = BTreeSet<String>> {
         let streams = self.streams.iter().zip(self.bounds.of_streams()).enumerate();
         streams.map(move |(at, (stream, most))| stream.leaves(at, most.min(newest)).collect())
     }
 
-    /// When nothing of the log is to be kept any more.
+    /// Returns the time at which the whole log may be deleted.
     pub(super) fn expires_ms(&self) -> u64 {
         let usual = self.bounds.retention().of_totals();
         self.last_ms.saturating_add(ms(self.totals.kept_for(usual, self.has_open_runs())))
     }
 
-    /// Removes the entries that are too old at `now_ms`. Returns the time of the oldest that may stay.
+    /// Removes the entries that are too old at `now_ms`, and returns the cutoff time.
     pub(super) fn expire(&mut self, now_ms: u64) -> u64 {
         let oldest_ms = now_ms.saturating_sub(self.bounds.age_ms).max(self.former_age.oldest_ms(now_ms));
         self.totals.forget_failures_before(oldest_ms);
@@ -213,8 +218,7 @@ impl Head {
         oldest_ms
     }
 
-    /// Both logs as one, with the entries of these `parts`, and with a loss for each of the runs `missing` that is still
-    /// open.
+    /// Merges this head, its `parts` and the `old` log into one history. Open runs in `missing` count as lost.
     pub(super) fn into_history(
         mut self,
         parts: Vec<Part>,
@@ -231,7 +235,7 @@ impl Head {
         numbered.retain(|(_, entry)| entry.at_ms >= oldest_ms);
         numbered.sort_by_key(|(number, _)| *number);
         let entries: Vec<_> = numbered.into_iter().map(|(_, entry)| entry).collect();
-        // Release 0.3.0 drops that member when it stores the head.
+        // Rebuild `mended` from the entries, since release 0.3.0 drops that field when it stores the head.
         for entry in &entries {
             self.mended.add(entry);
         }

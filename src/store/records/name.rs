@@ -22,12 +22,12 @@ const PARTS: &str = "log2-parts";
 pub(super) const OLD_LOG: &str = "log";
 pub(super) const ONCE: &str = "once";
 pub(super) const SUPERSEDE: &str = "supersede";
-/// It sorts before the items, so it is read first.
+/// The leaf name of a log's head. It sorts before the items, so the head is read first.
 pub(super) const HEAD: &str = "head";
 pub(super) const ITEM: char = 'i';
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-');
 
-/// The name of a record below the store's root for records, or the start of such names.
+/// A record's name relative to the store's root for records, or a prefix of record names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RecordName {
     pub(crate) folder: String,
@@ -35,22 +35,22 @@ pub(crate) struct RecordName {
 }
 
 impl RecordName {
-    /// The name in `folder` for the key with this text, and the start of those for all keys that begin with it.
+    /// Returns the name of the record of `key` in `folder`. A prefix of keys gives a prefix of names.
     pub(super) fn of_key(folder: &str, key: &str) -> Self {
         Self { folder: folder.into(), leaf: escaped(key) }
     }
 
-    /// A record of a key's log; with an empty leaf, the start of all.
+    /// Returns the name of a record in a key's log. An empty `leaf` gives the prefix of the whole log.
     pub(super) fn in_log(key: &str, leaf: &str) -> Self {
         Self { folder: format!("{LOG}/{}", escaped(key)), leaf: leaf.into() }
     }
 
-    /// The same for the parts of its log.
+    /// Returns the name of a part that holds a key's older log entries. An empty `leaf` gives the prefix of all parts.
     pub(super) fn in_parts(key: &str, leaf: &str) -> Self {
         Self { folder: format!("{PARTS}/{}", escaped(key)), leaf: leaf.into() }
     }
 
-    /// The start of the names of a key's records of `--once`.
+    /// Returns the name prefix of a key's `--once` records.
     pub(super) fn once(key: &str) -> Self {
         Self { folder: ONCE.into(), leaf: escaped(key) + "." }
     }
@@ -64,7 +64,7 @@ impl RecordName {
         Self { folder: self.folder.clone(), leaf }
     }
 
-    /// Whether its folder is one key's own.
+    /// Whether the record is in a per-key subfolder, such as `log2/KEY`.
     pub(crate) fn is_nested(&self) -> bool {
         self.folder.contains('/')
     }
@@ -80,7 +80,7 @@ fn escaped(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string().replace('%', "_")
 }
 
-/// The key whose log has this leaf.
+/// Unescapes a leaf name into its key. Returns `None` if no key has this leaf name.
 pub(super) fn key_of(leaf: &str) -> Option<Key> {
     let leaf = leaf.strip_suffix('/').unwrap_or(leaf);
     let key = Key::parse(&decode(&leaf.replace('_', "%"))?).ok()?;

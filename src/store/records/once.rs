@@ -1,4 +1,4 @@
-//! The records of `--once`. A key's IDs are spread over [`PARTS`] records by their hash, so that each write stays small.
+//! The records of `--once`. A key's IDs are spread over [`PARTS`] records by hash, so that each write stays small.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ use crate::once::{self, JobRecord, KEPT_FOR, KEPT_RECORDS};
 use crate::store::{StoreResult, policy};
 
 const PARTS: usize = 16;
-/// Twice a part's share of the latest IDs, which is eight standard deviations above it.
+/// How many IDs each part keeps (125): twice its average share, which is eight standard deviations above the average.
 const KEPT_IN_PART: usize = 2 * KEPT_RECORDS / PARTS;
-/// So many of the largest parts fit in a transaction of Consul.
+/// Parts per write, limited by Consul's transaction size.
 const WRITTEN_TOGETHER: usize = 4;
 
 impl Content for Vec<JobRecord> {
@@ -44,6 +44,7 @@ pub(super) fn find(
     Ok(records.into_iter().find(|record| record.id == id))
 }
 
+/// Stores `offer` unless the ID's stored record takes precedence, and returns the record that stands.
 /// See [`Records::offer_once`](crate::store::Records::offer_once).
 pub(super) fn offer(
     store: &mut impl RecordStore,
@@ -71,7 +72,7 @@ pub(super) fn offer(
     }
 }
 
-/// Each part of `key` that exists, by its leaf.
+/// Reads the existing parts of a key's `--once` records, by leaf name.
 fn read_parts(
     store: &mut impl RecordStore,
     key: &Key,
@@ -86,12 +87,12 @@ fn read_parts(
     Ok(parts)
 }
 
-/// All records of `key`.
+/// Reads all `--once` records of `key`.
 pub(super) fn all(store: &mut impl RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
     Ok(read_parts(store, key, deadline)?.into_values().flat_map(|(_, records)| records).collect())
 }
 
-/// See [`Transfers::merge_once`](crate::store::transfer::Transfers::merge_once).
+/// Imports `--once` records. See [`Transfers::merge_once`](crate::store::transfer::Transfers::merge_once).
 pub(super) fn merge(
     store: &mut impl RecordStore,
     key: &Key,

@@ -1,4 +1,4 @@
-//! Reads records, and decodes them. One that cannot be decoded is an error, so that it is never overwritten.
+//! Reads and decodes records. An undecodable record is an error, so that it is never overwritten.
 
 use super::envelope::{self, Content};
 use super::name::HEAD;
@@ -7,15 +7,15 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::StoreResult;
 
-/// The bytes of memory that a record of a log usually takes on its way, with as much to spare.
+/// Twice the memory, in bytes, that reading and decoding one log record usually takes.
 pub(super) const PER_RECORD: usize = 8 << 10;
 
-/// The text under which the records of `key` are kept, whichever of its spellings it is.
+/// Returns the canonical spelling of `key`, under which its records are stored.
 pub(super) fn spelling(store: &impl RecordStore, key: &Key) -> String {
     store.canonical(key).as_ref().unwrap_or(key).to_string()
 }
 
-/// A record and its content, which is the default if it is absent.
+/// Reads a record and decodes its content. A missing record has the default content.
 pub(super) fn read<T: Content + Default>(
     store: &mut impl RecordStore,
     name: &RecordName,
@@ -35,12 +35,12 @@ pub(super) fn content<T: Content + Default>(
     content.map_err(|why| why.error(&store.name(), &store.record_path(name)))
 }
 
-/// Oldest first, behind a head if there is one.
+/// Sorts a log's records: the head first, and then from oldest to newest.
 pub(super) fn sort_by_age(records: &mut [(RecordName, Record)]) {
     records.sort_by_key(|(name, record)| (name.leaf != HEAD, record.created));
 }
 
-/// The `wanted` records among those that begin like `start`.
+/// Reads all records with the prefix `start` whose leaf is `wanted`.
 pub(super) fn read_all(
     store: &mut impl RecordStore,
     start: &RecordName,
@@ -50,8 +50,8 @@ pub(super) fn read_all(
     Ok(read_oldest(store, start, wanted, usize::MAX, deadline)?.0)
 }
 
-/// The `most` oldest of those records, behind a head if there is one, and how many were left out. Only a record tells its
-/// age, so all are read, a few at a time. Starts over if one is deleted meanwhile.
+/// Reads any head and the `most` oldest `wanted` records with the prefix `start`, and counts the records left out.
+/// A listing shows no ages, so all records are read, in batches. Starts over if a record is deleted meanwhile.
 pub(super) fn read_oldest(
     store: &mut impl RecordStore,
     start: &RecordName,

@@ -1,7 +1,7 @@
-//! A store with a log: when each entry is written, relative to the operation that it tells of.
+//! Adds a log to a store, and decides when each entry is written, relative to the operation that it describes.
 //!
-//! - A grant is written at once, but that to a run which has waited, or whose store is slow, only once its command has
-//!   begun, or with its end.
+//! - A grant is normally written at once. A run that has waited, or whose store is slow, writes it 0.1 s later, once
+//!   its command has begun, or with its end. If the run is killed before that, it is not logged.
 //! - The end of a holder is written before its release, so that nobody takes it for lost.
 //! - A revocation is written before it takes effect, since the claim's owner looks for it at once.
 //! - Now and then a claim compacts the log and sweeps the store, once its run holds nothing any more.
@@ -33,25 +33,26 @@ use crate::store::{
 };
 use crate::timing;
 
-/// How often the log may fail ahead of a claim's release, or of its wait. From then on the lock has all the time.
+/// How many failed log writes may delay a claim's release or its wait.
+/// After that, the lock no longer waits for the log.
 const MOST_DELAYS: u8 = 2;
-/// A shorter wait is not used for the log, since a request that it cut short would cost the connection.
+/// The shortest wait in which pending log entries are written. A write that timed out would close the connection.
 const SHORTEST_WAIT: Duration = Duration::from_millis(250);
-/// A grant is returned after this share of its ttl at the latest, logged or not. At a third it would be too old to use.
+/// Logging a grant may take at most the ttl divided by this. After a third of the ttl, a grant is too old to use.
 const GRANT_SHARE: u32 = 6;
-/// One claim in this many compacts and sweeps, chosen by its random id.
+/// One claim in this many, chosen by its random id, compacts its key's log and deletes expired records.
 const TIDY_EVERY: u128 = 32;
 
-/// What this process remembers of a claim.
+/// The logging state of one of this process's claims.
 struct ClaimLog {
     writer: LogWriter,
-    /// When it was first requested, and whether it had to wait.
+    /// When the claim was first requested.
     began: BootInstant,
     has_waited: bool,
     is_granted: bool,
-    /// Its end has been given to the writer.
+    /// Whether the claim's end has been queued for the log.
     is_ending: bool,
-    /// How many more writes may delay it.
+    /// How many more failed log writes may delay the claim.
     delays_left: u8,
 }
 
@@ -68,7 +69,8 @@ impl ClaimLog {
         self.writer.unlogged.grant = Some(OpenRun { grant: LogEntry { at_ms, ..grant }, until_ms: at_ms + left_ms });
     }
 
-    /// Gives the writer the claim's end, once. `gives_up`: the claim has held, and ends by its owner's will.
+    /// Queues the claim's end for the log, once.
+    /// `gives_up` means that the claim held the key and releases it voluntarily.
     fn end(&mut self, OpRequest { op, note, .. }: OpRequest<'_>, gives_up: bool, at_ms: u64) {
         if self.is_ending {
             return;
@@ -81,12 +83,12 @@ impl ClaimLog {
     }
 }
 
-/// A store that keeps its logs, and the records of `--once`, in records.
+/// Wraps a [`RecordStore`], and implements the log, `--once` and `--supersede` on top of its records.
 pub(crate) struct Recorded<S> {
     store: S,
     retention: Retention,
     claims: HashMap<(Key, ClaimId), ClaimLog>,
-    /// The superseding claims.
+    /// How far each `--supersede` claim has got in registering as the newest.
     arrivals: HashMap<ClaimId, Arrival>,
 }
 
@@ -106,7 +108,7 @@ impl<S: RecordStore> Recorded<S> {
         supersede::highest_build(&mut self.store, key, deadline).map(Vec::from_iter)
     }
 
-    /// Sends an acquire request, and ends it as gone if the claim is superseded. Its owner then releases it.
+    /// Sends an acquire request, and returns `Gone` if the claim is superseded. The claim's owner then releases it.
     fn contend(&mut self, request: OpRequest<'_>, acquire: &AcquireRequest, deadline: BootInstant) -> Outcome {
         let options = ClaimOptions::of(&acquire.record);
         if !options.supersede || self.store_supersedes() {
@@ -138,7 +140,7 @@ impl<S: RecordStore> Recorded<S> {
                 outcome.detail = Some(Detail::Superseded(successor));
                 Ok(OpResult::Ask(AcquireResult::Gone))
             }
-            // The caller takes these to mean that nothing was done.
+            // Release the claim, since the caller takes these errors to mean that nothing was stored.
             Err(error @ (StoreError::Refused(_) | StoreError::Config(_) | StoreError::ProcessLimit(_))) => {
                 let release = Op::Drop { id: acquire.id, ttl_ms: 0 };
                 let deadline = BootInstant::now() + timing::FINAL_RELEASE_TIMEOUT;
@@ -173,7 +175,8 @@ impl<S: RecordStore> Recorded<S> {
         })
     }
 
-    /// Best effort. Readers infer any other loss, but not its time.
+    /// Logs the expiries that the store has reported, as a best effort.
+    /// Readers infer other losses, but not their times.
     fn log_losses(&mut self, key: &Key, deadline: BootInstant) {
         let deadline = BootInstant::now() + deadline.left() / 2;
         for held in self.store.take_losses() {
@@ -187,16 +190,16 @@ impl<S: RecordStore> Recorded<S> {
         self.claims.values().any(|claim| claim.is_granted)
     }
 
-    /// Work after an operation has been answered may take until `latest`. Beside a claim that holds it keeps to the
-    /// operation's `deadline` too, since a renewal could be due.
-    fn patiently(&self, deadline: BootInstant, latest: BootInstant) -> BootInstant {
+    /// Returns the deadline for log work after an operation: `latest`, or the operation's `deadline` if that is earlier
+    /// and a claim holds, since a renewal could be due.
+    fn log_deadline(&self, deadline: BootInstant, latest: BootInstant) -> BootInstant {
         if self.is_holding() { deadline.min(latest) } else { latest }
     }
 
-    /// Logs a claim that is over, and tidies if that falls to it. Returns a warning.
+    /// Logs the end of a claim, and occasionally compacts the log and sweeps the store. Returns a warning, if any.
     fn conclude(&mut self, mut claim: ClaimLog, request: OpRequest<'_>, deadline: BootInstant) -> Option<String> {
         let OpRequest { key, op, note, intent, .. } = request;
-        let deadline = self.patiently(deadline, BootInstant::now() + timing::LONGEST_TRY);
+        let deadline = self.log_deadline(deadline, BootInstant::now() + timing::LONGEST_TRY);
         claim.writer.flush(&mut self.store, deadline);
         if let Some(error) = claim.writer.failure.as_ref().filter(|_| note.is_some_and(|note| note.reason.is_some())) {
             return Some(format!("the holder is not told the --reason, which needs the log: {error}"));
@@ -226,9 +229,9 @@ impl<S: RecordStore> Recorded<S> {
                 claim.grant(LogEntry { waited_ms, ..entry }, left_ms, now_ms);
                 if !(claim.has_waited || extended_wait::was_needed()) || !acquire.process {
                     let limit = timing::LONGEST_TRY.min(Duration::from_millis(acquire.ttl_ms) / GRANT_SHARE);
-                    let deadline = self.patiently(deadline, BootInstant::now() + limit);
+                    let deadline = self.log_deadline(deadline, BootInstant::now() + limit);
                     claim.writer.flush(&mut self.store, deadline);
-                    // A key may have only claims that never log their end.
+                    // Compact at a grant too, since a key's claims may never log their end.
                     if claim.writer.has_logged() && tidies(acquire.id) {
                         let _ = compact::compact(&mut self.store, key, deadline);
                     }
@@ -272,7 +275,7 @@ impl<S: RecordStore> Recorded<S> {
         let mut outcome = self.store.apply(request, deadline);
         extended_wait::end_unless_needed();
         self.log_losses(key, deadline);
-        // Otherwise only now, since the reply may be the first to show the store's time.
+        // Date the end of a claim that never held only now, since this reply may be the first with the store's time.
         claim.end(request, false, time::now_ms(&self.store));
         match &outcome.result {
             Ok(_) => outcome.warning = self.conclude(claim, request, deadline).or(outcome.warning),
@@ -328,7 +331,7 @@ impl<S: RecordStore> Locking for Recorded<S> {
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         let needed = SHORTEST_WAIT.max(self.store.connection().round_trip.unwrap_or_default() * 2);
         for claim in self.claims.values_mut().filter(|claim| !claim.is_ending && until.left() >= needed) {
-            // The log must leave the next renewal its time.
+            // Limit the log write, so that it leaves time for the next renewal.
             let deadline = until.min(BootInstant::now() + timing::LONGEST_TRY);
             extended_wait::ending_at(until + timing::LONGEST_TRY, || claim.flush_ahead(&mut self.store, deadline));
         }
@@ -360,7 +363,7 @@ impl<S: RecordStore> Locking for Recorded<S> {
 
     fn refresh_interval(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
         let rest = self.store.refresh_interval(position, next_expiry);
-        // Nothing wakes a waiter that was displaced.
+        // A `--supersede` waiter must refresh often, since nothing wakes it when it is displaced.
         if self.arrivals.is_empty() { rest } else { rest.min(timing::REFRESH) }
     }
 
@@ -389,7 +392,7 @@ impl<S: RecordStore> Records for Recorded<S> {
         once::offer(&mut self.store, key, offer, deadline)
     }
 
-    /// A login that may only lock has none to show.
+    /// Reads a key's `--once` records. Returns an empty list if the login may not read records.
     fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
         match once::all(&mut self.store, key, deadline) {
             Err(StoreError::Refused(_)) => Ok(Vec::new()),
@@ -441,7 +444,7 @@ impl<S: RecordStore> Backend for Recorded<S> {
 
     fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
         match self.read_obstacles(key, deadline) {
-            // A login that may only lock has no build to show.
+            // Report no build number if the login may not read records.
             Err(StoreError::Refused(_)) if !self.store_supersedes() => Ok(Vec::new()),
             obstacles => obstacles,
         }

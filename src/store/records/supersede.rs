@@ -1,7 +1,8 @@
 //! `--supersede` on stores whose servers cannot run the locking rule.
 //!
-//! One record names the newest superseding claim of a key, with a number and without. A claim reads it after each
-//! acquire request, and gives way to a newer one. No step relies on knowing whether an earlier write has landed.
+//! One record per key names the newest superseding claim with a build number, and the newest without. A claim reads
+//! that record after each acquire request, and yields to a newer claim. No step relies on knowing whether an earlier
+//! write was applied.
 
 use std::time::Duration;
 
@@ -19,21 +20,21 @@ use crate::store::transfer::is_higher;
 use crate::store::{Obstacle, StoreResult};
 use crate::timing;
 
-/// A claim and its record.
-type Named = (ClaimId, String);
+/// A claim's id and its metadata.
+type ClaimMetadata = (ClaimId, String);
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-struct Succession {
-    /// The claim that has entered last. A waiter of 0.2.0 gives way to any other than itself.
-    last: Option<Named>,
-    /// The last one with a number if that has none, and the reverse.
+struct SupersedeState {
+    /// The superseding claim that registered last. A waiter of 0.2.0 yields unless it is this claim.
+    last: Option<ClaimMetadata>,
+    /// The latest claim of the other kind: with a build number if `last` has no number, and the reverse.
     #[serde(skip_serializing_if = "Option::is_none")]
-    unlike: Option<Named>,
-    /// The record of the highest build that has held the key.
+    unlike: Option<ClaimMetadata>,
+    /// The claim metadata of the highest build that has held the key.
     highest: Option<String>,
 }
 
-impl Content for Succession {
+impl Content for SupersedeState {
     const VERSION: u32 = 1;
 }
 
@@ -41,8 +42,8 @@ fn is_like(record: &str, other: &str) -> bool {
     ClaimOptions::of(record).goes_by_arrival() == ClaimOptions::of(other).goes_by_arrival()
 }
 
-impl Succession {
-    fn last_like(&self, record: &str) -> Option<&Named> {
+impl SupersedeState {
+    fn last_like(&self, record: &str) -> Option<&ClaimMetadata> {
         self.last.iter().chain(&self.unlike).find(|(_, other)| is_like(record, other))
     }
 
@@ -56,19 +57,20 @@ impl Succession {
     }
 }
 
-/// The record of the claim to give way to, if any.
+/// The metadata of the newer claim to yield to, if any.
 pub(super) type Successor = StoreResult<Option<String>>;
 
-/// Lets `decide` name a successor or change the record, until no other writer has come in between.
+/// Reads a key's `--supersede` record, lets `decide` change it or name a successor, and stores it.
+/// Retries on a conflict.
 fn update<S: RecordStore>(
     store: &mut S,
     key: &Key,
     deadline: BootInstant,
-    mut decide: impl FnMut(&mut S, &mut Succession) -> Successor,
+    mut decide: impl FnMut(&mut S, &mut SupersedeState) -> Successor,
 ) -> Successor {
     let name = RecordName::of_key(SUPERSEDE, &spelling(store, key));
     loop {
-        let (stored, before): (_, Succession) = read(store, &name, deadline)?;
+        let (stored, before): (_, SupersedeState) = read(store, &name, deadline)?;
         let mut after = before.clone();
         let successor = decide(store, &mut after)?;
         if after == before {
@@ -83,19 +85,19 @@ fn update<S: RecordStore>(
     }
 }
 
-/// How far a claim without a number has come.
+/// How far a superseding claim without a build number has got in registering as the newest.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(super) enum Arrival {
     #[default]
     New,
-    /// It has found this one to be the last. Any other has come since, and so is newer.
+    /// Not yet registered. Holds the claim that was newest at the first read; any other claim seen later is newer.
     After(Option<ClaimId>),
     Entered,
 }
 
 impl Arrival {
-    /// Call it before the claim joins the queue, so that the two have the same order. One that does not wait
-    /// `may_enter` only once it holds.
+    /// Returns a newer claim to yield to, or else registers this claim if it `may_enter`. A waiter registers before it
+    /// joins the queue, so that both orders agree. A claim that does not wait registers only once it holds.
     pub(super) fn contend(
         &mut self,
         store: &mut impl RecordStore,
@@ -104,8 +106,8 @@ impl Arrival {
         may_enter: bool,
         deadline: BootInstant,
     ) -> Successor {
-        let newer = update(store, key, deadline, |_, succession| {
-            let (last, record) = succession.last_like(&request.record).cloned().unzip();
+        let newer = update(store, key, deadline, |_, state| {
+            let (last, record) = state.last_like(&request.record).cloned().unzip();
             if *self == Self::New {
                 *self = Self::After(last);
             }
@@ -113,7 +115,7 @@ impl Arrival {
                 return Ok(record.filter(|_| last != Some(request.id)));
             }
             if may_enter {
-                succession.enter(request);
+                state.enter(request);
             }
             Ok(None)
         })?;
@@ -124,7 +126,7 @@ impl Arrival {
     }
 }
 
-/// For a claim with a number, which waits or `is_granted` the key.
+/// Registers a claim with a build number, which waits or `is_granted` the key. Returns a higher build to yield to.
 pub(super) fn contend(
     store: &mut impl RecordStore,
     key: &Key,
@@ -133,41 +135,42 @@ pub(super) fn contend(
     deadline: BootInstant,
 ) -> Successor {
     let options = ClaimOptions::of(&request.record);
-    update(store, key, deadline, |store, succession| {
-        if let Some(higher) = succession.higher_than(options) {
+    update(store, key, deadline, |store, state| {
+        if let Some(higher) = state.higher_than(options) {
             return Ok(Some(higher));
         }
-        match succession.last_like(&request.record) {
+        match state.last_like(&request.record) {
             Some((_, record)) if ClaimOptions::of(record).build == options.build => {}
             Some((_, record)) if options.is_below(record) && !options.earlier_builds.count() => {}
             Some((id, record)) if options.is_below(record) && is_present(store, key, *id, deadline)? => {
                 return Ok(Some(record.clone()));
             }
-            _ => succession.enter(request),
+            _ => state.enter(request),
         }
         if is_granted && counts_at_grant(&request.record) {
-            succession.highest = Some(request.record.clone());
+            state.highest = Some(request.record.clone());
         }
         Ok(None)
     })
 }
 
-/// Makes the build with this `record` the highest, unless it has to give way.
+/// Stores the build in the claim metadata `record` as the highest, or returns the higher build to yield to.
 pub(super) fn announce(store: &mut impl RecordStore, key: &Key, record: &str, deadline: BootInstant) -> Successor {
-    update(store, key, deadline, |_, succession| {
-        let higher = succession.higher_than(ClaimOptions::of(record));
+    update(store, key, deadline, |_, state| {
+        let higher = state.higher_than(ClaimOptions::of(record));
         if higher.is_none() {
-            succession.highest = Some(record.into());
+            state.highest = Some(record.into());
         }
         Ok(higher)
     })
 }
 
+/// Imports a build if it is higher than the stored build.
 /// See [`Transfers::merge_build`](crate::store::transfer::Transfers::merge_build).
 pub(super) fn merge(store: &mut impl RecordStore, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()> {
-    let merged = update(store, key, deadline, |_, succession| {
-        if is_higher(record, succession.highest.as_deref()) {
-            succession.highest = Some(record.into());
+    let merged = update(store, key, deadline, |_, state| {
+        if is_higher(record, state.highest.as_deref()) {
+            state.highest = Some(record.into());
         }
         Ok(None)
     });
@@ -180,7 +183,7 @@ pub(super) fn highest_build(
     deadline: BootInstant,
 ) -> StoreResult<Option<Obstacle>> {
     let name = RecordName::of_key(SUPERSEDE, &spelling(store, key));
-    let (record, Succession { highest, .. }) = read(store, &name, deadline)?;
+    let (record, SupersedeState { highest, .. }) = read(store, &name, deadline)?;
     let now_ms = time::now_ms(store);
     let left = envelope::expires_ms(&record.value).map(|end| Duration::from_millis(end.saturating_sub(now_ms)));
     Ok(highest.map(|highest| Obstacle::Build(highest, left)))

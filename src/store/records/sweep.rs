@@ -1,6 +1,8 @@
-//! Deletes expired records. A lease would not do: etcd restarts it at each election, and the others have none so long.
+//! Deletes expired records of any key. Server-side leases cannot: etcd restarts them at each election, and the other
+//! stores have none that last long enough.
 //!
-//! Each sweep goes on where the last one has stopped, so it takes no longer in a store with many records.
+//! Each sweep resumes where the last sweep stopped, so it takes no longer in a store with many records.
+//! Together with compaction it usually takes milliseconds, and 5 seconds at most.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,12 +16,13 @@ use super::{Change, MOST_AT_ONCE, RecordName, RecordStore, compact};
 use crate::clock::BootInstant;
 use crate::store::{StoreError, StoreResult};
 
-/// How long a sweep may delay a run's exit, and the part of that which is kept for noting where it has stopped.
+/// How long a sweep may delay a run's exit. `LAST_REQUEST` of that time is reserved for saving the sweep's progress.
 const TIMEOUT: Duration = Duration::from_secs(3);
 const LAST_REQUEST: Duration = Duration::from_millis(500);
-/// It leaves a folder once it has found nothing to delete for this long.
-const PATIENCE: Duration = Duration::from_millis(100);
-/// Enough for a listing of 100,000 names, or for the largest records that one request reads.
+/// A sweep moves on to the next folder once it has found nothing to delete for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
+/// The free memory without which a sweep is skipped: enough to list 100,000 names, or read a batch
+/// of the largest records.
 const MEMORY: usize = 64 << 20;
 
 /// For each folder, the last leaf that was visited.
@@ -30,7 +33,8 @@ impl Content for Progress {
     const VERSION: u32 = 2;
 }
 
-/// Begins with a folder chosen by `random`, since one may take all the time. A later sweep gets the rest.
+/// Deletes expired records until the time runs out.
+/// `random` picks the first folder, since one folder may use all the time.
 pub(super) fn sweep(store: &mut impl RecordStore, random: usize) -> StoreResult<()> {
     envelope::check_memory(MEMORY)?;
     let deadline = BootInstant::now() + TIMEOUT;
@@ -61,17 +65,17 @@ impl<S: RecordStore> Sweep<'_, S> {
         let leaf = self.progress.0.get(folder).cloned().unwrap_or_default();
         let after = RecordName { folder: folder.into(), leaf };
         let (leaves, has_more) = self.store.list_after(&after, self.deadline)?;
-        let mut stop_at = BootInstant::now() + PATIENCE;
+        let mut stop_at = BootInstant::now() + IDLE_TIMEOUT;
         for chunk in leaves.chunks(if folder == LOG { 1 } else { MOST_AT_ONCE }) {
             if BootInstant::now() >= stop_at.min(self.deadline) {
                 return Ok(());
             }
-            // Noted first, so that records which make a request fail do not stop every sweep.
+            // Advance the progress first, so that records which make a request fail do not stop every sweep.
             self.progress.0.extend(chunk.last().map(|leaf| (folder.into(), leaf.clone())));
             let names: Vec<_> = chunk.iter().map(|leaf| after.sibling(leaf.clone())).collect();
             let has_deleted = if folder == LOG { self.log(&chunk[0])? } else { self.records(names)? };
             if has_deleted {
-                stop_at = BootInstant::now() + PATIENCE;
+                stop_at = BootInstant::now() + IDLE_TIMEOUT;
             }
         }
         if !has_more {
@@ -83,7 +87,7 @@ impl<S: RecordStore> Sweep<'_, S> {
     fn log(&mut self, leaf: &str) -> StoreResult<bool> {
         let Some(key) = name::key_of(leaf) else { return Ok(false) };
         match compact::sweep(self.store, &key, self.now, self.deadline) {
-            // What cannot be read is left alone.
+            // Skip a log that cannot be decoded.
             Err(StoreError::Config(_)) => Ok(false),
             swept => swept,
         }
@@ -98,7 +102,7 @@ impl<S: RecordStore> Sweep<'_, S> {
             if has_expired && !self.is_continued(&name)? {
                 deletions.push(Change::delete(name, record.version));
             }
-            // On a slow link, what has been found so far must still go.
+            // Stop early on a slow link, to leave time to commit the deletions found so far.
             if self.deadline.left() < LAST_REQUEST {
                 break;
             }
@@ -106,7 +110,7 @@ impl<S: RecordStore> Sweep<'_, S> {
         Ok(!deletions.is_empty() && self.store.commit(&deletions, self.deadline)?)
     }
 
-    /// Whether this is an old log whose counters are part of those of a key that is still in use.
+    /// Whether `name` is a version 1 log whose key also has a current log, so that its totals are still needed.
     fn is_continued(&mut self, name: &RecordName) -> StoreResult<bool> {
         let Some(key) = name::key_of(&name.leaf).filter(|_| name.folder == OLD_LOG) else { return Ok(false) };
         Ok(!self.store.list_records(&RecordName::in_log(key.as_str(), ""), self.deadline)?.is_empty())

@@ -1,4 +1,9 @@
 //! The time by which records expire. It is the server's, so that a host with a wrong clock deletes nothing.
+//!
+//! etcd's clock is the `Date` header of its replies; behind a proxy that removes it, nothing expires. ZooKeeper's is
+//! the leader's, as a write shows it, so read-only subcommands measure ages by their host's clock. Consul's is the
+//! agent's `Date` header. An agent may share a host's wrong clock, so a leap of more than a day is accepted only after
+//! a week in which no other agent has contradicted it.
 
 use std::time::Duration;
 
@@ -10,10 +15,10 @@ use crate::clock::{BootInstant, ms, wall_ms};
 use crate::store::StoreResult;
 
 const HOUR_MS: u64 = 3_600_000;
-/// A clock that is further ahead of the confirmed time is doubted.
+/// How far an agent's clock may be ahead of the confirmed time and still be accepted at once.
 const LONGEST_LEAP_MS: u64 = 24 * HOUR_MS;
-/// It is believed once no other has contradicted it for this long. The store was then only idle.
-const DOUBTED_FOR_MS: u64 = 7 * 24 * HOUR_MS;
+/// How long a larger leap of the clock must go uncontradicted before it is accepted as a sign that the store was idle.
+const LEAP_ACCEPTED_AFTER_MS: u64 = 7 * 24 * HOUR_MS;
 
 /// The store's time in milliseconds since 1970, for a log entry or a record of `--once`.
 pub(super) fn now_ms(store: &impl RecordStore) -> u64 {
@@ -23,13 +28,13 @@ pub(super) fn now_ms(store: &impl RecordStore) -> u64 {
 /// The range that the true time lies in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Now {
-    /// What has expired by then may be deleted.
+    /// The lower bound of the current time. Records that have expired by then may be deleted.
     pub(super) earliest_ms: u64,
     latest_ms: u64,
 }
 
 impl Now {
-    /// Call it after a request that was answered.
+    /// Estimates the current time from the store's clock. Call it after the store has replied to a request.
     pub(super) fn of(store: &mut impl RecordStore, deadline: BootInstant) -> StoreResult<Self> {
         let Some(server_ms) = store.clock().now_ms() else { return Ok(Self { earliest_ms: 0, latest_ms: wall_ms() }) };
         if !store.may_share_clock() {
@@ -45,17 +50,17 @@ impl Now {
         Ok(new.range(server_ms))
     }
 
-    /// When a record expires that is written now, in place of the `old` value. That is never sooner than before.
+    /// Returns the expiry time for a record that replaces the value `old` now. It is never earlier than the old expiry.
     pub(super) fn expiry(self, kept_for: Duration, old: &[u8]) -> Option<u64> {
         envelope::expires_ms(old).max(Some(self.latest_ms.saturating_add(ms(kept_for))))
     }
 }
 
-/// The latest time that agents have shown without a leap. Consul's servers show none.
+/// The latest trusted time, stored as a record. It comes from Consul's agents, since its servers reveal no clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Confirmed {
     at_ms: u64,
-    /// The first reading beyond a leap, if no other kind has followed.
+    /// The earliest clock reading after a suspicious leap. Any plausible reading clears it.
     doubted_ms: Option<u64>,
 }
 
@@ -67,13 +72,13 @@ impl Confirmed {
     fn after(self, reading_ms: u64) -> Self {
         let ahead_ms = reading_ms.saturating_sub(self.at_ms);
         let doubted_ms = self.doubted_ms.unwrap_or(reading_ms).min(reading_ms);
-        let stood_ms = (reading_ms - doubted_ms).checked_sub(DOUBTED_FOR_MS);
+        let stood_ms = (reading_ms - doubted_ms).checked_sub(LEAP_ACCEPTED_AFTER_MS);
         if ahead_ms < HOUR_MS {
             Self { doubted_ms: None, ..self }
         } else if ahead_ms <= LONGEST_LEAP_MS || stood_ms.is_some_and(|beyond_ms| beyond_ms <= LONGEST_LEAP_MS) {
             Self { at_ms: reading_ms, doubted_ms: None }
         } else if stood_ms.is_some() {
-            // Only that reading has stood the test: the present one may have leapt again.
+            // Accept only the reading that went uncontradicted for a week: the clock may have leapt again since.
             Self { at_ms: doubted_ms, doubted_ms: Some(reading_ms) }
         } else {
             Self { doubted_ms: Some(doubted_ms), ..self }
@@ -114,7 +119,7 @@ mod tests {
     }
 
     proptest! {
-        /// Each hour a right clock is read, and then one that is off by some days.
+        /// Each hour a correct clock is read, and then a clock that is off by some days.
         #[test]
         fn a_wrong_clock_beside_a_right_one_expires_nothing_early(offsets in vec(select(&[-730_i64, -2, 2, 401][..]), 1..400)) {
             let mut confirmed = Confirmed { at_ms: START_MS, doubted_ms: None };

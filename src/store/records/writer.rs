@@ -9,13 +9,13 @@ use crate::history::Retention;
 use crate::key::Key;
 use crate::store::{StoreError, StoreResult, policy};
 
-/// One claim's access to the log.
+/// Buffers one claim's log entries, and appends them to its key's log.
 pub(super) struct LogWriter {
     key: Key,
     pub(super) unlogged: Item,
     /// The item that was appended last.
     written: Option<RecordName>,
-    /// Why the last write failed. Only a transient failure is followed by another try.
+    /// Why the last write failed. A refusal or a configuration error is not retried.
     pub(super) failure: Option<StoreError>,
 }
 
@@ -24,31 +24,31 @@ impl LogWriter {
         Self { key: key.clone(), unlogged: Item::empty(retention.into()), written: None, failure: None }
     }
 
-    /// Whether there is something to write, and a chance to write it.
+    /// Whether entries are waiting to be written, and no write has failed permanently.
     pub(super) fn is_due(&self) -> bool {
         !self.unlogged.is_empty() && !matches!(self.failure, Some(StoreError::Refused(_) | StoreError::Config(_)))
     }
 
-    /// Whether something has been logged, and nothing is left.
+    /// Whether an item has been written, and no entries are still buffered.
     pub(super) fn has_logged(&self) -> bool {
         self.written.is_some() && self.unlogged.is_empty()
     }
 
-    /// Writes what is due. A failure leaves it for the next call.
+    /// Writes the buffered entries. After a failure they stay buffered for the next call.
     pub(super) fn flush(&mut self, store: &mut impl RecordStore, deadline: BootInstant) {
         if self.is_due() && !deadline.left().is_zero() {
             self.failure = self.append(store, deadline).err();
         }
     }
 
-    /// An item is named after its content, so a repeated write finds it there.
+    /// Stores the buffered entries as one item. Its name is a hash of its content, so a retry creates no duplicate.
     fn append(&mut self, store: &mut impl RecordStore, deadline: BootInstant) -> StoreResult<()> {
         let value = self.unlogged.encode();
         let hash = policy::fnv1a(value.iter().copied().map(u64::from));
         let name = RecordName::in_log(&spelling(store, &self.key), &format!("{ITEM}{:012x}", hash >> 16));
         let change = [Change::put(name.clone(), ABSENT, value)];
         loop {
-            // ZooKeeper may have removed the empty folder just now.
+            // If the write failed and the item is absent, retry: ZooKeeper may have just removed the empty folder.
             let is_stored = store.commit(&change, deadline)? || store.read_record(&name, deadline)?.version != ABSENT;
             if is_stored {
                 break;
@@ -59,7 +59,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Takes back the last item, unless it has been compacted. Best effort.
+    /// Deletes the item that was written last, unless it has been compacted. Best effort.
     pub(super) fn undo(&mut self, store: &mut impl RecordStore, deadline: BootInstant) {
         let Some(name) = self.written.take() else { return };
         let Ok(record) = store.read_record(&name, deadline) else { return };

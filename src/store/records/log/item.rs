@@ -14,7 +14,7 @@ const FORMAT: u32 = 2;
 #[derive(Clone, Serialize, Deserialize)]
 pub(in crate::store::records) struct OpenRun {
     pub(in crate::store::records) grant: LogEntry,
-    /// The latest end of its lease that the log knows of. Renewals are not logged.
+    /// The latest known end of the run's lease. Renewals are not logged.
     pub(in crate::store::records) until_ms: u64,
 }
 
@@ -30,12 +30,12 @@ impl OpenRun {
     }
 }
 
-/// A holder has given up its key.
+/// The part of a log item that says a holder has released its key.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(in crate::store::records) struct Release {
     pub(in crate::store::records) id: ClaimId,
     pub(in crate::store::records) at_ms: u64,
-    /// For how long it keeps the key beyond that.
+    /// How long the key stays held after the release, for `--hold-at-least`.
     pub(in crate::store::records) kept_ms: u64,
 }
 
@@ -52,7 +52,7 @@ impl From<Retention> for Bounds {
     }
 }
 
-/// What an item without bounds means. It is part of the format, whatever the options default to.
+/// The limits of an item that stores no bounds. They are part of the format, whatever the options default to.
 impl Default for Bounds {
     fn default() -> Self {
         Self { entries: 64, age_ms: 7 * 86_400_000 }
@@ -64,7 +64,7 @@ impl Bounds {
         Retention { entries: self.entries, age: Duration::from_millis(self.age_ms) }
     }
 
-    /// The most major entries, and the most minor ones.
+    /// Returns the maximum numbers of major and of minor log entries.
     pub(in crate::store::records) fn of_streams(self) -> [usize; 2] {
         [self.entries, self.entries.min(MOST_MINOR_ENTRIES)]
     }
@@ -96,18 +96,18 @@ impl Item {
         self.grant.is_none() && self.note.is_none() && self.release.is_none()
     }
 
-    /// The time of the last thing that it tells of.
+    /// Returns the time of the item's latest event.
     pub(super) fn at_ms(&self) -> u64 {
         let entries = self.grant.iter().map(|run| &run.grant).chain(&self.note);
         entries.map(|entry| entry.at_ms).chain(self.release.map(|release| release.at_ms)).max().unwrap_or(0)
     }
 
     pub(in crate::store::records) fn encode(&self) -> Vec<u8> {
-        // Only a map whose keys are not strings could fail.
+        // Serialisation cannot fail, since all map keys are strings.
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// `None` if the value is damaged, or in a later format.
+    /// Parses a stored item. Returns `None` if the value is damaged, or in a later format.
     pub(in crate::store::records) fn decode(value: &[u8]) -> Option<Self> {
         serde_json::from_slice(value).ok().filter(|item: &Self| item.rlock == FORMAT)
     }

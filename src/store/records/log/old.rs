@@ -11,7 +11,7 @@ use crate::store::records::envelope::Content;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(in crate::store::records) struct OldLog {
-    /// How long the last writer keeps entries.
+    /// The maximum age of entries, as configured by the last writer.
     age_ms: u64,
     totals: Totals,
     open: BTreeMap<ClaimId, OpenRun>,
@@ -23,8 +23,8 @@ impl Content for OldLog {
 }
 
 impl OldLog {
-    /// The run `id`, if it was open at `at_ms`. Release 0.2.0 does not see an end in the new log, and takes the run for
-    /// lost at its next grant.
+    /// Returns the run `id` if it was open at `at_ms`, even if it was logged as lost later.
+    /// Release 0.2.0 does not see a run's end in the new log, and so logs a loss at its next grant.
     pub(super) fn open_run(&self, id: ClaimId, at_ms: u64) -> Option<OpenRun> {
         self.open.get(&id).cloned().or_else(|| {
             let own = || self.entries.iter().filter(|entry| entry.id == Some(id));
@@ -33,7 +33,7 @@ impl OldLog {
         })
     }
 
-    /// Takes back the losses of the runs that have `ended` in the new log.
+    /// Removes the losses that were wrongly logged for runs that have `ended` in the new log.
     pub(super) fn retract_losses(&mut self, ended: &BTreeSet<ClaimId>) {
         let is_wrong = |entry: &mut LogEntry| {
             entry.event == LogEvent::Lost && entry.result.is_some() && entry.id.is_some_and(|id| ended.contains(&id))
@@ -47,7 +47,7 @@ impl OldLog {
         self.open.keys().copied()
     }
 
-    /// How release 0.2.0 has ended a claim that began in the new log, if it has.
+    /// Returns the result of a claim that began in the new log, if release 0.2.0 has logged its end in this log.
     pub(super) fn result_of(&self, id: ClaimId) -> Option<RunResult> {
         if self.entries.iter().any(|entry| entry.id == Some(id) && entry.event == LogEvent::Condemned) {
             return Some(RunResult::ForceReleased);
@@ -55,7 +55,7 @@ impl OldLog {
         self.totals.has_finished(id).then_some(RunResult::Released)
     }
 
-    /// Counts those of these runs as lost that are open.
+    /// Counts each open run among `ids` as lost.
     pub(super) fn close<'a>(&mut self, ids: impl Iterator<Item = &'a ClaimId>, now_ms: u64) {
         let runs = ids.filter_map(|id| self.open.remove(id));
         let mut losses: Vec<_> = runs.map(|run| run.loss(run.until_ms.min(now_ms))).collect();
@@ -67,7 +67,8 @@ impl OldLog {
         self.totals.last_failure_ms().is_some()
     }
 
-    /// Without the failures that the new log has `mended`.
+    /// Converts this log into a history, without expired entries and without the failures that the
+    /// new log has resolved.
     pub(super) fn into_history(mut self, mended: Mended, now_ms: u64) -> History {
         mended.apply_to(&mut self.totals);
         let oldest_ms = now_ms.saturating_sub(self.age_ms);

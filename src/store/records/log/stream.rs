@@ -1,4 +1,4 @@
-//! The entries of one kind. The latest are in the head, and the others in parts that are written once.
+//! A log's major or minor entries. The latest are in the head, and older entries in immutable records called parts.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use crate::store::records::envelope::Content;
 /// How many entries a part has.
 const PART: usize = 32;
 
-/// Entries with their numbers, which order them among those of the other stream.
+/// A batch of log entries, each with a sequence number that orders it across both streams.
 #[derive(Default, Serialize, Deserialize)]
 pub(in crate::store::records) struct Part(pub(super) Vec<(u64, LogEntry)>);
 
@@ -18,7 +18,7 @@ impl Content for Part {
 
 #[derive(Default, Serialize, Deserialize)]
 pub(in crate::store::records) struct Stream {
-    /// The numbers of its oldest part, and of the next one.
+    /// The number of the stream's oldest stored part. The parts are numbered `first..next`.
     first: u32,
     next: u32,
     recent: Part,
@@ -57,7 +57,8 @@ impl Stream {
         (self.first < self.next).then(|| leaf(index, self.first))
     }
 
-    /// Gives up the `oldest` part, unless it has one of the `most` entries that is from `oldest_ms` or later.
+    /// Drops the `oldest` part if all its entries are beyond the newest `most` or older than `oldest_ms`.
+    /// Returns whether it did.
     pub(in crate::store::records) fn drop_oldest(&mut self, oldest: &Part, most: usize, oldest_ms: u64) -> bool {
         let is_spare = self.first < self.first_of(most) || oldest.0.iter().all(|(_, entry)| entry.at_ms < oldest_ms);
         self.first += u32::from(is_spare);
@@ -67,7 +68,7 @@ impl Stream {
     /// Takes a full part out of the head, and returns it with its name.
     pub(in crate::store::records) fn seal(&mut self, index: usize, most: usize) -> Option<(String, Part)> {
         let entries = &mut self.recent.0;
-        // With parts before them, this would leave a gap.
+        // Trim the head's entries only if no parts are stored, since trimming would otherwise leave a gap.
         if self.first == self.next {
             entries.drain(..entries.len().saturating_sub(most));
         }

@@ -40,7 +40,7 @@ fn head_of(items: &[Item], old: &OldLog) -> Head {
     head
 }
 
-/// The runs of a key that nobody holds.
+/// Counts the logged runs by result, assuming that nobody holds the key.
 fn runs(head: Head, old: OldLog) -> BTreeMap<RunResult, u64> {
     let missing: Vec<_> = head.open_runs(&old).collect();
     head.into_history(Vec::new(), old, &missing, 99).totals.runs
@@ -104,7 +104,7 @@ fn a_loss_in_the_old_log_is_taken_back_if_the_run_had_ended_in_the_new_one() {
     }
 }
 
-/// The end of an `acquire` at the time `claim`.
+/// Returns the log entry that ends an `acquire`. `claim` is both its id and its time.
 fn acquire(claim: u64, limit: Limit, result: RunResult) -> LogEntry {
     let record = Owner { pid: Some(1), cmd: Some(ACQUIRE.into()), ..Owner::default() }.to_members();
     let cause = (result == RunResult::Busy).then_some(Cause::TimedOut);
@@ -154,7 +154,7 @@ fn a_failure_in_the_old_log_ends_as_it_would_in_one_log() {
 proptest! {
     #![proptest_config(crate::testing::scaled_cases(256))]
 
-    /// Each run says whether it dies, and how often each of its items is repeated after a lost reply.
+    /// Each element of `runs` says whether the run dies, and how often its items are appended, as after a lost reply.
     #[test]
     fn each_run_counts_once_and_parts_lose_no_entry(runs in vec((any::<bool>(), 1..3_usize), 1..60)) {
         let old = &OldLog::default();
