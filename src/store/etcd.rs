@@ -1,8 +1,8 @@
-//! etcd, through its JSON gateway, in the layout of `etcdctl lock`.
+//! The etcd store, which uses the JSON gateway and the key layout of `etcdctl lock`.
 //!
-//! A claim is a ticket: a key under `KEY/` with a lease. The revisions that created the tickets are their order. The
-//! server decides nothing: each client reads the list and works out whether it holds. Every write is conditional on
-//! what was read, so that a late one changes nothing.
+//! A claim is stored as a *ticket*: a key under `KEY/` with a lease. Tickets are ordered by their creation revision.
+//! The server decides nothing: each client reads the list and works out whether it holds. Every write is conditional on
+//! what was read, so that a delayed write changes nothing.
 
 mod bulk;
 mod client;
@@ -39,24 +39,25 @@ use crate::timing;
 
 const SCHEME_AND_PORT: (&str, u16) = ("etcd", 2379);
 
-/// What this process remembers of a claim. It saves requests; any process can renew or release a claim without it.
+/// Cached state of a claim. It only saves requests: any process can renew or release a claim without it.
 #[derive(Default)]
 struct ClaimState {
-    /// The claim's ticket as last seen, and an instant after which its lease was renewed.
+    /// The claim's ticket as last seen, and an instant no later than the last renewal of its lease.
     seen: Option<(Ticket, BootInstant)>,
-    /// This process made the claim, and its command runs under it.
+    /// Whether this process created the claim, and runs its command under it.
     is_owner: bool,
-    /// A request went unanswered, and may still arrive.
+    /// Whether a request got no reply, and so may still reach the server.
     has_unanswered_request: bool,
-    /// The lease named after the claim was requested. It is never granted again: a late revocation could end it.
+    /// Whether the lease ID derived from the claim has been requested.
+    /// That ID is never requested twice, since a delayed revocation could end the new lease.
     has_leased: bool,
-    /// The last revision at which it is known to have held.
+    /// The last revision at which the claim is known to have held the key.
     held_at: i64,
-    /// The value of its tombstone, whichever operation writes that.
+    /// Overrides the value of the claim's tombstone, whichever operation writes it.
     tombstone_value: Option<&'static [u8]>,
-    /// The names of its possible tombstones that this user may not read.
+    /// The claim's tombstone names that this user has been refused permission to read.
     hidden_tombstones: Vec<Vec<u8>>,
-    /// The entry right behind it, as last seen.
+    /// The entry directly behind this claim in the queue, as last seen.
     successor: Option<api::KeyValue>,
     gap: Option<Gap>,
     watcher: Watcher,
@@ -64,17 +65,17 @@ struct ClaimState {
 
 struct Etcd {
     client: Client,
-    /// By the name of the claim's ticket.
+    /// The cached state of each claim, by the name of its ticket.
     claims: HashMap<Vec<u8>, ClaimState>,
-    /// See [`ConnectionState::ttl`].
+    /// The lease length that the server actually granted. See [`ConnectionState::ttl`].
     ttl: Option<Duration>,
-    /// See [`OpRequest::is_provisional`].
+    /// Whether the current request has a short ttl that is extended later. See [`OpRequest::is_provisional`].
     is_provisional: bool,
-    /// The length of the last waiter's lease.
+    /// The ttl of the most recent waiter's lease, which limits its poll interval.
     waiter_ttl: Duration,
     /// How long the last operation took, if it was an acquire that failed.
     failed_after: Duration,
-    /// The same for an acquire that was queued, which takes up to six requests.
+    /// How long the last operation took, if it was an acquire that was queued. That takes up to six requests.
     queued_after: Duration,
     /// The leases of released claims that are yet to be revoked.
     unrevoked_leases: Vec<i64>,
@@ -120,8 +121,8 @@ impl Locking for Etcd {
     }
 
     fn connection(&self) -> ConnectionState {
-        // A retry gets 8 round trips, so this doubles its time. Otherwise waiters that give up on a long list too soon
-        // would keep a busy server from ever catching up.
+        // Inflate the round trip after a failure: a retry is allowed 8 round trips, so it gets twice the time.
+        // Otherwise waiters that time out on a long list would keep a busy server from ever catching up.
         let round_trip =
             self.client.round_trip().map(|measured| measured.max(self.failed_after / 4).max(self.queued_after));
         let is_up = self.client.http.is_up();

@@ -15,10 +15,10 @@ use crate::store::records::{Leaves, MOST_TOGETHER, RecordName, RecordStore as _}
 
 /// A server's default for `--max-txn-ops`.
 const MOST_OPS: usize = 128;
-/// A key with more entries is read alone.
+/// The most entries per key in a bulk read. A key with more is read separately.
 const MOST_ENTRIES: usize = 64;
 
-/// A response for each of `ranges`; `None` for one that exceeds its limit.
+/// Reads `ranges` in transactions. The result is `None` for a range that has more keys than its limit.
 fn read(client: &mut Client, ranges: &[Value], deadline: BootInstant) -> StoreResult<BulkValues<RangeResponse>> {
     let mut all = Vec::new();
     for ranges in ranges.chunks(MOST_OPS) {
@@ -30,7 +30,8 @@ fn read(client: &mut Client, ranges: &[Value], deadline: BootInstant) -> StoreRe
 }
 
 impl Etcd {
-    /// As [`Self::read_listing`], this reads the names first. A key that also has an application's data is read alone.
+    /// Reads the claims of many keys, names first, like [`Self::read_listing`].
+    /// Yields `None` for a key that also has an application's data.
     pub(super) fn listings(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Listing>> {
         let names = |key| api::with(layout::tickets(key), [("keys_only", true.into()), ("limit", MOST_ENTRIES.into())]);
         let names = read(&mut self.client, &keys.iter().map(names).collect::<Vec<_>>(), deadline)?;
@@ -48,7 +49,7 @@ impl Etcd {
         Ok(keys.iter().zip(ranges).map(listing).collect())
     }
 
-    pub(super) fn records_like(
+    pub(super) fn records_by_prefix(
         &mut self,
         starts: &[RecordName],
         deadline: BootInstant,

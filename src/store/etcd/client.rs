@@ -19,17 +19,17 @@ use crate::store::endpoints::Endpoints;
 use crate::store::{Options, StoreResult, policy};
 use crate::text::shown;
 
-/// Makes a member without a leader refuse requests and end watches, rather than stay silent.
+/// A header that makes a member without a leader refuse requests and end watches, instead of staying silent.
 const REQUIRE_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
-/// How servers say that an auth token is missing or has expired. Their codes for that differ between versions.
+/// The error messages for a missing or expired auth token. The error codes differ between etcd's versions.
 const NO_TOKEN: [&str; 3] = ["invalid auth token", "user name is empty", "revision of auth store is old"];
-/// How the gateway says that its own connection to etcd has failed. That depends on its version, and on timing.
+/// The gateway's messages for a failure of its own connection to etcd. They vary with its version, and with timing.
 const NO_BACKEND: [&str; 4] = ["connection error", "connection closed", "write tcp", "remote error: tls"];
 /// How much of a server's message is shown, in characters.
 const LONGEST_MESSAGE: usize = 200;
-/// Names in one page: about 200 KiB of JSON.
+/// How many key names one page of a listing has: about 200 KiB of JSON.
 pub(super) const PAGE: u64 = 1000;
-/// The way out of a NOSPACE alarm.
+/// The advice for clearing a NOSPACE alarm.
 pub(super) const MAKE_SPACE: &str = "run etcdctl compact, etcdctl defrag and etcdctl alarm disarm";
 
 /// An error reply.
@@ -48,11 +48,12 @@ impl Rejection {
     }
 }
 
-/// The result in a response. Only etcd's header tells an empty result from an answer that is not etcd's.
+/// Extracts the result or the error from a response.
+/// A result must have etcd's `header`, which distinguishes an empty result from another server's reply.
 fn result_of(method: &str, HttpResponse { status, body, .. }: &HttpResponse) -> Result<Value, Rejection> {
     let mut json: Value = serde_json::from_slice(body).unwrap_or_default();
     let json = json.get_mut("result").map(Value::take).unwrap_or(json);
-    // Version 3.4 leaves it out of the list of alarms.
+    // etcd 3.4 omits the header from the list of alarms.
     if *status == 200 && (json["header"].is_object() || method == "maintenance/alarm" && json.is_object()) {
         return Ok(json);
     }
@@ -67,14 +68,14 @@ pub(super) struct Client {
     pub(super) cancel: Cancel,
     options: Options,
     password: PasswordSource,
-    /// `v3`, or `v3beta` for etcd 3.3.
+    /// The API version in request paths: `v3`, or `v3beta` for etcd 3.3.
     version: &'static str,
-    /// `None` if a login is due; empty if none is needed.
+    /// The token from the last login. `None` if a login is due, and empty if no login is needed.
     auth_token: Option<String>,
     /// How long the last login took. Hashing the password makes it the slowest request by far.
     login_time: Option<Duration>,
     has_answered: bool,
-    /// The requests are about records, which need a permission of their own.
+    /// Whether the current request accesses records, so that a refusal names the separate permission they need.
     pub(super) is_for_records: bool,
 }
 
@@ -98,14 +99,14 @@ impl Client {
         }
     }
 
-    /// A client of one member.
+    /// Returns a client that talks only to the member `host`.
     pub(super) fn only(&self, host: (String, u16)) -> Self {
         let mut endpoints = self.endpoints.clone();
         endpoints.hosts = vec![host];
         Self::new(endpoints, &self.options, &self.cancel)
     }
 
-    /// It reads `range`, first from the next member.
+    /// Returns a scout, which probes the cluster by reading `range`, starting at the next member.
     pub(super) fn scout(&self, range: Value) -> Scout {
         let endpoints = self.endpoints.clone();
         let options = self.options.clone();
@@ -120,7 +121,7 @@ impl Client {
         policy::scout(open, move |client, deadline| client.range(&range, deadline).map(drop))
     }
 
-    /// How long the next request should take.
+    /// Estimates how long the next request will take, allowing for a login if one is due.
     pub(super) fn round_trip(&self) -> Option<Duration> {
         let login_time = if self.auth_token.is_none() { self.login_time } else { None };
         self.http.round_trip().max(login_time)
@@ -170,13 +171,14 @@ impl Client {
         }
     }
 
-    /// Restarts a lease. Returns false if it has ended, or the member has that from a deposed leader.
+    /// Restarts a lease. Returns false if the lease has ended, or if a deposed leader claims that it has.
     pub(super) fn keep_alive(&mut self, id: i64, deadline: BootInstant) -> StoreResult<bool> {
         Ok(self.call::<LeaseResponse>("lease/keepalive", &json!({"ID": id.to_string()}), deadline)?.ttl > 0)
     }
 
-    /// The milliseconds that a lease has left. etcd reports whole seconds only; within that second, the value nearest
-    /// to where a renewal is due neither overstates a punctual holder's lease nor makes it look late.
+    /// Returns the milliseconds that a lease has left. etcd reports whole seconds, so this picks the value in that
+    /// second nearest to when a renewal is due. That neither overstates a punctual holder's lease nor makes it look
+    /// late.
     pub(super) fn time_to_live(&mut self, id: i64, deadline: BootInstant) -> StoreResult<u64> {
         let lease: LeaseResponse = self.call("kv/lease/timetolive", &json!({"ID": id.to_string()}), deadline)?;
         let due_ms = lease_ms(lease.granted_ttl) / 3 * 2;
@@ -215,7 +217,7 @@ impl Client {
         T::deserialize(result).map_err(|_| Indeterminate(format!("{} sent a malformed reply", self.endpoints)))
     }
 
-    /// Logs in first if that is due, and once more if the auth token has expired.
+    /// Sends a request, logging in first if needed. Logs in again and retries once if the auth token has expired.
     fn send(&mut self, method: &str, request: &Value, deadline: BootInstant) -> StoreResult<Result<Value, Rejection>> {
         if self.auth_token.is_some() {
             match self.exchange(method, request, deadline)? {
@@ -229,7 +231,7 @@ impl Client {
 
     fn log_in(&mut self, deadline: BootInstant) -> StoreResult<String> {
         let password = self.password.read(self.has_answered, deadline)?;
-        // Whether it works without a login is for the server to say.
+        // Without both a user and a password, skip the login and let the server decide whether it needs one.
         let Some((user, password)) = self.endpoints.user.clone().zip(password) else { return Ok(String::new()) };
         let result = self.exchange("auth/authenticate", &json!({"name": user, "password": password}), deadline)?;
         self.login_time = self.http.round_trip();
@@ -289,7 +291,8 @@ impl Client {
         self.classify(rejection, detail.trim_end())
     }
 
-    /// Moves on to the next member if that may do better. `detail` is what may be shown of the reply.
+    /// Converts an error reply into a `StoreError`, and switches to the next member if that may help.
+    /// `detail` is the part of the reply that is safe to print.
     fn classify(&mut self, rejection: &Rejection, detail: &str) -> StoreError {
         let name = &self.endpoints;
         let mentions = |phrase| rejection.message.contains(phrase);
@@ -333,7 +336,7 @@ impl Client {
                 ))
             }
             status => {
-                // Some versions answer an expired auth token with nothing at all.
+                // Log in again after an empty reply, which is how some versions answer an expired auth token.
                 if status == 200 && rejection.message.is_empty() {
                     self.auth_token = None;
                 }

@@ -14,24 +14,24 @@ use crate::net::url::parse_host;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, trial};
 use crate::store::{StoreError, StoreResult};
 
-/// A server that has kept this many revisions is no longer compacted, even if it once was.
+/// With this many uncompacted revisions, `doctor` concludes that compaction has stopped.
 const MANY_REVISIONS: i64 = 1_000_000;
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-/// Where a member says that clients reach it.
+/// Returns the host and port of a member's first advertised client URL.
 fn advertised(member: &Value) -> Option<(String, u16)> {
     let (scheme, port) = SCHEME_AND_PORT;
     parse_host(member["clientURLs"][0].as_str()?.split_once("://")?.1, scheme, port).ok()
 }
 
-/// Queries one member. It refuses to answer if it has no leader.
+/// Reads one member's identity and status. Fails if the member has no leader.
 fn query_member(member: &mut Client, request_timeout: Duration) -> StoreResult<(ResponseHeader, ServerReport)> {
     let list: Value = member.call("cluster/member/list", &json!({}), BootInstant::now() + request_timeout)?;
     let header = ResponseHeader::deserialize(&list["header"]).unwrap_or_default();
-    // Newer versions show the status to root alone.
+    // Ignore a failure here: newer etcd versions show the status only to root.
     let status: Value =
         member.call("maintenance/status", &json!({}), BootInstant::now() + request_timeout).unwrap_or_default();
     let role = as_number(&status["leader"]).map(|id: u64| if id == header.member_id { "leader" } else { "follower" });
@@ -75,14 +75,15 @@ impl Etcd {
         }
         report.findings.extend(self.check_lock(request, request_timeout)?);
         match self.check_compaction(request, BootInstant::now() + request_timeout) {
-            // That has been reported with the lock.
+            // `check_lock` has already reported missing permissions.
             Err(StoreError::Refused(_)) => {}
             finding => report.findings.extend(finding?),
         }
         Ok(report)
     }
 
-    /// etcd does not show its settings, but a revision that can be read has not been compacted.
+    /// Notes a server that is not compacted.
+    /// etcd hides its settings, so this tests whether an old revision is readable.
     fn check_compaction(&mut self, request: &DoctorRequest, deadline: BootInstant) -> StoreResult<Option<Finding>> {
         let name = format!("{}/", request.key.as_ref().unwrap_or(&request.scratch));
         let present = self.client.range(&api::single(name.as_bytes()), deadline)?.header.revision;
@@ -141,11 +142,11 @@ impl Etcd {
         report
     }
 
-    /// Takes and releases a scratch key, which is below the user's so that the same permissions apply.
+    /// Acquires and releases a scratch key. It lies below the user's key, so that the same permissions apply.
     fn check_lock(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<Option<Finding>> {
         let below = request.key.as_ref().and_then(|key| Key::parse(&format!("{key}/{}", request.scratch)).ok());
         let request = DoctorRequest { scratch: below.unwrap_or_else(|| request.scratch.clone()), ..request.clone() };
-        // As a run, it leaves no tombstone for `etcdctl lock` to wait for.
+        // Make the trial claim like a run's, so that it leaves no tombstone for `etcdctl lock` to wait for.
         match trial(self, &request, true, request_timeout) {
             Err(StoreError::Refused(refusal)) if self.client.endpoints.user.is_some() => {
                 let what = match &request.key {

@@ -11,13 +11,16 @@ use crate::key::Key;
 use crate::store::{ClaimOutcome, StoreError, StoreResult};
 use crate::timing;
 
-/// How far a late release looks back. The server loads these revisions of all keys at once: 50 MB at 5 kB each.
+/// How many revisions a late release searches for other clients' grants.
+/// The server loads them for all keys at once: 50 MB at 5 kB each.
 const MOST_REVISIONS: i64 = 10_000;
 
 impl Etcd {
-    /// Whether a claim that is being restored with this new ticket has met a rival. True also if history cannot tell.
+    /// Whether a conflicting claim existed between a claim's expiry and its restoration as `ticket`.
+    /// Also true if that history has been compacted.
     pub(super) fn may_be_overtaken(&mut self, key: &Key, ticket: &Ticket, deadline: BootInstant) -> StoreResult<bool> {
-        // A compaction at the start revision would hide a deletion there, so start at one where the claim still held.
+        // Start at a revision where the claim still held, since a compaction at the start revision
+        // hides a deletion there.
         let start = self.claim_state(key, ticket.claim.id).held_at.max(ticket.claim.token.cast_signed());
         let Ok(events) = self.replay(key, start..ticket.created, deadline)? else { return Ok(true) };
         let since = events.iter().skip_while(|event| event.kv.key != ticket.name || event.kv.create_revision != 0);
@@ -26,7 +29,7 @@ impl Etcd {
         Ok(limits.any(|limit| limit.stricter(ticket.claim.limit).is_exclusive()))
     }
 
-    /// See [`Records::trace`](crate::store::Records::trace).
+    /// Finds out how a past claim ended. See [`Records::trace`](crate::store::Records::trace).
     pub(super) fn outcome(
         &mut self,
         key: &Key,
@@ -35,7 +38,7 @@ impl Etcd {
         deadline: BootInstant,
     ) -> StoreResult<Option<ClaimOutcome>> {
         match self.replay_outcome(key, id, grant, deadline) {
-            // A full database takes no marker, and waiting would not help.
+            // Give up on tracing if the database is full: it refuses the sentinel write, and waiting would not help.
             Err(StoreError::Unavailable(_)) => Ok(grant.map(|_| ClaimOutcome::Untraced)),
             verdict => verdict,
         }
@@ -51,7 +54,7 @@ impl Etcd {
         if self.was_released(key, id, 0, deadline)? {
             return Ok(Some(ClaimOutcome::Released));
         }
-        let end = self.write_marker(key, deadline)?;
+        let end = self.write_sentinel(key, deadline)?;
         let mut start = grant.map_or(1, |(_, token)| token.cast_signed()).max(end - MOST_REVISIONS).min(end);
         let events = loop {
             match self.replay(key, start..end, deadline)? {
@@ -66,7 +69,7 @@ impl Etcd {
         let mut expired_at = None;
         let mut was_overtaken = false;
         let changes = events.into_iter().map(|event| event.kv).filter(|kv| kv.mod_revision > start);
-        // An empty change at revision 0 has the first list judged too.
+        // Begin with a dummy change at revision 0, so that the initial list is checked too.
         for kv in [api::KeyValue::default()].into_iter().chain(changes) {
             let revision = kv.mod_revision;
             let is_deleted = kv.create_revision == 0;
@@ -77,7 +80,7 @@ impl Etcd {
             }
             let limits = || list.iter().map(|(_, limit)| *limit);
             if let Some((_, own)) = list.iter().find(|(kv, _)| kv.key == name) {
-                // While it waited, it may have started over.
+                // The claim is present, so forget any earlier expiry: a waiter may have expired and queued again.
                 limit = Some(*own);
                 expired_at = None;
                 was_overtaken = false;
@@ -88,10 +91,11 @@ impl Etcd {
         }
         let Some(revision) = expired_at else { return Ok(None) };
         if revision == 0 && !was_overtaken {
-            // It had ended before the oldest revision.
+            // The claim ended before the oldest revision that was replayed.
             return Ok(Some(ClaimOutcome::Untraced));
         }
-        // A release leaves its tombstone before it deletes the ticket.
+        // A release writes its tombstone before it deletes the ticket, so the tombstone exists at
+        // the deletion's revision.
         let was_released = self.was_released(key, id, revision, deadline)?;
         Ok(Some(if was_released { ClaimOutcome::Released } else { ClaimOutcome::Expired { was_overtaken } }))
     }
@@ -100,15 +104,17 @@ impl Etcd {
         Ok(self.read_tombstone(key, id, revision, deadline)?.is_some_and(|value| value == layout::RELEASED))
     }
 
-    /// A watch does not say when it has caught up, so this causes an event under the key and returns its revision.
-    fn write_marker(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<i64> {
+    /// Writes a short-lived sentinel under `key`, and returns its revision.
+    /// A watch does not report when it has caught up, so a replay stops at this event.
+    fn write_sentinel(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<i64> {
         let lease = self.client.grant_lease(0, ms(timing::LEAST_TTL), deadline)?.id;
-        let mark = api::put(format!("{}/:rlock1:now", key.as_str()).as_bytes(), &[], lease);
-        let revision = self.client.txn(&api::txn(&[], &[mark], &[]), deadline)?.header.revision;
+        let sentinel = api::put(format!("{}/:rlock1:now", key.as_str()).as_bytes(), &[], lease);
+        let revision = self.client.txn(&api::txn(&[], &[sentinel], &[]), deadline)?.header.revision;
         self.client.revoke_lease(lease, deadline).map(|()| revision)
     }
 
-    /// The key's events at these revisions, at whose end there must be another; or how far history has been compacted.
+    /// Returns the key's events in `revisions`, or `Err` with the compaction revision if they are gone.
+    /// There must be an event at or after `revisions.end`, which ends the replay.
     fn replay(
         &mut self,
         key: &Key,

@@ -12,7 +12,7 @@ use crate::key::Key;
 use crate::store::{Foreign, Found, KeyStatus, StoreResult, Visit, bulk, glob};
 use crate::text::shown;
 
-/// For how many holders the remaining lease is read, at one request each. The others are shown with their whole ttl.
+/// The most holders whose remaining lease is read, at one request each. Further holders are shown with their full ttl.
 const MOST_TIMED: usize = 16;
 /// How much of a name is shown, in characters.
 const LONGEST_NAME: usize = 200;
@@ -79,14 +79,14 @@ impl Etcd {
         Ok(Foreign { kind, what: describe_foreign(kv), value: kv.value.clone(), left, seen })
     }
 
-    /// Reads the names that begin like `pattern`, and values only where a name looks like a claim.
+    /// Finds the keys in use that match `pattern`. Scans names by prefix, and reads values only for possible claims.
     pub(super) fn find_keys(
         &mut self,
         pattern: Option<&str>,
         request_timeout: Duration,
         on_event: Visit<'_>,
     ) -> StoreResult<()> {
-        // A role on `KEY/` alone may not read the names that begin with `KEY`.
+        // For a literal pattern, scan only `KEY/`: a role limited to that prefix may not scan the wider prefix `KEY`.
         let literal = pattern.and_then(glob::literal).map_or(glob::literal_prefix(pattern).into(), |key| key + "/");
         let mut request = api::with(api::prefixed(&literal), [("keys_only", true.into()), ("limit", PAGE.into())]);
         let mut seen = HashSet::new();
@@ -103,7 +103,7 @@ impl Etcd {
             if !page.more || !on_event(Found::Progress(count, None)) {
                 return Ok(());
             }
-            // The records may be most of all names.
+            // Skip past rlock's records, which may make up most of the keyspace.
             let is_among_records = literal.is_empty() && last.key.starts_with(ROOT.as_bytes());
             request["key"] =
                 if is_among_records { api::prefixed(ROOT)["range_end"].take() } else { api::just_after(&last.key) };

@@ -1,4 +1,11 @@
 //! What is stored, and which of the names under `KEY/` are locks. A claim's ticket is `KEY/<lease in hex>`. No I/O.
+//!
+//! Under `KEY/`, only these count as another program's lock:
+//!
+//! - A key named after its own lease. If it has a value, as in an election, `force-release` leaves it alone.
+//! - An empty key of Go's `recipes.RWMutex`.
+//! - A copy without a lease, as `make-mirror` makes: a key with rlock's value, or an empty key whose name has 13 to 16
+//!   hexadecimal digits including a letter. `force-release` leaves the latter alone, since its name may be data.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,18 +17,18 @@ use super::client::api::{self, KeyValue, ResponseHeader};
 use crate::claim::{ClaimId, Entry, Limit, order};
 use crate::key::Key;
 
-/// The layout version in a ticket. One with another version counts as another program's exclusive lock.
+/// The layout version in a ticket. A ticket with another version counts as another program's exclusive lock.
 pub(super) const LAYOUT: u32 = 1;
-/// What rlock keeps apart from any key begins with this, which no key contains.
+/// The prefix of everything that rlock stores outside a lock's key, such as records. No valid key contains it.
 pub(super) const ROOT: &str = ":rlock1:/";
 /// The value of a tombstone if the claim was revoked.
 pub(super) const REVOKED: &[u8] = b"condemned";
 /// The value of a tombstone if the claim was released by its owner.
 pub(super) const RELEASED: &[u8] = b"released";
-/// Begins the value that replaces a ticket in a hand-over.
+/// The prefix of a receipt: the value that replaces a holder's ticket when it hands the key to the next waiter.
 const RECEIPT: &[u8] = b"rlock1:passed:";
 
-/// A claim's first lease: 62 bits of its id, and one more so that it is positive and has 16 digits.
+/// Derives a claim's first lease ID: 62 bits from the claim's id, plus a top bit that gives it 16 hex digits.
 pub(super) fn first_lease(id: ClaimId) -> i64 {
     i64::try_from(((id.bits() >> 64) ^ id.bits()) % (1 << 62) + (1 << 62)).unwrap_or(i64::MAX)
 }
@@ -30,18 +37,18 @@ pub(super) fn ticket_name(key: &Key, id: ClaimId) -> Vec<u8> {
     format!("{}/{:x}", key.as_str(), first_lease(id)).into()
 }
 
-/// Where the claim's tombstone may be, the better place first.
+/// Returns the names that the claim's tombstone may have, with the preferred name first.
 pub(super) fn tombstone_names(key: &Key, id: ClaimId) -> Vec<Vec<u8>> {
     let apart = key.as_str().contains('/').then(|| format!("{ROOT}gone/{id}/{key}"));
     apart.into_iter().chain([format!("{key}:rlock1:gone:{id}")]).map(Into::into).collect()
 }
 
 /// Whether `name` is under [`ROOT`].
-pub(super) fn is_apart(name: &[u8]) -> bool {
+pub(super) fn is_under_root(name: &[u8]) -> bool {
     name.starts_with(ROOT.as_bytes())
 }
 
-/// The range that has the claims on `key`.
+/// Returns the range `KEY/`, which contains the claims on `key`.
 pub(super) fn tickets(key: &Key) -> Value {
     api::prefixed(&format!("{}/", key.as_str()))
 }
@@ -53,7 +60,7 @@ pub(super) fn claimed_key(name: &[u8]) -> Option<Key> {
     if is_lease { Key::parse(key).ok() } else { None }
 }
 
-/// Whether `kv` was deleted, or has given way to a receipt.
+/// Whether a claim has ended: `kv` was deleted, or was replaced by a hand-over receipt.
 pub(super) fn has_left(kv: &KeyValue) -> bool {
     kv.create_revision == 0 || kv.value.starts_with(RECEIPT)
 }
@@ -84,12 +91,13 @@ fn has_ticket(kv: &KeyValue) -> bool {
     kv.value.starts_with(b"{\"rlock\":")
 }
 
-/// Whether no data can be lost with the claim `kv`. Without a lease, an empty key may be data by its name alone.
+/// Whether `force-release` can delete the claim `kv` without losing data.
+/// The name of an empty, unleased key may be data.
 pub(super) fn is_removable(kv: &KeyValue) -> bool {
     has_ticket(kv) || kv.value.is_empty() && kv.lease != 0
 }
 
-/// Whether `kv`, which was read without its value, may be a claim on `key`. Some servers then leave its lease out too.
+/// Whether `kv`, from a keys-only read, may be a claim on `key`. Some servers omit the lease from keys-only reads.
 pub(super) fn may_be_claim(key: &Key, kv: &KeyValue, is_lease_known: bool) -> bool {
     let Some(name) = name_below(key, kv) else { return false };
     let may_have_lease = kv.lease != 0 || !is_lease_known;
@@ -97,10 +105,11 @@ pub(super) fn may_be_claim(key: &Key, kv: &KeyValue, is_lease_known: bool) -> bo
     if is_hex(name) { may_have_lease || may_be_copy } else { may_have_lease && read_write_limit(name).is_some() }
 }
 
-/// The limit of `kv`, if it is any program's claim on `key`. Data is none, nor is a claim on `KEY/MORE`.
+/// Returns the holder limit of `kv` if it is any program's claim on `key`, but `None` for data or a
+/// claim on `KEY/MORE`.
 ///
-/// Another program's claim is named after its own lease. A copy of a claim, by `make-mirror` for instance, has no lease
-/// and no data.
+/// Another program's claim is named after its own lease.
+/// A copy of a claim, by `make-mirror` for instance, has no lease and no data.
 pub(super) fn limit_on(key: &Key, kv: &KeyValue) -> Option<Limit> {
     let name = name_below(key, kv).filter(|_| may_be_claim(key, kv, true) && !kv.value.starts_with(RECEIPT))?;
     if !is_hex(name) {
@@ -112,21 +121,21 @@ pub(super) fn limit_on(key: &Key, kv: &KeyValue) -> Option<Limit> {
     is_claim.then(|| Ticket::parse(kv).map_or(Limit::EXCLUSIVE, |ticket| ticket.claim.limit))
 }
 
-/// Identifies this version of a key.
+/// Returns the name and revision of `kv`, so that `force-release` deletes only the version that it has shown.
 pub(super) fn snapshot(kv: &KeyValue) -> Vec<Vec<u8>> {
     vec![kv.key.clone(), kv.mod_revision.to_string().into()]
 }
 
-/// How far a claim has come.
+/// The stage of a claim's life, as stored in its ticket.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum TicketState {
-    /// Nobody has found yet that it holds.
+    /// The claim waits, or its grant has not been confirmed yet.
     Queued,
     Granted,
     #[serde(rename = "condemned")]
     Revoked,
-    /// Kept for `--hold-at-least`.
+    /// The command has ended, but the key stays held for `--hold-at-least`.
     Finished,
 }
 
@@ -138,19 +147,20 @@ pub(super) struct TicketValue {
     pub(super) limit: Limit,
     pub(super) state: TicketState,
     pub(super) process: bool,
-    /// 0 stands for the revision that writes this value.
+    /// The fencing token. In a granted ticket, 0 stands for the revision that writes this value.
     #[serde(rename = "number")]
     pub(super) token: u64,
-    /// On the clock of the owner, or of the holder before it: etcd shows none.
+    /// When the claim was queued or granted, by the clock of its owner or the previous holder,
+    /// since etcd stores no times.
     pub(super) since_ms: u64,
     pub(super) ttl_ms: u64,
-    /// The Raft term in which the lease may be kept alive; in any other it must be replaced.
+    /// The Raft term in which the lease may be kept alive. In any other term the ticket must move to a new lease.
     pub(super) term: u64,
     pub(super) record: String,
-    /// Whether its owner looks for a tombstone under [`ROOT`].
+    /// Whether the claim's owner looks for its tombstone under [`ROOT`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) sees_root: bool,
-    /// The fields of a newer rlock.
+    /// Fields written by a newer rlock, which are preserved when the ticket is rewritten.
     #[serde(flatten)]
     pub(super) unknown: BTreeMap<String, Value>,
 }
@@ -160,7 +170,7 @@ pub(super) struct TicketValue {
 pub(super) struct Ticket {
     pub(super) name: Vec<u8>,
     pub(super) lease: i64,
-    /// The revisions of its first and its last write; 0 before it is stored.
+    /// The revision that created the ticket. Like `modified`, it is 0 until the ticket is stored.
     pub(super) created: i64,
     pub(super) modified: i64,
     pub(super) claim: TicketValue,
@@ -170,7 +180,7 @@ impl Ticket {
     pub(super) fn parse(kv: &KeyValue) -> Option<Self> {
         let claim = serde_json::from_slice(&kv.value).ok().filter(|claim: &TicketValue| claim.rlock == LAYOUT)?;
         let ticket = Self { name: kv.key.clone(), lease: kv.lease, created: kv.create_revision, modified: 0, claim };
-        // A copy, by `make-mirror` for instance, has no lease and so never ends.
+        // Reject a ticket without a lease: it is a copy, by `make-mirror` for instance, and would never expire.
         (kv.lease != 0).then(|| ticket.written_at(kv.mod_revision))
     }
 
@@ -182,7 +192,7 @@ impl Ticket {
         self
     }
 
-    /// The same ticket on a lease that was just granted.
+    /// Returns this ticket attached to a newly granted `lease`.
     pub(super) fn on(mut self, lease: &api::LeaseResponse) -> Self {
         self.lease = lease.id;
         self.claim.ttl_ms = api::lease_ms(lease.ttl);
@@ -199,7 +209,8 @@ impl Ticket {
         Duration::from_millis(self.claim.ttl_ms)
     }
 
-    /// Says that this version of the ticket was granted.
+    /// Returns the value that the previous holder writes to show that it has granted the key to
+    /// this version of the ticket.
     pub(super) fn receipt(&self) -> Vec<u8> {
         [RECEIPT, format!("{}:{}", self.claim.id, self.modified).as_bytes()].concat()
     }
@@ -220,11 +231,11 @@ impl Ticket {
 
 /// The claims of all programs on one key.
 pub(super) struct Listing {
-    /// Oldest first.
+    /// Each claim with its holder limit, oldest first.
     pub(super) all: Vec<(KeyValue, Limit)>,
-    /// How many of them hold.
+    /// How many claims at the front of `all` hold the key.
     pub(super) holding: usize,
-    /// Whether some may be missing, and how many of those wait ahead of the claim that has read it.
+    /// Whether only part of the queue was read. `skipped` counts the unread waiters ahead of the reading claim.
     pub(super) is_partial: bool,
     pub(super) skipped: usize,
     pub(super) header: ResponseHeader,
@@ -255,7 +266,8 @@ impl Listing {
         order::holding(self.all.iter().map(|(_, limit)| *limit).chain([limit])) > self.all.len()
     }
 
-    /// The claims of which one must leave before the one at this index can hold: their names by first revision.
+    /// Returns the names of the claims that block the claim at index `at`, by creation revision.
+    /// At least one must leave before that claim can hold.
     pub(super) fn blockers(&self, at: usize) -> BTreeMap<i64, Vec<u8>> {
         let limits: Vec<_> = self.all[..=at].iter().map(|(_, limit)| *limit).collect();
         order::blockers(&limits)

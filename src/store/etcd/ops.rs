@@ -25,7 +25,8 @@ impl Etcd {
         if !matches!(op, Op::Ask(_) | Op::Renew(_)) {
             let is_release = matches!(intent, Intent::EndOfRun | Intent::Release);
             self.claim_state(key, op.id()).tombstone_value = is_release.then_some(layout::RELEASED);
-            // A skip may have requested nothing before. A tombstone for each would make the store grow.
+            // Treat a skipped run as its claim's owner even if it requested nothing, or every skip
+            // would leave a tombstone.
             self.claim_state(key, op.id()).is_owner |=
                 intent == Intent::EndOfRun && note.is_some_and(LogEntry::is_skip);
         }
@@ -50,8 +51,8 @@ impl Etcd {
         result
     }
 
-    /// Renewals wait while a request is under way, and an expired claim is not restored. So beside a held claim,
-    /// nothing for a waiter may take longer than the interval between renewals.
+    /// Limits an acquire's deadline to the renewal interval of any other claim that this process holds.
+    /// Renewals wait while the acquire is in flight, and an expired claim is not restored.
     fn acquire_deadline(&self, waiter: ClaimId, deadline: BootInstant) -> BootInstant {
         let tickets = self.claims.values().filter_map(|state| Some(&state.seen.as_ref()?.0));
         let held = tickets.filter(|ticket| ticket.claim.state == TicketState::Granted && ticket.claim.id != waiter);

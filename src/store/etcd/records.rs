@@ -24,7 +24,7 @@ pub(super) fn record(kv: KeyValue) -> Record {
     Record { version: kv.mod_revision.unsigned_abs(), created: kv.create_revision.unsigned_abs(), value: kv.value }
 }
 
-/// What follows the `folder` in these names, up to the end of their next folder.
+/// Returns the distinct direct children of `folder` among `names`. A subfolder's name ends in a slash.
 fn leaves(folder: &str, names: &[KeyValue]) -> Vec<String> {
     let leaf = |kv: &KeyValue| {
         let leaf = kv.key.get(folder.len()..)?.split_inclusive(|byte| *byte == b'/').next()?;
@@ -63,7 +63,7 @@ impl RecordStore for Etcd {
     }
 
     fn read_in_bulk(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<BulkValues<Leaves>> {
-        self.records_like(starts, deadline)
+        self.records_by_prefix(starts, deadline)
     }
 
     fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>> {
@@ -82,7 +82,7 @@ impl RecordStore for Etcd {
     fn list_after(&mut self, after: &RecordName, deadline: BootInstant) -> StoreResult<(Vec<String>, bool)> {
         let path = self.record_path(after);
         let folder = &path[..path.len() - after.leaf.len()];
-        // `0` follows the slash, and so all names in a folder.
+        // Skip a whole subfolder: `0` is the character after `/`, so it sorts after every name inside.
         let first = match after.leaf.strip_suffix('/') {
             Some(inner) => api::encoded(format!("{folder}{inner}0").as_bytes()),
             None => api::just_after(path.as_bytes()),

@@ -28,7 +28,7 @@ impl EtcdUrl {
         Ok(Self(endpoints))
     }
 
-    /// Likewise, the part after a bare `etcd:` or `etcds:`.
+    /// Parses the query after a bare `etcd:` or `etcds:`, taking the hosts from `ETCDCTL_ENDPOINTS`.
     pub(crate) fn parse_bare(query: &str, is_tls: bool) -> Result<Self, String> {
         let (hosts, wants_tls) = variables::address()?;
         let is_tls = is_tls || wants_tls;
@@ -48,7 +48,8 @@ impl BackendUrl for EtcdUrl {
         Box::new(Recorded::new(Etcd::new(self.0.clone(), options, cancel), options))
     }
 
-    /// A new leader adds its election timeout, 1 s by default, and looks for expired leases twice a second.
+    /// Returns how long a dead holder can block its key after an outage. A new leader restarts each lease, adds its
+    /// election timeout (1 s by default), and looks for expired leases twice a second.
     fn blocks_after_outage(&self, ttl: Duration) -> Option<Duration> {
         Some(ttl + Duration::from_secs(2))
     }
@@ -81,7 +82,8 @@ impl BackendUrl for EtcdUrl {
         variables::client_settings(&self.0)
     }
 
-    /// `etcdctl lock` has only one key, and a command would take several names for one.
+    /// Returns the variables that `etcdctl lock` sets.
+    /// They can name only one key, so a run with several keys gets none.
     fn command_variables(&self, claims: &[(&Key, ClaimId, u64)]) -> Vec<(String, String)> {
         let [(key, id, token)] = claims else { return Vec::new() };
         let ticket = String::from_utf8_lossy(&layout::ticket_name(key, *id)).into();

@@ -1,4 +1,4 @@
-//! The variables that `etcdctl` reads.
+//! The environment variables that `etcdctl` reads.
 
 use super::SCHEME_AND_PORT;
 use crate::net::tls::{TlsChecks, TlsFiles};
@@ -19,7 +19,7 @@ pub(super) fn unusable(why: &str) -> String {
     format!("takes its hosts from {ENDPOINTS}, which {why}")
 }
 
-/// The hosts as in a URL, and whether they take TLS.
+/// Returns the hosts of `ETCDCTL_ENDPOINTS` in URL syntax, and whether they use TLS.
 pub(super) fn address() -> Result<(String, bool), String> {
     let addresses = text(ENDPOINTS).map_err(|_| unusable("is not valid UTF-8"))?;
     let (hosts, is_tls) = own_client::hosts(addresses.as_deref().unwrap_or("127.0.0.1")).map_err(unusable)?;
@@ -30,7 +30,7 @@ fn tls_files() -> TlsFiles {
     TlsFiles { ca: path(CA), cert: path(CERT), key: path(KEY) }
 }
 
-/// The members that `etcdctl` would use. Of a list that rlock could not use as a whole, single ones still count.
+/// Returns the members that `etcdctl` would use. Each is parsed separately, so that a bad entry hides no others.
 fn named_members() -> Vec<Endpoints> {
     let addresses = text(ENDPOINTS).ok().flatten().unwrap_or_default();
     let is_tls_by_default = address().map_or(true, |(_, is_tls)| is_tls);
@@ -48,7 +48,7 @@ fn check_address(url: &Endpoints) -> Result<(), String> {
     url.check_named(ENDPOINTS, &named_members())
 }
 
-/// A faulty variable stops no run that would not use it.
+/// Reads the login and TLS settings from `etcdctl`'s variables. An invalid variable is an error only if `url` needs it.
 pub(super) fn client_settings(url: &Endpoints) -> Result<ClientSettings, String> {
     if let Err(why) = check_address(url) {
         return Ok(ClientSettings::without(&[USER, PASSWORD, CA, CERT, KEY, INSECURE], &why));

@@ -1,8 +1,8 @@
-//! Wake-ups. A waiter watches those ahead of it, and a holder its own ticket; a claim without a watch is polled. A
-//! waiter is woken when such a ticket is deleted, by a release or an expiry, or is replaced in a [`hand_over`].
+//! Wake-ups. A waiter watches the tickets that block it, and a holder its own ticket; a claim without a watch polls.
+//! A waiter is woken when a blocking ticket is deleted, by a release or an expiry, or is replaced in a [`hand_over`].
 //!
-//! A watch starts at the present, and a read then shows what happened before. One that starts at a past revision could
-//! find it compacted, and waits up to 100 ms for the server to catch up.
+//! A watch starts at the present, and a read then shows what happened before.
+//! A watch from a past revision could find it compacted, and waits up to 100 ms for the server to catch up.
 
 mod hand_over;
 
@@ -22,32 +22,32 @@ use crate::net::http::{self, Exchange};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
-/// Each watch takes a connection, so holders get none beyond this many. A run waits for only one key at a time.
+/// The most watches for holders, since each takes a connection. A waiter is exempt: a run waits for one key at a time.
 const MOST_WATCHES: usize = 3;
-/// How often a waiter notes that its watch is quiet. An event more than two of these later may have lain unread while
-/// rlock was stopped, and is only a hint. 2 × 250 ms is within the 600 ms that the reply to an acquire may take.
+/// How often a waiter checks that its watch has no unread event. An event read over two intervals after the last check
+/// may be stale, as when rlock was stopped, and is only a hint. 2 × 250 ms is within an acquire's 600 ms timeout.
 const QUIET_CHECK: Duration = Duration::from_millis(250);
-/// How much longer a waiter sleeps for each one ahead of it. The server sorts the whole list for each acquire request,
-/// so 200 waiters send 50 a second rather than 200.
+/// How much each waiter ahead adds to the poll interval. The server sorts the whole list for each acquire request, so
+/// this makes 200 waiters send 50 requests a second instead of 200.
 const INTERVAL_PER_POSITION: Duration = Duration::from_millis(50);
 
-/// How one claim learns of changes.
+/// The watch or polling state by which one claim learns of changes.
 #[derive(Default)]
 pub(super) struct Watcher {
-    /// The names of the claims that it waits behind; none if it holds.
+    /// The names of the tickets that block this claim, by creation revision. Empty for a holder.
     blockers: BTreeMap<i64, Vec<u8>>,
     watch: Option<Exchange>,
-    /// Without a watch: when to try for one, and to read. `None` for at once.
+    /// When a claim without a watch next polls and tries to start a watch. `None` means at once.
     next_poll: Option<BootInstant>,
     was_woken: bool,
-    /// The event that has woken it, if that is fresh.
+    /// The event that woke the claim, unless it may be stale.
     event: Option<KeyValue>,
 }
 
 impl Watcher {
     pub(super) fn wait_behind(&mut self, blockers: BTreeMap<i64, Vec<u8>>) {
         if blockers.len() > 1 && self.blockers.len() > 1 && self.watch.is_some() {
-            // The watch covers the whole list, and has not been read since the list was.
+            // Keep the watch: it covers the whole queue, and no event has been consumed since the queue was read.
             self.blockers = blockers;
         } else if blockers != self.blockers {
             *self = Self { blockers, ..Self::default() };
@@ -71,7 +71,7 @@ impl Watcher {
         }
     }
 
-    /// Whether this state of the range calls for an acquire request or a renewal.
+    /// Whether `kvs`, the content of the watched range, shows that a blocker has left or the holder has lost its grant.
     fn is_woken_by_state(&self, kvs: &[KeyValue]) -> bool {
         if self.blockers.is_empty() {
             return !kvs.iter().any(is_granted);
@@ -108,16 +108,15 @@ impl Etcd {
         }
     }
 
-    /// A waiter's acquire requests renew its lease. An expiry wakes it like a release.
+    /// Returns the time between a waiter's acquire requests, which renew its lease. The watch reports others' expiries.
     pub(super) fn poll_interval(&self, position: usize) -> Duration {
         let ahead = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
-        // A slow server is polled less often: 1/4 + 1/8 + … + 1/800 = 1.5 requests of 200 waiters are under way at a
-        // time.
+        // Poll a slow server less often: 200 waiters then have 1/4 + 1/8 + … + 1/800 = 1.5 requests in flight.
         (timing::REFRESH + INTERVAL_PER_POSITION.max(self.queued_after * 4) * ahead)
             .min(timing::renew_every(self.waiter_ttl))
     }
 
-    /// After a failed request: the member that has the watches may be frozen.
+    /// Closes all watches after a failed request, since the member that serves them may be frozen.
     pub(super) fn close_watches(&mut self) {
         for Watcher { watch, next_poll, .. } in self.claims.values_mut().map(|state| &mut state.watcher) {
             *watch = None;
@@ -169,7 +168,7 @@ impl Etcd {
         Ok(None)
     }
 
-    /// Tries to start a watch beside the `open` ones, then reads. Returns whether the claim is woken.
+    /// Tries to start a watch, then reads its range. `open` counts existing watches. Returns whether to wake the claim.
     fn poll(&mut self, key: &Key, id: ClaimId, open: usize, deadline: BootInstant) -> StoreResult<bool> {
         let watcher = &mut self.claim_state(key, id).watcher;
         watcher.next_poll = Some(BootInstant::now() + timing::REFRESH);
@@ -189,7 +188,7 @@ impl Etcd {
         Ok(watcher.is_woken_by_state(&found.kvs))
     }
 
-    /// A watch that the server has confirmed. Whatever prevents it, polling takes its place.
+    /// Starts a watch and waits for the server to confirm it. Returns `None` on any failure, and the claim then polls.
     fn start_watch(&mut self, request: &Value, deadline: BootInstant) -> Option<Exchange> {
         let mut watch = self.client.watch(request, deadline).ok()?;
         let line = watch.line(deadline).ok()??;
@@ -210,7 +209,7 @@ impl Etcd {
         let mut changes = response.events.iter().map(|event| &event.kv);
         watcher.event = changes.clone().find(|kv| watcher.is_woken_by_event(kv)).cloned();
         let is_woken = watcher.event.is_some();
-        // The claim is next, and has time to prepare its own hand-over.
+        // The blocker has just been granted the key, so this claim is next. Look up its successor while there is time.
         if !is_woken && !watcher.blockers.is_empty() && changes.any(is_granted) {
             self.find_successor(key, id, self.request_deadline(until)).inspect_err(|_| self.close_watches())?;
         }

@@ -43,7 +43,7 @@ pub(crate) struct RangeResponse {
     #[serde(alias = "prev_kvs")]
     pub(crate) kvs: Vec<KeyValue>,
     pub(crate) more: bool,
-    /// Of all keys in the range, whatever the limit and the filters.
+    /// The number of keys in the whole range, ignoring the request's limit and filters.
     #[serde(deserialize_with = "number")]
     pub(crate) count: usize,
 }
@@ -62,28 +62,28 @@ struct ResponseOp {
 }
 
 impl TxnResponse {
-    /// The results of its reads, in order; empty for those that it did not make.
+    /// Returns the results of the transaction's reads in order, padded to `N` with empty results.
     pub(crate) fn into_reads<const N: usize>(self) -> [RangeResponse; N] {
         let header = self.header;
         let mut reads = self.reads();
         std::array::from_fn(|_| reads.next().unwrap_or(RangeResponse { header, ..RangeResponse::default() }))
     }
 
-    /// The results of the reads that it made, in order.
+    /// Returns the results of the reads that the transaction executed, in order.
     pub(crate) fn reads(self) -> impl Iterator<Item = RangeResponse> {
         let Self { header, responses, .. } = self;
         responses.into_iter().filter_map(move |op| Some(RangeResponse { header, ..op.response_range? }))
     }
 }
 
-/// To a grant, a keep-alive or a question for the time to live.
+/// The reply to a lease grant, a keep-alive or a time-to-live request.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct LeaseResponse {
     pub(crate) header: ResponseHeader,
     #[serde(rename = "ID", deserialize_with = "number")]
     pub(crate) id: i64,
-    /// Whole seconds, rounded down. If the lease is gone: 0 from a keep-alive, otherwise -1.
+    /// The lease's remaining seconds, rounded down. If the lease is gone: 0 from a keep-alive, otherwise -1.
     #[serde(rename = "TTL", deserialize_with = "number")]
     pub(crate) ttl: i64,
     #[serde(rename = "grantedTTL", deserialize_with = "number")]
@@ -99,7 +99,7 @@ pub(crate) struct WatchResponse {
     pub(crate) events: Vec<WatchEvent>,
 }
 
-/// After a deletion, `kv` has only its name and the deletion's revision.
+/// A change of a watched key. After a deletion, `kv` has only its name and the deletion's revision.
 #[derive(Deserialize)]
 pub(crate) struct WatchEvent {
     pub(crate) kv: KeyValue,
@@ -107,7 +107,7 @@ pub(crate) struct WatchEvent {
 }
 
 impl WatchResponse {
-    /// Parses one line of a watch. An error counts as its cancellation.
+    /// Parses one line of a watch stream. An error or a malformed line counts as a cancelled watch.
     pub(crate) fn parse(line: &[u8]) -> Self {
         let mut line: Value = serde_json::from_slice(line).unwrap_or_default();
         let parsed = line.get_mut("result").and_then(|result| Self::deserialize(result.take()).ok());
@@ -132,7 +132,7 @@ pub(crate) fn encoded(bytes: &[u8]) -> Value {
     BASE64_STANDARD.encode(bytes).into()
 }
 
-/// A length of lease in milliseconds.
+/// Converts a lease's length from seconds to milliseconds. A negative length becomes 0.
 pub(crate) fn lease_ms(seconds: i64) -> u64 {
     u64::try_from(seconds).unwrap_or(0).saturating_mul(1000)
 }
@@ -142,7 +142,7 @@ pub(crate) fn single(key: &[u8]) -> Value {
     json!({"key": encoded(key)})
 }
 
-/// The first name after `key`.
+/// Returns the smallest key that sorts after `key`, in base64.
 pub(crate) fn just_after(key: &[u8]) -> Value {
     encoded(&[key, &[0]].concat())
 }
@@ -150,7 +150,7 @@ pub(crate) fn just_after(key: &[u8]) -> Value {
 /// The range of all keys that begin with `prefix`.
 pub(crate) fn prefixed(prefix: &str) -> Value {
     match prefix.as_bytes().split_last() {
-        // No byte of UTF-8 is 255.
+        // Incrementing the last byte cannot overflow, since UTF-8 never contains 255.
         Some((last, rest)) => with(single(prefix.as_bytes()), [("range_end", encoded(&[rest, &[last + 1]].concat()))]),
         None => with(single(&[0]), [("range_end", encoded(&[0]))]),
     }
@@ -166,12 +166,12 @@ pub(crate) fn oldest(range: Value, count: u32) -> Value {
     with(range, [("sort_target", "CREATE".into()), ("sort_order", "ASCEND".into()), ("limit", count.into())])
 }
 
-/// A read of the past; of the present for 0.
+/// Makes a range request read the state at `revision`. 0 means the latest revision.
 pub(crate) fn as_of(range: Value, revision: i64) -> Value {
     with(range, [("revision", revision.to_string().into())])
 }
 
-/// `request` with more fields.
+/// Returns `request` with `fields` added.
 pub(crate) fn with<const N: usize>(mut request: Value, fields: [(&str, Value); N]) -> Value {
     for (name, value) in fields {
         request[name] = value;
@@ -184,7 +184,7 @@ pub(crate) fn is_at(key: &[u8], revision: i64) -> Value {
     with(single(key), [("target", "MOD".into()), ("mod_revision", revision.to_string().into())])
 }
 
-/// The condition that every key in `range` was created at a revision `LESS` or `GREATER` than this one.
+/// The condition that every key in `range` was created before (`LESS`) or after (`GREATER`) `revision`.
 pub(crate) fn all_created(range: Value, relation: &str, revision: i64) -> Value {
     let revision = revision.to_string().into();
     with(range, [("target", "CREATE".into()), ("result", relation.into()), ("create_revision", revision)])

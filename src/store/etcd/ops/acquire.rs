@@ -1,4 +1,6 @@
 //! Acquires a key: joins the list, keeps the place, and confirms a grant with a write whose revision is the token.
+//!
+//! A waiter whose lease has expired queues again at the end.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,13 +19,13 @@ use crate::timing;
 
 /// A waiter does not renew a lease that is younger than the ttl divided by this: a tenth of the renewal interval.
 const FRESH: u32 = 30;
-/// A dead waiter keeps its place until its lease ends. With a ttl above this it waits on a short lease instead, at the
-/// price of two more requests in the hand-over.
+/// The longest ttl that a waiter uses for its lease, since a dead waiter keeps its place until that ends.
+/// With a longer ttl it waits on a short lease, at the price of two more requests in the hand-over.
 const LONGEST_WAITING_MS: u64 = 60_000;
-/// That short lease: the heartbeat of 10 s, less 2 s for etcd to notice an expiry.
+/// The lease of a waiter with a long ttl: the heartbeat of 10 s, less 2 s for etcd to notice an expiry.
 const SHORT_WAITING_MS: u64 = 8_000;
-/// A claim that does not wait is stored only if nothing has come under the key since it looked. After this many tries it
-/// takes a place in the queue instead, since an application may be adding data there all the time.
+/// How often a non-waiting claim tries a write that requires no new keys under `KEY/` since its read.
+/// It then joins the queue instead, since an application may be adding data there all the time.
 const MOST_UNQUEUED_TRIES: u32 = 2;
 
 /// The transaction that stores a new ticket: as `holding` if nothing was created under the key after `admitted_at`, and
@@ -108,16 +110,16 @@ impl Etcd {
         }
     }
 
-    /// When the ticket's lease was renewed, if that is recent enough to do without a keep-alive. A run renews in time
-    /// whatever lease it is granted, so a hand-over to a run needs none.
+    /// Returns when the ticket's lease was renewed, if that is recent enough to skip a keep-alive.
+    /// A grant to a run accepts an older lease, since a run renews in time however little is left.
     fn recent_renewal(&mut self, key: &Key, ticket: &Ticket, is_grant_to_run: bool) -> Option<BootInstant> {
         let fresh = if is_grant_to_run { timing::renew_every(ticket.ttl()) } else { ticket.ttl() / FRESH };
         let (seen, renewed) = self.claim_state(key, ticket.claim.id).seen.as_ref()?;
         (seen.lease == ticket.lease && BootInstant::now().since(*renewed) < fresh).then_some(*renewed)
     }
 
-    /// The list with the claim in it, unless the key is busy and it does not wait; `None` if it has a tombstone. A
-    /// waiter whose ticket has vanished starts over.
+    /// Ensures that the claim has a ticket, and returns the key's claims, or `None` if the claim has a tombstone.
+    /// A non-waiting claim on a busy key may get no ticket. A waiter whose ticket has vanished queues again.
     fn find_place(
         &mut self,
         key: &Key,
@@ -163,8 +165,8 @@ impl Etcd {
         Ok(head)
     }
 
-    /// Creates the claim's lease and ticket, and returns as [`Self::find_place`]. A claim that is to be `restored` has
-    /// that token, and is not confirmed.
+    /// Creates the claim's lease and ticket, and returns the key's claims, or `None` if the claim has ended.
+    /// `restored` is the token of a claim being restored, whose ticket is stored as queued.
     pub(super) fn create_ticket(
         &mut self,
         key: &Key,
@@ -175,19 +177,19 @@ impl Etcd {
         let queued = self.new_ticket(key, request, restored.unwrap_or(0), deadline)?;
         let mut holding = if restored.is_some() { queued.clone() } else { queued.clone().granted(wall_ms()) };
         let mut waiting = queued.clone();
-        // A run and `acquire` wait with a provisional ttl in place of a long one.
+        // A provisional ttl stands in for a long ttl, so its claim also waits on the short lease.
         let may_be_provisional =
             self.is_provisional || !request.process && request.ttl_ms >= ms(timing::PROVISIONAL_TTL);
         if request.wait && (request.ttl_ms > LONGEST_WAITING_MS || may_be_provisional) {
             waiting = waiting.on(&self.client.grant_lease(0, SHORT_WAITING_MS, deadline)?);
         }
-        // The claim may hold beside all that were created up to this revision.
+        // The claim is known to be compatible with all claims created up to this revision.
         let mut admitted_at = 0;
         let mut tries = 0;
         let outcome = loop {
             let may_wait = request.wait || tries >= MOST_UNQUEUED_TRIES;
             let tombstones = self.visible_tombstones(key, request.id);
-            holding.claim.sees_root = tombstones.iter().any(|name| layout::is_apart(name));
+            holding.claim.sees_root = tombstones.iter().any(|name| layout::is_under_root(name));
             waiting.claim.sees_root = holding.claim.sees_root;
             let creation = creation(key, (&holding, may_wait.then_some(&waiting)), &tombstones, admitted_at);
             let done = match self.client.txn(&creation, deadline) {
@@ -209,7 +211,7 @@ impl Etcd {
                 None if own.kvs.iter().any(|kv| Ticket::parse(kv).is_none_or(|found| found.claim.id != request.id)) => {
                     break None;
                 }
-                // It was deleted between two reads.
+                // The ticket was deleted between two reads, so retry.
                 None if may_wait => {}
                 None if listing.admits(request.limit) => admitted_at = listing.header.revision,
                 _ => break Some(listing),
@@ -217,7 +219,7 @@ impl Etcd {
             tries += 1;
         };
         self.claim_state(key, request.id).seen = None;
-        // The lease was not used. If this fails, it ends by itself.
+        // Revoke the unused lease. If that fails, the lease expires by itself.
         match self.client.revoke_lease(queued.lease, deadline) {
             Err(StoreError::Cancelled) => Err(StoreError::Cancelled),
             _ => Ok(outcome),
@@ -233,7 +235,7 @@ impl Etcd {
     ) -> StoreResult<Ticket> {
         let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
         let sent = BootInstant::now();
-        // A retry goes on where the last try was cut short, rather than burden a slow server with another lease.
+        // Reuse a fresh lease from an interrupted attempt, instead of asking a slow server for another.
         if let Some((unstored @ Ticket { created: 0, .. }, leased)) = &self.claim_state(key, id).seen
             && sent.since(*leased) < timing::renew_every(unstored.ttl())
         {
@@ -272,8 +274,8 @@ impl Etcd {
         Ok(AcquireResult::Busy { count: listing.holding, holders: self.named_holders(listing, deadline)? })
     }
 
-    /// Each holder's remaining lease costs a request, so a result names only the first, and the one whose limit is in
-    /// force. None if either is another program's.
+    /// Describes only the first holder and the holder with the strictest limit, since each costs a request.
+    /// Returns an empty list if either belongs to another program.
     fn named_holders(&mut self, listing: &Listing, deadline: BootInstant) -> StoreResult<Vec<Entry>> {
         let holders = &listing.all[..listing.holding];
         let in_force = holders.iter().map(|(_, limit)| *limit).reduce(Limit::stricter);

@@ -1,7 +1,7 @@
-//! Reads as little of a long list as an acquire needs: its head, which has the holders, and the claim's neighbours.
+//! Reads as little of a long queue as an acquire needs: its head, which has the holders, and the claim's neighbours.
 //!
-//! Leaving entries out never hides a grant: a claim that waits in part of the list waits in all of it. A grant itself
-//! always rests on one read of everything ahead.
+//! Leaving entries out never hides a grant: a claim that is blocked by part of the queue is blocked by all of it.
+//! A grant is always based on a single read of everything ahead.
 
 use serde_json::Value;
 
@@ -13,31 +13,32 @@ use crate::store::etcd::client::api::{self, KeyValue, RangeResponse};
 use crate::store::etcd::layout::{self, Listing};
 use crate::store::{StoreError, StoreResult};
 
-/// How many entries one read takes beyond the claim's limit.
+/// How many more entries than the claim's holder limit a partial read of the queue fetches.
 const SPARE: u32 = 5;
-/// How many values of unknown size one read takes. At etcd's limit of 1.5 MiB each, they still fit in a reply.
+/// How many values the first read fetches, before sizes are known.
+/// At etcd's limit of 1.5 MiB each, they fit in a reply.
 const FIRST_VALUES: usize = 8;
-/// Later reads aim at this many bytes, and allow each value at least the size of a ticket.
+/// The target size in bytes of each further page of values. Each value is assumed to take at least `USUAL_BYTES`.
 const PAGE_BYTES: usize = 256 << 10;
 const USUAL_BYTES: usize = 512;
 
-/// The number of entries between the head and a claim's neighbours, and the state of the list in which it was counted.
+/// The cached number of unread entries between the queue's head and a claim's neighbours, with the queue's state then.
 #[derive(Clone, Copy)]
 pub(crate) struct Gap {
     length: usize,
-    /// The first revision of the oldest claim.
+    /// The creation revision of the oldest claim when the gap was counted.
     oldest: i64,
     total: usize,
 }
 
-/// The request for the head of the list.
+/// Returns a range request for the oldest claims on `key`: `limit` holders and a few more.
 pub(super) fn head(key: &Key, limit: Limit) -> Value {
     api::oldest(layout::tickets(key), u32::from(limit).saturating_add(SPARE))
 }
 
 impl Etcd {
-    /// Adds to the `head` what is needed to answer the claim that was `created` at this revision; 0 if it is not
-    /// stored.
+    /// Extends the queue's `head` with the entries needed to decide `request`.
+    /// `created` is the creation revision of the claim's ticket, or 0 if it is not stored.
     pub(super) fn complete_listing(
         &mut self,
         key: &Key,
@@ -65,7 +66,8 @@ impl Etcd {
         {
             let oldest = listing.all[0].0.create_revision;
             let total = head.count;
-            // Only the position depends on this. If it errs it is too high, and only until the key changes hands.
+            // Estimate the unread waiters ahead.
+            // Only the reported position uses this; it may be too high until a hand-over.
             listing.skipped = match self.claim_state(key, request.id).gap {
                 None => total.saturating_sub(read + near.kvs.len()),
                 Some(gap) if gap.oldest == oldest && gap.total <= total => gap.length,
@@ -82,13 +84,13 @@ impl Etcd {
         Ok(listing)
     }
 
-    /// The whole list.
+    /// Reads all current claims on `key`.
     pub(crate) fn read_listing(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Listing> {
         self.read_listing_at(key, 0, deadline)
     }
 
-    /// The whole list at `revision`, or now for 0. Applications may keep any amount of data under the key, so this reads
-    /// the names first, and then only the values that may be claims.
+    /// Reads all claims on `key` at `revision`, or now for 0. Applications may keep any amount of data under the key,
+    /// so this reads the names first, and then only the values that may be claims.
     pub(crate) fn read_listing_at(&mut self, key: &Key, revision: i64, deadline: BootInstant) -> StoreResult<Listing> {
         let names = self.client.names(api::as_of(layout::tickets(key), revision), deadline)?;
         let is_lease_known = names.kvs.iter().any(|kv| kv.lease != 0)
@@ -113,7 +115,7 @@ impl Etcd {
     /// Whether nothing under `key` has a lease. The server answers that without sending the values.
     fn has_no_lease(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<bool> {
         match self.client.txn(&api::txn(&[api::none_leased(layout::tickets(key))], &[], &[]), deadline) {
-            // A full database takes no transaction.
+            // A full database refuses all transactions, so assume that there may be leases.
             Err(StoreError::Unavailable(_)) => Ok(false),
             done => Ok(done?.succeeded),
         }

@@ -1,4 +1,4 @@
-//! The ends of a claim: release, finish and revoke.
+//! The operations that end a claim: release, finish and revoke.
 
 use crate::claim::{ClaimId, ReleaseResult, RenewResult, RevokeResult};
 use crate::clock::{BootInstant, wall_ms};
@@ -9,7 +9,8 @@ use crate::store::etcd::layout::{self, REVOKED, Ticket, TicketState};
 use crate::store::etcd::{ClaimState, Etcd};
 
 impl Etcd {
-    /// An owner whose requests were all answered leaves no tombstone, since nothing of it can arrive late.
+    /// Removes a claim.
+    /// An owner whose requests were all answered leaves no tombstone, since no request can arrive late.
     pub(super) fn release(
         &mut self,
         key: &Key,
@@ -19,7 +20,7 @@ impl Etcd {
     ) -> StoreResult<ReleaseResult> {
         let name = layout::ticket_name(key, id);
         let &mut ClaimState { is_owner, has_unanswered_request, .. } = self.claim_state(key, id);
-        // Otherwise a waiter would take the missing ticket for an expiry, and start over.
+        // Write the tombstone first, or the claim's owner would take its missing ticket for an expiry and queue again.
         if !is_owner {
             self.write_tombstone(key, id, b"dropped", ttl_ms, deadline)?;
         }
@@ -33,11 +34,12 @@ impl Etcd {
         let ticket = deleted.kvs.first().and_then(Ticket::parse);
         let state = self.claims.remove(&name).unwrap_or_default();
         let last = ticket.as_ref().or(state.seen.as_ref().map(|(last, _)| last));
-        // A lease that only bears the claim's name may be holding another key.
+        // Use the lease ID derived from the claim only if this owner requested it: the lease may be
+        // holding another key.
         let lease = last.map(|last| last.lease).or((state.has_leased && is_owner).then(|| layout::first_lease(id)));
-        // The key has passed on. If the rest fails, a late acquire can cost others a ttl of waiting, but never safety.
+        // The key is now released. If the clean-up fails, a late acquire can delay others by a ttl, but stays safe.
         self.unrevoked_leases.extend(lease);
-        // A set frees all its keys first.
+        // A run with several keys releases them all before it revokes their leases.
         let is_due = has_unanswered_request || self.claims.values().all(|other| other.seen.is_none());
         let due = if is_due { std::mem::take(&mut self.unrevoked_leases) } else { Vec::new() };
         let revoked_all = due.into_iter().rev().try_for_each(|lease| self.client.revoke_lease(lease, deadline));
@@ -53,7 +55,8 @@ impl Etcd {
         })
     }
 
-    /// Moves the ticket to a lease of the remaining time, which etcd rounds up.
+    /// Keeps the key for `left_ms` more, by moving the ticket to a new lease.
+    /// Its length is rounded up to whole seconds.
     pub(super) fn finish(
         &mut self,
         key: &Key,
@@ -81,7 +84,8 @@ impl Etcd {
         self.release(key, id, ttl_ms, deadline).map(|_| loss)
     }
 
-    /// The tombstone outlasts the ticket. The ticket says so too, which wakes the holder that watches it.
+    /// Revokes a claim. Writes a tombstone, which outlasts the ticket, and flags the ticket, which wakes its holder.
+    /// A waiter or a claim without a process is deleted instead.
     pub(super) fn revoke(
         &mut self,
         key: &Key,

@@ -36,13 +36,13 @@ impl Etcd {
             let claim = &mut ticket.claim;
             match claim.state {
                 TicketState::Revoked => return Ok(RenewResult::Condemned),
-                // With another token, a late acquire has made the ticket anew.
+                // The token must match. Another token means that a delayed acquire has recreated the ticket.
                 TicketState::Granted if request.number.is_none_or(|token| token == claim.token) => {}
                 _ => return Ok(RenewResult::Gone),
             }
             if request.ttl_ms > claim.ttl_ms {
-                // A lease cannot grow. Retire it before its successor starts, or another process could renew it to
-                // outlast that.
+                // A lease cannot grow. Term 0 stops renewals of the old lease before a longer lease is granted;
+                // otherwise another process could renew the old lease to outlast the new.
                 claim.ttl_ms = request.ttl_ms;
                 claim.term = 0;
                 self.rewrite(&ticket, deadline)?;
@@ -59,7 +59,8 @@ impl Etcd {
         }
     }
 
-    /// Restarts the lease of a ticket that was just read, with this header; `None` if it must be read again.
+    /// Restarts a ticket's lease, or replaces it after an election.
+    /// `read` is the header of the read that returned the ticket. Returns `None` if the ticket must be read again.
     pub(super) fn refresh_lease(
         &mut self,
         mut ticket: Ticket,
@@ -74,8 +75,8 @@ impl Etcd {
         self.rewrite(&ticket.on(&lease), deadline)
     }
 
-    /// Puts back the expired claim of a run that may pause, if nobody has had the key since; otherwise returns why it
-    /// is lost. For any other run a missing ticket is final, since etcd loses no data by itself.
+    /// Restores the expired claim of an `--on-lost pause` run if nobody has held the key since; otherwise returns why
+    /// it is lost. For any other run a missing ticket is final, since etcd loses no data by itself.
     fn restore(
         &mut self,
         key: &Key,

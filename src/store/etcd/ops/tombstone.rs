@@ -1,8 +1,9 @@
-//! Tombstones, which keep a claim that was ended from coming back.
+//! Tombstones, which keep an ended claim from coming back. Each lasts for the claim's ttl and a minute.
 //!
-//! One lies beside its key, at `KEY:rlock1:gone:CLAIM`. If the key has a slash, that is below a shorter name, and
-//! `etcdctl lock` on that name would wait for it. So it lies apart, under rlock's root, unless the claim's owner would
-//! not look there: an earlier release, or a user without that permission. A user who may write neither does without.
+//! A tombstone is normally stored at `KEY:rlock1:gone:CLAIM`. If the key has a slash, that lies below a shorter name,
+//! and `etcdctl lock` on that name would wait for it. So it then goes under rlock's root, unless the claim's owner
+//! would not look there: an earlier release, or a user without that permission. A user who may write to neither place
+//! leaves no tombstone.
 
 use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ms};
@@ -14,14 +15,14 @@ use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 impl Etcd {
-    /// The claim's possible tombstones, without those that this user is known not to see.
+    /// Returns the claim's possible tombstone names, except names that this user was refused permission to read.
     pub(super) fn visible_tombstones(&mut self, key: &Key, id: ClaimId) -> Vec<Vec<u8>> {
         let mut names = layout::tombstone_names(key, id);
         names.retain(|name| !self.claim_state(key, id).hidden_tombstones.contains(name));
         names
     }
 
-    /// The value of the claim's tombstone at `revision`, or now for 0. Notes those that this user may not read.
+    /// Reads the value of the claim's tombstone at `revision`, or now for 0. Remembers the names that are forbidden.
     pub(crate) fn read_tombstone(
         &mut self,
         key: &Key,
@@ -39,7 +40,7 @@ impl Etcd {
         Ok(value)
     }
 
-    /// After a refusal: whether it may be due to a tombstone that this user has turned out not to see.
+    /// Whether reading the claim's tombstones reveals a newly forbidden name, which could explain a refused request.
     pub(super) fn finds_hidden_tombstone(
         &mut self,
         key: &Key,
@@ -63,12 +64,13 @@ impl Etcd {
         let mut names = self.visible_tombstones(key, id);
         let ticket = if ttl_ms == 0 || names.len() > 1 { self.read_ticket(key, id, deadline)?.0 } else { None };
         if ticket.as_ref().is_some_and(|ticket| !ticket.claim.sees_root) {
-            names.retain(|name| !layout::is_apart(name));
+            names.retain(|name| !layout::is_under_root(name));
         }
-        // An owner names no ttl, but a repeated `release` looks for the tombstone.
+        // A release passes ttl 0, so use the ticket's ttl: a repeated `release` must still find the tombstone.
         let ttl_ms = ticket.filter(|_| ttl_ms == 0).map_or(ttl_ms, |ticket| ticket.claim.ttl_ms);
         let lease = match self.client.grant_lease(0, ttl_ms.saturating_add(ms(timing::TOMBSTONE)), deadline) {
-            // A full database takes no ticket either, and must not prevent a release.
+            // Skip the tombstone on a full database, so that the release succeeds.
+            // A late acquire cannot be stored either.
             Err(StoreError::Unavailable(_)) if cause != REVOKED => return Ok(()),
             lease => lease?,
         };

@@ -1,8 +1,8 @@
 //! The hand-over in one write: an exclusive holder's release grants the key to its successor, the next in the list.
 //!
-//! If neither ticket has changed, one transaction marks the successor's as granted and replaces the holder's with a
-//! receipt, which is no claim. The successor watches that key, so the receipt tells it all that the reply to its own
-//! write would: that it held at this revision, which is its token. Its lease still counts from its last keep-alive.
+//! If neither ticket has changed, one transaction sets the successor's ticket to granted and replaces the holder's with
+//! a *receipt*, which is not a claim. The successor watches the holder's ticket, so it learns from the receipt that it
+//! held at this revision, which is its token. Its lease still counts from its last keep-alive.
 //!
 //! In any other case the holder's ticket is just deleted, and the next claim confirms its grant itself.
 
@@ -16,7 +16,7 @@ use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 impl Etcd {
-    /// Reads the entry behind an exclusive claim, unless it is known.
+    /// Reads and caches the next entry in the queue behind an exclusive claim, unless it is already cached.
     pub(crate) fn find_successor(&mut self, key: &Key, id: ClaimId, deadline: BootInstant) -> StoreResult<()> {
         let ClaimState { seen: Some((own, _)), successor: None, .. } = self.claim_state(key, id) else { return Ok(()) };
         if own.created > 0 && own.claim.limit.is_exclusive() {
@@ -32,7 +32,7 @@ impl Etcd {
         let state = self.claim_state(key, id);
         let own = state.seen.clone().map(|(own, _)| own);
         let own = own.filter(|own| own.claim.state == TicketState::Granted && own.claim.limit.is_exclusive());
-        // A queued ticket with a token is being restored, which only its owner may decide.
+        // Never hand over to a queued ticket that has a token: it is being restored, which only its owner may decide.
         let next = state.successor.take().as_ref().and_then(Ticket::parse);
         let next =
             next.filter(|next| next.claim.state == TicketState::Queued && next.claim.token == 0 && next.claim.process);
@@ -41,15 +41,16 @@ impl Etcd {
         let conditions = [own.is_unchanged(), next.is_unchanged()];
         let writes = [api::put(&own.name, &next.receipt(), own.lease), next.granted(wall_ms()).put()];
         match self.client.txn(&api::txn(&conditions, &writes, &[]), deadline) {
-            // Other programs wait until the receipt is gone.
+            // Revoke the lease to delete the receipt, since other programs would wait for it.
             Ok(done) if done.succeeded => self.client.revoke_lease(own.lease, deadline).map(|()| Some(own)),
-            // A full database takes only deletions.
+            // Fall back to a plain deletion after a conflict, or on a full database, which accepts only deletions.
             Ok(_) | Err(StoreError::Unavailable(_)) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// The grant that the last wake-up has brought, if the lease is as good as a holder's before its renewal.
+    /// Returns a grant if the last watch event was this claim's hand-over receipt, and its lease is
+    /// not due for renewal.
     pub(crate) fn accept_hand_over(&mut self, key: &Key, request: &AcquireRequest) -> Option<AcquireResult> {
         let state = self.claim_state(key, request.id);
         let event = state.watcher.take_event()?;
