@@ -41,15 +41,15 @@ pub use crate::compat::in_zk::*;
 /// What this process remembers of a claim whose node it has created, or has tried to.
 #[derive(Default)]
 struct ClaimState {
-    /// The session in which the node may exist, or 0.
+    /// The session in which the claim's node may exist, or 0 if there is no node.
     session: u64,
-    /// Its path, once it was seen.
+    /// The path of the claim's node, once it is known.
     path: Option<String>,
     data: NodeData,
     version: i32,
     /// The claim is woken when the watch on one of these paths has fired or was lost.
     watching: Vec<String>,
-    /// A holder is also woken then, if its lease counts from before its last request.
+    /// When to wake a holder for an early renewal, because its lease began before its last request.
     renew_at: Option<BootInstant>,
     /// When the lease of a revoked claim is over.
     expires: Option<BootInstant>,
@@ -57,13 +57,13 @@ struct ClaimState {
 
 type Claims = BTreeMap<(Key, ClaimId), ClaimState>;
 
-/// An ensemble as a store.
+/// The ZooKeeper store: this process's sessions and claims on one ensemble.
 struct Zk {
     session: Session,
     claims: Claims,
     /// The sessions of claims with another ttl: a run may adopt one key and acquire another.
     others: Vec<(Session, Claims)>,
-    /// The layout of a client that was seen on a key and does not wait for rlock.
+    /// The layout of another program that was seen on a key, and that ignores rlock's nodes.
     other_layout: Option<Recipe>,
     has_warned: bool,
     /// The nodes of other programs in the last listing that are known to be locks rather than data.
@@ -156,7 +156,7 @@ impl Locking for Zk {
 }
 
 impl Drop for Zk {
-    /// A claim that was not released keeps its lease: its command may still be running.
+    /// Closes the session unless it has an unreleased claim, whose command may still be running.
     fn drop(&mut self) {
         if self.claims.is_empty() && !std::thread::panicking() {
             self.session.close();

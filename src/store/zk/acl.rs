@@ -1,4 +1,6 @@
-//! The access control lists of the nodes that rlock creates. ZooKeeper inherits none, so rlock copies. No I/O.
+//! The ACLs of the nodes that rlock creates. ZooKeeper has no ACL inheritance, so rlock copies the parent's. No I/O.
+//!
+//! Other digest users' entries can be copied only with the permission `a`, since the server otherwise hides them.
 
 use super::client::jute::AclEntry;
 
@@ -8,7 +10,7 @@ const CREATE: i32 = 4;
 const DELETE: i32 = 8;
 const ALL: i32 = 31;
 
-/// What a session is known as.
+/// How a session is authenticated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Identity {
     Anonymous,
@@ -20,17 +22,17 @@ fn anyone(permissions: i32) -> AclEntry {
     AclEntry { permissions, scheme: "world".into(), id: "anyone".into() }
 }
 
-/// The server replaces this with the session's identities.
+/// Returns an entry that gives the creator all permissions. The server replaces it with the session's identities.
 fn creator() -> AclEntry {
     AclEntry { permissions: ALL, scheme: "auth".into(), id: String::new() }
 }
 
-/// The server hides the hash of a password from all who may not administer the node.
+/// Whether the server has masked the entry's password hash, as it does for users who may not administer the node.
 fn is_hidden(entry: &AclEntry) -> bool {
     entry.scheme == "digest" && entry.id.ends_with(":x")
 }
 
-/// The list of a node that serves all who may create one below its `parent`, as far as that list shows them.
+/// Derives a child's ACL from the visible entries of `parent`. Whoever may create may also read, write and delete.
 pub(super) fn inherited(parent: &[AclEntry], identity: Identity) -> Vec<AclEntry> {
     let mut acl: Vec<_> = parent.iter().filter(|entry| !is_hidden(entry)).cloned().collect();
     let mut has_creator = false;
@@ -47,14 +49,14 @@ pub(super) fn inherited(parent: &[AclEntry], identity: Identity) -> Vec<AclEntry
     acl
 }
 
-/// The list of a lasting node on the path to a key. With a login, all may read it.
+/// Returns the ACL for a persistent node on the path to a key. With a login, it also lets everyone read.
 pub(super) fn of_path(parent: &[AclEntry], identity: Identity) -> Vec<AclEntry> {
     let mut acl = inherited(parent, identity);
     acl.extend((identity == Identity::Login).then(|| anyone(READ)));
     acl
 }
 
-/// The list of a node that ends with its claims. With a login, strangers may only read it, whatever its parent allows.
+/// Returns the ACL for a claim's node or its container. With a login, `world` may only read, whatever `parent` allows.
 pub(super) fn of_lock(parent: &[AclEntry], identity: Identity) -> Vec<AclEntry> {
     let mut acl = of_path(parent, identity);
     acl.retain(|entry| identity != Identity::Login || entry.scheme != "world" || entry.permissions == READ);

@@ -12,12 +12,11 @@ use crate::store::bulk::BulkValues;
 use crate::store::records::{Leaves, MOST_TOGETHER, RecordName, RecordStore as _};
 use crate::store::{KeyStatus, StoreResult};
 
-/// How many reads of records are in flight at most: half of what a server takes from all its clients. It answers them
-/// from memory.
+/// The most record reads in flight: half of a server's limit for all clients. The server answers them from memory.
 const READS: usize = 500;
 
 impl Zk {
-    /// The responses to listing `paths`, after all earlier writes.
+    /// Syncs with the leader, and then lists the children of each of `paths`.
     fn list_all(&mut self, paths: &[String], deadline: BootInstant) -> StoreResult<Vec<Response>> {
         let lists = paths.iter().map(|path| Packet::GetChildren { path, watch: false });
         let packets: Vec<_> = iter::once(Packet::Sync).chain(lists).collect();
@@ -25,7 +24,8 @@ impl Zk {
         Ok(self.session.call_in_batches(&packets, READS, deadline)?.split_off(1))
     }
 
-    /// The holders and waiters of each key. One with nodes of another program is read alone, since they may be data.
+    /// Lists the holders and waiters of each key.
+    /// Yields `None` for a key with another program's nodes, which may be data.
     fn queues(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<LockNode>>> {
         let recipe = self.session.url.recipe;
         let has_leases = recipe == Recipe::Semaphore;
@@ -58,8 +58,9 @@ impl Zk {
         Ok(keys.iter().zip(queues).map(status).collect())
     }
 
-    /// A missing folder is read alone, which finds out whether this user may know that.
-    pub(super) fn records_like(
+    /// Reads the records under each prefix in `starts`.
+    /// Yields `None` for a missing folder, so that a separate read checks the user's permissions.
+    pub(super) fn records_by_prefix(
         &mut self,
         starts: &[RecordName],
         deadline: BootInstant,

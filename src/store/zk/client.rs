@@ -1,4 +1,4 @@
-//! A session across connections and members.
+//! A ZooKeeper session, which survives reconnections and moves between members.
 
 mod connection;
 mod extension;
@@ -25,7 +25,7 @@ use crate::store::{Options, StoreResult, policy};
 
 /// Lists the members of an ensemble; empty on a standalone server.
 pub(super) const GET_CONFIG: Packet<'_> = Packet::GetData { path: "/zookeeper/config", watch: false };
-/// The timeout to request in order to get the server's longest.
+/// The session timeout to request in order to get the server's maximum.
 pub(super) const LONGEST_MS: i32 = i32::MAX;
 /// How many requests are usually in flight at most. A server stops reading at 1,000 from all its clients.
 pub(super) const PIPELINE: usize = 128;
@@ -39,23 +39,23 @@ pub(super) struct Session {
     members: Vec<(String, u16, Dialer)>,
     tls: Option<TlsClient>,
     login: Option<String>,
-    /// The login that the session began with. A new password is a new identity, which the session's nodes do not know.
+    /// The login that created the session. It is sent again after a password change, since the nodes' ACLs name it.
     first_login: Option<String>,
     password: PasswordSource,
     pub(super) connection: Option<Connection>,
-    /// The last connection that timed out. Its member may yet carry out what it was sent.
+    /// The last connection that timed out. Its member may still execute the requests sent on it.
     abandoned: Option<Connection>,
     ticket: SessionTicket,
-    /// The timeout that is requested.
+    /// The session timeout to request from the server.
     pub(super) requested_ms: i32,
     /// When the session was last created or resumed.
     resumed: BootInstant,
-    /// `None` until a member has answered.
+    /// Whether the server runs alone, outside an ensemble. `None` until a member has replied.
     is_standalone: Option<bool>,
     pub(super) round_trip: Option<Duration>,
-    /// How long the last connection took, from dialling to the session.
+    /// How long the last connection took to set up, from dialling until the session was open.
     handshake: Option<Duration>,
-    /// The leader's, from the times of the nodes that were written.
+    /// The leader's clock, estimated from the modification times of the nodes that this session writes.
     pub(super) clock: ServerClock,
 }
 
@@ -85,14 +85,15 @@ impl Session {
         }
     }
 
-    /// It creates a session, which takes the leader and a write, and ends it. It begins with the next member.
+    /// Returns a scout, which probes the ensemble by creating and closing a session, starting at the next member.
+    /// Creating a session needs the leader and a write.
     pub(super) fn scout(&self) -> Scout {
         let mut url = self.url.clone();
         url.endpoints.hosts = self.members.iter().map(|(host, port, _)| (host.clone(), *port)).collect();
         url.endpoints.hosts.rotate_left(1);
         let options = self.options.clone();
         let is_standalone = self.is_standalone;
-        // The shortest timeout that the server allows, in case the session's end is lost.
+        // Request the shortest session timeout, in case the request to close the scout's session is lost.
         let open = move |cancel: &Cancel| Self { requested_ms: 1, is_standalone, ..Self::new(&url, &options, cancel) };
         policy::scout(open, |session, deadline| {
             let connected = session.connect(deadline);
@@ -101,7 +102,7 @@ impl Session {
         })
     }
 
-    /// The session's id, or 0.
+    /// Returns the session's id, or 0 if no session is open.
     pub(super) fn id(&self) -> u64 {
         self.ticket.id
     }
@@ -125,7 +126,7 @@ impl Session {
         }
     }
 
-    /// Makes the next request log in with the password as it is then.
+    /// Makes the next request reconnect, and log in with a freshly read password.
     pub(super) fn log_in_again(&mut self) {
         if self.login.is_some() {
             self.password.refused();
@@ -140,12 +141,13 @@ impl Session {
         self.members.rotate_left(1);
     }
 
-    /// The round trip for timeouts to allow for. On an ensemble, any operation may begin with a new connection.
+    /// Returns the round-trip time on which to base timeouts.
+    /// On an ensemble any operation may need a new connection, so this is at least the handshake's time.
     pub(super) fn slowest_step(&self) -> Option<Duration> {
         if self.is_standalone == Some(false) { self.round_trip.max(self.handshake) } else { self.round_trip }
     }
 
-    /// Connects unless connected, trying each member once. Only this changes the session's id to a new one.
+    /// Connects if needed, trying each member once. This is the only place where a new session can begin.
     pub(super) fn connect(&mut self, deadline: BootInstant) -> StoreResult<()> {
         if self.cancel.is_fired() {
             return Err(Cancelled);
@@ -156,7 +158,7 @@ impl Session {
                 Err(_) => self.connection = None,
             }
         }
-        // The password file may be in the middle of being replaced.
+        // Fall back to the last login if the password cannot be read: its file may be in the middle of being replaced.
         let login = self.url.credentials(&mut self.password, &policy::login_hint(&self.options), deadline);
         self.login = login.or_else(|error| self.login.clone().map(Some).ok_or(error))?;
         let mut untried = self.members.len();
@@ -196,8 +198,8 @@ impl Session {
         self.round_trip = Some(BootInstant::now().since(sent));
         self.handshake = Some(BootInstant::now().since(dialed));
         if ticket.id == 0 {
-            // A deposed leader calls every younger session expired. It cannot create one, so keep ours until that
-            // works.
+            // A deposed leader reports every newer session as expired, but cannot create sessions.
+            // So keep the old session's ticket until a new session has been created.
             drop(connection);
             return if is_resuming {
                 self.open_session(SessionTicket::default(), deadline)
@@ -212,7 +214,7 @@ impl Session {
             self.first_login.clone_from(&self.login);
         }
         let logins = self.login.iter().chain(self.first_login.iter().filter(|_| self.first_login != self.login));
-        // This member may not have seen what the session wrote through another.
+        // Sync after resuming, since this member may not have seen what the session wrote through another member.
         let first = logins.map(|login| Packet::Auth(login)).chain(is_resuming.then_some(Packet::Sync));
         connection.send(&first.collect::<Vec<_>>(), deadline)?;
         self.connection = Some(connection);
@@ -233,7 +235,7 @@ impl Session {
         self.call_in_batches(packets, PIPELINE, deadline)
     }
 
-    /// The same with up to `in_flight` packets at a time.
+    /// Sends `packets` in batches of up to `in_flight`, and returns a response for each.
     pub(super) fn call_in_batches(
         &mut self,
         packets: &[Packet<'_>],
@@ -243,7 +245,7 @@ impl Session {
         let mut responses = Vec::new();
         for batch in packets.chunks(in_flight) {
             let sent = BootInstant::now();
-            // A write that was cut short leaves half a frame behind.
+            // Drop the connection if sending fails, since half a frame may have been written.
             let xids = self
                 .with_connection(|connection| connection.send(batch, deadline))
                 .inspect_err(|_| self.connection = None)?;
@@ -267,7 +269,7 @@ impl Session {
         Ok(responses)
     }
 
-    /// [`Connection::post`] on the open connection.
+    /// Writes, rereads and watches a node without waiting for the replies. See [`Connection::post`].
     pub(super) fn post(&mut self, path: &str, data: &[u8], version: i32, deadline: BootInstant) -> StoreResult<()> {
         self.with_connection(|connection| connection.post(path, data, version, deadline))
             .inspect_err(|_| self.connection = None)
@@ -278,7 +280,7 @@ impl Session {
         self.connection.as_mut()?.read_back.remove(path)
     }
 
-    /// Does `work` on the open connection, which is given up if that fails for another reason than a cancel.
+    /// Runs `work` on the open connection. Any failure other than a cancel drops the connection.
     pub(super) fn with_connection<T>(&mut self, work: impl FnOnce(&mut Connection) -> io::Result<T>) -> StoreResult<T> {
         let Some(connection) = &mut self.connection else { return Err(self.closed()) };
         work(connection).map_err(|cause| self.failed(cause))
@@ -300,7 +302,7 @@ impl Session {
         }
     }
 
-    /// The error for an error code.
+    /// Converts a ZooKeeper error code about `path` into a `StoreError`. Some codes also drop the connection.
     pub(super) fn error(&mut self, code: i32, path: &str) -> StoreError {
         let url = &self.url;
         let hint = policy::login_hint(&self.options);
@@ -326,7 +328,7 @@ impl Session {
                 self.connection = None;
                 Indeterminate(format!("{url} has let the session expire"))
             }
-            // The session has moved, or the member is overloaded. A new connection finds out which.
+            // Any other code means that the session has moved or the member is overloaded, so reconnect.
             _ => {
                 self.connection = None;
                 Indeterminate(format!("{url} answered with error {code} for {path}"))
@@ -338,7 +340,7 @@ impl Session {
         Indeterminate(format!("{} closed the connection", self.url))
     }
 
-    /// Moves on to the next member, unless the cause is a cancel.
+    /// Converts an I/O error into a `StoreError`, and switches to the next member unless the cause is a cancel.
     fn failed(&mut self, cause: io::Error) -> StoreError {
         if Abort::of(&cause) == Some(Abort::Cancelled) {
             return Cancelled;

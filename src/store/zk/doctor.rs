@@ -19,7 +19,7 @@ use crate::text::short;
 const LONGEST_STATUS: u64 = 4096;
 
 impl Zk {
-    /// Diagnoses all members at once, each through a store of its own.
+    /// Diagnoses all members in parallel, each with its own session.
     pub(super) fn diagnosis(&self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
         let Session { url, options, cancel, .. } = &self.session;
         let results = in_parallel(&url.endpoints.hosts, |host| {
@@ -45,7 +45,7 @@ impl Zk {
         Ok(report)
     }
 
-    /// Takes one session to each of the `hosts`. Only the members of one ensemble all know it.
+    /// Detects `hosts` from different ensembles, by resuming one session on each of them.
     fn other_ensemble(&self, hosts: Vec<(String, u16)>, deadline: BootInstant) -> Option<Finding> {
         let Session { url, options, cancel, .. } = &self.session;
         let moves = hosts.len().checked_sub(1).filter(|moves| *moves > 0)?;
@@ -53,7 +53,7 @@ impl Zk {
         url.endpoints.hosts = hosts;
         let mut store = Self::new(&url, options, cancel);
         store.session.connect(deadline).ok()?;
-        // This makes a local session known to the other members, even if it is refused.
+        // Trying to create an ephemeral node makes a local session known to the other members, even if it is refused.
         let _ = store.try_create("", deadline).ok()?;
         let id = store.session.id();
         let is_unknown = (0..moves).any(|_| {
@@ -65,7 +65,7 @@ impl Zk {
         is_unknown.then(|| Finding::problem("members", what, why, "name the members of one ensemble"))
     }
 
-    /// Diagnoses the only member of this store; the user's URL has `named` members.
+    /// Diagnoses the single member that this client connects to. `named` is the number of hosts in the user's URL.
     fn diagnose_member(
         &mut self,
         request: &DoctorRequest,
@@ -98,7 +98,7 @@ impl Zk {
         facts.extend(voters.map(|voters| ("voters", voters.into())));
         facts.extend([("min_session_ms", ms(least).into()), ("max_session_ms", ms(most).into())]);
         let clock = match self.trial_lock(request, deadline) {
-            // The user's key is the one that counts.
+            // Ignore a refusal of the scratch key if the user named a key, whose permissions were checked above.
             Err(StoreError::Refused(_)) if request.key.is_some() => None,
             clock => clock?,
         };
@@ -115,7 +115,7 @@ impl Zk {
         })
     }
 
-    /// Fails where a run on `key` would, and changes nothing.
+    /// Checks the permissions on `key` without changing anything, and looks for programs that use another layout.
     fn check_key(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Finding>> {
         let url = &self.session.url;
         let path = &url.recipe.queue_path(&url.path(key));
@@ -128,16 +128,17 @@ impl Zk {
         }))
     }
 
-    /// The timeout of a new session that requests this one.
+    /// Opens a new session that requests `requested_ms`, and returns the timeout that the server grants.
     fn negotiate(&mut self, requested_ms: i32, deadline: BootInstant) -> StoreResult<Duration> {
         self.session.close();
         self.session.requested_ms = requested_ms;
         self.session.connect(deadline).map(|()| self.session.timeout())
     }
 
-    /// Takes the scratch key and releases it, which takes a quorum and the permissions of a run, and shows the clock.
+    /// Acquires and releases the scratch key, to test the quorum and the permissions.
+    /// Returns the leader's clock offset.
     fn trial_lock(&mut self, request: &DoctorRequest, deadline: BootInstant) -> StoreResult<Option<Offset>> {
-        // The trials of all members run side by side.
+        // Give each member's trial its own claim id, since the trials run in parallel.
         let id = ClaimId::from_bits(request.id.bits() ^ u128::from(self.session.id()));
         let ttl_ms = ms(request.ttl);
         let before = wall_ms();
@@ -153,7 +154,7 @@ impl Zk {
     /// The version and the role, if the member answers `srvr`, as it does by default.
     fn status(&mut self, deadline: BootInstant) -> Vec<(&'static str, serde_json::Value)> {
         let mut text = String::new();
-        // What has arrived before an error is still of use.
+        // Ignore errors, since a partial reply to `srvr` is still useful.
         let _ = self.session.dial(deadline).and_then(|mut stream| {
             stream.write_all(b"srvr")?;
             stream.take(LONGEST_STATUS).read_to_string(&mut text)

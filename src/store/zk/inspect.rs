@@ -36,7 +36,8 @@ impl Zk {
         }
     }
 
-    /// `None` if all nodes have gone since the listing. Others may have come, so the key need not have been free.
+    /// Builds a key's status from its nodes. Returns `None` if all have gone since the listing: others may have been
+    /// created meanwhile, so the key cannot be reported as free.
     pub(super) fn status_of(&self, key: &Key, names: &[LockNode], nodes: Vec<Option<Znode>>) -> Option<KeyStatus> {
         if !nodes.is_empty() && nodes.iter().all(Option::is_none) {
             return None;
@@ -57,7 +58,7 @@ impl Zk {
             }
             status.facts.push(("node".into(), format!("{}, session {:#x}", name.path, node.stat.owner)));
         }
-        // With its own token here, an adopter does not wait for a restore that cannot come.
+        // Include this process's own token, so that an adopter does not wait for a lost claim to be restored.
         let own = self.claims.iter().filter(|((other, _), _)| other == key).filter_map(|(_, state)| state.data.token);
         status.number = status.holders.iter().map(|held| held.number).chain(own).max().unwrap_or(0);
         Some(status)
@@ -77,7 +78,7 @@ impl Zk {
         }
     }
 
-    /// Walks the tree below the chroot, except where the pattern's literal start rules out a match.
+    /// Finds the keys in use by walking the tree below the chroot. Skips subtrees outside the pattern's literal prefix.
     pub(super) fn find_keys(
         &mut self,
         pattern: Option<&str>,
@@ -99,7 +100,7 @@ impl Zk {
             let mut keys = Vec::new();
             for (path, response) in paths.iter().zip(self.session.call_all(&packets, deadline)?) {
                 searched += 1;
-                // Other applications keep their own trees closed.
+                // Skip unreadable subtrees, which belong to other applications.
                 if matches!(response, Err(jute::NO_AUTH)) && *path != url.chroot {
                     continue;
                 }

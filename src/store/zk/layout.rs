@@ -1,8 +1,7 @@
-//! The names of lock nodes in the recipes of Curator, kazoo and go-zookeeper, the data of rlock's, and who holds. No
-//! I/O.
+//! The names of lock nodes in the recipes of Curator, kazoo and go-zookeeper, rlock's node data, and who holds. No I/O.
 //!
-//! Other clients read only the end of a name: their marker and the sequence number. rlock puts its claim and limit in
-//! front, `_c_<claim as a UUID>-rlock1.<limit>-<marker><sequence>`, so one listing says who holds.
+//! Other clients read only the end of a name: their tag, such as `lock-`, and the sequence number. rlock puts its claim
+//! and limit in front, `_c_<claim as a UUID>-rlock1.<limit>-<tag><sequence>`, so one listing shows who holds.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +17,8 @@ pub(super) const LEASES: &str = "leases";
 const SEQUENCE_DIGITS: usize = 10;
 const NEWER: &str = "a newer rlock";
 
-/// Each marker, the recipe that writes it, its limit, and what it is called.
-const MARKERS: [(&str, Recipe, Limit, &str); 6] = [
+/// The tags that precede a lock node's sequence number, each with its recipe, its holder limit and a description.
+const TAGS: [(&str, Recipe, Limit, &str); 6] = [
     ("lock-", Recipe::Mutex, Limit::EXCLUSIVE, "a Curator or go-zookeeper lock"),
     ("__WRIT__", Recipe::ReadWrite, Limit::EXCLUSIVE, "a Curator write lock"),
     ("__READ__", Recipe::ReadWrite, Limit::SHARED, "a Curator read lock"),
@@ -28,18 +27,19 @@ const MARKERS: [(&str, Recipe, Limit, &str); 6] = [
     ("__rlock__", Recipe::Kazoo, Limit::SHARED, "a kazoo read lock"),
 ];
 
-/// Whose names rlock writes. Each recipe wants the digits right after its own marker, so no name suits two of them.
+/// The client library whose node names rlock imitates.
+/// Each expects the digits right after its own tag, so no name suits two recipes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Recipe {
     Mutex,
     ReadWrite,
-    /// Curator takes a lease only while it is first in [`LOCKS`]. rlock stays there instead of taking one.
+    /// Curator's semaphore. Curator takes a lease only while it is first in [`LOCKS`], so rlock holds by staying there.
     Semaphore,
     Kazoo,
 }
 
 impl Recipe {
-    /// Its name in `?layout=`.
+    /// Returns the recipe's name in the URL parameter `?layout=`.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Mutex => "curator",
@@ -49,7 +49,7 @@ impl Recipe {
         }
     }
 
-    /// The error completes the sentence "the URL …".
+    /// Parses the value of `?layout=`. The error completes the sentence "the URL …".
     pub(super) fn parse(name: &str) -> Result<Self, String> {
         let all = [Self::Mutex, Self::ReadWrite, Self::Semaphore, Self::Kazoo];
         let known = all.into_iter().find(|recipe| recipe.name() == name);
@@ -61,37 +61,38 @@ impl Recipe {
         if self == Self::Semaphore { format!("{path}/{LOCKS}") } else { path.into() }
     }
 
-    /// A claim's name up to the sequence number. Others do not count permits, so to them a permit is exclusive.
+    /// Returns a claim's node name without its sequence number.
+    /// A permit looks exclusive to other clients, since they cannot count permits.
     pub(super) fn prefix(self, id: ClaimId, limit: Limit) -> String {
         let shown = if limit == Limit::SHARED { limit } else { Limit::EXCLUSIVE };
-        let own = MARKERS.iter().find(|marker| (marker.1, marker.2) == (self, shown) && self != Self::Semaphore);
+        let own = TAGS.iter().find(|tag| (tag.1, tag.2) == (self, shown) && self != Self::Semaphore);
         let mut uuid = id.to_string();
         for at in [20, 16, 12, 8] {
             uuid.insert(at, '-');
         }
-        format!("_c_{uuid}-rlock1.{}-{}", u32::from(limit), own.unwrap_or(&MARKERS[0]).0)
+        format!("_c_{uuid}-rlock1.{}-{}", u32::from(limit), own.unwrap_or(&TAGS[0]).0)
     }
 }
 
-/// A node that holds a key or waits for it, as far as its name tells.
+/// A holder's or waiter's node, as parsed from its name alone.
 #[derive(Clone, Debug)]
 pub(super) struct LockNode {
     pub(super) path: String,
-    /// `None` for another program's.
+    /// The claim's id, or `None` for another program's node.
     pub(super) id: Option<ClaimId>,
     pub(super) limit: Limit,
-    /// What it is called, if it is another program's.
+    /// The description to show if the node is another program's, such as "a kazoo lock".
     pub(super) what: &'static str,
     recipe: Option<Recipe>,
     sequence: u32,
 }
 
 impl LockNode {
-    /// `None` for any other child of `parent`.
+    /// Parses the `name` of a child of `parent`. Returns `None` if it is not a lock node's name.
     pub(super) fn parse(parent: &str, name: &str) -> Option<Self> {
         let (front, sequence) = split_sequence(name)?;
         let session = front.strip_prefix("x-").and_then(|rest| rest.strip_suffix('-'));
-        let (recipe, limit, what) = match MARKERS.iter().find(|marker| ends_with_word(front, marker.0)) {
+        let (recipe, limit, what) = match TAGS.iter().find(|tag| ends_with_word(front, tag.0)) {
             Some(&(_, recipe, limit, what)) => (Some(recipe), limit, what),
             None if session.is_some_and(|id| id.parse::<i64>().is_ok()) => (None, Limit::EXCLUSIVE, "a Java WriteLock"),
             None => return None,
@@ -101,12 +102,12 @@ impl LockNode {
         Some(Self { path: format!("{parent}/{name}"), id, limit: own_limit.unwrap_or(limit), what, recipe, sequence })
     }
 
-    /// Whether it may be an application's data. The locks of other programs differ from that only by being ephemeral.
+    /// Whether the node may be an application's data. Other programs' locks differ from data only by being ephemeral.
     pub(super) fn may_be_data(&self) -> bool {
         self.id.is_none() && self.what != NEWER
     }
 
-    /// Whether the parent's counter, a signed 32-bit number, still puts nodes in order.
+    /// Whether the sequence number is usable, which it is until the parent's signed 32-bit counter overflows.
     pub(super) fn is_in_order(&self) -> bool {
         self.sequence < i32::MAX.unsigned_abs()
     }
@@ -114,8 +115,8 @@ impl LockNode {
     /// The path of an adopter's node in `session`: the same claim at the same place in the queue.
     pub(super) fn adopter_path(&self, session: u64) -> String {
         let (front, back) = self.path.rsplit_once("-rlock1.").unwrap_or_default();
-        let marker_and_sequence = back.split_once('-').unwrap_or_default().1;
-        format!("{front}-rlock1.{}.{session:x}-{marker_and_sequence}", u32::from(self.limit))
+        let tag_and_sequence = back.split_once('-').unwrap_or_default().1;
+        format!("{front}-rlock1.{}.{session:x}-{tag_and_sequence}", u32::from(self.limit))
     }
 }
 
@@ -124,16 +125,17 @@ fn split_sequence(name: &str) -> Option<(&str, u32)> {
     Some((front, crate::net::url::digits(digits)?))
 }
 
-/// `block-` is no `lock-`. A marker that begins with an underscore may follow anything.
-fn ends_with_word(front: &str, marker: &str) -> bool {
-    front.strip_suffix(marker).is_some_and(|before| marker.starts_with('_') || !before.ends_with(char::is_alphanumeric))
+/// Whether `front` ends with `tag` as a whole word, so `block-` does not match `lock-`.
+/// A tag that begins with an underscore may follow anything.
+fn ends_with_word(front: &str, tag: &str) -> bool {
+    front.strip_suffix(tag).is_some_and(|before| tag.starts_with('_') || !before.ends_with(char::is_alphanumeric))
 }
 
 /// Whether a part of a key has to be encoded, since some client could take it for a lock. Every release must agree on
 /// this, so it is wider than [`LockNode::parse`].
 pub(super) fn is_reserved(name: &str) -> bool {
     split_sequence(name).is_some_and(|(front, _)| {
-        MARKERS.iter().any(|marker| front.ends_with(marker.0)) || front.starts_with("x-") && front.ends_with('-')
+        TAGS.iter().any(|tag| front.ends_with(tag.0)) || front.starts_with("x-") && front.ends_with('-')
     })
 }
 
@@ -147,9 +149,9 @@ fn claim_in(name: &str) -> Option<(ClaimId, Limit)> {
 #[serde(default)]
 pub(super) struct NodeData {
     pub(super) ttl_ms: u64,
-    /// When the claim was granted, unless that was the node's last write.
+    /// When the claim was granted. `None` means the time of the node's last write.
     pub(super) since_ms: Option<u64>,
-    /// The claim's token, unless that is the node's `czxid`.
+    /// The claim's token. `None` means the node's `czxid`.
     pub(super) token: Option<u64>,
     #[serde(rename = "condemned")]
     pub(super) revoked: bool,
@@ -157,7 +159,7 @@ pub(super) struct NodeData {
 }
 
 impl NodeData {
-    /// The data of `node`, completed from its metadata. Exclusion rests on names alone, so garbage reads as empty.
+    /// Parses a node's data, filling gaps from its stat. Invalid data reads as empty, since exclusion uses only names.
     pub(super) fn of(node: &Znode) -> Self {
         let data: Self = serde_json::from_slice(&node.data).unwrap_or_default();
         Self {
@@ -175,7 +177,7 @@ impl NodeData {
 /// The claim in `node`; `None` if it is another program's.
 pub(super) fn entry(name: &LockNode, node: &Znode, holds: bool) -> Option<Entry> {
     let NodeData { ttl_ms, since_ms, token, record, .. } = NodeData::of(node);
-    // The server shows no session's expiry, but each renewal is a write.
+    // Estimate the lease's end from the last write, which each renewal makes. The server reveals no session's expiry.
     let until_ms = node.stat.mtime_ms.saturating_add(ttl_ms);
     let token = if holds { token.unwrap_or(0) } else { 0 };
     Some(Entry {
@@ -192,9 +194,9 @@ pub(super) fn entry(name: &LockNode, node: &Znode, holds: bool) -> Option<Entry>
 
 /// The lock nodes of a key.
 pub(super) struct Queue {
-    /// One for each holder and waiter, oldest first.
+    /// One node for each holder and waiter, oldest first.
     pub(super) nodes: Vec<LockNode>,
-    /// Further nodes of the same claims: those of adopters.
+    /// The extra nodes that nested runs have created to adopt claims in `nodes`.
     adopters: Vec<LockNode>,
     /// How many of `nodes` hold.
     pub(super) holding: usize,
@@ -203,7 +205,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// From the names in the queue of the key at `path`, and those of a semaphore's leases.
+    /// Builds the queue of the key at `path` from the names of its `queued` nodes, and of a semaphore's `leases`.
     pub(super) fn new(recipe: Recipe, path: &str, queued: &[String], leases: &[String]) -> Self {
         let sorted = |parent: String, names: &[String]| {
             let mut nodes: Vec<_> = names.iter().filter_map(|name| LockNode::parse(&parent, name)).collect();
@@ -244,7 +246,7 @@ impl Queue {
         order::holding(self.nodes.iter().map(|node| node.limit).chain([limit])) > self.nodes.len()
     }
 
-    /// The paths that the waiter at index `at` watches: those in its way, and its own.
+    /// Returns the paths that the waiter at index `at` watches: the nodes that block it, and its own node.
     pub(super) fn to_watch(&self, at: usize) -> Vec<String> {
         let limits: Vec<_> = self.nodes[..=at].iter().map(|node| node.limit).collect();
         order::blockers(&limits).into_iter().chain([at]).map(|at| self.nodes[at].path.clone()).collect()

@@ -22,7 +22,8 @@ pub(super) const NOT_DETACHED: &str =
     "a claim cannot outlive its process, which keeps its ZooKeeper session alive; use `run` without --hold-at-least";
 
 impl ClaimState {
-    /// Takes note of a read. The version never comes without the revocation mark, or the next write would erase that.
+    /// Updates the state from a read of the claim's node.
+    /// Always copies the revocation flag with the version, or the next write would erase the flag.
     pub(super) fn observe(&mut self, node: &Znode) {
         let seen = NodeData::of(node);
         self.version = self.version.max(node.stat.version);
@@ -32,7 +33,8 @@ impl ClaimState {
         }
     }
 
-    /// The result for a lease of `timeout` from `extended`, as it stood when the operation `began`.
+    /// Updates the wake-ups for a lease of `timeout` from `extended`, and returns what was left
+    /// when the operation `began`.
     fn renewed(&mut self, timeout: Duration, (began, extended): (BootInstant, BootInstant)) -> RenewResult {
         self.watching = self.path.iter().cloned().collect();
         self.renew_at = (extended < began).then(|| extended + timing::renew_every(timeout));
@@ -58,7 +60,7 @@ impl Zk {
             Op::Finish { .. } => Err(StoreError::Config(format!("{}: {NOT_DETACHED}", self.session.url))),
         };
         let result = match result {
-            // The login has worked, so the password is probably being replaced.
+            // Treat a refusal as transient once the claim has a node: the password is probably being rotated.
             Err(StoreError::Refused(text)) if state.path.is_some() && !matches!(op, Op::Drop { .. }) => {
                 self.session.log_in_again();
                 Err(StoreError::Unavailable(text))
@@ -122,7 +124,7 @@ impl Zk {
     ) -> StoreResult<(Queue, Vec<Response>)> {
         let recipe = self.session.url.recipe;
         let path = self.session.url.path(key);
-        // In this order, because Curator takes its lease before it leaves the queue.
+        // List the queue before the leases, because Curator takes its lease before it leaves the queue.
         let parents =
             [Some(recipe.queue_path(&path)), (recipe == Recipe::Semaphore).then(|| format!("{path}/{LEASES}"))];
         let lists = parents.iter().flatten().map(|path| Packet::GetChildren { path, watch: false });
@@ -142,7 +144,7 @@ impl Zk {
         Ok((queue, responses))
     }
 
-    /// Removes the persistent nodes from the `names` below `parent`. Those among the `known` locks are not read again.
+    /// Removes persistent nodes, which are data, from the `names` below `parent`. Skips checking the `known` locks.
     fn leave_out_data(
         &mut self,
         parent: &str,
@@ -150,8 +152,8 @@ impl Zk {
         known: &BTreeSet<String>,
         deadline: BootInstant,
     ) -> StoreResult<()> {
-        let doubtful = names.iter().filter_map(|name| LockNode::parse(parent, name)).filter(LockNode::may_be_data);
-        let (locks, unknown): (Vec<_>, Vec<_>) = doubtful.map(|node| node.path).partition(|path| known.contains(path));
+        let ambiguous = names.iter().filter_map(|name| LockNode::parse(parent, name)).filter(LockNode::may_be_data);
+        let (locks, unknown): (Vec<_>, Vec<_>) = ambiguous.map(|node| node.path).partition(|path| known.contains(path));
         self.foreign_locks.extend(locks);
         let packets: Vec<_> = unknown.iter().map(|path| Packet::Exists(path)).collect();
         let responses = self.session.call_all(&packets, deadline)?;
@@ -164,7 +166,7 @@ impl Zk {
         Ok(())
     }
 
-    /// Reads the nodes; `None` for one that has gone. One that may not be read counts as empty, in an unknown session.
+    /// Reads the nodes, with `None` for a deleted node. An unreadable node counts as empty, with an unknown session.
     pub(super) fn read(&mut self, names: &[LockNode], deadline: BootInstant) -> StoreResult<Vec<Option<Znode>>> {
         let packets: Vec<_> = names.iter().map(|name| Packet::GetData { path: &name.path, watch: false }).collect();
         let responses = self.session.call_all(&packets, deadline)?.into_iter().zip(names);

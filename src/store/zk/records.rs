@@ -11,7 +11,7 @@ use crate::store::bulk::BulkValues;
 use crate::store::records::{ABSENT, Change, Leaves, Record, RecordName, RecordStore};
 use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, Query, StoreError, StoreResult, Visit};
 
-/// No key has a node of this name.
+/// The name of the node that contains all records. No key maps to this name.
 pub(super) const ROOT: &str = ":rlock1:records";
 
 pub(super) fn record(node: jute::Znode) -> Record {
@@ -27,7 +27,7 @@ impl Zk {
         format!("{}/{ROOT}/{}", self.session.url.chroot, name.folder)
     }
 
-    /// Like [`Session::found`](super::client::Session::found), for a record.
+    /// Like [`Session::found`](super::client::Session::found), but a refusal names the permission that records need.
     fn found_record(&mut self, response: Response, path: &str) -> StoreResult<Option<jute::Znode>> {
         if !matches!(response, Err(jute::NO_AUTH)) {
             return self.session.found(response, path);
@@ -48,7 +48,7 @@ impl Zk {
         let for_chroot = acl::of_path(&parent.acl, self.session.identity());
         let create = |path| {
             let acl = if str::contains(path, ROOT) { &for_records } else { &for_chroot };
-            // The server removes a key's own folder once it is empty.
+            // Make a per-key folder a container, so that the server removes it once it is empty.
             let mode = if path == folder && name.is_nested() { CreateMode::Container } else { CreateMode::Persistent };
             Packet::Create(NewNode { path, data: b"", acl, mode })
         };
@@ -62,7 +62,7 @@ impl RecordStore for Zk {
         let path = &self.record_path(name);
         self.session.connect(deadline)?;
         let [_, mut response] = self.session.call([Packet::Sync, Packet::GetData { path, watch: false }], deadline)?;
-        // Anybody may learn that a node is missing, which would pass for an empty log.
+        // `NO_NODE` needs no permission, so check the parent's ACL. Otherwise a forbidden log would look empty.
         if matches!(response, Err(jute::NO_NODE)) {
             let parent = self.nearest_node(path, deadline)?;
             if parent.path.contains(ROOT) && parent.acl.is_empty() {
@@ -80,7 +80,7 @@ impl RecordStore for Zk {
         responses.map(|(response, path)| Ok(self.found_record(response, path)?.map(record))).collect()
     }
 
-    /// A listing would have the records of all keys.
+    /// Returns the `names` that exist. Reads each name, since a listing would include the records of all keys.
     fn existing(
         &mut self,
         _: &RecordName,
@@ -119,7 +119,7 @@ impl RecordStore for Zk {
                 (None, _) => Packet::Delete { path, version },
             });
         }
-        // Alone, a write also tells the time.
+        // Send a single change without a transaction, so that its reply shows the server's time.
         let packet = if let [only] = packets[..] { only } else { Packet::Transaction(&packets) };
         match self.session.call([packet], deadline)? {
             [Err(jute::BAD_VERSION | jute::NODE_EXISTS)] => Ok(false),
@@ -128,7 +128,7 @@ impl RecordStore for Zk {
     }
 
     fn read_in_bulk(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<BulkValues<Leaves>> {
-        self.records_like(starts, deadline)
+        self.records_by_prefix(starts, deadline)
     }
 
     fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>> {
@@ -145,7 +145,7 @@ impl RecordStore for Zk {
         Ok(leaves)
     }
 
-    /// A missing node refuses no write, so this tries to create one.
+    /// Checks write permission. Writing to a missing node checks no ACL, so a missing record gets a dry-run create.
     fn check_record(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<()> {
         let path = &self.record_path(name);
         let response = if self.read_record(name, deadline)?.version == ABSENT {

@@ -7,11 +7,11 @@ use crate::store::StoreResult;
 
 /// The deepest node that exists on a path.
 pub(super) struct Ancestor<'a> {
-    /// Empty for the root.
+    /// The existing node's path, which is empty for the root.
     pub(super) path: &'a str,
-    /// Empty if it may not be read.
+    /// The node's ACL, which is empty if this user may not read it.
     pub(super) acl: Vec<AclEntry>,
-    /// The paths below it, up to the whole one.
+    /// The paths still to be created below the node, ending with the full path.
     pub(super) missing: Vec<&'a str>,
 }
 
@@ -40,12 +40,12 @@ impl Zk {
     }
 }
 
-/// A write that was made to fail by its version has passed all other checks.
+/// Turns a dry run's `BAD_VERSION` into a success: the write has passed all other checks.
 pub(super) fn allowed(code: i32) -> Response {
     if code == jute::BAD_VERSION { Ok(Znode::default()) } else { Err(code) }
 }
 
-/// Why the parents of a node were not created, unless another client or the server's sweep has come in between.
+/// Returns the first error from creating a node's parents, ignoring races with other clients or container removal.
 pub(super) fn refusal(responses: Vec<Response>) -> Option<i32> {
     responses.into_iter().filter_map(Result::err).find(|code| ![jute::NO_NODE, jute::NODE_EXISTS].contains(code))
 }

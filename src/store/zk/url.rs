@@ -19,14 +19,14 @@ use crate::store::records::Recorded;
 use crate::store::{Access, Backend, BackendUrl, Options, StoreError, StoreResult};
 use crate::text::decode;
 
-/// Starts a name that is percent-encoded. No key contains it, so all other names can stay as other clients write them.
+/// The prefix of a percent-encoded node name. No key contains it, so all other names stay as other clients write them.
 const ENCODED: &str = ":rlock1:";
 
 /// An ensemble, and how locks are laid out in it.
 #[derive(Clone, Debug)]
 pub struct ZkUrl {
     pub(super) endpoints: Endpoints,
-    /// Empty, or a path.
+    /// The path under which all keys lie, or empty for the root.
     pub(super) chroot: String,
     pub(super) recipe: Recipe,
 }
@@ -55,7 +55,7 @@ impl ZkUrl {
         Ok(Self { endpoints, chroot, recipe: recipe.unwrap_or(Recipe::Mutex) })
     }
 
-    /// `user:password`, if there is a login. `hint` ends the message about half a login.
+    /// Returns `user:password` if there is a login. `hint` is appended to the error if only one of the two is given.
     pub(super) fn credentials(
         &self,
         source: &mut PasswordSource,
@@ -104,7 +104,7 @@ fn is_legal(name: &str) -> bool {
 impl fmt::Display for ZkUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.endpoints, self.endpoints.path.trim_end_matches('/'))?;
-        // The other layouts share their queue, so they are one store.
+        // Only the semaphore layout is part of the store's name: the other layouts share a queue, and so are one store.
         if self.recipe == Recipe::Semaphore { write!(f, "?layout={}", self.recipe.name()) } else { Ok(()) }
     }
 }
@@ -118,7 +118,7 @@ impl BackendUrl for ZkUrl {
         Key::parse(&self.key_at(&self.path(key))).ok()
     }
 
-    /// Sessions expire on a tick, which is 2 s by default.
+    /// Returns how long a dead holder can block its key after an outage. Sessions expire on a tick, 2 s by default.
     fn blocks_after_outage(&self, ttl: Duration) -> Option<Duration> {
         Some(ttl + Duration::from_secs(2))
     }

@@ -10,8 +10,8 @@ use crate::key::Key;
 use crate::store::StoreResult;
 use crate::timing;
 
-/// Each acquire request lists the whole queue, so a waiter sleeps at least this much for each place. The first 200 then
-/// send 61 a second, not 124: 26 by the first 34, and 20 × ln(200 / 34) by the others.
+/// A waiter's minimum poll interval per queue position, since each acquire request lists the whole queue. 200 waiters
+/// then send 61 requests a second instead of 124: 26 from the first 34, and 20 × ln(200 / 34) from the others.
 const INTERVAL_PER_POSITION: Duration = Duration::from_millis(50);
 
 impl Zk {
@@ -35,7 +35,7 @@ impl Zk {
         claims: &[(&Key, ClaimId)],
         until: BootInstant,
     ) -> StoreResult<Option<ClaimId>> {
-        // Adopters do not listen, so these share a session.
+        // Adopted claims never wait for wake-ups, so all of `claims` share the first claim's session.
         if let Some(&(key, id)) = claims.first() {
             self.choose_session(&(key.clone(), id), None);
         }
@@ -71,7 +71,7 @@ impl Zk {
         }
     }
 
-    /// A watch reports the end of a lease. A waiter's acquire requests keep its session alive.
+    /// Returns the time between a waiter's acquire requests, which keep its session alive. Watches report expiries.
     pub(super) fn poll_interval(&self, position: usize) -> Duration {
         let far_back = INTERVAL_PER_POSITION.saturating_mul(u32::try_from(position).unwrap_or(u32::MAX));
         timing::rest(position, None).max(far_back).min(timing::renew_every(self.session.timeout()))

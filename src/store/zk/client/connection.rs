@@ -8,7 +8,8 @@ use super::jute::{AUTH_FAILED, EVENT_XID, JuteReader, NEEDS_SASL, Packet, Respon
 use crate::clock::BootInstant;
 use crate::net::stream::{Abort, Stream};
 
-/// The longest frame, in bytes: 200,000 children of 80 bytes. Any text that is read as a length is far above it.
+/// The maximum frame size in bytes: 200,000 children of 80 bytes.
+/// A text protocol's reply, read as a length, exceeds it.
 const LONGEST_FRAME: usize = 16 << 20;
 
 /// A connection to one member. A read can be resumed after a timeout or a cancel.
@@ -18,11 +19,11 @@ pub(crate) struct Connection {
     last_xid: i32,
     /// The paths with a watch that has not fired.
     pub(crate) watched: BTreeSet<String>,
-    /// Whether a write has succeeded.
+    /// Whether a write has succeeded on this connection.
     pub(crate) has_written: bool,
-    /// Whether the member is known to have taken a further connection beside it.
+    /// Whether the member is known to accept at least one more connection from this host.
     pub(crate) leaves_room: bool,
-    /// The paths of the reads that [`Self::post`] has sent, by id, and then their responses, by path.
+    /// The paths of the unanswered reads from [`Self::post`], by request id. Their responses go to `read_back`.
     posted: BTreeMap<i32, String>,
     pub(crate) read_back: BTreeMap<String, Response>,
 }
@@ -70,7 +71,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads the response to `packet`, skipping those that nobody waits for. A refused login answers for every request.
+    /// Reads the response to `packet`, skipping other responses.
+    /// A failed login is returned whichever request it answers.
     pub(crate) fn receive(&mut self, packet: &Packet<'_>, xid: i32) -> io::Result<Response> {
         loop {
             let frame = self.frame()?;
@@ -90,7 +92,7 @@ impl Connection {
         }
     }
 
-    /// Waits until `until` for a frame, which is usually a watch event, and takes those that came with it too.
+    /// Waits until `until` for a frame, usually a watch event, and processes all frames that have arrived.
     pub(crate) fn listen(&mut self, until: BootInstant) -> io::Result<()> {
         self.stream.listen_until(until);
         loop {

@@ -1,13 +1,16 @@
-//! How long a session is certain to live.
+//! Extends a session, and works out how long it is certain to live.
 //!
-//! Only the leader expires sessions. A follower tells it of its clients' activity twice a tick, and a forwarded write
-//! does not count as activity. So an answer from a follower, even to a write, does not prove that the session was
-//! extended: the follower may be cut off before its next report. Resuming the session on a new connection does reach
-//! the leader at once, and a write that commits on that connection proves that it still was the leader. A later leader
-//! starts every timeout afresh.
+//! Only the leader expires sessions. A follower reports its clients' activity twice a tick, and a forwarded write does
+//! not count as activity. So a reply from a follower, even to a write, does not prove that the session was extended:
+//! the follower may be cut off before its next report. Resuming the session on a new connection does reach the leader
+//! at once, and a write that commits on that connection proves that it still was the leader. A later leader restarts
+//! every timeout.
 //!
-//! A member allows a host only so many connections. So only a holder stays on the last one, and no run gives up its
-//! connection before it has the next.
+//! On an ensemble, a run therefore replaces its connection three or four times per ttl, at the cost of a write each,
+//! also while it waits. A hand-over then takes only the release and one read, not counting rlock's log.
+//!
+//! A member limits the connections of each host.
+//! So only a holder may keep the last free connection, and a run opens its new connection before it closes the old.
 
 use std::io::{Read as _, Write as _};
 use std::time::Duration;
@@ -18,21 +21,21 @@ use crate::net::poll::{self, Abort};
 use crate::store::{StoreError, StoreResult, policy};
 use crate::timing;
 
-/// The bounds of a holder's pause between two connections that fail. Other runs take the last one for milliseconds.
+/// A holder's first backoff after failing to connect. Other runs occupy the last free connection only for milliseconds.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(32);
 
-/// How much a session needs its extension.
+/// How hard to try when extending a session needs a new connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Urgency {
-    /// It tries once, and otherwise goes on with the connection that it has.
+    /// Try to connect once, and keep the old connection if that fails.
     Waiter,
     Holder,
 }
 
 impl Session {
-    /// Connects, and returns an instant that is at most `age` ago for a holder. Once a write has succeeded on this
-    /// connection, the session is certain to live for its timeout from that instant.
+    /// Extends the session, and returns the instant from which its timeout counts: for a holder, at most `age` ago.
+    /// That instant is certain only once a write has succeeded on this connection.
     pub(crate) fn extend(
         &mut self,
         age: Duration,
@@ -63,7 +66,7 @@ impl Session {
                 }
                 return Ok(());
             };
-            // The member of the old connection may be the one that has used up the time.
+            // Out of time: drop the old connection too, since its member may be the one that hangs.
             if deadline.left() <= pause {
                 return Err(error);
             }
@@ -71,7 +74,8 @@ impl Session {
                 self.connection = old;
                 return if self.connection.is_some() && error.is_transient() { Ok(()) } else { Err(error) };
             }
-            // Other programs have taken the room that rlock leaves.
+            // After half the time, close the old connection to make room: other programs have taken
+            // the spare connection.
             if BootInstant::now() > half_time && old.take().is_some() {
                 pause = FIRST_PAUSE;
             }
@@ -80,20 +84,20 @@ impl Session {
         }
     }
 
-    /// Fails unless the member would take a further connection of this host, or none is ever needed. It asks only once
-    /// for a connection and its replacements.
+    /// Fails unless the member would accept another connection from this host.
+    /// A standalone server needs no check. A success is cached for the connection and its replacements.
     pub(crate) fn check_room(&mut self, deadline: BootInstant) -> StoreResult<()> {
         if self.is_standalone == Some(true) || self.connection.as_ref().is_some_and(|open| open.leaves_room) {
             return Ok(());
         }
-        // A member answers this even if it does not allow the command.
+        // Probe with `ruok`: a member replies even if that command is disabled.
         let answer = self.dial(deadline).and_then(|mut stream| {
             stream.write_all(b"ruok")?;
             stream.read_exact(&mut [0])
         });
         match answer {
             Err(error) if Abort::of(&error) == Some(Abort::Cancelled) => Err(StoreError::Cancelled),
-            // A run that is short of descriptors replaces its connection by closing it first.
+            // Ignore EMFILE: a run that is short of descriptors closes its connection before it opens the next.
             Err(error) if error.raw_os_error() != Some(libc::EMFILE) => Err(StoreError::Unavailable(format!(
                 "{} takes no further connection of this host; raise maxClientCnxns, or give --local-first",
                 self.url

@@ -18,7 +18,7 @@ pub(crate) const OVER_QUOTA: i32 = -125;
 pub(crate) const ANY_VERSION: i32 = -1;
 /// A version that no node reaches.
 pub(crate) const NO_VERSION: i32 = i32::MAX;
-/// The id of a watch event, in place of a request's.
+/// The request id (xid) that identifies a frame as a watch event.
 pub(crate) const EVENT_XID: i32 = -1;
 
 /// One entry of a node's access control list.
@@ -44,11 +44,11 @@ pub(crate) enum CreateMode {
     Persistent = 0,
     Ephemeral = 1,
     EphemeralSequential = 3,
-    /// Removed some time after its last child.
+    /// A node that the server removes some time after its last child is gone.
     Container = 4,
 }
 
-/// One request. A `watch` fires once: that on children when the node is deleted, that on data also when it is written.
+/// A request to the server. A `watch` fires once: when the node is deleted, or for `GetData` also when it is written.
 #[derive(Clone, Copy)]
 pub(crate) enum Packet<'a> {
     Create(NewNode<'a>),
@@ -58,7 +58,7 @@ pub(crate) enum Packet<'a> {
         sibling: &'a str,
         version: i32,
     },
-    /// Creates a node in a transaction that then fails. The code is [`BAD_VERSION`] if nothing else is in the way.
+    /// A dry run: creates a node in a transaction that always fails. [`BAD_VERSION`] means that it could be created.
     TryCreate(NewNode<'a>),
     /// Makes all of these creations, writes and deletions, or none.
     Transaction(&'a [Self]),
@@ -92,17 +92,17 @@ pub(crate) enum Packet<'a> {
 /// A node's metadata.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct NodeStat {
-    /// The transaction that created it.
+    /// The id of the transaction that created the node.
     pub(crate) czxid: u64,
-    /// When it was created and last written, by the leader's clock.
+    /// When the node was created, by the leader's clock. `mtime_ms` is its last write.
     pub(crate) ctime_ms: u64,
     pub(crate) mtime_ms: u64,
     pub(crate) version: i32,
-    /// The session that it ends with, or 0.
+    /// The session that owns an ephemeral node, or 0 for any other node.
     pub(crate) owner: u64,
 }
 
-/// A successful response. What its request does not return is empty.
+/// A successful response. Fields that the request does not return are empty.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Znode {
     pub(crate) path: String,
@@ -115,7 +115,7 @@ pub(crate) struct Znode {
 /// A response, or its error code.
 pub(crate) type Response = Result<Znode, i32>;
 
-/// What resumes a session. An id of 0 asks for a new one, and in a response means that it has expired.
+/// The credentials for resuming a session. An id of 0 requests a new session, and in a response means "expired".
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SessionTicket {
     pub(crate) id: u64,
@@ -124,8 +124,8 @@ pub(crate) struct SessionTicket {
 }
 
 impl SessionTicket {
-    /// The first frame of a connection. It names no last transaction, or an ensemble that was set up anew would turn us
-    /// away forever; [`Packet::Sync`] keeps reads from going back instead.
+    /// Encodes a connection's first frame. It sends no last-seen zxid, or a rebuilt ensemble would refuse the client
+    /// for ever; [`Packet::Sync`] prevents stale reads instead.
     pub(crate) fn encode(&self, timeout_ms: i32) -> Vec<u8> {
         let protocol = 0;
         let last_zxid = 0;
@@ -134,7 +134,7 @@ impl SessionTicket {
         start.long(self.id).bytes(&self.password).flag(accepts_read_only).frame()
     }
 
-    /// `None` if the response is malformed, or comes from a read-only server.
+    /// Decodes the handshake's response. Returns `None` if it is malformed, or comes from a read-only server.
     pub(crate) fn decode(frame: &[u8]) -> Option<Self> {
         let mut from = JuteReader(frame);
         let _protocol = from.int()?;
@@ -146,7 +146,7 @@ impl SessionTicket {
 }
 
 impl Packet<'_> {
-    /// The id that its response will carry, if `next` is the next free one.
+    /// Returns the request id for this packet: `next`, unless the protocol fixes the id.
     pub(crate) fn xid(&self, next: i32) -> i32 {
         match self {
             Self::Ping => -2,
@@ -155,7 +155,7 @@ impl Packet<'_> {
         }
     }
 
-    /// The frame.
+    /// Encodes the request as a length-prefixed frame with the id `xid`.
     pub(crate) fn encode(&self, xid: i32) -> Vec<u8> {
         let op = |opcode| JuteWriter::default().int(xid).int(opcode);
         let written = match *self {
@@ -270,7 +270,7 @@ impl JuteWriter {
 pub(crate) struct JuteReader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> JuteReader<'a> {
-    /// The request's id and the error code, or 0.
+    /// Reads a response's header: the request's id, and the error code, which is 0 on success.
     pub(crate) fn header(&mut self) -> Option<(i32, i32)> {
         let xid = self.int()?;
         let _zxid = self.long()?;
@@ -296,7 +296,7 @@ impl<'a> JuteReader<'a> {
         self.take().map(u64::from_be_bytes)
     }
 
-    /// A length of -1 stands for null.
+    /// Reads a length-prefixed buffer. Null, which has the length -1, reads as empty.
     fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = usize::try_from(self.int()?).unwrap_or(0);
         self.0.split_off(..length)

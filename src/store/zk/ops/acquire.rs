@@ -1,4 +1,6 @@
 //! Acquires a key: creates the claim's node, keeps its place, and takes the grant.
+//!
+//! A missing key's node is created as a container, except in kazoo's layout. Its parents are persistent.
 
 use crate::claim::{AcquireRequest, AcquireResult, Entry, RenewResult};
 use crate::clock::{BootInstant, ms, wall_ms};
@@ -22,7 +24,7 @@ impl Zk {
         deadline: BootInstant,
     ) -> StoreResult<AcquireResult> {
         let began = BootInstant::now();
-        // A grant then leaves three quarters of the lease, so its first renewal, at a third, is still ahead.
+        // Extend a session after a quarter of its timeout, so that a grant never comes after its first renewal is due.
         let age = self.session.timeout() / 4;
         let extended = self.session.extend(age, Urgency::Waiter, deadline)?;
         if self.claims.is_empty() && state.session != self.session.id() {
@@ -39,7 +41,8 @@ impl Zk {
         }
         let (listed, czxid) = match state.path.clone() {
             Some(path) => self.revisit(key, &path, state, deadline).map(|(queue, czxid)| (Some(queue), czxid))?,
-            // A create whose response was lost is found by its name. And a claim that will not wait should not queue.
+            // List before creating: an earlier create may have lost its reply, and a non-waiting
+            // claim should not queue.
             None if state.session != 0 || !request.wait => (Some(self.list_queue(key, &[], deadline)?.0), None),
             None => (None, None),
         };
@@ -81,7 +84,8 @@ impl Zk {
         self.keep_waiting(&queue, at, state, deadline)
     }
 
-    /// The result for the waiter at index `at`. If it has the host's last connection, it gives that up and polls.
+    /// Sets the watches of the waiter at index `at`, and returns its result.
+    /// If it occupies the host's last free connection, it disconnects and polls.
     fn keep_waiting(
         &mut self,
         queue: &Queue,
@@ -98,9 +102,9 @@ impl Zk {
         Ok(AcquireResult::Waiting { position: at + 1 - queue.holding, lapse_ms, count: queue.holding, holders })
     }
 
-    /// Lists the key and then reads the claim's node, in one round trip, and returns its `czxid` if it exists. The
-    /// write that proves the lease goes ahead of the first listing on each connection, so that a grant need not wait
-    /// for one.
+    /// Lists the key and reads the claim's node in one round trip. Returns the queue, and the node's `czxid` if it
+    /// exists. On a new connection it first sends the write that proves the lease, so that a later grant needs no
+    /// write.
     fn revisit(
         &mut self,
         key: &Key,
@@ -120,7 +124,7 @@ impl Zk {
         Ok((queue, node.map(|node| node.stat.czxid)))
     }
 
-    /// Takes a grant on a lease that is already proven. The write only dates it for `inspect`, so it is not awaited.
+    /// Accepts a grant whose lease is already proven. Its write only dates the grant for `inspect`, so is not awaited.
     fn accept_grant(
         &mut self,
         state: &mut ClaimState,
@@ -133,8 +137,8 @@ impl Zk {
         Ok(state.renewed(self.session.timeout(), times))
     }
 
-    /// Whether somebody has removed a node that a read does not show. It may also have just ended with its session, or
-    /// the member may be a deposed leader that never saw it. Only the refusal of a write comes from a majority.
+    /// Confirms that the claim's node was removed, by a write that must fail. A read is not proof: the session may have
+    /// just expired, or the member may be a deposed leader. Only a write's error comes from a majority.
     fn confirm_removal(&mut self, state: &ClaimState, deadline: BootInstant) -> StoreResult<AcquireResult> {
         let path = state.path.as_deref().unwrap_or_default();
         let [response] =
@@ -155,10 +159,11 @@ impl Zk {
         let parent = recipe.queue_path(&key_path);
         let path = &format!("{parent}/{}", recipe.prefix(request.id, request.limit));
         let data = &state.data.encode();
-        // Others may come to rely on a node above the key's, and kazoo creates the path of a lock only once.
+        // Make the key's ancestors persistent, since others may come to rely on them.
+        // For kazoo the key's own node is persistent too, since kazoo creates a lock's path only once.
         let is_lasting = |path: &str| path.len() < key_path.len() || recipe == Recipe::Kazoo;
         let mut is_refused = false;
-        // The server may remove an empty container at any moment, so this can take several turns.
+        // Retry until the node exists, since the server may remove an empty container at any moment.
         loop {
             let nearest = self.nearest_node(&parent, deadline)?;
             let for_path = &acl::of_path(&nearest.acl, self.session.identity());
@@ -180,7 +185,7 @@ impl Zk {
                 let text = format!("{url}: {parent} has run out of sequence numbers; delete it while it is free");
                 return Err(StoreError::Config(text));
             }
-            // The first refusal may concern a node that another user has just created.
+            // Retry once after a refusal, since another user may have just created a parent node.
             if let Some(code) = tree::refusal(responses) {
                 if is_refused {
                     return Err(self.session.error(code, &parent));

@@ -1,4 +1,4 @@
-//! The ends of a claim: release and revoke.
+//! The operations that end a claim: release and revoke.
 
 use crate::claim::{ClaimId, ReleaseResult, RevokeResult};
 use crate::clock::{BootInstant, wall_ms};
@@ -18,7 +18,7 @@ impl Zk {
         deadline: BootInstant,
     ) -> StoreResult<ReleaseResult> {
         self.session.connect(deadline)?;
-        // A holder's own node goes first, so that the next waiter does not wait for a listing.
+        // Delete a holder's own node before listing the key, so that the next waiter is woken sooner.
         if state.data.token.is_some()
             && let Some(path) = &state.path
         {
@@ -42,16 +42,15 @@ impl Zk {
         Ok(dropped.map_or(ReleaseResult::Unknown, if holds { ReleaseResult::Held } else { ReleaseResult::Waited }))
     }
 
-    /// Sets the revocation mark in the data of the claim's nodes, where it ends with them and fails the next renewal's
-    /// write.
+    /// Sets the revocation flag in the data of the claim's nodes, which makes the next renewal's write fail.
     pub(super) fn revoke(&mut self, key: &Key, id: ClaimId, deadline: BootInstant) -> StoreResult<RevokeResult> {
         self.session.connect(deadline)?;
         let mut result = RevokeResult::Unknown;
-        let mut is_marked = false;
-        // Repeats until a listing shows no unmarked node: a renewal or an adopter may come in between.
+        let mut is_flagged = false;
+        // Repeat until every listed node is flagged, since a renewal or an adopter may race with the writes.
         loop {
             let queue = self.list_queue(key, &[Packet::Sync], deadline)?.0;
-            let was_marked = is_marked;
+            let was_flagged = is_flagged;
             let is_waiter = queue.index_of(id).is_some_and(|at| at >= queue.holding);
             let names = queue.of(id).cloned().collect::<Vec<_>>();
             let mut is_done = true;
@@ -59,22 +58,22 @@ impl Zk {
                 let Some(node) = node else { continue };
                 let old = NodeData::of(&node);
                 let version = node.stat.version;
-                // The holder extends its session once more by reading the mark.
+                // Report a full ttl for a holder, since reading the revocation flag extends its session once more.
                 result = if is_waiter { RevokeResult::Dropped } else { RevokeResult::Marked { left_ms: old.ttl_ms } };
                 let data = &NodeData { revoked: true, ..old }.encode();
-                let packet = match (old.revoked, is_waiter && was_marked) {
+                let packet = match (old.revoked, is_waiter && was_flagged) {
                     (false, _) => Packet::SetData { path, data, version },
-                    // It still waited after it was marked, so it will see the mark in place of a grant.
+                    // Delete a claim that still waits after being flagged: it can no longer accept a grant.
                     (true, true) => Packet::Delete { path, version },
                     (true, false) => {
-                        is_marked = true;
+                        is_flagged = true;
                         is_done = is_done && !is_waiter;
                         continue;
                     }
                 };
                 match self.session.call([packet], deadline)? {
                     [Ok(_)] => {
-                        is_marked = true;
+                        is_flagged = true;
                         is_done = false;
                     }
                     [Err(jute::NO_NODE | jute::BAD_VERSION)] => is_done = false,

@@ -11,7 +11,7 @@ use crate::store::zk::{ClaimState, Zk, acl};
 use crate::timing;
 
 impl Zk {
-    /// Never restores a claim: once its node has gone, nothing tells whether somebody else has held the key.
+    /// Renews or adopts a claim. Never restores a lost claim, since nothing shows whether others have held the key.
     pub(super) fn renew(
         &mut self,
         key: &Key,
@@ -20,22 +20,22 @@ impl Zk {
         deadline: BootInstant,
     ) -> StoreResult<RenewResult> {
         let began = BootInstant::now();
-        // Renewals within a quarter of their interval, such as those of several keys, share one extension.
+        // Renewals within a quarter of the renewal interval, as for several keys, share one extension of the session.
         let extended =
             self.session.extend(timing::renew_every(self.session.timeout()) / 4, Urgency::Holder, deadline)?;
         let refusal = if state.path.is_none() { self.adopt(key, request.id, state, deadline)? } else { None };
         if let Some(refusal) = refusal {
             return Ok(refusal);
         }
-        // A waiter has no token.
+        // The claim does not hold if its session has ended, or if it has no token and so is only a waiter.
         if state.session != self.session.id() || state.data.token.is_none() {
             return Ok(RenewResult::Gone);
         }
         self.confirm(state, false, (began, extended), deadline)
     }
 
-    /// Proves a holder's lease by a write to its node, unless that `is_new`, and watches the node. The lease counts
-    /// from `extended`, and the result says what was left of it when the operation `began`.
+    /// Proves a holder's lease by writing to its node, unless the node `is_new`, and watches the node.
+    /// The lease counts from `extended`, and the result has the time that was left when the operation `began`.
     pub(super) fn confirm(
         &mut self,
         state: &mut ClaimState,
@@ -66,15 +66,15 @@ impl Zk {
                     return Ok(RenewResult::Condemned);
                 }
                 None => return Ok(state.renewed(timeout, (began, extended))),
-                // An earlier try has succeeded after all, or the ensemble has lost writes and the version is lower.
+                // Retry with the node's actual version: an unanswered write succeeded, or the ensemble has lost writes.
                 Some(jute::BAD_VERSION) => state.version = node.stat.version,
                 Some(code) => return Err(self.session.error(code, path)),
             }
         }
     }
 
-    /// An adopter cannot extend its owner's session, so it puts a node of its own at the same place in the queue. The
-    /// key then stays held if the owner dies. Returns the result if there is nothing to adopt.
+    /// Adopts a claim by creating a second node at its place in the queue, since an adopter cannot extend the owner's
+    /// session. The key then stays held if the owner dies. Returns `None` on success, and otherwise the refusal.
     fn adopt(
         &mut self,
         key: &Key,
